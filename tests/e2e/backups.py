@@ -141,7 +141,7 @@ def scheduled(report, system):
         60,
     )
     report.becomes("and removes the oldest objects", lambda: list(folder.glob("*/*/*/000000000*")), [])
-    second = succeeds(node, "backup", "schedule", "--to", folder, "--namespace", "default")
+    second = succeeds(node, "backup", "schedule", "--full-every", "1d", "--keep", "7d")
     report.equal("the schedule is changed in place", second["id"], first["id"])
     client.patiently("SET", "state", "good")
     time.sleep(0.01)

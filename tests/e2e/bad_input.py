@@ -241,7 +241,7 @@ def looping_script(case, _):
             for key in keys:
                 client.patiently("SET", key, rounds)
             rounds += 1
-    case.report.check("it is told why", "ran for longer than a script may" in str(answers), answers)
+    case.report.check("it is told why", "exceeded its time limit" in str(answers), answers)
     case.report.equal("it has written nothing", ask(leader.redis, "EXISTS", "looped", timeout=30), 0)
     # Had they waited for it, the first round would have been the last, or the second if the script came late.
     case.report.check("every other shard is written to again and again meanwhile", rounds > 2, rounds)

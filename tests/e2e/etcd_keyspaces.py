@@ -40,7 +40,7 @@ def apart(report, system, sides):
     sides[0].run(f"{SHOP} lease grant 600", keep="lease")
     report.check("a lease is unknown elsewhere", "lease not found" in sides[0].run(f"{MILL} put l 1 --lease={{lease}}")[2])
     code, _, said = sides[0].run("--user=shoq/root:secret put k astray")
-    report.check("a name that is misspelt leads nowhere", code != 0 and 'no keyspace "shoq"' in said, said)
+    report.check("a name that is misspelt leads nowhere", code != 0 and 'no etcd namespace "shoq"' in said, said)
     report.check("a tenant removes no node", "permission denied" in sides[0].run(f"{MILL} member remove 3")[2])
 
 

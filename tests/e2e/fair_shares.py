@@ -40,7 +40,9 @@ def endless_scripts(report: Report, system: Nodes) -> None:
     follower = system.wait_leader() + 1
     with log_in(system, follower, "looper") as looper, log_in(system, follower, "loner") as other:
         said = [attempt(other, *script) for _ in range(2)]
-        report.check("a user who is alone keeps the time limit", all("ran for longer" in each for each in said), said)
+        report.check(
+            "a user who is alone keeps the time limit", all("exceeded its time limit" in each for each in said), said
+        )
         with Quiet(system, "quiet") as quiet:
             proc.wait_for("the quiet tenant's requests", lambda: len(quiet.requests) > 300)
             report.becomes(
@@ -51,7 +53,7 @@ def endless_scripts(report: Report, system: Nodes) -> None:
             report.equal("they are undone", other.call("GET", "looped"), None)
             report.becomes("its short scripts still run", lambda: attempt(looper, "EVAL", "return 7", 0), "7")
             said = attempt(other, *script)
-            report.check("other users keep the time limit", "ran for longer" in said, said)
+            report.check("other users keep the time limit", "exceeded its time limit" in said, said)
 
 
 def full_queue(report: Report) -> None:

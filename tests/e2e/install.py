@@ -35,7 +35,7 @@ COMMON_FILES = [
     "share/doc/polder/THIRD-PARTY-LICENSES",
     "share/fish/vendor_completions.d/polder.fish",
     "share/man/man1/polder.1*",
-    "share/man/man1/polder-cluster-drain.1*",
+    "share/man/man1/polder-node-drain.1*",
     "share/polder/grafana/overview.json",
     "share/polder/prometheus/alerts.yml",
     "share/zsh/*/_polder",

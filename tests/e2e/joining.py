@@ -87,9 +87,9 @@ def tokens(report):
 
         _joins(report, system, good, scratch / "new")
         command = joining(system, 4, scratch / "used")
-        is_refused(report, system, "a used token", command, "has let node 4 in already", good)
+        is_refused(report, system, "a used token", command, "has already admitted node 4", good)
         command = [*joining(system, 4, scratch / "used"), "--token", good]
-        is_refused(report, system, "a used token in the command line", command, "has let node 4 in already")
+        is_refused(report, system, "a used token in the command line", command, "has already admitted node 4")
         serves(report, system, "after all that came")
 
 

@@ -61,7 +61,7 @@ def ways(report, system, port):
         connection.call("RESET")
         report.equal("RESET returns to the port's default", outcome(connection, "POLDER", "NAMESPACE"), "default")
     said = etcdctl(system.nodes[0].etcd, "--user=shop/root:secret put k v")
-    report.check("etcdctl cannot reach a Redis namespace", 'no keyspace "shop"' in said, said)
+    report.check("etcdctl cannot reach a Redis namespace", 'no etcd namespace "shop"' in said, said)
 
 
 def grants(report, system):

@@ -166,7 +166,7 @@ def lost_and_drained(report):
         code, said = order(system, 0, "drain", "3")
         report.check("a node is drained though its replicas have nowhere to go", code == 0, said)
         # The other nodes hear of a new map with the next exchange.
-        said = "2 nodes can hold replicas, and shards want 3"
+        said = "2 nodes can hold replicas, and shards need 3"
         proc.wait_for("another node to say what is missing", lambda: said in order(system, 1, "plan")[1], 10)
         report.count(1, "what is missing is said on every node")
         code, said = order(system, 0, "drain", "2")
@@ -206,7 +206,7 @@ def _take_out(report, system, index):
     report.becomes("and forgotten", lambda: order(system, 1, "forget", str(node))[0], 0, SETTLE_SECONDS)
     ended = system.processes[index].wait(30)
     del system.processes[index]
-    report.check("by which it ends, and says why", ended != 0 and "has forgotten this node" in system.log(index), ended)
+    report.check("by which it ends, and says why", ended != 0 and "was removed from the cluster" in system.log(index), ended)
 
 
 def _wait_balanced(report, system, what, nodes):

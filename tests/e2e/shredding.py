@@ -128,8 +128,9 @@ def residency(report, system, folder):
     refused(report, "a running schedule blocks a constraint that it would break", node, "backup job", *bind)
     succeeds(node, *schedule, "--region", "eu")
     succeeds(node, *bind)
-    for what, words in (("an undeclared region", ()), ("another region", ("--region", "us"))):
-        refused(report, f"a bound namespace does not go to {what}", node, "must stay in eu", *schedule, *words)
+    elsewhere = ("backup", "schedule", "--no-wait", "--to", folder / "elsewhere")
+    for what, words in (("an undeclared region", elsewhere), ("another region", (*schedule, "--region", "us"))):
+        refused(report, f"a bound namespace does not go to {what}", node, "must stay in eu", *words)
     others = succeeds(node, *schedule, "--region", "us", "--namespace", "coordination")
     report.equal("other namespaces go anywhere", others["region"], "us")
 

@@ -119,7 +119,7 @@ def under_load(report):
         report.note(f"{sum(application.writes for application in applications)} writes meanwhile")
 
         code, said = order(system, 1, "split", "1")
-        report.check("a shard that is alone is not split", code == 2 and "spread over shards" in said, said)
+        report.check("a shard that is alone is not split", code == 2 and "sharded namespace" in said, said)
         code, said = order(system, 1, "split", str(FIRST_SHARD), "--at", "16000")
         report.check("nor one at a slot that it does not hold", code == 2 and "holds the slots" in said, said)
 

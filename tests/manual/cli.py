@@ -5,6 +5,7 @@ import subprocess
 from collections import Counter
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
+from itertools import chain
 from pathlib import Path
 
 from .markdown import escape, table
@@ -27,7 +28,7 @@ class Help:
     name: str
     about: str
     usage: str
-    commands: list[tuple[str, str]] = field(default_factory=list)
+    groups: dict[str, list[tuple[str, str]]] = field(default_factory=dict)
     options: list[Option] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
@@ -48,7 +49,7 @@ def _walk(binary: Path, words: list[str]) -> Iterator[Help]:
     text = subprocess.check_output(["polder", *words, "--help"], executable=binary, env={}, encoding="utf-8")
     command = _parse(" ".join(["polder", *words]), text)
     yield command
-    for name, _ in command.commands:
+    for name, _ in chain.from_iterable(command.groups.values()):
         yield from _walk(binary, [*words, name])
 
 
@@ -62,10 +63,11 @@ def _parse(name: str, text: str) -> Help:
             options = ((flag, _sentences(meaning)) for flag, meaning in _OPTION.findall(body))
             command.options += [option for option in options if not option[0].endswith("--help")]
         elif all(_COMMAND.match(line) and line.split()[0] != "polder" for line in body.splitlines()):
-            command.commands += [entry for entry in _COMMAND.findall(body) if entry[0] != "help"]
-        else:
+            heading = section.partition(":")[0]
+            command.groups[heading] = [entry for entry in _COMMAND.findall(body) if entry[0] != "help"]
+        elif not section.startswith("Exit codes:\n"):  # The page has a table of them, with links.
             command.notes.append(section)
-    if not command.commands and re.search(r"[<\[]COMMAND[>\]]$", usage):
+    if not command.groups and re.search(r"[<\[]COMMAND[>\]]$", usage):
         raise ValueError(f"found no subcommands in the help of `{name}`")
     return command
 
@@ -73,9 +75,11 @@ def _parse(name: str, text: str) -> Help:
 def _render(command: Help, common: Collection[Option]) -> Iterator[str]:
     yield escape(command.about)
     yield f"```text\n{command.usage}\n```"
-    if command.commands:
+    for heading, commands in command.groups.items():
+        if len(command.groups) > 1:
+            yield f"**{heading}**"
         prefix = command.name.replace(" ", "-")
-        rows = [(f"[`{name}`](#{prefix}-{name})", escape(about)) for name, about in command.commands]
+        rows = [(f"[`{name}`](#{prefix}-{name})", escape(about)) for name, about in commands]
         yield table(("command", "purpose"), rows)
     if own := [option for option in command.options if option not in common]:
         yield _options(own)

@@ -75,7 +75,8 @@ def _command_line(binary, command, hidden_flags, source):
             yield from (f"{command} {flag}={alias}" for alias in _aliases(source, "value"))
     for flag in hidden_flags:
         yield from (f"{command} {flag}", f"{command} {flag} VALUE")
-    listed = help_text(binary, command).partition("Commands:\n")[2].partition("\n\n")[0]
+    # Subcommands stand under one heading or several, before the arguments.
+    listed = re.split(r"\n(?:Arguments|Options):\n", help_text(binary, command))[0].partition(":\n")[2]
     for name in re.findall(r"^  (\S+)", listed, re.MULTILINE):
         if name != "help":
             yield from _command_line(binary, f"{command} {name}", hidden_flags, source)

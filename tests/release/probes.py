@@ -48,7 +48,9 @@ def command_line(system, line):
     # A flag may take the first --help for its value.
     done = run(binary, *line.removesuffix(" VALUE").split()[1:], "--help", "--help")
     if ending == " VALUE":
-        return done.returncode == 2 and "a value is required" in done.stderr
+        if done.returncode == 2 and "a value is required" in done.stderr:
+            return True
+        return "invalid value '?'" in run(binary, *command.split()[1:], f"{flag}=?", "--help").stderr
     return done.returncode == 0
 
 
@@ -122,6 +124,7 @@ PROBES = {
             "polder cluster absent",
             "polder start --absent VALUE",
             "polder start --config",
+            "polder backup create --detach VALUE",
             "polder start --config $POLDER_ABSENT",
             "polder namespace create --layout=absent",
         ],

@@ -39,7 +39,7 @@ pub enum Refused {
     #[error("ERR all users with their rules exceed Polder's limit of 1 MiB; nothing was changed")]
     TooMany,
     /// The result would not decode, so that no later change could be made.
-    #[error("ERR these rules cannot be written down; nothing was changed")]
+    #[error("ERR these rules cannot be encoded; nothing was changed")]
     Unwritable,
     /// There is no such user.
     #[error("NOUSER there is no user '{0}'")]

@@ -125,7 +125,7 @@ const ROWS: [Row; 11] = [
         for_seconds: 120,
         is_per_node: true,
         description: "The mean time of a node's log syncs over the last minute is high.",
-        remedy: "Look for other users of the disk and for throttling. `polder cluster drain` moves the node's replicas away.",
+        remedy: "Look for other users of the disk and for throttling. `polder node drain` moves the node's replicas away.",
     },
     Row {
         rule: Rule::ReplicasDiffer,

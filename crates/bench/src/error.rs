@@ -44,7 +44,7 @@ pub enum ConnectError {
     #[error("cannot connect: {0}")]
     Unreachable(io::Error),
     /// Connecting, the TLS handshake and the login took too long together.
-    #[error("no answer in time")]
+    #[error("the request timed out")]
     Timeout,
     /// The TLS handshake failed, or the server refused the certificate.
     #[error("TLS failed: {0}")]

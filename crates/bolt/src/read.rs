@@ -18,7 +18,7 @@ pub enum Error {
     #[error("{0}")]
     Io(#[from] io::Error),
     /// It does not begin as one.
-    #[error("it is no database of etcd")]
+    #[error("it is not an etcd database")]
     Foreign,
     /// A page is not as it should be.
     #[error("it is damaged at page {page}: {damage}")]
@@ -40,10 +40,10 @@ pub enum Damage {
     #[error("its header is wrong")]
     Header,
     /// An entry lies outside of it, or over another.
-    #[error("an entry reaches beyond its place")]
+    #[error("an entry is out of bounds")]
     Entry,
     /// Following the pages leads in a circle.
-    #[error("its tree does not end")]
+    #[error("its tree is too deep or has a cycle")]
     Endless,
 }
 

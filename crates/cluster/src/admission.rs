@@ -108,7 +108,7 @@ impl TryFrom<String> for Token {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Token, &'static str> {
-        Token::parse(&text).ok_or("that is no token")
+        Token::parse(&text).ok_or("that is not a join token")
     }
 }
 

@@ -25,16 +25,16 @@ pub struct Life {
 pub enum Doubt {
     /// There are two.
     #[error(
-        "another process runs as node {0}: stop one of the two, or give this one a number and an empty data_dir of its own"
+        "another process runs as node {0}: stop one of the two, or give this one an ID and an empty data_dir of its own"
     )]
     Runs(u64),
     /// The node lost its data, or was taken for lost, and began again.
-    #[error("node {0} has gone on with another data_dir, and this one is out of date: start it with an empty one")]
+    #[error("node {0} has since run with another data_dir, and this one is out of date: start it with an empty one")]
     Replaced(u64),
     /// Somebody brought a copy back.
     #[error(
-        "node {0} has run since this copy of its data_dir was made, and what it confirmed is missing here: start it with the data_dir \
-         that it had last, or with an empty one"
+        "node {0} has run since this copy of its data_dir was made, and the copy lacks acknowledged writes: start it \
+         with its latest data_dir, or with an empty one"
     )]
     Copied(u64),
 }

@@ -128,7 +128,7 @@ mod tests {
         assert_eq!(forget(&moving, 4), Err(Refusal::MayBeNeeded(4)));
         let refused = forget(&moving, 1).unwrap_err();
         assert_eq!(refused, Refusal::HoldsOnly { node: 1, shards: vec![3] });
-        assert!(refused.to_string().contains("the only replica of s3, which would be gone"), "{refused}");
+        assert!(refused.to_string().contains("the only replica of s3, which would be lost"), "{refused}");
     }
 
     /// Each order is carried out against what the ones before it left.

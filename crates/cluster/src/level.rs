@@ -88,13 +88,13 @@ impl Feature {
 /// What each level enables, from the second on, for people. The first one is what every version understands.
 const ENABLED: &[(Feature, &str)] = &[
     (Feature::Comparing, "the replicas of each shard are compared in the background"),
-    (Feature::Tokens, "new nodes can be let in by token"),
+    (Feature::Tokens, "new nodes can join with a token"),
     (Feature::Splits, "shards can be split"),
-    (Feature::Keyspaces, "coordination keyspaces can be created and changed"),
+    (Feature::Keyspaces, "etcd namespaces can be created and changed"),
     (Feature::Merges, "shards can be merged"),
     (Feature::Residency, "namespaces can be kept in regions"),
     (Feature::SystemGrows, "the system shard grows with the cluster"),
-    (Feature::SystemKeyspace, "the cluster map can be read and watched as a keyspace"),
+    (Feature::SystemKeyspace, "the cluster map can be read and watched through the etcd API"),
     (Feature::Namespaces, "namespaces can be created and granted to users"),
     (Feature::ReadConsistency, "reads can choose their consistency level"),
     (Feature::Roles, "nodes can have the roles gateway, storage and control"),

@@ -264,7 +264,7 @@ impl<'a> Planner<'a> {
 
     fn repair(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
         if let Some(dead) = shard.replicas.iter().copied().find(|n| self.is_dead(*n)) {
-            let reason = |to: u64| format!("node {dead} is not heard any more; node {to} takes its replica");
+            let reason = |to: u64| format!("node {dead} is unreachable; node {to} takes its replica");
             return self.replace(id, shard, dead, reason);
         }
         // Only where a replica is missing, or is to be: what is merely evened out would come back as soon as the disk is well.
@@ -326,7 +326,7 @@ impl<'a> Planner<'a> {
                 id,
                 shard,
                 replicas,
-                format!("{wanted} replicas are enough; node {from} gives its up"),
+                format!("{wanted} replicas are enough; node {from} drops its replica"),
             ));
         }
         None
@@ -377,7 +377,9 @@ impl<'a> Planner<'a> {
             let to = able.min_by_key(|n| (led(shard, *n), *n))?;
             let (has, gets) = (led(shard, first), led(shard, to));
             (first != to && (has >= gets + 2 || !stays(self.map, self.seen, first))).then(|| {
-                let reason = format!("node {to} is to lead {gets} shards of the namespace, and node {first} {has}");
+                let reason = format!(
+                    "node {to} is the preferred leader of {gets} shards of the namespace, and node {first} {has}"
+                );
                 place(*id, shard, led_by(shard, to), reason)
             })
         };

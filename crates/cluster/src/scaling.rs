@@ -73,7 +73,7 @@ impl Policy {
         let fields: BTreeMap<String, serde_json::Value> = serde_json::from_str(text).map_err(wrong)?;
         let known = serde_json::to_value(Policy::default()).map_err(wrong)?;
         let unknown = fields.keys().filter(|name| known.get(name.as_str()).is_none());
-        let mut errors: Vec<String> = unknown.map(|name| format!("{name} is no setting of a policy")).collect();
+        let mut errors: Vec<String> = unknown.map(|name| format!("{name} is not a policy setting")).collect();
         match serde_json::from_str::<Policy>(text) {
             Ok(policy) => {
                 errors.extend(policy.errors(1));
@@ -96,7 +96,7 @@ impl Policy {
             }
         };
         let (min, max) = (self.nodes_min, self.nodes_max);
-        check(min >= 1, "nodes_min is at least 1".to_owned());
+        check(min >= 1, "nodes_min must be at least 1".to_owned());
         check(min <= max, format!("nodes_min = {min} is above nodes_max = {max}"));
         check(max <= NODES_MAX, format!("nodes_max = {max}, and a cluster has {NODES_MAX} nodes at most"));
         check(max >= replicas, format!("nodes_max = {max}, and there are shards of {replicas} replicas"));
@@ -110,7 +110,7 @@ impl Policy {
         }
         let has_target = self.requests_per_second > 0 || shares.iter().any(|(_, percent)| *percent > 0);
         check(has_target, "every target is 0: there is nothing to scale by".to_owned());
-        check(self.cool_down_seconds > 0, "cool_down_seconds is at least 1".to_owned());
+        check(self.cool_down_seconds > 0, "cool_down_seconds must be at least 1".to_owned());
         errors
     }
 }
@@ -180,12 +180,12 @@ pub fn decide(policy: &Policy, history: &mut History, fleet: &Fleet, now: Durati
     let stay = |reason| Decision { nodes: size, remove: None, reason };
     if wanted > size {
         history.calm_since = now;
-        let reason = if demand.nodes() > size { demand.on(size) } else { format!("{least} nodes are the least") };
+        let reason = if demand.nodes() > size { demand.on(size) } else { format!("{least} nodes are the minimum") };
         return Decision { nodes: wanted, remove: None, reason };
     }
     if demand.nodes() > size {
         history.calm_since = now;
-        return stay(format!("{}, but {most} nodes are the most", demand.on(size)));
+        return stay(format!("{}, but {most} nodes are the maximum", demand.on(size)));
     }
     let leaver = match leaver(policy, fleet, least) {
         Ok(leaver) => leaver,
@@ -199,7 +199,9 @@ pub fn decide(policy: &Policy, history: &mut History, fleet: &Fleet, now: Durati
     let (nodes, is_dead) = if fleet.dead.contains(&leaver) { (size, ", which is dead,") } else { (size - 1, "") };
     if !left.is_zero() {
         let left = left.as_secs();
-        return stay(format!("{nodes} nodes would do; node {leaver}{is_dead} leaves if they do for {left} s more"));
+        return stay(format!(
+            "{nodes} nodes would suffice; node {leaver}{is_dead} leaves if that holds for {left} s more"
+        ));
     }
     let reason = format!("{nodes} nodes have been enough for {} s", calm.as_secs());
     Decision { nodes, remove: Some(leaver), reason }
@@ -209,13 +211,13 @@ pub fn decide(policy: &Policy, history: &mut History, fleet: &Fleet, now: Durati
 fn leaver(policy: &Policy, fleet: &Fleet, least: usize) -> Result<u64, String> {
     let size = fleet.nodes.len();
     if size <= least && fleet.dead.is_empty() {
-        return Err(format!("{size} nodes are enough, and the least"));
+        return Err(format!("{size} nodes are enough, and the minimum"));
     }
     if let Some(node) = fleet.draining.keys().next() {
         return Err(format!("{size} nodes are enough; node {node} is leaving"));
     }
     if let Some((node, _)) = fleet.nodes.iter().find(|(_, load)| load.is_none()) {
-        return Err(format!("node {node} does not tell its load: nobody leaves"));
+        return Err(format!("node {node} reports no load, so no node is removed"));
     }
     if let Some(dead) = fleet.dead.last() {
         return Ok(*dead);
@@ -223,7 +225,7 @@ fn leaver(policy: &Policy, fleet: &Fleet, least: usize) -> Result<u64, String> {
     let spare = fleet.spare.ok_or_else(|| format!("{size} nodes are enough; each is needed in its zone or region"))?;
     let demand = hardest(policy, fleet, Some(spare));
     if demand.nodes() >= size {
-        return Err(format!("{size} nodes are needed; with one less: {}", demand.on(size - 1)));
+        return Err(format!("{size} nodes are needed; with one fewer: {}", demand.on(size - 1)));
     }
     Ok(spare)
 }

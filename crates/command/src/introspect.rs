@@ -17,7 +17,7 @@ pub fn reply(command: &Command) -> Option<Reply> {
         "command|count" => Reply::Integer(top_level().count() as i64),
         // What is said of a command takes up to a thousand times the bytes of its name.
         "command|info" | "command|docs" if args.len() - 2 > COMMAND_COUNT => {
-            Reply::error("ERR more commands are asked for than there are")
+            Reply::error("ERR more commands were requested than exist")
         }
         "command|info" => command_info(&args[2..]),
         "command|docs" => command_docs(&args[2..]),

@@ -15,7 +15,7 @@ pub struct KeyUse {
 
 /// The words do not allow the keys to be found: the command itself will be answered with an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the words do not allow the keys to be found")]
+#[error("the keys cannot be determined from the arguments")]
 pub struct InvalidKeys;
 
 impl Command {

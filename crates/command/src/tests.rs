@@ -224,7 +224,7 @@ fn nobody_asks_for_more_commands_than_there_are() {
     let (few, many) = (" get".repeat(crate::COMMAND_COUNT), " get".repeat(crate::COMMAND_COUNT + 1));
     for line in ["command info", "command docs"] {
         assert!(!ask(&format!("{line}{few}")).is_error());
-        assert_eq!(ask(&format!("{line}{many}")), Reply::error("ERR more commands are asked for than there are"));
+        assert_eq!(ask(&format!("{line}{many}")), Reply::error("ERR more commands were requested than exist"));
     }
 }
 

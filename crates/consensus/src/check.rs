@@ -32,7 +32,7 @@ pub(crate) fn check(message: &Message, here: &Here) -> Result<(), StepError> {
         MessageKind::Append => check_append(message),
         MessageKind::Snapshot => check_snapshot(message),
         MessageKind::Joining | MessageKind::Leaving | MessageKind::Released if message.context.len() != LIFE_BYTES => {
-            Err(StepError::Malformed("a replica joins or leaves without the number of its life or question"))
+            Err(StepError::Malformed("a replica joins or leaves without its incarnation or request ID"))
         }
         MessageKind::Heartbeat if message.term >= here.term && message.commit > here.last => {
             Err(StepError::LogLost { expected: message.commit, last: here.last })

@@ -72,7 +72,7 @@ impl Config {
             }
         };
         let (tick, heartbeat, guard, lease) = (self.tick, self.heartbeat, self.vote_guard, self.lease);
-        must(self.id != NodeId(0), "id 0 means nobody: number nodes from 1".into());
+        must(self.id != NodeId(0), "id 0 is reserved: number nodes from 1".into());
         must(!tick.is_zero(), "tick must be above zero".into());
         must(tick <= heartbeat, format!("heartbeat {heartbeat:?} must be at least the tick {tick:?}"));
         must(heartbeat * 2 <= lease, format!("lease {lease:?} must be at least two heartbeats of {heartbeat:?}"));

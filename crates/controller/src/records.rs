@@ -29,7 +29,7 @@ impl Records<'_> {
         let done = claims.values().any(Claim::forbids_bootstrap).to_string();
         let data = self.read_or_create("bootstrap", json!({ "members": members, "done": done }))?;
         let invalid =
-            |_| Error::Failed(format!("`members` in ConfigMap {} is no number", self.release.object("bootstrap")));
+            |_| Error::Failed(format!("`members` in ConfigMap {} is not a number", self.release.object("bootstrap")));
         Ok(Bootstrap {
             members: text(&data, "/members").parse().map_err(invalid)?,
             is_done: data["done"] == "true",

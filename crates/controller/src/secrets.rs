@@ -116,7 +116,7 @@ fn is_due(certificate: &[u8], hosts: &[String], now_ms: u64) -> bool {
 fn password() -> Result<String> {
     let mut bytes = [0; PASSWORD_BYTES];
     if !platform::fill_secret(&mut bytes) {
-        return Err(Error::Failed("the system gives no random numbers".to_owned()));
+        return Err(Error::Failed("the system's random number generator failed".to_owned()));
     }
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }

@@ -177,12 +177,13 @@ mod tests {
 
     #[test]
     fn a_refused_node_is_quoted() {
-        let log = "{\"level\":\"INFO\"}\npolder: the cluster has forgotten this node\n    give it an empty data_dir\n";
+        let log =
+            "{\"level\":\"INFO\"}\npolder: this node was removed from the cluster\n    give it an empty data_dir\n";
         let ended = json!({ "terminated": { "exitCode": 5, "reason": "Error", "message": log } });
         let fault =
             of_container(json!({ "state": { "waiting": { "reason": "CrashLoopBackOff" } }, "lastState": ended }));
         let said =
-            "it exited with code 5 (Error) polder: the cluster has forgotten this node give it an empty data_dir";
+            "it exited with code 5 (Error) polder: this node was removed from the cluster give it an empty data_dir";
         assert_eq!(fault, Some(Fault::Refused(said.into())));
     }
 

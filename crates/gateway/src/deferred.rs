@@ -24,7 +24,7 @@ const UNREADABLE: Reply = Reply::error("ERR the users were changed by a later ve
 /// are thousands of times larger than their command. Replies that only echo their arguments stay within it.
 const LOCAL_REPLY_BYTES_MAX: usize = command::MAX_VALUE_BYTES;
 const LOCAL_REPLIES_TOO_LARGE: Reply = Reply::error(
-    "ERR what this node answers to the transaction exceeds Polder's limit of 64 MiB; this command was not carried out",
+    "ERR this node's reply to the transaction exceeds Polder's limit of 64 MiB; this command was not carried out",
 );
 
 type Replies = SmallVec<[Reply; 1]>;
@@ -246,7 +246,7 @@ impl ConnectionState {
             if cx.gateway.hub.subscribe(subscriber, kind, name) {
                 confirmation(word, Some(name), subscriber.count(kind))
             } else {
-                Reply::error("ERR the connection has as many subscriptions as one may have")
+                Reply::error("ERR the connection has reached its limit of subscriptions")
             }
         };
         let replies = names.iter().map(one).collect();

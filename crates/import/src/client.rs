@@ -22,7 +22,7 @@ const RETRYABLE: &[&str] = &["CLUSTERDOWN", "TRYAGAIN", "UNKNOWNOUTCOME", "BUSY"
 
 /// Why a source that was started again is not read on: cursors into it are worth nothing, and it may have lost what it held.
 const STARTED_AGAIN: &str =
-    "it was started again meanwhile; see that it holds what it held, then give the same command again";
+    "it restarted during the import; check that its data is intact, then run the same command again";
 
 /// Whether a reply asks to try again.
 pub fn is_retryable(reply: &Reply) -> bool {

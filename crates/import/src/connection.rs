@@ -27,10 +27,10 @@ pub enum ConnectionError {
     #[error("{0}")]
     Io(io::Error),
     /// The replies are larger than what is taken.
-    #[error("the reply is larger than what is taken")]
+    #[error("the reply exceeds the size limit")]
     TooLarge,
     /// What came is no reply.
-    #[error("what answers does not speak the Redis protocol")]
+    #[error("the server does not speak the Redis protocol")]
     Foreign,
     /// The server does not let us in.
     #[error("{0}")]

@@ -107,10 +107,10 @@ pub enum Error {
     #[error("it is damaged: it was cut short, or bytes were appended to it")]
     Size,
     /// A record in it is none of etcd's.
-    #[error("it is damaged: a record is none that etcd writes")]
+    #[error("it is damaged: a record is not in etcd's format")]
     Record,
     /// The target is in use.
-    #[error("the target's coordination keyspace holds keys; --replace lets those of the file replace them")]
+    #[error("the target namespace holds keys; --replace lets those of the file replace them")]
     KeysThere,
     /// The target is in use.
     #[error("the target holds keys (database {0}); --replace lets those of the source replace them")]
@@ -130,7 +130,7 @@ pub enum Error {
         reason: String,
     },
     /// What is there is not one.
-    #[error("{} is no state of an import that this version knows; name another file with --state", .0.display())]
+    #[error("{} is not an import state file that this release can read; name another file with --state", .0.display())]
     NoCheckpoint(PathBuf),
     /// It belongs to another import.
     #[error("{} belongs to an import of {source_name} to {target}; remove it, or name another file with --state", .path.display())]

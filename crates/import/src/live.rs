@@ -33,7 +33,7 @@ const COMPARISONS: usize = 3;
 const LISTENING_LIMIT: Duration = Duration::from_secs(5);
 
 /// Why a key is not removed from the target of which no server that is read knows anything: it was not deleted.
-const MOVED_AWAY: &str = "its cluster keeps keys on other servers than at the beginning; give the same command again";
+const MOVED_AWAY: &str = "its cluster's slots moved during the import; run the same command again";
 
 /// What is reported when no comparison was conclusive.
 const UNVERIFIED: &str = "changes made during the last comparison: there were too many to track, or notifications were lost; \

@@ -80,7 +80,7 @@ pub fn masters(table: &str, asked: &Address) -> Vec<Address> {
 /// One page of a database's keys, and the cursor of the next; 0 behind the last.
 pub fn scan_page(client: &mut Client<'_>, db: u32, cursor: u64) -> Result<(u64, Vec<Bytes>), Error> {
     let reply = client.ask(db, words(&format!("SCAN {cursor} COUNT {SCAN_KEYS}")))?;
-    let foreign = || Error::Server(client.address().to_string(), "SCAN answers something else".to_owned());
+    let foreign = || Error::Server(client.address().to_string(), "unexpected reply to SCAN".to_owned());
     let Reply::Array(pair) = reply else { return Err(foreign()) };
     let [Reply::Bulk(cursor), Reply::Array(keys)] = &pair[..] else { return Err(foreign()) };
     let cursor = std::str::from_utf8(cursor).ok().and_then(|text| text.parse().ok()).ok_or_else(foreign)?;

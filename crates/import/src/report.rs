@@ -14,7 +14,7 @@ pub enum Reason {
     #[error("values of the module type {0} are not served")]
     Module(String),
     /// It is no key at all, but what a module noted.
-    #[error("what the module type {0} keeps beside the keys is not served")]
+    #[error("auxiliary data of the module type {0} is not supported")]
     ModuleNote(String),
     /// Modules attached metadata to keys. The keys themselves are moved.
     #[error("metadata that modules attached to keys is not served")]

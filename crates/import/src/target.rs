@@ -117,7 +117,7 @@ impl<'a> Target<'a> {
                             Ok(refused) => return Ok(refused),
                             Err(reason) => reason,
                         },
-                        None => return Ok(Some(Reason::Refused("the stream is another one".to_owned()))),
+                        None => return Ok(Some(Reason::Refused("the stream was replaced".to_owned()))),
                     },
                 },
                 Err(ConnectionError::TooLarge) => return Ok(Some(Reason::TooLarge)),
@@ -169,7 +169,7 @@ impl<'a> Target<'a> {
                 Ok(None)
             }
             // The key has changed meanwhile: by an earlier attempt, perhaps.
-            None => Err("the key changes all the time".to_owned()),
+            None => Err("the key keeps changing".to_owned()),
         }
     }
 }

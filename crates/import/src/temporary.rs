@@ -12,7 +12,7 @@ pub fn key() -> io::Result<Arc<ThrowawayKey>> {
         let mut secret = [0; 32];
         tls::provider().secure_random.fill(&mut secret).ok().map(|()| Arc::new(ThrowawayKey::new(secret)))
     });
-    KEY.clone().ok_or_else(|| io::Error::other("the system gives no random bytes"))
+    KEY.clone().ok_or_else(|| io::Error::other("the system's random number generator failed"))
 }
 
 /// Creates a temporary file. It must be flushed.

@@ -181,7 +181,7 @@ fn a_source_that_was_started_again_is_not_believed() {
     let control = Control::new(None);
     let nodes = Node::discover(&source, &control).unwrap();
     let exist = Origin::new(&nodes[0], &control).exist(0, &[b("key")]);
-    assert!(matches!(&exist, Err(Error::Server(_, why)) if why.contains("started again")), "{exist:?}");
+    assert!(matches!(&exist, Err(Error::Server(_, why)) if why.contains("restarted")), "{exist:?}");
 }
 
 #[test]

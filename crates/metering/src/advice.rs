@@ -177,7 +177,7 @@ impl Evidence<'_> {
                 size(nodes.disk_bytes),
             ),
             action: format!(
-                "Keep {needed} nodes, and remove {spare} with `polder cluster drain`. Fewer nodes cache less, so watch the latency."
+                "Keep {needed} nodes, and remove {spare} with `polder node drain`. Fewer nodes cache less, so watch the latency."
             ),
             monthly_saving: self.charge(Resource::Node, spare as u64),
         })

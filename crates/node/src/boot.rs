@@ -132,7 +132,7 @@ fn restore<D: Disk>(
         return rebuild(format!("damaged {damage}"));
     }
     if applied.index == 0 {
-        return rebuild("this node holds nothing of it".into());
+        return rebuild("this node has no data for it".into());
     }
     let founded = Restored::founder(membership.clone());
     let Some(group) = recovered.groups.get(&shard) else {

@@ -72,7 +72,7 @@ impl Failure {
         let hint = "name the HTTP address of a running node with --http";
         Failure::failed(match error {
             ClientError::Api(error) => return Failure::of_api(address, error),
-            ClientError::Http(error) => format!("{address} cannot be asked: {error}\n    {hint}"),
+            ClientError::Http(error) => format!("the request to {address} failed: {error}\n    {hint}"),
             ClientError::Status(response) => {
                 format!("{address} answers {}: {}\n    {hint}", response.code, response.body.trim_end())
             }

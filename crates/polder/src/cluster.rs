@@ -18,7 +18,7 @@ pub fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
     let (client, as_json) = (&args.connection.client()?, args.json);
     let submit = |command| {
         admin::submit(client, &command)
-            .map(|()| Output::done("done; `polder cluster plan` shows what follows from it\n"))
+            .map(|()| Output::done("done; `polder cluster plan` shows the resulting moves\n"))
     };
     let output = match args.command {
         ClusterCommand::Status => return status::show(client, as_json),
@@ -58,14 +58,11 @@ fn token(client: &Client, request: &CreateToken, as_json: bool) -> Result<ExitCo
     let created = admin::call(client, |client| client.create_token(request))?;
     Output { text: format!("{}\n", created.token), json: json!(created) }.print(as_json);
     if !as_json {
-        let admits = if request.gateways {
-            "any number of gateways in".to_owned()
-        } else {
-            format!("node {} in, once", created.node)
-        };
+        let admits =
+            if request.gateways { "any number of gateways".to_owned() } else { format!("node {}, once", created.node) };
         let unusual = created.http.as_ref().filter(|http| Some(*http) != http_beside(&created.address).as_ref());
         let flag = unusual.map(|http| format!(" --http {http}")).unwrap_or_default();
-        eprintln!("    lets {admits}: POLDER_JOIN_TOKEN=… polder join {}{flag}", created.address);
+        eprintln!("    Admits {admits}: POLDER_JOIN_TOKEN=… polder join {}{flag}", created.address);
         if created.http.is_some() {
             eprintln!("    It pins the CA and gets a node certificate, with access to all data: keep it secret.");
         } else if client.transport().tls.is_some() {
@@ -101,26 +98,25 @@ fn render(plan: &Plan) -> String {
     let mut lines: Vec<_> = plan.warnings.iter().map(|warning| format!("WARNING: {warning}")).collect();
     if plan.paused {
         lines.push(
-            "Placement is paused: no move begins, also none to repair or to drain, before `polder cluster resume`."
-                .to_owned(),
+            "Placement is paused: no replica is moved, repaired or drained until `polder cluster resume`.".to_owned(),
         );
     }
     lines.extend(plan.stuck.iter().map(explain));
     if !plan.stuck.is_empty() {
-        lines.push("If they are gone for good, `polder cluster recover` says what it takes to go on.".to_owned());
+        lines.push("If they are permanently lost, see `polder cluster recover`.".to_owned());
     }
     for (node, replicas) in &plan.silent {
-        lines.push(format!("n{node} is not heard: {replicas} replicas are there."));
+        lines.push(format!("n{node} is unreachable: it holds {replicas} replicas."));
     }
     for node in &plan.full {
         lines.push(format!("n{node} is given no replicas: its disk is full."));
     }
     for node in &plan.stalled {
-        lines.push(format!("n{node} is given no replicas: its disk stands still."));
+        lines.push(format!("n{node} is given no replicas: its disk is stalled."));
     }
     for (node, left) in &plan.draining {
         lines.push(match left {
-            0 => format!("n{node} is drained: it holds nothing and can be switched off."),
+            0 => format!("n{node} is drained: it holds no replicas and can be stopped."),
             left => format!("n{node} is being drained: {left} replicas are left."),
         });
     }
@@ -134,10 +130,10 @@ fn render(plan: &Plan) -> String {
         lines.push(format!("s{shard} is being merged into s{into}."));
     }
     for (namespace, (able, wanted)) in &plan.regional_shortages {
-        lines.push(format!("{able} nodes in the regions of namespace {namespace} can hold replicas, and it wants {wanted}: start or add one there."));
+        lines.push(format!("{able} nodes in the regions of namespace {namespace} can hold replicas, and it needs {wanted}: start or add one there."));
     }
     if let Some((able, wanted)) = plan.shortage {
-        lines.push(format!("{able} nodes can hold replicas, and shards want {wanted}: start or add one."));
+        lines.push(format!("{able} nodes can hold replicas, and shards need {wanted}: start or add one."));
     }
     lines.extend(plan.next.iter().map(|step| format!("next: {}", step.reason)));
     lines.extend(plan.later.iter().map(|step| format!("later: {}", step.reason)));
@@ -155,9 +151,7 @@ fn render(plan: &Plan) -> String {
 fn explain(stuck: &StuckShards) -> String {
     let (shards, missing) = (names('s', &stuck.shards), names('n', &stuck.missing));
     let some = if stuck.needed < stuck.missing.len() { format!("{} of ", stuck.needed) } else { String::new() };
-    format!(
-        "{shards} lost the majority: {missing} not heard. Start {some}{missing} again, with the data_dir as it was."
-    )
+    format!("{shards} lost the majority: {missing} unreachable. Start {some}{missing} again, with the same data_dir.")
 }
 
 /// `n1 n2 n5`.
@@ -179,20 +173,20 @@ mod tests {
                        "silent": {"6": 3, "8": 2}, "full": [1], "stalled": [2],
                        "next": [{"reason": "shard 8: node 4 is being drained; node 1 takes its replica", "order": {}}]}"#;
         let expected = "\
-Placement is paused: no move begins, also none to repair or to drain, before `polder cluster resume`.
-s2 s9 lost the majority: n6 n8 not heard. Start 1 of n6 n8 again, with the data_dir as it was.
-s3 lost the majority: n6 not heard. Start n6 again, with the data_dir as it was.
-If they are gone for good, `polder cluster recover` says what it takes to go on.
-n6 is not heard: 3 replicas are there.
-n8 is not heard: 2 replicas are there.
+Placement is paused: no replica is moved, repaired or drained until `polder cluster resume`.
+s2 s9 lost the majority: n6 n8 unreachable. Start 1 of n6 n8 again, with the same data_dir.
+s3 lost the majority: n6 unreachable. Start n6 again, with the same data_dir.
+If they are permanently lost, see `polder cluster recover`.
+n6 is unreachable: it holds 3 replicas.
+n8 is unreachable: it holds 2 replicas.
 n1 is given no replicas: its disk is full.
-n2 is given no replicas: its disk stands still.
+n2 is given no replicas: its disk is stalled.
 n4 is being drained: 2 replicas are left.
-n5 is drained: it holds nothing and can be switched off.
+n5 is drained: it holds no replicas and can be stopped.
 s7 moves to n1 n2.
 s3 is being split at slot 500.
 s5 is being merged into s4.
-2 nodes can hold replicas, and shards want 3: start or add one.
+2 nodes can hold replicas, and shards need 3: start or add one.
 next: shard 8: node 4 is being drained; node 1 takes its replica
 ";
         assert_eq!(plan(body), expected);

@@ -158,7 +158,7 @@ impl ConnectionSettings {
         };
         match token.as_deref().map(str::trim) {
             Some(token) if !token.bytes().all(|byte| byte.is_ascii_graphic()) => {
-                usage("the token has blanks or characters that no token has; copy it again")
+                usage("the token has spaces or invalid characters; copy it again")
             }
             token => Ok(token.map(|token| Credentials::Token(token.to_owned()))),
         }
@@ -215,7 +215,7 @@ pub fn diagnose(client: &Client, error: &ClientError) -> Option<String> {
     let (address, is_plain) = (client.address(), client.transport().tls.is_none());
     let (status, message) = match error {
         ClientError::Http(HttpError::Tls(error)) => {
-            return Some(format!("{address} cannot be asked: {error}\n    {}", tls_remedy(error.kind)));
+            return Some(format!("the request to {address} failed: {error}\n    {}", tls_remedy(error.kind)));
         }
         ClientError::Http(HttpError::Timeout) => return None,
         ClientError::Api(error) if matches!(error.code, ErrorCode::ForbiddenHost | ErrorCode::ForbiddenOrigin) => {

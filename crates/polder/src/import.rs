@@ -61,7 +61,7 @@ pub fn run(args: &ImportArgs) -> ExitCode {
             if report.is_complete() { ExitCode::SUCCESS } else { EXIT_INCOMPLETE.into() }
         }
         Err(Error::Interrupted) => {
-            failed("interrupted; the same command goes on where it ended");
+            failed("interrupted; the same command resumes the import");
             EXIT_INTERRUPTED.into()
         }
         Err(error @ (Error::NotEmpty(_) | Error::KeysThere | Error::NoCheckpoint(_) | Error::OtherImport { .. })) => {

@@ -26,7 +26,7 @@ pub fn run(args: &JoinArgs) -> ExitCode {
     let assumed = match own_address(&member) {
         Ok(own) => assumed(own),
         Err(error) => {
-            eprintln!("polder: there is no way to {member}: {error}");
+            eprintln!("polder: there is no route to {member}: {error}");
             return EXIT_FAILED.into();
         }
     };

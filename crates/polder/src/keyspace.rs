@@ -49,7 +49,7 @@ fn create(client: &Client, name: &str, keeps: &RetentionArgs) -> Result<String, 
         let mut others = map.nodes.values().filter_map(|node| client.at(&node.http).map().ok());
         Ok((serves(&map) && others.all(|theirs| serves(&theirs))).then_some(()))
     })?;
-    served.ok_or_else(|| Failure::failed(format!("not every node serves keyspace {name}; see `polder status`")))?;
+    served.ok_or_else(|| Failure::failed(format!("not every node serves namespace {name}; see `polder status`")))?;
     Ok(format!(
         "keyspace {name} is ready, and open to all until `auth enable`: etcdctl --user {name}/root:PASSWORD …\n"
     ))
@@ -66,7 +66,7 @@ fn render(map: &ClusterMap) -> String {
         let quota = told(record.retention.quota_bytes, |bytes| HumanBytes(bytes).to_string());
         let history = told(record.retention.history_ms, |ms| span(Duration::from_millis(ms)));
         let revisions = told(record.retention.revisions, |count| count.to_string());
-        let forming = if record.forming.is_some() { " (being formed)" } else { "" };
+        let forming = if record.forming.is_some() { " (being created)" } else { "" };
         rows.push(row([&name, &shard, &quota, &history, &revisions, &(names('n', &record.replicas) + forming)]));
     }
     align(&rows).join("\n") + "\n"

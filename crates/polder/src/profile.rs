@@ -177,7 +177,7 @@ impl Store {
 
     fn dir(&self, name: &str) -> Result<PathBuf, Failure> {
         if !is_name(name) {
-            return Err(Failure::usage(format!("{name:?} is no name for a profile: use letters, digits, - and _")));
+            return Err(Failure::usage(format!("{name:?} is not a valid profile name: use letters, digits, - and _")));
         }
         Ok(self.0.join("profiles").join(name))
     }

@@ -22,7 +22,7 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
     let refused = |refusal| Failure::usage(format!("this cannot be recovered, and nothing was changed: {refusal}"));
     let recovery = assess(&map, &survivors).map_err(refused)?;
     if recovery == Recovery::default() {
-        let instead = "their replicas are made anew by themselves, and `polder cluster forget` takes them out";
+        let instead = "their replicas are replaced automatically, and `polder node remove` removes the nodes";
         return Err(Failure::usage(format!("every shard has a majority without these nodes: {instead}")));
     }
     let command = Command::RemoveLostNodes {
@@ -51,7 +51,7 @@ fn survey(client: &Client, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap
         return Err(Failure::usage(format!("there is no node {stranger}")));
     }
     let runs = |node: u64| {
-        Failure::usage(format!("n{node} runs, and nothing was changed: only nodes that are gone for good can be lost"))
+        Failure::usage(format!("n{node} runs, and nothing was changed: name only nodes that are permanently lost"))
     };
     if let Some(node) = lost.iter().find(|node| client.at(&map.nodes[node].http).map().is_ok()) {
         return Err(runs(*node));
@@ -80,7 +80,7 @@ fn survey(client: &Client, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap
 }
 
 fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery) -> String {
-    let mut rows = vec![row([&"shard", &"namespace", &"slots", &"goes on"])];
+    let mut rows = vec![row([&"shard", &"namespace", &"slots", &"recovered"])];
     for (shard, record) in &map.shards {
         let fate = match recovery.heirs.get(shard) {
             Some((node, end)) => format!("from n{node}, whose log ends at entry {} of term {}", end.index, end.term),
@@ -97,9 +97,10 @@ fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery) -> String {
     }
     let (lost, table) = (names('n', lost), align(&rows).join("\n"));
     format!(
-        "Without {lost} these shards have no majority:\n\n{table}\n\n\
+        "Without {lost} these shards have no majority:\n\n\
+         {table}\n\n\
          Acknowledged writes that only {lost} had are lost, and writes that were never acknowledged may take effect.\n\
-         Revisions and fencing tokens may be given out a second time. An emptied keyspace has no users, and is open to all.\n\
+         Revisions and fencing tokens may be given out a second time. An emptied etcd namespace has no users, and is open to all.\n\
          {lost} must never start again with their data: together they would be a second cluster.\n\n"
     )
 }
@@ -120,7 +121,7 @@ fn inherit(client: &Client, map: &ClusterMap, recovery: &Recovery) -> Result<(),
             Ok(shards.is_empty().then_some(()))
         })?;
         led.ok_or_else(|| {
-            Failure::failed(format!("nobody leads {} yet; the same command goes on", names('s', shards)))
+            Failure::failed(format!("{} has no leader yet; run the same command again to continue", names('s', shards)))
         })?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! `polder restore`: runs a restore, shows its progress and its result, and passes Ctrl-C on to it.
+//! `polder backup restore`: runs a restore, shows its progress and its result, and passes Ctrl-C on to it.
 
 use crate::admin::{Failure, Output, call};
 use crate::cli::{EXIT_INTERRUPTED, RestoreArgs};
@@ -72,7 +72,7 @@ fn restore(args: &RestoreArgs, url: &str, client: &Client) -> Result<Output, Fai
 fn options(args: &RestoreArgs) -> Result<Options, Failure> {
     let mut random = [0; 8];
     if !platform::fill_secret(&mut random[..6]) {
-        return Err(Failure::failed("the system gives no random numbers".to_owned()));
+        return Err(Failure::failed("the system's random number generator failed".to_owned()));
     }
     let namespaces = args.namespaces.0.clone();
     let users = match () {

@@ -136,8 +136,8 @@ fn keep_files_free(config: &mut Config, open_max: u64) {
     let clients = wanted.min(room - room / ETCD_PART);
     if clients < wanted {
         config.warnings.push(format!(
-            "this process may open {open_max} files, which is too few for limits.max_clients = {wanted}: \
-             it is taken for {clients}; raise the limit (ulimit -Hn)"
+            "this process may open {open_max} files, which is too few for limits.max_clients = {wanted}: it is \
+             lowered to {clients}; raise the limit (ulimit -Hn)"
         ));
     }
     let http = (config.limits.max_http_clients as u64).min((room - clients) / HTTP_PART);

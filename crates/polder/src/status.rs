@@ -46,7 +46,7 @@ fn render(status: &Status) -> String {
         let state = match (n.state.as_str(), n.alive) {
             ("" | "alive", _) if n.id == status.node => "answers",
             ("", Some(true)) => "alive",
-            ("", Some(false)) => "silent",
+            ("", Some(false)) => "unreachable",
             ("", None) => "-",
             (state, _) => state,
         };
@@ -92,7 +92,9 @@ fn render(status: &Status) -> String {
     lines.extend(status.warnings.iter().chain(tls).map(|warning| format!("WARNING: {}", escape(warning))));
     if status.level < status.knows {
         let (level, knows) = (status.level, status.knows);
-        lines.push(format!("An upgrade is not finished (level {level} of {knows}): see `polder cluster upgrade`."));
+        lines.push(format!(
+            "An upgrade is not finished (cluster version {level} of {knows}): see `polder cluster upgrade`."
+        ));
     }
     lines.join("\n")
 }
@@ -105,7 +107,7 @@ fn summary(status: &Status) -> String {
         0 => "each with a leader".to_owned(),
         n => format!("{n} WITHOUT A LEADER"),
     };
-    let heard = if silent.is_empty() { String::new() } else { format!("; not heard from: {}", silent.join(", ")) };
+    let heard = if silent.is_empty() { String::new() } else { format!("; unreachable: {}", silent.join(", ")) };
     format!("{counted}, {led}{heard}")
 }
 
@@ -137,22 +139,22 @@ mod tests {
         let expected = "\
 Cluster dev, as n2 sees it (Polder 0.1.0)
 
-node  state    redis           cluster         http            zone  leads
-n1    silent   127.0.0.1:6379  127.0.0.1:7379  127.0.0.1:9379  -     -
-n2    answers  127.0.0.1:6380  127.0.0.1:7380  127.0.0.1:9380  b     1 of cluster, system
+node  state        redis           cluster         http            zone  leads
+n1    unreachable  127.0.0.1:6379  127.0.0.1:7379  127.0.0.1:9379  -     -
+n2    answers      127.0.0.1:6380  127.0.0.1:7380  127.0.0.1:9380  b     1 of cluster, system
 
 shard  namespace  leader  term  commit  applied  replicas
 s0     system     n2      3     8       7        n1 n2
 s2     cluster    n2      1     1       1        n1 n2
 s3     cluster    none    1     1       1        n1 n2
 
-3 shards in 2 namespaces, 1 WITHOUT A LEADER; not heard from: n1";
+3 shards in 2 namespaces, 1 WITHOUT A LEADER; unreachable: n1";
         let mut status = Status::parse(BODY).unwrap();
         assert_eq!(render(&status), expected);
         status.differences.push("s3: n1 differed".to_owned());
         assert_eq!(render(&status), format!("{expected}\nREPLICAS DIFFERED: s3: n1 differed"));
         (status.level, status.knows) = (1, 2);
-        let unfinished = "An upgrade is not finished (level 1 of 2): see `polder cluster upgrade`.";
+        let unfinished = "An upgrade is not finished (cluster version 1 of 2): see `polder cluster upgrade`.";
         assert!(render(&status).ends_with(unfinished));
     }
 
@@ -161,13 +163,13 @@ s3     cluster    none    1     1       1        n1 n2
         let body = r#"{"node": 1, "nodes": [{"id": 1, "state": "alive", "alive": true},
             {"id": 2, "state": "slow", "alive": true, "evidence": [
                 {"state": "slow", "why": "a round trip to it takes 80 ms (bound 50)", "by": [1, 3], "seconds": 75},
-                {"state": "draining", "why": "it is to hold nothing, and has 3 replicas (bound 0)"}]}]}"#;
+                {"state": "draining", "why": "it still holds 3 replicas (bound 0)"}]}]}"#;
         let shown = render(&Status::parse(body).unwrap());
         for line in [
             "n1    answers ",
             "n2    slow ",
             "n2 is slow: a round trip to it takes 80 ms (bound 50), by n1 n3 for 1m 15s",
-            "n2 is draining: it is to hold nothing, and has 3 replicas (bound 0), by the cluster map",
+            "n2 is draining: it still holds 3 replicas (bound 0), by the cluster map",
         ] {
             assert!(shown.lines().any(|shown| shown.starts_with(line)), "{line}\nis not in\n{shown}");
         }

@@ -86,7 +86,7 @@ fn finish(client: &Client) -> Result<Output, Failure> {
     if level <= before.level {
         return Ok(reached(
             before.level,
-            format!("The cluster is at level {} already: nothing is left to do.\n", before.level),
+            format!("The cluster is at version {} already: nothing is left to do.\n", before.level),
         ));
     }
     submit(client, &Command::RaiseVersion { version: level.0 })?;
@@ -94,11 +94,11 @@ fn finish(client: &Client) -> Result<Output, Failure> {
     loop {
         let now = map(client)?;
         if now.level >= level {
-            return Ok(reached(level, format!("The cluster is at level {level}{}\n", gains(before.level, level))));
+            return Ok(reached(level, format!("The cluster is at version {level}{}\n", gains(before.level, level))));
         }
         if Instant::now() > end {
-            let why = waits(&now).unwrap_or_else(|| "somebody withdrew the order".to_owned());
-            return Err(Failure::failed(format!("the cluster is still at level {}: {why}", now.level)));
+            let why = waits(&now).unwrap_or_else(|| "the request to raise it was cancelled".to_owned());
+            return Err(Failure::failed(format!("the cluster is still at version {}: {why}", now.level)));
         }
         thread::sleep(LOOK_PAUSE);
     }
@@ -108,7 +108,7 @@ fn finish(client: &Client) -> Result<Output, Failure> {
 pub fn level_for_all(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Result<Level, String> {
     if let Some(id) = map.stateful_nodes().find(|id| !found.contains_key(id)) {
         return Err(format!(
-            "n{id} does not answer, and nothing was changed\n    start it, or take it out with `polder cluster forget {id}`"
+            "n{id} does not answer, and nothing was changed\n    start it, or remove it with `polder node remove {id}`"
         ));
     }
     let programs = || found.values().map(|node| &node.program);
@@ -161,7 +161,7 @@ fn judge(map: &ClusterMap, id: u64, status: &Status, reached: &BTreeMap<u32, u64
 }
 
 fn named(program: &Program) -> String {
-    format!("Polder {} (level {})", program.version, program.knows)
+    format!("Polder {} (cluster version {})", program.version, program.knows)
 }
 
 /// `: what a higher level enables`, as far as this program knows.
@@ -174,12 +174,12 @@ fn gains(from: Level, to: Level) -> String {
 fn waits(map: &ClusterMap) -> Option<String> {
     let rise = map.rise.as_ref()?;
     let missing: Vec<u64> = map.nodes.keys().filter(|id| !rise.promised.contains(id)).copied().collect();
-    Some(format!("level {} waits until {} promised to know it", rise.to, names('n', &missing)))
+    Some(format!("cluster version {} awaits an acknowledgement from {}", rise.to, names('n', &missing)))
 }
 
 fn render(look: &Look, advice: &Advice, newest: &Program) -> String {
     let Look { map, found } = look;
-    let mut nodes = vec![row([&"node", &"version", &"knows", &"leads", &"state"])];
+    let mut nodes = vec![row([&"node", &"release", &"supports", &"leads", &"state"])];
     for id in map.nodes.keys() {
         let name = format!("n{id}");
         let Some(node) = found.get(id) else {
@@ -188,23 +188,23 @@ fn render(look: &Look, advice: &Advice, newest: &Program) -> String {
         };
         let state = match node {
             Found { ready: false, .. } => "not ready",
-            Found { behind, .. } if !behind.is_empty() => "catches up",
+            Found { behind, .. } if !behind.is_empty() => "catching up",
             Found { .. } => "ready",
         };
         let Program { version, knows } = &node.program;
-        nodes.push(row([&name, version, &format!("level {knows}"), &node.leads.len(), &state]));
+        nodes.push(row([&name, version, &format!("version {knows}"), &node.leads.len(), &state]));
     }
     let mut lines = align(&nodes);
     lines.push(String::new());
     if !advice.obstacles.is_empty() {
-        lines.push(format!("Restart no node now: {}.", advice.obstacles.join("; ")));
+        lines.push(format!("Do not restart any node now: {}.", advice.obstacles.join("; ")));
     }
     lines.extend(waits(map).map(|why| format!("The upgrade is being finished: {why}.")));
     if let Some((next, later)) = advice.outdated.split_first() {
         let when = if advice.obstacles.is_empty() { "Restart" } else { "Then restart" };
         lines.push(format!("{when} n{next} with {}.", named(newest)));
         if !advice.interrupted.is_empty() {
-            lines.push(format!("Meanwhile nobody serves {}.", names('s', &advice.interrupted)));
+            lines.push(format!("Unavailable during the restart: {}.", names('s', &advice.interrupted)));
         }
         if !later.is_empty() {
             lines.push(format!("After it: {}.", names('n', later)));
@@ -214,15 +214,15 @@ fn render(look: &Look, advice: &Advice, newest: &Program) -> String {
     {
         let all = format!("Every node runs {}", named(newest));
         if level > map.level {
-            lines.push(format!("{all}, and the cluster is at level {}.", map.level));
+            lines.push(format!("{all}, and the cluster is at version {}.", map.level));
             lines
                 .push("Until the upgrade is finished, each node can go back to the version that it ran before.".into());
             lines.push(format!(
-                "`polder cluster upgrade --finish` raises the level to {level}{}",
+                "`polder cluster upgrade --finish` raises the cluster version to {level}{}",
                 gains(map.level, level)
             ));
         } else {
-            lines.push(format!("{all}, and the cluster is at level {}: nothing is left to do.", map.level));
+            lines.push(format!("{all}, and the cluster is at version {}: nothing is left to do.", map.level));
         }
     }
     lines.join("\n") + "\n"
@@ -287,24 +287,24 @@ mod tests {
     #[test]
     fn an_upgrade_from_beginning_to_end() {
         let begun = "\
-node  version  knows    leads  state
-n1    0.1.0    level 1  0      ready
-n2    0.1.0    level 1  1      ready
-n3    0.2.0    level 2  0      ready
+node  release  supports   leads  state
+n1    0.1.0    version 1  0      ready
+n2    0.1.0    version 1  1      ready
+n3    0.2.0    version 2  0      ready
 
-Restart n1 with Polder 0.2.0 (level 2).
+Restart n1 with Polder 0.2.0 (cluster version 2).
 After it: n2.
 ";
         assert_eq!(told(&look(1, [1, 1, 2]), 2), begun);
         let upgraded = told(&look(1, [2, 2, 2]), 2);
         let end = "\
-Every node runs Polder 0.2.0 (level 2), and the cluster is at level 1.
+Every node runs Polder 0.2.0 (cluster version 2), and the cluster is at version 1.
 Until the upgrade is finished, each node can go back to the version that it ran before.
-`polder cluster upgrade --finish` raises the level to 2: the replicas of each shard are compared in the background.
+`polder cluster upgrade --finish` raises the cluster version to 2: the replicas of each shard are compared in the background.
 ";
         assert!(upgraded.ends_with(end), "{upgraded}");
         let finished = told(&look(2, [2, 2, 2]), 2);
-        assert!(finished.ends_with("and the cluster is at level 2: nothing is left to do.\n"), "{finished}");
+        assert!(finished.ends_with("and the cluster is at version 2: nothing is left to do.\n"), "{finished}");
     }
 
     #[test]
@@ -312,8 +312,7 @@ Until the upgrade is finished, each node can go back to the version that it ran 
         let mut away = look(1, [1, 1, 2]);
         let third = away.found.remove(&3).unwrap();
         let said = told(&away, 2);
-        let expected =
-            "Restart no node now: n3 does not answer.\nThen restart n1 with Polder 0.2.0 (level 2).\nAfter it: n2.\n";
+        let expected = "Do not restart any node now: n3 does not answer.\nThen restart n1 with Polder 0.2.0 (cluster version 2).\nAfter it: n2.\n";
         assert!(said.ends_with(expected), "{said}");
         let reached = BTreeMap::from([(0, 8)]);
         let status = Status::parse(r#"{"shards":[{"id":0,"applied":7}]}"#).unwrap();
@@ -321,7 +320,7 @@ Until the upgrade is finished, each node can go back to the version that it ran 
         assert!(level_for_all(&away.map, &away.found).unwrap_err().starts_with("n3 does not answer"));
         away.found.insert(3, third);
         let why = level_for_all(&away.map, &away.found).unwrap_err();
-        assert!(why.starts_with("n1 still runs Polder 0.1.0 (level 1)"), "{why}");
+        assert!(why.starts_with("n1 still runs Polder 0.1.0 (cluster version 1)"), "{why}");
         assert_eq!(level_for_all(&away.map, &look(1, [2, 2, 2]).found), Ok(Level(2)));
     }
 
@@ -332,7 +331,7 @@ Until the upgrade is finished, each node can go back to the version that it ran 
             String::from_utf8_lossy(&rising.map.to_json()).replacen('{', r#"{"rise":{"to":2,"promised":[1,3]},"#, 1);
         rising.map = ClusterMap::from_json(json.as_bytes()).unwrap();
         let said = told(&rising, 2);
-        let expected = "\n\nThe upgrade is being finished: level 2 waits until n2 promised to know it.\n";
+        let expected = "\n\nThe upgrade is being finished: cluster version 2 awaits an acknowledgement from n2.\n";
         assert!(said.ends_with(expected), "{said}");
     }
 }

@@ -51,7 +51,7 @@ impl Http {
         let request = request.body(body).map_err(|_| transient("the URL or the token is malformed"))?;
         let status = match self.0.run(request) {
             Ok(response) => response.status(),
-            Err(ureq::Error::Timeout(_)) => return Err(transient("no answer in time")),
+            Err(ureq::Error::Timeout(_)) => return Err(transient("the request timed out")),
             Err(ureq::Error::HostNotFound) => return Err(transient("the host name does not resolve")),
             Err(ureq::Error::Protocol(_)) => return Err(transient("the server does not speak HTTP")),
             Err(ureq::Error::Io(error)) => return Err(transient(&error.to_string())),

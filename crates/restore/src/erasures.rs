@@ -136,7 +136,7 @@ fn with_scratch<T>(work: impl FnOnce(&Store) -> Result<T, Error>) -> Result<T, E
     let folder = tempfile::Builder::new().prefix("polder-restore-").tempdir();
     let (folder, mut secret) = (folder.map_err(|error| EngineError::Io(error.to_string()))?, [0; 32]);
     if !platform::fill_secret(&mut secret) {
-        return Err(Error::Failed("the system gives no random numbers".to_owned()));
+        return Err(Error::Failed("the system's random number generator failed".to_owned()));
     }
     let key = Arc::new(ThrowawayKey::new(secret));
     let engine = TableEngine::open(&folder.path().join("engine"), &TableOptions::default(), key)?;

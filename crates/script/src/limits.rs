@@ -42,8 +42,8 @@ pub enum Ended {
 impl fmt::Display for Ended {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Ended::Time => "ERR the script ran for longer than a script may and was ended; nothing was written",
-            Ended::Memory => "ERR the script took more memory than a script may and was ended; nothing was written",
+            Ended::Time => "ERR the script exceeded its time limit and was stopped; nothing was written",
+            Ended::Memory => "ERR the script exceeded its memory limit and was stopped; nothing was written",
         })
     }
 }

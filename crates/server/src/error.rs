@@ -68,7 +68,7 @@ pub enum StartError {
     },
     /// Nodes of the cluster write and say what this version does not understand.
     #[error(
-        "the cluster is at level {level}, and this version knows levels up to {knows}\n    start the version that its other nodes run"
+        "the cluster is at version {level}, and this release supports cluster versions up to {knows}\n    start the release that its other nodes run"
     )]
     Outdated {
         /// The level of the cluster.
@@ -98,7 +98,7 @@ pub enum StartError {
         remedy: &'static str,
     },
     /// It was removed.
-    #[error("the cluster has forgotten this node\n    give it an empty data_dir to let it join again")]
+    #[error("this node was removed from the cluster\n    give it an empty data_dir to let it join again")]
     Forgotten,
     /// Other nodes do not let it take part. They say why, and what to do.
     #[error("the cluster refuses this node: {0}")]
@@ -125,7 +125,7 @@ pub enum StartError {
         remedy: &'static str,
     },
     /// A signal ended the process before it took part.
-    #[error("stopped before the node took part in the cluster")]
+    #[error("stopped before the node joined the cluster")]
     Stopped,
     /// The configuration of consensus contradicts itself.
     #[error("{0}")]

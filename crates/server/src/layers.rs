@@ -83,7 +83,7 @@ impl Layers {
         }
         match map.namespace(name) {
             Some((_, record)) if record.layout != Layout::Coordination => {
-                return Err(failed("it exists, and its layout is not `coordination`"));
+                return Err(failed("it exists, and its layout is not etcd (`coordination`)"));
             }
             Some(_) => {}
             None => match namespaces::create(&self.node, request(name)).await {

@@ -207,7 +207,7 @@ impl Upkeep {
 impl fmt::Display for Upkeep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.begins != Level::LATEST {
-            writeln!(f, "the founders know levels up to {}", self.begins)?;
+            writeln!(f, "the initial members support cluster versions up to {}", self.begins)?;
         }
         self.chores.iter().try_for_each(|chore| writeln!(f, "  {:>8.3} s  {}", chore.at.as_secs_f64(), chore.work))
     }
@@ -218,7 +218,7 @@ impl fmt::Display for Work {
         match self {
             Work::Backup => write!(f, "an archivist starts"),
             Work::Join(node) => write!(f, "{node} joins"),
-            Work::Leave(node) => write!(f, "{node} is drained and forgotten"),
+            Work::Leave(node) => write!(f, "{node} is drained and removed"),
             Work::Restore => write!(f, "namespaces are restored"),
             Work::Audit => write!(f, "an auditor starts"),
             Work::Policies => write!(f, "storage quotas and privacy rules are set and removed"),

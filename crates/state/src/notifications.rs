@@ -123,7 +123,7 @@ impl Notified {
                 b'A' => ALL,
                 b'K' => BY_KEY,
                 b'E' => BY_EVENT,
-                b'm' => return Err("Polder does not tell of keys that a read did not find (class m)."),
+                b'm' => return Err("Polder does not support key-miss notifications (class m)."),
                 _ => match LETTERS.iter().find(|(l, _)| *l == letter) {
                     Some((_, bit)) => *bit,
                     None => return Err("Invalid event class character. Use 'Ag$lshzxeKEtdn'."),

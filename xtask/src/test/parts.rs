@@ -150,6 +150,7 @@ pub const PARTS: &[Part] = &[
     gate("eviction", Py("eviction"), &[Binary], "a full cache whose leader is killed"),
     gate("splits", Py("splits quick"), &[PythonClients, Binary], "splits and merges under load, then kill -9 of all nodes"),
     gate("pubsub", Py("pubsub quick"), &[PythonClients, Binary], "channels across nodes, a subscriber that does not read"),
+    gate("command-line", Cases("test_command_line.py"), &[Redis, Binary], "new and earlier names, printed hints, omitted options"),
     gate("manual", Cases("test_manual.py"), &[MdBook, Redis, Etcd, Curl, Dig, Binary], "the book builds, its links and examples work, its reference is current"),
     gate("etcd-answers", Py("etcd_answers"), &[Etcd, EtcdClients, Binary], "answers of 70 MB on small nodes, beside etcd").alone(),
     gate("memory", Py("memory"), &[Etcd, Binary], "large requests and replies on a small budget; long reads").alone(),

@@ -13,12 +13,12 @@ const TEST_FAILURES: &[&str] = &["---- ", "error: test failed"];
 /// Options of `polder sim`. The fixed seeds are Rust tests.
 const FRESH_SEEDS: &[&str] = &[
     "--twice --seeds 50",
-    "--seconds 240",
-    "--layer sessions --seconds 30",
-    "--layer registry --seconds 60",
-    "--layer idempotency --seconds 15",
-    "--layer metering --seconds 15",
-    "--layer erasure --seconds 15",
+    "--duration 240",
+    "--layer sessions --duration 30",
+    "--layer registry --duration 60",
+    "--layer idempotency --duration 15",
+    "--layer metering --duration 15",
+    "--layer erasure --duration 15",
     "--speed",
 ];
 

@@ -34,10 +34,10 @@ pub struct Response {
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// The response was not complete within the timeout.
-    #[error("no answer in time")]
+    #[error("the request timed out")]
     Timeout,
     /// The server speaks another protocol.
-    #[error("what listens there does not speak HTTP")]
+    #[error("the server does not speak HTTP")]
     NotHttp,
     /// The TLS handshake failed.
     #[error(transparent)]

@@ -407,7 +407,7 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .errors(&[409, 500]),
     Spec::new(Operation::GetFindings, "GET", "/doctor", 200)
         .access(VIEW)
-        .summary("What this node finds unsafe or unwise, in itself and in the cluster.")
+        .summary("Security and reliability findings about this node and the cluster.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Findings>)),
     Spec::new(Operation::StartCheck, "POST", "/cluster/check", 202)
         .access(OPERATE)

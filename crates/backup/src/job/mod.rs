@@ -345,7 +345,7 @@ impl Job {
         let is_incomplete = !self.missing.is_empty() && cx.now.since(self.complete_at) >= INCOMPLETE_GRACE;
         let incomplete = is_incomplete.then(|| {
             format!(
-                "these namespaces have a shard that is unavailable or too slow for a cut: {}",
+                "no new restore point could be taken for these namespaces, because a shard has no leader or responds too slowly: {}",
                 self.missing.join(", ")
             )
         });

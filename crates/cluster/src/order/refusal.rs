@@ -18,7 +18,7 @@ pub enum Refusal {
     #[error("there is no shard {0}")]
     NoShard(u32),
     /// The record changed since the order was made.
-    #[error("shard {shard} was placed again meanwhile: its epoch is {epoch}")]
+    #[error("the placement of shard {shard} has changed: its epoch is {epoch}")]
     Outdated {
         /// The shard.
         shard: u32,
@@ -26,7 +26,7 @@ pub enum Refusal {
         epoch: u64,
     },
     /// A shard needs replicas, each on a node of its own.
-    #[error("replicas need different nodes, and at least one")]
+    #[error("a shard needs at least one replica, each on a different node")]
     NotDistinct,
     /// A backup cannot be started, for this reason.
     #[error("{0}")]
@@ -68,7 +68,9 @@ pub enum Refusal {
     #[error("there is a namespace {0:?} already")]
     NamespaceExists(String),
     /// A restore is writing to it.
-    #[error("restore {restore} is writing to namespace {namespace:?}; `polder restore --cancel {restore}` ends it")]
+    #[error(
+        "restore {restore} is writing to namespace {namespace:?}; `polder backup restore --cancel {restore}` ends it"
+    )]
     Restoring {
         /// The namespace.
         namespace: String,
@@ -131,7 +133,7 @@ pub enum Refusal {
         replicas: usize,
     },
     /// Without it their keys would be gone.
-    #[error("node {node} has the only replica of {}, which would be gone with it; drain it while it runs", names(.shards))]
+    #[error("node {node} has the only replica of {}, which would be lost; drain it while it runs", names(.shards))]
     HoldsOnly {
         /// The node.
         node: u64,
@@ -139,7 +141,7 @@ pub enum Refusal {
         shards: Vec<u32>,
     },
     /// It may have to help.
-    #[error("node {0} holds nothing, but may be needed until the shards that move have arrived; try again then")]
+    #[error("node {0} holds no replicas, but may be needed until the current moves finish; try again then")]
     MayBeNeeded(u64),
     /// Nobody comes in without one.
     #[error("node {0} is new, and needs a token to join: `polder cluster token --node {0}` makes one")]
@@ -149,48 +151,48 @@ pub enum Refusal {
     TokenUnknown(u64),
     /// It lets one node in.
     #[error(
-        "this token has let node {0} in already, and is good for one data_dir: if node {0} lost its data, start it without a token; a new node \
-         needs another one, which `polder cluster token` makes"
+        "this token has already admitted node {0}, and is valid for one data_dir: if node {0} lost its data, start \
+         it without a token; a new node needs another one, which `polder cluster token` makes"
     )]
     TokenUsed(u64),
     /// A token gets certificates for one key.
     #[error(
-        "this token for node {0} already got a certificate for another key; if that was no earlier attempt of yours, somebody \
-         else has it. `polder cluster token --node {0}` makes a new one"
+        "this token for node {0} already got a certificate for another key; unless that was your own earlier \
+         attempt, the token has leaked. `polder cluster token --node {0}` makes a new one"
     )]
     TokenCertified(u64),
     /// Nobody came in time.
     #[error("this token for node {0} has expired; `polder cluster token` makes a new one")]
     TokenExpired(u64),
     /// Each number is one node's.
-    #[error("node {0} is there, or is on its way with another token; a new node needs another number")]
+    #[error("node {0} exists, or is joining with another token; a new node needs another ID")]
     NumberTaken(u64),
     /// Somebody made it by hand.
-    #[error("a token is known by its SHA-256, in 64 hexadecimal digits")]
+    #[error("a token is identified by its SHA-256, in 64 hexadecimal digits")]
     NoDigest,
     /// There is a limit.
-    #[error("{NODES_MAX} tokens are waiting for their nodes; more are possible when one was used or has expired")]
+    #[error("{NODES_MAX} join tokens are unused, which is the limit; wait until one is used or expires")]
     TooManyTokens,
     /// More would not bear more failures, only cost more.
-    #[error("{0} replicas are not possible: from 1 to {REPLICAS_MAX}")]
+    #[error("the replication factor must be from 1 to {REPLICAS_MAX}, not {0}")]
     Replicas(u8),
     /// Everything that is wrong with it.
-    #[error("this policy cannot be followed: {}", .0.join("; "))]
+    #[error("invalid scaling policy: {}", .0.join("; "))]
     Policy(Vec<String>),
     /// A node of an earlier version would not know what it means.
-    #[error("{} from level {} of the cluster on; `polder cluster upgrade` says how it gets there", .0.enables(), *.0 as u32)]
+    #[error("{} only from cluster version {}; see `polder cluster upgrade`", .0.enables(), *.0 as u32)]
     NotYet(Feature),
     /// Whoever writes the map has to know what it says.
-    #[error("the leader of the system shard knows levels up to {latest}, not {0}", latest = Level::LATEST)]
+    #[error("the leader of the system shard supports cluster versions up to {latest}, not {0}", latest = Level::LATEST)]
     UnknownLevel(Level),
     /// There is a limit.
     #[error("a cluster has {NODES_MAX} nodes at most")]
     TooManyNodes,
     /// It has no slots that could go elsewhere.
-    #[error("shard {0} belongs to no namespace that is spread over shards")]
+    #[error("shard {0} does not belong to a sharded namespace")]
     NotSharded(u32),
     /// One thing after the other.
-    #[error("shard {0} is being formed, split or merged")]
+    #[error("shard {0} is being created, split or merged")]
     Splitting(u32),
     /// Both shards need a slot.
     #[error("shard {shard} holds the slots {} to {}, and can be split from {} on", .slots.start, .slots.end, .slots.start + 1)]
@@ -204,25 +206,25 @@ pub enum Refusal {
     #[error("a namespace has {SHARDS_MAX} shards at most")]
     TooManyShards,
     /// Nobody could tell whether it founds the new shard for the first time.
-    #[error("node {0} was not heard since the cluster was founded; try again when it runs")]
+    #[error("node {0} has been unreachable since the cluster was bootstrapped; try again when it runs")]
     Unaware(u64),
     /// A shard is merged into the one with the slots before its own.
-    #[error("shard {0} holds the first slots; merge the one behind it into it instead")]
+    #[error("shard {0} holds the first slots; merge the next shard into it instead")]
     NoNeighbour(u32),
     /// There is no such keyspace.
-    #[error("there is no keyspace {0:?}")]
+    #[error("there is no etcd namespace {0:?}")]
     NoKeyspace(String),
     /// Each name is one keyspace's.
-    #[error("there is a keyspace {0:?} already")]
+    #[error("there is an etcd namespace {0:?} already")]
     KeyspaceExists(String),
     /// It stands in headers, tokens and names of users.
-    #[error("{0:?} cannot name a keyspace: write 1 to {NAME_BYTES_MAX} lower-case letters, digits, - and _")]
+    #[error("{0:?} cannot name a namespace: write 1 to {NAME_BYTES_MAX} lower-case letters, digits, - and _")]
     KeyspaceName(String),
     /// Clients that name none use it.
-    #[error("the default keyspace cannot be deleted")]
+    #[error("the default etcd namespace cannot be deleted")]
     DefaultKeyspace,
     /// There is a limit.
-    #[error("a cluster has {KEYSPACES_MAX} keyspaces at most")]
+    #[error("a cluster has {KEYSPACES_MAX} etcd namespaces at most")]
     TooManyKeyspaces,
     /// The replicas would have nowhere to go.
     #[error(

@@ -85,7 +85,7 @@ fn a_policy_is_kept_if_it_can_be_followed() {
     assert_eq!((scaled.scaling, scaled.version), (policy, 2));
     assert_eq!(ClusterMap::from_json(&scaled.to_json()).unwrap(), scaled);
     let refused = map.after(&Order::Scale { policy: Some(Policy { nodes_max: 2, ..Policy::default() }) });
-    let expected = "this policy cannot be followed: nodes_min = 3 is above nodes_max = 2; nodes_max = 2, and there are \
+    let expected = "invalid scaling policy: nodes_min = 3 is above nodes_max = 2; nodes_max = 2, and there are \
                     shards of 3 replicas";
     assert_eq!(refused.unwrap_err().to_string(), expected);
     assert_eq!(scaled.after(&Order::Scale { policy: None }).unwrap().unwrap().scaling, None);

@@ -50,10 +50,8 @@ impl Planner<'_> {
         };
         let cold = shards.iter().zip(&shards[1..]).filter(|(left, right)| is_cold(left) && is_cold(right));
         let ((into, _), (shard, _)) = cold.min_by_key(|((_, left), (_, right))| right.slots.end - left.slots.start)?;
-        let reason = format!(
-            "shard {}: it and its neighbour hold and are asked little; shard {} takes its slots",
-            shard.0, into.0
-        );
+        let reason =
+            format!("shard {}: it and its neighbour are small and idle; shard {} takes its slots", shard.0, into.0);
         Some(Step { order: Order::Merge { shard: shard.0 }, reason })
     }
 }

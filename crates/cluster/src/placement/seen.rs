@@ -34,7 +34,7 @@ impl fmt::Display for Disk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Disk::Full => "is full",
-            Disk::Stalled => "stands still",
+            Disk::Stalled => "is stalled",
         })
     }
 }
@@ -63,7 +63,7 @@ pub struct Seen<'a> {
 }
 
 impl Seen<'_> {
-    /// Whether a node confirms no entry at the moment: it is silent, or its disk stands still.
+    /// Whether a node confirms no entry at the moment: it is silent, or its disk is stalled.
     pub(super) fn is_away(&self, node: u64) -> bool {
         self.silent.contains_key(&node) || self.disks.get(&node) == Some(&Disk::Stalled)
     }

@@ -52,7 +52,7 @@ impl Load {
             (above, at, format!("it holds {} MiB, more than {}", size.amount >> 20, rules.split_above >> 20))
         });
         let rate = rate.excess(rules.split_above_rate).map(|(above, at)| {
-            (above, at, format!("it answers {} requests a second, more than {}", rate.amount, rules.split_above_rate))
+            (above, at, format!("it serves {} requests a second, more than {}", rate.amount, rules.split_above_rate))
         });
         size.into_iter().chain(rate).max_by_key(|(above, ..)| *above)
     }

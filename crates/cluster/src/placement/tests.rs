@@ -201,7 +201,7 @@ fn a_node_whose_disk_takes_nothing_is_given_nothing() {
 fn what_a_dead_node_held_does_not_wait_for_a_disk() {
     let map = moving(map(&["", "", "", "", ""]), [(2, [1, 2, 4])]);
     let rules = Rules { moves_max: 0, ..Rules::default() };
-    for (disk, said) in [(Disk::Full, "is full"), (Disk::Stalled, "stands still")] {
+    for (disk, said) in [(Disk::Full, "is full"), (Disk::Stalled, "is stalled")] {
         assert_eq!(plan(&map, &troubled(&[], 4, disk), &rules), [], "what is evened out does");
         let order = Order::Place { shard: 2, replicas: vec![1, 2, 5], epoch: 2 };
         let reason = format!("shard 2: the disk of node 4 {said}; node 5 takes the replica instead");
@@ -384,7 +384,7 @@ fn the_shard_that_is_farthest_above_a_limit_is_split_first() {
         let steps = plan(map, Seen { loads: &loads, ..Seen::from(&nobody) }, &rules);
         steps.into_iter().next().map(|step| step.reason)
     };
-    let hot = "shard 3: it answers 50000 requests a second, more than 10000; a new one takes its slots from 1031 on";
+    let hot = "shard 3: it serves 50000 requests a second, more than 10000; a new one takes its slots from 1031 on";
     assert_eq!(next(&map, 1 << 30, 10_000).as_deref(), Some(hot));
     let large = "shard 2: it holds 3072 MiB, more than 1024; a new one takes its slots from 7 on";
     assert_eq!(next(&map, 1 << 30, 0).as_deref(), Some(large));

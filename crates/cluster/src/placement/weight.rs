@@ -44,7 +44,7 @@ impl Weight {
 
     fn told(self, amount: u64) -> String {
         match self {
-            Weight::Requests => format!("answers {amount} requests a second"),
+            Weight::Requests => format!("serves {amount} requests a second"),
             Weight::Bytes => format!("holds {} MiB", amount >> 20),
         }
     }

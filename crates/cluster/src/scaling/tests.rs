@@ -119,7 +119,7 @@ fn several_come_at_once_and_one_leaves_after_a_cool_down() {
     assert_eq!(calm.reason, "4 nodes have been enough for 600 s");
     assert_eq!(decide(4, 1.0, 20).nodes, 4, "one at a time");
     assert_eq!(decide(4, 1.0, 30).remove, Some(4));
-    assert_eq!(decide(3, 0.0, 99).reason, "3 nodes are enough, and the least");
+    assert_eq!(decide(3, 0.0, 99).reason, "3 nodes are enough, and the minimum");
 }
 
 #[test]
@@ -137,15 +137,15 @@ fn nobody_leaves_while_something_is_in_doubt() {
     let silent = reason(|fleet| {
         fleet.nodes.insert(2, None);
     });
-    assert_eq!(silent, "node 2 does not tell its load: nobody leaves");
+    assert_eq!(silent, "node 2 reports no load, so no node is removed");
     let leaving = reason(|fleet| {
         fleet.draining.insert(6, None);
     });
     assert_eq!(leaving, "5 nodes are enough; node 6 is leaving");
-    assert_eq!(reason(|fleet| fleet.replicas = 5), "5 nodes are enough, and the least");
+    assert_eq!(reason(|fleet| fleet.replicas = 5), "5 nodes are enough, and the minimum");
     assert_eq!(reason(|fleet| fleet.spare = None), "5 nodes are enough; each is needed in its zone or region");
     let full = reason(|fleet| fleet.nodes.values_mut().flatten().for_each(|load| load.disk_used = 700_000));
-    assert_eq!(full, "5 nodes are needed; with one less: disk at 88 % of each node, the limit is 72 %");
+    assert_eq!(full, "5 nodes are needed; with one fewer: disk at 88 % of each node, the limit is 72 %");
 }
 
 #[test]
@@ -155,8 +155,11 @@ fn a_dead_node_is_replaced_and_then_leaves() {
         let fleet = Fleet { dead: [9].into(), ..fleet(living, &cpu(0.5), 3) };
         decide(&policy, &mut history, &fleet, MINUTE * minute)
     };
-    assert_eq!(decide(2, 0), Decision { nodes: 3, remove: None, reason: "3 nodes are the least".into() });
-    assert_eq!(decide(3, 1).reason, "3 nodes would do; node 9, which is dead, leaves if they do for 600 s more");
+    assert_eq!(decide(2, 0), Decision { nodes: 3, remove: None, reason: "3 nodes are the minimum".into() });
+    assert_eq!(
+        decide(3, 1).reason,
+        "3 nodes would suffice; node 9, which is dead, leaves if that holds for 600 s more"
+    );
     let gone = decide(3, 11);
     assert_eq!((gone.nodes, gone.remove), (3, Some(9)));
 }
@@ -183,7 +186,7 @@ fn everything_wrong_is_said_at_once() {
     assert_eq!((policy.nodes_max, policy.requests_per_second, policy.nodes_min), (5, 100, 3));
     let errors = Policy::read(r#"{"nodes_min": 7, "nodes_max": 4, "cpu_percent": 101, "cpu": 5}"#).unwrap_err();
     let expected =
-        ["cpu is no setting of a policy", "nodes_min = 7 is above nodes_max = 4", "cpu_percent = 101 is above 100"];
+        ["cpu is not a policy setting", "nodes_min = 7 is above nodes_max = 4", "cpu_percent = 101 is above 100"];
     assert_eq!(errors, expected);
     assert_eq!(Policy::read("[").unwrap_err().len(), 1);
     let idle = Policy { cpu_percent: 0, nodes_max: 4, ..by_cpu() };

@@ -17,7 +17,7 @@ const TONES = { running: "info", done: "good", failed: "bad" };
 export const page = {
   path: "backups",
   title: "Backups",
-  about: 'Running and recent backup jobs. To restore one, run "polder restore".',
+  about: 'Running and recent backup jobs. To restore one, run "polder backup restore".',
   group: "Operations",
   icon: "M3 5h18v4H3zM5 9v10h14V9M10 13h4",
   right: "view",

@@ -64,7 +64,7 @@ fn best_informed(
         ready.map(|(ordinal, _)| Client::new(&release.http_address(*ordinal)).with_transport(transport.clone()));
     let ask = |client: Client| match client.map() {
         Ok(map) => Ok((map.version, client)),
-        Err(error) => Err(format!("{} cannot be asked: {error}", client.address())),
+        Err(error) => Err(format!("the request to {} failed: {error}", client.address())),
     };
     let answers: Vec<_> = std::thread::scope(|scope| {
         let threads: Vec<_> = clients.map(|client| scope.spawn(move || ask(client))).collect();

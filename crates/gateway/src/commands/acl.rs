@@ -160,7 +160,7 @@ fn password(command: &Command, cx: Context<'_>) -> Reply {
     let digits = (bits as usize).div_ceil(4);
     let mut bytes = vec![0; digits.div_ceil(2)];
     if !cx.gateway.process.secret.is_some_and(|fill| fill(&mut bytes)) {
-        return Reply::error("ERR this machine gives no random numbers that nobody can guess");
+        return Reply::error("ERR the system's random number generator failed");
     }
     let mut hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     hex.truncate(digits);

@@ -45,7 +45,7 @@ fn histogram(names: &[Bytes], cx: Context<'_>) -> Reply {
         [] => specs().iter().collect(),
         // Bounds the reply: a histogram is hundreds of times larger than the name that asks for it.
         names if names.len() > COMMAND_COUNT => {
-            return Reply::error("ERR more commands are asked for than there are");
+            return Reply::error("ERR more commands were requested than exist");
         }
         names => names.iter().filter_map(|name| lookup(name)).flat_map(|s| s.subcommands().iter().chain([s])).collect(),
     };

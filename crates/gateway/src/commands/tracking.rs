@@ -116,7 +116,7 @@ fn with_prefixes(mut held: BTreeSet<Bytes>, more: Vec<Bytes>) -> Result<BTreeSet
         )))
     };
     if held.len() + more.len() > PREFIXES_MAX {
-        return Err(error(format!("ERR Polder tells a client of at most {PREFIXES_MAX} prefixes")));
+        return Err(error(format!("ERR Polder tracks at most {PREFIXES_MAX} prefixes for a client")));
     }
     for (at, prefix) in more.iter().enumerate() {
         if let Some(other) = held.iter().find(|other| overlap(prefix, other)) {

@@ -114,7 +114,7 @@ impl Replay<'_> {
             _ if command.spec.group == Group::Scripting && command.spec.has_keys() => {
                 return refused("a script depends on when it ran; let the source rewrite the file (BGREWRITEAOF)");
             }
-            _ if !command.is_write() => return refused("it is no command on data"),
+            _ if !command.is_write() => return refused("it is not a data command"),
             "flushdb" if self.db >= DATABASES => return Ok(None),
             _ if self.db >= DATABASES && command.spec.has_keys() => return Ok(Some(Reason::Database)),
             _ => {}

@@ -9,7 +9,7 @@ pub enum FileError {
     #[error("{0}")]
     Io(#[from] std::io::Error),
     /// It begins differently.
-    #[error("it is no RDB file, append-only file, manifest of an appendonlydir or snapshot of etcd")]
+    #[error("it is not an RDB file, append-only file, manifest of an appendonlydir or snapshot of etcd")]
     Foreign,
     /// It has no bytes.
     #[error("it is empty")]
@@ -69,7 +69,7 @@ pub enum Damage {
     #[error("the file ends here, within a record")]
     Truncated,
     /// No length, or no string, is written so.
-    #[error("no length is written so")]
+    #[error("a length has an invalid encoding")]
     Length,
     /// Neither an opcode nor a type of values.
     #[error("type {0} is not known")]

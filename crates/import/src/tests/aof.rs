@@ -160,8 +160,8 @@ fn what_cannot_be_read_is_named() {
         (&GZIP[..GZIP.len() - 4], "cannot be unpacked as gzip"),
         (&TAR[..1100], "cannot be unpacked as tar"),
         (b"", "it is empty"),
-        (b"SET a b\r\n", "it is no RDB file, append-only file"),
-        (b"# Notes\n", "it is no RDB file, append-only file"),
+        (b"SET a b\r\n", "it is not an RDB file, append-only file"),
+        (b"# Notes\n", "it is not an RDB file, append-only file"),
         (&log("SET a 1; EXEC"), "at byte 27: MULTI, EXEC or DISCARD is out of place"),
     ] {
         let bench = Bench::new();

@@ -62,7 +62,7 @@ fn start(client: &Client, request: &StartBackup, no_wait: bool) -> Result<Output
 fn watch(client: &Client, mut job: BackupJob) -> Result<BackupJob, Failure> {
     let (id, map, mut client) = (job.id, crate::admin::map(client)?, client.clone());
     let (mut progress, mut heard_at, mut well_at) = (Progress::new("backing up"), Instant::now(), Instant::now());
-    let goes_on = format!("the job goes on; see `polder backup status`, or end it with `polder backup stop {id}`");
+    let goes_on = format!("the job continues; see `polder backup status`, or end it with `polder backup stop {id}`");
     loop {
         let problem = job.problem.clone().unwrap_or_default();
         match job.state {

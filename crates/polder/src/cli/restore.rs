@@ -1,4 +1,4 @@
-//! The command line of `polder restore`.
+//! The command line of `polder backup restore`.
 
 use super::ConnectionArgs;
 use super::time::exact_time;

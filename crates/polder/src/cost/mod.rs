@@ -123,7 +123,7 @@ fn read_sheet(path: &Path) -> Result<String, Failure> {
         return Err(wrong("it is a workbook; save it as CSV"));
     }
     if bytes.len() as u64 > SHEET_BYTES_MAX {
-        return Err(wrong("it exceeds 64 KiB, so it is no price sheet"));
+        return Err(wrong("it exceeds 64 KiB, so it is not a price sheet"));
     }
     Ok(decode(&bytes))
 }

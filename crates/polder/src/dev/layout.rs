@@ -355,13 +355,13 @@ impl Marker {
 
     /// What was created stays, but nodes may be added; other flags may repeat it, not change it.
     fn agree(self, args: &DevArgs, shown: &str) -> Result<Marker, DevError> {
-        let begin_anew =
-            format!("begin anew with --fresh (deletes the data in {shown}), or choose another directory with --data");
+        let begin_anew = format!(
+            "start over with --fresh (deletes the data in {shown}), or choose another directory with --data-dir"
+        );
         if let Some(nodes) = args.nodes.filter(|n| *n < self.nodes) {
             let created = self.nodes;
             let what = format!("{shown} holds a cluster of {created} nodes, not {nodes}");
-            let leave =
-                "take nodes out of the running cluster with `polder cluster drain N` and `polder cluster forget N`";
+            let leave = "remove nodes from the running cluster with `polder node drain N` and `polder node remove N`";
             return Err(DevError::usage(format!("{what}\n    {leave}, or {begin_anew}")));
         }
         if let Some(base_port) = args.base_port.filter(|p| *p != self.base_port) {
@@ -373,8 +373,9 @@ impl Marker {
         }
         if let Some(shards) = args.shards.filter(|n| *n != self.shards) {
             let created = self.shards;
-            let what =
-                format!("{shown} holds a cluster of {created} shards, not {shards}; splitting shards comes later");
+            let what = format!(
+                "{shown} holds a cluster of {created} shards, not {shards}; `polder cluster split` adds shards"
+            );
             return Err(DevError::usage(format!("{what}\n    leave --shards out, or {begin_anew}")));
         }
         // New nodes join the others by themselves.
@@ -389,13 +390,13 @@ fn refuse_what_is_not_ours(dir: &Path, shown: &str) -> Result<(), DevError> {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Err(error) => {
-            return Err(DevError::usage(format!("{shown}: {error}\n    choose another directory with --data")));
+            return Err(DevError::usage(format!("{shown}: {error}\n    choose another directory with --data-dir")));
         }
     };
     let foreign = entries.flatten().any(|entry| entry.file_name() != LOCK);
     if foreign && !dir.join(MARKER).is_file() {
         let what = format!("{shown} is not empty and was not made by polder dev, so nothing in it is touched");
-        return Err(DevError::usage(format!("{what}\n    choose another directory with --data")));
+        return Err(DevError::usage(format!("{what}\n    choose another directory with --data-dir")));
     }
     Ok(())
 }
@@ -413,7 +414,7 @@ fn lock(dir: &Path, shown: &str) -> Result<File, DevError> {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
             let what = format!("a polder dev runs in {shown} already");
-            Err(DevError::usage(format!("{what}\n    stop it, or start another one with --data and --base-port")))
+            Err(DevError::usage(format!("{what}\n    stop it, or start another one with --data-dir and --base-port")))
         }
         Err(TryLockError::Error(e)) => Err(DevError::failed(format!("{}: cannot be locked: {e}", path.display()))),
     }
@@ -450,7 +451,7 @@ fn read_marker(dir: &Path, shown: &str) -> Result<Option<Marker>, DevError> {
         _ => {
             let what = format!("{shown}: {MARKER} is damaged, or of another version of Polder");
             Err(DevError::usage(format!(
-                "{what}\n    use --fresh to delete the data, or choose another directory with --data"
+                "{what}\n    use --fresh to delete the data, or choose another directory with --data-dir"
             )))
         }
     }

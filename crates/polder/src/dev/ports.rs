@@ -54,19 +54,19 @@ fn taken(nodes: &[NodePlan]) -> Vec<Taken> {
 pub fn explain(layout: &Layout, taken: &[Taken]) -> String {
     let mut text = String::from("ports of the development cluster are taken:");
     for t in taken {
-        let owner = t.owner.as_deref().unwrap_or("a process that cannot be seen from here");
+        let owner = t.owner.as_deref().unwrap_or("an unknown process");
         text.push_str(&format!("\n      {:<5} ({}) by {owner}", t.port, t.purpose));
     }
     let remedy = match free_base(layout) {
         // The nodes of a cluster that has data know each other by their ports.
         Some(base) if layout.has_data => {
-            format!("start another cluster: polder dev --base-port {base} --data {}-{base}", layout.shown)
+            format!("start another cluster: polder dev --base-port {base} --data-dir {}-{base}", layout.shown)
         }
         Some(base) if layout.shown == DEV_DATA => format!("use other ports: polder dev --base-port {base}"),
-        Some(base) => format!("use other ports: polder dev --base-port {base} --data {}", layout.shown),
+        Some(base) => format!("use other ports: polder dev --base-port {base} --data-dir {}", layout.shown),
         None => "use other ports with --base-port".to_owned(),
     };
-    text.push_str(&format!("\n    stop what runs there, or {remedy}"));
+    text.push_str(&format!("\n    stop those processes, or {remedy}"));
     text
 }
 

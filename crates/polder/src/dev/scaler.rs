@@ -24,7 +24,7 @@ pub fn begin(client: Client, policy: Policy) -> std::io::Result<Receiver<News>> 
             if failure.code == EXIT_USAGE && failure.message != said {
                 said = failure.message;
                 // Without a supervisor nobody is left to hear it.
-                let _ = news.send(News::Say(format!("warning: the number of nodes stays: {said}")));
+                let _ = news.send(News::Say(format!("warning: cannot scale: {said}")));
             }
             thread::sleep(INTERVAL);
         }

@@ -81,7 +81,7 @@ impl Supervisor {
     pub fn begin(layout: Layout, policy: Option<Policy>) -> Result<Supervisor, DevError> {
         let failed = |what: String| move |e: std::io::Error| DevError::failed(format!("{what}: {e}"));
         let signals = Signals::listen().map_err(failed("signals cannot be caught".into()))?;
-        let executable = std::env::current_exe().map_err(failed("the own executable is not known".into()))?;
+        let executable = std::env::current_exe().map_err(failed("the path of this executable is unknown".into()))?;
         let client = layout.client()?;
         let mut nodes = Vec::new();
         let mut probes = Vec::new();
@@ -230,7 +230,7 @@ impl Supervisor {
         let lived = crate::table::span(death.lived);
         let next = match death.wait {
             Some(wait) => format!("it is started again in {} ms", wait.as_millis()),
-            None if node.forgotten => "the cluster has forgotten it, so it stays down".to_owned(),
+            None if node.forgotten => "it was removed from the cluster, so it stays down".to_owned(),
             None => "its configuration is refused".to_owned(),
         };
         let mut text = format!("n{} died after {lived}: {}; {next}", node.plan.id, death.how);
@@ -326,8 +326,10 @@ impl Supervisor {
             }
         }
         self.layout.remove_endpoints();
-        self.screen
-            .say(&format!("Stopped. The data stays in {}: the same command goes on with it.", self.layout.shown));
+        self.screen.say(&format!(
+            "Stopped. The data stays in {}: the same command starts the cluster again.",
+            self.layout.shown
+        ));
         code
     }
 

@@ -74,19 +74,19 @@ fn state(node: &Node, health: Health) -> String {
         n => format!(", restarted {n}×"),
     };
     let now = match (node.pid(), health) {
-        _ if node.forgotten => "forgotten",
+        _ if node.forgotten => "removed",
         (None, _) => "down",
         (_, Health::Starting) => "starting",
         (_, Health::Ready) => "ready",
         (_, Health::NotReady) => "not ready",
-        (_, Health::Silent) => "silent",
+        (_, Health::Silent) => "unreachable",
     };
     format!("{now}{restarted}")
 }
 
 fn leaders(status: Option<&Status>) -> String {
     match status {
-        None => "no node tells yet who leads".to_owned(),
+        None => "no node has reported a leader yet".to_owned(),
         Some(s) if s.leaderless() > 0 => format!("{} of {} shards without a leader", s.leaderless(), s.shards.len()),
         Some(s) => format!("all {} shards have a leader", s.shards.len()),
     }
@@ -116,7 +116,7 @@ fn commands(layout: &Layout) -> Vec<String> {
     let polder = program();
     let mut rows = vec![
         row([&format!("http://{}/ui/", local(first.http)), &"the web console"]),
-        row([&format!("redis-cli -p {}", first.redis), &"any keys together, on any node"]),
+        row([&format!("redis-cli -p {}", first.redis), &"standalone Redis, on any node"]),
         row([&format!("redis-cli -c -p {}", first.redis_cluster), &"sharded, Redis Cluster protocol"]),
         row([&format!("etcdctl --endpoints {} get --prefix ''", local(first.etcd)), &"coordination: etcd's protocol"]),
     ];

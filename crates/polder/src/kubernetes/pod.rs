@@ -17,14 +17,15 @@ type Settings = Vec<(String, String)>;
 /// Runs the node of a StatefulSet's pod.
 pub fn node(args: &PodNodeArgs) -> Result<ExitCode, Failure> {
     let release = args.release.release();
-    let not_a_member = || Failure::usage(format!("--pod: {} is no pod of the StatefulSet {}", args.pod, release.name));
+    let not_a_member =
+        || Failure::usage(format!("--pod: {} is not a pod of the StatefulSet {}", args.pod, release.name));
     let ordinal = release.ordinal(&args.pod).ok_or_else(not_a_member)?;
     let read = |key: &str| {
         let path = args.bootstrap.join(key);
         std::fs::read_to_string(&path).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
     };
     let initial =
-        read("members")?.trim().parse().map_err(|_| Failure::usage("--bootstrap: `members` is no number".into()))?;
+        read("members")?.trim().parse().map_err(|_| Failure::usage("--bootstrap: `members` is not a number".into()))?;
     let mut settings = membership(&release, ordinal, initial, read("done")?.trim() == "true");
     settings.push(("data_dir".to_owned(), args.volume.join(DATA_DIRECTORY).display().to_string()));
     if let Some(machine) = &args.machine {

@@ -59,7 +59,7 @@ fn wait(client: &Client, begun: &[Erasure]) -> Result<Vec<Erasure>, Failure> {
             Err(error) if answered_at.elapsed() < SILENCE_MAX && may_pass(&error) => {}
             Err(error) => {
                 let mut failure = Failure::of_call(client, error);
-                failure.message += "\n    the erasure goes on; `polder privacy erasures` shows it";
+                failure.message += "\n    the erasure continues; `polder privacy erasures` shows it";
                 return Err(failure);
             }
         }

@@ -99,13 +99,13 @@ impl Actuator {
                 match transport.post(&hook.address, &hook.path, &body.to_string(), HOOK_LIMIT) {
                     Ok(response) if (200..300).contains(&response.code) => Ok(()),
                     Ok(response) => Err(format!("the hook answers {}: {}", response.code, response.body.trim_end())),
-                    Err(error) => Err(format!("the hook cannot be asked: {error}")),
+                    Err(error) => Err(format!("the request to the hook failed: {error}")),
                 }
             }
             // A node that is forgotten ends by itself.
             Actuator::Dev(_) if wish.remove.is_some() => Ok(()),
             Actuator::Dev(supervisor) => {
-                supervisor.send(News::Nodes(wish.nodes)).map_err(|_| "the development cluster ends".to_owned())
+                supervisor.send(News::Nodes(wish.nodes)).map_err(|_| "the development cluster is stopping".to_owned())
             }
         }
     }

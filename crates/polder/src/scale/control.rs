@@ -101,7 +101,7 @@ impl Controller {
         let decision = decide(&policy, &mut self.history, &fleet, self.begun.elapsed());
         let acts = !matches!(self.actuator, Actuator::Nobody);
         if acts && !self.lock.hold(self.named.transport(), &map)? {
-            return Err("another controller acts; this one waits until it is gone".to_owned());
+            return Err("another controller is active; this one is on standby".to_owned());
         }
         let size = fleet.nodes.len();
         let what = match decision.remove {

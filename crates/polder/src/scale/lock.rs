@@ -35,7 +35,7 @@ impl Lock {
                 Err(error) => (why, self.token) = (error, None),
             }
         }
-        Err(format!("who acts is not known: {why}"))
+        Err(format!("the active controller is unknown: {why}"))
     }
 
     /// The etcd port takes no password in a header, so it is traded for a token. If that fails, the next call says whether one is needed.
@@ -60,7 +60,7 @@ impl Lock {
             Some(lease) => lease.clone(),
             None => {
                 let granted = call(transport, address, "lease/grant", &json!({ "TTL": LEASE_SECONDS }))?;
-                granted["ID"].as_str().ok_or("a lease has no number")?.to_owned()
+                granted["ID"].as_str().ok_or("a lease has no ID")?.to_owned()
             }
         };
         self.lease = Some(lease.clone());
@@ -96,10 +96,10 @@ fn is_holder(answer: &Value, lease: &str) -> bool {
 fn call(transport: &Transport, address: &str, method: &str, request: &Value) -> Result<Value, String> {
     match transport.post(address, &format!("/v3/{method}"), &request.to_string(), ANSWER_LIMIT) {
         Ok(response) if response.code == 200 => {
-            serde_json::from_str(&response.body).map_err(|e| format!("{address} answers no JSON: {e}"))
+            serde_json::from_str(&response.body).map_err(|e| format!("{address} sent invalid JSON: {e}"))
         }
         Ok(response) => Err(format!("{address} answers {}: {}", response.code, response.body.trim_end())),
-        Err(error) => Err(format!("{address} cannot be asked: {error}")),
+        Err(error) => Err(format!("the request to {address} failed: {error}")),
     }
 }
 

@@ -61,6 +61,7 @@ fn policy(file: Option<&Path>, client: &Client) -> Result<Output, Failure> {
 pub fn read_policy(file: &Path) -> Result<Policy, Failure> {
     let shown = file.display();
     let text = std::fs::read_to_string(file).map_err(|e| Failure::usage(format!("{shown}: {e}")))?;
-    let explain = |errors: Vec<String>| Failure::usage(format!("{shown} is no policy:\n    {}", errors.join("\n    ")));
+    let explain =
+        |errors: Vec<String>| Failure::usage(format!("{shown} is not a valid policy:\n    {}", errors.join("\n    ")));
     Policy::read(&text).map_err(explain)
 }

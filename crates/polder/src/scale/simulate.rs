@@ -35,7 +35,7 @@ fn render(day: &Day) -> String {
     let (cost, fixed) = (dollars(day.cents()), dollars(day.cents_without_scaling()));
     lines.push(String::new());
     lines.push(format!("The day costs {cost}; {most} nodes all day would cost {fixed}."));
-    lines.push(format!("Clients ask for more than the nodes can answer in {overloaded} of its minutes."));
+    lines.push(format!("The load exceeds the nodes' capacity for {overloaded} minutes."));
     lines.join("\n") + "\n"
 }
 

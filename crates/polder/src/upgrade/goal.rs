@@ -33,8 +33,7 @@ impl Goal {
         // A node that still runs an earlier release shows that this release supports the cluster version.
         if map.level >= from.knows && !found.values().any(|node| node.program.is_before(&from)) {
             return Err(format!(
-                "the upgrade to {} is finished, so no node can roll back; nothing was changed\n    \
-                 if the earlier release also supports level {}, install it with --restart",
+                "the upgrade to {} is finished, so no node can roll back; nothing was changed\n    if the earlier release also supports cluster version {}, install it with --restart",
                 named(&from),
                 map.level
             ));
@@ -129,7 +128,7 @@ mod tests {
     fn a_rollback_is_refused_once_the_upgrade_is_finished() {
         assert!(Goal::rollback(&look(1, [2, 2, 2]), release(2)).is_ok());
         let why = Goal::rollback(&look(2, [2, 2, 2]), release(2)).unwrap_err();
-        assert!(why.starts_with("the upgrade to Polder 0.2.0 (level 2) is finished"), "{why}");
+        assert!(why.starts_with("the upgrade to Polder 0.2.0 (cluster version 2) is finished"), "{why}");
         let mut patch_releases = look(2, [2, 2, 2]);
         let patch = Program { version: "0.2.1".to_owned(), knows: Level(2) };
         patch_releases.found.get_mut(&3).unwrap().program = patch.clone();

@@ -16,7 +16,7 @@ pub fn run(args: RoleArgs) -> Result<ExitCode, Failure> {
             let rules = rules(client, &grants, &[])?;
             if grants.namespaces.is_empty() && !rules.is_empty() {
                 return Err(Failure::usage(
-                    "say where the role holds: --namespace NAME, or --namespace '*'".to_owned(),
+                    "name the role's namespaces: --namespace NAME, or --namespace '*'".to_owned(),
                 ));
             }
             let request = CreateRole { name, rights: grants.rights, namespaces: grants.namespaces, rules };

@@ -200,7 +200,7 @@ fn a_node_joins_with_an_address_and_a_token() {
     let second = join().arg("--data-dir").arg(data.join("second")).output().unwrap();
     let said = String::from_utf8_lossy(&second.stderr).into_owned();
     assert_eq!(second.status.code(), Some(6), "{said}");
-    assert!(said.contains("this token has let node 4 in already"), "{said}");
+    assert!(said.contains("this token has already admitted node 4"), "{said}");
     dev.stop(Signal::TERM);
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::remove_dir_all(&dir).unwrap();

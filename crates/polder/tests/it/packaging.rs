@@ -77,7 +77,7 @@ fn each_command_has_a_man_page() {
     assert!(polder(&["man", pages.to_str().unwrap()]).status.success());
     let page = |name: &str| std::fs::read_to_string(pages.join(name)).unwrap();
     assert!(page("polder.1").contains(r"polder\-cluster(1)"));
-    assert!(page("polder-cluster-drain.1").contains(r"\-\-http"));
+    assert!(page("polder-node-drain.1").contains(r"\-\-http"));
     assert!(page("polder-start.1").contains("POLDER_CONFIG") && !page("polder-start.1").contains("parent"));
 
     let refused = polder(&["man", pages.join("polder.1").to_str().unwrap()]);

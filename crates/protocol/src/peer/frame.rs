@@ -43,7 +43,7 @@ const _: () = assert!(MAX_BODY_BYTES <= u32::MAX as usize / 2, "lengths are 32 b
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FrameError {
     /// It is no node of Polder.
-    #[error("these bytes are not from a node of Polder")]
+    #[error("the sender is not a Polder node")]
     Garbage,
     /// It speaks none of our versions.
     #[error(

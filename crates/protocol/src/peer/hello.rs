@@ -281,7 +281,7 @@ fn read_fields(r: &mut Reader) -> Result<Hello, DecodeError> {
     let directory = r.u64()?;
     let count = r.varint()?;
     if count > MAX_FOUNDERS as u64 {
-        return Err(DecodeError::Malformed("too many founders"));
+        return Err(DecodeError::Malformed("too many initial members"));
     }
     let founders = (0..count).map(|_| Ok((r.u64()?, r.u64()?))).collect::<Result<_, DecodeError>>()?;
     let (founded, whole) = (flags & FOUNDED != 0, flags & WHOLE != 0);

@@ -118,7 +118,7 @@ fn parse_text(text: &str) -> Result<[u8; SECRET_BYTES], String> {
 
 fn random<const N: usize>() -> Result<[u8; N], String> {
     let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| "the system gives no random bytes")?;
+    SystemRandom::new().fill(&mut bytes).map_err(|_| "the system's random number generator failed")?;
     Ok(bytes)
 }
 

@@ -239,9 +239,10 @@ async fn identify(
         Ok(identity) => Ok(Some(identity)),
         // As on the Redis ports, a certificate that names no user is only a certificate.
         Err(LoginError::Refused(_)) if is_certificate && !is_revoked && !node.config.auth.required => Ok(None),
-        Err(LoginError::Refused(why)) if is_certificate => {
-            Err(Error::new(ErrorCode::Unauthenticated, format!("the client certificate logs nobody in: {why}")))
-        }
+        Err(LoginError::Refused(why)) if is_certificate => Err(Error::new(
+            ErrorCode::Unauthenticated,
+            format!("the client certificate is not accepted as a login: {why}"),
+        )),
         Err(error) => Err(login_error(error)),
     }
 }

@@ -89,7 +89,7 @@ fn spec_of(node: &Node, request: StartBackup) -> Result<BackupSpec, String> {
     let destination = place("the destination", &destination)?;
     let backups = node.shared.table().map.backups.clone();
     let subject_keys = subject_keys.or(backups.subject_keys.clone());
-    let subject_keys = subject_keys.map(|url| place("the place of the subject keys", &url)).transpose()?;
+    let subject_keys = subject_keys.map(|url| place("the location of the subject keys", &url)).transpose()?;
     let mut destinations = backups.destinations().into_iter().flat_map(|url| Destination::parse(url));
     if subject_keys.as_ref().is_some_and(|keys| keys.overlaps(&destination) || destinations.any(|d| keys.overlaps(&d)))
     {
@@ -127,7 +127,7 @@ async fn identify(node: &Node) -> Result<(), Error> {
     }
     let mut random = [0; 8];
     if !platform::fill_secret(&mut random) {
-        return Err(Error::new(ErrorCode::Internal, "the system gives no random numbers"));
+        return Err(Error::new(ErrorCode::Internal, "the system's random number generator failed"));
     }
     // Whole numbers of JSON are exact up to 53 bits.
     let order = Order::Backup { change: BackupChange::Identify(u64::from_le_bytes(random) >> 11 | 1) };

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 /// Starts a check on every shard's leader. The error has a line for each shard whose check did not start.
 pub async fn begin(node: &Arc<Node>) -> Result<(), Error> {
     if !node.shared.table().map.level.allows(Feature::Comparing) {
-        let why = format!("replicas are compared from level {} of the cluster on", Feature::Comparing as u32);
+        let why = format!("consistency checks need cluster version {}", Feature::Comparing as u32);
         return Err(Error::new(ErrorCode::UpgradeRequired, why));
     }
     node.audit_start().await.map_err(|why| Error::new(ErrorCode::Unavailable, why.to_string()))?;

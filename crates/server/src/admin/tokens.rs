@@ -26,7 +26,7 @@ pub enum TokenError {
 pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, TokenError> {
     let mut secret = [0; TOKEN_SECRET_BYTES];
     if !fill_secret(&mut secret) {
-        return Err(TokenError::Local(Error::new(ErrorCode::Internal, "the system gives no random numbers")));
+        return Err(TokenError::Local(Error::new(ErrorCode::Internal, "the system's random number generator failed")));
     }
     if request.gateways {
         if request.node.is_some() {

@@ -51,7 +51,7 @@ async fn run_command(
     recording::describe_order(&node, &order);
     caller.require(access_of(&order)).map_err(|error| (StatusCode::FORBIDDEN, error.message + "\n"))?;
     if order.is_for_leaders() {
-        return Err(refused("only the leader of a shard knows that"));
+        return Err(refused("only a shard's leader may send this command"));
     }
     if matches!(order, Order::Backup { .. }) {
         return Err(refused("backups are started and stopped under /api/v1/backups"));

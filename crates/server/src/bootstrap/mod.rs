@@ -144,7 +144,7 @@ async fn empty_directory_round(
                 Ok(joined) => (Decision::Join(founders), joined),
                 Err(Refused { is_final: true, why }) => return Err(StartError::Refused(why)),
                 Err(Refused { why, .. }) => {
-                    return responses.keep_waiting(format!("the cluster has not let this node in yet: {why}"));
+                    return responses.keep_waiting(format!("the cluster has not admitted this node yet: {why}"));
                 }
             },
             Verdict::Decided(decision) => (decision, Joined::default()),
@@ -339,7 +339,7 @@ impl Responses {
             let version = self.hellos.values().map(|theirs| theirs.map_version).max().unwrap_or(0);
             return Ok(Joined { version, map: None });
         }
-        Err(Refused::for_now("its nodes elect a leader, or their logs say why not"))
+        Err(Refused::for_now("its nodes may be electing a leader; otherwise see their logs"))
     }
 
     /// The outcome of a round after which the node goes on waiting.

@@ -65,7 +65,7 @@ pub(super) fn obstacle(config: &Config, directory: u64, members: &Responses) -> 
         members.hellos.values().filter(applies_to).map(|theirs| theirs.standing.level.min(theirs.knows)).min()?;
     (!version.allows(Feature::Roles)).then(|| {
         format!(
-            "the role {} needs cluster version {}, and the cluster is at {version}; `polder cluster upgrade` says how it gets there",
+            "the role {} needs cluster version {}, and the cluster is at {version}; see `polder cluster upgrade`",
             config.advertise.role,
             Feature::Roles as u32
         )

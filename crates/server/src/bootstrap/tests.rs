@@ -99,5 +99,5 @@ fn a_new_directory_gets_the_version_that_the_whole_cluster_supports() {
     assert_eq!(level(&[hello(1, 4, None), hello(2, 2, None)]), "2", "founders");
     assert_eq!(level(&[hello(1, 4, Some(2)), hello(2, 1, None)]), "2", "a cluster that exists");
     let later = level(&[hello(1, 4, Some(2)), hello(2, 4, Some(4))]);
-    assert_eq!(later, "the cluster is at level 4, and this version knows levels up to 3");
+    assert_eq!(later, "the cluster is at version 4, and this release supports cluster versions up to 3");
 }

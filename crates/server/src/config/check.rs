@@ -112,7 +112,7 @@ const RELATIONS: [Shorter; 5] = [
         long: "raft.election_timeout",
         percent: 100,
         part: "",
-        why: "silence must end the guard before it starts an election",
+        why: "the vote guard must expire before an election starts",
     },
     Shorter {
         short: "timeouts.leader_wait",
@@ -146,7 +146,7 @@ fn check_times(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     if config.raft.tick > config.raft.heartbeat && typed.usable(&["raft.tick", "raft.heartbeat"]) {
         let (tick, heartbeat) = (show_duration(config.raft.tick), show_duration(config.raft.heartbeat));
         let what =
-            format!("`raft.tick` ({tick}) is longer than `raft.heartbeat` ({heartbeat}), which could not be kept");
+            format!("`raft.tick` ({tick}) is longer than `raft.heartbeat` ({heartbeat}), so heartbeats would be late");
         report.error(
             &typed.culprit(&["raft.tick", "raft.heartbeat"]),
             what,

@@ -65,6 +65,6 @@ pub(super) fn check(path: &Path, origin: &Origin, report: &mut Report) {
     let access = rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK | rustix::fs::Access::EXEC_OK;
     if let Err(error) = rustix::fs::access(existing, access) {
         let what = format!("`data_dir`: {} cannot be written: {error}", existing.display());
-        report.error(origin, what, "give its owner to the user Polder runs as, or choose another directory");
+        report.error(origin, what, "make Polder's user its owner, or choose another directory");
     }
 }

@@ -185,7 +185,9 @@ impl Kind {
             Kind::Path | Kind::Name if text.is_empty() => Err(wrong(&"is empty")),
             Kind::Name | Kind::NameOrEmpty if !is_name(text) => Err(wrong(&"is not a name")),
             // A secret, even if a letter of it is missing.
-            Kind::TokenOrEmpty if !text.is_empty() && parse_token(text).is_none() => Err("this is no token".to_owned()),
+            Kind::TokenOrEmpty if !text.is_empty() && parse_token(text).is_none() => {
+                Err("this is not a join token".to_owned())
+            }
             Kind::Path
             | Kind::CollectorOrEmpty
             | Kind::Text
@@ -298,8 +300,8 @@ pub(super) fn unwrapped(text: &str) -> &str {
 
 fn within<T: PartialOrd>(value: T, min: T, max: T) -> Result<T, &'static str> {
     match value {
-        value if value < min => Err("is below the least that is allowed"),
-        value if value > max => Err("is above the most that is allowed"),
+        value if value < min => Err("is below the minimum"),
+        value if value > max => Err("is above the maximum"),
         value => Ok(value),
     }
 }

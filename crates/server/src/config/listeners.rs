@@ -26,7 +26,7 @@ pub(super) fn check(typed: &Typed<'_>, config: &Config, report: &mut Report) {
         report.warning(&typed.origin("advertise_host"), what, "remove one of the two");
     }
     if let Some(key) = wildcard.filter(|_| !has_table && !has_host) {
-        let what = format!("`{key}` = {} is no address that clients and peers can be sent to", typed.address(key));
+        let what = format!("`{key}` = {} is not an address that clients and peers can connect to", typed.address(key));
         let setting = if config.is_gateway() { "advertise_host".to_owned() } else { format!("[peers.{node}] host") };
         let remedy = format!("say how others reach this node: {setting} = \"10.0.0.1\"");
         return report.error(&typed.origin(key), what, remedy);

@@ -60,7 +60,7 @@ fn read_peer(id: u64, written: &Values, listen: &Listen, report: &mut Report) ->
         String::new()
     });
     if !missing.is_empty() && !written.incomplete {
-        let what = format!("[peers.{id}] does not say {}", missing.join(", "));
+        let what = format!("[peers.{id}] does not set {}", missing.join(", "));
         let remedy = "give host = \"10.0.0.2\" for the usual ports, or each of them as host:port";
         report.error(&written.peer_origin(id, "host"), what, remedy);
     }

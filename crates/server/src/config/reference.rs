@@ -25,8 +25,8 @@ pub fn annotated_default() -> String {
     }
     comment(
         &mut out,
-        "The initial nodes, this one included, the same list on each. Without a list: a cluster of this node alone. A node that joins later \
-         lists some of the others and itself.",
+        "The initial members, including this node; use the same list on each. Without a list, the node forms a \
+         cluster alone. A node that joins later lists itself and some of the members.",
     );
     line(&mut out, "# [peers.1]");
     for (field, doc) in PEER_FIELDS {

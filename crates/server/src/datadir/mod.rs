@@ -267,7 +267,7 @@ impl DataDir {
         match self.write_identity() {
             Ok(()) => self.identity.lives,
             Err(error) => {
-                tracing::warn!(%error, "this start could not be counted");
+                tracing::warn!(%error, "the node's incarnation number could not be saved");
                 0
             }
         }
@@ -325,7 +325,7 @@ impl DataDir {
                 let mut nodes = config.peers.clone();
                 nodes.retain(|id, _| founded(id));
                 if nodes.is_empty() {
-                    let why = "it is missing, and no founder of the cluster is known".to_owned();
+                    let why = "it is missing, and no initial member of the cluster is known".to_owned();
                     return Err(StartError::Identity { path: file, why });
                 }
                 let mut map = bootstrap(nodes, config.shards);

@@ -123,7 +123,7 @@ pub async fn ask<A: Message + Default>(call: &Call, request: Auth) -> Result<A, 
 pub async fn enable(call: Call, _: AuthEnableRequest) -> Result<AuthEnableResponse, Status> {
     let mut secret = [0; SECRET_BYTES];
     if !fill_secret(&mut secret) {
-        return Err(internal(&"the system gives no random bytes"));
+        return Err(internal(&"the system's random number generator failed"));
     }
     ask(&call, Auth::Enable { secret: Bytes::copy_from_slice(&secret) }).await
 }

@@ -251,7 +251,7 @@ pub fn decode<T: Message + Default>(reply: Reply) -> Result<T, Status> {
     match reply {
         Reply::Bulk(bytes) => T::decode(bytes).map_err(|e| internal(&e)),
         Reply::Error(text) => Err(of_text(&text)),
-        _ => Err(internal(&"the keyspace answered in no known form")),
+        _ => Err(internal(&"the shard sent an unexpected reply")),
     }
 }
 

@@ -62,13 +62,13 @@ pub async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResponse, S
             Ok(AlarmResponse { header: None, alarms: full(&call, &size).into_iter().filter(asked).collect() })
         }
         Ok(AlarmAction::Deactivate) => Ok(AlarmResponse::default()),
-        _ => Err(not_here("alarms cannot be raised; writes are refused while something has run out")),
+        _ => Err(not_here("alarms cannot be raised; writes are refused while a quota or a disk is full")),
     }
 }
 
 /// Nothing to do: space is given back all the time.
 pub async fn defragment(call: Call, _: DefragmentRequest) -> Result<DefragmentResponse, Status> {
-    tracing::info!(keyspace = %call.api.name, "there is nothing to defragment: space is given back all the time");
+    tracing::info!(keyspace = %call.api.name, "there is nothing to defragment: space is reclaimed continuously");
     Ok(DefragmentResponse::default())
 }
 
@@ -123,7 +123,7 @@ pub async fn hash(call: Call, _: HashRequest) -> Result<HashResponse, Status> {
 }
 
 pub async fn downgrade(_: Call, _: DowngradeRequest) -> Result<DowngradeResponse, Status> {
-    Err(not_here("versions are not changed by a request"))
+    Err(not_here("the version cannot be changed through this API; see `polder cluster upgrade`"))
 }
 
 /// Hands the leadership of the keyspace to another member, and waits until that leads.

@@ -62,7 +62,7 @@ impl Port {
         let Some(own) = &client.keyspace else { return self.keyspace(named.unwrap_or(DEFAULT_KEYSPACE)) };
         let api = self.keyspace(own)?;
         if named.is_some_and(|named| self.keyspace(named).ok().is_none_or(|other| other.shard != api.shard)) {
-            return Err(Status::failed_precondition(format!("Polder: this port serves only keyspace {own:?}")));
+            return Err(Status::failed_precondition(format!("Polder: this port serves only namespace {own:?}")));
         }
         Ok(api)
     }
@@ -101,7 +101,7 @@ pub fn addressed(headers: &HeaderMap) -> Result<(Option<&str>, Option<&str>), St
     let qualified = shown.and_then(|token| token.split_once(':'));
     match (text(KEYSPACE_HEADER), qualified) {
         (Some(named), Some((of_token, _))) if named != of_token => Err(Status::invalid_argument(format!(
-            "Polder: the request is for keyspace {named:?}, and its token for {of_token:?}"
+            "Polder: the request is for namespace {named:?}, and its token for {of_token:?}"
         ))),
         (_, Some((keyspace, token))) => Ok((Some(keyspace), Some(token))),
         (named, None) => Ok((named, shown)),

@@ -63,7 +63,7 @@ pub fn internal(why: &dyn Display) -> Status {
 
 /// A request is for a keyspace that there is not, or not any more.
 pub fn no_keyspace(name: &str) -> Status {
-    Status::failed_precondition(format!("Polder: there is no keyspace {name:?}; `polder keyspace list` names them"))
+    Status::failed_precondition(format!("Polder: there is no etcd namespace {name:?}; see `polder namespace list`"))
 }
 
 /// A method that this cluster has no use for; `why` says what to do instead.

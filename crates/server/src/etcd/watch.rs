@@ -92,7 +92,7 @@ pub async fn serve(api: Arc<Api>) {
 async fn tail(api: Arc<Api>) {
     while !api.node.is_refusing() {
         if let Err(status) = follow(&api).await {
-            tracing::debug!(%status, "events of the coordination keyspace could not be read");
+            tracing::debug!(%status, "events of an etcd namespace could not be read");
             tokio::time::sleep(RETRY).await;
         }
     }

@@ -215,6 +215,6 @@ pub fn random<const N: usize>() -> io::Result<[u8; N]> {
     if platform::fill_secret(&mut bytes) {
         Ok(bytes)
     } else {
-        Err(io::Error::other("the system gives no random bytes"))
+        Err(io::Error::other("the system's random number generator failed"))
     }
 }

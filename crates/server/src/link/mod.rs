@@ -63,14 +63,14 @@ pub enum LinkError {
     #[error("closed by the other end")]
     Closed,
     /// The other end is still waiting for its peers at startup.
-    #[error("the node does not take part yet")]
+    #[error("the node has not joined the cluster yet")]
     NotReady,
     /// The node was removed from the cluster.
-    #[error("the node belongs to the cluster no more")]
+    #[error("the node is no longer a member of the cluster")]
     Removed,
     /// The node's release does not support the cluster version.
     #[error(
-        "{node} runs a version that knows levels up to {knows}, and the cluster is at level {level}: start a later one there"
+        "{node} runs a release that supports cluster versions up to {knows}, and the cluster is at version {level}: upgrade that node"
     )]
     Outdated {
         /// The node.

@@ -273,7 +273,7 @@ fn log_failure(node: &Node, credentials: &Credentials, source: SocketAddr, port:
     let (method, user) = credentials.claim(&node.gateway.users.get());
     if matches!(credentials, Credentials::Certificate(_)) && *error == Rejection::UnknownUser.into() {
         if let Some(suppressed) = limits.certificate_log.admit(clock::now()) {
-            tracing::info!(%source, port, user, suppressed, "a client certificate names no user, and logs nobody in");
+            tracing::info!(%source, port, user, suppressed, "a client certificate names no user, so it is not a login");
         }
         return;
     }

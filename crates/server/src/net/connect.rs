@@ -46,7 +46,7 @@ impl<E: Display> Display for ConnectError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ConnectError::Resolve(error) if error.kind() == io::ErrorKind::InvalidInput => {
-                f.write_str("the address is no host:port")
+                f.write_str("the address is not host:port")
             }
             ConnectError::Resolve(error) => write!(f, "the name does not resolve: {error}"),
             ConnectError::Attempts { errors, is_name } => {
@@ -184,7 +184,7 @@ mod tests {
         for (endpoint, expected) in [
             (refusing.to_string(), "Connection refused"),
             (format!("localhost:{}", refusing.port()), "at 127.0.0.1: Connection refused"),
-            ("localhost".to_owned(), "the address is no host:port"),
+            ("localhost".to_owned(), "the address is not host:port"),
             // An empty label fails without a query to a name server.
             ("no..host:1".to_owned(), "the name does not resolve: "),
         ] {

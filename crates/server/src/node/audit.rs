@@ -271,7 +271,7 @@ impl Node {
     pub async fn read_audit_log(&self, cursor: Option<Cursor>, sign: bool) -> Result<Page, String> {
         let mut seed = Seed([0; SEED_BYTES]);
         if sign && !platform::fill_secret(&mut seed.0) {
-            return Err("the system gives no random numbers".to_owned());
+            return Err("the system's random number generator failed".to_owned());
         }
         let message = Message::Read { cursor, sign: sign.then(|| (seed, self.config.cluster.clone())) };
         Page::decode(self.ask_audit_log(&message).await?).map_err(|error| error.to_string())

@@ -224,6 +224,6 @@ pub(super) fn open_store(url: &str) -> Result<Arc<dyn backup::Store>, StoreError
 
 pub(super) fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
-    let none = || KeyError::Unavailable("the system gives no random numbers".into()).into();
+    let none = || KeyError::Unavailable("the system's random number generator failed".into()).into();
     platform::fill_secret(&mut bytes).then_some(bytes).ok_or_else(none)
 }

@@ -163,7 +163,7 @@ impl Node {
             let is_dead = silent >= dead_after && health.reached_by.is_empty();
             let state = if is_dead { NodeState::Dead } else { NodeState::Suspect };
             let [silent_s, dead_after_s] = [silent, dead_after].map(|time| time.as_secs_f64());
-            let silence = Evidence::measured(state, "nothing is heard from it for", silent_s, dead_after_s, "s");
+            let silence = Evidence::measured(state, "it has sent no heartbeat for", silent_s, dead_after_s, "s");
             found.push(silence.by(&[self.id], silent));
         } else {
             found.extend(self_reported(&health).map(|said| said.by(&[id], now.since(health.fitness.1))));
@@ -171,7 +171,7 @@ impl Node {
         let map = &self.shared.table().map;
         if map.draining.contains(&id.0) {
             let (state, left) = (NodeState::Draining, map.held(id.0) as f64);
-            found.push(Evidence::measured(state, "it is to hold nothing, and has", left, 0.0, "replicas"));
+            found.push(Evidence::measured(state, "it still holds", left, 0.0, "replicas"));
         }
         found.extend(health.troubles.iter().map(|(sign, since)| Evidence::of_trouble(sign, now.since(*since))));
         found
@@ -224,7 +224,7 @@ fn self_reported(health: &Health) -> Option<Evidence> {
     match health.fitness.0 {
         // `Impaired` follows from measurements, which are evidence of their own.
         Fitness::Fit | Fitness::Impaired => None,
-        Fitness::Unfit => Some(Evidence::described(NodeState::Draining, "it shuts down".to_owned())),
+        Fitness::Unfit => Some(Evidence::described(NodeState::Draining, "it is shutting down".to_owned())),
         Fitness::Full => {
             let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
             let room = vitals.map_or(0, |vitals| vitals.room_bytes);
@@ -234,7 +234,7 @@ fn self_reported(health: &Health) -> Option<Evidence> {
         Fitness::Stalled => {
             let stands = vitals.and_then(|vitals| vitals.sync_us).unwrap_or(0) as f64 / 1_000_000.0;
             let bound = STALL_LIMIT.as_secs_f64();
-            Some(Evidence::measured(NodeState::Slow, "writes to its log stand still; one takes", stands, bound, "s"))
+            Some(Evidence::measured(NodeState::Slow, "writes to its log are stalled; one takes", stands, bound, "s"))
         }
     }
 }

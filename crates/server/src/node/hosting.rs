@@ -37,8 +37,8 @@ impl Node {
         if !same_shards && (map.version == table.map.version || table.map.version == FIRST_MAP) {
             let (theirs, ours) = (map.founded().count(), table.map.founded().count());
             self.fail(format!(
-                "the cluster was founded with {theirs} shards and this node with {ours}: give all nodes the same \
-                 namespaces.cluster.shards, and this one an empty data_dir"
+                "the cluster was bootstrapped with {theirs} shards and this node with {ours}: give all nodes the \
+                 same namespaces.cluster.shards, and this one an empty data_dir"
             ));
             return;
         }
@@ -107,7 +107,7 @@ impl Node {
         let Adoption { hosted, placed, abandoned, table } = adoption;
         for boot in hosted {
             let handle = &boot.handle;
-            tracing::info!(event = "replica-added", shard = %handle.id, "this node gets a replica");
+            tracing::info!(event = "replica-added", shard = %handle.id, "creating a replica on this node");
             if handle.fenced() {
                 self.arriving.lock().insert(handle.id);
             }
@@ -120,7 +120,7 @@ impl Node {
         }
         for shard in abandoned {
             if before.shards.get(&shard).is_some_and(|handle| handle.extent().forming) {
-                tracing::info!(%shard, "a shard that was being formed is given up");
+                tracing::info!(%shard, "the creation of a shard was aborted");
             }
             by_worker[worker_of(shard, self.workers.len())].push(ConsensusInput::Abandon(shard));
         }

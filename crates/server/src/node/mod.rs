@@ -569,7 +569,7 @@ impl Node {
 
     /// Stops the process with a failure exit code.
     pub fn fail(&self, why: String) {
-        tracing::error!(event = "node-failed", why, "this node stops");
+        tracing::error!(event = "node-failed", why, "this node is stopping");
         self.end(End::Failed(why));
     }
 

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use stdx::{NodeId, ShardId};
 
 /// What a client is told whose request came through a node of a later version.
-const STRANGE: &str = "ERR the shard's leader runs an earlier version, which does not serve this; nothing was written, \
-                       ask again when all nodes are upgraded";
+const STRANGE: &str = "ERR the shard's leader runs an earlier release, which does not support this; nothing was \
+                       written, retry when all nodes are upgraded";
 
 /// Collects a batch of one peer's messages.
 pub struct Router {

@@ -66,7 +66,7 @@ impl Hosted {
 /// Why a request gets no registry.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OpenError {
-    #[error("this node takes no part in the service registry; set listen.consul or listen.dns")]
+    #[error("this node does not serve the service registry; set listen.consul or listen.dns")]
     Off,
     #[error("namespace {0:?} is not among registry.namespaces")]
     UnknownNamespace(String),

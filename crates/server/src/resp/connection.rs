@@ -316,7 +316,7 @@ impl Connection {
                 tracing::info!(
                     client = self.client.id,
                     unread,
-                    "closed: more replies are unread than a client may leave"
+                    "closed: the client's unread replies exceed its output buffer limit"
                 );
                 return End::Killed;
             }

@@ -372,7 +372,9 @@ fn gateway(config: &Config, users: Users, standing: &Standing) -> Gateway {
 fn secret() -> io::Result<u64> {
     let mut bytes = [0; 8];
     let filled = fill_secret(&mut bytes);
-    filled.then(|| u64::from_le_bytes(bytes)).ok_or_else(|| io::Error::other("the system gives no random numbers"))
+    filled
+        .then(|| u64::from_le_bytes(bytes))
+        .ok_or_else(|| io::Error::other("the system's random number generator failed"))
 }
 
 /// Bits that differ from process to process: for seeds, not for secrets.

@@ -78,7 +78,7 @@ fn a_token_lets_one_node_in() {
 
     let second = joiner(member, &token, &data_dir("second"), &ports[1]);
     let why = refusal(Server::start(second.clone()));
-    assert!(why.contains("this token has let node 2 in already"), "{why}");
+    assert!(why.contains("this token has already admitted node 2"), "{why}");
     let mut without = second;
     (without.join.token, without.node) = (None, stdx::NodeId(3));
     std::fs::remove_dir_all(data_dir("second")).unwrap();
@@ -145,7 +145,7 @@ fn a_copy_of_a_node_takes_no_part() {
     assert_eq!(cluster.client(2).insist("GET a"), "1");
     cluster.stop_node(2);
     let why = refusal(Server::start(twin));
-    assert!(why.contains("node 3 has gone on with another data_dir"), "{why}");
+    assert!(why.contains("node 3 has since run with another data_dir"), "{why}");
     cluster.start_node(2).unwrap_or_else(|e| panic!("{e}"));
     cluster.wait_ready();
     assert_eq!(cluster.client(2).insist("GET a"), "1");

@@ -56,7 +56,7 @@ fn a_level_is_used_when_no_node_can_go_back_behind_it() {
     assert!(refused.contains("its cluster was upgraded"), "{refused}");
     std::fs::remove_dir_all(cluster.dir.path().join("n3")).unwrap();
     let refused = cluster.start_node(2).unwrap_err().to_string();
-    assert!(refused.starts_with(&format!("the cluster is at level {latest}")), "{refused}");
+    assert!(refused.starts_with(&format!("the cluster is at version {latest}")), "{refused}");
     cluster.knows = latest;
     cluster.start_node(2).unwrap_or_else(|e| panic!("{e}"));
     cluster.wait_ready();
@@ -76,7 +76,7 @@ fn map_and_users_become_keys_when_the_level_rises() {
     let question = format!(r#"{{"key":"{}"}}"#, BASE64_STANDARD.encode("/level"));
     let level = |port| post_with(port, "/v3/kv/range", "polder-keyspace: polder.system\r\n", &question).1;
     let port = cluster.ports[1].etcd;
-    assert!(level(port).contains("no keyspace"), "{}", level(port));
+    assert!(level(port).contains("no etcd namespace"), "{}", level(port));
 
     assert_eq!(order(cluster.ports[2].http, &Order::Raise { level: Level::LATEST }).0, 200);
     let risen = format!(r#""value":"{}""#, BASE64_STANDARD.encode(Level::LATEST.to_string()));

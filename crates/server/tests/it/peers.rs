@@ -73,7 +73,7 @@ fn who_is_not_believed_is_told_why() {
     assert!(refused(applies(2)).contains("another process runs as node 2"));
     let earlier = |hello: Hello| refused(Hello { knows: cluster::Level::FIRST, ..hello });
     for hello in [hello("test", 2), applies(7)] {
-        assert!(earlier(hello).contains("runs a version that knows levels up to 1"));
+        assert!(earlier(hello).contains("runs a release that supports cluster versions up to 1"));
     }
     let (_, map) = crate::harness::http(cluster.ports[0].http, "/cluster/map");
     assert!(!map.contains("h2:") && !map.contains("h7:"), "nothing was changed: {map}");

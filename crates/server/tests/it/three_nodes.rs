@@ -152,7 +152,7 @@ fn a_node_that_comes_back_empty_is_rebuilt_and_loses_nothing() {
     assert!(cluster.client(2).say("GET k1").starts_with("-CLUSTERDOWN"));
     eventually("the emptied one says that it holds nothing", || {
         let (code, why) = http(cluster.ports[1].http, "/readyz");
-        code == 503 && why.contains("holds nothing")
+        code == 503 && why.contains("has no data")
     });
     cluster.start_node(0).unwrap_or_else(|e| panic!("{e}"));
     cluster.wait_ready();

@@ -28,15 +28,15 @@ impl Levels {
         self.programs.insert(node, program);
         self.highest = self.highest.max(level);
         if level > program {
-            return Err(format!("{node} knows levels up to {program}, and the cluster is at {level}"));
+            return Err(format!("{node} supports cluster versions up to {program}, and the cluster is at {level}"));
         }
         if !map.admission.is_plain() && !level.allows(Feature::Tokens) {
-            return Err(format!("version {version} of the cluster map has tokens at level {level}"));
+            return Err(format!("version {version} of the cluster map has tokens at cluster version {level}"));
         }
         self.maps.insert(version, level);
         let (before, after) = (self.maps.range(..version).next_back(), self.maps.range(version + 1..).next());
         if before.is_some_and(|(_, before)| *before > level) || after.is_some_and(|(_, after)| *after < level) {
-            return Err(format!("the level of the cluster fell: {:?}", self.maps));
+            return Err(format!("the cluster version fell: {:?}", self.maps));
         }
         Ok(())
     }
@@ -53,7 +53,7 @@ impl Levels {
             {
                 let index = entry.index;
                 return Err(format!(
-                    "{node} is to understand entry {index} of {shard}, and may know level {allowed} only"
+                    "{node} must decode entry {index} of {shard}, and may support cluster version {allowed} only"
                 ));
             }
         }
@@ -81,7 +81,11 @@ mod tests {
     fn levels_rise_where_they_are_known() {
         let mut levels = Levels::default();
         assert_eq!(levels.adopted(NODE, Level(1), &map(1, 1)), Ok(()));
-        assert!(levels.adopted(NODE, Level(1), &map(2, 2)).is_err_and(|why| why.contains("knows levels up to 1")));
+        assert!(
+            levels
+                .adopted(NODE, Level(1), &map(2, 2))
+                .is_err_and(|why| why.contains("supports cluster versions up to 1"))
+        );
         assert_eq!(levels.adopted(NODE, Level(2), &map(4, 2)), Ok(()));
         assert_eq!(levels.adopted(NodeId(2), Level(2), &map(3, 2)), Ok(()), "it is late");
         assert!(levels.adopted(NODE, Level(2), &map(5, 1)).is_err_and(|why| why.contains("fell")));

@@ -107,7 +107,7 @@ impl Start {
         let hash_seed = rng.next_u64();
         let options = StoreOptions { cache_bytes: CACHE_BYTES, flush_bytes: shape.flush_bytes, hash_seed };
         let store = Store::open(Arc::new(disks.engine.clone()), options).map_err(|e| e.to_string())?;
-        let identity = disks.identity.as_ref().ok_or("nobody has let this node in")?;
+        let identity = disks.identity.as_ref().ok_or("this node has not been admitted")?;
         let map = match store.get_local(MAP_RECORD).map_err(|e| e.to_string())? {
             Some(json) => Arc::new(ClusterMap::from_json(&json)?),
             None => identity.first.clone(),

@@ -40,7 +40,10 @@ impl World {
         };
         if identity.level > program {
             self.counts.hit(Kind::Outdated);
-            self.note(format!("{id} does not start with a program for level {program}: there is {}", identity.level));
+            self.note(format!(
+                "{id} does not start with a program for cluster version {program}: there is {}",
+                identity.level
+            ));
             self.run_program(id, Level::LATEST);
             self.after(REPLACE, Event::Start(id));
             return false;

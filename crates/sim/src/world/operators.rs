@@ -285,7 +285,7 @@ impl World {
                 joining.refused[place] = true;
             }
         } else if joining.member.is_some_and(|member| member != directory) {
-            self.break_rule(format!("two data directories were let in as {}", joining.node));
+            self.break_rule(format!("two data directories were admitted as {}", joining.node));
         } else {
             joining.member = Some(directory);
         }
@@ -366,7 +366,7 @@ impl World {
 
     /// Restarts a node with another program.
     fn restart(&mut self, id: NodeId, program: Level) {
-        self.note(format!("operators: {id} is restarted with a program for level {program}"));
+        self.note(format!("operators: {id} is restarted with a program for cluster version {program}"));
         self.run_program(id, program);
         let away = Duration::from_millis(1 + self.operators.rng.below(AWAY_MS_MAX));
         self.kill(id, away);

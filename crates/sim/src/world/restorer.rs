@@ -1,4 +1,4 @@
-//! A client that restores one namespace after another until the faults end, through any node, as `polder restore` does. It also
+//! A client that restores one namespace after another until the faults end, through any node, as `polder backup restore` does. It also
 //! repeats old parts, moves the hidden shard's leadership, writes to the namespace that is taken over, and sometimes disappears.
 //!
 //! The rules:

@@ -127,7 +127,7 @@ pub(super) fn replace(ctx: &mut Ctx<'_>, old: &[Library], new: &[Library]) -> Ou
     }
     if !new.is_empty() && (there.len() > LIBRARIES_MAX || there.iter().map(|l| l.code.len()).sum::<usize>() > BYTES_MAX)
     {
-        return fail("ERR there is room for 1024 libraries or 16 MiB of their code; FUNCTION DELETE makes room");
+        return fail("ERR the limit is 1024 libraries or 16 MiB of their code; remove one with FUNCTION DELETE");
     }
     let txn = ctx.txn()?;
     for library in old {

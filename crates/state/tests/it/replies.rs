@@ -41,7 +41,7 @@ fn the_error_of_a_script_that_was_undone_waits_for_no_entry() {
     let line = "EVAL \"redis.call('set', 'k', 1) redis.call('get', 'k') while true do end\" 0";
     assert!(evaluate(&mut shard, line).effects, "the first run keeps the text");
     let ended = evaluate(&mut shard, line);
-    assert!(text::show(&ended.reply).starts_with("!ERR the script ran for longer"), "{:?}", ended.reply);
+    assert!(text::show(&ended.reply).starts_with("!ERR the script exceeded its time limit"), "{:?}", ended.reply);
     assert_eq!((ended.effects, ended.observed), (false, None));
 }
 

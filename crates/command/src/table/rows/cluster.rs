@@ -57,6 +57,6 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .flags(&[Loading, Stale]).tips(&["nondeterministic_output"]).deprecated("7.0.0", "CLUSTER SHARDS"),
     Spec::new("readonly", Cluster, 1, "3.0.0").doc("O(1)", "Allows this connection to read from replicas.")
         .flags(&[Loading, Stale, Fast]).acl(&[Category::Connection]),
-    Spec::new("readwrite", Cluster, 1, "3.0.0").doc("O(1)", "Ends what READONLY began.")
+    Spec::new("readwrite", Cluster, 1, "3.0.0").doc("O(1)", "Turns READONLY off.")
         .flags(&[Loading, Stale, Fast]).acl(&[Category::Connection]),
 ];

@@ -25,13 +25,13 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("key offset").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro, Access])]),
     Spec::new("setbit", Bitmap, 4, "2.2.0").doc("O(N), N bytes of the string.", "Sets or clears a bit of a string.")
         .syntax("key offset value").flags(&[Write, DenyOom]).keys(&[at(1, &[Rw, Access, Update])]),
-    Spec::new("pfadd", HyperLogLog, -2, "2.8.9").doc("O(N), N elements.", "Adds elements to an approximate count.")
+    Spec::new("pfadd", HyperLogLog, -2, "2.8.9").doc("O(N), N elements.", "Adds elements to a HyperLogLog.")
         .syntax("key [element [element ...]]").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Insert])]),
-    Spec::new("pfcount", HyperLogLog, -2, "2.8.9").doc("O(N), N keys.", "About how many different elements were added.")
+    Spec::new("pfcount", HyperLogLog, -2, "2.8.9").doc("O(N), N keys.", "The estimated cardinality of HyperLogLogs.")
         .syntax("key [key ...]").flags(&[Readonly, MayReplicate]).keys(&[span(1, -1, 1, &[Rw, Access])]),
-    Spec::new("pfdebug", HyperLogLog, 3, "2.8.9").doc("O(1)", "How an approximate count is kept.")
+    Spec::new("pfdebug", HyperLogLog, 3, "2.8.9").doc("O(1)", "Inspects the encoding of a HyperLogLog.")
         .syntax("<ENCODING | GETREG | DECODE | TODENSE> key").syscmd().flags(&[Write, DenyOom, Admin]).keys(&[at(2, &[Rw, Access])]),
-    Spec::new("pfmerge", HyperLogLog, -2, "2.8.9").doc("O(N), N keys.", "Merges approximate counts into one.")
+    Spec::new("pfmerge", HyperLogLog, -2, "2.8.9").doc("O(N), N keys.", "Merges HyperLogLogs into one.")
         .syntax("destkey [sourcekey [sourcekey ...]]").flags(&[Write, DenyOom])
         .keys(&[at(1, &[Rw, Access, Insert]), span(2, -1, 1, &[Ro, Access])]),
     Spec::planned("pfselftest", HyperLogLog, 1, "2.8.9").flags(&[Admin]),

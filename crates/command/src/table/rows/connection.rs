@@ -6,16 +6,16 @@ use crate::table::group::Group::Connection;
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[
-    Spec::new("auth", Connection, -2, "1.0.0").doc("O(1)", "Says who the client is.")
+    Spec::new("auth", Connection, -2, "1.0.0").doc("O(1)", "Authenticates the connection.")
         .syntax("[username] password").flags(&[NoScript, Loading, Stale, Fast, NoAuth, AllowBusy]),
     Spec::new("client", Connection, -2, "2.4.0").doc("Depends on the subcommand.", "Commands about client connections.")
         .acl(&[]),
     Spec::new("client|caching", Connection, 3, "6.0.0")
-        .doc("O(1)", "Says whether the keys that the next command reads are tracked.").syntax("<YES | NO>").flags(&[NoScript, Loading, Stale]),
+        .doc("O(1)", "Sets whether the keys that the next command reads are tracked.").syntax("<YES | NO>").flags(&[NoScript, Loading, Stale]),
     Spec::new("client|getname", Connection, 2, "2.6.9").doc("O(1)", "The name this connection gave itself.")
         .flags(&[NoScript, Loading, Stale]),
     Spec::new("client|getredir", Connection, 2, "6.0.0")
-        .doc("O(1)", "The connection that is told of changed keys in place of this one.").flags(&[NoScript, Loading, Stale]),
+        .doc("O(1)", "The connection that receives this one's invalidations.").flags(&[NoScript, Loading, Stale]),
     Spec::new("client|help", Connection, 2, "5.0.0").doc("O(1)", "Lists the subcommands.")
         .flags(&[Loading, Stale]),
     Spec::new("client|id", Connection, 2, "5.0.0").doc("O(1)", "The number of this connection.")
@@ -37,7 +37,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .doc("O(1)", "Lets this connection read keys without refreshing their last access.")
         .syntax("<ON | OFF>").flags(&[NoScript, Loading, Stale]),
     Spec::new("client|pause", Connection, -3, "3.0.0")
-        .doc("O(1)", "Lets commands of clients wait, on all nodes.").syntax("timeout [WRITE | ALL]").flags(&[Admin, NoScript, Loading, Stale]),
+        .doc("O(1)", "Pauses client commands on all nodes.").syntax("timeout [WRITE | ALL]").flags(&[Admin, NoScript, Loading, Stale]),
     Spec::new("client|reply", Connection, 3, "3.2.0").doc("O(1)", "Turns replies on, off, or off for the next command.")
         .syntax("<ON | OFF | SKIP>").flags(&[NoScript, Loading, Stale]),
     Spec::new("client|setinfo", Connection, 4, "7.2.0").doc("O(1)", "Records the client library's name or version.")
@@ -47,10 +47,10 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("connection-name").flags(&[NoScript, Loading, Stale])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
     Spec::new("client|tracking", Connection, -3, "6.0.0")
-        .doc("O(1)", "Tells this connection when keys change that it has read.")
+        .doc("O(1)", "Turns invalidation messages for client-side caching on or off.")
         .syntax("<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]").flags(&[NoScript, Loading, Stale]),
     Spec::new("client|trackinginfo", Connection, 2, "6.2.0")
-        .doc("O(1)", "What this connection is told about changed keys.").flags(&[NoScript, Loading, Stale]),
+        .doc("O(1)", "The tracking settings of this connection.").flags(&[NoScript, Loading, Stale]),
     Spec::new("client|unblock", Connection, -3, "5.0.0").doc("O(log(N)), N connections.", "Ends the wait of a blocked connection.")
         .syntax("client-id [TIMEOUT | ERROR]").flags(&[Admin, NoScript, Loading, Stale]),
     Spec::new("client|unpause", Connection, 2, "6.2.0").doc("O(N), N waiting connections.", "Ends a pause on all nodes.")

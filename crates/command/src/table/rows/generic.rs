@@ -16,16 +16,16 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("del", Generic, -2, "1.0.0").doc("O(N), N keys.", "Deletes keys and counts those that existed.")
         .syntax("key [key ...]").flags(&[Write]).keys(&[span(1, -1, 1, &[Rm, Delete])])
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"]),
-    Spec::new("dump", Generic, 2, "2.6.0").doc("O(N), N bytes of the value.", "A value as RESTORE and Redis read it.")
+    Spec::new("dump", Generic, 2, "2.6.0").doc("O(N), N bytes of the value.", "Serializes a value in Redis' format, for RESTORE.")
         .syntax("key").flags(&[Readonly]).keys(&[at(1, &[Ro, Access])])
         .tips(&["nondeterministic_output"]),
     Spec::new("exists", Generic, -2, "1.0.0")
         .doc("O(N), N keys.", "Counts the keys that exist; a key named twice counts twice.")
         .syntax("key [key ...]").flags(&[Readonly, Fast]).keys(&[span(1, -1, 1, &[Ro])])
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"]),
-    Spec::new("expire", Generic, -3, "1.0.0").doc("O(1)", "Lets a key live for a number of seconds.")
+    Spec::new("expire", Generic, -3, "1.0.0").doc("O(1)", "Sets a key's TTL in seconds.")
         .syntax("key seconds [NX | XX | GT | LT]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Update])]),
-    Spec::new("expireat", Generic, -3, "1.2.0").doc("O(1)", "Lets a key live until a Unix time in seconds.")
+    Spec::new("expireat", Generic, -3, "1.2.0").doc("O(1)", "Sets a key's expiry as a Unix time in seconds.")
         .syntax("key unix-time-seconds [NX | XX | GT | LT]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Update])]),
     Spec::new("expiretime", Generic, 2, "7.0.0").doc("O(1)", "The Unix time, in seconds, at which a key expires.")
         .syntax("key").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro, Access])]),
@@ -50,11 +50,11 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("key").flags(&[Readonly]).keys(&[at(2, &[Ro])]).tips(&["nondeterministic_output"]),
     Spec::new("object|refcount", Generic, 3, "2.2.3").doc("O(1)", "How many references a value has.")
         .syntax("key").flags(&[Readonly]).keys(&[at(2, &[Ro])]).tips(&["nondeterministic_output"]),
-    Spec::new("persist", Generic, 2, "2.2.0").doc("O(1)", "Lets a key live for ever.")
+    Spec::new("persist", Generic, 2, "2.2.0").doc("O(1)", "Removes a key's expiry.")
         .syntax("key").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Update])]),
-    Spec::new("pexpire", Generic, -3, "2.6.0").doc("O(1)", "Lets a key live for a number of milliseconds.")
+    Spec::new("pexpire", Generic, -3, "2.6.0").doc("O(1)", "Sets a key's TTL in milliseconds.")
         .syntax("key milliseconds [NX | XX | GT | LT]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Update])]),
-    Spec::new("pexpireat", Generic, -3, "2.6.0").doc("O(1)", "Lets a key live until a Unix time in milliseconds.")
+    Spec::new("pexpireat", Generic, -3, "2.6.0").doc("O(1)", "Sets a key's expiry as a Unix time in milliseconds.")
         .syntax("key unix-time-milliseconds [NX | XX | GT | LT]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Update])]),
     Spec::new("pexpiretime", Generic, 2, "7.0.0").doc("O(1)", "The Unix time, in milliseconds, at which a key expires.")
         .syntax("key").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro, Access])]),
@@ -63,11 +63,11 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("randomkey", Generic, 1, "1.0.0").doc("O(1)", "A key chosen at random.")
         .flags(&[Readonly, TouchesArbitraryKeys])
         .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"]),
-    Spec::new("rename", Generic, 3, "1.0.0").doc("O(1)", "Gives a key another name, replacing what had it.")
+    Spec::new("rename", Generic, 3, "1.0.0").doc("O(1)", "Renames a key, overwriting the destination.")
         .syntax("key newkey").flags(&[Write]).keys(&[at(1, &[Rw, Access, Delete]), at(2, &[Ow, Update])]),
-    Spec::new("renamenx", Generic, 3, "1.0.0").doc("O(1)", "Gives a key another name unless that name is taken.")
+    Spec::new("renamenx", Generic, 3, "1.0.0").doc("O(1)", "Renames a key unless the destination exists.")
         .syntax("key newkey").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Access, Delete]), at(2, &[Ow, Insert])]),
-    Spec::new("restore", Generic, -4, "2.6.0").doc("O(N*log(N)), N elements of the value.", "Makes a key of what DUMP gave, here or in Redis.")
+    Spec::new("restore", Generic, -4, "2.6.0").doc("O(N*log(N)), N elements of the value.", "Creates a key from a DUMP payload of Polder or Redis.")
         .syntax("key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]").flags(&[Write, DenyOom]).acl(&[Category::Keyspace, Category::Dangerous])
         .keys(&[at(1, &[Ow, Update])]),
     Spec::new("scan", Generic, -2, "2.8.0")

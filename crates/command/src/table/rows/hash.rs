@@ -12,9 +12,9 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("key field [field ...]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Delete])]),
     Spec::new("hexists", Hash, 3, "2.0.0").doc("O(1)", "Whether a hash has a field.")
         .syntax("key field").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro])]),
-    Spec::new("hexpire", Hash, -6, "7.4.0").doc("O(N), N fields.", "Lets fields expire after some seconds.")
+    Spec::new("hexpire", Hash, -6, "7.4.0").doc("O(N), N fields.", "Sets the TTL of fields in seconds.")
         .syntax("key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Update])]),
-    Spec::new("hexpireat", Hash, -6, "7.4.0").doc("O(N), N fields.", "Lets fields expire at a time in seconds.")
+    Spec::new("hexpireat", Hash, -6, "7.4.0").doc("O(N), N fields.", "Sets the expiry of fields as a Unix time in seconds.")
         .syntax("key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Update])]),
     Spec::new("hexpiretime", Hash, -5, "7.4.0").doc("O(N), N fields.", "When fields expire, in seconds since the epoch.")
         .syntax("key FIELDS numfields field [field ...]").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro, Access])]),
@@ -39,11 +39,11 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("hmset", Hash, -4, "2.0.0").doc("O(N), N fields.", "Sets several fields; the old name of HSET.")
         .syntax("key field value [field value ...]").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Update])])
         .deprecated("4.0.0", "HSET"),
-    Spec::new("hpersist", Hash, -5, "7.4.0").doc("O(N), N fields.", "Lets fields stay for ever.")
+    Spec::new("hpersist", Hash, -5, "7.4.0").doc("O(N), N fields.", "Removes the expiry of fields.")
         .syntax("key FIELDS numfields field [field ...]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Update])]),
-    Spec::new("hpexpire", Hash, -6, "7.4.0").doc("O(N), N fields.", "Lets fields expire after some milliseconds.")
+    Spec::new("hpexpire", Hash, -6, "7.4.0").doc("O(N), N fields.", "Sets the TTL of fields in milliseconds.")
         .syntax("key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Update])]),
-    Spec::new("hpexpireat", Hash, -6, "7.4.0").doc("O(N), N fields.", "Lets fields expire at a time in milliseconds.")
+    Spec::new("hpexpireat", Hash, -6, "7.4.0").doc("O(N), N fields.", "Sets the expiry of fields as a Unix time in milliseconds.")
         .syntax("key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Update])]),
     Spec::new("hpexpiretime", Hash, -5, "7.4.0").doc("O(N), N fields.", "When fields expire, in milliseconds since the epoch.")
         .syntax("key FIELDS numfields field [field ...]").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro, Access])]),

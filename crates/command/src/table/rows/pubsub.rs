@@ -8,7 +8,7 @@ use crate::table::keyspec::{at, span};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[
-    Spec::new("psubscribe", PubSub, -2, "2.0.0").doc("O(N), N patterns.", "Hears what is published on channels whose names match patterns.")
+    Spec::new("psubscribe", PubSub, -2, "2.0.0").doc("O(N), N patterns.", "Subscribes to channels that match patterns.")
         .syntax("pattern [pattern ...]").flags(&[Pubsub, NoScript, Loading, Stale]),
     Spec::new("publish", PubSub, 3, "2.0.0")
         .doc("O(N+M), N subscribers of the channel, M patterns.", "Sends a message to a channel's subscribers on all nodes, and counts them.")
@@ -29,9 +29,9 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("[pattern [pattern ...]]").flags(&[Pubsub, NoScript, Loading, Stale]),
     Spec::new("spublish", PubSub, 3, "7.0.0").doc("O(N), N subscribers of the channel.", "Sends a message to a shard channel's subscribers.")
         .syntax("shardchannel message").flags(&[Pubsub, Loading, Stale, Fast, MayReplicate]).keys(&[at(1, &[NotKey])]),
-    Spec::new("ssubscribe", PubSub, -2, "7.0.0").doc("O(N), N channels.", "Hears what is published on shard channels.")
+    Spec::new("ssubscribe", PubSub, -2, "7.0.0").doc("O(N), N channels.", "Subscribes to shard channels.")
         .syntax("shardchannel [shardchannel ...]").flags(&[Pubsub, NoScript, Loading, Stale]).keys(&[span(1, -1, 1, &[NotKey])]),
-    Spec::new("subscribe", PubSub, -2, "2.0.0").doc("O(N), N channels.", "Hears what is published on channels.")
+    Spec::new("subscribe", PubSub, -2, "2.0.0").doc("O(N), N channels.", "Subscribes to channels.")
         .syntax("channel [channel ...]").flags(&[Pubsub, NoScript, Loading, Stale]),
     Spec::new("sunsubscribe", PubSub, -1, "7.0.0").doc("O(N), N channels.", "Ends subscriptions to shard channels, or to all of them.")
         .syntax("[shardchannel [shardchannel ...]]").flags(&[Pubsub, NoScript, Loading, Stale]).keys(&[span(1, -1, 1, &[NotKey])]),

@@ -11,7 +11,7 @@ use crate::table::keyspec::counted;
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("eval", Scripting, -3, "2.6.0")
-        .doc("That of the script.", "Runs a Lua script as one step.")
+        .doc("That of the script.", "Runs a Lua script atomically.")
         .syntax("script numkeys [key [key ...]] [arg [arg ...]]").flags(&[NoScript, Stale, SkipMonitor, MayReplicate, NoMandatoryKeys])
         .keys(&[counted(2, &[Rw, Access, Update])]),
     Spec::new("eval_ro", Scripting, -3, "7.0.0")
@@ -19,15 +19,15 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("script numkeys [key [key ...]] [arg [arg ...]]").flags(&[Readonly, NoScript, Stale, SkipMonitor, NoMandatoryKeys])
         .keys(&[counted(2, &[Ro, Access])]),
     Spec::new("evalsha", Scripting, -3, "2.6.0")
-        .doc("That of the script.", "Runs a Lua script that is kept, by the SHA-1 of its text.")
+        .doc("That of the script.", "Runs a cached Lua script by its SHA-1.")
         .syntax("sha1 numkeys [key [key ...]] [arg [arg ...]]").flags(&[NoScript, Stale, SkipMonitor, MayReplicate, NoMandatoryKeys])
         .keys(&[counted(2, &[Rw, Access, Update])]),
     Spec::new("evalsha_ro", Scripting, -3, "7.0.0")
-        .doc("That of the script.", "Runs a Lua script that is kept and must not write, by the SHA-1 of its text.")
+        .doc("That of the script.", "Runs a cached read-only Lua script by its SHA-1.")
         .syntax("sha1 numkeys [key [key ...]] [arg [arg ...]]").flags(&[Readonly, NoScript, Stale, SkipMonitor, NoMandatoryKeys])
         .keys(&[counted(2, &[Ro, Access])]),
     Spec::new("fcall", Scripting, -3, "7.0.0")
-        .doc("That of the function.", "Runs a function of a library as one step.")
+        .doc("That of the function.", "Runs a function of a library atomically.")
         .syntax("function numkeys [key [key ...]] [arg [arg ...]]").flags(&[NoScript, Stale, SkipMonitor, MayReplicate, NoMandatoryKeys])
         .keys(&[counted(2, &[Rw, Access, Update])]),
     Spec::new("fcall_ro", Scripting, -3, "7.0.0")
@@ -51,18 +51,18 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .doc("O(1)", "Lists the subcommands of FUNCTION.")
         .flags(&[Loading, Stale]),
     Spec::new("function|kill", Scripting, 2, "7.0.0")
-        .doc("O(1)", "Finds no function to end: each is ended at its limits.")
+        .doc("O(1)", "Replies NOTBUSY: functions are stopped at their limits.")
         .flags(&[NoScript, AllowBusy])
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
     Spec::new("function|list", Scripting, -2, "7.0.0")
         .doc("O(N), N functions.", "The libraries and their functions.")
         .syntax("[LIBRARYNAME library-name-pattern] [WITHCODE]").flags(&[NoScript]).tips(&["nondeterministic_output_order"]),
     Spec::new("function|load", Scripting, -3, "7.0.0")
-        .doc("O(N) with N bytes of code.", "Keeps a library of functions.")
+        .doc("O(N) with N bytes of code.", "Loads a library of functions.")
         .syntax("[REPLACE] function-code").flags(&[Write, DenyOom, NoScript])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
     Spec::new("function|restore", Scripting, -3, "7.0.0")
-        .doc("O(N), N bytes of code.", "Keeps the libraries of a payload.")
+        .doc("O(N), N bytes of code.", "Restores the libraries of a payload.")
         .syntax("serialized-value [FLUSH | APPEND | REPLACE]").flags(&[Write, DenyOom, NoScript])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
     Spec::new("function|stats", Scripting, 2, "7.0.0")
@@ -70,23 +70,23 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .flags(&[NoScript, AllowBusy])
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
     Spec::new("script", Scripting, -2, "2.6.0")
-        .doc("Depends on the subcommand.", "Commands about the scripts that are kept.").acl(&[]),
+        .doc("Depends on the subcommand.", "Commands about the script cache.").acl(&[]),
     Spec::planned("script|debug", Scripting, 3, "3.2.0").flags(&[NoScript]),
     Spec::new("script|exists", Scripting, -3, "2.6.0")
-        .doc("O(N) with N digests.", "Says of each digest whether its script is kept.")
+        .doc("O(N) with N digests.", "Checks which digests are in the script cache.")
         .syntax("sha1 [sha1 ...]").flags(&[NoScript])
         .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"]),
     Spec::new("script|flush", Scripting, -2, "2.6.0")
-        .doc("O(N) with N scripts.", "Forgets every script.")
+        .doc("O(N) with N scripts.", "Empties the script cache.")
         .syntax("[ASYNC | SYNC]").flags(&[NoScript])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
     Spec::new("script|help", Scripting, 2, "5.0.0")
         .doc("O(1)", "Lists the subcommands of SCRIPT.").flags(&[Loading, Stale]),
     Spec::new("script|kill", Scripting, 2, "2.6.0")
-        .doc("O(1)", "Finds no script to end: each is ended at its limits.").flags(&[NoScript, AllowBusy])
+        .doc("O(1)", "Replies NOTBUSY: scripts are stopped at their limits.").flags(&[NoScript, AllowBusy])
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
     Spec::new("script|load", Scripting, 3, "2.6.0")
-        .doc("O(N) with N bytes of text.", "Keeps a script for EVALSHA and gives its digest.")
+        .doc("O(N) with N bytes of text.", "Caches a script for EVALSHA and returns its digest.")
         .syntax("script").flags(&[NoScript, Stale])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
 ];

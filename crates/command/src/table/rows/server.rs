@@ -25,24 +25,24 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("acl|getuser", Server, 3, "6.0.0").doc("O(N), N rules.", "The flags, password hashes and rules of a user.")
         .syntax("username").flags(&[Admin, NoScript, Loading, Stale]),
     Spec::new("acl|help", Server, 2, "6.0.0").doc("O(1)", "Lists the subcommands.").flags(&[Loading, Stale]),
-    Spec::new("acl|list", Server, 2, "6.0.0").doc("O(N), N users.", "All users as the rules that make them.")
+    Spec::new("acl|list", Server, 2, "6.0.0").doc("O(N), N users.", "All users with their ACL rules.")
         .flags(&[Admin, NoScript, Loading, Stale]),
     Spec::new("acl|load", Server, 2, "6.0.0").doc("O(1)", "Refused: the cluster keeps its users itself.")
         .flags(&[Admin, NoScript, Loading, Stale]),
-    Spec::new("acl|log", Server, -2, "6.0.0").doc("O(N), N entries.", "What was denied on this node lately.")
+    Spec::new("acl|log", Server, -2, "6.0.0").doc("O(N), N entries.", "Recent ACL denials on this node.")
         .syntax("[count | RESET]").flags(&[Admin, NoScript, Loading, Stale]),
     Spec::new("acl|save", Server, 2, "6.0.0").doc("O(1)", "Refused: the cluster keeps its users itself.")
         .flags(&[Admin, NoScript, Loading, Stale]).tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
-    Spec::new("acl|setuser", Server, -3, "6.0.0").doc("O(N), N users.", "Makes a user or changes it, on all nodes.")
+    Spec::new("acl|setuser", Server, -3, "6.0.0").doc("O(N), N users.", "Creates or changes a user on all nodes.")
         .syntax("username [rule [rule ...]]").flags(&[Admin, NoScript, Loading, Stale, MayReplicate])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
     Spec::new("acl|users", Server, 2, "6.0.0").doc("O(N), N users.", "The names of all users.")
         .flags(&[Admin, NoScript, Loading, Stale]),
     Spec::new("acl|whoami", Server, 2, "6.0.0").doc("O(1)", "The user of the connection.")
         .flags(&[NoScript, Loading, Stale]),
-    Spec::new("bgrewriteaof", Server, 1, "1.0.0").doc("O(1)", "Nothing to do: logs shrink by themselves.")
+    Spec::new("bgrewriteaof", Server, 1, "1.0.0").doc("O(1)", "No effect: logs are truncated automatically.")
         .flags(&[Admin, NoScript, NoAsyncLoading]),
-    Spec::new("bgsave", Server, -1, "1.0.0").doc("O(1)", "Nothing to do: what was acknowledged is on disk.")
+    Spec::new("bgsave", Server, -1, "1.0.0").doc("O(1)", "No effect: acknowledged writes are already on disk.")
         .syntax("[SCHEDULE]").flags(&[Admin, NoScript, NoAsyncLoading]),
     Spec::new("command", Server, -1, "2.8.13").doc("O(N), N commands of the table.", "Describes all commands.")
         .flags(&[Loading, Stale]).acl(&[Category::Connection]).tips(&["nondeterministic_output_order"]),
@@ -72,7 +72,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .flags(&[Loading, Stale]),
     Spec::new("config|resetstat", Server, 2, "2.0.0").doc("O(1)", "Sets the counters that INFO shows back to zero.")
         .flags(&[Admin, NoScript, Loading, Stale]).tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
-    Spec::new("config|rewrite", Server, 2, "2.8.0").doc("O(1)", "Refused: the configuration file is its owner's.")
+    Spec::new("config|rewrite", Server, 2, "2.8.0").doc("O(1)", "Refused: Polder never writes its configuration file.")
         .flags(&[Admin, NoScript, Loading, Stale])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
     Spec::new("config|set", Server, -4, "2.0.0").doc("O(N), N settings.", "Changes settings while the server runs.")
@@ -93,10 +93,10 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("info", Server, -1, "1.0.0").doc("O(1)", "Facts and counters of this node and of the namespace.")
         .syntax("[section [section ...]]").flags(&[Loading, Stale]).acl(&[Category::Dangerous])
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
-    Spec::new("lastsave", Server, 1, "1.0.0").doc("O(1)", "Now: what was acknowledged is on disk.").flags(&[Loading, Stale, Fast]).acl(&[Category::Admin, Category::Dangerous])
+    Spec::new("lastsave", Server, 1, "1.0.0").doc("O(1)", "The current time, because acknowledged writes are on disk.").flags(&[Loading, Stale, Fast]).acl(&[Category::Admin, Category::Dangerous])
         .tips(&["nondeterministic_output"]),
-    Spec::new("latency", Server, -2, "2.8.13").doc("Depends on the subcommand.", "Commands about what took long on this node."),
-    Spec::new("latency|doctor", Server, 2, "2.8.13").doc("O(N), N samples kept.", "What the samples say, in words.")
+    Spec::new("latency", Server, -2, "2.8.13").doc("Depends on the subcommand.", "Commands about latency on this node."),
+    Spec::new("latency|doctor", Server, 2, "2.8.13").doc("O(N), N samples kept.", "A readable report of the latency samples.")
         .flags(&[Admin, NoScript, Loading, Stale])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"]),
     Spec::new("latency|graph", Server, 3, "2.8.13").doc("O(1)", "Draws the samples of an event.")
@@ -113,7 +113,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("latency|latest", Server, 2, "2.8.13").doc("O(1)", "The newest sample and the longest time of each event.")
         .flags(&[Admin, NoScript, Loading, Stale])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"]),
-    Spec::new("latency|reset", Server, -2, "2.8.13").doc("O(1)", "Forgets the samples of events, or of all.")
+    Spec::new("latency|reset", Server, -2, "2.8.13").doc("O(1)", "Clears the samples of events, or of all.")
         .syntax("[event [event ...]]").flags(&[Admin, NoScript, Loading, Stale])
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum"]),
     Spec::new("lolwut", Server, -1, "5.0.0").doc("O(1)", "The server's version.").syntax("[VERSION version]").flags(&[Readonly, Fast]),
@@ -121,7 +121,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("memory|doctor", Server, 2, "4.0.0").doc("O(1)", "Whether anything about memory needs attention.")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
     Spec::new("memory|help", Server, 2, "4.0.0").doc("O(1)", "Lists the subcommands.").flags(&[Loading, Stale]),
-    Spec::new("memory|malloc-stats", Server, 2, "4.0.0").doc("O(1)", "What the allocator says, which is nothing.")
+    Spec::new("memory|malloc-stats", Server, 2, "4.0.0").doc("O(1)", "Reports that allocator statistics are not supported.")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
     Spec::new("memory|purge", Server, 2, "4.0.0").doc("O(1)", "Accepted: the allocator gives memory back by itself.")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
@@ -149,7 +149,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("role", Server, 1, "2.8.12").doc("O(1)", "The node's role in replication, and its replicas.")
         .flags(&[NoScript, Loading, Stale, Fast])
         .acl(&[Category::Admin, Category::Dangerous]),
-    Spec::new("save", Server, 1, "1.0.0").doc("O(1)", "Nothing to do: what was acknowledged is on disk.").flags(&[Admin, NoScript, NoAsyncLoading, NoMulti]),
+    Spec::new("save", Server, 1, "1.0.0").doc("O(1)", "No effect: acknowledged writes are already on disk.").flags(&[Admin, NoScript, NoAsyncLoading, NoMulti]),
     Spec::planned("shutdown", Server, -1, "1.0.0").flags(&[Admin, NoScript, Loading, Stale, NoMulti, AllowBusy]),
     Spec::new("slaveof", Server, 3, "1.0.0").doc("O(1)", "The old name of REPLICAOF.")
         .syntax("<host port | NO ONE>").flags(&[Admin, NoScript, Stale, NoAsyncLoading]),
@@ -162,10 +162,10 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("slowlog|len", Server, 2, "2.2.12").doc("O(1)", "How many slow commands are kept.")
         .flags(&[Admin, Loading, Stale])
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"]),
-    Spec::new("slowlog|reset", Server, 2, "2.2.12").doc("O(N), N commands kept.", "Forgets the slow commands.")
+    Spec::new("slowlog|reset", Server, 2, "2.2.12").doc("O(N), N commands kept.", "Clears the slow log.")
         .flags(&[Admin, Loading, Stale])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
-    Spec::new("swapdb", Server, 3, "4.0.0").doc("O(1)", "Lets two databases exchange what they hold.")
+    Spec::new("swapdb", Server, 3, "4.0.0").doc("O(1)", "Swaps the contents of two databases.")
         .syntax("index1 index2").flags(&[Write, Fast]).acl(&[Category::Keyspace, Category::Dangerous]),
     Spec::new("sync", Server, 1, "1.0.0").doc("O(N), N bytes of the namespace.", "Sends the namespace as an RDB file, after REPLCONF rdb-only 1.")
         .flags(&[Admin, NoScript, NoAsyncLoading, NoMulti]),

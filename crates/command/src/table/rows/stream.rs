@@ -16,7 +16,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("xadd", Stream, -5, "5.0.0").doc("O(1), and O(N) for N entries trimmed.", "Adds an entry to a stream.")
         .syntax("key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Update])])
         .tips(&["nondeterministic_output"]),
-    Spec::new("xautoclaim", Stream, -6, "6.2.0").doc("O(N), N pending entries looked at.", "Gives pending entries that nobody finished to a consumer, in order.")
+    Spec::new("xautoclaim", Stream, -6, "6.2.0").doc("O(N), N pending entries looked at.", "Transfers idle pending entries to a consumer, in order.")
         .syntax("key group consumer min-idle-time start [COUNT count] [JUSTID]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Delete])])
         .tips(&["nondeterministic_output"]),
     Spec::new("xclaim", Stream, -6, "5.0.0").doc("O(N), N entries.", "Gives pending entries to a consumer.")
@@ -27,20 +27,20 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("xdelex", Stream, -5, "8.2.0").doc("O(N*M), N entries and M groups.", "Deletes entries, with regard to the groups that refer to them.")
         .syntax("key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Delete])]).needs_cluster_version(16),
     Spec::new("xgroup", Stream, -2, "5.0.0").doc("Depends on the subcommand.", "Manages consumer groups.").acl(&[]),
-    Spec::new("xgroup|create", Stream, -5, "5.0.0").doc("O(1)", "Makes a consumer group.")
+    Spec::new("xgroup|create", Stream, -5, "5.0.0").doc("O(1)", "Creates a consumer group.")
         .syntax("key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]").flags(&[Write, DenyOom]).keys(&[at(2, &[Rw, Insert])]),
-    Spec::new("xgroup|createconsumer", Stream, 5, "6.2.0").doc("O(1)", "Makes a consumer of a group.")
+    Spec::new("xgroup|createconsumer", Stream, 5, "6.2.0").doc("O(1)", "Creates a consumer in a group.")
         .syntax("key group consumer").flags(&[Write, DenyOom]).keys(&[at(2, &[Rw, Insert])]),
     Spec::new("xgroup|delconsumer", Stream, 5, "5.0.0").doc("O(N), N its pending entries.", "Removes a consumer and its pending entries.")
         .syntax("key group consumer").flags(&[Write]).keys(&[at(2, &[Rw, Delete])]),
     Spec::new("xgroup|destroy", Stream, 4, "5.0.0").doc("O(1)", "Removes a consumer group.")
         .syntax("key group").flags(&[Write]).keys(&[at(2, &[Rw, Delete])]),
-    Spec::new("xgroup|getpolicy", Stream, 4, "0.1.0").doc("O(1)", "What a group does with entries besides delivering each once.")
+    Spec::new("xgroup|getpolicy", Stream, 4, "0.1.0").doc("O(1)", "A group's delivery limit, dead-letter stream and delay.")
         .syntax("key group").flags(&[Readonly]).keys(&[at(2, &[Ro])]),
     Spec::new("xgroup|help", Stream, 2, "5.0.0").doc("O(1)", "Lists the subcommands.").flags(&[Loading, Stale]),
     Spec::new("xgroup|setid", Stream, -5, "5.0.0").doc("O(1)", "Sets the ID up to which a group has read.")
         .syntax("key group <id | $> [ENTRIESREAD entries-read]").flags(&[Write]).keys(&[at(2, &[Rw, Update])]),
-    Spec::new("xgroup|setpolicy", Stream, -4, "0.1.0").doc("O(1)", "Sets how often a group delivers an entry, which stream gets it then, and how old it has to be.")
+    Spec::new("xgroup|setpolicy", Stream, -4, "0.1.0").doc("O(1)", "Sets a group's delivery limit, dead-letter stream and delay.")
         .syntax("key group [MAXDELIVERIES count DEADLETTER stream] [DELAY milliseconds]").flags(&[Write])
         .keys(&[at(2, &[Rw, Access, Update]), after("DEADLETTER", 4, 0, 0, &[Rw, Access, Insert])]),
     Spec::new("xinfo", Stream, -2, "5.0.0").doc("Depends on the subcommand.", "Looks at streams and their consumer groups.").acl(&[]),
@@ -50,11 +50,11 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("xinfo|groups", Stream, 3, "5.0.0").doc("O(N), N groups.", "The consumer groups of a stream.")
         .syntax("key").flags(&[Readonly]).keys(&[at(2, &[Ro, Access])]),
     Spec::new("xinfo|help", Stream, 2, "5.0.0").doc("O(1)", "Lists the subcommands.").flags(&[Loading, Stale]),
-    Spec::new("xinfo|stream", Stream, -3, "5.0.0").doc("O(N), N entries and pending entries returned.", "What a stream knows of itself.")
+    Spec::new("xinfo|stream", Stream, -3, "5.0.0").doc("O(N), N entries and pending entries returned.", "A stream's metadata.")
         .syntax("key [FULL [COUNT count]]").flags(&[Readonly]).keys(&[at(2, &[Ro, Access])]),
     Spec::new("xlen", Stream, 2, "5.0.0").doc("O(1)", "How many entries a stream has.")
         .syntax("key").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro])]),
-    Spec::new("xpending", Stream, -3, "5.0.0").doc("O(N), N consumers, or pending entries looked at.", "What a group has delivered and nobody acknowledged.")
+    Spec::new("xpending", Stream, -3, "5.0.0").doc("O(N), N consumers, or pending entries looked at.", "A group's delivered but unacknowledged entries.")
         .syntax("key group [[IDLE min-idle-time] start end count [consumer]]").flags(&[Readonly]).keys(&[at(1, &[Ro, Access])])
         .tips(&["nondeterministic_output"]),
     Spec::new("xrange", Stream, -4, "5.0.0").doc("O(N), N entries returned.", "The entries between two IDs.")

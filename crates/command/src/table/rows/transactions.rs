@@ -15,7 +15,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .flags(&[NoScript, Loading, Stale, SkipSlowlog]),
     Spec::new("multi", Transactions, 1, "1.2.0").doc("O(1)", "Begins to queue commands for EXEC.")
         .flags(&[NoScript, Loading, Stale, Fast, AllowBusy]),
-    Spec::new("unwatch", Transactions, 1, "2.2.0").doc("O(1)", "Forgets the watched keys.")
+    Spec::new("unwatch", Transactions, 1, "2.2.0").doc("O(1)", "Stops watching all keys.")
         .flags(&[NoScript, Loading, Stale, Fast, AllowBusy]),
     Spec::new("watch", Transactions, -2, "2.2.0")
         .doc("O(N), N keys.", "Makes the next EXEC fail if one of the keys changes before it.")

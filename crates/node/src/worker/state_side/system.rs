@@ -255,7 +255,7 @@ fn found_anew(map: &ClusterMap) -> Option<Step> {
     let (&shard, _) = map.shards.iter().find(|(_, record)| record.created && record.forming.is_some())?;
     Some(Step {
         order: Order::Abandon { shard },
-        reason: format!("shard {shard}: it found no leader, and is founded anew"),
+        reason: format!("shard {shard}: no leader was elected, so it is bootstrapped again"),
     })
 }
 

@@ -111,7 +111,7 @@ fn failure(status: &Status, writes: bool) -> Error {
     let is = |error: etcd::Error| status.message() == error.text();
     let code = match status.code() {
         _ if is(etcd::Error::UserEmpty) => {
-            let why = "this keyspace has users of its own, which only the etcd port serves; set auth.required to use cluster users";
+            let why = "this namespace has users of its own, which only the etcd port serves; set auth.required to use cluster users";
             return Error::new(ErrorCode::PermissionDenied, why);
         }
         _ if writes && is(etcd::Error::Timeout) => ErrorCode::OutcomeUnknown,

@@ -46,7 +46,8 @@ fn backups(node: &Node) -> Vec<Finding> {
     let Some(job) = super::backups::schedule(node) else { return Vec::new() };
     let mut findings = Vec::new();
     if let Some(problem) = job.problem {
-        let remedy = "`polder backup status` shows the newest restorable time; the schedule goes on by itself once the cause is gone";
+        let remedy =
+            "`polder backup status` shows the newest restorable time; the schedule resumes once the cause is gone";
         findings.push(Finding::of_cluster(
             Critical,
             "backup-failing",

@@ -167,7 +167,7 @@ pub async fn of_keyspaces(node: &Node, map: &ClusterMap) -> Option<Finding> {
     };
     // A keyspace without a leader is reported as such.
     let _ = tokio::time::timeout(KEYSPACE_TIMEOUT, ask_all).await;
-    let message = format!("etcd clients need no login for keyspace {}", listed(&open));
+    let message = format!("etcd clients need no login for namespace {}", listed(&open));
     let remedy = "set auth.required = true, or run `etcdctl auth enable` for each";
     let severity = if_exposed(Critical, &[node.config.listen.etcd]);
     (!open.is_empty()).then(|| Finding::of_node(severity, "etcd-auth-off", message, remedy))

@@ -99,7 +99,7 @@ async fn commit(
 async fn finish(node: &Node, shard: ShardId, step: RestoreStep) -> Result<u64, Error> {
     let mut secret = [0; 32];
     if !platform::fill_secret(&mut secret) {
-        return Err(Error::new(ErrorCode::Internal, "the system gives no random numbers"));
+        return Err(Error::new(ErrorCode::Internal, "the system's random number generator failed"));
     }
     let message = RestoreMessage { step, payload: Bytes::copy_from_slice(&secret) };
     for _ in 0..FINISH_ATTEMPTS {

@@ -53,7 +53,7 @@ impl Stores {
                 poll(self.node.config.timeouts.leader_wait, || self.ready(name)).await.map(Some).ok_or_else(not_ready)
             }
             Some(_) => {
-                let why = format!("namespace {name:?} cannot hold sessions: its layout is not `coordination`");
+                let why = format!("namespace {name:?} cannot hold sessions: its layout is not etcd (`coordination`)");
                 Err(Error::new(ErrorCode::Conflict, why))
             }
         }

@@ -117,7 +117,7 @@ async fn create_token(node: &Arc<Node>, users: &Users, request: CreateApiToken) 
     views::user(users, &user)?;
     let mut random = [0; API_TOKEN_RANDOM_BYTES];
     if !platform::fill_secret(&mut random) {
-        return Err(Error::new(ErrorCode::Internal, "the system gives no random numbers"));
+        return Err(Error::new(ErrorCode::Internal, "the system's random number generator failed"));
     }
     let now = clock::wall();
     let expires = ttl_ms.map(|ttl_ms| WallMs(now.0.saturating_add(ttl_ms)));

@@ -43,7 +43,7 @@ async fn hash(node: &Node, Secret(password): Secret) -> Result<String, Error> {
     }
     let hash = node.login_limits.hasher.hash(password.into()).await;
     hash.map(|hash| hash.to_string())
-        .ok_or_else(|| Error::new(ErrorCode::Internal, "the system gives no random numbers"))
+        .ok_or_else(|| Error::new(ErrorCode::Internal, "the system's random number generator failed"))
 }
 
 pub fn of_role(request: UpdateRole) -> Result<Vec<String>, Error> {

@@ -115,7 +115,7 @@ polder.toml:3: `data_dir`: /dev/null is not a directory
     give the path of a directory, or one that can be created
 polder.toml:6: `listen.redis`: "127.0.0.1" has no port
     write an IP address and a port, such as "127.0.0.1:6379" or "[::1]:6379"
-polder.toml:9: `raft.election_timeout`: "100ms" is below the least that is allowed
+polder.toml:9: `raft.election_timeout`: "100ms" is below the minimum
     write a duration with its unit (ms, s, m, h, d) from "300ms" to "1m"
 polder.toml:12: `limits.client_output_buffer`: "64" has no unit
     write a size with its unit (B, MB, MiB, GB, GiB, …) from "1MiB" to "16GiB"
@@ -139,7 +139,7 @@ segment = "256MiB"
         r#"
 polder.toml:3: `raft.heartbeat` (150ms) must be shorter than half of `raft.lease` (250ms): one lost heartbeat must not cost the lease
     lower `raft.heartbeat` or raise `raft.lease`; the defaults suit most networks
-polder.toml:4: `raft.tick` (200ms) is longer than `raft.heartbeat` (150ms), which could not be kept
+polder.toml:4: `raft.tick` (200ms) is longer than `raft.heartbeat` (150ms), so heartbeats would be late
     lower `raft.tick` or raise `raft.heartbeat`
 polder.toml:6: `timeouts.leader_wait` (10s) must be shorter than `timeouts.request` (5s): the wait is a part of the request's time
     lower `timeouts.leader_wait` or raise `timeouts.request`; the defaults suit most networks
@@ -174,7 +174,7 @@ fn a_wildcard_needs_an_address_for_others() {
     check(
         "protected_mode = false\n[listen]\npeer = \"0.0.0.0:8379\"",
         r#"
-polder.toml:3: `listen.peer` = 0.0.0.0:8379 is no address that clients and peers can be sent to
+polder.toml:3: `listen.peer` = 0.0.0.0:8379 is not an address that clients and peers can connect to
     say how others reach this node: [peers.1] host = "10.0.0.1"
 1 configuration error
 "#,
@@ -204,7 +204,7 @@ host = "10.0.0.9"
         r#"
 polder.toml:2: node 4 is not one of the peers (1, 2, 3)
     add [peers.4]: the list names every initial node, this one included
-polder.toml:5: [peers.2] does not say redis, redis_cluster, http
+polder.toml:5: [peers.2] does not set redis, redis_cluster, http
     give host = "10.0.0.2" for the usual ports, or each of them as host:port
 polder.toml:9: `peers.3.redis` = 10.0.0.1:6379 is also `peers.1.redis`
     give every endpoint its own address: nodes on one host need different ports
@@ -274,7 +274,7 @@ fn environment_and_flags_are_named_in_errors() {
         errors.contains("--set raft.tik: there is no setting `raft.tik`\n    did you mean `raft.tick`?"),
         "{errors}"
     );
-    assert!(errors.contains("--set workers: `workers`: \"0\" is below the least"), "{errors}");
+    assert!(errors.contains("--set workers: `workers`: \"0\" is below the minimum"), "{errors}");
 }
 
 #[test]
@@ -307,7 +307,7 @@ polder.toml:2: `cluster` is "blue", and `join.token` is for "orders"
         r#"
 polder.toml:2: `join.address`: "10.0.0.1:0" has a port that is not a number from 1 to 65535
     write host:port, such as "10.0.0.1:8379", or nothing
-polder.toml:3: `join.token`: this is no token
+polder.toml:3: `join.token`: this is not a join token
     write what `polder cluster token` printed, or nothing
 2 configuration errors
 "#,

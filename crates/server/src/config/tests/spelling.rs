@@ -46,7 +46,7 @@ fn doubtful_sizes_are_named() {
         r#"
 polder.toml:2: `limits.memory.cache`: "512" has no unit
     write "auto" or a size with its unit (B, MB, MiB, GB, GiB, …) from "0B" to "1TiB"
-polder.toml:3: `limits.memory.block_cache`: "1mb" (1000000 bytes) is below the least that is allowed
+polder.toml:3: `limits.memory.block_cache`: "1mb" (1000000 bytes) is below the minimum
     write "auto" or a size with its unit (B, MB, MiB, GB, GiB, …) from "1MiB" to "1TiB"
 2 configuration errors
 "#,

@@ -103,7 +103,7 @@ async fn give(to: &Sender<Result<SnapshotResponse, Status>>, blob: Bytes, remain
     let answer = SnapshotResponse { remaining_bytes, blob, ..SnapshotResponse::default() };
     match tokio::time::timeout(PATIENCE, to.send(Ok(answer))).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(_)) => Err(Status::cancelled("the client is gone")),
-        Err(_) => Err(Status::deadline_exceeded("the client takes nothing")),
+        Ok(Err(_)) => Err(Status::cancelled("the client disconnected")),
+        Err(_) => Err(Status::deadline_exceeded("the client has stopped reading")),
     }
 }

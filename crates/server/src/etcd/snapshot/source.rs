@@ -64,7 +64,7 @@ impl Source {
         match &self.from {
             From::Here(snapshot) => {
                 let reply = coordination::read(&**snapshot, &self.call.on_behalf(work)).map_err(|e| internal(&e))?;
-                decode(reply.ok_or_else(|| internal(&"this is for the leader to answer"))?)
+                decode(reply.ok_or_else(|| internal(&"only the leader can serve this request"))?)
             }
             From::Leader(runtime) => runtime.block_on(self.call.ask(work)),
         }

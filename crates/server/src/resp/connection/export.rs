@@ -174,7 +174,7 @@ impl Connection {
 fn end_mark() -> Result<String, ExportError> {
     let mut random = [0; MARK_BYTES];
     if !platform::fill_secret(&mut random) {
-        return Err(ExportError::Failed("the system gives no random numbers".to_owned()));
+        return Err(ExportError::Failed("the system's random number generator failed".to_owned()));
     }
     Ok(random.map(|byte| format!("{byte:02x}")).concat())
 }
