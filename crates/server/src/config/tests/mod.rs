@@ -70,7 +70,7 @@ fn annotated_default_says_the_defaults() {
     let text = annotated_default();
     assert_eq!(accept(&text), load(&Sources::default()).unwrap());
     // Uncommenting every setting changes nothing either.
-    let settings = text.split("# The initial nodes").next().unwrap();
+    let settings = text.split("# The initial members").next().unwrap();
     let is_setting =
         |l: &str| l.strip_prefix("# ").is_some_and(|l| l.split_once(" = ").is_some_and(|(k, _)| !k.contains(' ')));
     let uncommented: Vec<_> = settings.lines().map(|l| if is_setting(l) { &l[2..] } else { l }).collect();
