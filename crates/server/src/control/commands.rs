@@ -114,7 +114,12 @@ pub async fn classify(node: &Node, order: &Order, why: String) -> Error {
     };
     match poll(MAP_LAG_MAX, same_refusal).await {
         Some(refusal) => (&refusal).into(),
-        None => Error::new(ErrorCode::Conflict, why),
+        None => {
+            // A leader of an earlier release may word the same refusal differently.
+            let is_mixed = node.shared.table().map.level < node.config.knows;
+            let local = local_refusal(node, order).filter(|_| is_mixed);
+            Error::new(local.map_or(ErrorCode::Conflict, |refusal| Error::from(&refusal).code), why)
+        }
     }
 }
 
