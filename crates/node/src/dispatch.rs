@@ -321,7 +321,8 @@ impl<R> Dispatcher<R> {
         match handle.leader() {
             Some(leader) if leader == self.shared.node && place.is_none() && !flight.is_resend => {
                 self.close(&flight);
-                out.push(DispatchOutput::Local { worker: handle.worker, task: flight.task })
+                let task = Task { may_be_overtaken: true, ..flight.task };
+                out.push(DispatchOutput::Local { worker: handle.worker, task })
             }
             Some(leader) if self.reaches(leader) && is_free(leader) => self.forward(leader, flight, now, out),
             None if gives_up && now.since(handle.leaderless_since()) > self.leader_wait => {

@@ -26,6 +26,8 @@ pub struct Task<R> {
     pub to: R,
     /// Set where the request may wait for longer than until its deadline.
     pub patience: Option<Patience>,
+    /// Later requests of its session may reach a leader without passing the worker that holds it.
+    pub may_be_overtaken: bool,
 }
 
 impl<R> Task<R> {
@@ -39,7 +41,7 @@ impl<R> Task<R> {
             }
             _ => None,
         };
-        let mut task = Task { request, deadline: now, to, patience };
+        let mut task = Task { request, deadline: now, to, patience, may_be_overtaken: false };
         task.renew(now);
         task
     }
@@ -47,6 +49,14 @@ impl<R> Task<R> {
     /// What comes next with it may take as long as it might have taken when the request arrived.
     pub fn renew(&mut self, now: Mono) {
         self.deadline = now + Duration::from_millis(u64::from(self.request.timeout_ms));
+    }
+
+    /// Whether the worker on `node` gives it back for another attempt when its log entry is overwritten. Forwarded requests are
+    /// retried by their sender.
+    #[must_use]
+    pub fn is_retried_by(&self, node: NodeId) -> bool {
+        let Request { session, forwarding, work, .. } = &*self.request;
+        session.node == node && forwarding.is_none() && !self.may_be_overtaken && !matches!(work, Work::Control(_))
     }
 
     /// How its wait was ended from outside, if it was.

@@ -10,6 +10,7 @@
 //!   barrier, answers ───▶ barriers  a read is confirmed by a majority after it came
 //!   acknowledgements ───▶ hibernation  no follower is left behind
 //!   tasks, replies ─────▶ waits     who waited first is served first
+//!   tasks, replies ─────▶ retries   a deposed leader retries its own clients' requests, in order
 //!   checksums ──────────▶ replicas  equal at an equal index, whether replayed or installed
 //!   the audit log ──────▶ audit     one record for each acknowledged command, and a chain that verifies
 //!   Entries, a backup ──▶ backups   a restore equals the log up to a cut, and the cut keeps real-time order
@@ -29,11 +30,13 @@ mod logs;
 mod maps;
 mod members;
 mod replicas;
+mod retries;
 mod waits;
 
 pub use barriers::Barriers;
 pub use hibernation::Hibernation;
 pub use logs::Recovery;
+pub use retries::Retries;
 pub use waits::Waits;
 
 use bounds::Bounds;

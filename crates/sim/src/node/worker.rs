@@ -2,7 +2,7 @@
 
 use super::{NodeEffect, SimNode, Waiter};
 use crate::costs::meter::is_raft_heartbeat;
-use crate::invariants::{Barriers, Hibernation, Seen, Waits};
+use crate::invariants::{Barriers, Hibernation, Retries, Seen, Waits};
 use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
 use node::{
@@ -52,6 +52,7 @@ pub struct Worker {
     barriers: Barriers,
     hibernation: Hibernation,
     waits: Waits<Waiter>,
+    retries: Retries<Waiter>,
     /// Buffers of the two machines.
     consensus_out: Vec<ConsensusOutput>,
     state_out: Vec<StateOutput<Waiter>>,
@@ -77,6 +78,7 @@ impl Worker {
             barriers: Barriers::default(),
             hibernation: Hibernation::default(),
             waits: Waits::default(),
+            retries: Retries::default(),
             consensus_out: Vec::new(),
             state_out: Vec::new(),
         }
@@ -153,6 +155,7 @@ impl SimNode {
         let mut effects = std::mem::take(&mut w.state_out);
         while let Some(input) = w.to_state.pop_front() {
             w.waits.input(&input);
+            w.retries.input(self.id, &input, |to| matches!(to, Waiter::Client { .. }));
             w.state.handle(input, now, wall, &mut effects);
         }
         // They come back behind whatever has arrived since they left.
@@ -161,6 +164,7 @@ impl SimNode {
         }
         w.state.advance(now, wall, &mut effects);
         out.extend(effects.iter().try_for_each(|effect| w.waits.output(effect, now)).err().map(NodeEffect::Broken));
+        out.extend(effects.iter().try_for_each(|effect| w.retries.output(effect)).err().map(NodeEffect::Broken));
         for effect in effects.drain(..) {
             match effect {
                 StateOutput::Reply(to, outcome) => self.answer(to, outcome, out),

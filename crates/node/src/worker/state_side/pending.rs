@@ -45,13 +45,15 @@ impl<R> Proposal<R> {
 #[derive(Debug)]
 pub struct Pending<R> {
     queue: VecDeque<Proposal<R>>,
+    /// The waiters of overwritten proposals that get another attempt.
+    lost: Vec<Waiter<R>>,
     /// Tells waiters of their progress.
     pub stamper: Stamper<R>,
 }
 
 impl<R> Default for Pending<R> {
     fn default() -> Self {
-        Pending { queue: VecDeque::new(), stamper: |_, _| {} }
+        Pending { queue: VecDeque::new(), lost: Vec::new(), stamper: |_, _| {} }
     }
 }
 
@@ -71,9 +73,24 @@ impl<R> Pending<R> {
         self.queue.iter().map(|p| p.waiters.len()).sum()
     }
 
-    /// Those tasks, in order.
-    pub fn iter(&self) -> impl Iterator<Item = &Waiter<R>> {
-        self.queue.iter().flat_map(|p| &p.waiters)
+    /// Those tasks and the lost ones, oldest proposal first.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Waiter<R>> {
+        self.lost.iter().chain(self.queue.iter().flat_map(|p| &p.waiters))
+    }
+
+    /// Whether tasks of overwritten proposals wait for another attempt.
+    pub fn has_lost(&self) -> bool {
+        !self.lost.is_empty()
+    }
+
+    /// Removes those tasks.
+    pub fn take_lost(&mut self) -> Vec<Waiter<R>> {
+        std::mem::take(&mut self.lost)
+    }
+
+    /// Rules out another attempt for the tasks of all open proposals.
+    pub fn forgo_retries(&mut self) {
+        self.queue.iter_mut().flat_map(|p| &mut p.waiters).for_each(|waiter| waiter.task.may_be_overtaken = true);
     }
 
     /// Whether some proposal has neither a position nor a refusal.
@@ -100,14 +117,14 @@ impl<R> Pending<R> {
         ours.and_then(|p| p.told.take())
     }
 
-    /// Whether a proposal of `term` with this sequence or a later one is open.
-    pub fn reaches(&self, term: u64, sequence: u64) -> bool {
-        self.queue.back().is_some_and(|p| p.term == term && p.sequence >= sequence)
+    /// Joins the newest proposal of `term`: the answer leaves when that entry is applied.
+    pub fn join(&mut self, term: u64, waiter: Waiter<R>) -> Result<(), Waiter<R>> {
+        self.join_from(term, self.queue.back().map_or(0, |newest| newest.sequence), waiter)
     }
 
-    /// Joins the newest proposal of `term`: the answer leaves when that entry is applied.
-    pub fn join(&mut self, term: u64, mut waiter: Waiter<R>) -> Result<(), Waiter<R>> {
-        match self.queue.back_mut() {
+    /// Joins the first open proposal from `sequence` on, if it is of `term`.
+    pub fn join_from(&mut self, term: u64, sequence: u64, mut waiter: Waiter<R>) -> Result<(), Waiter<R>> {
+        match self.queue.iter_mut().find(|p| p.sequence >= sequence) {
             Some(p) if p.term == term => {
                 if let Some(index) = p.index {
                     (self.stamper)(&mut waiter.task.to, Milestone::Proposed(index));
@@ -154,15 +171,14 @@ impl<R> Pending<R> {
         payload: Option<&Payload>,
         mut answer: impl FnMut(R, Result<Reply, Fault>),
     ) {
+        let mut overwritten = Vec::new();
         // An entry of a later term stands here, so what an earlier term had placed here or above will never be: every
         // later leader has this entry (leader completeness).
         let dead = |p: &Proposal<R>| p.term < term && p.index.is_some_and(|at| at >= index);
         if self.queue.iter().any(dead) {
             let (gone, rest): (VecDeque<_>, VecDeque<_>) = std::mem::take(&mut self.queue).into_iter().partition(dead);
             self.queue = rest;
-            for waiter in gone.into_iter().flat_map(|p| p.waiters) {
-                answer(waiter.task.to, Err(Fault::Overwritten));
-            }
+            overwritten.extend(gone.into_iter().flat_map(|p| p.waiters));
         }
         while let Some(front) = self.queue.front() {
             let Some(at) = front.index else { break };
@@ -171,8 +187,17 @@ impl<R> Pending<R> {
             }
             let ours = front.stands_at(index, term, node, payload);
             let Some(done) = self.queue.pop_front() else { break };
-            for waiter in done.waiters {
-                answer(waiter.task.to, if ours { Ok(waiter.reply) } else { Err(Fault::Overwritten) });
+            if ours {
+                done.waiters.into_iter().for_each(|waiter| answer(waiter.task.to, Ok(waiter.reply)));
+            } else {
+                overwritten.extend(done.waiters);
+            }
+        }
+        for waiter in overwritten {
+            if waiter.task.is_retried_by(node) {
+                self.lost.push(waiter);
+            } else {
+                answer(waiter.task.to, Err(Fault::Overwritten));
             }
         }
     }
@@ -190,6 +215,7 @@ impl<R> Pending<R> {
 
     /// Gives up on waiters whose deadline passed; their entries' fate stays open.
     pub fn expire(&mut self, now: Mono, mut answer: impl FnMut(R, Result<Reply, Fault>)) {
+        self.lost.extract_if(.., |w| now >= w.task.deadline).for_each(|w| answer(w.task.to, Err(Fault::Deadline)));
         for p in &mut self.queue {
             if p.waiters.iter().all(|w| now < w.task.deadline) {
                 continue;

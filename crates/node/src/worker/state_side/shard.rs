@@ -14,6 +14,7 @@ mod propose;
 mod queue;
 mod reign;
 mod restore;
+mod retry;
 mod split;
 mod subjects;
 mod sweep;
@@ -242,6 +243,7 @@ impl<R: Clone> Shard<R> {
             && !self.fenced
             && !self.split.pauses()
             && self.held_read.is_none()
+            && !self.pending.has_lost()
             && self.overlay.bytes() < OVERLAY_BYTES_MAX
             && !self.replica.must_wait()
     }
@@ -251,6 +253,7 @@ impl<R: Clone> Shard<R> {
         let held: usize = self.barriers.values().map(Vec::len).sum();
         let building = self.builder.as_ref().map_or(0, |(_, waiters)| waiters.len());
         self.pending.len()
+            + usize::from(self.pending.has_lost())
             + self.waiting.len()
             + held
             + self.barrier_wanted.len()
@@ -284,7 +287,7 @@ impl<R: Clone> Shard<R> {
             return self.evaluate(task, now, wall, rng, out);
         }
         // Without leadership a task goes back at once, unless tasks before it may still come back themselves.
-        if self.reign.is_none() && !self.pending.has_unplaced() && self.waiting.is_empty() {
+        if self.reign.is_none() && self.pending.is_empty() && !self.pending.has_lost() && self.waiting.is_empty() {
             out.push(StateOutput::Bounce(task, self.leader));
         } else {
             self.wait(task, out);
@@ -315,15 +318,13 @@ impl<R: Clone> Shard<R> {
         {
             reign.settling = None;
         }
+        self.requeue_lost();
         self.release_read(now, wall, rng, out)?;
-        while (self.evaluates() && !self.wants_turn()) || (self.reign.is_none() && !self.pending.has_unplaced()) {
+        while self.evaluates() && !self.wants_turn() {
             let Some(task) = self.waiting.pop_front() else { break };
-            if self.evaluates() {
-                self.evaluate(task, now, wall, rng, out)?;
-            } else {
-                out.push(StateOutput::Bounce(task, self.leader));
-            }
+            self.evaluate(task, now, wall, rng, out)?;
         }
+        self.bounce_waiting(out);
         Ok(())
     }
 
@@ -421,6 +422,7 @@ impl<R: Clone> Shard<R> {
         self.check.give_up();
         self.split.rest();
         self.reset(Vec::new(), now);
+        self.forgo_retries(out);
         self.drop_tails(out);
         let waiting = self.take_waiting();
         out.extend(waiting.into_iter().map(|task| StateOutput::Bounce(task, self.leader)));

@@ -17,16 +17,19 @@ impl<R: Clone> Shard<R> {
         now: Mono,
         out: &mut Vec<StateOutput<R>>,
     ) {
-        if let Some(forwarding) = &task.request.forwarding {
+        let follows = if let Some(forwarding) = &task.request.forwarding {
             self.note_reply(&task, &evaluated.reply, evaluated.effects, now);
             // A resend is answered behind its fence.
             evaluated.unproven |= forwarding.is_resend;
-            // Earlier requests of its session may yet be resent, so it shares their fate.
-            if forwarding.follows {
-                let is_building = self.builder.as_ref().is_some_and(|(builder, _)| !builder.is_empty());
-                let newest = if is_building { self.next_sequence } else { self.next_sequence - 1 };
-                evaluated.observed = (is_building || !self.pending.is_empty()).then_some(newest);
-            }
+            forwarding.follows
+        } else {
+            !evaluated.effects && self.may_follow_open_request(&task)
+        };
+        // Earlier requests of its session may yet run again, so it shares their fate.
+        if follows {
+            let is_building = self.builder.as_ref().is_some_and(|(builder, _)| !builder.is_empty());
+            let newest = if is_building { self.next_sequence } else { self.next_sequence - 1 };
+            evaluated.observed = (is_building || !self.pending.is_empty()).then_some(newest);
         }
         self.release(order, task, evaluated, now, out);
     }

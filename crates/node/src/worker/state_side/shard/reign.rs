@@ -53,15 +53,11 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// The barrier that a reply waits for will not pass. It shares the fate of a later proposal, if one is open: committed in
+    /// The barrier that a reply waits for will not pass. It shares the fate of the next proposal, if one is open: committed in
     /// its term, it is proof as well. Otherwise it is given back, to be evaluated again.
     pub(super) fn without_barrier(&mut self, held: Held<R>) -> Option<Waiter<R>> {
         let term = self.reign.map_or(0, |r| r.term);
-        if self.pending.reaches(term, held.sequence) {
-            self.pending.join(term, held.waiter).err()
-        } else {
-            Some(held.waiter)
-        }
+        self.pending.join_from(term, held.sequence, held.waiter).err()
     }
 
     /// An own proposal of this reign was committed: proof for the replies that were evaluated before it was made.

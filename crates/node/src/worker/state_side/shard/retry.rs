@@ -1,0 +1,55 @@
+//! Retries the requests of a deposed leader's own clients.
+//!
+//! They need no stored reply, because this replica's log shows their outcome. If their entry is committed, they get the reply that
+//! was evaluated. If it is overwritten, they had no effect, and go to the next leader.
+//!
+//! Invariant: while a request may be retried, no later request of its session is answered or given back.
+
+use super::Shard;
+use crate::io::{StateOutput, Task};
+use cluster::Work;
+use command::{Fault, SessionId};
+use std::collections::BTreeSet;
+
+/// How many open requests are searched for one of the same session. Beyond them one is assumed, which only delays a reply by a commit.
+const SEARCHED_MAX: usize = 64;
+
+impl<R: Clone> Shard<R> {
+    /// Whether an earlier request of the task's session may be waiting for a log entry.
+    pub(super) fn may_follow_open_request(&self, task: &Task<R>) -> bool {
+        // An etcd request is alone in its session.
+        if !task.is_retried_by(self.node) || matches!(task.request.work, Work::Coordinate(_)) {
+            return false;
+        }
+        let building = self.builder.iter().flat_map(|(_, waiters)| waiters);
+        let mut newest_first = self.pending.iter().chain(building).rev().enumerate();
+        newest_first.any(|(n, open)| n == SEARCHED_MAX || open.task.request.session == task.request.session)
+    }
+
+    /// Puts the tasks of overwritten entries at the front of the queue, once all later tasks of their term are back in it.
+    pub(super) fn requeue_lost(&mut self) {
+        // The next leader's entries can arrive before the change of role.
+        let is_deposed = self.reign.is_some_and(|reign| reign.term < self.applied.term);
+        if self.pending.has_lost() && !is_deposed && !self.pending.has_unplaced() {
+            let lost = self.pending.take_lost();
+            self.wait_again(lost.into_iter().map(|waiter| (waiter.order, waiter.task)).collect());
+        }
+    }
+
+    /// Without leadership, gives back the queued tasks that overtake no earlier request.
+    pub(super) fn bounce_waiting(&mut self, out: &mut Vec<StateOutput<R>>) {
+        if self.reign.is_some() || self.waiting.is_empty() || self.pending.has_unplaced() {
+            return;
+        }
+        let retried = self.pending.iter().filter(|waiter| waiter.task.is_retried_by(self.node));
+        let open: BTreeSet<SessionId> = retried.map(|waiter| waiter.task.request.session).collect();
+        let free = self.waiting.take(|task| !open.contains(&task.request.session));
+        out.extend(free.into_iter().map(|task| StateOutput::Bounce(task, self.leader)));
+    }
+
+    /// A quarantined replica gives back every task at once, so the earlier ones must not run again.
+    pub(super) fn forgo_retries(&mut self, out: &mut Vec<StateOutput<R>>) {
+        self.pending.forgo_retries();
+        out.extend(self.pending.take_lost().into_iter().map(|w| StateOutput::Reply(w.task.to, Err(Fault::Fenced))));
+    }
+}
