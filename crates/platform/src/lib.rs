@@ -70,6 +70,12 @@ pub fn since_boot() -> Duration {
     read_clock(os::BOOT_CLOCK)
 }
 
+/// The CPU time that the calling thread has used. It costs a system call.
+#[must_use]
+pub fn thread_cpu_time() -> Duration {
+    read_clock(ClockId::ThreadCPUTime)
+}
+
 /// Fills `bytes` from the system's cryptographic random number generator. Returns whether that succeeded.
 #[must_use]
 pub fn fill_secret(bytes: &mut [u8]) -> bool {

@@ -63,6 +63,12 @@ impl Bucket {
         self.spent += tokens;
     }
 
+    /// Takes as many of the tokens as keep the overdraft within `overdraft_max`.
+    pub fn take_within(&mut self, tokens: f64, overdraft_max: f64, now: Mono) {
+        let credit = self.available(now) + overdraft_max;
+        self.spent += tokens.min(credit.max(0.0));
+    }
+
     /// Returns tokens that were taken for a request that did not run.
     pub fn give_back(&mut self, tokens: f64) {
         self.earned += tokens;

@@ -17,6 +17,9 @@ fn slice_seconds(pace: f64) -> f64 {
 }
 
 /// A request's estimated cost is taken when it joins, so that those behind it are spread out. Its real cost follows later.
+///
+/// Costs are measured, and a stalled host inflates them. So neither one estimate, nor all finished work together, delays the line
+/// by more than its maximum debt.
 #[derive(Debug, Default)]
 pub(crate) struct Line {
     /// `None` while there is no pace.
@@ -26,6 +29,7 @@ pub(crate) struct Line {
     /// The estimates that are not set off against real costs yet, and their number.
     prepaid: f64,
     unsettled: u64,
+    debt_max: f64,
 }
 
 /// A request's place in a line.
@@ -42,9 +46,14 @@ impl Line {
         self.bucket.as_ref().map(Bucket::rate)
     }
 
-    pub fn set_pace(&mut self, pace: f64, now: Mono) {
+    /// Sets the pace, and forgives the debt that it would not pay off within `debt_max`.
+    pub fn set_pace(&mut self, pace: f64, debt_max: Duration, now: Mono) {
         let burst = pace * (BURST_SECONDS + slice_seconds(pace));
-        self.bucket.get_or_insert_with(|| Bucket::new(pace, burst, now)).set_rate(pace, burst, now);
+        let bucket = self.bucket.get_or_insert_with(|| Bucket::new(pace, burst, now));
+        bucket.set_rate(pace, burst, now);
+        self.debt_max = pace * debt_max.as_secs_f64();
+        let excess = -bucket.available(now) - self.prepaid - self.debt_max;
+        bucket.give_back(excess.max(0.0));
     }
 
     pub fn release(&mut self) {
@@ -59,7 +68,7 @@ impl Line {
     /// Returns `None` without a pace.
     pub fn join(&mut self, estimate: f64, now: Mono) -> Option<Place> {
         let bucket = self.bucket.as_mut()?;
-        let position = bucket.end_of_line();
+        let (position, estimate) = (bucket.end_of_line(), estimate.min(self.debt_max));
         bucket.take(estimate, now);
         (self.prepaid, self.unsettled) = (self.prepaid + estimate, self.unsettled + 1);
         Some(Place { episode: self.episode, position, estimate })
@@ -91,7 +100,7 @@ impl Line {
         if let Some(bucket) = &mut self.bucket {
             let covered = cost.min(self.prepaid);
             self.prepaid -= covered;
-            bucket.take(cost - covered, now);
+            bucket.take_within(cost - covered, self.prepaid + self.debt_max, now);
         }
     }
 
@@ -100,8 +109,46 @@ impl Line {
         if let Some(bucket) = &mut self.bucket {
             let estimate = self.prepaid / self.unsettled.max(1) as f64;
             (self.prepaid, self.unsettled) = (self.prepaid - estimate, self.unsettled.saturating_sub(1));
-            bucket.take((cost - estimate).max(0.0), now);
+            bucket.take_within((cost - estimate).max(0.0), self.prepaid + self.debt_max, now);
             bucket.give_back((estimate - cost).max(0.0));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Mono = Mono(0);
+    const DEBT_MAX: Duration = Duration::from_secs(5);
+
+    /// The backlog in seconds after `work`, at a tenth of a core.
+    fn backlog(work: impl FnOnce(&mut Line)) -> f64 {
+        let mut line = Line::default();
+        line.set_pace(0.1, DEBT_MAX, NOW);
+        work(&mut line);
+        line.backlog(NOW).as_secs_f64().round()
+    }
+
+    #[test]
+    fn inflated_costs_delay_a_line_by_at_most_its_maximum_debt() {
+        assert_eq!(backlog(|line| (0..100).for_each(|_| line.charge(60.0, NOW))), 5.0);
+        assert_eq!(backlog(|line| line.settle(60.0, NOW)), 5.0);
+        assert_eq!(backlog(|line| assert!(line.join(60.0, NOW).is_some())), 5.0);
+        let slowed_down = |line: &mut Line| {
+            line.charge(60.0, NOW);
+            line.set_pace(0.01, DEBT_MAX, NOW);
+        };
+        assert_eq!(backlog(slowed_down), 5.0);
+    }
+
+    #[test]
+    fn ordinary_costs_and_queued_requests_count_in_full() {
+        assert_eq!(backlog(|line| line.charge(0.3, NOW)), 3.0);
+        let queued = |line: &mut Line| {
+            (0..20).for_each(|_| assert!(line.join(0.1, NOW).is_some()));
+            line.set_pace(0.1, DEBT_MAX, NOW);
+        };
+        assert_eq!(backlog(queued), 20.0);
     }
 }

@@ -34,6 +34,9 @@ const LONG_NS: u64 = 10_000_000;
 const STALL_SMOOTHING: Duration = Duration::from_secs(2);
 /// The line of scripts is released when it has been empty for so long.
 const SCRIPTS_RELEASE_AFTER: Duration = Duration::from_secs(1);
+/// The longest that finished work delays a tenant's requests, and its scripts. Both end before a paced request is refused.
+const REQUESTS_DEBT_MAX: Duration = Duration::from_secs(5);
+const SCRIPTS_DEBT_MAX: Duration = Duration::from_secs(20);
 /// The work on shards that one timely sample vouches for.
 const SAMPLE_COVERS_NS: u64 = 1_000_000;
 
@@ -158,7 +161,7 @@ impl Pacer {
         }
         let goes_on = self.scripts.pace().is_some() && now.since(self.scripts_waited) < SCRIPTS_RELEASE_AFTER;
         match contention.script_pace {
-            Some(pace) if goes_on || contention.is_stalling => self.scripts.set_pace(pace, now),
+            Some(pace) if goes_on || contention.is_stalling => self.scripts.set_pace(pace, SCRIPTS_DEBT_MAX, now),
             _ => self.scripts.release(),
         }
     }
@@ -179,7 +182,7 @@ impl Pacer {
             (Some(pace), _) if now.since(self.decreased) > RECOVERY_AFTER => pace * RECOVERY,
             (Some(pace), _) => pace * INCREASE,
         };
-        self.requests.set_pace(pace, now);
+        self.requests.set_pace(pace, REQUESTS_DEBT_MAX, now);
     }
 
     pub fn release(&mut self) {
