@@ -19,6 +19,8 @@ x-node: &node
   restart: unless-stopped
   # Longer than timeouts.drain, in which a node hands over the shards that it leads.
   stop_grace_period: 20s
+  healthcheck:
+    test: [CMD, /usr/local/bin/polder, health, --serving]
   depends_on:
     init: {condition: service_completed_successfully}
 

@@ -185,6 +185,36 @@ tests:
               summary: "10% of the requests fail through the cluster's fault."
               runbook_url: docs/runbooks.md#error-rate
 
+  - name: slow-clients
+    interval: 1m
+    input_series:
+      - series: 'polder_slow_clients_closed_total{job="polder", instance="a"}'
+        values: '3x9 4+1x5'
+    alert_rule_test:
+      - {alertname: PolderSlowClients, eval_time: 9m, exp_alerts: []}
+      - alertname: PolderSlowClients
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: "polder", instance: "a", severity: "warning"}
+            exp_annotations:
+              summary: "Node a closes clients that do not read."
+              runbook_url: docs/runbooks.md#slow-clients
+
+  - name: connection-limit
+    interval: 1m
+    input_series:
+      - series: 'polder_connections_refused_total{job="polder", instance="a"}'
+        values: '3x9 4+1x5'
+    alert_rule_test:
+      - {alertname: PolderConnectionLimit, eval_time: 9m, exp_alerts: []}
+      - alertname: PolderConnectionLimit
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: "polder", instance: "a", severity: "warning"}
+            exp_annotations:
+              summary: "Node a refuses connections at a port's limit."
+              runbook_url: docs/runbooks.md#connection-limit
+
   - name: quota-nearly-reached
     interval: 1m
     input_series:

@@ -162,8 +162,10 @@ def under_load(report, system, size, where, load, clients):
         try:
             return load(port, size, number)
         except (Lost, NotSent, OSError) as error:
-            return [f"lost: {error}"]
+            return ["closed" if load is read_slowly else f"lost: {error}"]
 
+    evictions = partial(metric, system, index, "polder_slow_clients_closed_total")
+    evicted_before = evictions()
     stop, results, began = multiprocessing.Event(), multiprocessing.Queue(), time.monotonic()
     small = multiprocessing.Process(target=small_client, args=(port, stop, results), daemon=True)
     small.start()
@@ -176,8 +178,10 @@ def under_load(report, system, size, where, load, clients):
     if not report.equal(f"{name}: no node dies", system.dead(), {}):
         raise RuntimeError("a node has died")
     report.check(
-        f"{name}: each request is served or told BUSY",
-        "served" in outcomes and set(outcomes) <= {"served", "BUSY"},
+        f"{name}: each request is served or told BUSY, unless its client was closed for not reading",
+        "served" in outcomes
+        and set(outcomes) <= {"served", "BUSY", "closed"}
+        and outcomes["closed"] <= evictions() - evicted_before,
         outcomes,
     )
     report.check(f"{name}: a small client is served meanwhile", set(small_outcomes) == {"served"}, small_outcomes)

@@ -71,6 +71,8 @@ impl<'a> Cluster<'a> {
             Rule::BackupLate => of_cluster(self.backup_late(threshold)),
             Rule::CertificateExpiring => of_nodes(certificate_expiring),
             Rule::ErrorRate => of_cluster(self.error_rate(threshold)),
+            Rule::SlowClients => of_nodes(slow_clients),
+            Rule::ConnectionLimit => of_nodes(connection_limit),
             Rule::QuotaNearlyReached => of_cluster(self.quotas(threshold)),
             Rule::BudgetSpent => of_cluster(self.budget_spent(threshold)),
         }
@@ -196,6 +198,20 @@ fn listed(names: impl ExactSizeIterator<Item: ToString>) -> String {
     let more = names.len().saturating_sub(NAMED_MAX);
     let named = names.take(NAMED_MAX).map(|name| name.to_string()).collect::<Vec<_>>().join(", ");
     if more == 0 { named } else { format!("{named} and {more} more") }
+}
+
+fn slow_clients(node: u64, facts: &Facts, threshold: f64) -> Verdict {
+    let count = facts.slow_clients;
+    verdict(count as f64 >= threshold.max(1.0), || {
+        format!("Slow clients that node {node} closed in the last minute: {count}.")
+    })
+}
+
+fn connection_limit(node: u64, facts: &Facts, threshold: f64) -> Verdict {
+    let count = facts.refused_connections;
+    verdict(count as f64 >= threshold.max(1.0), || {
+        format!("Connections that node {node} refused in the last minute: {count}.")
+    })
 }
 
 #[cfg(test)]

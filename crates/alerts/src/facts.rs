@@ -29,6 +29,10 @@ pub struct Facts {
     pub requests: u64,
     /// Those of them that failed through the cluster's fault.
     pub errors: u64,
+    /// The connections of the last minute that it closed because their clients did not read.
+    pub slow_clients: u64,
+    /// Those that it refused at a port's limit.
+    pub refused_connections: u64,
     /// The limits that are used most, with their use on all nodes, the fullest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub quotas: Vec<QuotaUse>,

@@ -26,6 +26,10 @@ pub enum Rule {
     CertificateExpiring,
     /// Many requests fail through the cluster's fault.
     ErrorRate,
+    /// A node closes clients that do not read.
+    SlowClients,
+    /// A node refuses connections.
+    ConnectionLimit,
     /// A namespace or a user has nearly reached a quota.
     QuotaNearlyReached,
     /// Namespaces have spent most of their monthly budget.
@@ -76,7 +80,7 @@ struct Row {
     remedy: &'static str,
 }
 
-const ROWS: [Row; 11] = [
+const ROWS: [Row; 13] = [
     Row {
         rule: Rule::NodeDown,
         name: "node-down",
@@ -166,6 +170,26 @@ const ROWS: [Row; 11] = [
         is_per_node: false,
         description: "Many requests of the last minute failed through the cluster's fault.",
         remedy: "Look for lost leaders, full disks and overload in `polder status` and `polder events`.",
+    },
+    Row {
+        rule: Rule::SlowClients,
+        name: "slow-clients",
+        severity: Severity::Warning,
+        threshold: Some((1.0, 1e6, "connections")),
+        for_seconds: 0,
+        is_per_node: true,
+        description: "In the last minute, a node freed memory by closing clients that did not read.",
+        remedy: "`polder events --kind slow-client-closed` names the clients. Repair or stop them, or raise `limits.memory.total`.",
+    },
+    Row {
+        rule: Rule::ConnectionLimit,
+        name: "connection-limit",
+        severity: Severity::Warning,
+        threshold: Some((1.0, 1e6, "connections")),
+        for_seconds: 0,
+        is_per_node: true,
+        description: "In the last minute, a node refused connections at a port's limit.",
+        remedy: "`polder events --kind connection-limit` names the port. Stop clients that leak connections, or raise `limits.max_clients`.",
     },
     Row {
         rule: Rule::QuotaNearlyReached,

@@ -41,8 +41,9 @@ impl Queue {
         self.commands.len()
     }
 
+    /// The memory of the commands.
     pub(super) fn bytes(&self) -> usize {
-        if self.commands.is_empty() { 0 } else { self.bytes }
+        if self.commands.is_empty() { 0 } else { self.bytes + size_of_val(&self.commands[..]) }
     }
 
     pub(super) fn commands(&self) -> &[Command] {
@@ -122,7 +123,7 @@ impl ConnectionState {
         let refused = if command.spec.flags.has(Flag::NoMulti) {
             Err(Reply::error("ERR Command not allowed inside a transaction"))
         } else if self.queued_bytes() >= node::LARGE_BYTES
-            && cx.gateway.memory.is_exhausted_without(self.queued_bytes())
+            && cx.gateway.memory.is_exhausted_without(self.queued_bytes() * node::WRITE_COPIES)
         {
             // Waiting could deadlock with other transactions that hold the memory. Free the queued commands instead.
             self.queue.iter_mut().for_each(|queue| queue.commands = Vec::new());

@@ -19,7 +19,8 @@ use tls::issue::Pin;
 pub fn run(args: &HealthArgs) -> Result<ExitCode, Failure> {
     let written = Written::read(&args.config).map_err(|failure| failure.with_code(EXIT_FAILED))?;
     let address = local_address(written.get("listen.http").unwrap_or("localhost")).map_err(Failure::failed)?;
-    let (path, healthy) = if args.live { ("/livez", "alive") } else { ("/readyz", "ready") };
+    let readiness = if args.serving { "/readyz?scope=node" } else { "/readyz" };
+    let (path, healthy) = if args.live { ("/livez", "alive") } else { (readiness, "ready") };
     let unhealthy = |why: &str| Err(Failure::failed(format!("the node at {address} is not {healthy}: {why}")));
     match get(&address, path, args.timeout) {
         Ok(Response { code: 200, body }) if body.trim() == healthy => {}

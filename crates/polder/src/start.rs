@@ -147,7 +147,6 @@ fn keep_files_free(config: &mut Config, open_max: u64) {
     let consul = config.listen.consul.map_or(0, |_| config.limits.max_consul_clients as u64);
     let consul = consul.min(rest - wanted.min(rest / 2));
     config.limits.max_consul_clients = consul as usize;
-    // Those of the etcd port wait for their turn, and are not refused.
     (config.limits.max_clients, config.limits.max_etcd_clients) =
         (clients as usize, wanted.min(rest - consul) as usize);
 }

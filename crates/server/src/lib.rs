@@ -16,15 +16,18 @@
 //! Not here: what a command means, who leads, what is durable (`node` and below).
 
 mod admin;
+mod backlog;
 mod bootstrap;
 mod clock;
 pub mod config;
 mod consul;
 mod control;
+mod cpu_time;
 mod datadir;
 mod dns;
 mod error;
 mod etcd;
+mod http_clients;
 mod inbox;
 mod keys;
 mod layers;

@@ -3,6 +3,7 @@
 //! A worker answers many requests of many connections in one round. It puts each answer into the connection's mailbox and
 //! wakes each connection once, when the round is over: a wake costs more than an answer.
 
+use crate::backlog::Queue;
 use crate::link::Peers;
 use crate::trace::{Hop, Milestones, Recorder, note_leg};
 use cluster::{PeerMessage, Unblock};
@@ -125,6 +126,8 @@ struct Inner {
     pushes: Pushes,
     /// Whether there is more of that than the connection has heard of.
     pushed: bool,
+    /// The size of a shared payload that has left the queue and is being written.
+    sending_bytes: usize,
     /// A wait of the connection that is to end, and how.
     unblock: Option<(u64, Unblock)>,
     waker: Option<Waker>,
@@ -217,6 +220,11 @@ impl Mailbox {
         self.inner.lock().pushes.len()
     }
 
+    /// Counts a shared payload of this size as queued while the connection writes it.
+    pub fn set_sending(&self, bytes: usize) {
+        self.inner.lock().sending_bytes = bytes;
+    }
+
     /// Moves what arrived into `out`, which must be empty; without anything, the task is woken later.
     pub fn poll(&self, cx: &mut Context<'_>, out: &mut Vec<Delivery>) -> Poll<Mail> {
         let mut inner = self.inner.lock();
@@ -241,6 +249,13 @@ impl Mailbox {
         drop(inner);
         // `close` sets the flag before it looks for a waker: whichever came first, one of the two sees the other.
         if self.is_closed() { Poll::Ready(Mail::Closed) } else { Poll::Pending }
+    }
+}
+
+impl Queue for Mailbox {
+    fn bytes(&self) -> usize {
+        let inner = self.inner.lock();
+        inner.pushes.bytes() + inner.sending_bytes
     }
 }
 

@@ -102,6 +102,8 @@ pub const PARTS: &[Part] = &[
     gate("main-job", Py("main_job"), &[Redis, Binary], "start, use, lose a node, stop, start again"),
     gate("kills", Py("kills quick"), &[Binary], "leaders killed and paused under load"),
     gate("failover", Py("failover quick"), &[Binary], "clients of other nodes do not notice a leader's crash"),
+    gate("isolation", Cases("test_isolation.py"), &[Binary], "readiness by scope; a gateway without the system shard; a deposed leader's clients"),
+    gate("slow-clients", Cases("test_slow_clients.py"), &[Etcd, Binary], "clients that do not read; large pipelines; connection limits"),
     gate("etcd", Py("etcd"), &[Etcd, Binary], "etcdctl beside a real etcd, watchers, fencing"),
     gate("etcd-protocol", Py("etcd_protocol"), &[Etcd, EtcdClients, Binary], "HTTP/2, JSON, WebSockets and health, beside etcd"),
     gate("etcd-identity", Py("etcd_identity"), &[Etcd, EtcdClients, Binary], "cluster users on the etcd port; every method's refusals"),

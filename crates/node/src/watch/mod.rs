@@ -89,6 +89,12 @@ impl<W: Clone> Hub<W> {
         self.streams.get(&id).is_none_or(|s| s.queued_bytes < stream::QUEUE_BYTES_MAX)
     }
 
+    /// The bytes of answers that wait for a stream's client.
+    #[must_use]
+    pub fn queued_bytes(&self, id: StreamId) -> usize {
+        self.streams.get(&id).map_or(0, |stream| stream.queued_bytes)
+    }
+
     /// Every stream.
     pub fn everybody(&self, wake: &mut Vec<W>) {
         wake.extend(self.streams.values().map(|s| s.wake.clone()));

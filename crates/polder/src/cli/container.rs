@@ -66,6 +66,9 @@ pub struct HealthArgs {
     /// Ask only whether the node answers, not whether it is ready to serve
     #[arg(long)]
     pub live: bool,
+    /// Ask only whether the node can serve clients, even if some shards have no leader
+    #[arg(long, conflicts_with = "live")]
+    pub serving: bool,
     /// How long to wait for the answer
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = duration)]
     pub timeout: Duration,

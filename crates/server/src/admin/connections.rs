@@ -9,10 +9,13 @@
 
 use super::access::Remote;
 use super::v1;
+use crate::backlog::{Backlog, Charged, Kind};
 use crate::net::{Listener, Stream};
+use crate::node::Node;
 use api::{Error, ErrorCode};
 use axum::Router;
 use axum::response::Response;
+use futures_util::future::OptionFuture;
 use hyper::Request;
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1::Builder;
@@ -20,6 +23,7 @@ use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,26 +48,31 @@ const APPLICATION_PATHS: [&str; 2] = ["/api/v1/data/", "/api/v1/sessions"];
 struct Port {
     app: TowerToHyperService<Router>,
     large_bodies: Semaphore,
+    /// `None` while the node waits for its peers.
+    node: Option<Arc<Node>>,
 }
 
 /// Accepts connections until it is dropped. They end with it: whoever serves the port next has other answers.
-pub async fn accept(app: Router, listener: Listener, regular: usize) {
+pub async fn accept(app: Router, listener: Listener, regular: usize, node: Option<Arc<Node>>) {
     let regular = regular.max(REGULAR_MIN);
     let (_serving, served) = watch::channel(());
     let slots = Arc::new(Semaphore::new(regular));
-    let port = Arc::new(Port { app: TowerToHyperService::new(app), large_bodies: Semaphore::new(LARGE_BODIES_MAX) });
+    let port =
+        Arc::new(Port { app: TowerToHyperService::new(app), large_bodies: Semaphore::new(LARGE_BODIES_MAX), node });
     let serve = |stream| connection(stream, slots.clone().try_acquire_owned().ok(), port.clone(), served.clone());
     listener.serve(regular + RESERVE, serve).await;
 }
 
 /// Without a slot, the connection is one of the reserve.
 async fn connection(
-    stream: Stream,
+    mut stream: Stream,
     slot: Option<OwnedSemaphorePermit>,
     port: Arc<Port>,
     mut served: watch::Receiver<()>,
 ) {
     stream.close_when_stalled();
+    let backlog = port.node.as_ref().map(|node| stream.open_backlog(&node.memory.backlogs, "http"));
+    let evicted = OptionFuture::from(backlog.clone().map(Backlog::evicted));
     let is_regular = slot.is_some();
     let mut builder = Builder::new();
     builder.timer(TokioTimer::new()).max_buf_size(BUFFER_BYTES).keep_alive(is_regular);
@@ -72,11 +81,12 @@ async fn connection(
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(remote.clone());
         // Boxed, so that an idle connection does not hold the space of a request.
-        Box::pin(port.clone().respond(request, is_regular))
+        Box::pin(port.clone().respond(request, is_regular, remote.address, backlog.clone()))
     });
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
+        Some(()) = evicted => return,
         // Nothing is ever sent: the sender is gone.
         _ = served.changed() => {
             connection.as_mut().graceful_shutdown();
@@ -89,8 +99,15 @@ async fn connection(
 }
 
 impl Port {
-    async fn respond(self: Arc<Port>, request: Request<Incoming>, is_regular: bool) -> Result<Response, Infallible> {
+    async fn respond(
+        self: Arc<Port>,
+        request: Request<Incoming>,
+        is_regular: bool,
+        client: SocketAddr,
+        backlog: Option<Arc<Backlog>>,
+    ) -> Result<Response, Infallible> {
         if !is_regular && APPLICATION_PATHS.iter().any(|path| request.uri().path().starts_with(path)) {
+            self.node.iter().for_each(|node| node.meters.note_refused_connection("http", client));
             v1::discard(request.map(axum::body::Body::new)).await;
             let why = "this node's HTTP port has its maximum of connections; retry, or use another node";
             return Ok(v1::error_response(Error::new(ErrorCode::Unavailable, why)));
@@ -98,7 +115,9 @@ impl Port {
         let is_large = request.body().size_hint().upper().is_none_or(|bytes| bytes > BUFFER_BYTES as u64);
         // The reserve is small enough to need no such limit, and must not wait for applications.
         let _permit = if is_large && is_regular { self.large_bodies.acquire().await.ok() } else { None };
-        self.app.call(request).await
+        let response = self.app.call(request).await?;
+        let Some(backlog) = backlog else { return Ok(response) };
+        Ok(response.map(|body| axum::body::Body::new(Charged::new(body, backlog, Kind::Reply))))
     }
 }
 

@@ -29,6 +29,7 @@ mod placement;
 mod preview;
 mod privacy;
 mod quotas;
+mod readiness;
 mod recording;
 mod recovery;
 mod reports;
@@ -54,9 +55,6 @@ use crate::node::Node;
 use crate::registry::Registries;
 use access::Caller;
 use api::{Access, Right};
-use axum::extract::State;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use std::sync::Arc;
@@ -73,39 +71,31 @@ pub async fn serve(node: Arc<Node>, etcd: Etcd, layers: Layers, registries: Arc<
     let _sweeper = data::start_sweeper(node.clone(), layers.clone());
     let app = Router::new()
         .route("/livez", get(|| async { "alive\n" }))
-        .route("/readyz", get(ready))
+        .route("/readyz", get(readiness::probe))
         .route("/metrics", get(metrics::page))
         .merge(unversioned::routes())
         .with_state(node.clone());
     let app = v1::mount(app, guard, v1::Backend::Running(node.clone())).layer(Extension(etcd));
     let app = app.layer(Extension(layers)).layer(Extension(registries)).layer(Extension(session_stores));
     let app = app.layer(Extension(data::Capacity::default()));
-    connections::accept(metrics::measure_requests(app, &node), listener, node.config.limits.max_http_clients).await;
+    let limit = node.config.limits.max_http_clients;
+    connections::accept(metrics::measure_requests(app, &node), listener, limit, Some(node)).await;
 }
 
 /// Serves while a node waits for others before it takes part.
 pub async fn serve_waiting(reason: WaitReason, guard: Guard, auth_required: bool, listener: Listener) {
     let app = waiting::routes(reason.clone());
     let app = v1::mount(app, guard, v1::Backend::Waiting { reason, auth_required });
-    connections::accept(app, listener, connections::REGULAR_MIN).await;
+    connections::accept(app, listener, connections::REGULAR_MIN, None).await;
 }
 
 /// Why this node cannot serve; empty when it can.
 fn reasons(node: &Node) -> Vec<String> {
-    let mut reasons = Vec::new();
-    if node.draining() {
-        reasons.push("the node is shutting down".to_owned());
-    }
+    let mut reasons = readiness::of_process(node);
     reasons
         .extend(node.quarantined().into_iter().map(|(shard, why)| format!("the replica of {shard} is fenced: {why}")));
     reasons.extend(node.engine_damage().map(|why| format!("the engine is damaged and to be rebuilt: {why}")));
     let table = node.shared.table();
-    if !table.map.nodes.contains_key(&node.id.0) {
-        reasons.push("the cluster map with this node has not arrived yet".to_owned());
-    }
-    if !*node.knows_users.borrow() {
-        reasons.push("the cluster's users are not known yet".to_owned());
-    }
     let leaderless =
         table.serving().filter(|s| (s.local.is_some() || node.config.is_gateway()) && s.leader().is_none());
     reasons.extend(leaderless.map(|s| format!("{} has no known leader", s.id)));
@@ -125,12 +115,4 @@ fn lines(reasons: &[String]) -> String {
 /// The reasons as `caller` may see them: they name nodes and addresses.
 fn visible(reasons: Vec<String>, caller: &Caller) -> Vec<String> {
     if reasons.is_empty() || caller.may(Access::Cluster(Right::View)) { reasons } else { vec!["not ready".to_owned()] }
-}
-
-async fn ready(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Response {
-    let reasons = visible(reasons(&node), &caller);
-    if reasons.is_empty() {
-        return "ready\n".into_response();
-    }
-    (StatusCode::SERVICE_UNAVAILABLE, lines(&reasons)).into_response()
 }

@@ -4,7 +4,7 @@ use super::cost::survey;
 use super::traces::SLOW_TOPIC;
 use super::{events, status};
 use crate::node::alerting::{POLL_TOPIC, UPDATE_TOPIC};
-use crate::node::{Node, PURGE_TOPIC, Reporting, TIMELINES_TOPIC};
+use crate::node::{Node, PURGE_TOPIC, Reporting, TIMELINES_TOPIC, USERS_TOPIC};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use serde::Serialize;
@@ -27,6 +27,7 @@ pub fn report(node: Arc<Node>, topic: &str, request: Bytes) -> Reporting {
         events::EVENTS_TOPIC => answer(&request, |query| ready(events::own(&node, &query))),
         events::LOG_LEVEL_TOPIC => answer(&request, |change| ready(events::own_log_level(&node, change))),
         PURGE_TOPIC => answer(&request, |request| node.purge(request)),
+        USERS_TOPIC => answer(&request, |()| ready(node.users_version())),
         SLOW_TOPIC => answer(&request, |()| ready(node.tracer.slow_list.requests())),
         TIMELINES_TOPIC => ready(node.report_timelines(request)).boxed(),
         _ => ready(None).boxed(),

@@ -21,6 +21,8 @@ mod read;
 mod tenant;
 mod write;
 
+use crate::backlog::{Backlog, Charged, Kind};
+use crate::http_clients;
 use crate::net::{Guard, Listener, Stream, until, wait_until_set};
 use crate::node::Node;
 use crate::registry::Registries;
@@ -55,7 +57,7 @@ struct Port {
     requests: Option<RequestScope>,
 }
 
-/// Serves until `stop` is set, and then answers what is under way. Clients beyond the limit wait to be accepted.
+/// Serves until `stop` is set, and then answers what is under way.
 pub async fn serve(node: Arc<Node>, registries: Arc<Registries>, listener: Listener, stop: watch::Receiver<bool>) {
     let port = Arc::new(Port {
         guard: Guard::new(&node.config),
@@ -66,16 +68,21 @@ pub async fn serve(node: Arc<Node>, registries: Arc<Registries>, listener: Liste
         node,
     });
     let limit = port.node.config.limits.max_consul_clients;
-    until(stop.clone(), listener.serve(limit, |stream| connection(stream, port.clone(), stop.clone()))).await;
+    let serve = |stream, backlog| connection(stream, backlog, port.clone(), stop.clone());
+    until(stop.clone(), http_clients::serve(&listener, &port.node, "consul", limit, serve)).await;
 }
 
-async fn connection(stream: Stream, port: Arc<Port>, mut stop: watch::Receiver<bool>) {
+async fn connection(stream: Stream, backlog: Arc<Backlog>, port: Arc<Port>, mut stop: watch::Receiver<bool>) {
     stream.close_when_stalled();
     let client = Client::new(&stream);
-    let (port, client) = (&*port, &client);
+    let (port, client, backlog) = (&*port, &client, &backlog);
     // Boxed, so that an idle connection holds no room for a request.
-    let service =
-        service_fn(|request| Box::pin(async move { Ok::<_, Infallible>(call::answer(port, client, request).await) }));
+    let service = service_fn(|request| {
+        Box::pin(async move {
+            let response = call::answer(port, client, request).await;
+            Ok::<_, Infallible>(response.map(|body| Charged::new(body, backlog.clone(), Kind::Reply)))
+        })
+    });
     let mut builder = Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
     // Shell scripts look for `X-Consul-Index` in this spelling.

@@ -6,6 +6,7 @@ use super::intake::PATIENCE;
 use super::rpc::{Routes, Service};
 use super::streams::Streams;
 use super::traffic::Metered;
+use crate::http_clients;
 use crate::net::{Listener, until, wait_until_set};
 use crate::node::Node;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -32,7 +33,7 @@ const ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the head of an HTTP/1 request may take.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves until `stop` is set or the task is dropped. Clients beyond the limit wait to be accepted.
+/// Serves until `stop` is set or the task is dropped.
 pub async fn serve(
     listener: Listener,
     routes: Routes,
@@ -40,10 +41,11 @@ pub async fn serve(
     node: Arc<Node>,
     stop: watch::Receiver<bool>,
 ) {
-    let accepting = listener.serve(node.config.limits.max_etcd_clients, |stream| {
-        let client = Client::new(&stream, keyspace.clone());
+    let limit = node.config.limits.max_etcd_clients;
+    let accepting = http_clients::serve(&listener, &node, "etcd", limit, |stream, backlog| {
+        let client = Client::new(&stream, keyspace.clone(), backlog.clone());
         let (address, stream) = (client.address, Metered::new(stream, node.clone(), client.payer.clone()));
-        connection(stream, address, Service::new(routes.clone(), client), stop.clone())
+        connection(stream, address, Service::new(routes.clone(), client, backlog), stop.clone())
     });
     until(stop.clone(), accepting).await;
 }

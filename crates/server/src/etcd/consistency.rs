@@ -7,6 +7,7 @@
 //! | `polder-index` | | a log index that the response is no newer than |
 
 use super::permit::ClusterUser;
+use crate::backlog::Backlog;
 use crate::net::Stream;
 use crate::payer::Payer;
 use access::{ClientCertificate, Identity};
@@ -42,6 +43,8 @@ pub struct Client {
     pub keyspace: Option<String>,
     /// Who pays for it.
     pub payer: Arc<Payer>,
+    /// Its unread output, if it has a connection to an etcd port.
+    pub backlog: Option<Arc<Backlog>>,
     /// What it has written and read.
     pub session: Mutex<Session>,
     /// What serves the connection after HTTP, once it has become a WebSocket.
@@ -50,7 +53,7 @@ pub struct Client {
 
 impl Client {
     /// The client of a new connection. On a namespace's own port it is served only that keyspace.
-    pub fn new(stream: &Stream, keyspace: Option<String>) -> Client {
+    pub fn new(stream: &Stream, keyspace: Option<String>, backlog: Arc<Backlog>) -> Client {
         Client {
             address: stream.remote_addr(),
             certificate: stream.client_certificate().cloned(),
@@ -59,6 +62,7 @@ impl Client {
             user: Mutex::default(),
             keyspace,
             payer: Arc::new(Payer::of_connection()),
+            backlog: Some(backlog),
             session: Mutex::default(),
             upgraded: Mutex::default(),
         }
@@ -74,6 +78,7 @@ impl Client {
             user: Mutex::default(),
             keyspace: Some(keyspace.to_owned()),
             payer: Arc::default(),
+            backlog: None,
             session: Mutex::default(),
             upgraded: Mutex::default(),
         }

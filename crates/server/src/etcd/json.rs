@@ -131,6 +131,8 @@ pub fn line<T: Serialize>(answer: Result<T, Status>) -> Result<Bytes, serde_json
         }
     };
     line.push(b'\n');
+    // It may wait for a slow client, and only its length is counted.
+    line.shrink_to_fit();
     Ok(line.into())
 }
 

@@ -19,6 +19,7 @@ use super::status::{internal, of};
 use super::trace::traced;
 use super::unary::{self, Outgoing};
 use super::websocket;
+use crate::backlog::{Backlog, Charged};
 use crate::net::Guard;
 use axum::Router;
 use axum::body::Body;
@@ -31,6 +32,7 @@ use etcd::Error;
 use futures_util::FutureExt as _;
 use futures_util::stream;
 use hyper::body::Incoming;
+use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use prost::Message;
 
@@ -40,7 +42,7 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
-use std::task::{Poll, ready};
+use std::task::{Context, Poll, ready};
 use tokio::sync::mpsc::Receiver;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
@@ -355,11 +357,12 @@ pub struct Routes {
 pub struct Service {
     client: Arc<Client>,
     routes: Routes,
+    backlog: Arc<Backlog>,
 }
 
 impl Service {
-    pub fn new(routes: Routes, client: Client) -> Service {
-        Service { client: Arc::new(client), routes }
+    pub fn new(routes: Routes, client: Client, backlog: Arc<Backlog>) -> Service {
+        Service { client: Arc::new(client), routes, backlog }
     }
 
     /// What serves the connection from here on, if it has become a WebSocket.
@@ -374,12 +377,31 @@ fn reported<B>(mut response: Response<B>, reporter: Option<Call>) -> Response<B>
     response
 }
 
-impl hyper::service::Service<Request<Incoming>> for Service {
-    type Response = Response<Outgoing>;
-    type Error = Infallible;
-    type Future = Answering;
+/// A response that is being made. Its body counts in the connection's backlog.
+pub struct Responding(Answering, Arc<Backlog>);
 
-    fn call(&self, mut http: Request<Incoming>) -> Answering {
+impl Future for Responding {
+    type Output = Result<Response<Charged<Outgoing>>, Infallible>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let Ok(response) = ready!(self.0.as_mut().poll(cx));
+        let kind = response.body().kind();
+        Poll::Ready(Ok(response.map(|body| Charged::new(body, self.1.clone(), kind))))
+    }
+}
+
+impl hyper::service::Service<Request<Incoming>> for Service {
+    type Response = Response<Charged<Outgoing>>;
+    type Error = Infallible;
+    type Future = Responding;
+
+    fn call(&self, http: Request<Incoming>) -> Responding {
+        Responding(self.route(http), self.backlog.clone())
+    }
+}
+
+impl Service {
+    fn route(&self, mut http: Request<Incoming>) -> Answering {
         if let Err(refusal) = self.routes.guard.check(&http) {
             let response = json::refusal(&Status::permission_denied(refusal.to_string()));
             return Box::pin(std::future::ready(Ok(response.map(Outgoing::Other))));

@@ -14,6 +14,7 @@ use super::intake::{Intake, Room};
 use super::large::Answer;
 use super::splice;
 use super::status::internal;
+use crate::backlog::Kind;
 use axum::BoxError;
 use axum::http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use axum::http::{Request, Response};
@@ -44,6 +45,14 @@ pub enum Outgoing {
     End,
     /// That of an answer which is made elsewhere.
     Other(axum::body::Body),
+}
+
+impl Outgoing {
+    /// How it counts in its connection's backlog.
+    pub fn kind(&self) -> Kind {
+        let is_complete = matches!(self, Outgoing::Message(_)) || self.size_hint().exact().is_some();
+        if is_complete { Kind::Reply } else { Kind::Stream }
+    }
 }
 
 impl Body for Outgoing {

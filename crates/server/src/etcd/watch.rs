@@ -6,6 +6,7 @@ use super::header::Headed;
 use super::large;
 use super::rpc::{Answers, Requests};
 use super::status::{is_refusal, no_keyspace, of, of_reason, reason};
+use crate::backlog::{Queue, SWEEP_INTERVAL};
 use crate::clock;
 use bytes::Bytes;
 use cluster::Consistency;
@@ -35,6 +36,8 @@ const READ_BYTES: u32 = 1 << 20;
 const TOGETHER_MAX: usize = 64;
 /// None is taken behind one of more bytes than this: what has left the queue is not counted against its limit.
 const SMALL_BYTES: usize = 1024;
+/// A stream with no more than this in its queue never waits for memory.
+const FREE_BYTES: usize = 16 << 10;
 /// How long the tail waits for events before it asks again.
 const TAIL_WAIT_MS: u32 = 5_000;
 /// Pause after a read that failed, or gave nothing: the replica may be about to be rebuilt, or just have been.
@@ -185,6 +188,12 @@ impl Drop for Session {
     }
 }
 
+impl Queue for Session {
+    fn bytes(&self) -> usize {
+        self.hub.lock().queued_bytes(self.id)
+    }
+}
+
 /// Hears a client for as long as its stream lasts.
 type Listening = Pin<Box<dyn Future<Output = Status> + Send>>;
 
@@ -195,6 +204,7 @@ pub async fn watch(call: Call, requests: Requests<WatchRequest>) -> Result<Answe
     let wake = Arc::new(Notify::new());
     let id = hub.lock().open(wake.clone());
     let session = Arc::new(Session { call, hub, id, wake, room: Notify::new() });
+    session.call.client.backlog.iter().for_each(|backlog| backlog.add_queue(&session));
     let listening: Listening = Box::pin(session.clone().listen(requests));
     let answers = stream::unfold(Some((session, listening)), |open| async move {
         let (session, mut listening) = open?;
@@ -276,9 +286,16 @@ impl Session {
 
     /// What the client is told next, once there is something; or why the stream ends.
     async fn tell(&self) -> Result<Vec<Answer>, Status> {
+        // What was read from the history has taken its memory already.
+        let mut has_read = false;
         loop {
             if let Some(status) = self.end() {
                 return Err(status);
+            }
+            let may_grow = self.call.client.backlog.as_ref().is_none_or(|backlog| backlog.may_grow());
+            if !std::mem::take(&mut has_read) && !may_grow && self.bytes() > FREE_BYTES {
+                wait_for_memory().await;
+                continue;
             }
             let next = self.hub.lock().next(self.id);
             match next {
@@ -287,8 +304,12 @@ impl Session {
                     self.room.notify_one();
                     return Ok(answers);
                 }
-                // Boxed like a request.
-                Next::Read { after } => Box::pin(self.read(after)).await,
+                Next::Read { .. } if !may_grow => wait_for_memory().await,
+                Next::Read { after } => {
+                    // Boxed like a request.
+                    Box::pin(self.read(after)).await;
+                    has_read = true;
+                }
                 Next::Wait => self.wake.notified().await,
             }
         }
@@ -309,14 +330,16 @@ impl Session {
 
     /// Reads on in the history. That may take long, for which the other streams of the connection need not wait.
     async fn read(&self, after: i64) {
-        let api = self.call.api.clone();
-        let history = events_after(&api, after, 0);
-        let news = tokio::spawn(async move { api.ask::<WatchResponse>(history, Consistency::Eventual).await }).await;
-        let news = news.ok().and_then(Result::ok);
-        if let Some(news) = &news {
-            self.hub.lock().caught_up(self.id, after, news);
-        }
-        if !news.is_some_and(|news| goes_beyond(&news, after)) {
+        let (api, hub, id) = (self.call.api.clone(), self.hub.clone(), self.id);
+        // For the events as they are read, and as they are queued.
+        let memory = api.node.memory.backlogs.streams.reserve(2 * READ_BYTES as usize);
+        // The task queues them itself, because the stream of a stalled client is not polled.
+        let reading = tokio::spawn(async move {
+            let _memory = memory;
+            let news = api.ask::<WatchResponse>(events_after(&api, after, 0), Consistency::Eventual).await;
+            news.inspect(|news| hub.lock().caught_up(id, after, news)).is_ok_and(|news| goes_beyond(&news, after))
+        });
+        if !reading.await.unwrap_or(false) {
             tokio::time::sleep(RETRY).await;
         }
     }
@@ -331,6 +354,11 @@ impl Session {
         }
         (self.call.needs_leader && !self.call.api.has_leader()).then(|| of(Error::NoLeader))
     }
+}
+
+/// Waits until slow clients may have been closed. Watchers fall behind meanwhile, and lose nothing. Boxed like a request.
+fn wait_for_memory() -> Pin<Box<tokio::time::Sleep>> {
+    Box::pin(tokio::time::sleep(SWEEP_INTERVAL))
 }
 
 /// Whether an answer from the history has anything. That of a replica which was rebuilt a moment ago may have nothing yet of what this

@@ -6,6 +6,7 @@ use super::codec::Chunks;
 use super::consistency::Client;
 use super::json;
 use super::rpc::Requests;
+use crate::backlog::{Charge, Kind};
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::{
@@ -65,11 +66,13 @@ pub fn upgrade(
     let (requests, received) = mpsc::channel(1);
     let lines = begin(&http, Box::pin(ReceiverStream::new(received).map(Ok)));
     let upgraded = hyper::upgrade::on(&mut http);
-    *Client::of(http.extensions()).upgraded.lock() = Some(Box::pin(async move {
+    let client = Client::of(http.extensions());
+    let charge = client.backlog.as_ref().map(|backlog| backlog.charge(Kind::Stream, 0));
+    *client.upgraded.lock() = Some(Box::pin(async move {
         let Ok(stream) = upgraded.await else { return };
         let limits = Limits::default().max_payload_len(Some(message_bytes_max));
         let mut socket = ServerBuilder::new().limits(limits).serve(TokioIo::new(stream));
-        if let Err(error) = relay(&mut socket, requests, lines).await {
+        if let Err(error) = relay(&mut socket, requests, lines, charge).await {
             tracing::debug!(%error, "a WebSocket of the etcd port ended");
         }
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, poll_fn(|cx| Pin::new(&mut socket).poll_close(cx))).await;
@@ -84,35 +87,42 @@ fn bearer_token(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 /// Passes messages both ways until the call or the client ends. The socket is not read while a request waits for the call.
-async fn relay(socket: &mut Socket, requests: mpsc::Sender<Bytes>, mut lines: Chunks) -> Result<(), Error> {
+async fn relay(
+    socket: &mut Socket,
+    requests: mpsc::Sender<Bytes>,
+    mut lines: Chunks,
+    mut charge: Option<Charge>,
+) -> Result<(), Error> {
     let (mut waiting, mut line) = (None, Vec::new());
     loop {
         tokio::select! {
-            message = socket.next(), if waiting.is_none() => match message.transpose()? {
-                Some(message) if message.is_text() || message.is_binary() => waiting = Some(Bytes::from(message.into_payload())),
-                // The library answers pings, and a close.
-                Some(_) => {}
-                None => return Ok(()),
-            },
-            // A call that reads no more requests ignores them.
-            permit = requests.reserve(), if waiting.is_some() => {
-                permit.into_iter().zip(waiting.take()).for_each(|(permit, request)| permit.send(request));
-            }
-            chunk = lines.next() => match chunk {
-                Some(Ok(chunk)) if line.len() + chunk.len() <= ANSWER_BYTES_MAX => {
-                    line.extend_from_slice(&chunk);
-                    if line.pop_if(|byte| *byte == b'\n').is_some() {
-                        send(socket, Message::text(Bytes::from(std::mem::take(&mut line)))).await?;
+                    message = socket.next(), if waiting.is_none() => match message.transpose()? {
+                        Some(message) if message.is_text() || message.is_binary() => waiting = Some(Bytes::from(message.into_payload())),
+                        // The library answers pings, and a close.
+                        Some(_) => {}
+                        None => return Ok(()),
+                    },
+                    // A call that reads no more requests ignores them.
+                    permit = requests.reserve(), if waiting.is_some() => {
+                        permit.into_iter().zip(waiting.take()).for_each(|(permit, request)| permit.send(request));
                     }
+                    chunk = lines.next() => match chunk {
+                        Some(Ok(chunk)) if line.len() + chunk.len() <= ANSWER_BYTES_MAX => {
+                            line.extend_from_slice(&chunk);
+                            if line.pop_if(|byte| *byte == b'\n').is_some() {
+        charge.iter_mut().for_each(|charge| charge.resize(line.len() + chunk.len()));
+                                send(socket, Message::text(Bytes::from(std::mem::take(&mut line)))).await?;
+        charge.iter_mut().for_each(|charge| charge.resize(0));
+                            }
+                        }
+                        Some(failed) => {
+                            let too_large = || Status::resource_exhausted("Polder: the answer is too large for a WebSocket; use POST or gRPC");
+                            let error = json::line::<()>(Err(failed.err().unwrap_or_else(too_large))).unwrap_or_default();
+                            return send(socket, Message::text(error.slice_ref(error.trim_ascii_end()))).await;
+                        }
+                        None => return send(socket, Message::close(Some(CloseCode::NORMAL_CLOSURE), "")).await,
+                    },
                 }
-                Some(failed) => {
-                    let too_large = || Status::resource_exhausted("Polder: the answer is too large for a WebSocket; use POST or gRPC");
-                    let error = json::line::<()>(Err(failed.err().unwrap_or_else(too_large))).unwrap_or_default();
-                    return send(socket, Message::text(error.slice_ref(error.trim_ascii_end()))).await;
-                }
-                None => return send(socket, Message::close(Some(CloseCode::NORMAL_CLOSURE), "")).await,
-            },
-        }
     }
 }
 

@@ -77,6 +77,13 @@ impl Listener {
     {
         let permits = Arc::new(Semaphore::new(limit));
         let mut spawn = |stream, permit: OwnedSemaphorePermit| {
+            if permit.semaphore().available_permits() == 0 {
+                tracing::warn!(
+                    event = "connection-limit",
+                    port = self.purpose,
+                    "further clients of this port have to wait"
+                );
+            }
             // An async block would hold the connection's future twice.
             tokio::spawn(connection(stream).map(move |()| drop(permit)));
         };

@@ -1,6 +1,7 @@
 //! A connection, in plain text or with TLS.
 
 use super::session::Session;
+use crate::backlog::{Backlog, Backlogs};
 use access::ClientCertificate;
 use parking_lot::Mutex;
 use std::io::{self, IoSlice};
@@ -18,16 +19,17 @@ pub struct Stream {
     socket: TcpStream,
     remote: SocketAddr,
     session: Option<Box<Session>>,
+    backlog: Option<Arc<Backlog>>,
 }
 
 impl Stream {
     /// A connection without TLS.
     pub fn plain(socket: TcpStream, remote: SocketAddr) -> Stream {
-        Stream { socket, remote, session: None }
+        Stream { socket, remote, session: None, backlog: None }
     }
 
     pub(super) fn secure(socket: TcpStream, remote: SocketAddr, session: Session) -> Stream {
-        Stream { socket, remote, session: Some(Box::new(session)) }
+        Stream { socket, remote, session: Some(Box::new(session)), backlog: None }
     }
 
     /// The verified certificate that the client presented.
@@ -61,6 +63,26 @@ impl Stream {
         // It fails only for a connection that has already ended.
         #[cfg(target_os = "linux")]
         let _ = rustix::net::sockopt::set_tcp_user_timeout(&self.socket, 60_000);
+    }
+
+    /// On Linux, keeps unsent output out of the kernel, where it would take megabytes that no budget sees. Bytes in flight are not limited.
+    pub fn limit_unsent(&self) {
+        // It fails only for a connection that has already ended.
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&self.socket).set_tcp_notsent_lowat(128 << 10);
+    }
+
+    /// Opens the connection's backlog, which learns of every write through `AsyncWrite`.
+    pub fn open_backlog(&mut self, backlogs: &Arc<Backlogs>, port: &'static str) -> Arc<Backlog> {
+        self.limit_unsent();
+        self.backlog.insert(backlogs.open(port, self.remote)).clone()
+    }
+
+    fn note_sent(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let (Some(backlog), Poll::Ready(Ok(bytes))) = (&self.backlog, &written) {
+            backlog.note_sent(*bytes as u64);
+        }
+        written
     }
 
     /// Sets the idle seconds before TCP probes the connection; 0 turns probing off.
@@ -114,11 +136,12 @@ impl AsyncRead for Stream {
 
 impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let Stream { socket, session, .. } = self.get_mut();
-        match session {
-            None => Pin::new(socket).poll_write(cx, bytes),
-            Some(session) => session.poll_write(socket, cx, &[IoSlice::new(bytes)]),
-        }
+        let stream = self.get_mut();
+        let written = match &mut stream.session {
+            None => Pin::new(&mut stream.socket).poll_write(cx, bytes),
+            Some(session) => session.poll_write(&stream.socket, cx, &[IoSlice::new(bytes)]),
+        };
+        stream.note_sent(written)
     }
 
     fn poll_write_vectored(
@@ -126,11 +149,12 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Stream { socket, session, .. } = self.get_mut();
-        match session {
-            None => Pin::new(socket).poll_write_vectored(cx, parts),
-            Some(session) => session.poll_write(socket, cx, parts),
-        }
+        let stream = self.get_mut();
+        let written = match &mut stream.session {
+            None => Pin::new(&mut stream.socket).poll_write_vectored(cx, parts),
+            Some(session) => session.poll_write(&stream.socket, cx, parts),
+        };
+        stream.note_sent(written)
     }
 
     fn is_write_vectored(&self) -> bool {

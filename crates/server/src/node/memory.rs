@@ -7,12 +7,14 @@
 //! | TLS connections | 16 KiB each |
 //! | block cache | fixed at start |
 //! | requests and replies (`node::MemoryBudget`) | up to a quarter; then large ones wait their turn |
+//! | output for subscribers and watchers (`crate::backlog`) | up to a quarter; then the slowest clients are closed |
 //! | value and range caches | what is left, up to half; they shrink as requests grow |
 //!
 //! Reservations are estimates, so the resident size of the process is watched as well. Above the budget, large work runs one piece at a
 //! time. An eighth beyond it, large work that is in progress is refused.
 
 use super::Node;
+use crate::backlog::{Backlogs, Pressure};
 use crate::config;
 use node::MemoryBudget;
 use std::sync::Arc;
@@ -35,6 +37,8 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 pub struct Memory {
     /// The part for requests and replies.
     pub budget: Arc<MemoryBudget>,
+    /// What clients have not read yet.
+    pub backlogs: Arc<Backlogs>,
     config: config::Memory,
     /// Held by the first waiter. The lock is fair.
     queue: tokio::sync::Mutex<()>,
@@ -49,6 +53,7 @@ impl Memory {
     pub fn new(config: config::Memory) -> Memory {
         Memory {
             budget: Arc::new(MemoryBudget::new(config.total_bytes / 4)),
+            backlogs: Arc::new(Backlogs::new(config.total_bytes / 4)),
             config,
             queue: tokio::sync::Mutex::default(),
             request_queue: tokio::sync::Mutex::default(),
@@ -82,6 +87,24 @@ impl Memory {
     /// Whether the process is so far above its budget that it may be killed.
     pub fn is_critical(&self) -> bool {
         self.is_critical.load(Relaxed)
+    }
+
+    /// Measures the resident size, which includes whatever the reservations miss, and restricts large work by it.
+    fn measure(&self) -> usize {
+        let resident = usize::try_from(platform::process_usage().resident_bytes).unwrap_or(usize::MAX);
+        let total = self.config.total_bytes;
+        self.budget.set_pressure(resident > total);
+        self.is_critical.store(resident > total + total / 8, Relaxed);
+        resident
+    }
+
+    fn pressure(&self) -> Pressure {
+        match self.measure() {
+            _ if self.is_critical() => Pressure::Critical,
+            resident if resident > self.config.total_bytes / 8 * 7 => Pressure::High,
+            _ if self.budget.is_exhausted() => Pressure::Requests,
+            _ => Pressure::None,
+        }
     }
 
     /// The capacity of the value and range caches.
@@ -121,15 +144,21 @@ pub fn cache_bytes(config: &config::Memory, demand: usize) -> usize {
     config.cache_bytes.unwrap_or(free.min(config.total_bytes / 2).max(CACHE_BYTES_MIN))
 }
 
-/// Watches the process, and resizes the caches.
+async fn close_slow_clients(node: Arc<Node>) {
+    loop {
+        node.memory.backlogs.next_sweep().await;
+        node.memory.backlogs.sweep(|| node.memory.pressure());
+    }
+}
+
+/// Watches the process, resizes the caches, and closes slow clients.
 pub async fn manage_memory(node: Arc<Node>) {
+    tokio::spawn(close_slow_clients(node.clone()));
     let (memory, total) = (&node.memory, node.memory.config.total_bytes);
     let mut demand = 0;
     loop {
-        let used = memory.budget.used();
-        let resident = usize::try_from(platform::process_usage().resident_bytes).unwrap_or(usize::MAX);
-        memory.budget.set_pressure(resident > total);
-        memory.is_critical.store(resident > total + total / 8, Relaxed);
+        let used = memory.budget.used() + memory.backlogs.pushed_bytes().min(memory.backlogs.streams.limit());
+        let resident = memory.measure();
         // Demand rises at once and falls over some seconds, so that a burst of requests does not meet caches that have just grown back.
         let backlog = if node.store.is_backlogged() { node.store.memory_bytes() as usize } else { 0 };
         let wanted = if resident > total { total } else { 2 * (used + backlog) };

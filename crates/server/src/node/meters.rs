@@ -7,9 +7,10 @@ use cluster::NamespaceId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use stdx::{NodeId, WallMs};
 use telemetry::{Counter, Durations};
@@ -42,8 +43,18 @@ pub struct Meters {
     pub etcd_sent_bytes: Counter,
     /// Bytes read from them.
     pub etcd_received_bytes: Counter,
+    /// Connections that were refused at a port's limit.
+    pub refused_connections: AtomicU64,
     /// Health-check probes.
     pub probes: ProbeMeters,
+}
+
+impl Meters {
+    /// Counts and logs a client that found a port at its connection limit.
+    pub fn note_refused_connection(&self, port: &'static str, client: SocketAddr) {
+        self.refused_connections.fetch_add(1, Relaxed);
+        tracing::warn!(event = "connection-limit", port, %client, "refused a client: the port has its maximum of connections");
+    }
 }
 
 /// The time of its creation.

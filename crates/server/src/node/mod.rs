@@ -45,7 +45,7 @@ pub use rewriting::finish_rewrites;
 pub use shredder::shred_subjects;
 pub use tenants::govern_tenants;
 pub use traces::{TIMELINES_TOPIC, assemble_traces};
-pub use users::{learn_users, users_in};
+pub use users::{USERS_TOPIC, learn_users, users_in};
 pub use version::acknowledge_versions;
 
 use crate::clock;

@@ -4,6 +4,8 @@
 //! Changes normally arrive from the system shard's log or from other nodes. A node that has just started or was cut off
 //! cannot tell whether it missed one. So it asks the system shard's leader, and treats its list as possibly stale until
 //! it has the answer.
+//!
+//! Until then a data node enforces the list that it saved. A gateway saves nothing, and takes the newest list of the nodes it reaches.
 
 use super::Node;
 use crate::clock;
@@ -19,10 +21,18 @@ use std::time::Duration;
 /// The pause between attempts. Without a leader, each attempt also waits as long as any request does.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The topic of [`Node::users_version`].
+pub const USERS_TOPIC: &str = "users-version";
+
 /// A user name cannot contain a space.
 const IMPOSSIBLE_USER: &str = " ";
 
 impl Node {
+    /// The version of the user list that this node enforces; `None` while it has none.
+    pub fn users_version(&self) -> Option<u64> {
+        self.knows_users.borrow().then(|| self.gateway.users.version())
+    }
+
     /// Installs and saves a user list, if it is newer.
     pub fn adopt_users(&self, users: &Arc<Users>) {
         if self.gateway.adopt_users(users) {
@@ -75,17 +85,21 @@ impl Node {
     }
 }
 
-/// Fetches the user list at startup and after a peer was unreachable. Sets `Node::knows_users` after the first success.
+/// Fetches the user list at startup and after a peer was unreachable. Sets `Node::knows_users` once there is a list to enforce.
 pub async fn learn_users(node: Arc<Node>) {
     if !*node.knows_users.borrow() {
         tracing::info!("clients of the Redis ports are served when this node knows the cluster's users");
     }
     loop {
         let users = loop {
-            match fetch_users(&node).await {
-                Some(users) => break Arc::new(users),
-                None => tokio::time::sleep(RETRY_INTERVAL).await,
+            if let Some(users) = fetch_users(&node).await {
+                break Arc::new(users);
             }
+            if node.config.is_gateway() && node.users_version().is_none() && has_users_of_peers(&node).await {
+                tracing::warn!("the system shard is unavailable; this gateway enforces the users that its peers know");
+                node.knows_users.send_replace(true);
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
         };
         node.adopt_users(&users);
         node.gateway.users.trust();
@@ -98,6 +112,13 @@ pub async fn learn_users(node: Arc<Node>) {
         // The peer was last reachable an election timeout ago.
         node.gateway.users.doubt(clock::now() - node.config.raft.election_timeout);
     }
+}
+
+/// Whether some reachable node enforces a user list, and none a newer one than this node has. Heartbeats bring newer lists, but do not
+/// tell a cluster without passwords from a peer that knows no users either.
+async fn has_users_of_peers(node: &Arc<Node>) -> bool {
+    let versions = node.gather::<Option<u64>>(USERS_TOPIC, &()).await.reports;
+    versions.into_values().flatten().max().is_some_and(|newest| node.gateway.users.version() >= newest)
 }
 
 /// Fetches the current user list; `None` without a readable answer.

@@ -4,8 +4,8 @@
 //! it decodes the input, passes each command to the gateway, hands the batch's requests to each worker with one send,
 //! and writes all replies with one call.
 //!
-//! Flow control: a connection is not read while its pending commands or unread replies are at their limits. That bounds
-//! the memory of a client that never reads, until `sweep` closes it.
+//! Flow control: no command runs while the connection's pending commands or unread replies are at their limits. The socket
+//! is then read only if the client may be waiting to write before it reads (`stalled`).
 
 mod audit;
 mod batch;
@@ -19,8 +19,10 @@ mod login;
 mod memory;
 mod output;
 mod paused;
+mod pushes;
 mod requests;
 mod script_order;
+mod stalled;
 mod tenant;
 mod trace;
 mod unavailable;
@@ -130,6 +132,8 @@ pub struct Connection {
     input: BytesMut,
     output: Vec<u8>,
     written: usize,
+    payload: Option<Box<pushes::Payload>>,
+    stalled: Option<Box<stalled::Stalled>>,
     pipeline: Pipeline<ReplyOptions>,
     deliveries: Vec<Delivery>,
     /// This batch's requests for each local worker; `dispatched` holds those for the dispatcher.
@@ -161,6 +165,8 @@ pub struct Connection {
     had_large_reply: bool,
     /// Whether the mailbox may hold push messages.
     has_pushes: bool,
+    /// Whether the client has ever been sent one.
+    gets_pushes: bool,
     script_order: ScriptOrder,
     /// The number of the blocking command, as last published to the registry.
     blocked: Option<u64>,
@@ -208,6 +214,8 @@ impl Connection {
             input: BytesMut::new(),
             output: Vec::new(),
             written: 0,
+            payload: None,
+            stalled: None,
             pipeline: Pipeline::default(),
             deliveries: Vec::new(),
             dispatched: Vec::new(),
@@ -217,6 +225,7 @@ impl Connection {
             admitted: None,
             login: None,
             has_pushes: false,
+            gets_pushes: false,
             script_order: ScriptOrder::default(),
             blocked: None,
             closing: false,
@@ -234,6 +243,7 @@ impl Connection {
     pub async fn serve(&mut self) {
         self.present_certificate();
         let end = self.run().await;
+        self.stalled = None;
         if let Some(export) = self.export.take().filter(|_| end == End::Orderly && !self.has_hung_up) {
             Box::pin(self.send_export(*export)).await;
         }
@@ -273,7 +283,7 @@ impl Connection {
                 Event::DelayOver => self.end_delay(),
                 Event::Verdict(verdict) => self.finish_login(verdict),
                 Event::UsersChanged => self.review_access(),
-                Event::Writable | Event::Audited | Event::Admitted(true) => {}
+                Event::Writable | Event::ReadAhead | Event::Audited | Event::Admitted(true) => {}
                 Event::Admitted(false) => self.refuse_request(),
                 Event::Drain => {
                     self.draining = true;
@@ -309,6 +319,9 @@ impl Connection {
                 }
             }
             self.account();
+            if !self.output.is_empty() || self.stalled.is_some() {
+                self.account_backlog();
+            }
             let has_used_time_slice = self.received >= YIELD_BYTES && clock::now().since(woke) >= TIME_SLICE;
             self.publish(woke);
             let unread = self.unread_bytes().saturating_sub(self.oversized_end.saturating_sub(self.position) as usize);
@@ -320,8 +333,8 @@ impl Connection {
                 );
                 return End::Killed;
             }
-            if self.decoder.bytes_held(&self.input) > self.node.gateway.settings.input_limit() {
-                tracing::info!(client = self.client.id, "closed: a request exceeds client-query-buffer-limit");
+            if self.decoder.bytes_held(&self.input) + self.ahead_bytes() > self.node.gateway.settings.input_limit() {
+                tracing::info!(client = self.client.id, "closed: unprocessed input exceeds client-query-buffer-limit");
                 return End::Killed;
             }
             let is_answered = self.pipeline.is_empty() && self.gathering.is_none();
@@ -391,7 +404,12 @@ impl Connection {
             stats.bytes_out.fetch_add(std::mem::take(&mut self.sent), Relaxed);
         }
         self.publish_profile();
-        self.client.touch(now, self.last_command, self.input.len(), self.output.len() - self.written);
+        self.client.touch(
+            now,
+            self.last_command,
+            self.input.len() + self.ahead_bytes(),
+            self.output.len() - self.written,
+        );
     }
 
     /// Shuts down the sending half and discards remaining input. Closing a socket with unread bytes sends a reset,

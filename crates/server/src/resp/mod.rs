@@ -65,6 +65,7 @@ async fn accept(node: Arc<Node>, stream: Stream, port: Port) {
         }
         Err(reply) => {
             stats.rejected_connections.fetch_add(1, Relaxed);
+            node.meters.note_refused_connection("redis", from);
             refuse(stream, reply).await;
         }
     }

@@ -1,8 +1,8 @@
 //! Charges tenants for commands that keep a state thread far longer than their size suggests, such as `LREM` on a long list.
 
-use crate::clock;
 use crate::mailbox::Waiter;
 use crate::node::Node;
+use crate::{clock, cpu_time};
 use command::SessionId;
 use node::{Execution, Task};
 use std::time::Duration;
@@ -25,7 +25,7 @@ impl BatchTimer {
     /// The requests share the time equally, since timing each would cost all of them a clock read.
     #[inline(never)]
     pub fn end_batch(&self, node: &Node, began: Mono) {
-        let mean = clock::now().since(began) / self.0.len().max(1) as u32;
+        let mean = Duration::from_nanos(cpu_time::spent_ns(began, clock::now()) / self.0.len().max(1) as u64);
         if mean >= SLOW {
             for run in self.0.chunk_by(SessionId::eq) {
                 node.charge_execution(Execution { session: run[0], is_script: false, time: mean * run.len() as u32 });

@@ -88,6 +88,22 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the requests fail through the cluster's fault."
           runbook_url: docs/runbooks.md#error-rate
 
+      - alert: PolderSlowClients
+        expr: increase(polder_slow_clients_closed_total[2m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.instance }} closes clients that do not read."
+          runbook_url: docs/runbooks.md#slow-clients
+
+      - alert: PolderConnectionLimit
+        expr: increase(polder_connections_refused_total[2m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.instance }} refuses connections at a port's limit."
+          runbook_url: docs/runbooks.md#connection-limit
+
       - alert: PolderQuotaNearlyReached
         expr: max by (job, kind, name, resource) (polder_quota_used / polder_quota_limit) >= 0.8
         for: 1m

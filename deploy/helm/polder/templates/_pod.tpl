@@ -80,11 +80,11 @@ securityContext:
 {{- include "polder.settings" (list (.Files.Lines "files/settings.txt") "" .Values.settings) }}
 {{- end -}}
 
-{{/* Takes the paths of two probes: (dict "startup" PATH "readiness" PATH). */}}
+{{/* The probes of a node or a gateway. One namespace's outage must not take every pod out of the Services. */}}
 {{- define "polder.probes" -}}
 # Liveness asks only the process: a lost majority must not restart the survivors. Replaying a long log may take ten minutes.
 startupProbe:
-  httpGet: {path: {{ .startup }}, port: https, scheme: HTTPS}
+  httpGet: {path: /livez, port: https, scheme: HTTPS}
   periodSeconds: 2
   timeoutSeconds: 5
   failureThreshold: 300
@@ -94,7 +94,7 @@ livenessProbe:
   timeoutSeconds: 5
   failureThreshold: 6
 readinessProbe:
-  httpGet: {path: {{ .readiness }}, port: https, scheme: HTTPS}
+  httpGet: {path: "/readyz?scope=node", port: https, scheme: HTTPS}
   periodSeconds: 2
   timeoutSeconds: 5
   failureThreshold: 3

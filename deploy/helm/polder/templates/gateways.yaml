@@ -29,8 +29,7 @@ spec:
             - {{ quote . }}
             {{- end }}
           resources: {{- toYaml $gateways.resources | nindent 12 }}
-          # /readyz fails on all gateways while any shard has no leader, so it decides only when a gateway first gets clients.
-          {{- include "polder.probes" (dict "startup" "/readyz" "readiness" "/livez") | nindent 10 }}
+          {{- include "polder.probes" . | nindent 10 }}
           {{- include "polder.server" . | nindent 10 }}
       {{- include "polder.serverPod" (list . "gateway") | nindent 6 }}
 {{- if $gateways.autoscaling.enabled }}

@@ -32,7 +32,7 @@ spec:
         - {{ quote . }}
         {{- end }}
       resources: {{- toYaml .Values.nodes.resources | nindent 8 }}
-      {{- include "polder.probes" (dict "startup" "/livez" "readiness" "/readyz") | nindent 6 }}
+      {{- include "polder.probes" . | nindent 6 }}
       {{- include "polder.server" . | nindent 6 }}
         - {name: data, mountPath: /var/lib/polder}
         - {name: bootstrap, mountPath: /etc/polder/bootstrap, readOnly: true}

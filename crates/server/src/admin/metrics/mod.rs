@@ -59,6 +59,8 @@ fn clients(node: &Node, metrics: &mut Registry) {
     metrics.gauge("polder_connected_clients", "Open Redis connections.", node.gateway.clients.len());
     metrics.gauge("polder_etcd_connected_clients", "Open etcd connections.", node.meters.etcd_clients.load(Relaxed));
     metrics.counter("polder_connections_total", "Redis connections accepted.", stats.connections.load(Relaxed));
+    let help = "Connections that were refused at a port's limit.";
+    metrics.counter("polder_connections_refused_total", help, node.meters.refused_connections.load(Relaxed));
     metrics.counter("polder_commands_total", "Redis commands processed.", commands);
     metrics.counters("polder_requests_total", "Client requests, by protocol.").set(&[("protocol", "redis")], commands);
     metrics.counter(
@@ -100,6 +102,7 @@ fn memory(node: &Node, metrics: &mut Registry) {
     let store = node.store.memory();
     for (consumer, bytes) in [
         ("requests", budget.used() as u64),
+        ("client_output", memory.backlogs.pushed_bytes() as u64),
         ("memtables", store.active + store.frozen),
         ("value_cache", store.cache),
         ("block_cache", node.store.engine().stats().map_or(0, |engine| engine.block_cache_bytes)),
@@ -108,6 +111,8 @@ fn memory(node: &Node, metrics: &mut Registry) {
     ] {
         used.set(&[("consumer", consumer)], bytes);
     }
+    let help = "Connections that were closed to free memory, because their clients did not read.";
+    metrics.counter("polder_slow_clients_closed_total", help, memory.backlogs.evictions.load(Relaxed));
     metrics.gauge("polder_long_reads", "Long reads that run or wait for their turn.", node.long_reads.under_way());
 }
 

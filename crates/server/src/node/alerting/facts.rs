@@ -3,7 +3,7 @@
 use crate::clock;
 use crate::node::Node;
 use alerts::{Certificate, Disk, Facts, QuotaUse, Shard, Topology, Window};
-use cluster::ClusterMap;
+use cluster::{ClusterMap, Feature};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -17,6 +17,8 @@ const QUOTAS_MAX: usize = 20;
 pub(super) struct Measurements {
     /// Requests, failed requests, log syncs, and their microseconds.
     counters: Window<4>,
+    /// Slow clients that were closed, and refused connections.
+    connections: Window<2>,
     /// The used and the free bytes of the data directory's disk.
     space: Option<(u64, u64)>,
 }
@@ -57,6 +59,11 @@ impl Node {
         let syncs = self.workers.iter().map(|worker| worker.syncs.load(Relaxed)).sum();
         let syncs_us = self.workers.iter().map(|worker| worker.syncs_us.load(Relaxed)).sum();
         self.alerting.measurements.lock().counters.record(clock::now(), [requests, errors, syncs, syncs_us]);
+        // Earlier releases cannot read a ledger that has these alerts.
+        if self.shared.table().map.level.allows(Feature::Resilience) {
+            let counts = [&self.memory.backlogs.evictions, &self.meters.refused_connections].map(|n| n.load(Relaxed));
+            self.alerting.measurements.lock().connections.record(clock::now(), counts);
+        }
     }
 
     pub(super) fn alert_facts(&self) -> Facts {
@@ -65,6 +72,7 @@ impl Node {
             let measurements = self.alerting.measurements.lock();
             (measurements.counters.growth(), measurements.space)
         };
+        let [slow_clients, refused_connections] = self.alerting.measurements.lock().connections.growth();
         let is_full = self.workers.iter().any(|worker| worker.full.load(Relaxed));
         let writing = self.workers.iter().map(|worker| worker.writing_since.load(Relaxed)).filter(|since| *since != 0);
         let mean_sync = Duration::from_micros(syncs_us.checked_div(syncs).unwrap_or(0));
@@ -81,6 +89,8 @@ impl Node {
             certificate: self.first_expiring_certificate(wall),
             requests,
             errors,
+            slow_clients,
+            refused_connections,
             quotas: self.fullest_quotas(),
         }
     }

@@ -22,6 +22,8 @@ thread_local! {
 /// Why the task woke up.
 pub(super) enum Event {
     Bytes(usize),
+    /// Input was read and kept for later.
+    ReadAhead,
     Answers,
     /// Other nodes have answered a query.
     Gathered(Answers),
@@ -55,6 +57,9 @@ pub(super) enum Event {
 
 impl Connection {
     pub(super) fn poll_event(&mut self, cx: &mut task::Context<'_>) -> Poll<io::Result<Event>> {
+        if self.stalled.as_mut().is_some_and(|stalled| stalled.poll_evicted(cx).is_ready()) {
+            return Poll::Ready(Ok(Event::Closed));
+        }
         if let Poll::Ready(mail) = self.mailbox.poll(cx, &mut self.deliveries) {
             return Poll::Ready(Ok(match mail {
                 Mail::Answers => Event::Answers,
@@ -104,10 +109,21 @@ impl Connection {
         if self.may_read() {
             return self.poll_read(cx).map_ok(Event::Bytes);
         }
+        if self.needs_read_ahead()
+            && let Some(stalled) = &mut self.stalled
+            && let Poll::Ready(read) =
+                SCRATCH.with_borrow_mut(|scratch| stalled.poll_read_ahead(&mut self.stream, scratch, cx))
+        {
+            return Poll::Ready(read.map(|()| Event::ReadAhead));
+        }
         self.stream.poll_ended(cx).map(Err)
     }
 
     fn poll_read(&mut self, cx: &mut task::Context<'_>) -> Poll<io::Result<usize>> {
+        if let Some(chunk) = self.stalled.as_mut().and_then(|stalled| stalled.take_ahead()) {
+            self.input.extend_from_slice(&chunk);
+            return Poll::Ready(Ok(chunk.len()));
+        }
         SCRATCH.with_borrow_mut(|scratch| {
             let mut buf = ReadBuf::new(scratch);
             match self.stream.poll_read(cx, &mut buf) {

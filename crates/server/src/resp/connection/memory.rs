@@ -102,9 +102,10 @@ impl Connection {
     fn held_bytes(&self) -> usize {
         let promised = if self.admission.is_promised() { self.decoder.bytes_wanted(&self.input) } else { 0 };
         let copies = if matches!(self.admission, Admission::Admitted(_)) { WRITE_COPIES } else { 1 };
-        let requests =
-            (self.input.len() + promised) * copies + self.in_flight_bytes * WRITE_COPIES + self.state.queued_bytes();
-        requests + self.output.len() + self.pipeline.ready_bytes()
+        let requests = (self.input.len() + promised) * copies
+            + self.in_flight_bytes * WRITE_COPIES
+            + self.state.queued_bytes() * WRITE_COPIES;
+        requests + self.output.len() - self.push_output_bytes() + self.pipeline.ready_bytes()
     }
 
     /// Bytes of replies that the client has not read.

@@ -110,6 +110,7 @@ impl Connection {
     /// Whether there may be a push to encode. A message must not overtake the confirmation of its subscription.
     pub(super) fn may_encode_push(&self) -> bool {
         self.has_pushes
+            && self.has_room_for_push()
             && !self.script_order.is_holding()
             && self.pipeline.can_queue_push()
             && (self.gathering.is_none() || self.waits_for_replicas())
@@ -133,25 +134,26 @@ impl Connection {
         let is_invalidation = matches!(&*message, Reply::Push(items) if matches!(items.first(), Some(Reply::Bulk(word)) if word == "invalidate"));
         let message = if is_invalidation { self.pipeline.queue_push(message) } else { Some(message) };
         if let Some(message) = message {
-            encode(&message, self.version(), &mut self.output);
+            self.encode_push(&message);
         }
+    }
+
+    /// Writes the output before `end`, as far as the socket takes it.
+    #[inline]
+    pub(super) fn write_until(&mut self, end: usize) -> io::Result<()> {
+        if self.written < end {
+            let written = self.stream.write_available(&self.output[self.written..end])?;
+            self.written += written;
+            self.sent += written as u64;
+            self.position += written as u64;
+        }
+        Ok(())
     }
 
     /// Writes as much output as the socket takes without waiting.
     pub(super) fn write(&mut self) -> io::Result<()> {
-        let end = self.writable_end();
-        while self.written < end {
-            match self.stream.try_write(&self.output[self.written..end]) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(n) => {
-                    self.written += n;
-                    self.sent += n as u64;
-                    self.position += n as u64;
-                }
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(e),
-            }
+        if self.payload.is_none() || self.write_payload()? {
+            self.write_until(self.writable_end())?;
         }
         if self.written == self.output.len() {
             self.output.clear();

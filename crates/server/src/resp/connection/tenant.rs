@@ -3,8 +3,8 @@
 //! The functions on the path of every request are not inlined, so that profiles show their cost.
 
 use super::Connection;
-use crate::clock;
 use crate::trace::Hop;
+use crate::{clock, cpu_time};
 use cluster::{Request, Work};
 use command::{Args, Reply};
 use gateway::{ConnectionState, Context};
@@ -39,7 +39,7 @@ pub(super) fn begin_wake() -> Mono {
 #[inline(never)]
 pub(super) fn count_wake(state: &mut ConnectionState, bytes_in: u64, bytes_out: u64, woke: Mono, now: Mono) {
     let usage = &mut state.tally().usage;
-    usage.cpu_ns += now.0.saturating_sub(woke.0);
+    usage.cpu_ns += cpu_time::spent_ns(woke, now);
     usage.bytes_in += bytes_in;
     usage.bytes_out += bytes_out;
     state.settle_tally(now);

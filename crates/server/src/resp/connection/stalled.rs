@@ -1,0 +1,110 @@
+//! A connection whose socket takes no more output.
+//!
+//! Many clients write a whole pipeline before they read a reply. Their commands cannot run while the output is full, so their input
+//! is read ahead and kept, as far as the budget for streams allows. A client that still does not read is closed as a laggard.
+
+use super::{Channel, Connection, READ_BYTES};
+use crate::backlog::{Backlog, Charge, Kind, SWEEP_INTERVAL};
+use futures_util::future::BoxFuture;
+use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{self, Poll, ready};
+use tokio::io::ReadBuf;
+use tokio::time::{Sleep, sleep};
+
+/// The state of a connection that has unwritten output, or input that was read ahead.
+pub(super) struct Stalled {
+    backlog: Arc<Backlog>,
+    replies: Charge,
+    stream: Charge,
+    evicted: BoxFuture<'static, ()>,
+    /// Input in chunks of at most `READ_BYTES`, so that the decoder gets it as it would from the socket.
+    ahead: VecDeque<Vec<u8>>,
+    ahead_bytes: usize,
+    /// The client has closed its sending half behind that input.
+    has_ended: bool,
+    memory_wait: Option<Pin<Box<Sleep>>>,
+}
+
+impl Stalled {
+    pub(super) fn poll_evicted(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
+        self.evicted.as_mut().poll(cx)
+    }
+
+    /// The oldest chunk of input that was read ahead.
+    pub(super) fn take_ahead(&mut self) -> Option<Vec<u8>> {
+        self.ahead.pop_front().inspect(|chunk| self.ahead_bytes -= chunk.len())
+    }
+
+    /// Reads more input and keeps it.
+    pub(super) fn poll_read_ahead(
+        &mut self,
+        stream: &mut Channel,
+        scratch: &mut [u8],
+        cx: &mut task::Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.has_ended {
+            return Poll::Pending;
+        }
+        while !self.backlog.may_grow() {
+            ready!(self.memory_wait.get_or_insert_with(|| Box::pin(sleep(SWEEP_INTERVAL))).as_mut().poll(cx));
+            self.memory_wait = None;
+        }
+        let mut buffer = ReadBuf::new(scratch);
+        ready!(stream.poll_read(cx, &mut buffer))?;
+        let read = buffer.filled();
+        self.ahead_bytes += read.len();
+        match self.ahead.back_mut() {
+            _ if read.is_empty() => self.has_ended = true,
+            Some(last) if last.len() + read.len() <= READ_BYTES => last.extend_from_slice(read),
+            _ => self.ahead.push_back(read.to_vec()),
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Connection {
+    /// The input that was read ahead.
+    pub(super) fn ahead_bytes(&self) -> usize {
+        self.stalled.as_ref().map_or(0, |stalled| stalled.ahead_bytes)
+    }
+
+    /// Whether commands wait for the client to read, while the client may be waiting to write.
+    pub(super) fn needs_read_ahead(&self) -> bool {
+        !self.closing && !self.may_encode() && !self.state.is_unauthenticated(&self.node.gateway)
+    }
+
+    /// Brings the backlog up to date, at the end of a wake.
+    #[cold]
+    pub(super) fn account_backlog(&mut self) {
+        let ahead_bytes = self.ahead_bytes();
+        if self.output.is_empty() && ahead_bytes == 0 {
+            self.stalled = None;
+            return;
+        }
+        let mut stalled = self.stalled.take().unwrap_or_else(|| self.stall());
+        let pushes = self.push_output_bytes();
+        stalled.replies.resize(self.output.len() - pushes + self.pipeline.ready_bytes());
+        stalled.stream.resize(pushes + ahead_bytes);
+        // Working off the input is progress too, even if its replies are small.
+        stalled.backlog.note_sent(self.sent + if self.output.is_empty() { self.received } else { 0 });
+        self.stalled = Some(stalled);
+    }
+
+    fn stall(&self) -> Box<Stalled> {
+        let backlog = self.node.memory.backlogs.open("redis", self.stream.remote_addr());
+        backlog.add_queue(&self.mailbox);
+        Box::new(Stalled {
+            replies: backlog.charge(Kind::Reply, 0),
+            stream: backlog.charge(Kind::Stream, 0),
+            evicted: Box::pin(backlog.clone().evicted()),
+            backlog,
+            ahead: VecDeque::new(),
+            ahead_bytes: 0,
+            has_ended: false,
+            memory_wait: None,
+        })
+    }
+}
