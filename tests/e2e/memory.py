@@ -139,7 +139,16 @@ def read_and_leave(port, size, _):
         return ["served"]
 
 
-LOADS = ((read_set, 20), (read_slowly, 50), (read_and_leave, 50), (write_values, 30))
+def transact(port, size, number):
+    """One client writes as much as the large value in a transaction of 16 commands."""
+    value = os.urandom(size.value_bytes // 16)
+    with Connection(port, timeout=REPLY_SECONDS) as connection:
+        replies = connection.pipeline([("MULTI",), *(("SET", f"part:{number}:{n}", value) for n in range(16)), ("EXEC",)])
+        refusals = [reply.code for reply in replies if isinstance(reply, ReplyError)]
+        return refusals[:1] or ["served" if replies[-1] == ["OK"] * 16 else "wrong"]
+
+
+LOADS = ((read_set, 20), (transact, 20), (read_slowly, 50), (read_and_leave, 50), (write_values, 30))
 
 
 def metric(system, index, name):

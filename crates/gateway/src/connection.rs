@@ -462,7 +462,7 @@ impl ConnectionState {
 
     /// Records a request that was refused before it was fully read. An open transaction will abort.
     pub fn refuse_request(&mut self, gateway: &Gateway, reply: &Reply) {
-        self.fail_transaction();
+        self.queue.iter_mut().for_each(Queue::abandon);
         gateway.stats.reply(reply);
     }
 

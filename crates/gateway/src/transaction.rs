@@ -59,6 +59,11 @@ impl Queue {
         self.failed = true;
     }
 
+    /// Fails the transaction for lack of memory, and frees its commands.
+    pub(super) fn abandon(&mut self) {
+        (self.failed, self.commands) = (true, Vec::new());
+    }
+
     fn push(&mut self, command: Command) -> Result<(), Reply> {
         if self.failed {
             return Ok(());
@@ -126,7 +131,7 @@ impl ConnectionState {
             && cx.gateway.memory.is_exhausted_without(self.queued_bytes() * node::WRITE_COPIES)
         {
             // Waiting could deadlock with other transactions that hold the memory. Free the queued commands instead.
-            self.queue.iter_mut().for_each(|queue| queue.commands = Vec::new());
+            self.queue.iter_mut().for_each(Queue::abandon);
             Err(Fault::Overloaded.into())
         } else {
             self.check_queueable(&command, cx)

@@ -64,6 +64,14 @@ impl Connection {
         match self.admission {
             _ if self.decoder.bytes_held(&self.input) < LARGE_BYTES => self.admission = Admission::Small,
             Admission::Small if self.node.admits_request(own) => self.admission = Admission::promised(),
+            // Transactions that hold memory would wait for each other.
+            Admission::Small if self.state.queued_bytes() >= LARGE_BYTES => {
+                if self.memory.budget().is_exhausted_without(own) {
+                    self.refuse_request();
+                    return true;
+                }
+                self.admission = Admission::promised();
+            }
             Admission::Small => {
                 let node = self.node.clone();
                 let turn = async move { timeout(node.config.timeouts.busy, node.request_turn(own)).await.is_ok() };
