@@ -71,3 +71,23 @@ fn a_write_is_resent_to_the_shard_that_took_its_slot() {
         assert!(outcome.counts.of(Kind::Split) > 0 && outcome.counts.of(Kind::Resend) > 0, "seed {seed}");
     }
 }
+
+/// Each node in turn is cut off for long enough to be deposed, and with even seeds paused as well.
+#[test]
+fn a_deposed_leader_answers_its_own_clients() {
+    for seed in 1..=4 {
+        let mut plan = plan(seed, &[]);
+        plan.faults.clear();
+        // A snapshot would hide the outcome of the open entries.
+        plan.shape.log_bytes_kept = 64 << 20;
+        for round in 0..3 {
+            let (node, peer) = (NodeId(1 + round), NodeId(1 + (round + 1) % 3));
+            let (at, lasts) = (Duration::from_secs(2 + round * 4), Duration::from_millis(1_900));
+            let cut = Fault { at, kind: Kind::Partition, node, peer, lasts, dice: 0 };
+            let pause = Fault { at: at + Duration::from_millis(50), kind: Kind::Pause, ..cut };
+            plan.faults.extend([cut].into_iter().chain((seed % 2 == 0).then_some(pause)));
+        }
+        let outcome = run(&plan);
+        assert_eq!(outcome.failure, None, "seed {seed}");
+    }
+}
