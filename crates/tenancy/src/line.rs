@@ -46,14 +46,15 @@ impl Line {
         self.bucket.as_ref().map(Bucket::rate)
     }
 
-    /// Sets the pace, and forgives the debt that it would not pay off within `debt_max`.
+    /// Sets the pace. A lower one forgives the debt that it would not pay off within `debt_max`.
     pub fn set_pace(&mut self, pace: f64, debt_max: Duration, now: Mono) {
         let burst = pace * (BURST_SECONDS + slice_seconds(pace));
         let bucket = self.bucket.get_or_insert_with(|| Bucket::new(pace, burst, now));
         bucket.set_rate(pace, burst, now);
-        self.debt_max = pace * debt_max.as_secs_f64();
+        let debt_max_before = std::mem::replace(&mut self.debt_max, pace * debt_max.as_secs_f64());
         let excess = -bucket.available(now) - self.prepaid - self.debt_max;
-        bucket.give_back(excess.max(0.0));
+        // Any further excess is the estimates of queued requests, which must stay spread out.
+        bucket.give_back(excess.min(debt_max_before - self.debt_max).max(0.0));
     }
 
     pub fn release(&mut self) {
