@@ -143,7 +143,9 @@ def transact(port, size, number):
     """One client writes as much as the large value in a transaction of 16 commands."""
     value = os.urandom(size.value_bytes // 16)
     with Connection(port, timeout=REPLY_SECONDS) as connection:
-        replies = connection.pipeline([("MULTI",), *(("SET", f"part:{number}:{n}", value) for n in range(16)), ("EXEC",)])
+        replies = connection.pipeline(
+            [("MULTI",), *(("SET", f"part:{number}:{n}", value) for n in range(16)), ("EXEC",)]
+        )
         refusals = [reply.code for reply in replies if isinstance(reply, ReplyError)]
         return refusals[:1] or ["served" if replies[-1] == ["OK"] * 16 else "wrong"]
 
