@@ -139,7 +139,18 @@ def read_and_leave(port, size, _):
         return ["served"]
 
 
-LOADS = ((read_set, 20), (read_slowly, 50), (read_and_leave, 50), (write_values, 30))
+def transact(port, size, number):
+    """One client writes as much as the large value in a transaction of 16 commands."""
+    value = os.urandom(size.value_bytes // 16)
+    with Connection(port, timeout=REPLY_SECONDS) as connection:
+        replies = connection.pipeline(
+            [("MULTI",), *(("SET", f"part:{number}:{n}", value) for n in range(16)), ("EXEC",)]
+        )
+        refusals = [reply.code for reply in replies if isinstance(reply, ReplyError)]
+        return refusals[:1] or ["served" if replies[-1] == ["OK"] * 16 else "wrong"]
+
+
+LOADS = ((read_set, 20), (transact, 20), (read_slowly, 50), (read_and_leave, 50), (write_values, 30))
 
 
 def metric(system, index, name):
@@ -162,8 +173,10 @@ def under_load(report, system, size, where, load, clients):
         try:
             return load(port, size, number)
         except (Lost, NotSent, OSError) as error:
-            return [f"lost: {error}"]
+            return ["closed" if load is read_slowly else f"lost: {error}"]
 
+    evictions = partial(metric, system, index, "polder_slow_clients_closed_total")
+    evicted_before = evictions()
     stop, results, began = multiprocessing.Event(), multiprocessing.Queue(), time.monotonic()
     small = multiprocessing.Process(target=small_client, args=(port, stop, results), daemon=True)
     small.start()
@@ -176,8 +189,10 @@ def under_load(report, system, size, where, load, clients):
     if not report.equal(f"{name}: no node dies", system.dead(), {}):
         raise RuntimeError("a node has died")
     report.check(
-        f"{name}: each request is served or told BUSY",
-        "served" in outcomes and set(outcomes) <= {"served", "BUSY"},
+        f"{name}: each request is served or told BUSY, unless its client was closed for not reading",
+        "served" in outcomes
+        and set(outcomes) <= {"served", "BUSY", "closed"}
+        and outcomes["closed"] <= evictions() - evicted_before,
         outcomes,
     )
     report.check(f"{name}: a small client is served meanwhile", set(small_outcomes) == {"served"}, small_outcomes)

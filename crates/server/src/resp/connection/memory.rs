@@ -64,6 +64,14 @@ impl Connection {
         match self.admission {
             _ if self.decoder.bytes_held(&self.input) < LARGE_BYTES => self.admission = Admission::Small,
             Admission::Small if self.node.admits_request(own) => self.admission = Admission::promised(),
+            // Transactions that hold memory would wait for each other.
+            Admission::Small if self.state.queued_bytes() >= LARGE_BYTES => {
+                if self.memory.budget().is_exhausted_without(own) {
+                    self.refuse_request();
+                    return true;
+                }
+                self.admission = Admission::promised();
+            }
             Admission::Small => {
                 let node = self.node.clone();
                 let turn = async move { timeout(node.config.timeouts.busy, node.request_turn(own)).await.is_ok() };
@@ -102,9 +110,10 @@ impl Connection {
     fn held_bytes(&self) -> usize {
         let promised = if self.admission.is_promised() { self.decoder.bytes_wanted(&self.input) } else { 0 };
         let copies = if matches!(self.admission, Admission::Admitted(_)) { WRITE_COPIES } else { 1 };
-        let requests =
-            (self.input.len() + promised) * copies + self.in_flight_bytes * WRITE_COPIES + self.state.queued_bytes();
-        requests + self.output.len() + self.pipeline.ready_bytes()
+        let requests = (self.input.len() + promised) * copies
+            + self.in_flight_bytes * WRITE_COPIES
+            + self.state.queued_bytes() * WRITE_COPIES;
+        requests + self.output.len() - self.push_output_bytes() + self.pipeline.ready_bytes()
     }
 
     /// Bytes of replies that the client has not read.
