@@ -56,6 +56,14 @@ groups:
           summary: "The replicas of {{ $value }} shards differ."
           runbook_url: docs/runbooks.md#replicas-differ
 
+      - alert: PolderDataDamaged
+        expr: polder_data_damaged > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged or lost data."
+          runbook_url: docs/runbooks.md#data-damaged
+
       - alert: PolderBackupLate
         expr: |
           time() - max by (job) (polder_backup_restorable_timestamp_seconds{edge="newest"} > 0) > 900

@@ -111,6 +111,21 @@ tests:
               summary: "The replicas of 2 shards differ."
               runbook_url: docs/runbooks.md#replicas-differ
 
+  - name: data-damaged
+    interval: 1m
+    input_series:
+      - series: 'polder_data_damaged{job="polder", instance="a"}'
+        values: '0x9 1x10'
+    alert_rule_test:
+      - {alertname: PolderDataDamaged, eval_time: 9m, exp_alerts: []}
+      - alertname: PolderDataDamaged
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: "polder", instance: "a", severity: "warning"}
+            exp_annotations:
+              summary: "a has found damaged or lost data."
+              runbook_url: docs/runbooks.md#data-damaged
+
   - name: backup-late
     interval: 1m
     input_series:

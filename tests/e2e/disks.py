@@ -486,6 +486,12 @@ def large_values(report, system):
 
 def _whole_again(report, system, victim, models, name):
     system.wait_caught_up(victim)
+    # Only damage that a read meets is repaired.
+    with Connection(system.nodes[victim].redis) as connection:
+        connection.call("POLDER", "CONSISTENCY", "eventual")
+        wrong = [key for model in models if not model.sharded for key in model.wrong_at(connection)[0]]
+    report.equal(f"{name}: no wrong value from its co-located replica", wrong[:5], [])
+    system.wait_caught_up(victim)
     _rely_on(report, system, victim, models, f"after {name}")
 
 

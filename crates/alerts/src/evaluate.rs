@@ -68,6 +68,9 @@ impl<'a> Cluster<'a> {
             Rule::DiskFilling => of_nodes(disk_filling),
             Rule::SlowDisk => of_nodes(slow_disk),
             Rule::ReplicasDiffer => of_cluster(self.replicas_differ(threshold)),
+            Rule::DataDamaged => of_nodes(|node, facts, _| {
+                verdict(facts.has_damage, || format!("Node {node} has found damaged or lost data."))
+            }),
             Rule::BackupLate => of_cluster(self.backup_late(threshold)),
             Rule::CertificateExpiring => of_nodes(certificate_expiring),
             Rule::ErrorRate => of_cluster(self.error_rate(threshold)),

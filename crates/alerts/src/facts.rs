@@ -15,6 +15,8 @@ pub struct Facts {
     pub incomplete: BTreeSet<u32>,
     /// The shards whose last consistency check failed.
     pub differing: BTreeSet<u32>,
+    /// Whether it has damaged data, or has found some lately.
+    pub has_damage: bool,
     /// The disk of its data directory, if it has one and has measured it.
     pub disk: Option<Disk>,
     /// The mean time of its recent log syncs, or the age of the current one if that is longer.

@@ -20,6 +20,8 @@ pub enum Rule {
     SlowDisk,
     /// A consistency check failed.
     ReplicasDiffer,
+    /// A node has found damaged data.
+    DataDamaged,
     /// The backup schedule has fallen behind.
     BackupLate,
     /// A node's certificate or CA expires soon.
@@ -76,7 +78,7 @@ struct Row {
     remedy: &'static str,
 }
 
-const ROWS: [Row; 11] = [
+const ROWS: [Row; 12] = [
     Row {
         rule: Rule::NodeDown,
         name: "node-down",
@@ -136,6 +138,16 @@ const ROWS: [Row; 11] = [
         is_per_node: false,
         description: "The last consistency check found replicas that differ.",
         remedy: "Check the disk and memory of the node that differed, then compare again with `polder cluster check`.",
+    },
+    Row {
+        rule: Rule::DataDamaged,
+        name: "data-damaged",
+        severity: Severity::Warning,
+        threshold: None,
+        for_seconds: 0,
+        is_per_node: true,
+        description: "A node has damaged or lost data, or has found some in the last 15 minutes.",
+        remedy: "`polder cluster plan` shows the repair, or what to do if there is none. Check the node's disk and memory.",
     },
     Row {
         rule: Rule::BackupLate,

@@ -62,7 +62,7 @@ fn kind_to_raft(kind: MessageKind) -> Option<MessageType> {
         MessageKind::RequestPreVote => MessageType::MsgRequestPreVote,
         MessageKind::RequestPreVoteResponse => MessageType::MsgRequestPreVoteResponse,
         MessageKind::TransferLeader => MessageType::MsgTransferLeader,
-        MessageKind::Joining | MessageKind::Leaving | MessageKind::Released => return None,
+        MessageKind::Joining | MessageKind::Leaving | MessageKind::Released | MessageKind::Repair => return None,
     })
 }
 

@@ -127,6 +127,9 @@ pub enum MessageKind {
     Leaving = 13,
     /// The leader's answer to `Leaving`: "You are none." `context` as asked.
     Released = 14,
+    /// "My state machine is damaged and my log is sound: send me a snapshot, and no leadership." The leader's offer of that snapshot
+    /// carries a message of this kind, which is never stepped.
+    Repair = 15,
 }
 
 /// Bytes of the number that tells lives of a joining replica, or questions of a leaving one, apart.

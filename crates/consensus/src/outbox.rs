@@ -33,6 +33,7 @@ fn claims_only_its_term(kind: MessageKind) -> bool {
         | MessageKind::Joining
         | MessageKind::Leaving
         | MessageKind::Released
+        | MessageKind::Repair
         | MessageKind::TransferLeader => true,
         MessageKind::AppendResponse
         | MessageKind::RequestVote

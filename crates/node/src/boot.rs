@@ -1,11 +1,13 @@
 //! What a node starts from: the cluster map, what the log recovered and what the engine holds are brought together into
 //! replicas, or the contradiction between them is named and the replica rebuilt from its peers.
 
+use crate::backlog::Streams;
 use crate::routes::RouteTable;
 use crate::shared::{Local, ShardHandle};
-use crate::worker::{Placement, ReplicaBoot, forget_records};
+use crate::worker::{Placement, ReplicaBoot, forget_records, is_repairable};
 use cluster::{ClusterMap, Layout};
 use consensus::{HardState, Membership, Restored};
+use state::Directory;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId};
@@ -81,12 +83,13 @@ pub fn boot<D: Disk>(
         let worker = worker_of(shard, workers.len());
         // One that the map places elsewhere may be needed until its group says that it is not.
         let replica = store.replica(shard);
-        let local = replica.as_ref().map(Local::of).transpose()?;
+        let local = replica.as_ref().map(|replica| open(node, &map, replica)).transpose()?;
         let handle = Arc::new(ShardHandle::new(shard, record.namespace, layout, worker, local, now));
         handles.insert(shard, handle.clone());
         let Some(replica) = replica else { continue };
         let applied = replica.applied();
         let (restored, first, reason) = restore(shard, &applied, &logs[worker], origin);
+        let reason = reason.or_else(|| replica.damage());
         handle.set_fenced(reason.is_some());
         rebuilt.extend(reason.map(|why| (shard, why)));
         let boot = &mut workers[worker];
@@ -96,6 +99,17 @@ pub fn boot<D: Disk>(
         boot.states.push((handle, replica));
     }
     Ok(Boot { table: RouteTable::new(map, handles), workers, rebuilt })
+}
+
+/// Loads a replica's directory. Damage there quarantines only this replica, if its peers can repair it.
+fn open(node: NodeId, map: &ClusterMap, replica: &Arc<Replica>) -> Result<Local, EngineError> {
+    match Local::of(replica) {
+        Err(EngineError::Damaged(why)) if is_repairable(node, map, &replica.applied()) => {
+            replica.quarantine(&why);
+            Ok(Local { replica: replica.clone(), directory: Arc::new(Directory::new()), streams: Streams::default() })
+        }
+        loaded => loaded,
+    }
 }
 
 /// Replicas that the map places here and the engine does not know.

@@ -3,6 +3,7 @@
 use crate::patience::{Ended, Patience};
 use crate::read::SnapshotRead;
 use crate::shared::ShardHandle;
+use crate::space::{Claim, Space};
 use crate::worker::{Copied, CopyTask, Loan, Placement, ReplicaBoot, Returned};
 use access::Users;
 use bytes::Bytes;
@@ -90,6 +91,8 @@ pub enum ConsensusInput {
         term: u64,
         /// Encoded entries.
         entries: Vec<Bytes>,
+        /// Their claim to the reserve of a full disk. Unless the shard is rationed, it is `Growth`.
+        claim: Claim,
     },
     /// The write set of this ticket is durable.
     Persisted(u64),
@@ -152,9 +155,15 @@ pub enum ConsensusInput {
     DecideAlone(ShardId),
     /// The replica's data is damaged: it forgets everything and is rebuilt from a snapshot of its peers.
     Rebuild(ShardId, String),
+    /// Only the replica's applied state is damaged: it keeps its log and its vote, and asks for a snapshot.
+    Quarantine(ShardId),
+    /// Such a replica has installed a snapshot at this index, and needs `StateEvent::Replayed`.
+    Repaired(ShardId, u64),
     /// The log of this worker has no room (true), or has room again. Without room leaderships go to nodes that have some; if
-    /// fewer than a majority have, they stay, and writes are refused.
+    /// fewer than a majority have, they stay, and writes that add data are refused.
     DiskFull(bool),
+    /// What this node's disk can still take.
+    Space(Space),
     /// A purge needs the shard's log truncated up to this index, however few entries that frees.
     Truncate(ShardId, u64),
 }
@@ -246,6 +255,12 @@ pub enum StateEvent {
     MembershipChanged(ShardId, u64, Membership),
     /// The log of the replica is damaged or lost: nothing of its state may be trusted until a snapshot is installed.
     Damaged(ShardId, String),
+    /// A quarantined peer needs a snapshot, whose offer carries this message.
+    RepairWanted(ShardId, Message),
+    /// Once more, all entries after this index that `Committed` has delivered.
+    Replayed(ShardId, u64, Vec<Entry>),
+    /// The shard's disks are full, and take only requests with at least this claim; `None` ends that.
+    Rationed(ShardId, Option<Claim>),
     /// Raft accepted the installed snapshot: the replica continues from it.
     SnapshotAccepted(ShardId, SnapshotMeta),
     /// The replica is no member of its group any more, and the cluster map does not place it here: it goes.

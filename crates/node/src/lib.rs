@@ -34,6 +34,7 @@ mod routes;
 mod safe_time;
 
 mod shared;
+mod space;
 mod storage_quota;
 mod users;
 mod uses;
@@ -52,6 +53,7 @@ pub use prefetch::{prefetch_keys, prefetch_tasks};
 pub use read::{Read, SnapshotRead, read};
 pub use routes::{RouteTable, Shared};
 pub use shared::{Extent, Local, ShardHandle};
+pub use space::{Claim, Space};
 pub use state::coordination::Limits as CoordinationLimits;
 pub use state::{Backlog, Budget, Policy, ScriptLimits, ScriptServer};
 pub use storage_quota::StorageQuota;

@@ -20,7 +20,16 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
     let lost: BTreeSet<u64> = args.nodes.iter().copied().collect();
     let (map, survivors) = survey(client, &lost)?;
     let refused = |refusal| Failure::usage(format!("this cannot be recovered, and nothing was changed: {refusal}"));
-    let recovery = assess(&map, &survivors).map_err(refused)?;
+    let mut recovery = assess(&map, &survivors).map_err(refused)?;
+    if lost.is_empty() {
+        // Quarantined replicas still vote, and the intact one repairs them.
+        recovery.heirs.clear();
+        if recovery.emptied.is_empty() {
+            return Err(Failure::usage(
+                "every shard has an intact replica: name the nodes that are gone for good".into(),
+            ));
+        }
+    }
     if recovery == Recovery::default() {
         let instead = "their replicas are made anew by themselves, and `polder cluster forget` takes them out";
         return Err(Failure::usage(format!("every shard has a majority without these nodes: {instead}")));
@@ -41,6 +50,9 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
     }
     inherit(client, &map, &recovery)?;
     admin::submit(client, &command)?;
+    if lost.is_empty() {
+        return Ok(output("Done. `polder restore` brings their data back from a backup.\n"));
+    }
     Ok(output("Done. Add nodes now: `polder cluster plan` says what is missing.\n"))
 }
 
@@ -96,6 +108,12 @@ fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery) -> String {
         ]));
     }
     let (lost, table) = (names('n', lost), align(&rows).join("\n"));
+    if lost.is_empty() {
+        return format!(
+            "These shards have no intact replica:\n\n{table}\n\n\
+             All their data is deleted. An emptied etcd namespace has no users, and is open to all.\n\n"
+        );
+    }
     format!(
         "Without {lost} these shards have no majority:\n\n{table}\n\n\
          Acknowledged writes that only {lost} had are lost, and writes that were never acknowledged may take effect.\n\

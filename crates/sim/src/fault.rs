@@ -67,6 +67,8 @@ pub enum Kind {
     SyncError,
     /// The disk had no room for a while.
     FullDisk,
+    /// A client filled the disks of all replicas, and emptied them again.
+    FullCluster,
     /// Each fsync took long for a while.
     SlowDisk,
     /// No fsync returned for a while.
@@ -77,6 +79,8 @@ pub enum Kind {
     EngineError,
     /// A pair in the engine was damaged.
     EngineDamage,
+    /// Two replicas of a shard were corrupted at once.
+    DoubleDamage,
     /// A wall clock was off from the beginning.
     Skew,
     /// A monotonic clock ran too fast or too slow.
@@ -147,7 +151,7 @@ pub enum Kind {
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 67] = [
+    pub const ALL: [Kind; 69] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -182,6 +186,8 @@ impl Kind {
         Kind::SlowEngine,
         Kind::EngineError,
         Kind::EngineDamage,
+        Kind::DoubleDamage,
+        Kind::FullCluster,
         Kind::Skew,
         Kind::Drift,
         Kind::ClockStep,
@@ -250,11 +256,13 @@ impl Kind {
             Kind::WriteError => "write error",
             Kind::SyncError => "fsync error",
             Kind::FullDisk => "full disk",
+            Kind::FullCluster => "full cluster",
             Kind::SlowDisk => "slow disk",
             Kind::HungDisk => "hung disk",
             Kind::SlowEngine => "slow engine",
             Kind::EngineError => "engine write error",
             Kind::EngineDamage => "engine damage",
+            Kind::DoubleDamage => "two replicas damaged",
             Kind::Skew => "wall clock skew",
             Kind::Drift => "monotonic clock drift",
             Kind::ClockStep => "wall clock step",
@@ -330,7 +338,7 @@ impl Kind {
     /// Destroys data on one node: the atlas decides whether it may happen.
     #[must_use]
     pub fn destroys(self) -> bool {
-        matches!(self, Kind::Rot | Kind::Misdirected | Kind::DiskLost | Kind::EngineDamage)
+        matches!(self, Kind::Rot | Kind::Misdirected | Kind::DiskLost | Kind::EngineDamage | Kind::DoubleDamage)
     }
 }
 

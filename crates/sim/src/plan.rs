@@ -34,6 +34,10 @@ const NAMESPACES_STREAM: u64 = 0x7465_6e61_6e74;
 const NAMESPACES_ONE_IN: u64 = 8;
 /// Separates the random stream of `Shape::proxies` from the rest of the plan.
 const PROXIES_STREAM: u64 = 0x7072_6f78_7969;
+/// Separates the random stream of full clusters and double damage from the rest of the plan.
+const ACCIDENTS_STREAM: u64 = 0x6469_736b;
+/// One seed in this many has each of the two.
+const ACCIDENTS_ONE_IN: u64 = 10;
 /// Most seeds with backups keep this many times as much log.
 const ARCHIVED_LOG_FACTOR: u64 = 30;
 /// Longest time between two orders of a series, in milliseconds.
@@ -177,6 +181,7 @@ impl Plan {
         plan.draw_placement(&mut rng.fork());
         plan.draw_weak_reads(&mut Rng::new(seed ^ WEAK_READS_STREAM));
         plan.draw_namespaces(&mut Rng::new(seed ^ NAMESPACES_STREAM));
+        plan.draw_disk_accidents(&mut Rng::new(seed ^ ACCIDENTS_STREAM));
         // With the usual short log, the archive would have little but gaps.
         if plan.upkeep.chores.iter().any(|chore| chore.work == crate::Work::Backup && chore.dice % 4 != 0) {
             plan.shape.log_bytes_kept *= ARCHIVED_LOG_FACTOR;
@@ -231,6 +236,24 @@ impl Plan {
         if rng.one_in(NAMESPACES_ONE_IN) {
             self.workloads.push(Load { kind: LoadKind::Namespaces, seed: rng.next_u64(), clients: rng.range(3, 6) });
             self.draw_series(&[Kind::Namespace], rng);
+        }
+    }
+
+    /// Disk faults that hit a majority.
+    fn draw_disk_accidents(&mut self, rng: &mut Rng) {
+        if rng.one_in(ACCIDENTS_ONE_IN) {
+            let (at, node) = (CALM + (self.faulty - CALM).mul_f64(rng.unit() / 2.0), NodeId(1));
+            self.faults.push(Fault {
+                at,
+                kind: Kind::FullCluster,
+                node,
+                peer: node,
+                lasts: Duration::ZERO,
+                dice: rng.next_u64(),
+            });
+        }
+        if rng.one_in(ACCIDENTS_ONE_IN) {
+            self.draw_series(&[Kind::DoubleDamage], rng);
         }
     }
 

@@ -15,7 +15,7 @@ use crate::txn::{Draft, Txn};
 use crate::wait::Wait;
 use crate::watches::Watches;
 use bytes::Bytes;
-use command::{Command, Flag, Reply, SessionId};
+use command::{Command, Fault, Flag, Reply, SessionId};
 use std::cell::Cell;
 use stdx::Rng;
 use storage::{Batch, EngineError, View};
@@ -145,6 +145,27 @@ impl ProposalBuilder {
             dispatch::run_all(ctx, txn.commands)
         })?;
         Ok(Evaluated { wait: None, ..evaluated })
+    }
+
+    /// Runs `evaluate` on a full disk. If a script adds data, everything is undone and the reply is the refusal.
+    ///
+    /// # Errors
+    /// As `evaluate`.
+    pub fn without_growth(
+        &mut self,
+        on: &mut Leading<'_>,
+        env: Env,
+        evaluate: impl FnOnce(&mut Self, &mut Leading<'_>) -> Result<Evaluated, EngineError>,
+    ) -> Result<Evaluated, EngineError> {
+        self.draft.script_adds = false;
+        self.run(on, env, |ctx| ctx.txn().map(Txn::save).map(|()| Reply::Null))?;
+        let evaluated = evaluate(self, on)?;
+        if self.draft.script_adds {
+            let refusal = Reply::Error(Fault::DiskFull.to_string().into());
+            return self.run(on, env, |ctx| ctx.txn().map(Txn::undo).map(|()| refusal));
+        }
+        self.run(on, env, |ctx| ctx.txn().map(Txn::keep).map(|()| Reply::Null))?;
+        Ok(evaluated)
     }
 
     /// The type of the value that a key holds, as far as it is proposed.

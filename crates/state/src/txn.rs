@@ -24,6 +24,8 @@ pub(crate) struct Draft {
     pub(crate) writes: u64,
     /// Whether a Sub record was written since this was last reset.
     pub(crate) wrote_sub: bool,
+    /// Whether a script has called a command that adds data since this was last reset.
+    pub(crate) script_adds: bool,
     /// Changes before this one precede a range delete and may not be replaced in place.
     sealed: usize,
     counts: BTreeSet<(u32, Option<u16>)>,

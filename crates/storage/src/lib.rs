@@ -23,7 +23,7 @@ pub use batch::{Batch, Op};
 pub use disk::{Disk, DiskFile};
 pub use disk_real::{RealDisk, RealFile};
 pub use engine::{
-    Change, Engine, EngineFormat, EngineStats, Fault, FjallEngine, FjallOptions, MAX_ENGINE_KEY_BYTES,
+    Change, DamagedTable, Engine, EngineFormat, EngineStats, Fault, FjallEngine, FjallOptions, MAX_ENGINE_KEY_BYTES,
     MIGRATION_EXTENSIONS, MemEngine, Migration, MigrationStep, Purpose, TableEngine, TableOptions,
 };
 pub use lookups::Lookups;

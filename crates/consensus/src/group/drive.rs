@@ -32,6 +32,7 @@ impl<L: OlderEntries> Group<L> {
         self.clock.count();
         self.tick_newcomer();
         self.tick_recovery();
+        self.tick_quarantine();
         if self.is_leader() { self.tick_leader() } else { self.tick_follower() }
     }
 
@@ -71,7 +72,7 @@ impl<L: OlderEntries> Group<L> {
     }
 
     fn tick_follower(&mut self) {
-        if self.clock.is_election_due() && self.can_campaign() {
+        if self.clock.is_election_due() && self.can_campaign() && !self.is_campaign_futile() {
             self.clock.campaigned();
             // It fails only for messages from outside.
             let _ = self.run(|raw| raw.campaign());
@@ -119,6 +120,10 @@ impl<L: OlderEntries> Group<L> {
             }
             MessageKind::Leaving => {
                 self.heard_leaving(message);
+                return Ok(());
+            }
+            MessageKind::Repair => {
+                self.heard_quarantined(message.from);
                 return Ok(());
             }
             MessageKind::Released => {
@@ -182,7 +187,7 @@ impl<L: OlderEntries> Group<L> {
             }
             // Votes are asked for when the log is durable; the engine counts on that when it is elected.
             MessageKind::RequestVoteResponse | MessageKind::RequestPreVoteResponse => !self.is_log_durable(),
-            MessageKind::TimeoutNow => !self.is_fit_to_lead(),
+            MessageKind::TimeoutNow => !self.is_fit_to_lead() || self.is_quarantined(),
             // The engine would forward it, and does not survive that for messages from outside.
             MessageKind::TransferLeader => !self.is_leader(),
             _ => false,
@@ -388,7 +393,7 @@ impl<L: OlderEntries> Group<L> {
         let decided = !self.raw.raft.has_pending_conf() && !self.membership.is_joint() && !self.barriers.is_pending();
         let quiet = settled && decided && self.raw.raft.lead_transferee.is_none() && self.resign_at.is_none();
         match self.role() {
-            _ if self.recover_at.is_some() => false,
+            _ if self.recover_at.is_some() || self.quarantine.is_active() => false,
             Role::Leader => quiet && self.progress().iter().all(|p| p.matched == last && p.committed == last),
             Role::Follower => quiet && self.leader().is_some(),
             Role::PreCandidate | Role::Candidate => false,

@@ -6,6 +6,7 @@
 mod drive;
 mod lead;
 mod leave;
+mod quarantine;
 mod recover;
 mod rejoin;
 mod settle;
@@ -20,6 +21,7 @@ use crate::message::{EntryKind, HardState, Membership, Message};
 use crate::outbox::Outbox;
 use crate::ready::Restored;
 use leave::Leave;
+use quarantine::Quarantine;
 use raft::{ProgressState, RawNode, StateRole};
 use rejoin::{Newcomer, Rejoined};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -108,6 +110,7 @@ pub struct Group<L: OlderEntries> {
     rejoined: BTreeMap<NodeId, Rejoined>,
     rejoined_news: Vec<NodeId>,
     leave: Leave,
+    quarantine: Quarantine,
     /// As leader: who asked whether they may go, by the barrier that proves that this replica leads.
     questions: BTreeMap<Barrier, Message>,
     /// Who should lead when it can.
@@ -157,6 +160,7 @@ impl<L: OlderEntries> Group<L> {
             rejoined: BTreeMap::new(),
             rejoined_news: Vec::new(),
             leave: Leave::Stays,
+            quarantine: Quarantine::default(),
             questions: BTreeMap::new(),
             preferred: None,
             unfit: BTreeSet::new(),
@@ -317,7 +321,10 @@ impl<L: OlderEntries> Group<L> {
         let answers =
             |p: &PeerProgress| p.heard.is_some_and(|at| self.clock.now.since(at) < self.config.election_timeout);
         let votes = |p: &PeerProgress| self.membership.voters.contains(&p.id);
-        self.progress().into_iter().filter(|p| votes(p) && !p.snapshot_pending && answers(p)).collect()
+        self.progress()
+            .into_iter()
+            .filter(|p| votes(p) && !self.quarantine.has_peer(p.id) && !p.snapshot_pending && answers(p))
+            .collect()
     }
 
     /// Until when this leader may serve reads from its applied state, by the clock that `now` is read from: compare with
@@ -356,8 +363,16 @@ impl<L: OlderEntries> Group<L> {
     /// no leadership, and campaign after the others.
     pub fn avoid(&mut self, unfit: &BTreeSet<NodeId>) {
         self.unfit.clone_from(unfit);
+        self.rank_again();
+    }
+
+    fn is_last_resort(&self) -> bool {
+        self.unfit.contains(&self.config.id) || self.is_quarantined()
+    }
+
+    fn rank_again(&mut self) {
         // Timeouts differ by up to the configured one: after so long everybody else had a chance.
-        let hesitates = unfit.contains(&self.config.id);
+        let hesitates = self.is_last_resort();
         self.clock.hesitation = if hesitates { self.config.election_timeout } else { Duration::ZERO };
         let rank = self.rank();
         self.clock.rank_again(rank);
@@ -377,7 +392,7 @@ impl<L: OlderEntries> Group<L> {
             Some(first) => (place + count - first) % count,
             None => (place + self.term() % count + leader % count) % count,
         };
-        let behind = if self.unfit.contains(&self.config.id) { count } else { 0 };
+        let behind = if self.is_last_resort() { count } else { 0 };
         u32::try_from(rotated + behind).unwrap_or(0)
     }
 }

@@ -6,6 +6,8 @@ mod effects;
 mod lag;
 mod members;
 mod rebuild;
+mod repair;
+mod reserve;
 
 pub use lag::FollowerLag;
 pub use members::Placement;
@@ -13,6 +15,7 @@ pub use rebuild::forget_records;
 
 use crate::io::{ConsensusInput, ConsensusOutput, StateEvent};
 use crate::shared::ShardHandle;
+use crate::space::{Claim, Space};
 use crate::worker::log_view::ShardLog;
 use bytes::Bytes;
 use catch_up::CatchUp;
@@ -109,6 +112,15 @@ struct Room {
     majority: bool,
 }
 
+/// The fields of `ConsensusInput::Propose`.
+struct Proposals {
+    epoch: u64,
+    sequence: u64,
+    term: u64,
+    entries: Vec<Bytes>,
+    claim: Claim,
+}
+
 /// All Raft groups of one worker.
 pub struct ConsensusSide<D: Disk> {
     node: NodeId,
@@ -126,6 +138,12 @@ pub struct ConsensusSide<D: Disk> {
     /// For groups that are started anew.
     rng: Rng,
     disk_full: bool,
+    /// The last report, less what was proposed since.
+    space: Space,
+    /// Bytes that were proposed into the reserve since no disk was full.
+    reserve_used: u64,
+    /// The shards whose state side takes only requests with at least this claim.
+    rationed: BTreeMap<ShardId, Claim>,
     resigned: bool,
     /// The process ends: nothing is done any more.
     failed: bool,
@@ -162,6 +180,9 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             removed: BTreeSet::new(),
             rng: rng.fork(),
             disk_full: false,
+            space: Space::AMPLE,
+            reserve_used: 0,
+            rationed: BTreeMap::new(),
             resigned: false,
             failed: false,
             impaired: false,
@@ -185,6 +206,9 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             group.prefer(*first);
         }
         group.avoid(&self.unfit);
+        if !group.is_joining() && boot.handle.local.as_ref().is_some_and(|local| local.replica.is_quarantined()) {
+            group.quarantine(now);
+        }
         let slot = Slot {
             role: (group.role(), group.term(), group.leader()),
             group,
@@ -225,6 +249,9 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         }
         match input {
             ConsensusInput::Tick => self.tick(now, out),
+            ConsensusInput::Raft(shard, message) if message.kind == MessageKind::Repair => {
+                self.repair_requested(shard, message, now, out);
+            }
             ConsensusInput::Raft(shard, message) => self.raft(shard, message, now, out),
             ConsensusInput::LinkDown(node) => self.for_led_by(node, now, |slot| slot.group.suspect_leader(now)),
             // Silence of the whole node is evidence, too: all its groups elect at once, in order of rank, instead of each by
@@ -232,13 +259,15 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             ConsensusInput::Silent(node) => self.for_led_by(node, now, |slot| slot.group.suspect_leader(now)),
             ConsensusInput::LinkUp(node) => self.hand_back_to(node, now),
             ConsensusInput::Hibernate(from, shards) => self.hibernate(from, &shards),
-            ConsensusInput::Propose { shard, epoch, sequence, term, entries } => {
-                self.propose(shard, epoch, sequence, term, entries, now, out);
+            ConsensusInput::Propose { shard, epoch, sequence, term, entries, claim } => {
+                self.propose(shard, Proposals { epoch, sequence, term, entries, claim }, now, out);
             }
             ConsensusInput::Persisted(ticket) => self.persisted(ticket, now),
             ConsensusInput::Applied { shard, applied, flushed } => self.applied(shard, applied, flushed),
             ConsensusInput::Barrier { shard, token } => self.barrier(shard, token, now, out),
             ConsensusInput::SnapshotTaken { shard, to, meta } => self.snapshot_taken(shard, to, meta, now),
+            // Raft has no part in a repair.
+            ConsensusInput::SnapshotInstalled { message, .. } if message.kind == MessageKind::Repair => {}
             ConsensusInput::SnapshotInstalled { shard, message } => self.raft(shard, message, now, out),
             ConsensusInput::SnapshotReported { shard, to, installed } => {
                 self.snapshot_reported(shard, to, installed, now)
@@ -247,12 +276,15 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             ConsensusInput::Resume => self.resume(),
             ConsensusInput::Transfer(shard, to) => self.with(shard, now, |slot| slot.group.transfer_leader(to, now)),
             ConsensusInput::Rebuild(shard, why) => self.rebuild(shard, why, now, out),
+            ConsensusInput::Quarantine(shard) => self.quarantine(shard, now),
+            ConsensusInput::Repaired(shard, index) => self.repaired(shard, index, now, out),
             ConsensusInput::Host(boot) => self.host(boot, now, out),
             ConsensusInput::Place(shard, placement) => self.place(shard, placement, now),
             ConsensusInput::Abandon(shard) => self.dismiss(shard, now, out),
             ConsensusInput::DecideAlone(shard) => self.with(shard, now, |slot| slot.group.decide_alone(now)),
             ConsensusInput::Fitness(node, fitness) => self.fitness(node, fitness, now),
             ConsensusInput::Truncate(shard, mark) => self.truncate(shard, mark),
+            ConsensusInput::Space(space) => self.measured(space),
             ConsensusInput::DiskFull(full) => {
                 self.disk_full = full;
                 // Groups that sleep give what they can of their logs, too.
@@ -272,7 +304,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         let mut set = WriteSet { records: removed.chain(begun).collect() };
         let mut numbers = Vec::new();
         let mut faults = Vec::new();
-        let bytes_kept = self.config.log_bytes_kept / self.slots.len().max(1) as u64;
+        let bytes_kept = self.log_bytes_kept() / self.slots.len().max(1) as u64;
         let limits = (bytes_kept, self.log_bytes_lent, self.config.log_bytes_kept);
         for shard in std::mem::take(&mut self.touched) {
             let Some(slot) = self.slots.get_mut(&shard) else { continue };
@@ -331,7 +363,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             slot.group.tick(now);
             slot.watch_catch_up(now);
             self.touched.insert(*shard);
-            if slot.group.role() != Role::Leader {
+            if slot.group.role() != Role::Leader || slot.group.is_quarantined() {
                 continue;
             }
             slot.pursue(self.node, now, out);
@@ -350,13 +382,18 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             }
         }
         self.lend_log();
+        self.review_rationing(out);
         self.let_go(now, out);
         self.find_room(now);
         out.extend(asleep.into_iter().map(|(to, shards)| ConsensusOutput::Send(to, PeerMessage::Hibernate { shards })));
     }
 
     fn raft(&mut self, shard: ShardId, message: Message, now: Mono, out: &mut Vec<ConsensusOutput>) {
-        if self.slots.get(&shard).is_some_and(|slot| slot.is_late_heartbeat_response(&message)) {
+        if self
+            .slots
+            .get(&shard)
+            .is_some_and(|slot| slot.is_late_heartbeat_response(&message) || self.is_replay_too_long(slot, &message))
+        {
             return;
         }
         let mut damage = None;
@@ -390,6 +427,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
                 && group.term() == *term
                 && group.last_index() == *last
                 && group.role() == Role::Follower
+                && !group.is_quarantined()
             {
                 slot.hibernating = true;
                 slot.group.hibernate();
@@ -398,17 +436,10 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     }
 
     /// Takes proposals into the log of a group, or says from which one on it did not.
-    fn propose(
-        &mut self,
-        shard: ShardId,
-        epoch: u64,
-        sequence: u64,
-        term: u64,
-        entries: Vec<Bytes>,
-        now: Mono,
-        out: &mut Vec<ConsensusOutput>,
-    ) {
+    fn propose(&mut self, shard: ShardId, proposals: Proposals, now: Mono, out: &mut Vec<ConsensusOutput>) {
+        let Proposals { epoch, sequence, term, entries, claim } = proposals;
         let total = entries.len() as u64;
+        let weakest_claim = self.weakest_claim();
         let Some(slot) = self.slots.get_mut(&shard) else {
             let fault = Fault::NotLeader { leader: None };
             out.push(ConsensusOutput::State(StateEvent::Refused { shard, sequence, count: total, fault }));
@@ -425,6 +456,15 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             slot.evade(&self.config.raft, now);
         }
         let mut refusal = slot.refuses(epoch, term, room);
+        if matches!(refusal, None | Some(Fault::DiskFull)) {
+            let bytes = entries.iter().map(|entry| entry.len() as u64).sum();
+            let is_served = if claim == Claim::Growth { refusal.is_none() } else { claim >= weakest_claim };
+            refusal = (!is_served || !self.space.admits(bytes, claim)).then_some(Fault::DiskFull);
+            if refusal.is_none() {
+                self.space = self.space.after(bytes);
+                self.reserve_used += if claim == Claim::Growth { 0 } else { bytes };
+            }
+        }
         for data in entries {
             if refusal.is_some() {
                 break;
@@ -442,6 +482,9 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         }
         let Some(fault) = refusal else { return };
         slot.refused_epoch = epoch;
+        if fault == Fault::DiskFull {
+            self.ration(shard, claim, out);
+        }
         let (sequence, count) = (sequence + taken, total - taken);
         out.push(ConsensusOutput::State(StateEvent::Refused { shard, sequence, count, fault }));
     }

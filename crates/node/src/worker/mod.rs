@@ -8,6 +8,7 @@ mod state_side;
 
 pub use consensus_side::forget_records;
 pub use consensus_side::{ConsensusConfig, ConsensusSide, FollowerLag, Placement, ReplicaBoot};
+pub(crate) use state_side::is_repairable;
 pub use state_side::{
     CheckConfig, Copied, CopyTask, Execution, Loan, Returned, SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide,
     TransferConfig,

@@ -63,7 +63,14 @@ fn damage_of_the_engine_does_not_cost_the_only_log() {
     };
     (0..40).for_each(|_| tell(ConsensusInput::Tick));
     let entries = vec![Bytes::from_static(b"acknowledged")];
-    tell(ConsensusInput::Propose { shard: SHARD, epoch: 1, sequence: 1, term: handle.term(), entries });
+    tell(ConsensusInput::Propose {
+        shard: SHARD,
+        epoch: 1,
+        sequence: 1,
+        term: handle.term(),
+        entries,
+        claim: node::Claim::Growth,
+    });
     let held = reader.last(SHARD);
     assert_eq!((held.index, handle.committed()), (3, 3));
 

@@ -130,7 +130,14 @@ impl Nodes {
             self.sequence += 1;
             let (sequence, term) = (self.sequence, self.all[self.leader].handle.term());
             let entries = vec![vec![0; ENTRY_BYTES].into()];
-            let input = ConsensusInput::Propose { shard: SHARD, epoch: sequence, sequence, term, entries };
+            let input = ConsensusInput::Propose {
+                shard: SHARD,
+                epoch: sequence,
+                sequence,
+                term,
+                entries,
+                claim: node::Claim::Growth,
+            };
             self.tell(self.leader, input);
         }
     }

@@ -89,7 +89,10 @@ impl Nodes {
         process.sequence += 1;
         let (sequence, term) = (process.sequence, process.handle.term());
         let entries = vec![Bytes::from_static(b"entry")];
-        self.tell(at, ConsensusInput::Propose { shard: SHARD, epoch, sequence, term, entries });
+        self.tell(
+            at,
+            ConsensusInput::Propose { shard: SHARD, epoch, sequence, term, entries, claim: node::Claim::Growth },
+        );
     }
 
     /// Everybody hears that a node's disk is full, or has room again.

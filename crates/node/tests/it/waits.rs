@@ -165,6 +165,7 @@ impl Bench {
                     assert_eq!(more, "", "a place in the log answers nobody");
                 }
                 StateOutput::Consensus(ConsensusInput::Rebuild(..)) => answered.push("rebuilt".to_owned()),
+                StateOutput::Consensus(ConsensusInput::Quarantine(_)) => answered.push("quarantined".to_owned()),
                 StateOutput::Consensus(_) => {}
                 StateOutput::Lend(loan) => {
                     let now = self.now;
@@ -490,7 +491,7 @@ fn a_database_that_is_swapped_in_wakes() {
 fn a_request_that_the_engine_cannot_serve_is_given_back() {
     let errors = [
         (EngineError::Io("too many open files".into()), "a back ended"),
-        (EngineError::Damaged("a checksum does not match".into()), "a back fenced rebuilt"),
+        (EngineError::Damaged("a checksum does not match".into()), "a back fenced quarantined"),
     ];
     for (error, expected) in errors {
         for line in ["GET k", "SET k v", "INCR k", "GET k; SET k v", "BLPOP k 0"] {

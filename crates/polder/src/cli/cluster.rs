@@ -150,8 +150,8 @@ fn node_id(text: &str) -> Result<u64, &'static str> {
 
 #[derive(Args, Debug)]
 pub struct RecoverArgs {
-    /// The numbers of all nodes that are gone for good
-    #[arg(value_name = "NODE", required = true)]
+    /// The numbers of all nodes that are gone for good; without any, only shards with no intact replica are emptied
+    #[arg(value_name = "NODE")]
     pub nodes: Vec<u64>,
     /// Do it, although acknowledged writes may be lost; without this it is only explained
     #[arg(long)]

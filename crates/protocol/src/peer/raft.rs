@@ -61,7 +61,7 @@ impl Wire for Message {
 
 /// The kind whose wire tag is its value in `consensus`.
 fn message_kind(tag: u8) -> Result<MessageKind, DecodeError> {
-    const KINDS: [MessageKind; 14] = [
+    const KINDS: [MessageKind; 15] = [
         MessageKind::Append,
         MessageKind::AppendResponse,
         MessageKind::RequestVote,
@@ -76,6 +76,7 @@ fn message_kind(tag: u8) -> Result<MessageKind, DecodeError> {
         MessageKind::Joining,
         MessageKind::Leaving,
         MessageKind::Released,
+        MessageKind::Repair,
     ];
     KINDS.into_iter().find(|k| *k as u8 == tag).ok_or(DecodeError::Malformed("kind of a Raft message"))
 }

@@ -18,6 +18,7 @@ mod check;
 mod connections;
 mod cookies;
 mod cost;
+mod damage;
 mod data;
 mod doctor;
 mod encryption;

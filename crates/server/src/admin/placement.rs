@@ -6,6 +6,7 @@ use api::{PastStep, Plan, PlannedStep, StuckShards};
 
 use cluster::placement::{Disk, Step, Stuck, Survey, foresee, plan, regional_shortages, shortage, stuck};
 use command::Reply;
+use std::sync::Arc;
 use std::time::Duration;
 use stdx::ShardId;
 
@@ -26,8 +27,9 @@ pub async fn cluster_view(node: &Node) -> Survey {
 }
 
 /// What moves and why. Made here, from the same map and survey by the same rules as the leader of the system shard does.
-pub async fn current_plan(node: &Node) -> Plan {
-    let survey = &cluster_view(node).await;
+pub async fn current_plan(node: &Arc<Node>) -> Plan {
+    let (survey, damaged) = &tokio::join!(cluster_view(node), super::damage::damaged_shards(node));
+    let damaged = damaged.iter().map(|shard| format!("{}: {}.", shard.what, shard.remedy));
     let (map, rules, silent) = (&node.shared.table().map, &node.config.placement, &survey.silent);
     let wanted = |node: u64| map.shards.values().filter(|s| s.replicas.contains(&node)).count();
     // What a silent node said last may be long past.
@@ -45,7 +47,7 @@ pub async fn current_plan(node: &Node) -> Plan {
     });
     let next = plan(map, survey, rules);
     Plan {
-        warnings: redundancy::warning(map).into_iter().collect(),
+        warnings: damaged.chain(redundancy::warning(map)).collect(),
         paused: map.placement_paused,
         stuck: stuck.collect(),
         silent: silent.keys().map(|id| (*id, wanted(*id))).filter(|(_, replicas)| *replicas > 0).collect(),

@@ -18,6 +18,7 @@ pub fn report(node: Arc<Node>, topic: &str, request: Bytes) -> Reporting {
         "status" => answer(&request, |()| ready(status::status(&node))),
         "history" => answer(&request, |range| ready(node.history_series(range))),
         "hot" => answer(&request, |()| ready(super::hot::report(&node))),
+        super::damage::TOPIC => answer(&request, |()| ready(super::damage::report(&node))),
         survey::TOPIC => answer(&request, |()| survey::report(node)),
         POLL_TOPIC => answer(&request, |poll| ready(node.alert_report(&poll))),
         UPDATE_TOPIC => answer(&request, |update| {

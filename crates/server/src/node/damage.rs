@@ -1,14 +1,43 @@
 //! Known damage to this node's data: quarantined replicas, failed consistency checks, and engine corruption.
 
 use super::Node;
+use crate::clock;
+use cluster::Feature;
 use std::collections::BTreeMap;
+use std::time::Duration;
 use stdx::ShardId;
 
+/// Damage is reported for at least this long: most repairs end before anybody could look.
+const REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
+
 impl Node {
+    /// Narrows damage in the engine down to the replicas that it touches. Where that fails, the whole engine is replaced.
+    pub fn confine_damage(&self) {
+        let Some(why) = self.store.engine().damage().filter(|_| self.engine_damage().is_none()) else { return };
+        let may_confine = self.shared.table().map.level.allows(Feature::Resilience);
+        let Some(Ok(found)) = may_confine.then(|| self.store.confine_damage()) else { return self.engine_damaged(why) };
+        for why in found {
+            tracing::error!(
+                event = "table-damaged",
+                why,
+                "a table is damaged; the replicas that it touches are repaired"
+            );
+            *self.damaged_at.lock() = Some(clock::now());
+        }
+    }
+
+    /// Whether this node has damaged data, or has found some lately.
+    #[must_use]
+    pub fn has_recent_damage(&self) -> bool {
+        let is_recent = self.damaged_at.lock().is_some_and(|at| clock::now().since(at) < REPORTED_FOR);
+        is_recent || self.store.engine().damage().is_some() || !self.quarantined.lock().is_empty()
+    }
+
     /// Records that a local replica is quarantined.
     pub fn quarantine(&self, shard: ShardId, why: String) {
         tracing::error!(event = "replica-quarantined", %shard, why, "replica fenced: it is rebuilt from its peers");
         self.quarantined.lock().insert(shard, why);
+        *self.damaged_at.lock() = Some(clock::now());
     }
 
     /// Records that a quarantined or new replica was rebuilt from its peers.

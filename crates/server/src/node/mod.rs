@@ -150,6 +150,8 @@ pub struct Node {
     /// The constant part of the data-directory status.
     standing: Standing,
     engine_damage: Mutex<Option<String>>,
+    /// When damage was last found.
+    damaged_at: Mutex<Option<stdx::Mono>>,
     draining: AtomicBool,
     refusing: AtomicBool,
     stopping: AtomicBool,
@@ -238,6 +240,7 @@ impl Node {
             store,
             standing,
             engine_damage: Mutex::default(),
+            damaged_at: Mutex::default(),
             draining: AtomicBool::new(false),
             refusing: AtomicBool::new(false),
             stopping: AtomicBool::new(false),

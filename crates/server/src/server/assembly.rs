@@ -250,7 +250,8 @@ fn open_logs(
         let options = LogOptions {
             identity: data.log_identity(worker),
             segment_bytes: u32::try_from(config.limits.log.segment_bytes).unwrap_or(storage::log::SEGMENT_BYTES_MAX),
-            reserve_bytes: config.limits.log.reserve_bytes,
+            // The log thread keeps ordinary writes out of the other half, which is for removals.
+            reserve_bytes: config.limits.log.reserve_bytes / 2,
             ..LogOptions::default()
         };
         let (writer, reader, recovered) =

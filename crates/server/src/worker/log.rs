@@ -5,7 +5,7 @@ use crate::inbox::{Hurry, Outlet, Round};
 use crate::node::HEADROOM_MIN_BYTES;
 use crate::node::Node;
 use crate::trace::Recorder;
-use node::ConsensusInput;
+use node::{ConsensusInput, Space};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,6 +30,10 @@ const HEALTHY_BYTES_PER_SECOND: f64 = 20.0 * 1024.0 * 1024.0;
 const LATENCY_SAMPLE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Pause before a write that found no room is tried again.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
+/// With this much headroom any proposal fits, and the consensus side needs no measurements.
+const AMPLE_BYTES: u64 = 2 << 30;
+/// A log that can take less than this has exhausted the reserve.
+const EXHAUSTED_BYTES: u64 = 64 << 10;
 
 /// What the thread owns.
 pub struct LogThread<D: Disk> {
@@ -109,6 +113,7 @@ impl<D: Disk> LogThread<D> {
                         return Err(LogError::Full);
                     }
                     self.set_full(full, true);
+                    self.report_space(Space::EXHAUSTED);
                     let mut queued = Vec::new();
                     self.queue.take(&mut queued);
                     waiting.extend(batches(&mut queued));
@@ -199,12 +204,36 @@ impl<D: Disk> LogThread<D> {
     }
 
     fn watch_room(&mut self, full: &mut bool) {
-        let headroom = self.writer.headroom();
-        self.inbox().log_free_bytes.store(headroom, Relaxed);
+        let (reserve, disk_free) = (self.node.config.limits.log.reserve_bytes, self.writer.disk_free_bytes());
+        // What waits for a flush is as good as written.
+        let free = disk_free.saturating_sub(self.node.store.memory_bytes());
+        let above_reserve = free.saturating_add(self.writer.preallocated_bytes()).saturating_sub(reserve);
+        let mut space = Space { headroom_bytes: above_reserve, free_bytes: Some(free), reserve_bytes: reserve };
+        if free < reserve.saturating_add(2 * HEADROOM_MIN_BYTES) {
+            // Flushes and compactions cannot use spare segments. The last one goes when removals could not be flushed.
+            if let Err(error) = self.writer.trim_spares(usize::from(disk_free >= reserve / 8)) {
+                tracing::warn!(%error, "a spare log segment could not be removed");
+            }
+            let log_headroom = self.writer.headroom();
+            space.headroom_bytes = above_reserve.min(log_headroom);
+            space.free_bytes = (log_headroom >= EXHAUSTED_BYTES).then_some(free);
+        }
+        self.report_space(space);
+        // With several workers or large segments, the logs may have space that the engine lacks.
+        let headroom = space.headroom_bytes.min(free.saturating_add(HEADROOM_MIN_BYTES).saturating_sub(reserve));
         if headroom < HEADROOM_MIN_BYTES {
             self.set_full(full, true);
         } else if headroom >= 2 * HEADROOM_MIN_BYTES {
             self.set_full(full, false);
+        }
+    }
+
+    fn report_space(&self, space: Space) {
+        let before = self.inbox().log_free_bytes.swap(space.headroom_bytes, Relaxed);
+        if space.headroom_bytes < AMPLE_BYTES {
+            self.inbox().consensus.send(ConsensusInput::Space(space));
+        } else if before < AMPLE_BYTES {
+            self.inbox().consensus.send(ConsensusInput::Space(Space::AMPLE));
         }
     }
 
@@ -215,7 +244,7 @@ impl<D: Disk> LogThread<D> {
                 tracing::error!(
                     event = "disk-full",
                     worker = self.worker,
-                    "the disk is full: other nodes take over as leaders; if a majority is full, writes are refused"
+                    "the disk is full: other nodes take over as leaders; if a majority is full, writes that add data are refused"
                 );
             } else {
                 tracing::info!(event = "disk-freed", worker = self.worker, "the disk has free space again");

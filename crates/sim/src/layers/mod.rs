@@ -102,6 +102,8 @@ impl Layer {
         // Layers use no sharded namespace, need the current cluster version, and read pages that exceed the small frames.
         (plan.shape.shards, plan.shape.frame_bytes_max, plan.shape.merge_cold) = (1, 0, false);
         plan.faults.retain(|fault| !matches!(fault.kind, Kind::Split | Kind::Merge | Kind::Namespace));
+        // The filler is a workload of its own, and some checkers read the engines.
+        plan.faults.retain(|fault| !matches!(fault.kind, Kind::FullCluster | Kind::DoubleDamage));
         plan.upkeep.chores.retain(|chore| matches!(chore.work, Work::Join(_) | Work::Leave(_) | Work::Gateway));
         if self == Layer::Erasure {
             // Its checker searches the logs' files.

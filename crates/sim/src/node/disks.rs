@@ -5,8 +5,8 @@ use encryption::MemKeys;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use stdx::Rng;
-use storage::{Disk, EngineError, Fault, MemDisk, MemEngine, SECTOR_BYTES, View};
+use stdx::{Rng, ShardId};
+use storage::{Disk, Engine, EngineError, Fault, MemDisk, MemEngine, SECTOR_BYTES, View};
 
 /// A disk that nobody filled up reports more.
 const FREE_ALWAYS: u64 = 1 << 40;
@@ -152,6 +152,21 @@ impl Disks {
         };
         self.break_engine(number, Fault::Damage(start.into(), end.into()));
         true
+    }
+
+    /// One of the keys that the engine holds for a shard's data.
+    pub fn key_of(&self, shard: ShardId, rng: &mut Rng) -> Option<Vec<u8>> {
+        let (start, mut keys) = (u64::from(shard.0) << 32 | 1, Vec::new());
+        let scanned = self.engine.scan(&start.to_be_bytes(), &(shard.0 + 1).to_be_bytes(), &mut |key, _| {
+            keys.push(key.to_vec());
+            ControlFlow::Continue(())
+        });
+        (scanned.is_ok() && !keys.is_empty()).then(|| keys.swap_remove(rng.below(keys.len() as u64) as usize))
+    }
+
+    /// Whether the engine has corruption that healing does not end.
+    pub fn is_corrupt(&self) -> bool {
+        self.engine.damage().is_some()
     }
 
     /// Whether a log's disk stands still because of a fault.

@@ -3,6 +3,7 @@
 
 mod audit;
 mod backups;
+mod ballast;
 mod clients;
 mod connection;
 mod coordination;
@@ -18,6 +19,7 @@ mod watching;
 mod worker;
 
 pub use audit::StoredLog;
+pub use ballast::{BALLAST_KEYS, ballast_key};
 pub use disks::Disks;
 pub use identity::Identity;
 pub use start::{Start, gateway, record, records};
@@ -71,6 +73,8 @@ pub enum Waiter {
     AuditBatch(u64),
     /// The restorer, by the number of its request.
     Restorer(u64),
+    /// The filler, by the number of its request.
+    Filler(u64),
     /// The backup agent, by the number of its question.
     Cut(u64),
     /// The watchers of this node.
@@ -122,6 +126,8 @@ pub enum NodeEffect {
     Ordered(u64, Result<Reply, Fault>),
     /// The answer to the restorer's request with this number.
     RestorerAnswered(u64, Result<Reply, Fault>),
+    /// The answer to the filler's request with this number.
+    FillerAnswered(u64, Result<Reply, Fault>),
     /// The answer to the auditor's request with this number.
     Audited(u64, Result<Reply, Fault>),
     /// The answer to a layer's request with this number.
@@ -160,6 +166,8 @@ pub struct SimNode {
     forwarded: BTreeMap<(NodeId, u64), u32>,
     fenced: BTreeSet<ShardId>,
     condition: Fitness,
+    /// Whether ballast fills the disk up to its reserve.
+    is_at_reserve: bool,
     /// See `Shape::proxies`.
     proxies: bool,
     keys: Arc<encryption::MemKeys>,
@@ -316,7 +324,7 @@ impl SimNode {
 
     /// Tells everybody whether this node can lead, when that changed.
     fn publish_condition(&mut self, now: Mono, out: &mut Vec<NodeEffect>) {
-        let condition = if self.workers.iter().any(|w| w.full) {
+        let condition = if self.is_at_reserve || self.workers.iter().any(|w| w.full) {
             Fitness::Full
         } else if self.workers.iter().any(|w| w.stalled_at.is_some()) {
             Fitness::Stalled
@@ -343,6 +351,7 @@ impl SimNode {
                 }
             }
         }
+        out.extend(self.store.confine_damage().err().map(|error| NodeEffect::Broken(error.to_string())));
         if round.is_multiple_of(GARBAGE_TICKS) {
             for worker in &self.workers {
                 // Without room there is nothing to prepare.
@@ -397,7 +406,7 @@ impl SimNode {
         let index = match to {
             Waiter::Cut(_) => 0,
             Waiter::Client { shard, .. } | Waiter::Peer { shard, .. } => self.table().reply_index(shard),
-            Waiter::Restorer(_) | Waiter::Layer(_) => 0,
+            Waiter::Restorer(_) | Waiter::Filler(_) | Waiter::Layer(_) => 0,
             Waiter::Operator(_) | Waiter::Auditor(_) | Waiter::AuditBatch(_) | Waiter::Watching(_) => 0,
         };
         self.answer_at(to, outcome, index, out);
@@ -431,6 +440,7 @@ impl SimNode {
                 out.push(NodeEffect::send(node, PeerMessage::ForwardReply { id, outcome }));
             }
             Waiter::Restorer(number) => out.push(NodeEffect::RestorerAnswered(number, outcome)),
+            Waiter::Filler(number) => out.push(NodeEffect::FillerAnswered(number, outcome)),
             Waiter::Layer(number) => out.push(NodeEffect::LayerAnswered(number, outcome)),
             Waiter::Operator(number) => out.push(NodeEffect::Ordered(number, outcome)),
             Waiter::Auditor(number) => out.push(NodeEffect::Audited(number, outcome)),

@@ -157,6 +157,7 @@ impl Start {
             forwarded: BTreeMap::new(),
             fenced: rebuilt.iter().map(|(shard, _)| *shard).collect(),
             condition: Fitness::Fit,
+            is_at_reserve: false,
             proxies: shape.proxies,
             keys: disks.keys.clone(),
             key_rounds: shape.key_rounds,

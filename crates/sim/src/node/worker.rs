@@ -178,6 +178,7 @@ impl SimNode {
                     | Waiter::Auditor(_)
                     | Waiter::AuditBatch(_)
                     | Waiter::Restorer(_)
+                    | Waiter::Filler(_)
                     | Waiter::Cut(_)
                     | Waiter::Layer(_)
                     | Waiter::Watching(_) => {
@@ -324,7 +325,7 @@ impl SimNode {
     fn set_full(&mut self, worker: usize, full: bool, out: &mut Vec<NodeEffect>) {
         if self.workers[worker].full != full {
             self.workers[worker].full = full;
-            self.consensus_input(worker, ConsensusInput::DiskFull(full), out);
+            self.report_space(worker, out);
         }
     }
 

@@ -209,6 +209,7 @@ impl World {
             NodeEffect::Audited(number, answer) => self.audit_answered(number, answer),
             NodeEffect::LayerAnswered(number, answer) => self.layer_answered(id, life, number, answer),
             NodeEffect::Ordered(number, outcome) => self.ordered(number, outcome),
+            NodeEffect::FillerAnswered(number, answer) => self.fill_answered(number, &answer),
             NodeEffect::RestorerAnswered(number, answer) => self.restore_answered(number, answer),
             NodeEffect::SnapshotInstalled(shard) => {
                 self.transfers.0 += 1;

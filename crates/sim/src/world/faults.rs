@@ -63,6 +63,12 @@ impl World {
                 // It counts when it is carried out.
                 false
             }
+            Kind::FullCluster => {
+                self.employ_filler(fault.dice);
+                // It counts when writes have returned.
+                false
+            }
+            Kind::DoubleDamage => self.damage_two_replicas(&mut Rng::new(fault.dice)),
             _ => self.disk_fault(number, fault),
         };
         if counted {
@@ -290,7 +296,7 @@ impl World {
         }
     }
 
-    fn may_destroy(&self, victim: NodeId, at_rest: bool) -> bool {
+    pub(super) fn may_destroy(&self, victim: NodeId, at_rest: bool) -> bool {
         let view = |(id, slot): (&NodeId, &Slot)| {
             let table = slot.process.as_ref().map(|p| p.table());
             let applied =

@@ -4,9 +4,11 @@ mod agenda;
 mod archivist;
 mod auditor;
 mod clients;
+mod double_damage;
 mod effects;
 mod erasures;
 mod faults;
+mod filler;
 mod gateway_node;
 mod layers;
 mod membership;
@@ -89,6 +91,8 @@ enum Event {
     Quota(u64),
     /// A privacy rule is added or removed, as this number decides.
     PrivacyRule(u64),
+    /// The filler acts, unless it has sent a request since this one.
+    Fill(u64),
     /// The restorer acts.
     Restore,
     /// The archivist acts.
@@ -146,6 +150,7 @@ pub struct World {
     auditor: Option<auditor::Auditor>,
     invariants: Invariants,
     restorer: Option<restorer::Restorer>,
+    filler: Option<filler::Filler>,
     archivist: Option<archivist::Archivist>,
     layers: Option<layers::Layers>,
     meter: Option<Meter>,
@@ -196,6 +201,7 @@ impl World {
             auditor: None,
             invariants: Invariants::new(members, plan.shape.flush_bytes),
             restorer: None,
+            filler: None,
             latest: Arc::new(map.clone()),
             archivist: backup.map(|chore| archivist::Archivist::new(chore.dice)),
             layers: layers::Layers::new(&plan),
@@ -359,6 +365,7 @@ impl World {
             Event::Quota(dice) => self.change_quota(dice),
             Event::PrivacyRule(dice) => self.change_privacy_rule(dice),
             Event::Resume(id) => self.resume(id),
+            Event::Fill(number) => self.fill(number),
             Event::Restore => self.restore(),
             Event::Archive => self.archive(),
             Event::Backup(id, life, step) => self.backup_step(id, life, step),
@@ -386,6 +393,9 @@ impl World {
         }
         self.after(TICK, Event::Tick(id, life, round + 1));
         self.with(id, Some(life), |node, now, _, out| node.tick(round, now, out));
+        if self.filler.is_some() {
+            self.with(id, Some(life), |node, _, _, out| node.weigh_ballast(round, out));
+        }
         if self.archivist.is_some() {
             self.with(id, Some(life), |node, now, wall, out| node.with_agent(now, wall, out, backup::Agent::tick));
         }
@@ -408,8 +418,12 @@ impl World {
             match &slot.process {
                 None => return Some(format!("{id} is down")),
                 Some(process) if !process.is_whole() => return Some(format!("{id} has replicas to be rebuilt")),
+                Some(_) if slot.disks.is_corrupt() => return Some(format!("{id} still has a damaged table")),
                 Some(_) => {}
             }
+        }
+        if let Some(filler) = &self.filler {
+            return Some(filler.to_string());
         }
         self.clients.unanswered().map(|client| format!("client {client} was not answered since the cluster was healed"))
     }

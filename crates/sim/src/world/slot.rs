@@ -141,6 +141,7 @@ impl Slot {
     pub fn is_well(&self) -> bool {
         !self.paused
             && !self.being_destroyed
+            && !self.disks.is_corrupt()
             && self.destruction.is_none()
             && self.process.as_ref().is_some_and(SimNode::is_whole)
     }

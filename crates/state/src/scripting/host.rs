@@ -98,6 +98,11 @@ impl Caller<'_, '_> {
             return refuse("ERR the effects of the script exceed 64 MiB; this command was not run");
         }
         self.wrote |= spec.is_write();
+        if spec.flags.has(Flag::DenyOom)
+            && let Ok(txn) = self.ctx.txn()
+        {
+            txn.draft.script_adds = true;
+        }
         Ok(command)
     }
 

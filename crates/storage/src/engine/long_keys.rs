@@ -17,7 +17,7 @@ mod scan;
 #[cfg(test)]
 mod tests;
 
-use super::{Change, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
+use super::{Change, DamagedTable, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
 use crate::{EngineError, View};
 use bytes::Bytes;
 use encryption::KeyId;
@@ -226,6 +226,31 @@ impl Engine for LongKeys<Arc<dyn Engine>> {
 
     fn damage(&self) -> Option<String> {
         self.inner.damage()
+    }
+
+    fn damaged_tables(&self) -> Result<Vec<DamagedTable>, EngineError> {
+        let tables = self.inner.damaged_tables()?;
+        // Salvaging would leave long keys with only some of their records.
+        match tables.iter().find(|table| table.lost.iter().any(|lost| lost.end[..] > REGION[..])) {
+            Some(table) => Err(EngineError::Damaged(table.why.clone())),
+            None => Ok(tables),
+        }
+    }
+
+    fn salvage(&self, table: &DamagedTable) -> Result<(), EngineError> {
+        self.inner.salvage(table)
+    }
+
+    fn next_readable_key(&self, start: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
+        let short = self.inner.next_readable_key(start)?.filter(|key| key[..] < REGION[..]);
+        let (from, to) = Part::Index.range(start, &REGION);
+        // A long key is represented by its head.
+        let mut head = None;
+        self.inner.scan(&from, &to, &mut |key, _| {
+            head = key.get(REGION.len() + 1..REGION.len() + 1 + HEAD_BYTES).map(<[u8]>::to_vec);
+            ControlFlow::Break(())
+        })?;
+        Ok(short.into_iter().chain(head).min())
     }
 
     fn stats(&self) -> Option<super::EngineStats> {

@@ -2,7 +2,7 @@
 //! that survives when everything else is dropped.
 
 use super::value::copied;
-use super::{Change, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
+use super::{Change, DamagedTable, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
 use crate::{EngineError, View};
 use bytes::Bytes;
 use encryption::KeyId;
@@ -22,10 +22,14 @@ pub enum Fault {
     Damage(Bytes, Bytes),
 }
 
+const CORRUPT: &str = "injected corruption";
+
 #[derive(Clone, Default)]
 struct Contents {
     map: Arc<BTreeMap<Bytes, Bytes>>,
     faults: Vec<Fault>,
+    /// Keys that cannot be read until they are salvaged.
+    corrupt: Vec<Vec<u8>>,
 }
 
 /// See the module. Cheap to clone; all clones are the same engine.
@@ -44,6 +48,11 @@ impl MemEngine {
     /// Adds a fault.
     pub fn inject(&self, fault: Fault) {
         self.contents.write().faults.push(fault);
+    }
+
+    /// Corrupts a key for good. Unlike `Fault::Damage`, it is reported as a damaged table, and only salvaging ends it.
+    pub fn corrupt(&self, key: &[u8]) {
+        self.contents.write().corrupt.push(key.to_vec());
     }
 
     /// Removes all faults.
@@ -73,6 +82,9 @@ impl Contents {
     }
 
     fn check_key(&self, key: &[u8]) -> Result<(), EngineError> {
+        if self.corrupt.iter().any(|corrupt| corrupt == key) {
+            return Err(EngineError::Damaged(CORRUPT.into()));
+        }
         for fault in &self.faults {
             if let Fault::Damage(start, end) = fault
                 && key >= start.as_ref()
@@ -217,6 +229,30 @@ impl Engine for MemEngine {
 
     fn bytes_by_key(&self) -> BTreeMap<KeyId, u64> {
         BTreeMap::new()
+    }
+
+    fn damage(&self) -> Option<String> {
+        (!self.view().corrupt.is_empty()).then(|| CORRUPT.into())
+    }
+
+    fn damaged_tables(&self) -> Result<Vec<DamagedTable>, EngineError> {
+        let table = |key: &Vec<u8>| {
+            let lost = key.clone()..[key, &[0][..]].concat();
+            DamagedTable { number: 0, why: CORRUPT.into(), lost: vec![lost] }
+        };
+        Ok(self.view().corrupt.iter().map(table).collect())
+    }
+
+    fn salvage(&self, table: &DamagedTable) -> Result<(), EngineError> {
+        self.ingest(Purpose::Removal, &mut table.lost.iter().map(|lost| Change::removal(&lost.start)))?;
+        self.contents.write().corrupt.retain(|key| !table.lost.iter().any(|lost| lost.contains(key)));
+        Ok(())
+    }
+
+    fn next_readable_key(&self, start: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
+        let contents = self.view();
+        contents.check_reads()?;
+        Ok(contents.map.range(Bytes::copy_from_slice(start)..).next().map(|(key, _)| key.to_vec()))
     }
 
     fn compact(&self) {}

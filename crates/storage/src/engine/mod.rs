@@ -32,6 +32,7 @@ pub use table::{TableEngine, TableOptions};
 use crate::{EngineError, Lookups, View};
 use encryption::KeyId;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// Longest key an engine stores, in bytes, its prefix included (the tables of fjall hold lengths in 16 bits).
 /// A store puts `long_keys` above its engine, so replicas have no such limit.
@@ -100,6 +101,25 @@ pub struct EngineStats {
     pub block_lookups: Lookups,
 }
 
+/// A table that failed a checksum.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DamagedTable {
+    /// Identifies it in its engine.
+    pub number: u64,
+    /// The error, which names the file.
+    pub why: String,
+    /// The key ranges that cannot be read, ascending. Empty if no entry is affected.
+    pub lost: Vec<Range<Vec<u8>>>,
+}
+
+impl DamagedTable {
+    /// Whether a key in `start..end` may be lost.
+    #[must_use]
+    pub fn touches(&self, start: &[u8], end: &[u8]) -> bool {
+        self.lost.iter().any(|lost| &lost.start[..] < end && start < &lost.end[..])
+    }
+}
+
 /// A durable ordered map. Reading (`View`) uses full engine keys and may go on during every other call.
 pub trait Engine: View + Send + Sync + 'static {
     /// Whether there is room for an ingestion.
@@ -136,6 +156,31 @@ pub trait Engine: View + Send + Sync + 'static {
     /// has to stop at them.
     fn damage(&self) -> Option<String> {
         None
+    }
+
+    /// The tables in which reads have met damage, oldest first. The first call after that reads the whole table.
+    ///
+    /// # Errors
+    /// When there is damage that cannot be narrowed down to key ranges.
+    fn damaged_tables(&self) -> Result<Vec<DamagedTable>, EngineError> {
+        self.damage().map_or(Ok(Vec::new()), |why| Err(EngineError::Damaged(why)))
+    }
+
+    /// Durably replaces a damaged table by what can be read of it. Keys in its lost ranges are removed unless they were written
+    /// after the table, so no older value reappears.
+    ///
+    /// # Errors
+    /// As `ingest`; `Damaged` if other ranges are lost than `table` says.
+    fn salvage(&self, table: &DamagedTable) -> Result<(), EngineError> {
+        Err(EngineError::Damaged(table.why.clone()))
+    }
+
+    /// The least key from `start` on that has a readable entry, which may be a removal. It is slow, and meant for getting past damage.
+    ///
+    /// # Errors
+    /// When the engine cannot skip damage.
+    fn next_readable_key(&self, _start: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
+        Err(EngineError::Damaged(self.damage().unwrap_or_default()))
     }
 
     /// Its figures, if it keeps any.

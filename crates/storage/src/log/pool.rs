@@ -165,6 +165,19 @@ impl<D: Disk> Files<D> {
         self.remove_spares(|spare| spare.key.is_some())
     }
 
+    /// Removes all but `kept` spare files.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn trim_spares(&self, kept: usize) -> Result<(), LogError> {
+        let surplus = Vec::from_iter(self.pool.lock().spare.iter().skip(kept).map(|spare| spare.name.clone()));
+        self.remove_spares(|spare| surplus.contains(&spare.name))
+    }
+
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        self.pool.lock().spare.len() as u64 * u64::from(self.options.segment_bytes)
+    }
+
     fn remove_spares(&self, which: impl Fn(&Spare) -> bool) -> Result<(), LogError> {
         let mut pool = self.pool.lock();
         while let Some(at) = pool.spare.iter().position(&which) {

@@ -171,6 +171,26 @@ impl<D: Disk> LogWriter<D> {
         self.current.room().saturating_sub(self.control_bytes()) + self.files.room()
     }
 
+    /// The free bytes of the file system; 0 if they cannot be measured.
+    #[must_use]
+    pub fn disk_free_bytes(&self) -> u64 {
+        self.files.disk.free_bytes().unwrap_or(0)
+    }
+
+    /// The bytes that entries can take in the files that exist.
+    #[must_use]
+    pub fn preallocated_bytes(&self) -> u64 {
+        self.current.room().saturating_sub(self.control_bytes()) + self.files.spare_bytes()
+    }
+
+    /// Gives all but `kept` spare segments back to the file system.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub fn trim_spares(&self, kept: usize) -> Result<(), LogError> {
+        self.files.trim_spares(kept)
+    }
+
     /// A handle that makes segments ahead of need from another thread.
     #[must_use]
     pub fn preparer(&self) -> Preparer<D> {

@@ -12,6 +12,9 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+/// A flush that removes keys may use the engine's reserve if its values have at most this many bytes.
+const REMOVAL_VALUE_BYTES_MAX: usize = 1 << 20;
+
 /// What a flush wrote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FlushReport {
@@ -51,14 +54,10 @@ impl Store {
         if portions.is_empty() {
             return Ok(FlushReport::default());
         }
-        let mut report = FlushReport { replicas: portions.len(), ..FlushReport::default() };
-        let mut changes = portions.iter().flat_map(Portion::changes).inspect(|change| {
-            report.keys += 1;
-            report.bytes += (change.prefix.len() + change.key.len() + change.value.map_or(0, <[u8]>::len)) as u64;
-        });
-        shared.engine.ingest(Purpose::State, &mut changes)?;
-        drop(changes);
-        report.keys -= portions.len();
+        let report = match self.write(&portions, Purpose::State) {
+            Err(EngineError::Full(_)) if is_removal(&portions) => self.write(&portions, Purpose::Removal),
+            written => written,
+        }?;
         for portion in portions {
             portion.update_cache();
             portion.release();
@@ -66,6 +65,24 @@ impl Store {
         shared.large_bytes.fetch_sub(large_bytes, Relaxed);
         Ok(report)
     }
+
+    fn write(&self, portions: &[Portion], purpose: Purpose) -> Result<FlushReport, EngineError> {
+        let mut report = FlushReport { replicas: portions.len(), ..FlushReport::default() };
+        let mut changes = portions.iter().flat_map(Portion::changes).inspect(|change| {
+            report.keys += 1;
+            report.bytes += (change.prefix.len() + change.key.len() + change.value.map_or(0, <[u8]>::len)) as u64;
+        });
+        self.inner.shared.engine.ingest(purpose, &mut changes)?;
+        drop(changes);
+        report.keys -= portions.len();
+        Ok(report)
+    }
+}
+
+fn is_removal(portions: &[Portion]) -> bool {
+    let values = || portions.iter().flat_map(Portion::changes).map(|change| change.value);
+    values().any(|value| value.is_none())
+        && values().flatten().map(<[u8]>::len).sum::<usize>() <= REMOVAL_VALUE_BYTES_MAX
 }
 
 impl Portion {

@@ -1,7 +1,7 @@
 //! Removing incarnations that nobody will read again.
 
 use super::Store;
-use super::keys::{PREFIX_BYTES, Prefix, encode_record, prefix_end, record_key};
+use super::keys::{PREFIX_BYTES, Prefix, prefix_end, record_key};
 use crate::EngineError;
 use crate::engine::{Change, Purpose};
 use bytes::Bytes;
@@ -58,10 +58,7 @@ impl Store {
         let in_doubt = shared.garbage.lock().in_doubt.clone();
         for (shard, incarnation) in in_doubt {
             if let Some(replica) = self.replica(shard) {
-                let record = {
-                    let state = replica.state.read();
-                    encode_record(state.incarnation, &state.flushed)
-                };
+                let record = replica.state.read().record();
                 shared.engine.ingest(Purpose::State, &mut std::iter::once(Change::put(&record_key(shard), &record)))?;
             }
             shared.add_garbage(shard, incarnation);

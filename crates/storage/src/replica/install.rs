@@ -22,6 +22,8 @@ pub struct Install {
     pending_bytes: usize,
     last: Option<Bytes>,
     state: Progress,
+    /// `Damage::findings` when it began.
+    findings: u64,
 }
 
 #[derive(PartialEq, Eq)]
@@ -53,6 +55,7 @@ impl Replica {
             pending_bytes: 0,
             last: None,
             state: Progress::Receiving,
+            findings: self.shared.damage.lock().findings,
         })
     }
 }
@@ -114,6 +117,7 @@ impl Install {
         // No flush may be under way: it would write the record of the old incarnation over ours.
         let _exclusive = replica.shared.maintenance.lock();
         replica.state.read_recursive().check()?;
+        replica.clear_for_install(self.findings)?;
         let record = encode_record(self.incarnation, &self.applied);
         let key = record_key(replica.shard);
         let mut changes = std::iter::once(Change::put(&key, &record)).chain(self.changes());

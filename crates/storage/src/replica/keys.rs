@@ -9,6 +9,8 @@
 //!   replica's record: version u8 = 1 | incarnation u32 LE | index u64 LE | term u64 LE | stamp_ms u64 LE
 //!                     | membership: length varint, bytes
 //! ```
+//!
+//! Version 2 has the same fields, and says that the incarnation has lost keys and must not be read.
 
 use crate::EngineError;
 
@@ -31,6 +33,8 @@ pub(crate) const FIRST_INCARNATION: u32 = 1;
 
 /// Version of the replica's record.
 const RECORD_VERSION: u8 = 1;
+/// That of a replica whose data is discarded.
+const DISCARDED_VERSION: u8 = 2;
 
 /// How far a replica's state has come, and what belongs to that point.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -50,6 +54,7 @@ pub struct Applied {
 pub(crate) struct Record {
     pub(crate) incarnation: u32,
     pub(crate) applied: Applied,
+    pub(crate) is_discarded: bool,
 }
 
 /// A key being looked up, on the stack unless it is long.
@@ -112,16 +117,22 @@ pub(crate) fn encode_record(incarnation: u32, applied: &Applied) -> Bytes {
     Bytes::from(out)
 }
 
+pub(crate) fn encode_discarded(incarnation: u32, applied: &Applied) -> Bytes {
+    [&[DISCARDED_VERSION], &encode_record(incarnation, applied)[1..]].concat().into()
+}
+
 pub(crate) fn decode_record(bytes: Bytes) -> Result<Record, EngineError> {
     let read = |mut r: Reader| -> Result<Record, DecodeError> {
-        if r.u8()? != RECORD_VERSION {
-            return Err(DecodeError::Malformed("unknown version"));
-        }
+        let is_discarded = match r.u8()? {
+            RECORD_VERSION => false,
+            DISCARDED_VERSION => true,
+            _ => return Err(DecodeError::Malformed("unknown version")),
+        };
         let incarnation = r.u32()?;
         let (index, term, stamp_ms) = (r.u64()?, r.u64()?, r.u64()?);
         let membership = Bytes::copy_from_slice(&r.bytes()?);
         r.finish()?;
-        Ok(Record { incarnation, applied: Applied { index, term, stamp_ms, membership } })
+        Ok(Record { incarnation, applied: Applied { index, term, stamp_ms, membership }, is_discarded })
     };
     let record = read(Reader::new(bytes)).map_err(|e| EngineError::Damaged(format!("record of a replica: {e}")))?;
     if record.incarnation < FIRST_INCARNATION {
@@ -140,7 +151,9 @@ mod tests {
         let encoded = encode_record(1, &applied);
         let golden = [1, 1, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 1, b'm'];
         assert_eq!(encoded.as_ref(), golden);
-        assert_eq!(decode_record(encoded).unwrap(), Record { incarnation: 1, applied });
+        assert_eq!(encode_discarded(1, &applied), [&[2], &golden[1..]].concat());
+        assert!(decode_record(encode_discarded(1, &applied)).unwrap().is_discarded);
+        assert_eq!(decode_record(encoded).unwrap(), Record { incarnation: 1, applied, is_discarded: false });
         for n in 0..golden.len() {
             assert!(matches!(decode_record(Bytes::copy_from_slice(&golden[..n])), Err(EngineError::Damaged(_))));
         }

@@ -22,6 +22,7 @@
 mod apply;
 mod cache;
 mod checksum;
+mod damage;
 mod flush;
 mod garbage;
 mod install;
@@ -54,6 +55,7 @@ use crate::EngineError;
 pub use partitions::CacheShare;
 
 use cache::{Cache, Owner};
+use damage::{DISCARDED, Integrity};
 use keys::{Prefix, join, prefix, prefix_end};
 use merge::Part;
 use parking_lot::RwLock;
@@ -91,6 +93,7 @@ struct State {
     applied: Applied,
     flushed: Applied,
     removed: bool,
+    integrity: Integrity,
 }
 
 /// A table that no longer changes, and how far it goes.
@@ -111,6 +114,7 @@ impl State {
             flushed: applied.clone(),
             applied,
             removed: false,
+            integrity: Integrity::Intact,
         }
     }
 
@@ -136,6 +140,9 @@ impl State {
     fn check(&self) -> Result<(), EngineError> {
         if self.removed {
             return Err(EngineError::Io("the replica was removed from this node".into()));
+        }
+        if matches!(self.integrity, Integrity::Discarded) {
+            return Err(EngineError::Damaged(DISCARDED.into()));
         }
         Ok(())
     }

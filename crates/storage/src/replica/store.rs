@@ -1,6 +1,7 @@
 //! All replicas of a node over one engine.
 
 use super::cache::Owner;
+use super::damage::{Damage, Integrity};
 use super::garbage::Garbage;
 use super::keys::{
     Applied, FIRST_INCARNATION, Record, decode_record, encode_record, is_valid_shard, local_key, prefix, prefix_end,
@@ -16,8 +17,8 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 use stdx::ShardId;
 
 /// The part (1/n) of the cache budget that holds ranges.
@@ -75,6 +76,10 @@ pub(super) struct Shared {
     /// Held while records of replicas are written, so that what is in memory and what is in the engine change in step.
     pub(super) maintenance: Mutex<()>,
     pub(super) garbage: Mutex<Garbage>,
+    pub(super) damage: Mutex<Damage>,
+    /// The node's records that were read or written, by key, in case their table is damaged later.
+    pub(super) locals: Mutex<BTreeMap<Bytes, Bytes>>,
+    pub(super) store: Weak<Inner>,
     pub(super) active_bytes: AtomicUsize,
     frozen_bytes: AtomicUsize,
     /// Bytes of large writes since the latest successful flush began.
@@ -93,6 +98,10 @@ impl Store {
     pub fn open(engine: Arc<dyn Engine>, options: StoreOptions) -> Result<Store, EngineError> {
         let engine: Arc<dyn Engine> = Arc::new(LongKeys::open(engine)?);
         let found = survey(engine.as_ref())?;
+        Ok(Store { inner: Arc::new_cyclic(|store| Store::assemble(engine, &options, found, store.clone())) })
+    }
+
+    fn assemble(engine: Arc<dyn Engine>, options: &StoreOptions, found: Found, store: Weak<Inner>) -> Inner {
         let shared = Arc::new(Shared {
             engine,
             caches: Partitions::new(options.cache_bytes - options.cache_bytes / RANGES_PART),
@@ -101,6 +110,9 @@ impl Store {
             flush_bytes: options.flush_bytes,
             maintenance: Mutex::new(()),
             garbage: Mutex::new(found.garbage),
+            damage: Mutex::default(),
+            locals: Mutex::default(),
+            store,
             active_bytes: AtomicUsize::new(0),
             frozen_bytes: AtomicUsize::new(0),
             large_bytes: AtomicU64::new(0),
@@ -108,11 +120,10 @@ impl Store {
             owners: AtomicU64::new(0),
             incarnations: Mutex::new(found.incarnations),
         });
-        let replicas = found.records.into_iter().map(|(shard, record)| {
-            (shard, Replica::new(shard, record.incarnation, record.applied, Arc::clone(&shared)))
-        });
+        let replicas =
+            found.records.into_iter().map(|(shard, record)| (shard, Replica::new(shard, record, Arc::clone(&shared))));
         let replicas = RwLock::new(replicas.collect());
-        Ok(Store { inner: Arc::new(Inner { shared, replicas }) })
+        Inner { shared, replicas }
     }
 
     /// All replicas, by shard.
@@ -149,8 +160,12 @@ impl Store {
                 return Err(EngineError::Damaged(format!("shard {shard} cannot have replicas")));
             }
             if self.replica(*shard).is_none() && !fresh.contains_key(shard) {
+                if shared.engine.damage().is_some() {
+                    // The damage may have hidden a replica when the store was opened.
+                    shared.engine.get(&record_key(*shard))?;
+                }
                 let incarnation = shared.next_incarnation(*shard)?;
-                fresh.insert(*shard, Record { incarnation, applied: applied.clone() });
+                fresh.insert(*shard, Record { incarnation, applied: applied.clone(), is_discarded: false });
             }
         }
         if fresh.is_empty() {
@@ -163,7 +178,7 @@ impl Store {
         shared.engine.ingest(Purpose::State, &mut records.iter().map(|(key, value)| Change::put(key, value)))?;
         let mut replicas = self.inner.replicas.write();
         for (shard, record) in fresh {
-            replicas.insert(shard, Replica::new(shard, record.incarnation, record.applied, Arc::clone(shared)));
+            replicas.insert(shard, Replica::new(shard, record, Arc::clone(shared)));
         }
         Ok(())
     }
@@ -194,15 +209,21 @@ impl Store {
     /// # Errors
     /// Of the engine.
     pub fn get_local(&self, name: &str) -> Result<Option<Bytes>, EngineError> {
-        self.inner.shared.engine.get(&local_key(name))
+        let (key, mut locals) = (local_key(name), self.inner.shared.locals.lock());
+        let value = self.inner.shared.engine.get(&key)?;
+        locals.extend(value.clone().map(|value| (key, value)));
+        Ok(value)
     }
 
-    /// Sets a record of the node, durably when it returns.
+    /// Sets a record of the node, durably when it returns. It may use the reserve: deleting a namespace changes such a record.
     ///
     /// # Errors
     /// Of the engine.
     pub fn put_local(&self, name: &str, value: Bytes) -> Result<(), EngineError> {
-        self.inner.shared.engine.ingest(Purpose::State, &mut std::iter::once(Change::put(&local_key(name), &value)))
+        let (key, mut locals) = (local_key(name), self.inner.shared.locals.lock());
+        self.inner.shared.engine.ingest(Purpose::Removal, &mut std::iter::once(Change::put(&key, &value)))?;
+        locals.insert(key, value);
+        Ok(())
     }
 
     /// Bytes of all tables: what the next flush will write, roughly. Snapshots freeze tables, too, and a flush that failed
@@ -285,8 +306,11 @@ impl Store {
 }
 
 impl Replica {
-    fn new(shard: ShardId, incarnation: u32, applied: Applied, shared: Arc<Shared>) -> Arc<Replica> {
-        let state = State::new(incarnation, &shared, applied);
+    fn new(shard: ShardId, record: Record, shared: Arc<Shared>) -> Arc<Replica> {
+        let mut state = State::new(record.incarnation, &shared, record.applied);
+        if record.is_discarded {
+            state.integrity = Integrity::Discarded;
+        }
         Arc::new(Replica { shard, state: RwLock::new(state), shared })
     }
 
@@ -384,12 +408,16 @@ fn survey(engine: &dyn Engine) -> Result<Found, EngineError> {
     let mut found = Found::default();
     let end = local_key("");
     let mut from = prefix(ShardId(0), 0);
-    while let Some((key, value)) = first_pair(engine, &from, &end)? {
+    let mut previous = None;
+    while let Some(key) = first_key(engine, &from, &end)? {
         let (shard, incarnation) =
             split(&key).ok_or_else(|| EngineError::Damaged("a key without shard and incarnation".into()))?;
-        if incarnation < FIRST_INCARNATION {
-            found.records.insert(shard, decode_record(value)?);
-        } else {
+        if previous.replace(shard) != Some(shard)
+            && let Some(record) = engine.get(&record_key(shard))?
+        {
+            found.records.insert(shard, decode_record(record)?);
+        }
+        if incarnation >= FIRST_INCARNATION {
             found.incarnations.insert(shard, incarnation);
             let live = found.records.get(&shard).map(|record| record.incarnation);
             if live != Some(incarnation) {
@@ -406,11 +434,17 @@ fn survey(engine: &dyn Engine) -> Result<Found, EngineError> {
     Ok(found)
 }
 
-fn first_pair(engine: &dyn Engine, from: &[u8], end: &[u8]) -> Result<Option<(Bytes, Bytes)>, EngineError> {
+/// The first key in `from..end`, skipping damage.
+fn first_key(engine: &dyn Engine, from: &[u8], end: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
     let mut first = None;
-    engine.scan(from, end, &mut |key, value| {
-        first = Some((Bytes::copy_from_slice(key), value.clone()));
+    let scanned = engine.scan(from, end, &mut |key, _| {
+        first = Some(key.to_vec());
         ControlFlow::Break(())
-    })?;
-    Ok(first)
+    });
+    match scanned {
+        Err(error @ EngineError::Damaged(_)) => {
+            Ok(engine.next_readable_key(from).map_err(|_| error)?.filter(|key| &key[..] < end))
+        }
+        scanned => scanned.map(|()| first),
+    }
 }

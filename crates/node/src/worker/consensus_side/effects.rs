@@ -48,6 +48,7 @@ impl<D: Disk + Clone> Slot<D> {
                 }
             }
             out.push(ConsensusOutput::State(StateEvent::Committed(shard, ready.committed)));
+            self.skip_committed();
         }
         for (barrier, index) in ready.barriers {
             if let Some(token) = self.barriers.remove(&barrier) {
@@ -173,9 +174,14 @@ impl<D: Disk + Clone> Slot<D> {
 
     /// Makes role, lease and progress visible to connections and to the state side.
     pub(super) fn publish(&mut self, now: Mono, out: &mut Vec<ConsensusOutput>) {
-        let role = (self.group.role(), self.group.term(), self.group.leader());
+        let mut role = (self.group.role(), self.group.term(), self.group.leader());
+        let mut lease = self.group.lease_until();
+        if self.group.is_quarantined() && role.0 == Role::Leader {
+            // It only passes its log on.
+            (role, lease) = ((Role::Follower, role.1, None), None);
+        }
         // The lease goes first: nobody may read under the lease of a term that has ended.
-        self.handle.set_lease(self.group.lease_until().unwrap_or_default());
+        self.handle.set_lease(lease.unwrap_or_default());
         self.handle.set_committed(self.group.commit_index());
         let index = self.group.last_index();
         // Entries are replaced by as many others only after an election, and the end is asked for when nobody leads.

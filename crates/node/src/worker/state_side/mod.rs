@@ -13,7 +13,7 @@ mod system;
 mod transfer;
 
 pub use loan::{Execution, Loan, Returned};
-pub use shard::{CheckConfig, SplitConfig};
+pub use shard::{CheckConfig, SplitConfig, is_repairable};
 pub use transfer::{Copied, CopyTask, TransferConfig};
 
 use crate::io::{ConsensusInput, StateEvent, StateInput, StateOutput, Task};
@@ -22,7 +22,7 @@ use crate::milestone::Stamper;
 use crate::shared::ShardHandle;
 use cluster::placement::Rules;
 use cluster::{Control, Feature, Layout, Level, NamespaceId, NodeRecord, PeerMessage, Work};
-use consensus::SnapshotMeta;
+use consensus::{MessageKind, SnapshotMeta};
 use loan::{Loans, Missed, News};
 use presence::Presence;
 use shard::{Shard, Split};
@@ -265,14 +265,31 @@ impl<R: Clone> StateSide<R> {
                 }
             }
             StateEvent::Committed(..) => {}
+            StateEvent::Replayed(_, index, entries) => {
+                step = shard.replay(index, entries, out);
+                if shard.handle.layout == Layout::System && !shard.fenced && step.is_ok() {
+                    step = self.system.observe(shard, out);
+                }
+            }
+            StateEvent::Rationed(_, least) => shard.ration(least),
             StateEvent::BarrierPassed { token, .. } => shard.barrier_passed(token, out),
             StateEvent::BarrierFailed { token, .. } => shard.barrier_failed(token, out),
-            StateEvent::SnapshotWanted(_, to) => step = snapshot_for(shard, to, &mut self.transfers, now, out),
+            StateEvent::SnapshotWanted(_, to) => {
+                let taken = snapshot_for(shard, to, &mut self.transfers, now);
+                let meta = taken.clone().unwrap_or_default();
+                out.push(StateOutput::Consensus(ConsensusInput::SnapshotTaken { shard: id, to, meta }));
+                step = taken.map(drop);
+            }
+            StateEvent::RepairWanted(_, offer) => {
+                step = snapshot_for(shard, offer.to, &mut self.transfers, now).map(drop);
+                self.transfers.announce(id, offer, now, out);
+            }
             StateEvent::SnapshotAnnounced(_, message) => self.transfers.announce(id, message, now, out),
-            StateEvent::Damaged(..) if shard.fenced => {}
+            StateEvent::Damaged(..) if shard.fenced && !shard.trusts_log => {}
             StateEvent::Damaged(_, why) => {
                 self.transfers.cancel(id);
                 shard.fence(now, out);
+                shard.trusts_log = false;
                 out.push(StateOutput::Fenced(id, why));
             }
             StateEvent::SnapshotAccepted(_, meta) => shard.accepted(meta.index, out),
@@ -311,6 +328,7 @@ impl<R: Clone> StateSide<R> {
             return;
         }
         shard.handle.pass_time(now, shard.applied.stamp_ms);
+        shard.notice_damage(now, out);
         let ended = shard.end_due_tails(now, out);
         match ended.and_then(|()| shard.end_due_waits(now, wall, &mut self.rng, out)) {
             Ok(false) => {}
@@ -483,6 +501,12 @@ fn transfer_step<R: Clone>(
     out: &mut Vec<StateOutput<R>>,
 ) -> Result<(), EngineError> {
     match message {
+        PeerMessage::SnapshotOffer { shard: at, id, meta, message, .. }
+            if message.kind == MessageKind::Repair && (!shard.awaits_repair() || meta.index <= shard.position()) =>
+        {
+            let declined = PeerMessage::SnapshotDone { shard: at, id, node: message.to, installed: false };
+            out.push(StateOutput::Send(from, declined));
+        }
         PeerMessage::SnapshotOffer { id, meta, stamp_ms, message, .. } => {
             let membership = meta.membership.encode();
             let applied = Applied { index: meta.index, term: meta.term, stamp_ms, membership };
@@ -501,28 +525,30 @@ fn transfer_step<R: Clone>(
     Ok(())
 }
 
-/// The replica cannot be used, and gives back who waits. Its group starts anew only if its data is damaged. Any other
+/// The replica cannot be used, and gives back who waits. It is quarantined only if its data is damaged. Any other
 /// error may pass, and may come to all nodes at once, as when no more files can be opened: if each forgot what it held,
 /// it would be gone. So the process ends, and the next one goes on from the disk. Returns whether it does.
 fn fence<R: Clone>(shard: &mut Shard<R>, error: &EngineError, now: Mono, out: &mut Vec<StateOutput<R>>) -> bool {
     let id = shard.handle.id;
-    shard.fence(now, out);
     if !matches!(error, EngineError::Damaged(_)) {
+        shard.fence(now, out);
         out.push(StateOutput::Failed(format!("the replica of {id} cannot go on, and nothing of it is lost: {error}")));
         return true;
     }
-    out.push(StateOutput::Fenced(id, error.to_string()));
-    out.push(StateOutput::Consensus(ConsensusInput::Rebuild(id, error.to_string())));
+    shard.quarantine(error.to_string(), now, out);
     false
 }
 
+/// Keeps a snapshot for a peer to fetch, unless this replica is quarantined.
 fn snapshot_for<R: Clone>(
     shard: &mut Shard<R>,
     to: NodeId,
     transfers: &mut Transfers,
     now: Mono,
-    out: &mut Vec<StateOutput<R>>,
-) -> Result<(), EngineError> {
+) -> Result<Option<SnapshotMeta>, EngineError> {
+    if shard.fenced {
+        return Ok(None);
+    }
     let id = shard.handle.id;
     let snapshot = shard.replica.snapshot()?;
     let applied = snapshot.applied().clone();
@@ -530,8 +556,7 @@ fn snapshot_for<R: Clone>(
         .map(|membership| SnapshotMeta { index: applied.index, term: applied.term, membership })
         .map_err(|e| EngineError::Damaged(format!("membership of {id}: {e}")))?;
     transfers.offer(id, to, snapshot, meta.clone(), now);
-    out.push(StateOutput::Consensus(ConsensusInput::SnapshotTaken { shard: id, to, meta: Some(meta) }));
-    Ok(())
+    Ok(Some(meta))
 }
 
 impl StateEvent {
@@ -548,6 +573,9 @@ impl StateEvent {
             | StateEvent::SnapshotWanted(shard, _)
             | StateEvent::SnapshotAnnounced(shard, _)
             | StateEvent::Damaged(shard, _)
+            | StateEvent::RepairWanted(shard, _)
+            | StateEvent::Replayed(shard, ..)
+            | StateEvent::Rationed(shard, _)
             | StateEvent::SnapshotAccepted(shard, _)
             | StateEvent::Released(shard)
             | StateEvent::MembershipChanged(shard, ..) => *shard,

@@ -12,7 +12,9 @@ mod exactly_once;
 mod long_read;
 mod propose;
 mod queue;
+mod rationing;
 mod reign;
+mod repair;
 mod restore;
 mod split;
 mod subjects;
@@ -22,6 +24,7 @@ mod turn;
 mod waits;
 
 pub use check::CheckConfig;
+pub use repair::is_repairable;
 pub use split::{Split, SplitConfig};
 pub use told::Told;
 
@@ -33,6 +36,7 @@ use crate::io::{ConsensusInput, StateOutput, Task};
 use crate::memory::Reservation;
 
 use crate::shared::ShardHandle;
+use crate::space::Claim;
 use bytes::Bytes;
 use check::Check;
 use cluster::Work;
@@ -132,6 +136,10 @@ pub struct Shard<R> {
     pub fenced: bool,
     /// A snapshot was installed since the replica was fenced.
     rebuilt: bool,
+    /// False while the replica is rebuilt without its log.
+    pub trusts_log: bool,
+    /// While the disks are full: the weakest claim that is served.
+    rationing: Option<Claim>,
     check: Check,
     /// The latest cuts that this replica held for, each with the term that it led in.
     held_cuts: VecDeque<(u64, u64)>,
@@ -163,6 +171,7 @@ impl<R: Clone> Shard<R> {
         let applied = replica.applied();
         handle.set_applied(applied.index);
         let (fenced, hash_seed) = (handle.fenced(), replica.hash_seed());
+        let trusts_log = !fenced || replica.is_quarantined();
         let scripts = Scripts::new(config.scripts).served_by(config.script_server.clone(), handle.namespace);
         let accesses = handle.local.as_ref().map(|local| Arc::clone(local.directory.accesses())).unwrap_or_default();
         Shard {
@@ -200,6 +209,8 @@ impl<R: Clone> Shard<R> {
             membership: VecDeque::new(),
             fenced,
             rebuilt: false,
+            trusts_log,
+            rationing: None,
             check: Check::default(),
             held_cuts: VecDeque::new(),
             split,
@@ -216,9 +227,9 @@ impl<R: Clone> Shard<R> {
         self.reign.is_some_and(|r| r.begun)
     }
 
-    /// The entry up to which it holds the state; 0 when that is damaged.
+    /// The index up to which a snapshot is of no use. Damaged state is replaced by one at the same index, and in a rebuild by any.
     pub fn position(&self) -> u64 {
-        if self.fenced { 0 } else { self.applied.index }
+        if self.trusts_log { self.applied.index.saturating_sub(self.awaits_repair().into()) } else { 0 }
     }
 
     /// Whether time alone may let it go on.

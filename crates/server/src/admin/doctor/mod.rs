@@ -8,9 +8,10 @@ use super::{VERSION, reasons};
 use crate::node::Node;
 use api::Severity::{Critical, Warning};
 use api::{Finding, Findings};
+use std::sync::Arc;
 
 /// Runs every check.
-pub async fn findings(node: &Node) -> Findings {
+pub async fn findings(node: &Arc<Node>) -> Findings {
     let (config, map) = (node.config.clone(), node.shared.table().map.clone());
     let mut findings = security::of_settings(&config);
     findings.extend(security::of_users(node));
@@ -19,6 +20,10 @@ pub async fn findings(node: &Node) -> Findings {
     findings.extend(super::encryption::findings(node).await);
     findings.extend(topology::of_map(&map, config.knows));
     findings.extend(health(node));
+    findings.extend(super::damage::damaged_shards(node).await.into_iter().map(|shard| {
+        let severity = if shard.is_repairing { Warning } else { Critical };
+        Finding::of_cluster(severity, "shard-damaged", shard.what, shard.remedy)
+    }));
     findings.extend(backups(node));
     findings.extend(tokio::task::spawn_blocking(move || machine::of_machine(&config)).await.unwrap_or_default());
     Findings { node: node.id.0, version: VERSION.to_owned(), cluster_version_max: node.config.knows.0, findings }

@@ -74,6 +74,8 @@ impl Node {
             leads: shards().filter(|shard| shard.leader() == Some(self.id)).map(|shard| shard.id.0).collect(),
             incomplete: shards().filter(|shard| shard.fenced()).map(|shard| shard.id.0).collect(),
             differing: self.differences().keys().map(|id| id.0).collect(),
+            // Earlier releases cannot read a ledger that has this alert.
+            has_damage: self.has_recent_damage() && table.map.level.allows(cluster::Feature::Resilience),
             disk: space.map(|(used_bytes, free_bytes)| Disk { used_bytes, free_bytes, is_full }),
             sync_seconds: writing.map(|since| now.since(Mono(since))).fold(mean_sync, Duration::max).as_secs_f64(),
             backup_lag_seconds: self.backup_lag(&table.map, wall),

@@ -66,6 +66,11 @@ impl Compaction {
     /// # Errors
     /// Of the engine; `Full` while work is due and finds no space. A later round may succeed.
     pub(super) fn round(&mut self, pace: Pace) -> Result<Round, EngineError> {
+        let tree = self.tree.clone();
+        let mut is_plan_stale = tree.salvage.is_plan_stale.lock();
+        if std::mem::take(&mut *is_plan_stale) {
+            self.job = None;
+        }
         // What a snapshot has kept may be the very space that this step needs.
         self.tree.files.delete_obsolete();
         let result = self.work(pace);
@@ -167,8 +172,13 @@ impl Compaction {
             let trimmed: u64 = plan.inputs[*first..].iter().filter_map(|run| run.iter().map(Table::bytes).max()).sum();
             trimmed + step_bytes + layout.table_bytes <= spare_bytes
         };
-        // The first level also shrinks by its oldest runs alone, as long as there are two of them.
-        let may_leave = if reason == Reason::Size { plan.inputs.len().saturating_sub(3) } else { 0 };
+        let may_leave = match reason {
+            // The first level also shrinks by its oldest runs alone, as long as there are two of them.
+            Reason::Size => plan.inputs.len().saturating_sub(3),
+            // Fewer runs need less space, so a later job reaches the newest ones.
+            Reason::Space => plan.inputs.len().saturating_sub(2),
+            Reason::Rewrite | Reason::Tombstones | Reason::Purge => 0,
+        };
         match (0..=may_leave).find(fits) {
             Some(newest) => drop(plan.inputs.drain(..newest)),
             None => step_bytes = u64::MAX,

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, OnceLock};
 
 /// Table files that are kept open.
 const OPEN_FILES_MAX: usize = 256;
@@ -117,7 +117,8 @@ pub(super) struct Files {
     usage: Mutex<BTreeMap<u64, (KeyId, u64)>>,
     /// Tables that nobody reads any more.
     obsolete: Mutex<Vec<u64>>,
-    damage: OnceLock<String>,
+    /// The first error of each damaged file, by its name.
+    pub(super) damaged: Mutex<BTreeMap<String, String>>,
 }
 
 impl Files {
@@ -134,7 +135,7 @@ impl Files {
             next_number: AtomicU64::new(1),
             usage: Mutex::default(),
             obsolete: Mutex::default(),
-            damage: OnceLock::new(),
+            damaged: Mutex::default(),
         }
     }
 
@@ -220,15 +221,15 @@ impl Files {
         }
     }
 
-    /// The first damage that was found.
+    /// The error of a damaged file, if there is one.
     pub(super) fn damage(&self) -> Option<String> {
-        self.damage.get().cloned()
+        self.damaged.lock().values().next().cloned()
     }
 
     /// The error for a file that is missing or not as it was written. It is remembered.
     pub(super) fn damaged(&self, name: &str, how: &str) -> EngineError {
         let why = format!("{} {how}", self.path.join(name).display());
-        self.damage.get_or_init(|| why.clone());
+        self.damaged.lock().entry(name.to_owned()).or_insert_with(|| why.clone());
         EngineError::Damaged(why)
     }
 
@@ -253,7 +254,7 @@ impl Files {
                 // A sector that the disk cannot read hardly comes back, so it is remembered as damage. The reader still gets `Io`,
                 // because the error may pass, and may come to all nodes at once.
                 if Errno::from_io_error(error) == Some(Errno::IO) {
-                    self.damage.get_or_init(|| why.clone());
+                    self.damaged.lock().entry(name.to_owned()).or_insert_with(|| why.clone());
                 }
                 EngineError::Io(why)
             }

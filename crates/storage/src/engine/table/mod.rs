@@ -23,6 +23,7 @@ mod policy;
 mod purge;
 mod readahead;
 mod reader;
+mod salvage;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -33,7 +34,7 @@ pub(super) use files::table_number;
 pub(super) use manifest::MANIFEST;
 
 use super::compactor::{Compactor, Pace};
-use super::{Change, Engine, EngineStats, Purpose};
+use super::{Change, DamagedTable, Engine, EngineStats, Purpose};
 use crate::{Disk, EngineError, Lookups, View};
 use bytes::Bytes;
 use compaction::Compaction;
@@ -152,12 +153,11 @@ impl Engine for TableEngine {
     }
 
     fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), EngineError> {
-        if let Some(error @ EngineError::Damaged(_)) = self.compactor.error() {
-            return Err(error);
-        }
         match self.compactor.throttle(|| Ok((self.first_level_runs(), false))) {
             // Removals are what lets a compaction fit again.
             Err(EngineError::Full(_)) if purpose == Purpose::Removal => {}
+            // Intact replicas go on, and a repair needs ingestions itself.
+            Err(EngineError::Damaged(_)) => {}
             throttled => throttled?,
         }
         let result = self.tree.ingest(purpose, changes);
@@ -184,6 +184,20 @@ impl Engine for TableEngine {
 
     fn damage(&self) -> Option<String> {
         self.tree.files.damage()
+    }
+
+    fn damaged_tables(&self) -> Result<Vec<DamagedTable>, EngineError> {
+        self.tree.damaged_tables()
+    }
+
+    fn salvage(&self, table: &DamagedTable) -> Result<(), EngineError> {
+        let result = self.tree.salvage(table);
+        self.compactor.signal();
+        result
+    }
+
+    fn next_readable_key(&self, start: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
+        self.tree.next_readable_key(start)
     }
 
     fn stats(&self) -> Option<EngineStats> {

@@ -102,8 +102,10 @@ impl Policy<'_> {
         let size = |run: &Run| (run.iter().map(|table| table.summary().entries).sum(), bytes_of(run));
         let sizes = Vec::from_iter(self.version.runs().map(size));
         let total: u64 = sizes.iter().map(|(_, bytes)| bytes).sum();
-        let inputs =
-            (total - least_left(&sizes) > total / WORTH_PART).then(|| self.version.runs().cloned().collect())?;
+        // A single tombstone may hide a large value, and writes may be waiting for just that space.
+        let has_tombstones = self.version.tables().any(|table| table.summary().tombstones > 0);
+        let is_due = has_tombstones || total - least_left(&sizes) > total / WORTH_PART;
+        let inputs = is_due.then(|| self.version.runs().cloned().collect())?;
         Some(Plan { inputs, level: LAST, may_keep_tables: true })
     }
 

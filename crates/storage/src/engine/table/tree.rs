@@ -5,6 +5,7 @@ use super::files::{Files, table_name, table_number};
 use super::filter_scan::FilterScan;
 use super::manifest::{MANIFEST, Manifest, UNFINISHED};
 use super::purge::Purge;
+use super::salvage::Salvage;
 use super::version::{Run, Table, Version};
 use super::writer::{Layout, RunWriter};
 use crate::{Change, EngineError, MAX_ENGINE_KEY_BYTES, Purpose};
@@ -24,6 +25,7 @@ pub(super) struct Tree {
     ingesting: Mutex<()>,
     ingestions: AtomicU64,
     pub(super) purge: Mutex<Option<Purge>>,
+    pub(super) salvage: Salvage,
 }
 
 impl Tree {
@@ -52,7 +54,7 @@ impl Tree {
         }
         let (current, manifest) = (RwLock::new(Arc::new(version)), Mutex::new(manifest));
         let (ingesting, ingestions, purge) = (Mutex::new(()), AtomicU64::new(0), Mutex::new(None));
-        Ok(Tree { files, options, current, manifest, ingesting, ingestions, purge })
+        Ok(Tree { files, options, current, manifest, ingesting, ingestions, purge, salvage: Salvage::default() })
     }
 
     pub(super) fn current(&self) -> Arc<Version> {

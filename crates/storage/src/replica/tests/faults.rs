@@ -201,7 +201,7 @@ fn a_record_of_another_version_is_damage() {
     let mem = MemEngine::new();
     let (store, _) = store_with(&mem);
     let key = Bytes::copy_from_slice(&keys::record_key(ShardId(3)));
-    store.engine().ingest(Purpose::State, &mut std::iter::once(crate::Change::put(&key, &[2]))).unwrap();
+    store.engine().ingest(Purpose::State, &mut std::iter::once(crate::Change::put(&key, &[3]))).unwrap();
     let reopened = Store::open(Arc::clone(store.engine()), StoreOptions::default());
     assert!(matches!(reopened.map(|_| ()), Err(EngineError::Damaged(_))));
 }

@@ -2,11 +2,10 @@
 
 use super::check::step_of;
 use super::{Shard, Step};
-use crate::io::StateOutput;
+use crate::io::{ConsensusInput, StateOutput};
 use crate::worker::entry::Payload;
 use bytes::Bytes;
 use consensus::{Entry, EntryKind};
-use storage::EngineError;
 
 impl<R: Clone> Shard<R> {
     /// Raft accepted a snapshot whose data is the state here: a fence from before ends.
@@ -14,6 +13,7 @@ impl<R: Clone> Shard<R> {
         assert!(self.applied.index >= index, "Raft accepts a snapshot only after its data is installed");
         if self.fenced && std::mem::take(&mut self.rebuilt) {
             self.fenced = false;
+            self.trusts_log = true;
             self.handle.set_fenced(false);
             out.push(StateOutput::Restored(self.handle.id));
         }
@@ -63,8 +63,8 @@ impl<R: Clone> Shard<R> {
             (applied.index, applied.term) = (entry.index, entry.term);
             let mut payload = None;
             if entry.kind == EntryKind::Normal && !entry.data.is_empty() {
-                let mut p = Payload::decode(entry.data)
-                    .map_err(|e| EngineError::Damaged(format!("entry {}: {e}", entry.index)))?;
+                let mut p =
+                    Payload::decode(entry.data).map_err(|e| self.diverged(format!("entry {}: {e}", entry.index)))?;
                 applied.stamp_ms = applied.stamp_ms.max(p.stamp.0);
                 batches.push(std::mem::take(&mut p.batch));
                 payload = Some(p);
@@ -114,7 +114,8 @@ impl<R: Clone> Shard<R> {
         self.serve_tails(out)
     }
 
-    /// The replica was replaced by a snapshot, and its directory with it. One that is fenced stays so until Raft has accepted it.
+    /// The replica was replaced by a snapshot, and its directory with it. One that is fenced stays so until Raft has accepted it,
+    /// or the log is replayed.
     ///
     /// # Errors
     /// When the engine cannot read.
@@ -122,6 +123,9 @@ impl<R: Clone> Shard<R> {
         self.check.give_up();
         self.applied = self.replica.applied();
         self.rebuilt = self.fenced;
+        if self.fenced && self.trusts_log {
+            out.push(StateOutput::Consensus(ConsensusInput::Repaired(self.handle.id, self.applied.index)));
+        }
         self.handle.set_applied(self.applied.index);
         self.split.note(&[], self.handle.held());
         self.pending.skipped(self.applied.index, |to, outcome| out.push(StateOutput::Reply(to, outcome)));

@@ -233,8 +233,7 @@ impl<R: Clone> Shard<R> {
         if !may_step {
             return Ok(true);
         }
-        // Nobody is rebuilt for damage that is met here: all replicas read the same span now, and those that fail would
-        // forget together what they hold. The engine remembers it, and is set aside when enough other nodes are whole.
+        // The engine remembers damage that is met here, and the store finds out which replicas it touches.
         let Ok(step) = making.step(STEP_BYTES) else {
             self.check.give_up();
             return Ok(false);
@@ -276,7 +275,7 @@ impl<R: Clone> Shard<R> {
             out.push(StateOutput::Compared(self.handle.id, found));
         }
         if right.is_some() && ours.is_some() && ours != right {
-            return Err(EngineError::Damaged(format!("it differs from the majority behind entry {index}")));
+            return Err(self.diverged(format!("it differs from the majority behind entry {index}")));
         }
         if at_last {
             self.check.all_equal &= is_complete && odd.is_empty();

@@ -5,8 +5,9 @@ use crate::io::{StateOutput, Task};
 use crate::milestone::Milestone;
 use crate::read::Attempt;
 use crate::shared::Local;
+use crate::space::Claim;
 use cluster::{Control, Freshness, Layout, Principal, RestoreStep, Work};
-use command::Reply;
+use command::{Fault, Reply};
 use state::{Env, Evaluated, Leading, ProposalBuilder, Transaction, WatchOutcome, evaluate_read};
 use stdx::{Mono, Rng, WallMs};
 use storage::{EngineError, View};
@@ -35,6 +36,10 @@ impl<R: Clone> Shard<R> {
         }
         if now >= task.deadline {
             out.push(StateOutput::Reply(task.to, Err(self.lateness(now))));
+            return Ok(());
+        }
+        if self.lacks_space_for(|| Claim::of(&task.request.work)) {
+            out.push(StateOutput::Reply(task.to, Err(Fault::DiskFull)));
             return Ok(());
         }
         (self.pending.stamper)(&mut task.to, Milestone::Evaluating(now));
@@ -183,9 +188,16 @@ impl<R: Clone> Shard<R> {
             return self.audited(task, evaluated, env, rng);
         }
         let known = if is_system { self.handle.map() } else { None };
+        let guards_scripts = self.rationing.is_some() && task.request.work.has_script();
         let evaluated = self.build(rng, |builder, on| {
             builder.on_behalf_of(session);
             match &task.request.work {
+                Work::Single(command) if guards_scripts => {
+                    builder.without_growth(on, env, |builder, on| builder.evaluate(on, env, command))
+                }
+                Work::Transaction { commands, .. } if guards_scripts => {
+                    builder.without_growth(on, env, |builder, on| builder.execute(on, env, Transaction { commands }))
+                }
                 Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
                     builder.evaluate(on, env, command)
                 }

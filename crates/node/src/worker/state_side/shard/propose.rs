@@ -88,7 +88,8 @@ impl<R: Clone> Shard<R> {
         self.written += batch.ops.iter().filter(|op| matches!(op, Op::Put(..))).count();
         let data = Payload { proposer: self.node, sequence, stamp, batch }.encode();
         let (shard, epoch) = (self.handle.id, self.epoch);
+        let (entries, claim) = (vec![data], self.claim_of(&waiters));
         self.pending.push(sequence, epoch, term, waiters);
-        out.push(StateOutput::Consensus(ConsensusInput::Propose { shard, epoch, sequence, term, entries: vec![data] }));
+        out.push(StateOutput::Consensus(ConsensusInput::Propose { shard, epoch, sequence, term, entries, claim }));
     }
 }

@@ -79,8 +79,11 @@ impl<R: Clone> Shard<R> {
     pub fn refused(&mut self, sequence: u64, fault: &Fault, now: Mono, out: &mut Vec<StateOutput<R>>) {
         let Some((epoch, refused)) = self.pending.refused(sequence) else { return };
         self.split.refused(now);
-        let (again, gone) =
-            if matches!(fault, Fault::NotLeader { .. }) { (refused, Vec::new()) } else { (Vec::new(), refused) };
+        let (again, gone): (Vec<_>, Vec<_>) = refused.into_iter().partition(|waiter| match fault {
+            Fault::NotLeader { .. } => true,
+            Fault::DiskFull => self.retries_with_reserve(waiter),
+            _ => false,
+        });
         // What a later reign evaluated does not rest on what an earlier one proposed.
         if epoch == self.epoch {
             self.reset(again, now);

@@ -1,6 +1,7 @@
 //! A leader follows the privacy rules of the cluster map, and answers requests about data subjects.
 
 use super::Shard;
+use crate::space::Claim;
 use cluster::Layout;
 use command::SessionId;
 use state::subjects::{Published, SessionKeys};
@@ -17,6 +18,9 @@ impl<R: Clone> Shard<R> {
         let has_policy =
             self.handle.privacy_version() > 0 && self.handle.layout != Layout::System && !self.handle.is_restoring();
         let Some(map) = has_policy.then(|| self.handle.map()).flatten() else { return Ok(false) };
+        if self.lacks_space_for(|| Claim::Upkeep) {
+            return Ok(false);
+        }
         let published = Published {
             version: map.privacy.version,
             rules: map.privacy.rules_of(self.handle.namespace),

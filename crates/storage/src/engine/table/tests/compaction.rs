@@ -136,6 +136,19 @@ fn a_disk_that_was_filled_by_overwriting_is_compacted_in_little_space() {
 }
 
 #[test]
+fn a_full_disk_gets_back_the_space_of_one_large_value_among_many_runs() {
+    let mut fixture = Fixture::new(TableOptions { reserve_bytes: 32 << 10, scarce_bytes: 512 << 10, ..options() });
+    (0..7).for_each(|round| fixture.put((round..4000).step_by(7), 200));
+    fixture.put([5000], 50_000);
+    let full = fixture.disk.used_bytes();
+    fixture.disk.set_capacity(Some(full + (110 << 10)));
+    fixture.remove([5000]);
+    fixture.settle(Pace::Busy);
+    assert!(fixture.disk.used_bytes() < full - 30_000 && fixture.disk.stats().full == 0);
+    fixture.check();
+}
+
+#[test]
 fn a_compaction_that_does_not_fit_is_undone_and_waits_for_space() {
     let mut fixture = Fixture::new(TableOptions { reserve_bytes: 32 << 10, scarce_bytes: 256 << 10, ..options() });
     (0..8).for_each(|round| fixture.put((round..1000).step_by(8), 200));

@@ -121,3 +121,69 @@ fn the_format_is_stable() {
     });
     assert_eq!(hashes, [4_534_525_694_633_151_298, 1_412_610_814_519_534_727]);
 }
+
+#[test]
+fn salvaging_keeps_all_but_the_lost_ranges_and_uncovers_nothing() {
+    let mut losses = 0;
+    for at in (50..40_000).step_by(61) {
+        let mut fixture = Fixture::new(TableOptions { table_bytes: 1 << 20, ..options() });
+        fixture.put(0..200, 10);
+        let value = |n: u64| (n % 8 != 2).then(|| vec![n as u8; if n == 100 { 17_000 } else { 200 }]);
+        fixture.write(Purpose::State, &(0..200).step_by(2).map(|n| (key(n), value(n))).collect());
+        let name = files::table_name(fixture.tree.current().ingested[0][0].number());
+        let newer = Vec::from_iter((0..200).step_by(7));
+        fixture.put(newer.clone(), 10);
+        if !fixture.disk.rot(&name, at, 1) || read_all(fixture.tree.current().as_ref()).is_ok() {
+            continue;
+        }
+        let [table] = &fixture.tree.damaged_tables().unwrap()[..] else { panic!("one table is damaged") };
+        let [lost] = &table.lost[..] else { panic!("one bit costs one range") };
+        fixture.expected.retain(|name, _| !lost.contains(name) || newer.iter().any(|n| key(*n) == *name));
+        assert_eq!(fixture.tree.next_readable_key(&key(51)), Ok(Some(key(51))));
+        fixture.tree.salvage(table).unwrap();
+        fixture.settle(Pace::Calm);
+        assert!(fixture.tree.files.damage().is_none() && !fixture.table_names().contains(&name));
+        fixture.reopen();
+        fixture.check();
+        losses += 1;
+    }
+    assert!(losses > 400, "{losses}");
+}
+
+#[test]
+fn a_replica_that_shares_lost_keys_with_a_repaired_one_stays_unreadable() {
+    use crate::{Applied, Batch, Op, Store, StoreOptions};
+    let disk = MemDisk::new();
+    let open = || {
+        let engine = TableEngine::open_on(disk.clone(), Path::new("engine"), options(), Arc::new(MemKeys::new(1)));
+        Store::open(Arc::new(engine.unwrap()), StoreOptions::default()).unwrap()
+    };
+    let (store, applied) = (open(), Applied { index: 1, ..Applied::default() });
+    store.create_replicas(&[1, 2, 3].map(|id| (stdx::ShardId(id), Applied::default()))).unwrap();
+    let (before, replicas) = (Disk::list(&disk).unwrap(), store.replicas());
+    for replica in &replicas[..2] {
+        replica.apply(&[Batch { ops: vec![Op::Put("key".into(), "old".into())] }], applied.clone()).unwrap();
+    }
+    store.flush().unwrap();
+    let name = Disk::list(&disk).unwrap().into_iter().find(|name| !before.contains(name)).unwrap();
+    disk.rot(&name, 50, 1);
+    assert!(replicas[0].read().get(b"key").is_err());
+
+    let early = replicas[2].begin_install(applied.clone()).unwrap();
+    assert_eq!(store.confine_damage().unwrap().len(), 1);
+    assert!(early.finish().is_err(), "the table may have held a part of it");
+    assert_eq!(Vec::from_iter(replicas.iter().map(|replica| replica.damage().is_some())), [true, true, false]);
+    let repair = || {
+        let mut install = replicas[0].begin_install(applied.clone())?;
+        install.write_chunk(vec![("key".into(), "new".into())])?;
+        install.finish()
+    };
+    replicas[0].quarantine("a test");
+    assert!(repair().is_err(), "the second replica still serves");
+    replicas[1].quarantine("a test");
+    repair().unwrap();
+    drop((replicas, store));
+
+    let values = Vec::from_iter(open().replicas().iter().map(|replica| replica.read().get(b"key").ok()));
+    assert_eq!(values, [Some(Some(Bytes::from("new"))), None, Some(None)]);
+}

@@ -1,0 +1,164 @@
+//! Which requests may use the reserve of a full disk.
+//!
+//! Each kind of request stops at its own watermark, so nothing that can grow takes the space that removals need.
+
+use cluster::{Control, Handoff, Order, RestoreStep, Work};
+use command::{Command, Coordinate, Flag};
+
+/// An entry is on the disk twice for a while: in the log and in a table.
+const COPIES: u64 = 2;
+/// The largest proposal that may use the last part of the reserve.
+const REMOVAL_BYTES_MAX: u64 = 4 << 20;
+
+/// How strong a request's claim to the reserve is.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Claim {
+    /// It adds data, and never uses the reserve.
+    Growth,
+    /// It may add a little: deadlines, renames, audit records and settings.
+    Upkeep,
+    /// It deletes etcd keys, whose history grows until a compaction.
+    History,
+    /// It reads, removes data or access, or adds capacity.
+    Removal,
+}
+
+/// What a node's disk can still take.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Space {
+    /// The bytes above the reserve.
+    pub headroom_bytes: u64,
+    /// The free bytes that a flush would leave, the reserve included; `None` if the log cannot take any entry.
+    pub free_bytes: Option<u64>,
+    /// The size of the reserve.
+    pub reserve_bytes: u64,
+}
+
+impl Space {
+    /// A disk that is far from full.
+    pub const AMPLE: Space = Space { headroom_bytes: u64::MAX, free_bytes: Some(u64::MAX), reserve_bytes: 0 };
+    /// A disk whose reserve is gone.
+    pub const EXHAUSTED: Space = Space { headroom_bytes: 0, free_bytes: None, reserve_bytes: 0 };
+
+    /// What is left after entries of this size.
+    pub(crate) fn after(self, bytes: u64) -> Space {
+        let less = |before: u64| before.saturating_sub(COPIES * bytes);
+        Space { headroom_bytes: less(self.headroom_bytes), free_bytes: self.free_bytes.map(less), ..self }
+    }
+
+    /// The weakest claim that the reserve serves. Flushes need half of it.
+    pub(crate) fn weakest_claim(self) -> Option<Claim> {
+        Some(match self.free_bytes? {
+            free if free >= self.reserve_bytes / 4 * 3 => Claim::Upkeep,
+            free if free >= self.reserve_bytes / 16 * 9 => Claim::History,
+            _ => Claim::Removal,
+        })
+    }
+
+    /// Whether entries of this size leave the watermark of their claim intact.
+    pub(crate) fn admits(self, bytes: u64, claim: Claim) -> bool {
+        let claim = match claim {
+            Claim::Growth => return COPIES * bytes <= self.headroom_bytes,
+            Claim::Removal if bytes > REMOVAL_BYTES_MAX => Claim::History,
+            other => other,
+        };
+        self.after(bytes).weakest_claim().is_some_and(|weakest| claim >= weakest)
+    }
+}
+
+/// The Redis commands that only remove. `ACL SETUSER` carries all revocations.
+#[rustfmt::skip]
+const REMOVALS: &[&str] = &[
+    "del", "delex", "delifeq", "unlink", "getdel", "flushall", "flushdb",
+    "hdel", "hgetdel", "spop", "srem",
+    "lpop", "rpop", "lmpop", "blpop", "brpop", "blmpop", "lrem", "ltrim",
+    "zpopmin", "zpopmax", "zmpop", "bzpopmin", "bzpopmax", "bzmpop",
+    "zrem", "zremrangebylex", "zremrangebyrank", "zremrangebyscore",
+    "xack", "xackdel", "xdel", "xdelex", "xtrim", "xgroup|delconsumer", "xgroup|destroy",
+    "function|delete", "function|flush", "script|flush", "acl|deluser", "acl|setuser",
+];
+
+impl Claim {
+    /// The next stronger claim.
+    pub(crate) fn stronger(self) -> Option<Claim> {
+        [Claim::Upkeep, Claim::History, Claim::Removal].into_iter().find(|other| *other > self)
+    }
+
+    pub(crate) fn of(work: &Work) -> Claim {
+        match work {
+            Work::Single(command) | Work::Everywhere { command, .. } | Work::Blocking { command, .. } => {
+                Claim::of_command(command)
+            }
+            Work::Transaction { commands, .. } => {
+                commands.iter().map(Claim::of_command).min().unwrap_or(Claim::Removal)
+            }
+            Work::Watch { .. } | Work::Unwatch => Claim::Removal,
+            Work::Coordinate(request) if request.is_read() => Claim::Removal,
+            Work::Coordinate(request) if request.adds() => Claim::Growth,
+            Work::Coordinate(request) => match request.asked().1 {
+                Coordinate::DeleteRange(_) | Coordinate::Txn(_) | Coordinate::LeaseRevoke(_) => Claim::History,
+                _ => Claim::Removal,
+            },
+            Work::Control(control) => Claim::of_control(control),
+        }
+    }
+
+    fn of_command(command: &Command) -> Claim {
+        let spec = command.spec;
+        if spec.flags.has(Flag::DenyOom) {
+            Claim::Growth
+        } else if spec.is_readonly() || REMOVALS.contains(&spec.name) || state::serves(command) != Some(true) {
+            Claim::Removal
+        } else {
+            Claim::Upkeep
+        }
+    }
+
+    fn of_control(control: &Control) -> Claim {
+        match control {
+            Control::Admin(order) => Claim::of_order(order),
+            Control::Restore(message) if matches!(message.step, RestoreStep::Load { .. }) => Claim::Growth,
+            Control::Handoff(Handoff::Part { .. }) => Claim::Growth,
+            Control::Restore(_) | Control::Handoff(_) => Claim::Upkeep,
+            Control::Audit(message) => match audit::Message::decode(message.0.clone()) {
+                Ok(audit::Message::Append(_)) => Claim::Upkeep,
+                _ => Claim::Removal,
+            },
+            _ => Claim::Removal,
+        }
+    }
+
+    fn of_order(order: &Order) -> Claim {
+        match order {
+            Order::CreateNamespace { .. } | Order::CreateKeyspace { .. } | Order::Split { .. } => Claim::Growth,
+            Order::Merge { .. } | Order::Alerts { .. } | Order::Quotas { .. } | Order::Privacy { .. } => Claim::Upkeep,
+            _ => Claim::Removal,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_claim_stops_at_its_watermark() {
+        const MIB: u64 = 1 << 20;
+        let largest = |free: u64| {
+            let headroom_bytes = free.saturating_sub(64) * MIB;
+            let space = Space { headroom_bytes, free_bytes: Some(free * MIB), reserve_bytes: 64 * MIB };
+            [Claim::Growth, Claim::Upkeep, Claim::History, Claim::Removal]
+                .map(|claim| (1..100).filter(|mib| space.admits(mib * MIB, claim)).count())
+        };
+        assert_eq!([80, 40, 10].map(largest), [[8, 16, 22, 22], [0, 0, 2, 4], [0, 0, 0, 4]]);
+        assert!(!Space::EXHAUSTED.admits(1, Claim::Removal));
+    }
+
+    #[test]
+    fn every_removal_is_a_command_that_needs_no_space() {
+        for name in REMOVALS {
+            let spec = command::specs().iter().find(|spec| spec.name == *name);
+            assert!(spec.is_some_and(|spec| !spec.flags.has(Flag::DenyOom)), "{name}");
+        }
+    }
+}

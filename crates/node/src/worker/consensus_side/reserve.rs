@@ -1,0 +1,54 @@
+//! Admits proposals by the space on the disk. The first one that does not fit makes its shard's state side ration requests
+//! (`state_side::shard::rationing`), and what it proposes then may use the reserve.
+
+use super::ConsensusSide;
+use crate::io::{ConsensusOutput, StateEvent};
+use crate::space::{Claim, Space};
+use stdx::ShardId;
+use storage::Disk;
+
+/// A leader with space cannot measure the reserves of its full followers. It stops upkeep after proposing this much into them.
+const UNMEASURED_BYTES_MAX: u64 = 8 << 20;
+/// The part (1/n) of the usual log that is kept for lagging followers when the reserve runs low.
+const LOW_RESERVE_LOG_PART: u64 = 16;
+
+impl<D: Disk + Clone> ConsensusSide<D> {
+    pub(super) fn measured(&mut self, space: Space) {
+        let unwritten: u64 = self.slots.values().map(|slot| slot.unwritten).sum();
+        self.space = space.after(unwritten);
+    }
+
+    pub(super) fn log_bytes_kept(&self) -> u64 {
+        let is_low = self.space.weakest_claim() == Some(Claim::Removal);
+        self.config.log_bytes_kept / if is_low { LOW_RESERVE_LOG_PART } else { 1 }
+    }
+
+    pub(super) fn weakest_claim(&self) -> Claim {
+        let own = self.space.weakest_claim().unwrap_or(Claim::Removal);
+        if self.disk_full || self.reserve_used < UNMEASURED_BYTES_MAX { own } else { own.max(Claim::History) }
+    }
+
+    /// After a refusal, the shard tries again with the requests that have a stronger claim, if there is one.
+    pub(super) fn ration(&mut self, shard: ShardId, refused: Claim, out: &mut Vec<ConsensusOutput>) {
+        let least = refused.stronger().map(|claim| claim.max(self.weakest_claim()));
+        self.rationed.remove(&shard);
+        self.rationed.extend(least.map(|least| (shard, least)));
+        out.push(ConsensusOutput::State(StateEvent::Rationed(shard, least)));
+    }
+
+    /// Tells rationed shards what has changed, also those that hibernate.
+    pub(super) fn review_rationing(&mut self, out: &mut Vec<ConsensusOutput>) {
+        if self.full.is_empty() {
+            self.reserve_used = 0;
+        }
+        for (shard, told) in std::mem::take(&mut self.rationed) {
+            let Some(slot) = self.slots.get(&shard) else { continue };
+            let is_full = self.disk_full || !slot.majority_has_room(self.node, false, &self.full);
+            let claim = is_full.then(|| self.weakest_claim());
+            self.rationed.extend(claim.map(|claim| (shard, claim)));
+            if claim != Some(told) {
+                out.push(ConsensusOutput::State(StateEvent::Rationed(shard, claim)));
+            }
+        }
+    }
+}

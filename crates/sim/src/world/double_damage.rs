@@ -1,0 +1,39 @@
+//! Corrupts the applied state of two replicas of a shard at once.
+//!
+//! Healing does not undo it. The cluster settles only if both are repaired, for which three replicas need the vote of a damaged one.
+//! The workloads and the comparison of replicas show that the repair has lost nothing.
+
+use super::World;
+use cluster::Feature;
+use stdx::{NodeId, Rng, ShardId};
+
+impl World {
+    /// Returns whether the atlas has allowed it.
+    pub(super) fn damage_two_replicas(&mut self, rng: &mut Rng) -> bool {
+        let map = self.map();
+        let mut choices = Vec::new();
+        for (id, record) in map.shards.iter().filter(|(_, record)| record.forming.is_none()) {
+            let first = rng.below(record.replicas.len() as u64) as usize;
+            let victims = [first, first + 1].map(|at| NodeId(record.replicas[at % record.replicas.len()]));
+            let keys = victims.map(|node| Some((node, self.nodes.get(&node)?.disks.key_of(ShardId(*id), rng)?)));
+            if let [Some(one), Some(other)] = keys {
+                choices.push((ShardId(*id), [one, other]));
+            }
+        }
+        let Some((shard, victims)) = choices.get(rng.below(choices.len().max(1) as u64) as usize) else { return false };
+        let can_repair = |node: &NodeId| {
+            self.nodes[node]
+                .process
+                .as_ref()
+                .is_some_and(|process| process.table().map.level.allows(Feature::Resilience))
+        };
+        if !victims.iter().all(|(node, _)| can_repair(node) && self.may_destroy(*node, false)) {
+            return false;
+        }
+        for (node, key) in victims {
+            self.nodes[node].disks.engine.corrupt(key);
+            self.note(format!("a key of {shard} is corrupted on {node}"));
+        }
+        true
+    }
+}

@@ -1,0 +1,96 @@
+//! The filler writes until the disks are full, and then has to get writes back by deleting. Healing frees none of that space.
+//!
+//! It checks that growth is refused at some point, that reads and deletions never are, and that writes return.
+
+use super::{Event, World};
+use crate::fault::Kind;
+use crate::node::{BALLAST_KEYS, SimNode, ballast_key};
+use bytes::Bytes;
+use cluster::Work;
+use command::{Command, Fault, Reply};
+use std::fmt;
+use std::time::Duration;
+use stdx::Rng;
+
+/// The pause between an answer and the next request.
+const PAUSE: Duration = Duration::from_millis(40);
+/// A request without an answer for this long has died with its node.
+const PATIENCE: Duration = Duration::from_secs(6);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    Fill,
+    Read,
+    Delete,
+    Write,
+}
+
+/// The filler's state.
+pub struct Filler {
+    rng: Rng,
+    step: Step,
+    /// The number of the latest request.
+    number: u64,
+}
+
+impl fmt::Display for Filler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the disks were not filled and emptied: the filler is at the step {:?}", self.step)
+    }
+}
+
+impl Filler {
+    fn command(&self) -> Command {
+        let line = match self.step {
+            Step::Fill => format!("SET {} value", ballast_key(self.number)),
+            Step::Read => format!("GET {}", ballast_key(0)),
+            Step::Delete => format!("DEL {}", Vec::from_iter((0..BALLAST_KEYS).map(ballast_key)).join(" ")),
+            Step::Write => "SET filler done PX 1".to_owned(),
+        };
+        let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
+        Command::parse(words.collect()).expect("the filler's commands are well-formed")
+    }
+}
+
+impl World {
+    pub(super) fn employ_filler(&mut self, dice: u64) {
+        self.filler = Some(Filler { rng: Rng::new(dice), step: Step::Fill, number: 0 });
+        self.after(PAUSE, Event::Fill(0));
+    }
+
+    /// Sends the request that follows `last`, through any node.
+    pub(super) fn fill(&mut self, last: u64) {
+        let running: Vec<_> = self.living().into_iter().filter(|id| !self.nodes[id].paused).collect();
+        let Some(filler) = self.filler.as_mut().filter(|filler| filler.number == last) else { return };
+        filler.number += 1;
+        let (number, work) = (filler.number, Work::Single(filler.command()));
+        let by = running.get(filler.rng.below(running.len().max(1) as u64) as usize).copied();
+        self.after(PATIENCE, Event::Fill(number));
+        if let Some(by) = by {
+            self.with(by, None, |node, now, _, out| node.ask_as_filler(number, work, now, out));
+        }
+    }
+
+    pub(super) fn fill_answered(&mut self, number: u64, answer: &Result<Reply, Fault>) {
+        // That fault takes the reserve too.
+        let has_reserve = self.plan.faults.iter().all(|fault| fault.kind != Kind::FullDisk);
+        let is_any_full = self.nodes.values().flat_map(|slot| &slot.process).any(SimNode::is_at_reserve);
+        let Some(filler) = self.filler.as_mut().filter(|filler| filler.number == number) else { return };
+        match (filler.step, answer) {
+            (Step::Fill, Err(Fault::DiskFull)) if is_any_full => filler.step = Step::Read,
+            // A storage quota keeps the disks from filling.
+            (Step::Fill, Ok(Reply::Error(_))) if self.healed => filler.step = Step::Read,
+            (step @ (Step::Read | Step::Delete), Err(Fault::DiskFull)) if has_reserve => {
+                self.break_rule(format!("a full cluster has refused the filler's step {step:?}"));
+            }
+            (Step::Read, Ok(_)) => filler.step = Step::Delete,
+            (Step::Delete, Ok(Reply::Integer(_))) => filler.step = Step::Write,
+            (Step::Write, Ok(reply)) if !is_any_full => {
+                self.counts.add(Kind::FullCluster, u64::from(!reply.is_error()));
+                self.filler = None;
+            }
+            _ => {}
+        }
+        self.after(PAUSE, Event::Fill(number));
+    }
+}

@@ -1,0 +1,186 @@
+"""Three full disks with the default limits, and the runbook `disk-filling`. Mounting them needs root."""
+
+import base64
+import itertools
+import json
+import os
+import subprocess
+import time
+import urllib.error
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from .harness import proc
+from .harness.nodes import Nodes
+from .harness.resp import Connection, ReplyError, ask
+from .harness.small_disks import DISK_BYTES, SmallDisks, free_bytes, occupy
+from .harness.versions import Model
+
+MIB = 1 << 20
+USABLE_BYTES = 400 * MIB
+VALUE_BYTES = 100_000
+# Flushes and freed segments make space a few times. After this long without a write, the disks are full for good.
+STEADY_SECONDS = 4
+FULL = "OOM the disk of a majority of replicas is full"
+
+
+@pytest.fixture
+def system():
+    with SmallDisks(4) as mounts:
+        for mount in mounts[:3]:
+            occupy(mount / "other", DISK_BYTES - USABLE_BYTES)
+        with Nodes({"alerts.interval": "500ms"}, disks=mounts, later=1).start() as nodes:
+            yield nodes
+            assert nodes.dead() == {}
+
+
+def run(system, *words):
+    code, said = system.admin(0, *words)
+    assert code == 0, said
+    return said
+
+
+def etcdctl(system, *words):
+    command = ["etcdctl", f"--endpoints=127.0.0.1:{system.nodes[0].etcd}", *words]
+    return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+
+def fill(write):
+    """Calls `write` with rising numbers until it keeps failing. Returns how many calls succeeded."""
+    count, written_at = 0, time.monotonic()
+    while time.monotonic() - written_at < STEADY_SECONDS:
+        if write(count):
+            count, written_at = count + 1, time.monotonic()
+        else:
+            time.sleep(0.05)
+    return count
+
+
+def filled(system):
+    model = Model(system, False, VALUE_BYTES, "full")
+    count = fill(lambda number: model.write(number) is None)
+    assert count * VALUE_BYTES > USABLE_BYTES / 2
+    assert FULL in str(model.write(count))
+    return model, count
+
+
+def assert_space_returns(system):
+    def has_space():
+        return all(free_bytes(mount) > USABLE_BYTES / 2 for mount in system.disks)
+
+    proc.wait_for("free space", has_space)
+    Model(system, False, VALUE_BYTES, "again").write_patiently(0)
+
+
+def test_reads_and_removals_work_and_writes_return(system):
+    run(system, "namespace", "create", "old", "--layout", "single")
+    run(system, "user", "create", "ann", "--no-password")
+    run(system, "session", "create", "ann")
+    run(system, "alerts", "set", "disk-filling", "--for", "1s")
+    etcdctl(system, "put", "key", "value")
+    model, count = filled(system)
+    proc.wait_for("the alert", lambda: "disk-filling" in system.admin(0, "alerts")[1], every=0.5)
+
+    for index in range(3):
+        with Connection(system.nodes[index].redis) as connection:
+            expired, kept = model.key(index), model.key(count - 1)
+            assert connection.call("PEXPIRE", expired, 1) == 1
+            proc.wait_for("expiry", lambda key=expired: connection.call("GET", key) is None)
+            assert len(connection.call("SCAN", 0, "COUNT", 10)[1]) > 0
+            assert connection.call("EVAL", "return redis.call('DEL', KEYS[1])", 1, model.key(3 + index)) == 1
+            with pytest.raises(ReplyError, match=FULL):
+                connection.call("EVAL", "redis.call('DEL', KEYS[1]) redis.pcall('SET', 'new', 1)", 1, kept)
+            refused, *rest = connection.pipeline([("SET", "new", 1), ("DEL", model.key(6 + index)), ("GET", "new")])
+            assert FULL in str(refused)
+            assert rest == [1, None]
+    assert etcdctl(system, "del", "key") == "1\n"
+    run(system, "session", "revoke", "--all", "ann")
+    run(system, "user", "delete", "ann")
+    run(system, "namespace", "delete", "old", "--accept-data-loss")
+    run(system, "cluster", "token")
+    assert FULL in str(model.write(count))
+
+    system.kill_everything()
+    system.start()
+    deleted = [model.key(number) for number in range(count // 3)]
+    assert ask(system.nodes[1].redis, "DEL", *deleted) == len(deleted) - 9
+    model.allowed.update({key: {0} for key in deleted})
+    model.write_patiently(count)
+    assert model.wrong() == []
+    proc.wait_for("the alert to end", lambda: "disk-filling" not in system.admin(0, "alerts")[1], every=0.5)
+
+
+def test_a_flood_does_not_take_the_reserve(system):
+    numbers, value = itertools.count(), os.urandom(MIB)
+
+    def flood(index):
+        with Connection(system.nodes[index % 3].redis) as connection:
+
+            def write(_):
+                replies = connection.pipeline([("SET", next(numbers), value) for _ in range(8)])
+                return not all(isinstance(reply, ReplyError) for reply in replies)
+
+            return fill(write)
+
+    with ThreadPoolExecutor(8) as pool:
+        assert sum(pool.map(flood, range(8))) > 0
+    with Connection(system.nodes[0].redis) as connection:
+        with pytest.raises(ReplyError, match=FULL):
+            connection.call("SET", "huge", value * 60)
+        connection.call("FLUSHALL")
+    assert_space_returns(system)
+
+
+def test_expiry_frees_space(system):
+    with Connection(system.nodes[0].redis) as connection:
+        value = os.urandom(MIB)
+        fill(lambda number: not isinstance(connection.pipeline([("SET", number, value, "EX", 45)])[0], ReplyError))
+    assert free_bytes(system.disks[0]) < USABLE_BYTES / 2
+    assert_space_returns(system)
+
+
+def test_a_burst_of_rewrites_leaves_space_for_deletions(system):
+    """EXPIRE is allowed on a full disk, but it writes the value again."""
+    model, _ = filled(system)
+    with Connection(system.nodes[0].redis) as connection:
+        replies = connection.pipeline([("EXPIRE", model.key(number), 9999) for number in range(450)])
+        assert {str(reply)[: len(FULL)] for reply in replies} == {"1", FULL}
+        connection.call("FLUSHALL")
+    assert_space_returns(system)
+
+
+def test_deletion_works_when_other_files_take_most_of_the_reserve(system):
+    filled(system)
+    for mount in system.disks[:3]:
+        occupy(mount / "more", free_bytes(mount) - 20 * MIB)
+    ask(system.nodes[0].redis, "FLUSHALL")
+    assert_space_returns(system)
+
+
+def test_an_etcd_namespace_is_emptied_and_compacted(system):
+    def put(number):
+        fields = {"key": f"big/{number}".encode(), "value": os.urandom(10 * VALUE_BYTES)}
+        body = json.dumps({name: base64.b64encode(data).decode() for name, data in fields.items()})
+        try:
+            urllib.request.urlopen(f"http://127.0.0.1:{system.nodes[0].etcd}/v3/kv/put", body.encode()).close()
+        except urllib.error.HTTPError:
+            return False
+        return True
+
+    count = fill(put)
+    answer = json.loads(etcdctl(system, "del", "--prefix", "big/", "-w", "json"))
+    assert answer["deleted"] == count
+    etcdctl(system, "compact", str(answer["header"]["revision"]))
+    assert_space_returns(system)
+
+
+def test_a_node_joins_and_another_is_drained(system):
+    model, _ = filled(system)
+    system.join_node()
+    proc.wait_for("the new node", lambda: system.ready(3))
+    run(system, "cluster", "drain", "1")
+    proc.wait_for("the drain", lambda: "n1 is drained" in run(system, "cluster", "plan"), every=1)
+    proc.wait_for("its space", lambda: free_bytes(system.disks[0]) > USABLE_BYTES / 2)
+    assert model.wrong() == []
