@@ -144,8 +144,8 @@ fn shell_command(text: &str) -> Result<String, &'static str> {
 
 #[derive(Args, Debug)]
 pub struct RecoverArgs {
-    /// All nodes that are permanently lost, such as n2 n3
-    #[arg(value_name = "NODE", required = true, value_delimiter = ',', value_parser = node_id)]
+    /// All nodes that are permanently lost, such as n2 n3; without any, only shards with no intact replica are emptied
+    #[arg(value_name = "NODE", value_delimiter = ',', value_parser = node_id)]
     pub nodes: Vec<u64>,
     /// Recover, although acknowledged writes may be lost; without this flag, only the plan is shown
     #[arg(long)]

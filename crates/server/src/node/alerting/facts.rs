@@ -59,11 +59,8 @@ impl Node {
         let syncs = self.workers.iter().map(|worker| worker.syncs.load(Relaxed)).sum();
         let syncs_us = self.workers.iter().map(|worker| worker.syncs_us.load(Relaxed)).sum();
         self.alerting.measurements.lock().counters.record(clock::now(), [requests, errors, syncs, syncs_us]);
-        // Earlier releases cannot read a ledger that has these alerts.
-        if self.shared.table().map.level.allows(Feature::Resilience) {
-            let counts = [&self.memory.backlogs.evictions, &self.meters.refused_connections].map(|n| n.load(Relaxed));
-            self.alerting.measurements.lock().connections.record(clock::now(), counts);
-        }
+        let counts = [&self.memory.backlogs.evictions, &self.meters.refused_connections].map(|n| n.load(Relaxed));
+        self.alerting.measurements.lock().connections.record(clock::now(), counts);
     }
 
     pub(super) fn alert_facts(&self) -> Facts {
@@ -72,7 +69,6 @@ impl Node {
             let measurements = self.alerting.measurements.lock();
             (measurements.counters.growth(), measurements.space)
         };
-        let [slow_clients, refused_connections] = self.alerting.measurements.lock().connections.growth();
         let is_full = self.workers.iter().any(|worker| worker.full.load(Relaxed));
         let writing = self.workers.iter().map(|worker| worker.writing_since.load(Relaxed)).filter(|since| *since != 0);
         let mean_sync = Duration::from_micros(syncs_us.checked_div(syncs).unwrap_or(0));
@@ -87,13 +83,18 @@ impl Node {
             backup_lag_seconds: self.backup_lag(&table.map, wall),
             budget_shares: self.alerting.budget_shares.lock().clone(),
             certificate: self.first_expiring_certificate(wall),
-            clock_skew_seconds: self.clock().skew_seconds(),
             requests,
             errors,
-            slow_clients,
-            refused_connections,
             quotas: self.fullest_quotas(),
+            // Earlier releases cannot read a ledger that has the alerts on these.
+            ..if table.map.level.allows(Feature::Resilience) { self.accident_facts() } else { Facts::default() }
         }
+    }
+
+    fn accident_facts(&self) -> Facts {
+        let [slow_clients, refused_connections] = self.alerting.measurements.lock().connections.growth();
+        let (has_damage, clock_skew_seconds) = (self.has_recent_damage(), self.clock().skew_seconds());
+        Facts { has_damage, clock_skew_seconds, slow_clients, refused_connections, ..Facts::default() }
     }
 
     fn fullest_quotas(&self) -> Vec<QuotaUse> {
