@@ -178,9 +178,11 @@ def test_an_etcd_namespace_is_emptied_and_compacted(system):
 
 def test_a_node_joins_and_another_is_drained(system):
     model, _ = filled(system)
+    run(system, "cluster", "pause")
     system.join_node()
     proc.wait_for("the new node", lambda: system.ready(3))
     run(system, "cluster", "drain", "1")
+    run(system, "cluster", "resume")
     proc.wait_for("the drain", lambda: "n1 is drained" in run(system, "cluster", "plan"), every=1)
     proc.wait_for("its space", lambda: free_bytes(system.disks[0]) > USABLE_BYTES / 2)
     assert model.wrong() == []

@@ -77,14 +77,14 @@ fn assess(map: &ClusterMap, shard: u32, reports: &BTreeMap<NodeId, Report>) -> O
             "start its other nodes; if they run and this lasts, follow the runbook of the alert data-damaged",
         )
     } else if shard == ShardId::SYSTEM.0 {
-        ("has no intact replica", "put the damaged files back, or run `polder restore` into a new cluster")
+        ("has no intact replica", "put the damaged files back, or run `polder backup restore` into a new cluster")
     } else if incomplete == members {
         (
             "has no intact replica",
-            "put the damaged files back, or empty it with `polder cluster recover` and run `polder restore`",
+            "put the damaged files back, or empty it with `polder cluster recover` and run `polder backup restore`",
         )
     } else {
-        ("has no intact replica", "put the damaged files back, or run `polder restore --replace`")
+        ("has no intact replica", "put the damaged files back, or run `polder backup restore --replace`")
     };
     let namespace = &map.namespaces.get(&record.namespace)?.name;
     let nodes = Vec::from_iter(damaged.iter().map(NodeId::to_string)).join(" ");

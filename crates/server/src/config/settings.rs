@@ -233,7 +233,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     row("limits.log.max", size(8 * MIB, 1024 * GIB), "512MiB",
         "Size of one worker's log at which replicas that are behind get a snapshot instead of holding the log back. At least four segments."),
     row("limits.log.reserve", size(0, 1024 * GIB), "64MiB",
-        "Free disk space kept back. Below it writes are refused with an error, and reads go on, until there is space again. At least two segments."),
+        "Free disk space that is kept for deletions, revocations and compaction. Below it, writes that add data are refused, and reads go on. At least two segments."),
     row("storage.compression", Kind::Bool, "true",
         "Compress the engine's tables with LZ4. A change applies to the tables that are written afterwards."),
     row("timeouts.request", duration(ms(10), ms(600_000)), "5s",
