@@ -340,7 +340,7 @@ def _shown_alone(report, system, victim):
         process.send_signal(signal.SIGSTOP)
     try:
         system.start_node(victim)
-        report.becomes("damaged log: `polder status` says so", lambda: "is fenced: damaged" in system.admin(victim, "status")[1], True)
+        report.becomes("damaged log: `polder status` says so", lambda: "is quarantined: damaged" in system.admin(victim, "status")[1], True)
     finally:
         for process in others:
             process.send_signal(signal.SIGCONT)
@@ -367,8 +367,8 @@ def _rebuilt(report, system, victim, since, name):
     reasons = "" if ready or system.dead() else system.get(victim, "/readyz")[1].decode()
     report.check(f"{name}: the node is ready", ready, reasons or system.dead())
     report.within(f"{name}: the node is rebuilt", took, QUIET_SECONDS)
-    report.check(f"{name}: the node says that it rebuilds", "replica fenced" in said, said[-300:])
-    report.note(f"{name}: {said.count('replica fenced')} replicas fenced, ready {took:.1f} s after its start")
+    report.check(f"{name}: the node says that it rebuilds", "replica quarantined" in said, said[-300:])
+    report.note(f"{name}: {said.count('replica quarantined')} replicas fenced, ready {took:.1f} s after its start")
 
 
 def _wait_for_leaders(system, victim):

@@ -96,8 +96,9 @@ pub async fn serve_waiting(reason: WaitReason, guard: Guard, auth_required: bool
 /// Why this node cannot serve; empty when it can.
 fn reasons(node: &Node) -> Vec<String> {
     let mut reasons = readiness::of_process(node);
-    reasons
-        .extend(node.quarantined().into_iter().map(|(shard, why)| format!("the replica of {shard} is fenced: {why}")));
+    reasons.extend(
+        node.quarantined().into_iter().map(|(shard, why)| format!("the replica of {shard} is quarantined: {why}")),
+    );
     reasons.extend(node.engine_damage().map(|why| format!("the engine is damaged and to be rebuilt: {why}")));
     let table = node.shared.table();
     let leaderless =

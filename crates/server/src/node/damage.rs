@@ -35,7 +35,7 @@ impl Node {
 
     /// Records that a local replica is quarantined.
     pub fn quarantine(&self, shard: ShardId, why: String) {
-        tracing::error!(event = "replica-quarantined", %shard, why, "replica fenced: it is rebuilt from its peers");
+        tracing::error!(event = "replica-quarantined", %shard, why, "replica quarantined: it is rebuilt from its peers");
         self.quarantined.lock().insert(shard, why);
         *self.damaged_at.lock() = Some(clock::now());
     }
