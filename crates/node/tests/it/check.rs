@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
-use crate::support::{BEGIN, SHARD, WALL, founded_as};
+use crate::support::{BEGIN, SHARD, founded_as, wall_at};
 use bytes::Bytes;
 use cluster::Work;
 use cluster::{Level, Request};
@@ -83,8 +83,8 @@ impl Bench {
         while let Some((at, input)) = queue.pop_front() {
             let mut out = Vec::new();
             let side = &mut self.replicas[at].0;
-            side.handle(input, self.now, WALL, &mut out);
-            side.advance(self.now, WALL, &mut out);
+            side.handle(input, self.now, wall_at(self.now), &mut out);
+            side.advance(self.now, wall_at(self.now), &mut out);
             for output in out {
                 match output {
                     StateOutput::Consensus(ConsensusInput::Propose { shard, sequence, entries, .. }) => {

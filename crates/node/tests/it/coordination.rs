@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
-use crate::support::{BEGIN, COORDINATION, WALL, founded_with};
+use crate::support::{BEGIN, COORDINATION, founded_with, wall_at};
 use bytes::Bytes;
 use cluster::Request;
 use cluster::Work;
@@ -98,8 +98,8 @@ impl Bench {
     /// One input; what is proposed is committed at once, unless the log stands still.
     fn tell(&mut self, input: StateInput<&'static str>) {
         let mut out = Vec::new();
-        self.side.handle(input, self.now, WALL, &mut out);
-        self.side.advance(self.now, WALL, &mut out);
+        self.side.handle(input, self.now, wall_at(self.now), &mut out);
+        self.side.advance(self.now, wall_at(self.now), &mut out);
         for output in out {
             match output {
                 StateOutput::Reply(to, outcome) => match outcome.unwrap() {
@@ -178,7 +178,7 @@ impl Bench {
         let began = self.now;
         self.pass(ms);
         let mut times = std::iter::once(began);
-        let returned = loan.run(|| (times.next().unwrap_or(self.now), WALL));
+        let returned = loan.run(|| (times.next().unwrap_or(self.now), wall_at(self.now)));
         self.tell(StateInput::Returned(returned));
         true
     }
@@ -342,7 +342,8 @@ fn a_linearizable_read_includes_commits_that_the_leader_has_not_applied() {
     let reads_directly = |bench: &Bench| {
         let work = Work::Coordinate(Coordinate::Status);
         let request = Request::new(COORDINATION, SessionId::default(), cluster::Principal::Client, work, 60_000);
-        let read = node::read(&bench.handle, &request, &node::MemoryBudget::new(1 << 20), bench.now, WALL);
+        let read =
+            node::read(&bench.handle, &request, &node::MemoryBudget::new(1 << 20), bench.now, wall_at(bench.now));
         matches!(read, node::Read::Done(..))
     };
     let revision = |bench: &mut Bench| Some(bench.answer::<StatusResponse>("status")?.header?.revision);

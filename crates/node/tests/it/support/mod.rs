@@ -138,3 +138,8 @@ pub fn read_locally(handle: &ShardHandle, line: &str, now: Mono) -> Option<comma
         node::Read::Long(_) | node::Read::Pass => None,
     }
 }
+
+/// A wall clock that keeps pace with the monotonic one. One that stands still would have its shards rewound.
+pub fn wall_at(now: Mono) -> WallMs {
+    WallMs(WALL.0 + now.since(BEGIN).as_millis() as u64)
+}
