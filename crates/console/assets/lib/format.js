@@ -80,16 +80,33 @@ export function duration(seconds) {
   return parts.join(" ").trim() || "0s";
 }
 
+/** @type {[RegExp, number][]} */
+const UNIT_NAMES = [
+  [/^(s|secs?|seconds?)?$/, 1],
+  [/^(m|mins?|minutes?)$/, 60],
+  [/^(h|hours?)$/, 3600],
+  [/^(d|days?)$/, 86_400],
+  [/^(w|weeks?)$/, 7 * 86_400],
+  [/^(mo|months?)$/, 30 * 86_400],
+  [/^(y|years?)$/, 365 * 86_400],
+];
+
 /**
- * The seconds in a text such as `90`, `15m` or `1d 12h`.
+ * The seconds in a text such as `90`, `15m`, `1d 12h` or `6 months`.
  * @param {string} text
  */
 export function parseDuration(text) {
-  const compacted = text.replace(/\s/g, "").toLowerCase();
-  if (!/^(\d+|(\d+[dhms])+)$/.test(compacted))
-    throw new Error(`"${text}" is not a duration such as 90s, 15m, 12h or 7d`);
-  const parts = [...compacted.matchAll(/(\d+)([dhms]?)/g)];
-  return parts.reduce((sum, [, number, unit]) => sum + Number(number) * UNIT_SECONDS[unit || "s"], 0);
+  const compacted = text.replace(/\s/g, "");
+  const malformed = new Error(`"${text}" is not a duration such as 90s, 15m, 12h, 7d or 6 months`);
+  if (!/^(\d+|(\d+[a-z]+)+)$/i.test(compacted)) throw malformed;
+  let seconds = 0;
+  for (const [, number, unit] of compacted.matchAll(/(\d+)([a-z]*)/gi)) {
+    if (unit === "M") throw new Error(`"${text}" is ambiguous: write ${number} minutes or ${number} months`);
+    const found = UNIT_NAMES.find(([names]) => names.test(unit.toLowerCase()));
+    if (!found) throw malformed;
+    seconds += Number(number) * found[1];
+  }
+  return seconds;
 }
 
 /** @param {number} ms */

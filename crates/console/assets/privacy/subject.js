@@ -19,9 +19,9 @@ const LISTED_MAX = 10_000;
 /** An export is assembled in the browser's memory. */
 const EXPORT_CHARS_MAX = 256 << 20;
 
-/** Subjects are compared byte by byte, so blanks are kept. */
+/** Subjects are compared byte by byte, so a pasted blank would name another one. */
 export const subjectField = () =>
-  field("Subject", { required: true, placeholder: "As in your keys, such as 1042" }, (text) => text);
+  field("Subject", { required: true, placeholder: "As in your keys, such as 1042" }, (text) => text.trim());
 
 /** @param {() => unknown} refresh Runs after an erasure has begun. */
 export function subjectSearch(refresh) {
