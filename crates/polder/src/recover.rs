@@ -51,7 +51,9 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
     inherit(client, &map, &recovery)?;
     admin::submit(client, &command)?;
     if lost.is_empty() {
-        return Ok(output("Done. `polder backup restore` brings their data back from a backup.\n"));
+        return Ok(output(
+            "Done. Run `polder backup restore --replace --at TIME`, with a time before this recovery.\n",
+        ));
     }
     Ok(output("Done. Add nodes now: `polder cluster plan` says what is missing.\n"))
 }

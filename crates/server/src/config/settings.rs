@@ -207,7 +207,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     row("placement.check_every", duration(ms(0), ms(365 * 24 * 3_600_000)), "1d",
         "How often the replicas of each shard are compared in the background. A damaged one is rebuilt from the majority. 0: only on `polder cluster check`."),
     row("limits.max_clients", Kind::Count { min: 1, max: 1_000_000 }, "10000",
-        "Maximum connections on both Redis ports together; further ones get an error and are closed. The etcd port accepts the same number, the Consul port five times as many, and the HTTP port up to 4096; further ones wait. A low open-file limit reduces all of these."),
+        "Maximum connections on both Redis ports together; further ones get an error and are closed. The etcd port accepts the same number, the Consul port five times as many, and the HTTP port up to 4096. A low open-file limit reduces all of these."),
     row("limits.client_output_buffer", size(MIB, 16 * GIB), "128MiB",
         "Maximum size of a client's unread replies; beyond it the client is disconnected. Allow twice the largest value."),
     row("limits.connection_queue", Kind::Count { min: 1, max: 1_000_000 }, "1024",
