@@ -258,7 +258,7 @@ def probes(report: Report, node: Container) -> None:
             "a node that hangs is not alive",
             node.cli("health", "--live", "--timeout", "200ms"),
             FAILED,
-            "in time",
+            "timed out",
         )
     says(
         report,
