@@ -1,8 +1,9 @@
 //! Applying: the only way a replica's state changes, apart from installing a snapshot.
 
 use super::keys::Applied;
-use super::merge::{Direction, Span, scan_merged};
+use super::merge::{Direction, Span};
 use super::prefetch::PREFETCH_KEYS;
+use super::scan::scan_merged;
 use super::table::{Incoming, Probe, Table};
 use super::{Replica, State};
 use crate::{Batch, EngineError, Op};

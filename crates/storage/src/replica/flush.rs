@@ -2,7 +2,7 @@
 
 use super::cache::{Cache, Owner};
 use super::keys::{Applied, Prefix, encode_record, record_key};
-use super::merge::{Direction, Layers, Span};
+use super::merge::{Layers, Span};
 use super::prefetch::{Group, PREFETCH_KEYS, load};
 use super::ranges::Ranges;
 use super::{Frozen, Replica, Store};
@@ -107,7 +107,7 @@ impl Portion {
     }
 
     fn layers(&self, span: Span<'_>) -> Layers<'_> {
-        Layers::new(self.tables.iter().rev().map(|frozen| &frozen.table), span, Direction::Ascending)
+        Layers::new(self.tables.iter().rev().map(|frozen| &frozen.table), span)
     }
 
     /// The replica's record and its data, in the order of the engine.

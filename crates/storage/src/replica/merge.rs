@@ -1,12 +1,16 @@
-//! One ordered walk over the layers of a replica: tables in memory, newest first, and the engine below them.
+//! Spans and directions of walks, and the merge of memtables into one ordered run.
 
 use super::keys::{PREFIX_BYTES, Prefix, join, prefix_end};
 use super::table::{Slot, Table};
 use crate::{EngineError, View};
 use bytes::Bytes;
+use smallvec::SmallVec;
 use std::cmp::Ordering;
 use std::iter::Peekable;
 use std::ops::ControlFlow;
+
+/// An owned bound of a span.
+pub(super) type Key = SmallVec<[u8; 64]>;
 
 /// Which way a walk goes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -16,12 +20,44 @@ pub(crate) enum Direction {
 }
 
 impl Direction {
-    fn order(self, ordering: Ordering) -> Ordering {
+    pub(super) fn order(self, ordering: Ordering) -> Ordering {
         match self {
             Direction::Ascending => ordering,
             Direction::Descending => ordering.reverse(),
         }
     }
+
+    /// Turns the low and the high bound into the near and the far one, and back.
+    pub(super) fn orient<T>(self, first: T, second: T) -> (T, T) {
+        if self == Direction::Ascending { (first, second) } else { (second, first) }
+    }
+
+    /// The bound between a key and those that a walk meets before it.
+    pub(super) fn before(self, key: &[u8]) -> Key {
+        if self == Direction::Ascending { Key::from_slice(key) } else { after(key) }
+    }
+
+    /// The bound between a key and those that a walk meets after it.
+    pub(super) fn behind(self, key: &[u8]) -> Key {
+        if self == Direction::Ascending { after(key) } else { Key::from_slice(key) }
+    }
+
+    /// Walks ascending entries in this direction.
+    pub(super) fn walk<'a>(
+        self,
+        entries: impl DoubleEndedIterator<Item = (&'a [u8], Slot<'a>)> + 'a,
+    ) -> Peekable<Walk<'a>> {
+        let walk: Walk<'a> = if self == Direction::Ascending { Box::new(entries) } else { Box::new(entries.rev()) };
+        walk.peekable()
+    }
+}
+
+/// The smallest key that is greater than `key`.
+fn after(key: &[u8]) -> Key {
+    let mut next = Key::with_capacity(key.len() + 1);
+    next.extend_from_slice(key);
+    next.push(0);
+    next
 }
 
 /// What a walk covers: from `start` to before `end`, or to the last key when there is no end.
@@ -44,7 +80,7 @@ impl Span<'_> {
 pub(crate) type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
 /// Entries of a table in one direction.
-type Walk<'a> = Box<dyn Iterator<Item = (&'a [u8], Slot<'a>)> + 'a>;
+pub(super) type Walk<'a> = Box<dyn Iterator<Item = (&'a [u8], Slot<'a>)> + 'a>;
 
 /// What lies below the tables of a replica: its part of the engine.
 pub(crate) trait Below {
@@ -74,26 +110,20 @@ impl Below for Part<'_> {
     }
 }
 
-/// The entries of several tables as one ordered run: of entries with equal keys only that of the newest table appears.
+/// The entries of several tables as one ascending run: of entries with equal keys only that of the newest table appears.
 pub(crate) struct Layers<'a> {
     // Newest first.
     walks: Vec<Peekable<Walk<'a>>>,
-    direction: Direction,
 }
 
 impl<'a> Layers<'a> {
     /// The part of `tables`, which come newest first, that lies in `span`.
-    pub(crate) fn new(tables: impl Iterator<Item = &'a Table>, span: Span<'_>, direction: Direction) -> Layers<'a> {
-        let walk = |table: &'a Table| -> Walk<'a> {
-            let range = table.range(span);
-            match direction {
-                Direction::Ascending => Box::new(range),
-                Direction::Descending => Box::new(range.rev()),
-            }
-        };
-        // Most walks meet tables that have nothing to say.
-        let walks = tables.filter(|t| t.may_hold(span)).map(|t| walk(t).peekable()).collect();
-        Layers { walks, direction }
+    pub(crate) fn new(tables: impl Iterator<Item = &'a Table>, span: Span<'_>) -> Layers<'a> {
+        let up = Direction::Ascending;
+        let both = |table: &'a Table| [up.walk(table.values(span)), up.walk(table.tombstones(span))];
+        let mut walks = Vec::from_iter(tables.filter(|table| table.may_hold(span)).flat_map(both));
+        walks.retain_mut(|walk| walk.peek().is_some());
+        Layers { walks }
     }
 }
 
@@ -107,7 +137,7 @@ impl<'a> Iterator for Layers<'a> {
         let mut first: Option<(usize, &'a [u8])> = None;
         for (i, walk) in self.walks.iter_mut().enumerate() {
             if let Some((key, _)) = walk.peek()
-                && first.is_none_or(|(_, best)| self.direction.order((*key).cmp(best)) == Ordering::Less)
+                && first.is_none_or(|(_, best)| *key < best)
             {
                 first = Some((i, key));
             }
@@ -119,62 +149,4 @@ impl<'a> Iterator for Layers<'a> {
         }
         self.walks[newest].next()
     }
-}
-
-/// Visits what is visible of `span` through tables (newest first) and what lies below.
-pub(crate) fn scan_merged<'a>(
-    tables: impl Iterator<Item = &'a Table>,
-    below: &impl Below,
-    span: Span<'_>,
-    direction: Direction,
-    visit: Visit<'_>,
-) -> Result<(), EngineError> {
-    if span.is_empty() {
-        return Ok(());
-    }
-    let mut layers = Layers::new(tables, span, direction).peekable();
-    if layers.peek().is_none() {
-        return below.walk(span, direction, visit);
-    }
-    let mut stopped = false;
-    below.walk(span, direction, &mut |key, value| {
-        let flow = merge_step(&mut layers, key, value, direction, visit);
-        stopped = flow.is_break();
-        flow
-    })?;
-    if stopped {
-        return Ok(());
-    }
-    for (key, slot) in layers {
-        if let Some(value) = slot.to_bytes()
-            && visit(key, &value).is_break()
-        {
-            break;
-        }
-    }
-    Ok(())
-}
-
-/// Visits entries of the tables up to a key of the engine, and then that key unless a table says otherwise of it.
-fn merge_step(
-    layers: &mut Peekable<Layers<'_>>,
-    key: &[u8],
-    value: &Bytes,
-    direction: Direction,
-    visit: Visit<'_>,
-) -> ControlFlow<()> {
-    while let Some((above, slot)) = layers.peek() {
-        let order = direction.order((*above).cmp(key));
-        if order == Ordering::Greater {
-            break;
-        }
-        if let Some(value) = slot.to_bytes() {
-            visit(above, &value)?;
-        }
-        layers.next();
-        if order == Ordering::Equal {
-            return ControlFlow::Continue(());
-        }
-    }
-    visit(key, value)
 }

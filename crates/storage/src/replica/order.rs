@@ -5,8 +5,8 @@
 //!   leaves    a c d  │ f g k l n  │ p s t
 //! ```
 //!
-//! A `BTreeMap` cannot look its keys up elsewhere, and with a copy of each it takes more memory than the table itself. Nothing is ever removed,
-//! so leaves only split.
+//! A `BTreeMap` cannot look its keys up elsewhere, and with a copy of each it takes more memory than the table itself. Leaves split when
+//! they are full, and are dropped when they are empty.
 
 use super::merge::Span;
 use std::cmp::Ordering;
@@ -55,16 +55,16 @@ impl Mark {
 /// See the module.
 #[derive(Clone, Debug)]
 pub(super) struct Order {
-    /// At least one.
+    /// At least one. Only the first may be empty.
     leaves: Vec<Vec<Mark>>,
     /// The first mark of each leaf but the first.
     fences: Vec<Mark>,
 }
 
 impl Order {
-    /// The order of the first `count` keys.
-    pub(super) fn new(keys: &impl Keys, count: u32) -> Order {
-        let mut marks: Vec<Mark> = (0..count).map(|place| Mark::new(keys, place)).collect();
+    /// The order of the keys at these places.
+    pub(super) fn new(keys: &impl Keys, places: impl Iterator<Item = u32>) -> Order {
+        let mut marks: Vec<Mark> = places.map(|place| Mark::new(keys, place)).collect();
         marks.sort_unstable_by(|a, b| a.compare(keys, b.head, || keys.key(b.place)));
         let mut leaves: Vec<Vec<Mark>> = marks.chunks(LEAF_MARKS).map(<[Mark]>::to_vec).collect();
         if leaves.is_empty() {
@@ -88,6 +88,26 @@ impl Order {
             }
         }
         self.leaves[leaf].insert(at, Mark::new(keys, place));
+    }
+
+    /// Removes the key at a place.
+    pub(super) fn remove(&mut self, keys: &impl Keys, place: u32) {
+        let (leaf, at) = self.seek(keys, keys.key(place));
+        let (leaf, at) = if at == self.leaves[leaf].len() { (leaf + 1, 0) } else { (leaf, at) };
+        let marks = &mut self.leaves[leaf];
+        let removed = marks.remove(at);
+        assert_eq!(removed.place, place, "the key is in the order");
+        if marks.capacity() > 4 * (marks.len() + 1) {
+            marks.shrink_to(2 * marks.len());
+        }
+        match (leaf.checked_sub(1), marks.first()) {
+            (None, _) => {}
+            (Some(fence), Some(first)) => self.fences[fence] = *first,
+            (Some(fence), None) => {
+                self.fences.remove(fence);
+                self.leaves.remove(leaf);
+            }
+        }
     }
 
     /// The places of the keys in `span`, ascending; it must not be inverted.
@@ -134,15 +154,17 @@ mod tests {
         fn ranges_are_in_byte_order_whenever_their_keys_came(
             keys in prop::collection::btree_set(key(), 0..60).prop_map(Vec::from_iter).prop_shuffle(),
             early in 0u32..30,
+            removed in 0u32..40,
             start in key(),
             end in prop::option::of(key()),
         ) {
             let count = keys.len() as u32;
-            let mut order = Order::new(&keys, early.min(count));
+            let mut order = Order::new(&keys, 0..early.min(count));
             (early..count).for_each(|place| order.insert(&keys, place));
+            (0..removed.min(count)).for_each(|place| order.remove(&keys, place));
             let span = Span { start: &start, end: end.as_deref().map(|end| end.max(&start)) };
             let is_inside = |key: &[u8]| span.start <= key && span.end.is_none_or(|end| key < end);
-            let mut expected: Vec<u32> = (0..count).filter(|place| is_inside(keys.key(*place))).collect();
+            let mut expected: Vec<u32> = (removed..count).filter(|place| is_inside(keys.key(*place))).collect();
             expected.sort_by_key(|place| keys.key(*place));
             prop_assert_eq!(&order.range(&keys, span).collect::<Vec<_>>(), &expected);
             prop_assert!(order.range(&keys, span).rev().eq(expected.into_iter().rev()));

@@ -14,14 +14,13 @@
 //! engine has its changes and before it takes the tables away. What a walk found in the engine meanwhile, or had begun
 //! to look for before, is not kept.
 
-use super::merge::{Below, Direction, Layers, Span, Visit};
+use super::merge::{Below, Direction, Key, Layers, Span, Visit};
 use super::sharded::{Sharded, allocated_bytes};
 use super::table::Slot;
 use crate::EngineError;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quick_cache::Weighter;
-use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::ops::{Bound, ControlFlow};
@@ -45,8 +44,6 @@ const TIDY_MIN: usize = 64;
 
 /// A walk that has met so many gaps asks the engine for the rest at once.
 const GAPS_MAX: usize = 4;
-
-type Key = SmallVec<[u8; 64]>;
 
 /// Every pair of the engine from `start` to before `end`.
 struct Range {
@@ -138,14 +135,6 @@ impl Hasher for Spread {
     fn write_u64(&mut self, number: u64) {
         self.0 = (self.0 ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32);
     }
-}
-
-/// The first key behind `key`.
-fn after(key: &[u8]) -> Key {
-    let mut next = Key::with_capacity(key.len() + 1);
-    next.extend_from_slice(key);
-    next.push(0);
-    next
 }
 
 impl Pairs {
@@ -278,6 +267,18 @@ impl Index {
         self.kept = self.by_start.len();
     }
 
+    /// Adds a range that overlaps none. It joins the one that ends at its start if both are small.
+    fn append(&mut self, cache: &RangeCache, mut range: Range) {
+        let before = self.last(cache, (Bound::Unbounded, Bound::Excluded(&range.start)));
+        if let Some(before) =
+            before.filter(|before| before.end == range.start && before.len() + range.len() <= RANGE_BYTES)
+        {
+            self.forget(cache, &before.start);
+            range = before.joined(&range);
+        }
+        self.by_start.insert(range.start.clone(), cache.add(range));
+    }
+
     fn forget(&mut self, cache: &RangeCache, start: &Key) {
         if let Some(number) = self.by_start.remove(start) {
             cache.map.remove(&number);
@@ -313,24 +314,16 @@ impl Ranges {
             return;
         }
         let before = index.last(cache, (Bound::Unbounded, Bound::Excluded(&range.end)));
-        if let Some(before) = before {
-            // Somebody else read the same meanwhile.
-            if before.end > range.start {
-                return;
-            }
-            if before.end == range.start && before.len() + range.len() <= RANGE_BYTES {
-                index.forget(cache, &before.start);
-                range = before.joined(&range);
-            }
+        // Another walk has read the same keys meanwhile.
+        if before.is_some_and(|before| before.end > range.start) {
+            return;
         }
         let next = index.by_start.get(&range.end).and_then(|number| cache.map.get(number));
         if let Some(next) = next.filter(|next| next.len() + range.len() <= RANGE_BYTES) {
             index.forget(cache, &next.start);
             range = range.joined(&next);
         }
-        let start = range.start.clone();
-        let number = cache.add(range);
-        index.by_start.insert(start, number);
+        index.append(cache, range);
         index.tidy(cache);
     }
 
@@ -356,7 +349,8 @@ impl Ranges {
                 let mut index = self.0.lock();
                 index.forget(cache, &range.start);
                 if changed.len() <= 2 * RANGE_BYTES {
-                    index.by_start.insert(range.start.clone(), cache.add(changed));
+                    // Joined, or a drained queue would leave a row of empty ranges. The next range is not up to date yet.
+                    index.append(cache, changed);
                 }
             }
             let after_key = (Bound::Excluded(key), Bound::Unbounded);
@@ -383,7 +377,7 @@ impl<E: Below> Remembered<'_, E> {
             let flow = visit(key, value);
             if flow.is_break() {
                 goes_on = false;
-                keeper.close(keeper.behind(key));
+                keeper.close(direction.behind(key));
             }
             flow
         })?;
@@ -410,7 +404,7 @@ impl Keeper<'_> {
         let Some(room) = self.room else { return };
         let bytes = key.len() + value.len();
         if bytes > RANGE_BYTES || bytes > room || self.gathered.bytes.len() + bytes > RANGE_BYTES {
-            self.close(self.before(key));
+            self.close(self.direction.before(key));
         }
         // What is too large stays outside, and costs the bounds of the ranges beside it.
         let is_outside = bytes > RANGE_BYTES;
@@ -419,20 +413,10 @@ impl Keeper<'_> {
             return;
         }
         if is_outside {
-            self.near = self.behind(key);
+            self.near = self.direction.behind(key);
         } else {
             self.gathered.push(key, value);
         }
-    }
-
-    /// The bound between a key and those that the walk met before it.
-    fn before(&self, key: &[u8]) -> Key {
-        if self.direction == Direction::Ascending { Key::from_slice(key) } else { after(key) }
-    }
-
-    /// The bound between a key and those that the walk meets after it.
-    fn behind(&self, key: &[u8]) -> Key {
-        if self.direction == Direction::Ascending { after(key) } else { Key::from_slice(key) }
     }
 
     /// The range ends here, and the next one begins.

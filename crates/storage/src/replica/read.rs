@@ -1,9 +1,10 @@
 //! Reading one applied state.
 
 use super::keys::{Applied, join};
-use super::merge::{Direction, Span, Visit, scan_merged};
+use super::merge::{Direction, Span, Visit};
 use super::prefetch::Group;
 use super::ranges::Remembered;
+use super::scan::scan_merged;
 use super::table::Probe;
 use super::{Replica, State};
 use crate::view::{abridged, only};

@@ -2,7 +2,8 @@
 
 use super::checksum::add_pair;
 use super::keys::{Applied, Prefix, join};
-use super::merge::{Direction, Part, Span, Visit, scan_merged};
+use super::merge::{Direction, Part, Span, Visit};
+use super::scan::scan_merged;
 use super::store::Shared;
 use super::{Frozen, Replica};
 use crate::{EngineError, View};

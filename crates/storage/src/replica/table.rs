@@ -7,6 +7,7 @@
 //! The order is made when the first walk asks for it and kept up from then on. Most tables are walked once, when they are flushed: sorting
 //! then costs a fraction of what keeping them in order would.
 
+use super::hidden::HiddenSpans;
 use super::merge::Span;
 use super::order::{Keys, Order};
 use super::prefetch::{Group, load};
@@ -179,6 +180,10 @@ impl Entries {
         Slot { entry: &chunk.entries[place as usize % CHUNK_ENTRIES], chunk }
     }
 
+    fn has_value(&self, place: u32) -> bool {
+        !matches!(self.slot(place).entry.value, Value::Removed)
+    }
+
     /// Adds a tombstone with so much room for a value, and says where.
     fn push(&mut self, probe: Probe<'_>, room: u8) -> u32 {
         let place = self.len;
@@ -256,8 +261,28 @@ fn doubled(half_hash: u32) -> u64 {
 pub(crate) struct Table {
     entries: Entries,
     by_hash: HashTable<Bucket>,
-    order: OnceLock<Order>,
+    order: OnceLock<Orders>,
     leading: LeadingBytes,
+    pub(super) hidden: HiddenSpans,
+}
+
+/// Each entry is in one of the two, so that a walk over values meets no tombstones.
+#[derive(Clone, Debug)]
+struct Orders {
+    values: Order,
+    tombstones: Order,
+}
+
+impl Orders {
+    fn new(entries: &Entries) -> Orders {
+        let of =
+            |has_value| Order::new(entries, (0..entries.len).filter(|place| entries.has_value(*place) == has_value));
+        Orders { values: of(true), tombstones: of(false) }
+    }
+
+    fn of(&mut self, has_value: bool) -> &mut Order {
+        if has_value { &mut self.values } else { &mut self.tombstones }
+    }
 }
 
 impl Table {
@@ -287,17 +312,28 @@ impl Table {
 
     /// Sets the value of a key, or its tombstone.
     pub(crate) fn insert(&mut self, probe: Probe<'_>, value: Option<Incoming<'_>>) {
-        let place = self.find(probe).unwrap_or_else(|| {
-            let room = if let Some(Incoming::Short(value)) = &value { value.len() as u8 } else { 0 };
-            let place = self.entries.push(probe, room);
-            let bucket = Bucket { place, half_hash: probe.hash as u32 };
-            self.by_hash.insert_unique(doubled(bucket.half_hash), bucket, |bucket| doubled(bucket.half_hash));
-            self.leading.add(probe.bytes);
-            if let Some(order) = self.order.get_mut() {
-                order.insert(&self.entries, place);
-            }
-            place
-        });
+        if let Some(place) = self.find(probe) {
+            return self.replace(place, value);
+        }
+        let room = if let Some(Incoming::Short(value)) = &value { value.len() as u8 } else { 0 };
+        let place = self.entries.push(probe, room);
+        let bucket = Bucket { place, half_hash: probe.hash as u32 };
+        self.by_hash.insert_unique(doubled(bucket.half_hash), bucket, |bucket| doubled(bucket.half_hash));
+        self.leading.add(probe.bytes);
+        if let Some(orders) = self.order.get_mut() {
+            orders.of(value.is_some()).insert(&self.entries, place);
+        }
+        self.entries.set(place, value);
+    }
+
+    #[inline]
+    fn replace(&mut self, place: u32, value: Option<Incoming<'_>>) {
+        if let Some(orders) = self.order.get_mut()
+            && self.entries.has_value(place) != value.is_some()
+        {
+            orders.of(value.is_none()).remove(&self.entries, place);
+            orders.of(value.is_some()).insert(&self.entries, place);
+        }
         self.entries.set(place, value);
     }
 
@@ -307,16 +343,29 @@ impl Table {
         if span.is_empty() || !self.may_hold(span) {
             return;
         }
-        let order = self.order.get_or_init(|| Order::new(&self.entries, self.entries.len));
-        for place in order.range(&self.entries, span) {
-            self.entries.set(place, None);
-        }
+        let places = Vec::from_iter(self.orders().values.range(&self.entries, span));
+        places.into_iter().for_each(|place| self.replace(place, None));
     }
 
-    /// Entries in `span`, ascending; it must not be inverted.
-    pub(crate) fn range(&self, span: Span<'_>) -> impl DoubleEndedIterator<Item = (&[u8], Slot<'_>)> + use<'_> {
-        let order = self.order.get_or_init(|| Order::new(&self.entries, self.entries.len));
-        order.range(&self.entries, span).map(|place| self.entries.slot(place)).map(|slot| (slot.probe().bytes, slot))
+    /// The entries with a value in `span`, ascending; it must not be inverted.
+    pub(crate) fn values(&self, span: Span<'_>) -> impl DoubleEndedIterator<Item = (&[u8], Slot<'_>)> + use<'_> {
+        self.orders().values.range(&self.entries, span).map(|place| self.entry(place))
+    }
+
+    /// The tombstones in `span`, likewise.
+    pub(crate) fn tombstones(&self, span: Span<'_>) -> impl DoubleEndedIterator<Item = (&[u8], Slot<'_>)> + use<'_> {
+        self.orders().tombstones.range(&self.entries, span).map(|place| self.entry(place))
+    }
+
+    fn orders(&self) -> &Orders {
+        self.order.get_or_init(|| Orders::new(&self.entries))
+    }
+
+    fn entry(&self, place: u32) -> (&[u8], Slot<'_>) {
+        #[cfg(test)]
+        WALKED.set(WALKED.get() + 1);
+        let slot = self.entries.slot(place);
+        (slot.probe().bytes, slot)
     }
 
     /// All entries in the order their keys first came, which is the order they lie in memory.
@@ -340,7 +389,14 @@ impl Table {
 }
 
 #[cfg(test)]
+thread_local! {
+    /// Entries that this thread's walks have met.
+    pub(super) static WALKED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
+#[cfg(test)]
 mod tests {
+    use super::super::merge::Layers;
     use super::*;
 
     fn put(table: &mut Table, key: &[u8], value: &[u8]) {
@@ -386,7 +442,9 @@ mod tests {
         (0..3000).for_each(|n| put(&mut table, &key(n), &n.to_be_bytes()));
         (0..3000).for_each(|n| assert_eq!(get(&table, &key(n)).unwrap(), n.to_be_bytes()[..]));
         assert!(table.get(Probe::new(&key(3000), 7)).is_none());
-        let walked = |table: &Table| -> Vec<Vec<u8>> { table.range(Span::ALL).map(|(key, _)| key.to_vec()).collect() };
+        let walked = |table: &Table| -> Vec<Vec<u8>> {
+            Layers::new([table].into_iter(), Span::ALL).map(|(key, _)| key.to_vec()).collect()
+        };
         let before = walked(&table);
         assert!(before.len() == 3000 && before.is_sorted());
         // The first walk made the order; what comes later finds its place in it.
