@@ -53,12 +53,14 @@ pub(super) struct Compaction {
     tree: Arc<Tree>,
     job: Option<Job>,
     jobs_started: u64,
+    /// The count of ingestions at which a calm round last found no work. Estimating waste reads blocks, so it waits for a change.
+    settled_at: Option<u64>,
     failures: BTreeMap<Reason, Failure>,
 }
 
 impl Compaction {
     pub(super) fn new(tree: Arc<Tree>) -> Compaction {
-        Compaction { tree, job: None, jobs_started: 0, failures: BTreeMap::new() }
+        Compaction { tree, job: None, jobs_started: 0, settled_at: None, failures: BTreeMap::new() }
     }
 
     /// Does one step, if there is work.
@@ -91,7 +93,12 @@ impl Compaction {
         let is_crowded = self.tree.current().ingested.len() >= BUSY_RUNS;
         let resumed = self.job.take().filter(|job| job.reason != Reason::Space || is_scarce || !is_crowded);
         let resumed = resumed.filter(|job| job.reason != Reason::Space || !self.is_pinned());
-        let Some(mut job) = resumed.or_else(|| self.start(pace, free_bytes)) else { return self.rest() };
+        let Some(mut job) = resumed.or_else(|| self.start(pace, free_bytes)) else {
+            if pace == Pace::Calm && self.failures.is_empty() {
+                self.settled_at = Some(ingestions);
+            }
+            return self.rest();
+        };
         match step(&self.tree, &mut job, self.spare_bytes(free_bytes)) {
             Ok(is_done) => {
                 let may_wait = matches!(job.reason, Reason::Rewrite | Reason::Purge) && !is_crowded;
@@ -147,6 +154,7 @@ impl Compaction {
             (Reason::Rewrite, true),
             (Reason::Purge, true),
             (Reason::Tombstones, pace == Pace::Calm),
+            (Reason::Waste, pace == Pace::Calm && self.settled_at != Some(self.tree.ingestions())),
         ];
         let mut reasons =
             reasons.into_iter().filter(|(reason, applies)| *applies && !self.failures.contains_key(reason));
@@ -177,7 +185,7 @@ impl Compaction {
             Reason::Size => plan.inputs.len().saturating_sub(3),
             // Fewer runs need less space, so a later job reaches the newest ones.
             Reason::Space => plan.inputs.len().saturating_sub(2),
-            Reason::Rewrite | Reason::Tombstones | Reason::Purge => 0,
+            Reason::Rewrite | Reason::Tombstones | Reason::Waste | Reason::Purge => 0,
         };
         match (0..=may_leave).find(fits) {
             Some(newest) => drop(plan.inputs.drain(..newest)),

@@ -28,6 +28,7 @@ mod salvage;
 mod tests;
 mod tree;
 mod version;
+mod waste;
 mod writer;
 
 pub(super) use files::table_number;

@@ -23,6 +23,8 @@ const SMALL_TABLES: usize = 32;
 const WORTH_PART: u64 = 8;
 /// Fewer tombstones than this are not worth a compaction of their own.
 const TOMBSTONES_MIN: u64 = 256;
+/// Hidden bytes beyond this part (1/n) of all are reclaimed. Levels at their targets hide an eighth at most.
+const WASTE_PART: u64 = 6;
 
 /// Why tables are compacted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -35,6 +37,8 @@ pub(super) enum Reason {
     Rewrite,
     /// Tombstones hide much of what lies below them.
     Tombstones,
+    /// Newer entries hide a large part of all bytes.
+    Waste,
     /// A purge is in progress. It plans its compactions itself.
     Purge,
 }
@@ -64,6 +68,7 @@ impl Policy<'_> {
             Reason::Size => self.for_size(),
             Reason::Rewrite => self.for_rewrite(),
             Reason::Tombstones => self.for_tombstones(),
+            Reason::Waste => self.for_waste(),
             Reason::Purge => None,
         }
     }
@@ -159,6 +164,15 @@ impl Policy<'_> {
             let table = tables.find(|table| is_worth(table.summary().tombstones, entries(self.below(level, table))))?;
             Some(self.push_down(level, table))
         })
+    }
+
+    fn for_waste(&self) -> Option<Plan> {
+        let total: u64 = self.version.tables().map(Table::bytes).sum();
+        let bytes_min = (total / WASTE_PART).max(self.options.table_bytes / 4);
+        match (total > bytes_min).then(|| self.version.waste())?.filter(|waste| waste.bytes > bytes_min)?.cause {
+            (None, _) => self.first_level(),
+            (Some(level), table) => Some(self.push_down(level, table)),
+        }
     }
 
     /// The tables of the next level that a table overlaps.

@@ -103,6 +103,27 @@ fn ascending_keys_leave_few_tables() {
 }
 
 #[test]
+fn a_few_large_values_among_small_ones_free_their_space() {
+    for is_overwritten in [false, true] {
+        let mut fixture = Fixture::new(TableOptions { table_bytes: 256 << 10, ..options() });
+        let bytes = |fixture: &Fixture| fixture.tree.current().tables().map(|table| table.bytes()).sum::<u64>();
+        let large = || (0..10_000).step_by(100);
+        fixture.put(0..10_000, 60);
+        let live = bytes(&fixture);
+        fixture.put(large(), 100_000);
+        fixture.settle(Pace::Calm);
+        if is_overwritten {
+            fixture.put(large(), 60)
+        } else {
+            fixture.remove(large())
+        }
+        fixture.settle(Pace::Calm);
+        assert!(bytes(&fixture) <= live * 13 / 10, "{} bytes for {live}", bytes(&fixture));
+        fixture.check();
+    }
+}
+
+#[test]
 fn removed_keys_free_their_space_when_nobody_writes() {
     let mut fixture = settled(5000, options());
     fixture.remove(0..5000);
