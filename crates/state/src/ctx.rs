@@ -388,6 +388,11 @@ impl Ctx<'_> {
         Ok(slots.values().sum())
     }
 
+    /// The keys of a database where one record counts them. A sharded one counts by slot, and gives 1.
+    pub(crate) fn size_hint(&mut self, db: u16) -> Outcome<u64> {
+        if self.env.layout == Layout::Colocated { self.count_keys(db) } else { Ok(1) }
+    }
+
     /// How many keys a keyspace, or one slot of it, holds.
     pub(crate) fn count(&mut self, keyspace: u32, slot: Option<u16>) -> Outcome<u64> {
         match &mut self.access {

@@ -53,6 +53,7 @@ mod hyperloglog;
 mod keys;
 mod lists;
 mod members;
+mod sampler;
 mod scripting;
 mod sets;
 mod streams;

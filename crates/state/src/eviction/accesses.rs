@@ -1,29 +1,48 @@
-//! When keys were last used, and how often: known to the process that reads and writes them, not replicated, and of a fixed size.
+//! When keys were last used, and how often. This is local to the process, and not replicated.
 //!
-//! A key has one place in the table, by its hash, and shares it with others: who came last is known, the other is forgotten and
-//! counts as not used for long. With more keys in use than places, LRU and LFU become choices by chance among the rest.
+//! The table is a set-associative cache of key hashes that forgets the least recently used. A key that it does not know counts as older
+//! than all that it does.
 
+use crate::sampler::Sampler;
 use crate::stats::KeyCounters;
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// Keys that are remembered at most, for each shard: 512 KiB, taken when the first one is used.
-const PLACES: usize = 1 << 16;
+/// Keys in a set.
+const WAYS: usize = 4;
+/// The sizes of a shard's table in sets: 512 KiB, 2 MiB and 8 MiB. It grows only in a shard that evicts.
+const SETS: [usize; 3] = [1 << 14, 1 << 16, 1 << 18];
+
+/// The resolution of times.
+const TICK_MS: u64 = 100;
+const TICKS_PER_SECOND: u64 = 1000 / TICK_MS;
 
 /// `lfu-log-factor`, `lfu-decay-time` and the first value of a counter, as in Redis.
 const LOG_FACTOR: u64 = 10;
 const DECAY_SECONDS: u64 = 60;
 const FIRST_COUNT: u64 = 5;
 
-/// A use of a key: `key's mark, 24 bits | second, 32 bits | counter, 8 bits`.
+/// A use of a key: `key's mark, 20 bits | tick, 36 bits | counter, 8 bits`. 0 is an empty place.
 type Packed = u64;
+const MARK_SHIFT: u32 = 44;
+const TICK_MASK: u64 = (1 << 36) - 1;
 
-/// The table of one shard.
+#[derive(Debug, Default)]
+#[repr(align(32))]
+struct Set([AtomicU64; WAYS]);
+
+/// What the readers and the leader of one replica know about its keys.
 #[derive(Debug, Default)]
 pub struct Accesses {
-    places: OnceLock<Box<[AtomicU64]>>,
-    /// The first second in which a key was used.
+    /// One for each size, allocated when it is first used.
+    tables: [OnceLock<Box<[Set]>>; SETS.len()],
+    /// The table in use.
+    level: AtomicUsize,
+    /// The first tick in which a key was used.
     since: AtomicU64,
+    /// By database.
+    samplers: Mutex<BTreeMap<u16, Sampler>>,
     /// Hits, misses and expired keys, for `INFO`.
     pub counters: KeyCounters,
 }
@@ -37,74 +56,111 @@ pub(crate) struct Usage {
     pub(crate) frequency: u64,
 }
 
-fn pack(mark: u64, second: u64, count: u64) -> Packed {
-    mark << 40 | (second & 0xffff_ffff) << 8 | count
+fn pack(mixed: u64, tick: u64, count: u64) -> Packed {
+    mixed >> MARK_SHIFT << MARK_SHIFT | (tick & TICK_MASK) << 8 | count
 }
 
+fn tick_of(packed: Packed) -> u64 {
+    packed >> 8 & TICK_MASK
+}
+
+/// The low bits choose the set. The high bits are the mark, which is never 0.
 fn mix(keyspace: u32, hash: u32) -> u64 {
-    (u64::from(keyspace) << 32 | u64::from(hash)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    (u64::from(keyspace) << 32 | u64::from(hash)).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1 << 63
+}
+
+impl Set {
+    /// A key's place and last use. For an unknown key, the place that it would take.
+    #[inline]
+    fn find(&self, mixed: u64) -> (&AtomicU64, Option<Packed>) {
+        let mut oldest = (&self.0[0], u64::MAX);
+        for place in &self.0 {
+            let packed = place.load(Relaxed);
+            if (packed ^ mixed) >> MARK_SHIFT == 0 {
+                return (place, Some(packed));
+            }
+            if tick_of(packed) < oldest.1 {
+                oldest = (place, tick_of(packed));
+            }
+        }
+        (oldest.0, None)
+    }
 }
 
 impl Accesses {
     /// A key was used.
     pub(crate) fn note(&self, keyspace: u32, hash: u32, now_ms: u64) {
-        let (mixed, second) = (mix(keyspace, hash), now_ms / 1000);
-        let Some(place) = self.places().get(mixed as usize % PLACES) else { return };
-        let mark = mixed >> 40;
-        let old = place.load(Relaxed);
-        let count = match usage(old, mark, second) {
-            Some(usage) => grown(usage.frequency, mixed ^ now_ms),
-            None => FIRST_COUNT,
-        };
-        let new = pack(mark, second, count);
-        if new != old {
+        let (mixed, tick) = (mix(keyspace, hash), now_ms / TICK_MS);
+        let (place, old) = set_of(self.table(), mixed).find(mixed);
+        let new = pack(mixed, tick, old.map_or(FIRST_COUNT, |old| grown(usage(old, tick).frequency, mixed ^ now_ms)));
+        if Some(new) != old {
             place.store(new, Relaxed);
         }
         if self.since.load(Relaxed) == 0 {
-            self.since.store(second, Relaxed);
+            self.since.store(tick, Relaxed);
         }
     }
 
-    /// Loads the places of keys that are about to be used into the CPU cache.
+    /// Loads the sets of keys that are about to be used into the CPU cache.
     pub(crate) fn prefetch(&self, keys: impl Iterator<Item = (u32, u32)>) {
-        let Some(places) = self.places.get() else { return };
-        let places = keys.filter_map(|(keyspace, hash)| places.get(mix(keyspace, hash) as usize % PLACES));
-        std::hint::black_box(places.fold(0, |sum, place| sum ^ place.load(Relaxed)));
+        let Some(table) = self.tables[self.level.load(Relaxed)].get() else { return };
+        let sets = keys.map(|(keyspace, hash)| set_of(table, mix(keyspace, hash)));
+        std::hint::black_box(sets.fold(0, |sum, set| sum ^ set.0[0].load(Relaxed)));
     }
 
     /// A key is taken to have been used like this: RESTORE says so.
     pub(crate) fn assume(&self, keyspace: u32, hash: u32, now_ms: u64, usage: Usage) {
         let mixed = mix(keyspace, hash);
-        if let Some(place) = self.places().get(mixed as usize % PLACES) {
-            let second = (now_ms / 1000).saturating_sub(usage.idle_s);
-            place.store(pack(mixed >> 40, second, usage.frequency.min(255)), Relaxed);
+        let tick = (now_ms / TICK_MS).saturating_sub(usage.idle_s.saturating_mul(TICKS_PER_SECOND));
+        set_of(self.table(), mixed).find(mixed).0.store(pack(mixed, tick, usage.frequency.min(255)), Relaxed);
+    }
+
+    /// Grows the table if it has fewer places than `keys`.
+    pub(super) fn reserve(&self, keys: u64) {
+        let level = SETS.iter().position(|sets| (sets * WAYS) as u64 >= keys).unwrap_or(SETS.len() - 1);
+        if level > self.level.load(Relaxed) {
+            // Each set is copied to all that its keys may now belong to. The surplus copies age out.
+            let copy = |set: &Set| Set(set.0.each_ref().map(|place| AtomicU64::new(place.load(Relaxed))));
+            self.tables[level].get_or_init(|| self.table().iter().cycle().take(SETS[level]).map(copy).collect());
+            self.level.store(level, Relaxed);
         }
     }
 
-    fn places(&self) -> &[AtomicU64] {
-        self.places.get_or_init(|| (0..PLACES).map(|_| AtomicU64::new(0)).collect())
+    fn table(&self) -> &[Set] {
+        let level = self.level.load(Relaxed);
+        self.tables[level].get_or_init(|| (0..SETS[level]).map(|_| Set::default()).collect())
     }
 
-    /// What is known of a key; one that is not was last used before all that are, as far as is known.
+    fn last_use(&self, keyspace: u32, hash: u32) -> Option<Packed> {
+        let mixed = mix(keyspace, hash);
+        set_of(self.tables[self.level.load(Relaxed)].get()?, mixed).find(mixed).1
+    }
+
+    /// Orders keys by their last use; 0 for an unknown one.
+    pub(super) fn recency(&self, keyspace: u32, hash: u32) -> u64 {
+        self.last_use(keyspace, hash).map_or(0, tick_of)
+    }
+
+    /// What is known of a key. An unknown one has been idle since the first use of any key.
     pub(crate) fn usage(&self, keyspace: u32, hash: u32, now_ms: u64) -> Usage {
-        let (mixed, second) = (mix(keyspace, hash), now_ms / 1000);
-        let place = self.places.get().and_then(|places| places.get(mixed as usize % PLACES));
-        let known = place.and_then(|place| usage(place.load(Relaxed), mixed >> 40, second));
-        let since = match self.since.load(Relaxed) {
-            0 => second,
-            since => since,
-        };
-        known.unwrap_or(Usage { idle_s: second.saturating_sub(since), frequency: 0 })
+        let (tick, since) = (now_ms / TICK_MS, self.since.load(Relaxed));
+        usage(self.last_use(keyspace, hash).unwrap_or(pack(0, if since == 0 { tick } else { since }, 0)), tick)
+    }
+
+    /// The samplers of the keys of each database.
+    pub(crate) fn samplers(&self) -> MutexGuard<'_, BTreeMap<u16, Sampler>> {
+        self.samplers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn usage(packed: Packed, mark: u64, second: u64) -> Option<Usage> {
-    if packed == 0 || packed >> 40 != mark {
-        return None;
-    }
-    // Seconds have 32 bits here: what is later than now was noted by a clock that ran ahead.
-    let idle_s = second.saturating_sub(packed >> 8 & 0xffff_ffff);
-    Some(Usage { idle_s, frequency: (packed & 0xff).saturating_sub(idle_s / DECAY_SECONDS) })
+fn set_of(table: &[Set], mixed: u64) -> &Set {
+    &table[mixed as usize & (table.len() - 1)]
+}
+
+fn usage(packed: Packed, tick: u64) -> Usage {
+    // A later tick was noted by a clock that ran ahead.
+    let idle_s = tick.saturating_sub(tick_of(packed)) / TICKS_PER_SECOND;
+    Usage { idle_s, frequency: (packed & 0xff).saturating_sub(idle_s / DECAY_SECONDS) }
 }
 
 /// The counter after one more use: it grows with a chance that falls as it grows.
@@ -128,6 +184,18 @@ mod tests {
         assert_eq!(accesses.usage(0, 2, 1_015_000).idle_s, 5);
         assert_eq!(accesses.usage(0, 3, 1_015_000).idle_s, 15, "as long as anything is known");
         assert_eq!(accesses.usage(1, 1, 1_015_000).frequency, 0);
+    }
+
+    #[test]
+    fn keys_in_use_are_remembered_among_many_others_and_when_the_table_grows() {
+        let (accesses, mut rng) = (Accesses::default(), stdx::Rng::new(1));
+        for now_ms in (1_000_000..1_100_000).step_by(100) {
+            (0..100).for_each(|hash| accesses.note(0, hash, now_ms));
+            (0..200).for_each(|_| accesses.note(0, rng.next_u64() as u32, now_ms));
+            accesses.reserve(now_ms - 1_000_000);
+            assert!((0..100).all(|hash| accesses.recency(0, hash) == now_ms / 100));
+        }
+        assert_eq!(accesses.table().len(), super::SETS[1]);
     }
 
     #[test]

@@ -12,6 +12,7 @@
 mod accesses;
 mod budget;
 mod policy;
+mod samples;
 mod victims;
 
 pub use accesses::Accesses;
@@ -20,6 +21,7 @@ pub use policy::Policy;
 
 pub(crate) use accesses::Usage;
 pub(crate) use budget::BUDGET_KEY;
+pub(crate) use victims::Victims;
 
 use crate::ctx::{Access, Ctx};
 use crate::directory::DATABASES;

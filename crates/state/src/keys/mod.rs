@@ -6,6 +6,7 @@ mod dump;
 mod expire;
 mod object;
 mod pattern;
+mod random;
 mod scan;
 mod settings;
 mod slots;
@@ -46,7 +47,7 @@ pub(crate) const ROWS: &[Row] = &[
     asks("memory|usage", object::memory_usage),
     reads("scan", scan::scan),
     reads("keys", scan::keys),
-    reads("randomkey", scan::randomkey),
+    reads("randomkey", random::randomkey),
     reads("dbsize", database::dbsize),
     reads("dump", dump::dump),
     writes("restore", dump::restore),

@@ -5,11 +5,11 @@
 
 use crate::ctx::Ctx;
 use crate::parse::{ReplyMeter, int_arg, is};
-use crate::records::{self, Name, Record};
+use crate::records::{self, Record};
 use crate::reply::{Outcome, REPLY_TOO_LARGE, SYNTAX, Stop, fail, fail_with};
 use bytes::Bytes;
 use command::glob;
-use command::{Command, Reply, SLOT_COUNT};
+use command::{Command, Reply};
 use std::ops::ControlFlow;
 
 /// Elements examined when COUNT is not given.
@@ -186,35 +186,4 @@ pub(super) fn keys(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         if fits { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     if fits { Ok(Reply::Array(found)) } else { fail(REPLY_TOO_LARGE) }
-}
-
-/// Chooses among the live keys that follow a random position. Every key of a small database has the same chance; in a
-/// large one the chances differ a little by how keys lie.
-pub(super) fn randomkey(ctx: &mut Ctx<'_>, _: &Command) -> Outcome {
-    /// Live keys among which to choose.
-    const CANDIDATES: usize = 32;
-    /// Keys to look at, expired ones included, before the search ends.
-    const EXAMINED_MAX: usize = 4096;
-    let keyspace = ctx.keyspace(ctx.env.db)?;
-    let from = ctx.rng.below(u64::from(SLOT_COUNT) << 32);
-    let mut found: Vec<Name> = Vec::new();
-    let mut examined = 0;
-    for (start, wrapped) in [(from, false), (0, true)] {
-        visit_keys(ctx, keyspace, start, |key, record| {
-            if wrapped && records::meta_position(key) >= from {
-                return ControlFlow::Break(());
-            }
-            examined += 1;
-            if record.is_some() {
-                found.push(Name::new(ctx.env.db, keyspace, records::user_key_of_meta(key)));
-            }
-            let enough = found.len() >= CANDIDATES || (examined >= EXAMINED_MAX && !found.is_empty());
-            if enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
-        if found.len() >= CANDIDATES {
-            break;
-        }
-    }
-    let chosen = ctx.rng.below(found.len() as u64) as usize;
-    Ok(found.get(chosen).map_or(Reply::Null, |name| Reply::bulk(name.user())))
 }

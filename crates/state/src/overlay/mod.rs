@@ -8,7 +8,6 @@ use crate::coordination::Leases;
 use crate::directory::DATABASES;
 use crate::eviction::{Accesses, Budget};
 use crate::notifications::Notified;
-use crate::records::KeyBuf;
 use crate::scripting::ScriptIndex;
 use crate::zsets::Outlines;
 use bytes::Bytes;
@@ -59,8 +58,8 @@ pub(crate) struct Numbers {
     pub(crate) counts: BTreeMap<(u32, Option<u16>), u64>,
     /// No record of the expiry index is below this key, so that deleted ones at its head are not read again.
     pub(crate) expiry_head: Bytes,
-    /// Where in the expiry index the search for a key that makes room goes on, when it ended without one.
-    pub(crate) eviction_place: Option<KeyBuf>,
+    /// Candidates for eviction.
+    pub(crate) victims: Option<Box<crate::eviction::Victims>>,
     /// No garbage record is below this key.
     pub(crate) garbage_head: Bytes,
     /// Which events of keys are told.

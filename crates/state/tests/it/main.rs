@@ -16,6 +16,7 @@ mod redis;
 mod reference;
 mod replies;
 mod restore;
+mod sampling;
 mod scripts;
 mod split;
 mod subjects;

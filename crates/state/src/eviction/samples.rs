@@ -1,0 +1,174 @@
+//! Draws the keys among which a victim is chosen.
+
+use super::budget::Budget;
+use super::policy::Policy;
+use crate::ctx::Ctx;
+use crate::directory::DATABASES;
+use crate::env::Layout;
+use crate::records::{self, KeyBuf, Name, Record};
+use crate::reply::Outcome;
+use crate::sampler::{Population, Sampler};
+use crate::sweep::living;
+use bytes::Bytes;
+use std::ops::ControlFlow;
+use stdx::Rng;
+
+/// The leader's state between draws.
+#[derive(Debug, Default)]
+pub(super) struct Samples {
+    /// Of the expiry index.
+    volatile: Sampler,
+    /// Where a search of the expiry index goes on that ended without a key.
+    resume: Option<KeyBuf>,
+}
+
+impl Samples {
+    /// About `maxmemory-samples` keys that the policy may evict. `left` counts down the index records that were passed by.
+    pub(super) fn draw(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        budget: &Budget,
+        left: &mut usize,
+    ) -> Outcome<Vec<(Name, Record)>> {
+        let count = usize::from(budget.samples);
+        if budget.policy == Policy::VolatileTtl {
+            // The next keys to expire, unless too many others stand before them.
+            let (mut from, end) = expiry_index();
+            let mut half = *left / 2;
+            *left -= half;
+            let next = expiring(ctx, &mut from, &end, count, &mut half)?;
+            *left += half;
+            if half > 0 || !next.is_empty() {
+                return Ok(next);
+            }
+        }
+        if budget.policy.is_volatile() { self.volatile(ctx, count, left) } else { any(ctx, count) }
+    }
+
+    fn volatile(&mut self, ctx: &mut Ctx<'_>, count: usize, left: &mut usize) -> Outcome<Vec<(Name, Record)>> {
+        // A flushed database stays in the index until it is swept.
+        let keyspaces = databases(ctx).map(|db| ctx.keyspace(db)).collect::<Outcome<Vec<u32>>>()?;
+        let includes = |key: &[u8]| records::keyspace_of_record(key).is_some_and(|it| keyspaces.contains(&it));
+        let population = Population { range: expiry_index(), size: sizes(ctx)?.iter().sum(), includes: &includes };
+        let (start, end) = &population.range;
+        let mut rng = Rng::new(ctx.rng.next_u64());
+        ctx.accesses().reserve(self.volatile.records());
+        let cursor = self.volatile.draw(ctx, &population, &mut rng)?;
+        // The first attempt is at the cursor. A search from where the last one failed finds keys that no cursor is near.
+        let mut found = Vec::new();
+        if let Some(cursor) = cursor {
+            let (mut at, mut half) = (KeyBuf::from_slice(cursor.position()), *left / 2);
+            *left -= half;
+            found = expiring_around(ctx, &mut at, (start, end), count, &mut half)?;
+            *left += half;
+            cursor.pass(&at[..at.len() - 1]);
+        }
+        if found.is_empty() {
+            found = expiring_around(ctx, self.resume.get_or_insert_with(|| start.clone()), (start, end), count, left)?;
+        }
+        Ok(found)
+    }
+}
+
+fn expiry_index() -> (KeyBuf, KeyBuf) {
+    (records::expiry_start(0), records::expiry_start(u64::MAX))
+}
+
+fn databases(ctx: &Ctx<'_>) -> std::ops::Range<u16> {
+    0..if ctx.env.layout == Layout::Sharded { 1 } else { DATABASES }
+}
+
+fn sizes(ctx: &mut Ctx<'_>) -> Outcome<Vec<u64>> {
+    databases(ctx).map(|db| ctx.size_hint(db)).collect()
+}
+
+/// Neighbouring keys of a database that is drawn by its size.
+fn any(ctx: &mut Ctx<'_>, count: usize) -> Outcome<Vec<(Name, Record)>> {
+    let (sizes, mut rng) = (sizes(ctx)?, Rng::new(ctx.rng.next_u64()));
+    let mut rank = rng.below(sizes.iter().sum::<u64>().max(1));
+    let db = sizes.iter().position(|size| rank.checked_sub(*size).map(|rest| rank = rest).is_none()).unwrap_or(0);
+    let (size, db) = (sizes[db], db as u16);
+    let keyspace = ctx.keyspace(db)?;
+    let population = Population { range: ctx.keys_from(keyspace, 0)?, size, includes: &|_| true };
+    let (mut samplers, mut found) = (ctx.accesses().samplers(), Vec::new());
+    ctx.accesses().reserve(samplers.values().map(Sampler::records).sum());
+    if let Some(cursor) = samplers.entry(db).or_default().draw(ctx, &population, &mut rng)? {
+        cursor.advance(ctx, |key, value| {
+            found.push(Record::decode(value).map(|record| (records::meta_of_locator(db, &key[1..]), record)));
+            if found.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+    }
+    Ok(found.into_iter().collect::<Result<_, _>>()?)
+}
+
+/// Like [`expiring`], but the start of the index follows its end.
+fn expiring_around(
+    ctx: &mut Ctx<'_>,
+    at: &mut KeyBuf,
+    (start, end): (&KeyBuf, &KeyBuf),
+    max: usize,
+    left: &mut usize,
+) -> Outcome<Vec<(Name, Record)>> {
+    let from = at.clone();
+    let mut found = expiring(ctx, at, end, max, left)?;
+    if at == end {
+        at.clone_from(start);
+        found.extend(expiring(ctx, at, &from, max - found.len(), left)?);
+    }
+    Ok(found)
+}
+
+/// The first keys in a part of the expiry index that expire themselves, at most `max`; of the others at most about `left` are passed by.
+/// Moves `from` to where it ends.
+fn expiring(
+    ctx: &mut Ctx<'_>,
+    from: &mut KeyBuf,
+    to: &KeyBuf,
+    max: usize,
+    left: &mut usize,
+) -> Outcome<Vec<(Name, Record)>> {
+    let (mut found, mut passed) = (Vec::new(), 0);
+    while found.len() < max && *left > 0 {
+        // The more were passed by, the more are read at once.
+        let wanted = max - found.len() + passed;
+        let keys = first_keys(ctx, from, to, wanted)?;
+        for key in &keys {
+            match expiring_key(ctx, key)? {
+                Some(key) if found.len() < max => found.push(key),
+                Some(_) => break,
+                None => {
+                    passed += 1;
+                    *left = left.saturating_sub(1);
+                }
+            }
+        }
+        let Some(last) = keys.last().filter(|_| keys.len() == wanted) else {
+            from.clone_from(to);
+            break;
+        };
+        *from = KeyBuf::from_slice(last);
+        from.push(0);
+    }
+    Ok(found)
+}
+
+/// The key that a record of the expiry index stands for, if it expires itself.
+fn expiring_key(ctx: &mut Ctx<'_>, index: &[u8]) -> Outcome<Option<(Name, Record)>> {
+    let Some((_, locator)) = records::locator_of_expiry(index) else { return Ok(None) };
+    let Some(value) = ctx.get(records::meta_of_locator(0, locator).record())? else { return Ok(None) };
+    let record = Record::decode(&value)?;
+    // A hash may stand there for a field of it.
+    if record.head.expire_ms.is_none() {
+        return Ok(None);
+    }
+    Ok(living(ctx, locator)?.map(|name| (name, record)))
+}
+
+fn first_keys(ctx: &Ctx<'_>, from: &KeyBuf, to: &KeyBuf, max: usize) -> Outcome<Vec<Bytes>> {
+    let mut keys = Vec::new();
+    ctx.scan(from, to, &mut |key, _| {
+        keys.push(Bytes::copy_from_slice(key));
+        if keys.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    Ok(keys)
+}

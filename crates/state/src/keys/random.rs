@@ -1,0 +1,44 @@
+//! RANDOMKEY.
+
+use crate::ctx::Ctx;
+use crate::records::{self, Record};
+use crate::reply::{Outcome, Stop};
+use crate::sampler::{Population, scan_around};
+use bytes::Bytes;
+use command::{Command, Reply, SLOT_COUNT};
+use std::ops::ControlFlow;
+use stdx::Rng;
+
+/// Live keys in a row among which one is chosen.
+const CANDIDATES: u64 = 32;
+/// Keys to look at, expired ones included, before fewer candidates do.
+const EXAMINED_MAX: usize = 4096;
+
+pub(super) fn randomkey(ctx: &mut Ctx<'_>, _: &Command) -> Outcome {
+    let (keyspace, size) = (ctx.keyspace(ctx.env.db)?, ctx.size_hint(ctx.env.db)?);
+    let (mut rng, mut survey_rng) = (Rng::new(ctx.rng.next_u64()), Rng::new(ctx.rng.next_u64()));
+    let anywhere = records::meta_range(keyspace, rng.below(u64::from(SLOT_COUNT) << 32)).0;
+    let population = Population { range: ctx.keys_from(keyspace, 0)?, size, includes: &|_| true };
+    let (mut live, mut examined, mut chosen, mut bad) = (0, 0, None, None);
+    let visit = |key: &[u8], value: &Bytes| {
+        examined += 1;
+        match Record::decode(value) {
+            Ok(record) if ctx.is_gone(&record) => {}
+            Ok(_) => {
+                live += 1;
+                if rng.below(live) == 0 {
+                    chosen = Some(Reply::bulk(records::user_key_of_meta(key)));
+                }
+            }
+            Err(error) => bad = Some(error),
+        }
+        let is_enough = live >= CANDIDATES || (examined >= EXAMINED_MAX && live > 0) || bad.is_some();
+        if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    };
+    let mut samplers = ctx.accesses().samplers();
+    match samplers.entry(ctx.env.db).or_default().draw(ctx, &population, &mut survey_rng)? {
+        Some(cursor) if cursor.is_even => cursor.advance(ctx, visit)?,
+        _ => scan_around(ctx, &population.range, &anywhere, visit)?,
+    }
+    bad.map_or(Ok(chosen.unwrap_or(Reply::Null)), |error| Err(Stop::Engine(error)))
+}
