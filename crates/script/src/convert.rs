@@ -1,6 +1,7 @@
 //! Replies as Lua values, and Lua values as replies, by the rules of Redis 7.2.
 
 use crate::failure::{self, raise_line};
+use crate::limits::Meter;
 use bytes::Bytes;
 use command::{Args, MAX_ARGUMENTS, MAX_REPLY_DEPTH, MAX_REQUEST_BYTES, Reply, double};
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
@@ -43,7 +44,8 @@ fn number_text(n: f64) -> Bytes {
 }
 
 /// A reply as the value that `redis.call` gives.
-pub(crate) fn to_lua(lua: &Lua, reply: Reply, resp3: bool) -> Result<Value> {
+pub(crate) fn to_lua(lua: &Lua, meter: &Meter, reply: Reply, resp3: bool) -> Result<Value> {
+    meter.work(1, 0)?;
     let string = |bytes: &[u8]| lua.create_string(bytes).map(Value::String);
     let single = |name: &str, value: Value| {
         let table = lua.create_table()?;
@@ -57,23 +59,23 @@ pub(crate) fn to_lua(lua: &Lua, reply: Reply, resp3: bool) -> Result<Value> {
         Reply::Null | Reply::NullArray => Ok(Value::Boolean(false)),
         Reply::Simple(status) => single("ok", string(status.as_bytes())?),
         Reply::Error(line) => failure::line_table(lua, &line, true).map(Value::Table),
-        Reply::Array(items) | Reply::Push(items) => array(lua, items, resp3),
+        Reply::Array(items) | Reply::Push(items) => array(lua, meter, items, resp3),
         Reply::Set(items) if resp3 => {
             let set = lua.create_table()?;
             for item in items {
-                set.raw_set(key(to_lua(lua, item, resp3)?), true)?;
+                set.raw_set(key(to_lua(lua, meter, item, resp3)?), true)?;
             }
             single("set", Value::Table(set))
         }
-        Reply::Set(items) => array(lua, items, resp3),
+        Reply::Set(items) => array(lua, meter, items, resp3),
         Reply::Map(pairs) if resp3 => {
             let map = lua.create_table_with_capacity(0, pairs.len())?;
             for (name, value) in pairs {
-                map.raw_set(key(to_lua(lua, name, resp3)?), to_lua(lua, value, resp3)?)?;
+                map.raw_set(key(to_lua(lua, meter, name, resp3)?), to_lua(lua, meter, value, resp3)?)?;
             }
             single("map", Value::Table(map))
         }
-        Reply::Map(pairs) => array(lua, pairs.into_iter().flat_map(|(k, v)| [k, v]).collect(), resp3),
+        Reply::Map(pairs) => array(lua, meter, pairs.into_iter().flat_map(|(k, v)| [k, v]).collect(), resp3),
         Reply::Double(n) if resp3 => single("double", Value::Number(n)),
         Reply::Double(n) => string(&double::to_text(n)),
         Reply::Boolean(b) if resp3 => Ok(Value::Boolean(b)),
@@ -93,10 +95,10 @@ fn key(value: Value) -> Value {
     if value.is_nil() { Value::Boolean(false) } else { value }
 }
 
-fn array(lua: &Lua, items: Vec<Reply>, resp3: bool) -> Result<Value> {
+fn array(lua: &Lua, meter: &Meter, items: Vec<Reply>, resp3: bool) -> Result<Value> {
     let table = lua.create_table_with_capacity(items.len(), 0)?;
     for (at, item) in items.into_iter().enumerate() {
-        table.raw_set(at + 1, to_lua(lua, item, resp3)?)?;
+        table.raw_set(at + 1, to_lua(lua, meter, item, resp3)?)?;
     }
     Ok(Value::Table(table))
 }

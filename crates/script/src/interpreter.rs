@@ -355,7 +355,7 @@ impl Call<'_> {
                 Err(Raised::Over.into())
             }
             Ok(Reply::Error(line)) if raises => Err(Raised::Line(line.into_owned(), true).into()),
-            Ok(reply) => convert::to_lua(lua, reply, self.resp3.get()),
+            Ok(reply) => convert::to_lua(lua, self.meter, reply, self.resp3.get()),
         }
     }
 

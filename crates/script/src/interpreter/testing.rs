@@ -18,6 +18,7 @@ impl Host for Echo {
                 Reply::Map(vec![(Reply::bulk(b"a"), Reply::Integer(1)), (Reply::bulk(b"b"), Reply::Double(0.5))])
             }
             b"set" => Reply::Set(vec![Reply::bulk(b"x")]),
+            b"many" => Reply::Array(vec![Reply::Integer(1); 100_000]),
             b"halt" => return Err(Halt),
             _ => Reply::OK,
         })

@@ -1,6 +1,6 @@
 use super::testing::{self, SMALL, check, run, run_in, shown};
 use super::{Interpreter, Ran, Script};
-use crate::{Ended, Sha};
+use crate::{Ended, Limits, Sha};
 use bytes::Bytes;
 
 #[test]
@@ -407,4 +407,10 @@ fn functions_run_with_keys_and_arguments() {
         "keys",
         "-ERR user_function:7: Script attempted to access nonexistent global variable 'KEYS' script: keys, on @user_function:7.",
     );
+}
+
+#[test]
+fn a_large_reply_counts_towards_the_time_limit() {
+    let mut interpreter = Interpreter::new(Limits { instructions: 100_000, ..SMALL }).unwrap();
+    assert!(matches!(run_in(&mut interpreter, "return #redis.pcall('many')", &[]), Ran::Ended(Ended::Time)));
 }

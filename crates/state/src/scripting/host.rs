@@ -5,6 +5,7 @@ use crate::ctx::{Ctx, EFFECTS_LIMIT_BYTES};
 use crate::dispatch;
 use crate::eviction::OUT_OF_MEMORY;
 use crate::notifications::{Notice, Origin};
+use crate::parse::is;
 use crate::reply::{Outcome, Stop};
 use crate::stats::{DataStats, ExpiryCount};
 use access::User;
@@ -107,6 +108,11 @@ impl Caller<'_, '_> {
     }
 
     fn check_slots(&self, command: &Command) -> Result<(), Reply> {
+        if !self.sees_all_keys_of(command) {
+            return Err(Reply::error(
+                "ERR a script in a sharded namespace sees only one shard; send commands on all keys directly, or use a pattern with the hash tag of the script's keys",
+            ));
+        }
         let channel = (command.name() == "spublish").then(|| &command.args[1]);
         for key in command.keys().chain(channel) {
             match self.slot {
@@ -120,6 +126,19 @@ impl Caller<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether a command without keys concerns nothing outside the script's slot.
+    fn sees_all_keys_of(&self, command: &Command) -> bool {
+        let pattern = match command.name() {
+            "flushall" | "flushdb" | "dbsize" => None,
+            "keys" => command.args.get(1),
+            "scan" => {
+                command.args[2..].chunks_exact(2).rfind(|option| is(&option[0], "match")).map(|option| &option[1])
+            }
+            _ => return true,
+        };
+        pattern.and_then(|pattern| slot_of_pattern(pattern)).is_some_and(|slot| Some(slot) == self.slot)
     }
 
     /// The message is delivered once the script's effects are committed. The reply counts the current subscribers.
@@ -156,6 +175,13 @@ impl Caller<'_, '_> {
             _ => return introspect::reply(command),
         })
     }
+}
+
+/// The slot of all keys that match a pattern, if it has no wildcard or a hash tag before the first one.
+fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
+    let literal = pattern.split(|byte| b"*?[\\".contains(byte)).next()?;
+    let tag_bytes = literal.iter().skip_while(|byte| **byte != b'{').skip(1).position(|byte| *byte == b'}');
+    (literal == pattern || tag_bytes > Some(0)).then(|| slot_of(literal))
 }
 
 /// The size of the shard's data, with the script's own writes.
