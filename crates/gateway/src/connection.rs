@@ -241,7 +241,10 @@ impl ConnectionState {
             Err(refused) => {
                 self.fail_transaction();
                 self.reject_call(refused.spec, cx);
-                Action::Reply(refused.reply)
+                match refused.spec {
+                    Some(spec) if spec.name == "exec" => self.abort_exec(refused.reply, cx),
+                    _ => Action::Reply(refused.reply),
+                }
             }
         };
         let clock = match &action {
@@ -278,7 +281,8 @@ impl ConnectionState {
             self.audit_rejection(&command, &reply, cx);
             self.reject_call(Some(spec), cx);
             self.fail_transaction();
-            return Action::Reply(reply);
+            let ends_transaction = spec.name == "exec" && self.queue.is_some();
+            return if ends_transaction { self.abort_exec(reply, cx) } else { Action::Reply(reply) };
         }
         if let Some(pause) = self.namespace_state.pauses.active(cx.now)
             && self.is_paused_by(pause, &command, cx)

@@ -177,6 +177,16 @@ impl ConnectionState {
         }
     }
 
+    /// Discards the transaction of an `EXEC` that was refused. Clients assume that any reply to `EXEC` ends it.
+    pub(super) fn abort_exec(&mut self, mut refusal: Reply, cx: Context<'_>) -> Action {
+        (self.queue, self.profile_changed) = (None, true);
+        if let Reply::Error(line) = &mut refusal {
+            let cause = line.strip_prefix("ERR ").unwrap_or(line);
+            *line = format!("EXECABORT Transaction discarded because of: {cause}").into();
+        }
+        self.unwatch_all(refusal, cx)
+    }
+
     fn exec(&mut self, command: &Command, cx: Context<'_>) -> Action {
         let Some(queue) = self.queue.take() else { return Action::Reply(Reply::error("ERR EXEC without MULTI")) };
         self.profile_changed = true;

@@ -156,7 +156,7 @@ fn evaluate(
 ) -> Result<Option<Reply>, EngineError> {
     match work {
         Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
-            state::evaluate_read(command, view, directory, env, &mut Rng::new(seed))
+            state::evaluate_read(command, view, directory, env, &mut Rng::new(directory.seed_for(command, seed)))
         }
         Work::Coordinate(request) => state::coordination::read(view, request),
         _ => Ok(None),

@@ -5,10 +5,10 @@ use crate::records::{directory_key, directory_range};
 use crate::restore::Progress;
 use crate::split;
 use bytes::Bytes;
-use command::SlotRange;
+use command::{Command, SlotRange};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use storage::{Batch, EngineError, Op, View};
 
 /// Databases of a co-located namespace, as Redis has by default.
@@ -24,6 +24,8 @@ pub struct Directory {
     /// The latest restore that has sealed the shard, or 0.
     sealed_by: AtomicU32,
     accesses: Arc<Accesses>,
+    /// Counts the reads with a random reply.
+    draws: AtomicU64,
 }
 
 /// What no range of slots is.
@@ -40,6 +42,7 @@ impl Default for Directory {
             held: AtomicU32::new(UNSPLIT),
             sealed_by: AtomicU32::new(0),
             accesses: Arc::default(),
+            draws: AtomicU64::new(0),
         }
     }
 }
@@ -118,6 +121,17 @@ impl Directory {
     #[must_use]
     pub fn accesses(&self) -> &Arc<Accesses> {
         &self.accesses
+    }
+
+    /// The seed of a read. Those with a random reply each get their own, even if a whole pipeline shares `seed`.
+    #[must_use]
+    pub fn seed_for(&self, read: &Command, seed: u64) -> u64 {
+        match read.spec.name {
+            "srandmember" | "hrandfield" | "zrandmember" | "randomkey" => {
+                seed ^ self.draws.fetch_add(1, Ordering::Relaxed).reverse_bits()
+            }
+            _ => seed,
+        }
     }
 
     /// The keyspace of `db`.

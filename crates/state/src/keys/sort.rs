@@ -106,6 +106,16 @@ impl<'a> Query<'a> {
         Ok(keyed.into_iter().map(|(_, element)| element).collect())
     }
 
+    /// LIMIT as the first and the last rank.
+    fn ranks(&self) -> (i64, i64) {
+        let first = self.offset.max(0);
+        match self.limit {
+            Some(0) => (1, 0),
+            Some(limit @ 1..) => (first, first.saturating_add(limit - 1)),
+            _ => (first, -1),
+        }
+    }
+
     /// The part of the elements that LIMIT leaves.
     fn limited(&self, mut elements: Vec<Bytes>) -> Vec<Bytes> {
         let skipped = usize::try_from(self.offset).unwrap_or(0).min(elements.len());
@@ -153,32 +163,28 @@ fn number(word: &[u8]) -> Outcome<f64> {
     value.map_or_else(|| fail("ERR One or more scores can't be converted into double"), |n| Ok(n + 0.0))
 }
 
-/// The elements of a collection in its own order, and whether it has one.
-fn elements(ctx: &mut Ctx<'_>, key: &[u8]) -> Outcome<(Vec<Bytes>, bool)> {
+/// The elements of a collection that the query selects, in its order.
+fn select(ctx: &mut Ctx<'_>, key: &[u8], query: &mut Query<'_>) -> Outcome<Vec<Bytes>> {
     let name = ctx.name(key)?;
-    let Some(record) = ctx.read(&name)? else { return Ok((Vec::new(), true)) };
-    let members = |pairs: Vec<(Bytes, Bytes)>| pairs.into_iter().map(|(member, _)| member).collect();
-    match record.head.kind {
-        Type::List => Ok((lists::all(ctx, &name, &record)?, true)),
-        Type::Set => Ok((members(sets::Reader::of(&name, &record)?.all(ctx)?), false)),
-        Type::SortedSet => Ok((zsets::all(ctx, &name, &record)?.into_iter().map(|e| e.member).collect(), true)),
-        _ => fail(WRONG_TYPE),
+    let Some(record) = ctx.read(&name)? else { return Ok(Vec::new()) };
+    if query.unsorted && record.head.kind == Type::Set && (query.store.is_some() || ctx.in_script()) {
+        // A set has no order of its own, and what is stored must not be left to chance.
+        (query.unsorted, query.alpha, query.by) = (false, true, None);
     }
+    let all = match record.head.kind {
+        Type::List if query.unsorted => return lists::page(ctx, &name, &record, query.ranks(), query.descending),
+        Type::SortedSet if query.unsorted => return zsets::page(ctx, &name, &record, query.ranks(), query.descending),
+        Type::List => lists::all(ctx, &name, &record)?,
+        Type::Set => sets::Reader::of(&name, &record)?.all(ctx)?.into_iter().map(|(member, _)| member).collect(),
+        Type::SortedSet => zsets::all(ctx, &name, &record)?.into_iter().map(|entry| entry.member).collect(),
+        _ => return fail(WRONG_TYPE),
+    };
+    Ok(query.limited(if query.unsorted { all } else { query.order(ctx, all)? }))
 }
 
 fn run(ctx: &mut Ctx<'_>, cmd: &Command, may_store: bool) -> Outcome {
     let mut query = Query::parse(ctx, &cmd.args[2..], may_store)?;
-    let (mut found, ordered) = elements(ctx, &cmd.args[1])?;
-    if query.unsorted && !ordered && (query.store.is_some() || ctx.in_script()) {
-        // A set has no order of its own, and what is stored must not be left to chance.
-        query = Query { unsorted: false, alpha: true, by: None, ..query };
-    }
-    if !query.unsorted {
-        found = query.order(ctx, found)?;
-    } else if query.descending && ordered {
-        found.reverse();
-    }
-    let output = query.limited(found);
+    let output = select(ctx, &cmd.args[1], &mut query)?;
     let output = query.output(ctx, output)?;
     let Some(target) = query.store else {
         return Ok(Reply::Array(output.into_iter().map(Reply::from).collect()));

@@ -138,6 +138,19 @@ pub(crate) fn all(ctx: &Ctx<'_>, name: &Name, record: &Record) -> Outcome<Vec<By
     body.elements(ctx, 0..body.len(), false)
 }
 
+/// The elements from one position to another, as LRANGE reads them. With `reverse`, positions count from the right.
+pub(crate) fn page(
+    ctx: &Ctx<'_>,
+    name: &Name,
+    record: &Record,
+    (first, last): (i64, i64),
+    reverse: bool,
+) -> Outcome<Vec<Bytes>> {
+    let body = body::Body::of(name, Some(record))?;
+    let (range, len) = (body.range(first, last), body.len());
+    body.elements(ctx, if reverse { len - range.end..len - range.start } else { range }, reverse)
+}
+
 /// Visits the elements of the list that a record holds, from left to right.
 pub(crate) fn each(
     ctx: &Ctx<'_>,

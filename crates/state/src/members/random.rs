@@ -10,16 +10,15 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// Up to this many members are all read, so that the choice is exactly even.
-const READ_ALL_MAX: u64 = 4096;
+const READ_ALL_MAX: u64 = 128;
 
 /// Members after a random position among which one draw chooses.
-const WINDOW: usize = 32;
+const WINDOW: u64 = 32;
 
-/// So many draws with repetition show how often each member comes: the choice is then exactly even, too.
-const EVEN_DRAWS_MIN: u64 = 512;
+/// Members that are read in the time in which one is sought: half a window, and the way to it.
+const SEEK_COST: u64 = WINDOW;
 
-/// Members that are read in the time in which one is sought: a window, and the way to it.
-const SEEK_COST: u64 = 2 * WINDOW as u64;
+const _: () = assert!(WINDOW <= READ_ALL_MAX, "a window wraps around at most once");
 
 /// HRANDFIELD and ZRANDMEMBER: a name, or `count` of them and, if the word `with` says so, what `show` makes of what is
 /// kept with each.
@@ -64,10 +63,7 @@ pub(crate) fn draw(ctx: &mut Ctx<'_>, members: &impl Members, count: u64, repeat
     if count == 0 {
         return Ok(Vec::new());
     }
-    let is_sought = |len: u64| {
-        let is_even = len <= READ_ALL_MAX || (repeat && count >= EVEN_DRAWS_MIN);
-        !is_even && count < len / SEEK_COST
-    };
+    let is_sought = |len: u64| !members.is_inline() && len > READ_ALL_MAX && count < len / SEEK_COST;
     let len = if members.is_counted() { members.count()? } else { visited(ctx, members, is_sought)? };
     if !repeat && count >= len {
         return members.all(ctx);
@@ -136,15 +132,7 @@ fn seek(ctx: &mut Ctx<'_>, members: &impl Members, count: usize, repeat: bool) -
         if out.len() == count {
             break;
         }
-        let from = ctx.rng.next_u64() as u32;
-        let mut window = Vec::with_capacity(WINDOW);
-        fill(ctx, members, from, &mut window)?;
-        if window.len() < WINDOW {
-            // The first members follow the last: in a shorter window each would have a greater chance.
-            fill(ctx, members, 0, &mut window)?;
-        }
-        let chosen = ctx.rng.below(window.len() as u64) as usize;
-        let Some(pair) = window.into_iter().nth(chosen) else { break };
+        let Some(pair) = seek_one(ctx, members)? else { break };
         if repeat || seen.insert(pair.0.clone()) {
             if !meter.fits(pair.0.len() + pair.1.len()) {
                 return fail(REPLY_TOO_LARGE);
@@ -155,12 +143,23 @@ fn seek(ctx: &mut Ctx<'_>, members: &impl Members, count: usize, repeat: bool) -
     Ok(out)
 }
 
-/// Adds members to a window from a position on, until it is full.
-fn fill(ctx: &Ctx<'_>, members: &impl Members, from: u32, window: &mut Vec<Pair>) -> Outcome<()> {
-    members.each(ctx, from, &mut |_, name, value| {
-        window.push((name, value));
-        if window.len() < WINDOW { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })
+/// One member of the window that follows a random position. The first members follow the last.
+fn seek_one(ctx: &mut Ctx<'_>, members: &impl Members) -> Outcome<Option<Pair>> {
+    let (mut skip, mut found) = (ctx.rng.below(WINDOW), None);
+    for from in [ctx.rng.next_u64() as u32, 0] {
+        members.each(ctx, from, &mut |_, name, value| {
+            if skip == 0 {
+                found = Some((name, value));
+                return ControlFlow::Break(());
+            }
+            skip -= 1;
+            ControlFlow::Continue(())
+        })?;
+        if found.is_some() {
+            break;
+        }
+    }
+    Ok(found)
 }
 
 #[cfg(test)]
@@ -257,6 +256,8 @@ mod tests {
             (5_000_000, 500, true, 500 * 40),
             (5_000_000, 100_000, false, 5_000_000),
             (5_000_000, 100_000, true, 5_000_000),
+            (100_000, 600, true, 600 * 20),
+            (4_000, 1, false, 32),
             (5_000, 4_000, false, 5_000),
             (100, 1_000, true, 100),
         ] {
@@ -276,7 +277,7 @@ mod tests {
     fn members_that_are_not_counted_are_looked_at_until_they_are_enough() {
         let (directory, mut rng) = (Directory::new(), Rng::new(1));
         let mut ctx = reader(&Nothing, &directory, ENV, &mut rng);
-        for (count, visits) in [(1, 4096 + 100), (500, 501 * 64 + 500 * 40)] {
+        for (count, visits) in [(1, 128 + 100), (500, 501 * 32 + 500 * 40)] {
             let members = Many { is_counted: false, ..Many::new(5_000_000) };
             assert!(draw(&mut ctx, &members, count, false).is_ok_and(|drawn| drawn.len() as u64 == count));
             assert!(members.visits.get() <= visits, "{} visits for {count}", members.visits.get());
@@ -297,8 +298,5 @@ mod tests {
         }
         // 256 are expected.
         assert!((190..=320).contains(&first) && (190..=320).contains(&last), "{first} and {last}");
-        let members = Many::new(100_000);
-        assert!(draw(&mut ctx, &members, 600, true).is_ok());
-        assert!(members.visits.get() > 90_000, "each is drawn from all");
     }
 }

@@ -123,7 +123,7 @@ impl Collected {
 
 fn answer(ctx: &mut Ctx<'_>, cmd: &Command, operation: Operation) -> Outcome {
     let members = operation(ctx, &cmd.args[1..])?;
-    Ok(Reply::Set(members.into_iter().map(Reply::Bulk).collect()))
+    Ok(super::listing(members))
 }
 
 fn store(ctx: &mut Ctx<'_>, cmd: &Command, operation: Operation) -> Outcome {

@@ -83,7 +83,7 @@ pub(super) fn smembers(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         Some(set) => set.all(ctx)?,
         None => Vec::new(),
     };
-    Ok(Reply::Set(all.into_iter().map(|(member, _)| Reply::Bulk(member)).collect()))
+    Ok(super::listing(all.into_iter().map(|(member, _)| member).collect()))
 }
 
 pub(super) fn sscan(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

@@ -14,6 +14,7 @@ use crate::parse::integer;
 use crate::records::{Flags, Name, Record};
 use crate::reply::Outcome;
 use bytes::Bytes;
+use command::Reply;
 use std::ops::ControlFlow;
 
 pub(crate) use reader::Reader;
@@ -72,6 +73,14 @@ pub(crate) fn encoding(ctx: &Ctx<'_>, name: &Name, record: &Record) -> Outcome<&
         return Ok("hashtable");
     }
     Ok(if only_integers(ctx, &Reader::of(name, record)?)? { "intset" } else { "listpack" })
+}
+
+/// The reply that lists `members`. Redis keeps a small set of integers in ascending order, and applications rely on that.
+fn listing(mut members: Vec<Bytes>) -> Reply {
+    if members.len() as u64 <= INTSET_ENTRIES_MAX && members.iter().all(|member| integer(member).is_some()) {
+        members.sort_by_cached_key(|member| integer(member));
+    }
+    Reply::Set(members.into_iter().map(Reply::Bulk).collect())
 }
 
 fn only_integers(ctx: &Ctx<'_>, set: &Reader) -> Outcome<bool> {

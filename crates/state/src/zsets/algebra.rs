@@ -255,7 +255,8 @@ impl Query {
             let mut sum = number(score * weight);
             for (other, weight) in others {
                 let Some(score) = other.score(ctx, &member)? else { return Ok(ControlFlow::Continue(())) };
-                sum = self.aggregate.of(sum, number(score * weight));
+                // As in Redis, a product that is not a number resets a sum, and MIN and MAX ignore it.
+                sum = self.aggregate.of(sum, score * weight);
             }
             Ok(visit(Entry::new(sum, member)))
         })

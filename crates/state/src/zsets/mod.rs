@@ -130,6 +130,18 @@ pub(crate) fn all(ctx: &Ctx<'_>, name: &Name, record: &Record) -> Outcome<Vec<En
     found.finish()
 }
 
+/// The members from one rank to another, as ZRANGE reads them.
+pub(crate) fn page(
+    ctx: &Ctx<'_>,
+    name: &Name,
+    record: &Record,
+    ranks: (i64, i64),
+    reverse: bool,
+) -> Outcome<Vec<Bytes>> {
+    let entries = range::Query::of_ranks(ranks, reverse).entries(ctx, &Body::of(name, record)?)?;
+    Ok(entries.into_iter().map(|entry| entry.member).collect())
+}
+
 /// How many members a sorted set has.
 pub(crate) fn len(name: &Name, record: &Record) -> Outcome<u64> {
     Ok(Body::of(name, record)?.len())

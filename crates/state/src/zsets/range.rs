@@ -111,6 +111,11 @@ impl Query {
         Ok(Query { ends, reverse, with_scores, offset, limit })
     }
 
+    /// The ranks from `first` to `last`, as ZRANGE reads them.
+    pub(super) fn of_ranks((first, last): (i64, i64), reverse: bool) -> Query {
+        Query { ends: Ends::Ranks(first, last), reverse, with_scores: false, offset: 0, limit: -1 }
+    }
+
     /// Visits what the range holds.
     pub(super) fn each(
         &self,

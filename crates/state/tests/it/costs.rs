@@ -72,6 +72,9 @@ fn members_of_a_large_collection_cost_what_those_of_a_small_one_do() {
             "ZRANGE z -10 -1 WITHSCORES".to_owned(),
             format!("ZRANGE z {middle} +inf BYSCORE LIMIT 0 10"),
             format!("ZRANGE z {middle} -inf BYSCORE REV LIMIT 0 10"),
+            "SPOP s".to_owned(),
+            format!("SORT_RO l BY nosort LIMIT {middle} 10 DESC"),
+            "SORT_RO z BY nosort LIMIT 0 10".to_owned(),
             "ZPOPMIN z".to_owned(),
             "ZPOPMAX z".to_owned(),
         ] {
