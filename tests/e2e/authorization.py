@@ -50,7 +50,7 @@ OPERATIONS = {
         GetRole UpdateRole DeleteRole ListApiTokens CreateApiToken RevokeApiToken ListRevokedCertificates RevokeCertificate
         EraseSubjects ExportSubject TagKey FindErased AddPrivacyRule RemovePrivacyRule
         SetRetention RemoveRetention AddLegalHold RemoveLegalHold
-        RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule StartBackup StopBackup
+        RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule StartBackup PauseBackups StopBackup
         UpdateMetering SetPrices DeletePrices SetBill DeleteBill
         InspectBackup ListRestoreJobs PreviewRestoreJob StartRestoreJob CancelRestoreJob
         BeginRestore CancelRestore RenewRestore LoadRestorePart PublishRestore""",

@@ -84,9 +84,11 @@ pub enum Change {
     RestoreCertificate,
     /// Sets the key that signs auth tokens, given in hexadecimal, unless there is one.
     CreateTokenKey,
+    /// Adds a key of the pseudonyms in legal holds, given in hexadecimal.
+    AddHoldKey,
 }
 
-const ACTIONS: [(Change, &str); 10] = [
+const ACTIONS: [(Change, &str); 11] = [
     (Change::CreateUser, "create user"),
     (Change::UpdateUser, "update user"),
     (Change::DeleteUser, "delete user"),
@@ -97,6 +99,7 @@ const ACTIONS: [(Change, &str); 10] = [
     (Change::RevokeCertificate, "revoke certificate"),
     (Change::RestoreCertificate, "restore certificate"),
     (Change::CreateTokenKey, "create token key"),
+    (Change::AddHoldKey, "add hold key"),
 ];
 
 impl Change {
@@ -179,6 +182,10 @@ impl Users {
             Change::RevokeCertificate => serial().map(|serial| users.revoked.extend([serial])),
             Change::RestoreCertificate if users.revoked.remove(&serial()?) => Ok(()),
             Change::RestoreCertificate => Err(Refused::NotRevoked(text(subject))),
+            Change::AddHoldKey => {
+                users.add_hold_keys(crate::Digest::parse(subject).as_slice());
+                Ok(())
+            }
             Change::CreateTokenKey => {
                 users.token_key = users.token_key.or(crate::Digest::parse(subject));
                 Ok(())

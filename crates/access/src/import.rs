@@ -43,6 +43,7 @@ impl Users {
         let mut report = ImportReport::default();
         self.commit(|users| {
             users.revoked.extend(backup.revoked.iter().cloned());
+            users.add_hold_keys(&backup.hold_keys);
             report.roles = users.import_roles(backup, replace, caller);
             report.users = users.import_users(backup, replace, caller);
             users.import_default(backup, replace, caller, &mut report.users);

@@ -6,7 +6,13 @@ use std::hint::black_box;
 
 /// The SHA-256 of a password.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Digest([u8; 32]);
+pub struct Digest(pub(crate) [u8; 32]);
+
+impl From<[u8; 32]> for Digest {
+    fn from(bytes: [u8; 32]) -> Digest {
+        Digest(bytes)
+    }
+}
 
 impl Digest {
     /// Of a password.

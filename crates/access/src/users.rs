@@ -11,6 +11,7 @@
 //!
 //! Format 1 has only users. Format 2 is written only while something needs it: an entry `role NAME`, an entry
 //! `revoked SERIAL`, the entry `token key`, or a user with roles, API tokens or an Argon2id hash. No user's name contains a space.
+//! The entry `hold keys` also needs `Feature::Resilience`.
 
 use crate::api_token::ApiToken;
 use crate::password::Digest;
@@ -32,6 +33,7 @@ const FORMAT_IDENTITY: u8 = 2;
 const ROLE_ENTRY: &str = "role ";
 const REVOKED_ENTRY: &str = "revoked ";
 const TOKEN_KEY_ENTRY: &str = "token key";
+const HOLD_KEYS_ENTRY: &str = "hold keys";
 
 /// All users, roles and revoked certificates.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,6 +46,8 @@ pub struct Users {
     pub(crate) revoked: BTreeSet<String>,
     /// Signs the auth tokens of logins on the etcd port. The first such login sets it.
     pub(crate) token_key: Option<Digest>,
+    /// The keys of the pseudonyms in legal holds. They are kept here to be secret, and yet in backups.
+    pub(crate) hold_keys: Vec<Digest>,
     /// The owner of each API token, derived by `link`.
     pub(crate) token_owners: BTreeMap<String, Bytes>,
     /// Whether any user has an Argon2id hash, derived by `link`.
@@ -60,6 +64,7 @@ impl Default for Users {
             roles: BTreeMap::new(),
             revoked: BTreeSet::new(),
             token_key: None,
+            hold_keys: Vec::new(),
             token_owners: BTreeMap::new(),
             has_slow_hashes: false,
         }
@@ -160,6 +165,19 @@ impl Users {
         self.revoked.iter().map(String::as_str)
     }
 
+    /// The keys of the pseudonyms in legal holds: this cluster's, and those that restores have brought.
+    pub fn hold_keys(&self) -> impl Iterator<Item = [u8; 32]> {
+        self.hold_keys.iter().map(|key| key.0)
+    }
+
+    pub(crate) fn add_hold_keys(&mut self, keys: &[Digest]) {
+        for key in keys {
+            if !self.hold_keys.contains(key) {
+                self.hold_keys.push(*key);
+            }
+        }
+    }
+
     /// Whether any user has an Argon2id hash.
     #[must_use]
     pub fn has_slow_hashes(&self) -> bool {
@@ -191,8 +209,11 @@ impl Users {
     #[must_use]
     pub fn head(&self) -> Bytes {
         let is_plain = |user: &Arc<User>| !user.has_roles() && user.tokens.is_empty() && user.slow_hashes.is_empty();
-        let are_plain =
-            self.roles.is_empty() && self.revoked.is_empty() && self.token_key.is_none() && self.iter().all(is_plain);
+        let are_plain = self.roles.is_empty()
+            && self.revoked.is_empty()
+            && self.token_key.is_none()
+            && self.hold_keys.is_empty()
+            && self.iter().all(is_plain);
         let mut out = vec![if are_plain { FORMAT_PLAIN } else { FORMAT_IDENTITY }];
         out.put_u64(self.version);
         out.into()
@@ -204,12 +225,14 @@ impl Users {
         let roles = self.roles.values().map(|role| (format!("{ROLE_ENTRY}{}", role.name).into(), 0, role.rules()));
         let revoked = self.revoked().map(|serial| (format!("{REVOKED_ENTRY}{serial}").into(), 0, Vec::new()));
         let key = self.token_key.map(|key| (TOKEN_KEY_ENTRY.into(), 0, vec![key.to_string().into_bytes()]));
+        let hold_keys: Vec<_> = self.hold_keys.iter().map(|key| key.to_string().into_bytes()).collect();
+        let hold_keys = (!hold_keys.is_empty()).then(|| (HOLD_KEYS_ENTRY.into(), 0, hold_keys));
         let encode = |(name, created, rules): (Bytes, u64, Vec<Vec<u8>>)| {
             let mut out = Vec::new();
             Entry::put(&name, created, &rules, &mut out);
             (name, Bytes::from(out))
         };
-        Vec::from_iter(users.chain(roles).chain(revoked).chain(key).map(encode)).into_iter()
+        Vec::from_iter(users.chain(roles).chain(revoked).chain(key).chain(hold_keys).map(encode)).into_iter()
     }
 
     /// What `encode` gives, from what `head` and `parts` gave. The order of the parts does not matter.
@@ -249,6 +272,9 @@ impl Users {
                 users.roles.insert(name, Arc::new(role));
             } else if let Some(serial) = entry.name_after(REVOKED_ENTRY) {
                 users.revoked.insert(serial);
+            } else if entry.name == HOLD_KEYS_ENTRY {
+                let keys = entry.rules.iter().map(|hex| Digest::parse(hex).ok_or(DecodeError::Malformed("hold key")));
+                users.hold_keys = keys.collect::<Result<_, _>>()?;
             } else if entry.name == TOKEN_KEY_ENTRY {
                 let key = entry.rules.first().and_then(|hex| Digest::parse(hex));
                 users.token_key = Some(key.ok_or(DecodeError::Malformed("token key"))?);

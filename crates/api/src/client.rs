@@ -222,6 +222,11 @@ impl Client {
         decode(&self.call_namespaces(Operation::StartBackup, "", Some(&encode(request)))?)
     }
 
+    /// Pauses the backup schedule.
+    pub fn pause_backups(&self) -> Result<()> {
+        self.call_namespaces(Operation::PauseBackups, "", Some("")).map(drop)
+    }
+
     /// Stops a backup job.
     pub fn stop_backup(&self, id: u32) -> Result<()> {
         self.call_namespaces(Operation::StopBackup, &id.to_string(), None).map(drop)

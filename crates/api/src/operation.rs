@@ -266,6 +266,8 @@ pub enum Operation {
     ListBackups,
     /// `POST /backups`
     StartBackup,
+    /// `POST /backups/pause`
+    PauseBackups,
     /// `DELETE /backups/{name}`
     StopBackup,
     /// `GET /recovery/logs`

@@ -167,6 +167,13 @@ pub struct PublishRestore {
     /// Users to import in the same step.
     #[serde(default)]
     pub users: Option<RestoreUsers>,
+    /// The etcd namespaces that return to their own past. Their revoked sessions stay revoked, and their users and roles stay.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rolled_back: Vec<String>,
+    /// The quotas, legal holds, alert rules, join admission and backup schedule of the cluster whose place this one takes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<serde_json::Map<String, serde_json::Value>>")]
+    pub inheritance: Option<cluster::Inheritance>,
 }
 
 /// A hidden shard that has all its parts.

@@ -28,6 +28,7 @@ pub struct AuditPolicy {
     /// Whether nodes record events.
     pub enabled: bool,
     /// The reads and writes to record, by the rule's ID.
+    #[serde(deserialize_with = "rules_by_id")]
     pub rules: BTreeMap<u64, AuditRule>,
     /// The ID of the latest rule. None is used twice.
     pub last_rule: u64,
@@ -35,6 +36,12 @@ pub struct AuditPolicy {
     pub max_age_ms: u64,
     /// The oldest records are removed while the log is larger.
     pub max_bytes: u64,
+}
+
+/// A restore sends the policy inside an `Order`. In such a tagged enum, serde does not read JSON's keys as numbers.
+fn rules_by_id<'de, D: serde::Deserializer<'de>>(from: D) -> Result<BTreeMap<u64, AuditRule>, D::Error> {
+    let rules = BTreeMap::<String, AuditRule>::deserialize(from)?.into_iter();
+    rules.map(|(id, rule)| id.parse().map(|id: u64| (id, rule)).map_err(serde::de::Error::custom)).collect()
 }
 
 /// Selects reads or writes to record.

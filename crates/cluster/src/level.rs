@@ -181,6 +181,7 @@ impl ClusterMap {
             }
             Order::Backup { .. } => Feature::Backups,
             Order::Merge { .. } => Feature::Merges,
+            Order::PauseBackups => Feature::Resilience,
             Order::Audit { .. } => Feature::Audit,
             Order::Alerts { .. } => Feature::Observability,
             Order::Quotas { .. } => Feature::Tenants,

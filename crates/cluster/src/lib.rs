@@ -32,6 +32,7 @@ mod merge;
 mod message;
 mod namespace;
 mod order;
+mod paused_schedule;
 pub mod placement;
 mod privacy;
 mod quota;
@@ -68,10 +69,12 @@ pub use message::{
 };
 pub use namespace::{CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Layout, NamespaceId, NamespaceRecord, NamespaceSettings};
 pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out, carry_out_all};
+pub use paused_schedule::PausedSchedule;
 pub use privacy::{LegalHold, PrivacyChange, PrivacyPolicy, PrivacyRule, RetentionRule};
 pub use quota::{Quota, QuotaChange, QuotaHolder, Quotas, Resource};
 pub use refused::Refused;
 pub use request::{Freshness, Principal, Request, Work};
+pub use restore::inheritance::Inheritance;
 pub use restore::{
     NamespacePlan, Policies, Publication as RestorePublication, RestoreChange, RestoreMessage, RestorePlan,
     RestoreRecord, RestoreStep, UserImport,

@@ -270,6 +270,12 @@ pub struct ClusterMap {
     /// The backup jobs.
     #[serde(default, skip_serializing_if = "Backups::is_unused")]
     pub backups: Backups,
+    /// The backup schedule, while it is paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_schedule: Option<crate::PausedSchedule>,
+    /// The clusters that this one was rebuilt from, by [`Backups::source`], each with the restored time in milliseconds.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub restored_from: BTreeMap<u64, u64>,
     /// What the audit log records and keeps.
     #[serde(default, skip_serializing_if = "AuditPolicy::is_default")]
     pub audit: AuditPolicy,

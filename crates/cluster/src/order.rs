@@ -132,6 +132,8 @@ pub enum Order {
     Pause,
     /// Replicas are placed by the rules again.
     Resume,
+    /// Stops the backup schedule, and remembers its options.
+    PauseBackups,
     /// Starts or ends a backup job.
     Backup {
         /// The change.
@@ -403,6 +405,7 @@ impl ClusterMap {
             Order::Lose { nodes, inherited, emptied } => map.lose(nodes, inherited, emptied)?,
             Order::Pause => map.placement_paused = true,
             Order::Backup { change } => map.change_backups(change, now)?,
+            Order::PauseBackups => map.pause_schedule(now)?,
             Order::Resume => map.placement_paused = false,
             Order::Scale { policy } => {
                 let errors = policy.map_or_else(Vec::new, |policy| policy.errors(self.largest_factor()));
@@ -426,6 +429,7 @@ impl ClusterMap {
         map.settle_namespaces(self);
         map.settle_quotas();
         map.settle_privacy();
+        map.settle_paused_schedule();
         map.check_backup_regions(self)?;
         if map == *self {
             return Ok(None);

@@ -30,6 +30,7 @@ mod patience;
 mod prefetch;
 pub mod purge;
 mod read;
+pub mod revocations;
 mod routes;
 mod safe_time;
 

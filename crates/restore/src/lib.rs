@@ -15,6 +15,7 @@ mod control;
 mod erasures;
 mod load;
 mod request;
+mod scope;
 mod target;
 mod users;
 
@@ -132,26 +133,21 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
     let erasures = SourceErasures::open(archive, &plan, options)?;
     let selections = request::selections(&plan, options)?;
     let target = client.map()?;
-    let warnings = [erasures.warning(&plan, &target), request::privacy_note(&plan, &target)];
+    let scope = scope::Scope::new(&plan, &selections, &target, options);
+    let warnings = erasures.warning(&plan, &target).into_iter().chain(scope.notes.clone());
     let mut request = request::begin(&plan, &selections, &target, options);
     let connection = Connection::new(client, &target, options.timeout, control);
 
     let (begun, (access, left_out)) = if options.dry_run {
-        request.users = read_users(archive, &plan, options.users, control)?;
+        request.users = read_users(archive, &plan, scope.users, control)?;
         let begun = client.begin_restore(&request)?;
         let access = begun.access.clone();
         (begun, (access, LeftOut::default()))
     } else {
         control.set_phase("Creating shards");
         let begun = connection.begin(&request)?;
-        let job = Job {
-            archive,
-            plan: &plan,
-            selections: &selections,
-            users: options.users,
-            connection: &connection,
-            erasures,
-        };
+        let job =
+            Job { archive, plan: &plan, selections: &selections, scope: &scope, connection: &connection, erasures };
         let done = job.run(&begun.restore, control)?;
         (begun, done)
     };
@@ -168,13 +164,8 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
         time_ms: plan.time.0,
         bytes: plan.bytes,
         namespaces: selections.into_iter().zip(request.namespaces).map(describe).collect(),
-        access: Some(access).filter(|_| options.users != UserMode::Skip),
-        notes: restore
-            .notes
-            .into_iter()
-            .chain(erasures::notes(left_out))
-            .chain(warnings.into_iter().flatten())
-            .collect(),
+        access: Some(access).filter(|_| scope.users != UserMode::Skip),
+        notes: restore.notes.into_iter().chain(erasures::notes(left_out)).chain(warnings).collect(),
     })
 }
 
@@ -200,7 +191,7 @@ struct Job<'a> {
     archive: &'a Archive,
     plan: &'a Plan,
     selections: &'a [Selection],
-    users: UserMode,
+    scope: &'a scope::Scope,
     connection: &'a Connection<'a>,
     erasures: SourceErasures,
 }
@@ -223,7 +214,7 @@ impl Job<'_> {
     fn load(&self, restore: &Restore, control: &Control) -> Result<(PublishRestore, LeftOut), Error> {
         control.set_phase("Loading");
         let targets: BTreeMap<ShardId, u32> = request::targets(self.plan, self.selections, restore)?;
-        let mut system = SystemRecords::new(self.users);
+        let mut system = SystemRecords::new(self.scope.users);
         let mut left_out = LeftOut::default();
         let shards = Loader::run(self.connection, targets.values().copied(), |loader| {
             let apply = &mut |source, batch, done| {
@@ -237,7 +228,7 @@ impl Job<'_> {
             left_out = self.erasures.replay(self.archive, self.plan, self.selections, self.connection, apply)?;
             Ok(())
         })?;
-        Ok((PublishRestore { shards, users: system.into_users()? }, left_out))
+        Ok((self.scope.publication(shards, system.into_users()?), left_out))
     }
 
     fn publish(&self, id: u32, request: &PublishRestore) -> Result<AccessChanges, Error> {

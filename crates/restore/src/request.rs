@@ -61,19 +61,6 @@ pub fn is_own_backup(plan: &Plan, target: &ClusterMap) -> bool {
     plan.map.backups.source == target.backups.source
 }
 
-/// Names the part of the backup's privacy policy that the target does not get.
-pub fn privacy_note(plan: &Plan, target: &ClusterMap) -> Option<String> {
-    let policy = &plan.map.privacy;
-    if !policy.is_default() && !target.level.allows(Feature::Privacy) {
-        return Some(
-            "privacy rules, retention rules and legal holds are left out, because the cluster version is too low"
-                .into(),
-        );
-    }
-    (!policy.holds.is_empty() && !is_own_backup(plan, target))
-        .then(|| format!("legal holds are not restored, so place them again; the backup has {}", policy.holds.len()))
-}
-
 fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> RestoreNamespace {
     let (record, shards) = source(plan, selection);
     let shards: Vec<_> = shards.collect();
@@ -92,6 +79,8 @@ fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> Restore
     let id = plan.map.namespace(&selection.source).map(|(id, _)| id).filter(|_| target.level.allows(Feature::Privacy));
     let still_exists = |id| is_own_backup(plan, target) && target.namespaces.contains_key(&id);
     let rules = id.map(|id| if still_exists(id) { target } else { &plan.map }.privacy.rules_of(id)).unwrap_or_default();
+    // A copy is often made to undo a retention rule.
+    let limits = rules.retention.into_iter().filter(|_| selection.source == selection.target);
     RestoreNamespace {
         name: selection.target.clone(),
         layout: record.layout.into(),
@@ -102,7 +91,7 @@ fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> Restore
         history_ms: retention.history_ms,
         revisions: retention.revisions,
         privacy_rules: rules.subjects,
-        retention_rules: rules.retention.into_iter().map(|rule| (rule.pattern, rule.max_age_ms)).collect(),
+        retention_rules: limits.map(|rule| (rule.pattern, rule.max_age_ms)).collect(),
     }
 }
 

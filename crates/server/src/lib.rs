@@ -31,6 +31,7 @@ mod http_clients;
 mod inbox;
 mod keys;
 mod layers;
+mod legal_holds;
 mod link;
 mod logging;
 mod login;
@@ -55,6 +56,7 @@ pub use cluster::{
     BackupKey, BackupSpec, ClusterMap, Consistency, Level, Order, Role, SLOT_COUNT, placement::MERGE_BYTES_MAX,
     recovery, scaling, upgrade,
 };
+pub use cluster::{Feature, PausedSchedule};
 pub use datadir::{KEY_RING, allows_encryption, create_private_dir, make_private};
 pub use error::StartError;
 pub use net::{ConnectError, HANDSHAKES_MAX, connect_blocking};

@@ -1,5 +1,6 @@
 //! Runs the job of erasures on the leader of the system shard, and gives it access to the cluster.
 
+use crate::legal_holds;
 use crate::node::{Node, PURGE_TOPIC, shred_subjects, system_event};
 use bytes::Bytes;
 use cluster::{Control, ErasureMessage, Feature};
@@ -18,7 +19,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Never returns.
 pub async fn run_erasures(node: Arc<Node>) {
     let cluster = LiveCluster(node);
-    join_all(Stage::OPEN.map(|stage| cluster.work(stage))).await;
+    let stages = join_all(Stage::OPEN.map(|stage| cluster.work(stage)));
+    tokio::join!(stages, legal_holds::store_key_after_upgrade(&cluster.0));
 }
 
 /// The cluster as one node reaches it.
@@ -63,7 +65,7 @@ impl Cluster for LiveCluster {
     }
 
     fn is_held(&self, subject: &Subject) -> bool {
-        self.0.shared.table().map.privacy.holds_on(&subject.pseudonym).next().is_some()
+        legal_holds::find(&self.0.shared.table().map, &self.0.gateway.users.get(), subject).is_some()
     }
 
     fn name(&self) -> String {

@@ -6,7 +6,8 @@ use stdx::WallMs;
 
 /// The key of the salt from which the keys of users' sessions are derived.
 pub const SALT: &str = "\0sessions/salt";
-const RECORD: &str = "\0sessions/record/";
+/// What the keys of all sessions' records begin with.
+pub const RECORD: &str = "\0sessions/record/";
 const DATA: &str = "\0sessions/data/";
 const DEADLINE: &str = "\0sessions/deadline/";
 

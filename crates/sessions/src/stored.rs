@@ -22,3 +22,9 @@ pub fn user_of_record(value: &[u8]) -> Option<String> {
 pub fn session_of_record(key: &[u8], value: &[u8]) -> Option<crate::Session> {
     Some(Record::decode(value).ok()?.into_session(keys::handle_of(key).ok()?))
 }
+
+/// The digest of the id in the value of a session's record. A rotation changes it.
+#[must_use]
+pub fn id_digest_of_record(value: &[u8]) -> Option<bytes::Bytes> {
+    Record::decode(value).ok().map(|record| record.id_digest)
+}

@@ -148,16 +148,20 @@ pub fn finish_coordination(view: &dyn View, clock: RevisionClock, secret: Bytes)
     Ok(Batch { ops })
 }
 
-/// Whether a shard has keys, functions, or etcd leases, users or roles. Cached scripts, settings and history do not count.
+/// The keys under which nodes announce themselves in a service registry, as soon as any client has read from it.
+const REGISTRY_MEMBERS: &[u8] = b"catalog/polder-node-";
+
+/// Whether a shard has keys, functions, or etcd users or roles. Cached scripts, settings, history, leases without keys and the nodes'
+/// own entries in a registry do not count.
 ///
 /// # Errors
 /// As [`Progress::read`].
 pub fn holds_data(view: &dyn View) -> Result<bool, EngineError> {
     let mut found = false;
-    for kind in [Kind::Library, Kind::Current, Kind::Lease, Kind::User, Kind::Role] {
-        view.scan(&[kind as u8], &[kind as u8 + 1], &mut |_, _| {
-            found = true;
-            ControlFlow::Break(())
+    for kind in [Kind::Library, Kind::Current, Kind::User, Kind::Role] {
+        view.scan(&[kind as u8], &[kind as u8 + 1], &mut |key, _| {
+            found |= !matches!(kind, Kind::Current) || !key[1..].starts_with(REGISTRY_MEMBERS);
+            if found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
     }
     // The keys of a shard that has retired in a merge may not have reached its neighbour yet.

@@ -149,6 +149,8 @@ pub const PARTS: &[Part] = &[
     gate("backups", Py("backups"), &[PythonClients, Binary], "backups into folders: failover, retention, a gap, damage, wrong keys"),
     gate("restore", Py("restore"), &[PythonClients, Binary], "restores into a namespace and a new cluster; refusals, kills, revisions"),
     gate("shredding", Py("shredding"), &[PythonClients, Binary], "an erased subject is in no backup and no restore; regions bind backups"),
+    gate("rollback", Cases("test_rollback.py"), &[PythonClients, Etcd, Binary], "revocations outlive a rollback; a copy escapes a retention rule"),
+    gate("total-loss", Cases("test_total_loss.py"), &[PythonClients, Redis, Etcd, Binary], "the manual's commands bring a destroyed cluster back whole"),
     gate("import-aof", Py("import_aof"), &[PythonClients, Redis, Binary], "append-only files import as Redis loads them"),
     gate("chart", Py("chart"), &[Helm, Binary], "the Helm chart renders, and wrong values fail with their name"),
     gate("export", Py("export"), &[PythonClients, Redis, Binary], "RDB exports load in Redis; their limits, refusals and logins"),

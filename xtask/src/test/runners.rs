@@ -19,6 +19,7 @@ const FRESH_SEEDS: &[&str] = &[
     "--layer idempotency --duration 15",
     "--layer metering --duration 15",
     "--layer erasure --duration 15",
+    "--layer rollback --duration 15",
     "--speed",
 ];
 

@@ -661,6 +661,10 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .request(SchemaGenerator::subschema_for::<crate::StartBackup>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::BackupJob>))
         .errors(&[404, 409]),
+    Spec::new(Operation::PauseBackups, "POST", "/backups/pause", 204)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Stops the schedule, and keeps its options in the cluster map until a schedule is started.")
+        .errors(&[400, 409]),
     Spec::new(Operation::StopBackup, "DELETE", "/backups/{name}", 204)
         .access(Access::Guarded(Right::Admin))
         .summary("Stops the backup job with this ID. What it has written stays.")

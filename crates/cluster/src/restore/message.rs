@@ -50,6 +50,12 @@ pub enum RestoreStep {
         /// Whether it may hold data.
         replace: bool,
     },
+    /// To a sealed etcd shard: asks for a page of its sessions, users and roles. The payload is a cursor, at first empty.
+    /// Needs `Feature::Resilience`, as does the next.
+    ReadCredentials,
+    /// To a hidden etcd shard that has all its parts: revokes what the page in the payload lacks. The reply is the next cursor, or nil
+    /// after the last page.
+    KeepRevocations,
     /// To the system shard: the client of this restore is still there.
     Renew(u32),
     /// To the system shard: publishes a restore, and imports users in the same log entry. The payload is an encoded `access::Users`.

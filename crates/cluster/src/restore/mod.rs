@@ -8,6 +8,7 @@
 //! A hidden shard belongs to its final namespace from the start, so publishing changes only the map. A namespace that does not exist
 //! yet is hidden with its shards, and its name is reserved.
 
+pub(crate) mod inheritance;
 mod message;
 mod settings;
 #[cfg(test)]
@@ -99,6 +100,9 @@ pub struct Publication {
     pub finished: Vec<(u32, u64)>,
     /// The shards that were found empty and accept no more writes.
     pub sealed: BTreeSet<u32>,
+    /// The settings of the backup's cluster, if this one takes its place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inheritance: Option<Box<crate::Inheritance>>,
 }
 
 /// A running restore.
@@ -308,6 +312,9 @@ impl ClusterMap {
         }
         if let Some(policies) = &restore.policies {
             self.apply_policies(policies);
+        }
+        if let Some(inheritance) = &publication.inheritance {
+            self.inherit(inheritance, now);
         }
         Ok(())
     }

@@ -31,7 +31,7 @@ fn begun(map: &ClusterMap, namespaces: Vec<NamespacePlan>) -> (ClusterMap, u32) 
 fn publish(map: &ClusterMap, restore: u32) -> Order {
     let finished = map.restore_shards(restore).map(|(shard, _)| (shard.0, 9)).collect();
     let sealed = map.replaced_shards(&map.restores[&restore]).map(|(shard, _)| shard.0).collect();
-    RestoreChange::Publish(Publication { restore, finished, sealed }).into()
+    RestoreChange::Publish(Publication { restore, finished, sealed, inheritance: None }).into()
 }
 
 fn slots(map: &ClusterMap, name: &str) -> Vec<(u16, u16)> {

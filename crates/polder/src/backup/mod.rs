@@ -1,6 +1,8 @@
 //! `polder backup`: starts and watches the cluster's backup jobs, and inspects what they wrote.
 
 mod inspect;
+mod kit;
+mod pause;
 mod request;
 
 use crate::admin::{Failure, Output, call, call_all};
@@ -29,12 +31,16 @@ pub fn run(args: BackupArgs) -> Result<ExitCode, Failure> {
         BackupCommand::Create { to, job } => {
             (start(&connection.client()?, &request::single(&to, &job)?, job.no_wait)?, true)
         }
-        BackupCommand::Schedule(args) => {
+        BackupCommand::Schedule(args) | BackupCommand::Resume(args) => {
             let client = connection.client()?;
-            (start(&client, &request::schedule(&crate::admin::map(&client)?, &args)?, args.job.no_wait)?, true)
+            (start(&client, &pause::schedule(&crate::admin::map(&client)?, &args)?, args.job.no_wait)?, true)
         }
         BackupCommand::Restore(args) => return crate::restore::run(&args),
-        BackupCommand::Status => status(&connection.client()?)?,
+        BackupCommand::Status => {
+            connection.client().and_then(|client| pause::add_to_status(&client, status(&client)?))?
+        }
+        BackupCommand::Pause => (pause::pause(&connection.client()?)?, true),
+        BackupCommand::Kit(args) => kit::run(&connection.client()?, &args)?,
         BackupCommand::Stop { id } => (stop(&connection.client()?, id)?, true),
         BackupCommand::List { from } => inspect::list(&source(from)?)?,
         BackupCommand::Verify { from, master_keys } => inspect::verify(&source(from)?, &master_keys)?,

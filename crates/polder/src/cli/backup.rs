@@ -33,6 +33,12 @@ pub enum BackupCommand {
     Restore(Box<RestoreArgs>),
     /// Show the running and the recent jobs; exits with 1 if a running one has a problem
     Status,
+    /// Stop the schedule, and keep its options for `resume`
+    Pause,
+    /// Continue a paused schedule with a full backup; one that came with a restore needs a new --to
+    Resume(ScheduleArgs),
+    /// List what must be kept outside the cluster to rebuild it, or gather that in a folder
+    Kit(super::KitArgs),
     /// Stop a backup or the schedule; what it has written stays
     Stop {
         /// The job's ID [default: the only running job]

@@ -34,6 +34,9 @@ pub struct InitArgs {
     /// How long the certificates of the nodes and of root are valid [default: 730d and 365d]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub lifetime: Option<Duration>,
+    /// Use the CA in this folder instead of a new one, so that clients keep their certificates
+    #[arg(long, alias = "ca", value_name = "DIR", value_parser = path())]
+    pub ca_dir: Option<PathBuf>,
     /// Give the CA's key to no node; a node that joins later then needs a certificate from `polder cert node`
     #[arg(long)]
     pub offline_ca: bool,

@@ -7,8 +7,10 @@
 //!     n1/ …     polder.toml, environment, certs/
 //! ```
 
+mod ca;
 mod hosts;
 
+pub use ca::load_kept_ca;
 pub use hosts::entries;
 
 use crate::admin::{Failure, Output};
@@ -25,7 +27,7 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use tls::issue::{self, Authority, Existing, Issued};
+use tls::issue::{self, Existing, Issued};
 
 /// For the packaged systemd unit, which reads this file and cannot write beside its configuration.
 const ENVIRONMENT: &str = "# Read by the systemd service when this folder is /etc/polder. It overrides polder.toml.\n\
@@ -40,7 +42,7 @@ struct Plan<'a> {
     members: Vec<Member>,
     /// By member; empty without `--zones`.
     zones: Vec<&'a str>,
-    ca: Authority,
+    ca: ca::Ca,
     /// By member.
     certificates: Vec<Issued>,
 }
@@ -105,9 +107,10 @@ impl<'a> Plan<'a> {
             .map(|entry| certificate_host(entry).map_err(|why| Failure::usage(format!("--extra-hosts: {why}"))));
         let mut shared = extra.collect::<Result<Vec<_>, _>>()?;
         shared.extend(LOCAL_HOSTS.map(str::to_owned));
-        let ca = Authority::create(validity(issue::CA_LIFETIME)?)?;
+        let ca = args.ca_dir.as_deref().map_or_else(ca::create, load_kept_ca)?;
         let lifetime = validity(args.lifetime.unwrap_or(issue::NODE_LIFETIME))?;
-        let issue = |member: &Member| ca.node(&[std::slice::from_ref(&member.name), &shared].concat(), lifetime);
+        let issue =
+            |member: &Member| ca.authority.node(&[std::slice::from_ref(&member.name), &shared].concat(), lifetime);
         let certificates = members.iter().map(issue).collect::<Result<_, _>>()?;
         Ok(Plan { args, members, zones, ca, certificates })
     }
@@ -117,12 +120,13 @@ impl<'a> Plan<'a> {
     }
 
     fn write(&self) -> Result<(), Failure> {
-        let (out, ca, crl) = (&self.args.out, self.ca.export(), self.ca.revoke(&[], &[])?);
+        let (out, crl) = (&self.args.out, &self.ca.revoked);
+        let ca = Issued { certificate: self.ca.trusted.clone(), key: self.ca.authority.export().key };
         cert::save(&ca, &out.join("ca"), "ca", Existing::Keep)?;
-        write_public(&out.join("ca").join(CRL), &crl)?;
+        write_public(&out.join("ca").join(CRL), crl)?;
 
         let admin = out.join("admin");
-        let root = self.ca.client("root", validity(self.args.lifetime.unwrap_or(issue::CLIENT_LIFETIME))?)?;
+        let root = self.ca.authority.client("root", validity(self.args.lifetime.unwrap_or(issue::CLIENT_LIFETIME))?)?;
         cert::save(&root, &admin, "client.root", Existing::Keep)?;
         write_public(&admin.join(CA_CERT), &ca.certificate)?;
         let http = |member: &Member| HttpAddress { address: address(member, member.ports.http), tls: Some(true) };
@@ -132,7 +136,7 @@ impl<'a> Plan<'a> {
             let (folder, certs) = (self.folder(member), self.folder(member).join("certs"));
             cert::save(certificate, &certs, "node", Existing::Keep)?;
             write_public(&certs.join(CA_CERT), &ca.certificate)?;
-            write_public(&certs.join(CRL), &crl)?;
+            write_public(&certs.join(CRL), crl)?;
             if !self.args.offline_ca {
                 issue::write_file(&certs.join(CA_KEY), &ca.key, 0o600, Existing::Keep).map_err(write_failure)?;
             }

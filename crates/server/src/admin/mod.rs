@@ -12,6 +12,7 @@
 mod access;
 mod alerts;
 mod audit;
+mod backup_pause;
 mod backups;
 mod certificates;
 mod check;

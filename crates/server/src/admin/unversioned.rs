@@ -53,7 +53,7 @@ async fn run_command(
     if order.is_for_leaders() {
         return Err(refused("only a shard's leader may send this command"));
     }
-    if matches!(order, Order::Backup { .. }) {
+    if matches!(order, Order::Backup { .. } | Order::PauseBackups) {
         return Err(refused("backups are started and stopped under /api/v1/backups"));
     }
     if matches!(order, Order::Audit { .. }) {

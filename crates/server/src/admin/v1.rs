@@ -352,6 +352,7 @@ async fn execute(
         Operation::GetDebugInfo => Ok(json(&super::events::debug_info(node))),
         Operation::ListBackups => Ok(json(&super::backups::list(node))),
         Operation::StartBackup => Ok(json(&super::backups::start(node, parse_body(body)?).await?)),
+        Operation::PauseBackups => super::backup_pause::pause(node).await.map(|()| empty()),
         Operation::StopBackup => super::backups::stop(node, name).await.map(|()| empty()),
         Operation::GetLogs => Ok(json(&ReplicaLogs::from(recovery::logs(node)))),
         Operation::ForceLeaders => {

@@ -73,6 +73,14 @@ impl Node {
         }
     }
 
+    /// Stores a key of the pseudonyms in legal holds with the users. `None` if the system shard has not confirmed it.
+    pub async fn add_hold_key(&self, key: [u8; 32]) -> Option<()> {
+        if self.gateway.users.get().hold_keys().any(|known| known == key) {
+            return Some(());
+        }
+        change_users(self, Change::AddHoldKey.words(Digest::from(key).to_string().into(), Vec::new())).await.map(drop)
+    }
+
     /// Saves the current user list, so that the next start can enforce it before the system shard is available. The
     /// list is read under the lock, so the last save always writes the newest one.
     pub fn save_users(&self) {

@@ -18,6 +18,7 @@ mod host;
 mod idempotency;
 mod metering;
 mod registry;
+mod rollback;
 mod sessions;
 #[cfg(test)]
 mod tests;
@@ -59,6 +60,8 @@ pub enum Layer {
     Metering,
     /// The erasure of data subjects.
     Erasure,
+    /// Revocations in a rollback.
+    Rollback,
 }
 
 /// A layer's clients and their checker.
@@ -75,7 +78,8 @@ pub(crate) trait Scenario {
 
 impl Layer {
     /// All of them.
-    pub const ALL: [Layer; 5] = [Layer::Sessions, Layer::Registry, Layer::Idempotency, Layer::Metering, Layer::Erasure];
+    pub const ALL: [Layer; 6] =
+        [Layer::Sessions, Layer::Registry, Layer::Idempotency, Layer::Metering, Layer::Erasure, Layer::Rollback];
 
     /// Its name in reports and on the command line.
     #[must_use]
@@ -86,6 +90,7 @@ impl Layer {
             Layer::Idempotency => "idempotency",
             Layer::Metering => "metering",
             Layer::Erasure => "erasure",
+            Layer::Rollback => "rollback",
         }
     }
 
@@ -125,6 +130,7 @@ impl Layer {
             Layer::Idempotency => Box::new(idempotency::IdempotencyScenario::default()),
             Layer::Metering => Box::new(metering::MeteringScenario::default()),
             Layer::Erasure => Box::new(erasures::ErasureScenario::default()),
+            Layer::Rollback => Box::new(rollback::RollbackScenario),
         }
     }
 }

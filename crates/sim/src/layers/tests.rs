@@ -39,6 +39,11 @@ fn a_certified_subject_is_on_no_disk() {
 }
 
 #[test]
+fn revocations_outlive_a_rollback() {
+    check(Layer::Rollback);
+}
+
+#[test]
 fn a_seed_has_one_history() {
     for layer in Layer::ALL {
         let [first, second] = [(); 2].map(|()| run(&layer.plan(*SEEDS.start())));

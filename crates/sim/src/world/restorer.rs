@@ -189,7 +189,7 @@ impl Round {
             (Stage::Publish, Some((restore, shard))) => {
                 let (finished, sealed) =
                     (vec![(shard.0, self.finished_at)], self.replaced.iter().map(|old| old.0).collect());
-                let publication = RestorePublication { restore, finished, sealed };
+                let publication = RestorePublication { restore, finished, sealed, inheritance: None };
                 step(ShardId::SYSTEM, RestoreStep::Publish { publication, users: None })
             }
             (Stage::Read, _) => Some((self.serving(map)?, command("GET written"))),

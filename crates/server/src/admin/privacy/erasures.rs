@@ -23,9 +23,12 @@ pub async fn erase(node: &Node, EraseSubjects { subjects: mut names }: EraseSubj
         // Each gets a record of its own when it is certified.
         all => event.with_detail(format!("{} subjects", all.len())),
     });
-    for Subject { name, pseudonym } in &subjects {
-        if let Some(hold) = holds(&map, pseudonym).first() {
-            return Err(Error::new(ErrorCode::LegalHold, format!("{name:?} is under {hold}")));
+    // The job checks again, on the leader, whose users are never behind.
+    let users = node.gateway.users.get();
+    for subject in &subjects {
+        if let Some((id, hold)) = crate::legal_holds::find(&map, &users, subject) {
+            let why = format!("{:?} is under legal hold {id}, {:?}", subject.name, hold.reason);
+            return Err(Error::new(ErrorCode::LegalHold, why));
         }
     }
     let request = node.gateway.control(ShardId::SYSTEM, to_ledger(Command::Request(subjects)));

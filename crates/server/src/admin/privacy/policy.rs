@@ -51,6 +51,10 @@ pub async fn set_retention(node: &Node, request: SetRetention) -> Result<Privacy
 
 pub async fn add_hold(node: &Node, AddLegalHold { subject, reason }: AddLegalHold) -> Result<PrivacyPolicy, Error> {
     let pseudonym = identify(node, &subject).await?;
+    if current_map(node).await?.level.allows(cluster::Feature::Resilience) {
+        let unavailable = || Error::new(ErrorCode::Unavailable, "the system shard did not store the hold's key");
+        crate::legal_holds::store_key(node).await.ok_or_else(unavailable)?;
+    }
     commit(node, PrivacyChange::AddHold(cluster::LegalHold { pseudonym, reason })).await
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Every step can be repeated, so a client that gets no answer sends the whole request again.
 
-use super::{UsersToImport, ask, for_each_shard, invalid, names_of, not_empty, running, serving_shards};
+use super::{UsersToImport, ask, for_each_shard, invalid, names_of, namespace_of, not_empty, running, serving_shards};
 use crate::admin::access::Caller;
 use crate::control::commands::{self, unavailable};
 use crate::control::namespaces::{await_map, catch_up};
@@ -10,8 +10,8 @@ use crate::node::{Node, admin_outcome};
 use api::{AccessChanges, Error, ErrorCode, PublishRestore};
 use bytes::Bytes;
 use cluster::{
-    ClusterMap, Control, Layout, NamespaceId, Order, RestoreChange, RestoreMessage, RestorePublication, RestoreRecord,
-    RestoreStep,
+    ClusterMap, Control, Feature, Layout, NamespaceId, Order, Refusal, RestoreChange, RestoreMessage,
+    RestorePublication, RestoreRecord, RestoreStep,
 };
 use command::Reply;
 use serde_json::json;
@@ -37,10 +37,13 @@ pub(super) async fn publish(
     let access = users.as_ref().map(|users| users.preview(node)).transpose()?.unwrap_or_default();
     let parts: BTreeMap<u32, u64> = request.shards.iter().map(|shard| (shard.id, shard.parts)).collect();
     let map = catch_up(node).await;
+    if (request.inheritance.is_some() || !request.rolled_back.is_empty()) && !map.level.allows(Feature::Resilience) {
+        return Err((&Refusal::NotYet(Feature::Resilience)).into());
+    }
     let namespaces = names_of(&map, parts.keys().copied().map(ShardId));
     node.describe_change(|event| event.with_detail(json!({ "namespaces": namespaces, "access": access }).to_string()));
 
-    if let Err(error) = commit(node, &map, id, &parts, users.as_ref()).await {
+    if let Err(error) = commit(node, &map, id, &parts, users.as_ref(), &request).await {
         let map = catch_up(node).await;
         if !(map.has_restore_ended(id) && is_published(&map, parts.keys().copied())) {
             return Err(error);
@@ -61,6 +64,7 @@ async fn commit(
     id: u32,
     parts: &BTreeMap<u32, u64>,
     users: Option<&UsersToImport>,
+    request: &PublishRestore,
 ) -> Result<(), Error> {
     let restore = running(map, id)?;
     if !map.restore_shards(id).map(|(shard, _)| shard.0).eq(parts.keys().copied()) {
@@ -79,11 +83,16 @@ async fn commit(
     let mut finished = for_each_shard(with_layout(false), |shard| finish(node, shard, step(shard, 0))).await?;
     let (sealed, revisions) = seal(node, map, id, restore).await?;
     let replaced = |shard| map.namespace_of(shard).and_then(|id| revisions.get(&id)).copied().unwrap_or(0);
+    let mut rolled_back = with_layout(true);
+    rolled_back.retain(|shard| request.rolled_back.iter().any(|name| name == namespace_of(map, *shard)));
+    // Revisions begin at 1, so 0 stands for a shard that could not be sealed.
+    for_each_shard(rolled_back, |shard| keep_revocations(node, map, shard, replaced(shard) > 0)).await?;
     finished
         .extend(for_each_shard(with_layout(true), |shard| finish(node, shard, step(shard, replaced(shard)))).await?);
 
     let finished = finished.into_iter().map(|(shard, index)| (shard.0, index)).collect();
-    let publication = RestorePublication { restore: id, finished, sealed };
+    let inheritance = request.inheritance.clone().map(Box::new);
+    let publication = RestorePublication { restore: id, finished, sealed, inheritance };
     let message = RestoreMessage {
         step: RestoreStep::Publish { publication: publication.clone(), users: users.map(|users| users.how.clone()) },
         payload: users.map(|users| users.encoded.clone()).unwrap_or_default(),
@@ -93,6 +102,23 @@ async fn commit(
         Ok(()) => Ok(()),
         Err(refused) => Err(commands::classify(node, &RestoreChange::Publish(publication).into(), refused.why).await),
     }
+}
+
+/// Revokes in a hidden etcd shard what was revoked in the shard that it replaces.
+async fn keep_revocations(node: &Node, map: &ClusterMap, hidden: ShardId, is_sealed: bool) -> Result<(), Error> {
+    let replaced = map.namespace_of(hidden).and_then(|id| map.shards_of(id).next()).map(|(shard, _)| shard);
+    if replaced.is_some() && !is_sealed {
+        tracing::warn!(
+            event = "revocations-unknown",
+            namespace = namespace_of(map, hidden),
+            "a rollback could not read the namespace; its sessions end, and its etcd users are the backup's"
+        );
+    }
+    let send = |shard: ShardId, message: RestoreMessage| ask(node, shard, message);
+    if node::revocations::carry(send, replaced.filter(|_| is_sealed), hidden).await? {
+        return Ok(());
+    }
+    Err(Error::new(ErrorCode::Unavailable, format!("{hidden} has not applied its last part yet")))
 }
 
 /// Returns a log index at which the shard is complete.

@@ -9,6 +9,7 @@
 
 use super::{Shard, Step};
 use crate::io::{StateOutput, Task};
+use crate::revocations::Credentials;
 use crate::worker::state_side::pending::Waiter;
 use access::Users;
 use bytes::Bytes;
@@ -111,6 +112,11 @@ impl<R: Clone> Shard<R> {
                 Answer::Behind(integer(holds_data.into()))
             }
             RestoreStep::Seal { restore, replace } => self.seal_for_restore(progress, restore, replace)?,
+            RestoreStep::ReadCredentials => {
+                let page = Credentials::read(&Merged::new(&self.replica.read(), &self.overlay), payload)?;
+                Answer::Behind(Reply::Bulk(page.encode()))
+            }
+            RestoreStep::KeepRevocations => self.keep_revocations(progress, payload)?,
             RestoreStep::Renew(_) | RestoreStep::Publish { .. } => {
                 Answer::Behind(Reply::error("ERR this step of a restore is for the system shard"))
             }
@@ -160,6 +166,23 @@ impl<R: Clone> Shard<R> {
         let sealed_by = progress.sealed_by.max(Some(restore));
         let revision = Reply::Integer(state::coordination::revision(&view)?);
         Ok(Answer::With(revision, Batch::default(), Progress { sealed_by, ..progress }))
+    }
+
+    fn keep_revocations(&self, progress: Progress, page: Bytes) -> Result<Answer, EngineError> {
+        let Ok(page) = Credentials::decode(page) else { return Ok(Answer::Behind(MALFORMED)) };
+        if progress.is_finished {
+            return Ok(Answer::Behind(Reply::Null));
+        }
+        if !self.handle.is_restoring() {
+            return Ok(Answer::Behind(NOT_LOADING));
+        }
+        // Parts and earlier pages bypass the overlay.
+        if !self.pending.is_empty() {
+            return Ok(Answer::Behind(Reply::Bulk(page.cursor())));
+        }
+        let (batch, next) = page.enforce(&self.replica.read())?;
+        let reply = next.map_or(Reply::Null, Reply::Bulk);
+        Ok(if batch.is_empty() { Answer::Behind(reply) } else { Answer::With(reply, batch, progress) })
     }
 
     fn answer_restore(

@@ -1,0 +1,162 @@
+//! What a cluster inherits when it restores all of another cluster's backup, and how it recognises a rollback.
+//!
+//! The settings arrive with the publication, so they are as recent as the data. Those of this cluster win over the backup's.
+
+use crate::map::ClusterMap;
+use crate::namespace::{Layout, NamespaceRecord};
+use crate::order::Refusal;
+use crate::{AlertChange, AlertPolicy, Invitation, LegalHold, PausedSchedule, PrivacyChange, QuotaChange, Quotas};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use stdx::WallMs;
+
+/// Entries of [`ClusterMap::restored_from`]. The oldest go first.
+const SOURCES_MAX: usize = 16;
+
+/// The settings of a whole cluster. Needs `Feature::Resilience`.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inheritance {
+    quotas: Quotas,
+    alerts: AlertPolicy,
+    holds: Vec<LegalHold>,
+    joins_by_token: bool,
+    /// Gateways show it at every start. Other join tokens name node numbers of the old cluster.
+    gateway_token: Option<Invitation>,
+    schedule: Option<PausedSchedule>,
+    restored_from: BTreeMap<u64, u64>,
+}
+
+impl Inheritance {
+    /// The settings in the cluster map of a backup, for these restored namespaces.
+    #[must_use]
+    pub fn of(backup: &ClusterMap, namespaces: &[&str]) -> Inheritance {
+        let mut quotas = backup.quotas.clone();
+        quotas.namespaces.retain(|name, _| namespaces.contains(&name.as_str()));
+        let running = backup.backups.find_running(true).map(|(_, spec)| spec);
+        let spec = running.or(backup.paused_schedule.as_ref().map(|paused| &paused.spec));
+        Inheritance {
+            quotas,
+            alerts: backup.alerts.clone(),
+            joins_by_token: backup.admission.by_token,
+            gateway_token: backup.admission.gateways.clone(),
+            schedule: spec.map(|spec| PausedSchedule { spec: spec.clone(), inherited: true }),
+            ..Inheritance::default()
+        }
+    }
+
+    /// Adds what depends on the backup's users being restored too, as of `time`.
+    #[must_use]
+    pub fn with_users(mut self, backup: &ClusterMap, time: WallMs) -> Inheritance {
+        self.restored_from.clone_from(&backup.restored_from);
+        self.restored_from.insert(backup.backups.source, time.0);
+        // The users hold the key of the holds' pseudonyms only from this version on.
+        if backup.level.allows(crate::Feature::Resilience) {
+            self.holds = backup.privacy.holds.values().cloned().collect();
+        }
+        self
+    }
+
+    /// Whether it has legal holds.
+    #[must_use]
+    pub fn has_holds(&self) -> bool {
+        !self.holds.is_empty()
+    }
+
+    /// What the operator must know when `target` inherits this.
+    #[must_use]
+    pub fn notes(&self, target: &ClusterMap, now: WallMs) -> Vec<String> {
+        let mut trial = target.clone();
+        for name in self.quotas.namespaces.keys().filter(|name| target.namespace(name).is_none()) {
+            let id = trial.next_number();
+            trial.namespaces.insert(id, NamespaceRecord::new(name, Layout::Colocated, 1));
+        }
+        let refusals = trial.inherit(self, now);
+        let mut notes: Vec<_> = refusals.iter().map(|refusal| format!("a setting is left out: {refusal}")).collect();
+        if trial.paused_schedule != target.paused_schedule {
+            notes.push("the backup schedule is paused; continue it with `polder backup resume --to NEW_URL`".into());
+        }
+        notes
+    }
+}
+
+impl ClusterMap {
+    /// Whether a backup's state at `time` is in this cluster's past: the cluster wrote it, or was rebuilt from it or from a later one.
+    #[must_use]
+    pub fn descends_from(&self, backup: &ClusterMap, time: WallMs) -> bool {
+        let source = backup.backups.source;
+        source == self.backups.source || self.restored_from.get(&source).is_some_and(|until| time.0 <= *until)
+    }
+
+    /// Returns why settings were left out. None is a reason to give up the data.
+    pub(super) fn inherit(&mut self, from: &Inheritance, now: WallMs) -> Vec<Refusal> {
+        let mut refusals = self.inherit_quotas(&from.quotas);
+        for (rule, overrides) in &from.alerts.rules {
+            self.alerts.rules.entry(rule.clone()).or_insert(*overrides);
+        }
+        for (_, silence) in from.alerts.active_silences(now) {
+            refusals.extend(self.change_alerts(&AlertChange::Silence(silence.clone()), now).err());
+        }
+        for hold in &from.holds {
+            refusals.extend(self.change_privacy(&PrivacyChange::AddHold(hold.clone()), now).err());
+        }
+        self.admission.by_token |= from.joins_by_token;
+        self.admission.gateways = self.admission.gateways.take().or_else(|| from.gateway_token.clone());
+        self.paused_schedule = self.paused_schedule.take().or_else(|| from.schedule.clone());
+        self.settle_paused_schedule();
+
+        let mut sources = Vec::from_iter(self.restored_from.iter().chain(&from.restored_from));
+        sources.sort_by_key(|(_, time_ms)| **time_ms);
+        let newest = &sources[sources.len().saturating_sub(SOURCES_MAX)..];
+        self.restored_from = newest.iter().map(|(source, time_ms)| (**source, **time_ms)).collect();
+        refusals
+    }
+
+    fn inherit_quotas(&mut self, from: &Quotas) -> Vec<Refusal> {
+        self.quotas.fair_shares_off |= from.fair_shares_off;
+        let own = Vec::from_iter(self.quotas.all().map(|(holder, _)| holder));
+        let mut refusals = Vec::new();
+        for (holder, quota) in from.all().filter(|(holder, _)| !own.contains(holder)) {
+            let limits = quota.iter().map(|(resource, limit)| (*resource, Some(*limit))).collect();
+            if let Err(refusal) = self.change_quotas(&QuotaChange::Set { holder: holder.clone(), limits }) {
+                // A refused change leaves its quota behind.
+                match &holder {
+                    crate::QuotaHolder::Namespace(name) => self.quotas.namespaces.remove(name),
+                    crate::QuotaHolder::User(name) => self.quotas.users.remove(name),
+                };
+                refusals.push(refusal);
+            }
+        }
+        refusals
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Resource;
+    use crate::testing::map;
+
+    #[test]
+    fn own_quotas_win_and_those_that_do_not_fit_are_noted() {
+        let cache = |name: &str, percent| (name.to_owned(), BTreeMap::from([(Resource::Cache, percent)]));
+        let (mut backup, mut own) = (map(&[""]), map(&[""]));
+        backup.quotas.namespaces = [cache("default", 10), cache("cluster", 50), cache("coordination", 20)].into();
+        own.quotas.namespaces = [cache("default", 60)].into();
+        let inheritance = Inheritance::of(&backup, &["default", "cluster", "coordination"]);
+        let notes = inheritance.notes(&own, WallMs(1));
+        assert!(matches!(&notes[..], [note] if note.contains("110 %")), "{notes:?}");
+        own.inherit(&inheritance, WallMs(1));
+        assert_eq!(own.quotas.namespaces, BTreeMap::from([cache("default", 60), cache("coordination", 20)]));
+    }
+
+    #[test]
+    fn a_cluster_descends_from_its_sources_up_to_the_restored_time() {
+        let [mut first, mut second, mut third] = [(); 3].map(|()| map(&[""]));
+        (first.backups.source, second.backups.source) = (1, 2);
+        second.inherit(&Inheritance::default().with_users(&first, WallMs(10)), WallMs(11));
+        third.inherit(&Inheritance::default().with_users(&second, WallMs(20)), WallMs(21));
+        assert_eq!([10, 11].map(|ms| third.descends_from(&first, WallMs(ms))), [true, false]);
+        assert!(first.descends_from(&first, WallMs(99)) && !first.descends_from(&second, WallMs(1)));
+    }
+}

@@ -1,0 +1,42 @@
+//! `polder backup pause` and `resume`.
+
+use super::request;
+use crate::admin::{self, Failure, Output, call};
+use crate::cli::ScheduleArgs;
+use api::{Client, StartBackup};
+use serde_json::json;
+use server::{ClusterMap, PausedSchedule};
+use stdx::escape;
+
+pub fn pause(client: &Client) -> Result<Output, Failure> {
+    call(client, Client::pause_backups)?;
+    Ok(Output::done("The schedule is paused. Its backups stay, and `polder backup resume` continues it.\n"))
+}
+
+/// The request that starts or changes a schedule. A paused one keeps every option that the flags leave out.
+pub fn schedule(map: &ClusterMap, args: &ScheduleArgs) -> Result<StartBackup, Failure> {
+    let Some(PausedSchedule { spec, inherited }) = &map.paused_schedule else { return request::schedule(map, args) };
+    let needs_keys = spec.subject_keys.is_some() && map.backups.subject_keys.is_none();
+    if *inherited && (args.to.is_none() || (needs_keys && args.job.subject_keys.is_none())) {
+        let keys = if needs_keys { ", and a new place for the subject keys with --subject-keys" } else { "" };
+        return Err(Failure::usage(format!(
+            "the paused schedule came with a restore, and {} belongs to the old cluster\n    \
+             name a new destination with --to{keys}",
+            escape(&spec.destination)
+        )));
+    }
+    request::schedule(&map.as_if_resumed(), args)
+}
+
+/// Adds the paused schedule, if there is one, to the output of `status`.
+pub fn add_to_status(client: &Client, (mut output, is_well): (Output, bool)) -> Result<(Output, bool), Failure> {
+    let Some(PausedSchedule { spec, inherited }) = admin::map(client)?.paused_schedule else {
+        return Ok((output, is_well));
+    };
+    let flags = if inherited { " --to NEW_URL" } else { "" };
+    let to = escape(&spec.destination);
+    let line = format!("The schedule to {to} is paused. Continue it with `polder backup resume{flags}`.\n");
+    output.text = if output.json["jobs"] == json!([]) { line } else { format!("{}\n{line}", output.text) };
+    output.json["paused"] = json!({ "destination": spec.destination, "inherited": inherited });
+    Ok((output, is_well))
+}
