@@ -132,6 +132,15 @@ mod tests {
     }
 
     #[test]
+    fn only_platform_names_an_operating_system() {
+        let crates = root().join("crates");
+        let mut files = rust_files(&crates).unwrap();
+        files.retain(|file| !file.starts_with(crates.join("platform")) && !is_test_file(file));
+        files.retain(|file| fs::read_to_string(file).unwrap().contains("target_os"));
+        assert!(files.is_empty(), "{files:?}");
+    }
+
+    #[test]
     fn comments_and_tests_may_speak_of_clocks() {
         assert!(findings("// SystemTime is not for us\n#[cfg(test)]\nmod tests { use std::thread; }").is_empty());
         assert_eq!(findings("#[cfg(test)]\nmod tests;\nuse std::thread;").len(), 1);

@@ -5,6 +5,7 @@
 //! | [`since_boot`] | `CLOCK_BOOTTIME` | `CLOCK_MONOTONIC`, which counts sleep there |
 //! | [`die_with_parent`] | `PR_SET_PDEATHSIG` | a thread polls the parent's process ID |
 //! | [`set_tcp_user_timeout`] | `TCP_USER_TIMEOUT` | keepalive probes, which cover idle connections only |
+//! | [`close_when_stalled`], [`limit_unsent`] | `TCP_USER_TIMEOUT`, `TCP_NOTSENT_LOWAT` | nothing |
 //! | [`preallocate`] | `fallocate` | nothing |
 //! | [`lower_thread_priority`] | `nice` | nothing: `nice` would slow the whole process |
 //! | [`process_usage`], [`memory_total`], [`os_release`] | `/proc` | the process's CPU clock, `sysctl` |
@@ -31,8 +32,8 @@ use linux as os;
 use portable as os;
 
 pub use os::{
-    cpu_limit, die_with_parent, lower_thread_priority, memory_limit, memory_total, os_release, port_owner, preallocate,
-    process_resources, process_usage, resident_bytes, set_tcp_user_timeout,
+    close_when_stalled, cpu_limit, die_with_parent, limit_unsent, lower_thread_priority, memory_limit, memory_total,
+    os_release, port_owner, preallocate, process_resources, process_usage, resident_bytes, set_tcp_user_timeout,
 };
 
 use rustix::process::{Resource, Rlimit};

@@ -33,6 +33,18 @@ pub fn set_tcp_user_timeout(socket: impl AsFd, timeout: Duration) -> io::Result<
     Ok(rustix::net::sockopt::set_tcp_user_timeout(socket, ms)?)
 }
 
+/// Ends a TCP connection when its peer has taken none of its output for `timeout`. An idle connection is not probed.
+pub fn close_when_stalled(socket: impl AsFd, timeout: Duration) {
+    // It fails only for a connection that has already ended.
+    let _ = set_tcp_user_timeout(socket, timeout);
+}
+
+/// Limits the output that waits in the kernel to be sent. Bytes in flight are not limited.
+pub fn limit_unsent(socket: impl AsFd, bytes: u32) {
+    // It fails only for a connection that has already ended.
+    let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(bytes);
+}
+
 /// Reserves disk space for the first `len` bytes of a file without changing its length, so that a full disk is known before
 /// anything is written. Does nothing on file systems that cannot.
 ///

@@ -48,6 +48,12 @@ pub fn set_tcp_user_timeout(socket: impl AsFd, timeout: Duration) -> io::Result<
     Ok(sockopt::set_tcp_keepcnt(&socket, probes)?)
 }
 
+/// Does nothing on this system.
+pub fn close_when_stalled(_socket: impl AsFd, _timeout: Duration) {}
+
+/// Does nothing on this system.
+pub fn limit_unsent(_socket: impl AsFd, _bytes: u32) {}
+
 /// Does nothing: the writes that follow find out whether the disk is full.
 ///
 /// # Errors

@@ -60,16 +60,12 @@ impl Stream {
 
     /// On Linux, ends the connection when its peer has read nothing of a response for a minute. That frees the response's memory.
     pub fn close_when_stalled(&self) {
-        // It fails only for a connection that has already ended.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::net::sockopt::set_tcp_user_timeout(&self.socket, 60_000);
+        platform::close_when_stalled(&self.socket, std::time::Duration::from_secs(60));
     }
 
     /// On Linux, keeps unsent output out of the kernel, where it would take megabytes that no budget sees. Bytes in flight are not limited.
     pub fn limit_unsent(&self) {
-        // It fails only for a connection that has already ended.
-        #[cfg(target_os = "linux")]
-        let _ = socket2::SockRef::from(&self.socket).set_tcp_notsent_lowat(128 << 10);
+        platform::limit_unsent(&self.socket, 128 << 10);
     }
 
     /// Opens the connection's backlog, which learns of every write through `AsyncWrite`.
