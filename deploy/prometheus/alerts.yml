@@ -92,6 +92,14 @@ groups:
           summary: "The clock of {{ $labels.instance }} differs from the cluster time."
           runbook_url: docs/runbooks.md#clock-skew
 
+      - alert: PolderTimeStepped
+        expr: max by (job) (abs(polder_clock_step_seconds)) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The cluster time has stepped with a majority of the clocks."
+          runbook_url: docs/runbooks.md#time-stepped
+
       - alert: PolderErrorRate
         expr: |
           sum by (job) (rate(polder_request_errors_total{kind="server", protocol!="admin"}[5m]))

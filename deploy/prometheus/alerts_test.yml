@@ -194,6 +194,21 @@ tests:
               summary: "The clock of a differs from the cluster time."
               runbook_url: docs/runbooks.md#clock-skew
 
+  - name: time-stepped
+    interval: 1m
+    input_series:
+      - series: 'polder_clock_step_seconds{job="polder", instance="a"}'
+        values: '0 0 -3600'
+    alert_rule_test:
+      - {alertname: PolderTimeStepped, eval_time: 1m, exp_alerts: []}
+      - alertname: PolderTimeStepped
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "critical"}
+            exp_annotations:
+              summary: "The cluster time has stepped with a majority of the clocks."
+              runbook_url: docs/runbooks.md#time-stepped
+
   - name: error-rate
     interval: 1m
     input_series:

@@ -5,9 +5,10 @@ import time
 import pytest
 
 from .harness import chaos, proc
-from .harness.alerting import firing
+from .harness.alerting import events, firing
 from .harness.audit_log import audit, flush, query
 from .harness.clocks import DAY, HOUR, SETTINGS, SecureSteppedNodes, SteppedNodes
+from .harness.gateway import GATEWAY, WithGateway
 from .harness.resp import Connection, ask
 from .harness.sessions import Sessions
 
@@ -114,6 +115,47 @@ def test_the_cluster_follows_when_all_clocks_are_corrected(nodes):
         system.start()
         assert sorted(ask(port, "KEYS", "*")) == [b"tomorrow", b"year"]
         assert ask(port, "TTL", "tomorrow") == pytest.approx(DAY, abs=SLACK)
+
+
+def test_a_step_of_all_clocks_raises_an_alert_and_costs_no_records():
+    with SteppedNodes(SETTINGS).start() as system, Connection(system.nodes[0].redis) as client:
+        audit(system, "enable")
+        flush(system)
+        records = query(system)
+        assert records
+        assert "time-stepped" not in firing(system, 0)
+
+        for days, words in [(400, "400.0 days forward"), (0, "400.0 days back")]:
+            system.step(days * DAY)
+            proc.wait_for(words, lambda words=words: words in str(firing(system, 0).get("time-stepped")))
+            proc.wait_for("the finding", lambda words=words: words in system.findings(0).get("time-stepped", ""))
+            wait_until_swept(client)
+            flush(system)
+            assert query(system)[: len(records)] == records
+
+        proc.wait_for("both steps on every node", lambda: len(events(system, 0, "--kind", "time-stepped")) == 6)
+        steps = events(system, 0, "--kind", "time-stepped")
+        assert ["forward" in event["message"] for event in steps] == [True] * 3 + [False] * 3
+        assert steps[0]["fields"]["logged_ms"] / 1000 == pytest.approx(time.time() + 400 * DAY, abs=SLACK)
+        assert all(abs(event["time_ms"] / 1000 - time.time()) < SLACK for event in events(system, 0))
+
+
+class SteppedWithGateway(SteppedNodes, WithGateway):
+    """Node 4 is a gateway."""
+
+
+def test_a_gateway_restarts_with_a_wrong_clock():
+    with SteppedWithGateway().start() as system:
+        assert system.stop_node(GATEWAY) == 0
+        proc.wait_for("the gateway to leave", lambda: len(system.status(0)["nodes"]) == 3)
+        system.step(9 * HOUR, GATEWAY)
+        system.start_node(GATEWAY)
+        proc.wait_for("the gateway", lambda: system.ready(GATEWAY))
+        system.wait_for_finding(GATEWAY, "clock-skew")
+        with Connection(system.nodes[GATEWAY].redis) as client:
+            assert abs(time_error(client)) < SLACK
+            assert client.call("INCR", "k") == 1
+        proc.wait_for("no event in the future", lambda: events(system, 0)[-1]["time_ms"] / 1000 < time.time() + SLACK)
 
 
 def test_chaos_steps_a_clock():

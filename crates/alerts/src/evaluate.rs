@@ -74,6 +74,7 @@ impl<'a> Cluster<'a> {
             Rule::BackupLate => of_cluster(self.backup_late(threshold)),
             Rule::CertificateExpiring => of_nodes(certificate_expiring),
             Rule::ClockSkew => of_nodes(clock_skew),
+            Rule::TimeStepped => of_cluster(self.time_stepped()),
             Rule::ErrorRate => of_cluster(self.error_rate(threshold)),
             Rule::SlowClients => of_nodes(slow_clients),
             Rule::ConnectionLimit => of_nodes(connection_limit),
@@ -118,6 +119,11 @@ impl<'a> Cluster<'a> {
         } else {
             Verdict::Unknown
         }
+    }
+
+    fn time_stepped(&self) -> Verdict {
+        let step = self.facts.values().map(|facts| facts.time_step_seconds).find(|seconds| *seconds != 0.0);
+        step.map_or(Verdict::Clear, |step| Verdict::Holds(format!("The cluster time stepped {}.", describe_step(step))))
     }
 
     fn backup_late(&self, threshold: f64) -> Verdict {
@@ -205,9 +211,19 @@ fn clock_skew(node: u64, facts: &Facts, threshold: f64) -> Verdict {
 /// `9.0 hours ahead of the cluster time`.
 #[must_use]
 pub fn describe_skew(seconds: f64) -> String {
+    format!("{} {} the cluster time", magnitude(seconds), if seconds > 0.0 { "ahead of" } else { "behind" })
+}
+
+/// `9.0 hours forward`.
+#[must_use]
+pub fn describe_step(seconds: f64) -> String {
+    format!("{} {}", magnitude(seconds), if seconds > 0.0 { "forward" } else { "back" })
+}
+
+fn magnitude(seconds: f64) -> String {
     let units = [(DAY_SECONDS, "days"), (3600.0, "hours"), (60.0, "minutes")];
     let (size, unit) = units.into_iter().find(|(size, _)| seconds.abs() >= 2.0 * size).unwrap_or((1.0, "seconds"));
-    format!("{:.1} {unit} {} the cluster time", seconds.abs() / size, if seconds > 0.0 { "ahead of" } else { "behind" })
+    format!("{:.1} {unit}", seconds.abs() / size)
 }
 
 /// `a, b, c and 4 more`.

@@ -29,6 +29,8 @@ pub struct Facts {
     pub certificate: Option<Certificate>,
     /// How far its machine's clock is ahead of the cluster time; negative if it is behind.
     pub clock_skew_seconds: f64,
+    /// The latest step of its cluster time in the last hour: negative if it went back, and 0 if there was none.
+    pub time_step_seconds: f64,
     /// Its requests of the last minute.
     pub requests: u64,
     /// Those of them that failed through the cluster's fault.

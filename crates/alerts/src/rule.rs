@@ -28,6 +28,8 @@ pub enum Rule {
     CertificateExpiring,
     /// A node's wall clock differs from the cluster time.
     ClockSkew,
+    /// The cluster time has stepped.
+    TimeStepped,
     /// Many requests fail through the cluster's fault.
     ErrorRate,
     /// A node closes clients that do not read.
@@ -184,6 +186,16 @@ const ROWS: &[Row] = &[
         is_per_node: true,
         description: "The clock of a node's machine differs from the cluster time.",
         remedy: "Repair the machine's time synchronisation. The node serves by the cluster time meanwhile, and needs no restart.",
+    },
+    Row {
+        rule: Rule::TimeStepped,
+        name: "time-stepped",
+        severity: Severity::Critical,
+        threshold: None,
+        for_seconds: 0,
+        is_per_node: false,
+        description: "In the last hour, a majority of clocks stepped by 2 s or more, and the cluster time with them.",
+        remedy: "Compare the machines' clocks with one that you trust, and correct them at once: keys and sessions expire by them.",
     },
     Row {
         rule: Rule::ErrorRate,

@@ -267,8 +267,9 @@ impl Plan {
         let minority = (self.shape.nodes - 1) / 2;
         let kind = if minority == 0 || rng.one_in(LEAPS_ONE_IN) { Kind::AllClocksLeap } else { Kind::ClockLeap };
         if kind == Kind::AllClocksLeap {
-            // Join tokens, backups and audit records would expire, as they should.
-            self.upkeep = Upkeep::default();
+            // Join tokens would expire and backups have gaps, as they should. Audit records must stay.
+            let chores = self.upkeep.chores.iter().copied().filter(|chore| chore.work == crate::Work::Audit).collect();
+            self.upkeep = Upkeep { chores, ..Upkeep::default() };
             self.faults.retain(|fault| fault.node.0 <= self.shape.nodes);
         }
         // The other clocks are right, which makes the checkers' bound tight.

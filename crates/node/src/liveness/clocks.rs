@@ -17,7 +17,7 @@ impl Liveness {
             let latest_ms = replicas().map(|shard| shard.time.read_ms(WallMs(0), 0)).max().unwrap_or(0);
             WallOffset::between(now, latest_ms.saturating_mul(1000))
         });
-        let state = self.clock.status().state;
+        let ClockStatus { state, retention, .. } = self.clock.status();
         // A shard must not wait for a majority of all nodes, which it does not need otherwise.
         let led = replicas().filter(|shard| state < ClockState::Holdover && shard.leader() == Some(self.shared.node));
         self.rounds_led =
@@ -25,6 +25,7 @@ impl Liveness {
         for shard in replicas() {
             let is_checked = state >= ClockState::Holdover || self.rounds_led.get(&shard.id) >= Some(&LEADER_ROUNDS);
             shard.time.set_trust(is_checked.then_some(now), state == ClockState::Synchronised);
+            shard.time.set_retention(retention);
         }
         self.clock.status()
     }

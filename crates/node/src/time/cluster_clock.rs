@@ -4,10 +4,11 @@
 //! the latest time that a majority has reached to the earliest that a majority has not passed. The offset moves only when it falls outside.
 //! Every majority includes a correct clock, so it then moves towards the correct ones.
 
+use super::retention_clock::RetentionClock;
 use cluster::Clocks;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use stdx::{Mono, NodeId, WallOffset};
+use stdx::{Mono, NodeId, WallMs, WallOffset};
 
 /// The error of reading two clocks one after the other, in microseconds.
 const READ_ERROR_US: i64 = 500;
@@ -17,6 +18,10 @@ const DRIFT_ONE_IN: u32 = 500;
 const SAMPLE_TIMEOUTS: u32 = 2;
 /// After a larger correction, in microseconds, a starting node waits one more round: threads may still hold the earlier time.
 const SETTLED_US: u64 = 50_000;
+/// A change of the cluster time by this many microseconds is a step.
+const STEP_US_MIN: u64 = 2_000_000;
+/// A step is reported for this long.
+const STEP_REPORTED_FOR: Duration = Duration::from_secs(3_600);
 
 /// How far a node can rely on its cluster time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -42,9 +47,19 @@ pub struct ClockStatus {
     pub machine: WallOffset,
     /// Whether the clocks of a majority are known. Without them, the cluster time cannot follow a correction.
     pub hears_majority: bool,
+    /// The latest step of the cluster time within the last hour: when it happened, and its size in microseconds.
+    pub step: Option<(Mono, i64)>,
+    /// The time by which audit and usage records age.
+    pub retention: WallMs,
 }
 
 impl ClockStatus {
+    /// The size of `step`: negative if the time went back, and 0 if there was none.
+    #[must_use]
+    pub fn step_seconds(&self) -> f64 {
+        self.step.map_or(0.0, |(_, micros)| (micros / 1000) as f64 / 1000.0)
+    }
+
     /// How far the machine's clock is ahead of the cluster time; negative if it is behind.
     #[must_use]
     pub fn skew_seconds(&self) -> f64 {
@@ -111,14 +126,22 @@ pub struct ClusterClock {
     status: ClockStatus,
     started: Option<Mono>,
     samples: BTreeMap<NodeId, Sample>,
+    retention: Option<RetentionClock>,
 }
 
 impl ClusterClock {
     /// `timeout` is that of failure detection. Clocks agree if they are known to be within half of it.
     pub fn new(node: NodeId, timeout: Duration) -> ClusterClock {
         let (cluster, machine) = (WallOffset(0), WallOffset(0));
-        let status = ClockStatus { state: ClockState::Unchecked, cluster, machine, hears_majority: false };
-        ClusterClock { node, timeout, status, started: None, samples: BTreeMap::new() }
+        let status = ClockStatus {
+            state: ClockState::Unchecked,
+            cluster,
+            machine,
+            hears_majority: false,
+            step: None,
+            retention: WallMs(0),
+        };
+        ClusterClock { node, timeout, status, started: None, samples: BTreeMap::new(), retention: None }
     }
 
     pub fn status(&self) -> ClockStatus {
@@ -170,6 +193,19 @@ impl ClusterClock {
             false if self.samples.is_empty() => self.status.state,
             false => ClockState::Estimated,
         };
+        if !is_starting {
+            self.track_steps(now, before);
+        }
+    }
+
+    fn track_steps(&mut self, now: Mono, before: WallOffset) {
+        let (cluster, earlier) = (self.status.cluster, self.status.step);
+        let change_us = cluster.0.saturating_sub(before.0);
+        let step = (change_us.unsigned_abs() >= STEP_US_MIN).then_some((now, change_us));
+        self.status.step = step.or(earlier).filter(|(at, _)| now.since(*at) < STEP_REPORTED_FOR);
+        self.status.retention =
+            self.retention.get_or_insert_with(|| RetentionClock::new(now, before)).update(now, cluster);
+        assert!(self.status.retention <= cluster.wall(now), "retention is never ahead of the cluster time");
     }
 
     /// Sets the time of a starting node for which no majority agrees. Returns whether waiting would not improve it.

@@ -27,6 +27,8 @@ pub struct ShardTime {
     is_unchecked: AtomicBool,
     /// No majority confirms the cluster time at present.
     is_disputed: AtomicBool,
+    /// See `ClockStatus::retention`.
+    retention_ms: AtomicU64,
 }
 
 impl ShardTime {
@@ -82,6 +84,15 @@ impl ShardTime {
             self.is_unchecked.store(false, Release);
         }
         opens
+    }
+
+    /// The time by which audit records age.
+    pub(crate) fn retention(&self) -> WallMs {
+        WallMs(self.retention_ms.load(Acquire))
+    }
+
+    pub(crate) fn set_retention(&self, time: WallMs) {
+        self.retention_ms.store(time.0, Release);
     }
 
     /// Publishes from when on the cluster time is reliable, if it is, and whether a majority confirms it.

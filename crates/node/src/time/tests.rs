@@ -50,6 +50,40 @@ fn a_minority_moves_nothing_and_a_majority_moves_all() {
 }
 
 #[test]
+fn a_step_is_reported_for_an_hour() {
+    let mut members = Members::new(3);
+    let mut step_after = |wait_s, ahead: [i64; 3]| {
+        members.now = members.now + Duration::from_secs(wait_s);
+        members.run(&ahead);
+        members.clocks[0].status().step_seconds().round() as i64
+    };
+    assert_eq!(step_after(0, [HOUR_S, 0, 0]), 0, "a correction at the start is no step");
+    assert_eq!(step_after(0, [60; 3]), 60);
+    assert_eq!([0, 3_500, 100].map(|wait_s| step_after(wait_s, [0; 3])), [-60, -60, 0]);
+}
+
+#[test]
+fn retention_follows_only_a_step_that_lasts() {
+    const YEAR_S: i64 = 365 * 24 * HOUR_S;
+    let mut members = Members::new(1);
+    members.run(&[0]);
+    assert_eq!(members.clocks[0].status().retention, WallMs(0), "the clock may have been wrong from the start");
+    let mut error_after = |hours, ahead_s| {
+        for _ in 0..hours {
+            members.now = members.now + Duration::from_secs(3_600);
+            members.run(&[ahead_s]);
+        }
+        let true_ms = WallOffset(TRUE_US).wall(members.now).0;
+        (members.clocks[0].status().retention.0 as i64 - true_ms as i64 + 500).div_euclid(1_000)
+    };
+    // A day of wrong clocks, beginning at every hour of a period.
+    for _ in 0..24 {
+        assert_eq!([error_after(1, 0), error_after(24, YEAR_S)], [0, 0]);
+    }
+    assert_eq!([error_after(25, YEAR_S), error_after(1, 0)], [YEAR_S, 0]);
+}
+
+#[test]
 fn a_single_node_follows_its_clock() {
     let mut members = Members::new(1);
     for step in [0, HOUR_S, -HOUR_S] {

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
+use stdx::WallMs;
 use tracing::field::{Field, Visit};
 use tracing::{Level, Subscriber};
 use tracing_subscriber::Layer;
@@ -101,6 +102,14 @@ pub fn restore(earlier: Vec<Event>) {
     JOURNAL.lock().restore(earlier);
 }
 
+/// Corrects the times of events after the cluster time has stepped.
+pub fn redate(from: WallMs, to: WallMs) {
+    let journal = &mut *JOURNAL.lock();
+    journal.events.iter_mut().flatten().for_each(|event| super::redating::redate(event, from, to));
+    journal.last_seq += 1;
+    journal.revision = journal.last_seq;
+}
+
 /// Records every line of level info and above.
 pub(super) struct Recorder;
 
@@ -113,8 +122,10 @@ impl<S: Subscriber> Layer<S> for Recorder {
             _ => return,
         };
         let Fields { kind, message, others } = Fields::of(event);
+        // The time is read under the lock, so that `redate` misses no event.
+        let mut journal = JOURNAL.lock();
         let line = Event { time_ms: clock::wall().0, node: 0, seq: 0, severity, kind, message, fields: others };
-        JOURNAL.lock().record(line);
+        journal.record(line);
     }
 }
 

@@ -12,6 +12,7 @@ mod escaping;
 pub mod journal;
 pub mod level;
 mod rate_limit;
+mod redating;
 
 pub use level::{redis_level, set_redis_level};
 pub use rate_limit::report_suppressed;

@@ -35,7 +35,7 @@ pub(super) async fn run(node: &Node, layers: &Layers) {
             }
             *node.alerting.budget_shares.lock() = shares;
         }
-        compact(&store, round).await.unwrap_or_else(|error| log_failure(&error));
+        compact(node, &store, round).await.unwrap_or_else(|error| log_failure(&error));
     }
 }
 
@@ -46,10 +46,11 @@ async fn budget_shares(store: &Store) -> Result<BTreeMap<String, f64>, layer::Er
     Ok(store.report(Month::of(clock::wall())).await?.budget_shares())
 }
 
-async fn compact(store: &Store, round: u64) -> Result<(), layer::Error> {
+async fn compact(node: &Node, store: &Store, round: u64) -> Result<(), layer::Error> {
+    let retention_time = node.clock().retention;
     // First, because a namespace at its quota accepts only deletions.
-    if round.is_multiple_of(EXPIRY_ROUNDS) {
-        store.expire(clock::wall()).await?;
+    if round.is_multiple_of(EXPIRY_ROUNDS) && retention_time.0 > 0 {
+        store.expire(retention_time).await?;
     }
     for _ in 0..ROUND_FOLDS_MAX {
         if !store.fold().await? {

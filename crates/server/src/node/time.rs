@@ -2,6 +2,7 @@
 
 use super::Node;
 use crate::clock;
+use crate::logging::journal;
 use node::{ClockState, ClockStatus};
 use stdx::Mono;
 
@@ -17,6 +18,11 @@ impl Node {
             (liveness.clock(), liveness.compare_clocks(now, machine))
         };
         clock::publish(after);
+        let is_step = after.step.is_some() && after.step != before.step;
+        if is_step || (before.state < ClockState::Holdover && after.state >= ClockState::Holdover) {
+            let former = if is_step { before.cluster } else { machine };
+            journal::redate(former.wall(now), after.cluster.wall(now));
+        }
         match (skew(&before), skew(&after)) {
             (None, Some(skew)) => tracing::warn!(event = "clock-skew", "{skew}; the node serves by the cluster time"),
             (Some(_), None) => {
@@ -24,12 +30,9 @@ impl Node {
             }
             _ => {}
         }
-        let step = after.cluster.0.saturating_sub(before.cluster.0) as f64 / 1e6;
-        if before.state >= ClockState::Holdover && step.abs() >= SKEW_SECONDS_MAX {
-            tracing::warn!(
-                event = "time-stepped",
-                "the cluster time stepped by {step:+.0} s, with a majority of the clocks"
-            );
+        if is_step {
+            let step = alerts::describe_step(after.step_seconds());
+            tracing::warn!(event = "time-stepped", "the cluster time stepped {step}, with a majority of the clocks");
         }
     }
 

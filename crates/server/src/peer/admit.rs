@@ -6,7 +6,7 @@ use crate::clock;
 use crate::mailbox::Wakes;
 use crate::node::{AdminOutcome, Node};
 use audit::Outcome;
-use cluster::{Applicant, Doubt, Life, NodeRecord, Order, Refused, Skew, believe};
+use cluster::{Applicant, Doubt, Feature, Life, NodeRecord, Order, Refused, Role, Skew, believe};
 use command::Fault;
 use protocol::peer::Hello;
 use stdx::NodeId;
@@ -92,6 +92,8 @@ async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<No
         node.send_admin_command(&Order::Forget { node: dead }, &mut wakes);
         wakes.finish(&node.peers);
     }
+    // A gateway joins anew at every start, and its clock has no part in the cluster time.
+    let ignores_own_clock = record.role == Role::Gateway && map.level.allows(Feature::Resilience);
     let (directory, token) = (theirs.standing.directory, theirs.token.clone());
     let applicant = Applicant { node: theirs.node.0, record, directory, token };
     let order = match applicant.order(known.as_ref(), node.alive(theirs.node)) {
@@ -100,6 +102,7 @@ async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<No
         Err(doubt) => return Verdict::doubted(false, doubt),
     };
     if known.is_none()
+        && !ignores_own_clock
         && let Some(skew) = Skew::between(clock::wall(), theirs.wall)
     {
         let why = format!("the wall clock of its machine is {skew} that of {}; set it, and the node joins", node.id);

@@ -10,6 +10,14 @@ pub fn of_clocks(node: &Node) -> Vec<Finding> {
         let remedy = "repair the machine's time synchronisation; a majority of wrong clocks would expire data early";
         findings.push(Finding::of_node(Warning, "clock-skew", skew, remedy));
     }
+    let clock = node.clock();
+    if clock.step.is_some() {
+        let message =
+            format!("the cluster time stepped {} in the last hour", alerts::describe_step(clock.step_seconds()));
+        let remedy =
+            "compare the machines' clocks with one that you trust, and follow the runbook of the alert time-stepped";
+        findings.push(Finding::of_node(Warning, "time-stepped", message, remedy));
+    }
     let lead_ms = node.shard_time_lead_ms();
     if lead_ms > node::REWIND_ABOVE_MS {
         let message = format!("the time of a shard is {}", alerts::describe_skew(lead_ms as f64 / 1000.0));

@@ -23,6 +23,8 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
     let status = node.clock();
     let help = "How far the machine's clock is ahead of the cluster time.";
     metrics.gauges("polder_clock_skew_seconds", help).set(&[], status.skew_seconds());
+    let help = "The latest step of the cluster time in the last hour.";
+    metrics.gauges("polder_clock_step_seconds", help).set(&[], status.step_seconds());
     let help = "Whether a majority of clocks confirms this node's cluster time.";
     metrics.gauges("polder_clock_synchronised", help).set(&[], status.state == node::ClockState::Synchronised);
     let mut sync = metrics.gauges("polder_log_sync_microseconds", "Fsync time of this node's slowest log.");

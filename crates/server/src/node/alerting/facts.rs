@@ -94,7 +94,15 @@ impl Node {
     fn accident_facts(&self) -> Facts {
         let [slow_clients, refused_connections] = self.alerting.measurements.lock().connections.growth();
         let (has_damage, clock_skew_seconds) = (self.has_recent_damage(), self.clock().skew_seconds());
-        Facts { has_damage, clock_skew_seconds, slow_clients, refused_connections, ..Facts::default() }
+        let time_step_seconds = self.clock().step_seconds();
+        Facts {
+            has_damage,
+            clock_skew_seconds,
+            time_step_seconds,
+            slow_clients,
+            refused_connections,
+            ..Facts::default()
+        }
     }
 
     fn fullest_quotas(&self) -> Vec<QuotaUse> {

@@ -75,8 +75,9 @@ impl<R: Clone> Shard<R> {
         }
         let retention = Retention { max_age_ms: policy.max_age_ms, max_bytes: policy.max_bytes };
         let (env, mut more) = (self.env(0, 2, wall), false);
+        let retention_time = self.handle.time.retention();
         self.with_audit_log(env, rng, |records| {
-            more = log::trim(records, retention, WallMs(env.now_ms))?;
+            more = log::trim(records, retention, retention_time)?;
             Ok(Reply::OK)
         })?;
         self.drop_empty_builder();
