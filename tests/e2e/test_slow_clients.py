@@ -131,6 +131,34 @@ def test_unread_replies_make_way_for_other_clients(system, stall):
     assert_only_these_are_closed(system, "redis", stalled)
 
 
+def test_a_queue_of_slow_readers_gets_nobody_else_refused():
+    # Five replies fill the memory. With a second for each five, the queue would outlast `timeouts.busy`.
+    with Nodes({**SETTINGS, "timeouts.busy": "30s"}, nodes=1).start() as system, ExitStack() as stack:
+        port, value = system.nodes[0].redis, b"v" * (12 * MIB)
+        ask(port, "MSET", "large", value, "other", value[:100_000])
+        for _ in range(220):
+            stack.enter_context(Connection(port)).send(encode("GET", "large"))
+        proc.wait_for("the queue", lambda: metric(system, 0, "polder_long_reads") > 100)
+        with Connection(port, timeout=proc.DEADLINE_SECONDS) as connection:
+            connection.call("MULTI")
+            for key in range(10):
+                connection.call("SET", key, value[:10_000])
+            assert connection.call("EXEC") == ["OK"] * 10
+            assert connection.call("GET", "other") == value[:100_000]
+
+
+def test_client_list_shows_the_backlog_of_a_subscriber(system, stall):
+    port = system.nodes[0].redis
+    stall(port, encode("SUBSCRIBE", "news"))
+    with Connection(port) as connection:
+        connection.pipeline([("PUBLISH", "news", b"v" * 10_000)] * 500)
+        fields = dict(
+            field.split("=") for field in connection.call("CLIENT", "LIST", "TYPE", "pubsub").decode().split()
+        )
+    assert 400 < int(fields["oll"]) <= 500
+    assert 4_000_000 < int(fields["omem"]) <= int(fields["tot-mem"]) < 6_000_000
+
+
 def test_unread_consul_responses_count_too(system, stall):
     port = system.nodes[0].consul
     put = urllib.request.Request(f"http://127.0.0.1:{port}/v1/kv/k", b"v" * 500_000, method="PUT")

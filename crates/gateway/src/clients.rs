@@ -28,6 +28,10 @@ pub trait ConnectionHandle: Send + Sync {
     fn close_after_replies(&self);
     /// Queues a push message. The connection is closed instead if its unread pushes exceed `limits`.
     fn push(&self, message: &Arc<Reply>, limits: PushLimits, now: Mono);
+    /// The number and the bytes of the push messages that wait to be written.
+    fn queued_pushes(&self) -> (usize, usize) {
+        (0, 0)
+    }
 }
 
 /// The part of a connection's state that other connections can see.
@@ -270,12 +274,13 @@ impl Client {
             flags.push('N');
         }
         let multi = p.multi.map_or(-1, |n| i64::try_from(n).unwrap_or(i64::MAX));
+        let (pushes, push_bytes) = self.handle.queued_pushes();
         let mut line = String::with_capacity(300);
         // Writing to a String cannot fail.
         let _ = write!(
             line,
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={sub} psub={psub} ssub={ssub} multi={multi} qbuf={} \
-             qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll=0 omem={} tot-mem={} events=r cmd={} \
+             qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll={pushes} omem={} tot-mem={} events=r cmd={} \
              user={} redir={} resp={} lib-name={} lib-ver={}",
             self.id,
             self.addr,
@@ -286,8 +291,8 @@ impl Client {
             p.db,
             a.input,
             a.output,
-            a.output,
-            a.input + a.output,
+            a.output + push_bytes,
+            a.input + a.output + push_bytes,
             if a.command.is_empty() { "NULL" } else { a.command },
             stdx::escape(p.user.as_ref().map_or(DEFAULT_USER, |user| &user.name)),
             p.redirect.map_or(-1, |id| i64::try_from(id).unwrap_or(i64::MAX)),

@@ -128,7 +128,7 @@ impl ConnectionState {
         let refused = if command.spec.flags.has(Flag::NoMulti) {
             Err(Reply::error("ERR Command not allowed inside a transaction"))
         } else if self.queued_bytes() >= node::LARGE_BYTES
-            && cx.gateway.memory.is_exhausted_without(self.queued_bytes() * node::WRITE_COPIES)
+            && cx.gateway.memory.refuses_without(self.queued_bytes() * node::WRITE_COPIES)
         {
             // Waiting could deadlock with other transactions that hold the memory. Free the queued commands instead.
             self.queue.iter_mut().for_each(Queue::abandon);

@@ -19,6 +19,8 @@ pub const WRITE_COPIES: usize = 4;
 pub struct MemoryBudget {
     limit: usize,
     used: AtomicUsize,
+    /// The part of `used` that is replies which sockets have not taken yet.
+    unread: AtomicUsize,
     under_pressure: AtomicBool,
 }
 
@@ -33,7 +35,12 @@ impl MemoryBudget {
     /// A budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> MemoryBudget {
-        MemoryBudget { limit, used: AtomicUsize::new(0), under_pressure: AtomicBool::new(false) }
+        MemoryBudget {
+            limit,
+            used: AtomicUsize::new(0),
+            unread: AtomicUsize::new(0),
+            under_pressure: AtomicBool::new(false),
+        }
     }
 
     /// The limit in bytes.
@@ -46,6 +53,28 @@ impl MemoryBudget {
     #[must_use]
     pub fn used(&self) -> usize {
         self.used.load(Relaxed)
+    }
+
+    /// Notes that a client's unread replies have changed in size.
+    pub fn resize_unread(&self, before: usize, after: usize) {
+        let [before, after] = [before, after].map(|bytes| bytes / GRANULE_BYTES * GRANULE_BYTES);
+        if after > before {
+            self.unread.fetch_add(after - before, Relaxed);
+        } else if after < before {
+            self.unread.fetch_sub(before - after, Relaxed);
+        }
+    }
+
+    /// The bytes that closing slow clients would free, up to the limit. Work that cannot wait for that is not refused because of them.
+    #[must_use]
+    pub fn reclaimable(&self) -> usize {
+        self.unread.load(Relaxed).min(self.limit)
+    }
+
+    /// Whether new large work that cannot wait has to be refused, for a caller that holds `own` bytes.
+    #[must_use]
+    pub fn refuses_without(&self, own: usize) -> bool {
+        self.is_exhausted_without(own + self.reclaimable())
     }
 
     /// Reports whether the process as a whole is above its budget. While it is, large work runs one piece at a time.
@@ -137,6 +166,20 @@ mod tests {
         assert!(!budget.is_exhausted_without(large.bytes()), "nobody waits for itself");
         drop(large);
         assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn unread_replies_delay_work_and_refuse_it_only_at_twice_the_limit() {
+        let budget = Arc::new(MemoryBudget::new(10 * MIB));
+        let mut replies = budget.reserve(12 * MIB);
+        assert!(budget.refuses_without(0));
+        budget.resize_unread(0, 12 * MIB);
+        assert!(budget.is_exhausted() && !budget.refuses_without(0));
+        replies.resize(20 * MIB);
+        budget.resize_unread(12 * MIB, 20 * MIB);
+        assert!(budget.refuses_without(0));
+        budget.resize_unread(20 * MIB, 0);
+        assert_eq!(budget.reclaimable(), 0);
     }
 
     #[test]

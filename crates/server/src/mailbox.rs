@@ -282,6 +282,11 @@ impl ConnectionHandle for MailboxHandle {
         self.0.wake();
     }
 
+    fn queued_pushes(&self) -> (usize, usize) {
+        let count = self.0.inner.lock().pushes.len();
+        (count, self.0.bytes())
+    }
+
     fn push(&self, message: &Arc<Reply>, limits: PushLimits, now: Mono) {
         let mut inner = self.0.inner.lock();
         if !inner.pushes.push(message, limits, now) {

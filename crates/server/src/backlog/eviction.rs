@@ -7,6 +7,8 @@
 //! | `High` | an eighth | lose the clients that have stalled for 100 ms |
 //! | `Critical` | nothing | lose any client |
 //!
+//! Slow readers that queue for memory would each hold it for a second or more. So once a request is overdue, 100 ms count for replies too.
+//!
 //! The largest go first. Time is counted in sweeps, so that a pause of the node is not held against its clients.
 
 use node::LARGE_BYTES;
@@ -102,19 +104,31 @@ pub(super) fn take_victims<T>(samples: &mut Vec<(Sample, T)>, limit: usize, pres
     samples.extract_if(.., is_victim).collect()
 }
 
+/// Removes the clients with large replies that have stalled briefly, if several of them hold over half of the `limit` for requests.
+pub(super) fn take_slow_readers<T>(samples: &mut Vec<(Sample, T)>, limit: usize) -> Vec<(Sample, T)> {
+    let is_slow = |sample: &Sample| sample.reply_bytes >= LARGE_BYTES && sample.stall.sweeps >= BRIEF_SWEEPS;
+    let held = || samples.iter().filter(|(sample, _)| is_slow(sample)).map(|(sample, _)| sample.reply_bytes);
+    let are_in_the_way = held().count() > 1 && held().sum::<usize>() > limit / 2;
+    samples.extract_if(.., |(sample, _)| are_in_the_way && is_slow(sample)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The evicted among clients with (MiB of replies, MiB pushed, sweeps stalled), for a budget of 80 MiB.
-    fn victims(pressure: Pressure, clients: &[(usize, usize, u32)]) -> Vec<usize> {
+    /// Numbered clients with (MiB of replies, MiB pushed, sweeps stalled).
+    fn samples(clients: &[(usize, usize, u32)]) -> Vec<(Sample, usize)> {
         let sample = |&(replies, pushed, sweeps): &(usize, usize, u32)| Sample {
             reply_bytes: replies << 20,
             pushed_bytes: pushed << 20,
             stall: Stall { sent_before: 0, sweeps },
         };
-        let mut samples = clients.iter().map(sample).zip(0..).collect();
-        take_victims(&mut samples, 80 << 20, pressure).into_iter().map(|(_, client)| client).collect()
+        clients.iter().map(sample).zip(0..).collect()
+    }
+
+    /// The evicted among them, for a budget of 80 MiB.
+    fn victims(pressure: Pressure, clients: &[(usize, usize, u32)]) -> Vec<usize> {
+        take_victims(&mut samples(clients), 80 << 20, pressure).into_iter().map(|(_, client)| client).collect()
     }
 
     #[test]
@@ -137,6 +151,16 @@ mod tests {
         assert!(victims(Pressure::Requests, &clients).is_empty());
         assert_eq!(victims(Pressure::High, &clients), [2]);
         assert_eq!(victims(Pressure::Critical, &clients), [2, 0]);
+    }
+
+    #[test]
+    fn an_overdue_request_costs_only_the_readers_in_its_way() {
+        let victims = |clients: &[_]| -> Vec<usize> {
+            take_slow_readers(&mut samples(clients), 80 << 20).into_iter().map(|(_, client)| client).collect()
+        };
+        assert_eq!(victims(&[(30, 0, 5), (30, 0, 4), (0, 30, 9), (11, 0, 5)]), [0, 3]);
+        assert!(victims(&[(30, 0, 5), (10, 0, 5), (60, 0, 0)]).is_empty());
+        assert!(victims(&[(500, 0, 9)]).is_empty());
     }
 
     #[test]

@@ -38,6 +38,8 @@ pub struct Backlogs {
     pub streams: Arc<MemoryBudget>,
     /// Connections that were closed to free memory.
     pub evictions: AtomicU64,
+    /// The budget in which [`Kind::Reply`] counts.
+    requests: Arc<MemoryBudget>,
     listed: Mutex<Vec<(Weak<Backlog>, Stall)>>,
     first_listed: Notify,
     pushed_bytes: AtomicUsize,
@@ -75,10 +77,11 @@ pub struct Charge {
 
 impl Backlogs {
     /// Streams may hold `limit` bytes.
-    pub fn new(limit: usize) -> Backlogs {
+    pub fn new(limit: usize, requests: Arc<MemoryBudget>) -> Backlogs {
         Backlogs {
             streams: Arc::new(MemoryBudget::new(limit)),
             evictions: AtomicU64::new(0),
+            requests,
             listed: Mutex::default(),
             first_listed: Notify::new(),
             pushed_bytes: AtomicUsize::new(0),
@@ -112,8 +115,8 @@ impl Backlogs {
         tokio::time::sleep(SWEEP_INTERVAL).await;
     }
 
-    /// Measures every backlog, and evicts those that have to go.
-    pub fn sweep(&self, pressure: impl FnOnce() -> Pressure) {
+    /// Measures every backlog, and evicts those that have to go. `is_overdue` says that other clients have waited long for memory.
+    pub fn sweep(&self, pressure: impl FnOnce() -> Pressure, is_overdue: bool) {
         let listed = std::mem::take(&mut *self.listed.lock());
         let measure = |(backlog, stall): (Weak<Backlog>, Stall)| {
             let backlog = backlog.upgrade().filter(|backlog| backlog.stays_listed())?;
@@ -121,7 +124,11 @@ impl Backlogs {
         };
         let mut samples: Vec<_> = listed.into_iter().filter_map(measure).collect();
         if !samples.is_empty() {
-            for (sample, backlog) in eviction::take_victims(&mut samples, self.streams.limit(), pressure()) {
+            let mut victims = eviction::take_victims(&mut samples, self.streams.limit(), pressure());
+            if is_overdue {
+                victims.extend(eviction::take_slow_readers(&mut samples, self.requests.limit()));
+            }
+            for (sample, backlog) in victims {
                 backlog.evict(sample.bytes());
             }
         }
@@ -217,8 +224,9 @@ impl Charge {
         } else {
             charged.fetch_sub(before - bytes, SeqCst);
         }
-        if let Some(reservation) = &mut self.reservation {
-            reservation.resize(bytes);
+        match &mut self.reservation {
+            Some(stream) => stream.resize(bytes),
+            None => self.backlog.all.requests.resize_unread(before, bytes),
         }
     }
 }

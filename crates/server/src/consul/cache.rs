@@ -27,7 +27,7 @@ impl Rendered {
     /// A large body counts against the memory budget until it is dropped, and is refused if that is overdrawn.
     pub fn new(node: &Node, mut response: Response) -> Result<Rendered, Error> {
         if response.body.len() >= LARGE_BYTES {
-            if node.memory.must_refuse(0) {
+            if node.memory.must_refuse_reply(0) {
                 return Err(Error::busy());
             }
             response.body = counted(response.body.into(), &node.memory.budget);

@@ -69,7 +69,9 @@ impl Room {
             Ok(bytes) if bytes > bytes_max => Err(Status::resource_exhausted(format!(
                 "grpc: received message after decompression larger than max ({bytes} vs. {bytes_max})"
             ))),
-            Ok(bytes) if bytes >= LARGE_BYTES && self.memory.is_overdrawn_without(0) => Err(of(Error::TooManyRequests)),
+            Ok(bytes) if bytes >= LARGE_BYTES && self.memory.is_overdrawn_without(self.memory.reclaimable()) => {
+                Err(of(Error::TooManyRequests))
+            }
             Ok(_) => Ok(counted(message, &self.memory)),
         }
     }

@@ -15,7 +15,7 @@
 
 use super::Node;
 use crate::backlog::{Backlogs, Pressure};
-use crate::config;
+use crate::{clock, config};
 use node::MemoryBudget;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -32,6 +32,8 @@ const WAIT_POLL: Duration = Duration::from_millis(2);
 /// How often the process is measured while requests hold memory, and otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_millis(20);
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+/// Work is overdue when it has lacked memory for this part (1/n) of `timeouts.busy`.
+const OVERDUE_PART: u32 = 3;
 
 /// The node's memory budget, and the queue of large work that waits for it.
 pub struct Memory {
@@ -44,6 +46,8 @@ pub struct Memory {
     queue: tokio::sync::Mutex<()>,
     /// The same for requests, which also wait for the engine, and must not hold up reads meanwhile.
     request_queue: tokio::sync::Mutex<()>,
+    /// Each overdue waiter holds a clone.
+    overdue: Arc<()>,
     is_critical: AtomicBool,
     cache_bytes: AtomicUsize,
 }
@@ -51,12 +55,14 @@ pub struct Memory {
 impl Memory {
     /// Nothing is reserved yet.
     pub fn new(config: config::Memory) -> Memory {
+        let budget = Arc::new(MemoryBudget::new(config.total_bytes / 4));
         Memory {
-            budget: Arc::new(MemoryBudget::new(config.total_bytes / 4)),
-            backlogs: Arc::new(Backlogs::new(config.total_bytes / 4)),
+            backlogs: Arc::new(Backlogs::new(config.total_bytes / 4, budget.clone())),
+            budget,
             config,
             queue: tokio::sync::Mutex::default(),
             request_queue: tokio::sync::Mutex::default(),
+            overdue: Arc::default(),
             is_critical: AtomicBool::new(false),
             cache_bytes: AtomicUsize::new(cache_bytes(&config, 0)),
         }
@@ -81,6 +87,11 @@ impl Memory {
 
     /// Whether large work that cannot wait has to be refused, for a caller that holds `own` bytes.
     pub fn must_refuse(&self, own: usize) -> bool {
+        self.must_refuse_reply(own + self.budget.reclaimable())
+    }
+
+    /// The same for a large reply. Unread replies count against it, because it may become one of them.
+    pub fn must_refuse_reply(&self, own: usize) -> bool {
         self.budget.is_overdrawn_without(own) || (self.is_critical() && self.budget.is_exhausted_without(own))
     }
 
@@ -122,13 +133,26 @@ impl Node {
     /// Waits until a large request may be received. It is probably a write, so it waits for the engine here, where it is in
     /// nobody's way, rather than in its shard's queue.
     pub async fn request_turn(&self, own: usize) {
-        let _first = self.memory.request_queue.lock().await;
-        loop {
-            self.memory.turn(own).await;
-            if !self.store.is_backlogged() {
-                return;
+        let turn = async {
+            let _first = self.memory.request_queue.lock().await;
+            loop {
+                self.memory.turn(own).await;
+                if !self.store.is_backlogged() {
+                    return;
+                }
             }
+        };
+        self.wait_for_memory(turn).await;
+    }
+
+    /// Waits for a turn. Once it is overdue, slow readers are closed sooner, so that they do not make it end in `BUSY`.
+    pub(super) async fn wait_for_memory<T>(&self, turn: impl Future<Output = T>) -> T {
+        let mut turn = std::pin::pin!(turn);
+        if let Ok(granted) = tokio::time::timeout(self.config.timeouts.busy / OVERDUE_PART, &mut turn).await {
+            return granted;
         }
+        let _overdue = self.memory.overdue.clone();
+        turn.await
     }
 }
 
@@ -145,9 +169,15 @@ pub fn cache_bytes(config: &config::Memory, demand: usize) -> usize {
 }
 
 async fn close_slow_clients(node: Arc<Node>) {
+    let (memory, mut overdrawn_since) = (&node.memory, None);
     loop {
-        node.memory.backlogs.next_sweep().await;
-        node.memory.backlogs.sweep(|| node.memory.pressure());
+        memory.backlogs.next_sweep().await;
+        let (now, patience) = (clock::now(), node.config.timeouts.busy / OVERDUE_PART);
+        // Replies from other nodes cannot wait, and are refused instead.
+        overdrawn_since = memory.budget.is_overdrawn_without(0).then_some(overdrawn_since.unwrap_or(now));
+        let is_overdue =
+            Arc::strong_count(&memory.overdue) > 1 || overdrawn_since.is_some_and(|at| now.since(at) > patience);
+        memory.backlogs.sweep(|| memory.pressure(), is_overdue && memory.budget.is_exhausted());
     }
 }
 

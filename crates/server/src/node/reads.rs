@@ -118,7 +118,7 @@ async fn serve(node: Arc<Node>, mut job: Job, own_turns: Arc<Semaphore>) {
         turns
     };
     let turns = tokio::select! {
-        turns = turn => Some(turns),
+        turns = node.wait_for_memory(turn) => Some(turns),
         () = give_up(&node, &job) => None,
     };
     let (node, has_turn) = (node.clone(), turns.is_some());

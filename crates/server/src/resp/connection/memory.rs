@@ -66,7 +66,7 @@ impl Connection {
             Admission::Small if self.node.admits_request(own) => self.admission = Admission::promised(),
             // Transactions that hold memory would wait for each other.
             Admission::Small if self.state.queued_bytes() >= LARGE_BYTES => {
-                if self.memory.budget().is_exhausted_without(own) {
+                if self.memory.budget().refuses_without(own) {
                     self.refuse_request();
                     return true;
                 }
@@ -129,6 +129,6 @@ impl Connection {
             unread + reply.size_bytes() > self.node.gateway.settings.output_limit() || memory.budget().is_exhausted()
         };
         self.pipeline.is_read(delivery.slot)
-            && (self.node.memory.must_refuse(own) || (unread >= LARGE_BYTES && is_too_much()))
+            && (self.node.memory.must_refuse_reply(own) || (unread >= LARGE_BYTES && is_too_much()))
     }
 }

@@ -63,7 +63,9 @@ impl<R: Clone> Shard<R> {
         if bytes >= BRIEF_BYTES {
             self.handle.known_long.insert(&task.request.work);
         }
-        if is_repeatable && task.request.work.is_read() && self.replies.budget().is_exhausted() {
+        let (work, budget) = (&task.request.work, self.replies.budget());
+        let lacks_memory = if can_use_snapshot(work) { budget.is_exhausted() } else { budget.refuses_without(0) };
+        if is_repeatable && work.is_read() && lacks_memory {
             return false;
         }
         self.replies.resize(self.replies.bytes() + reply.memory_bytes());
@@ -79,8 +81,7 @@ impl<R: Clone> Shard<R> {
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) -> Step {
-        let is_script = matches!(&task.request.work, Work::Single(_)) && task.request.work.may_take_long();
-        if is_script || !is_read_only(&task.request.work) {
+        if !can_use_snapshot(&task.request.work) {
             out.push(StateOutput::Reply(task.to, Err(Fault::Overloaded)));
             return Ok(());
         }
@@ -144,4 +145,9 @@ impl<R: Clone> Shard<R> {
             self.waiting.push_front(task);
         }
     }
+}
+
+fn can_use_snapshot(work: &Work) -> bool {
+    let is_script = matches!(work, Work::Single(_)) && work.may_take_long();
+    !is_script && is_read_only(work)
 }
