@@ -49,6 +49,11 @@ def test_an_unavailable_namespace_leaves_nodes_and_other_namespaces_ready():
         assert system.get(GATEWAY, "/readyz?namespace=a%0Ab") == (503, b"there is no namespace 'a\\x0ab'\n")
         for query in ("scope=nodes", "namespace=", "scope=node&namespace=solo"):
             assert system.get(GATEWAY, f"/readyz?{query}")[0] == 400
+        for query in ("scpoe=node", "Scope=node", "node", "namspace=solo", "namespaces=solo", "ns=solo"):
+            assert system.get(GATEWAY, f"/readyz?{query}")[0] == 400, query
+        for query in ("verbose", "_=1767225600", "nocache", "code=1", "node=4"):
+            assert system.get(GATEWAY, f"/readyz?{query}")[0] == 503, query
+            assert system.get(GATEWAY, f"{NODE}&{query}")[0] == 200, query
 
         alert = proc.wait_for("the alert", lambda: alerting.firing(system, GATEWAY).get("shard-unavailable"), every=0.5)
         assert "solo" in alert["summary"]

@@ -48,6 +48,7 @@ mod redundancy;
 mod registry;
 mod resp;
 mod server;
+mod spelling;
 mod trace;
 mod worker;
 

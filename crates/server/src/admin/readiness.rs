@@ -5,6 +5,7 @@
 use super::access::Caller;
 use super::{lines, reasons, visible};
 use crate::node::Node;
+use crate::spelling::resembles;
 use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
@@ -16,7 +17,7 @@ use stdx::NodeId;
 pub(super) async fn probe(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>, uri: Uri) -> Response {
     let parameters: Vec<_> = url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).collect();
     let parameters = parameters.iter().map(|(name, value)| (&**name, &**value));
-    let scopes: Vec<_> = parameters.filter(|(name, _)| ["scope", "namespace"].contains(name)).collect();
+    let scopes: Vec<_> = parameters.filter(|(name, value)| is_meant_as_scope(name, value)).collect();
     let reasons = match scopes[..] {
         [] => reasons(&node),
         [("scope", "node")] => of_node(&node),
@@ -27,6 +28,13 @@ pub(super) async fn probe(State(node): State<Arc<Node>>, Extension(caller): Exte
         return "ready\n".into_response();
     }
     (StatusCode::SERVICE_UNAVAILABLE, lines(&visible(reasons, &caller))).into_response()
+}
+
+/// A misspelt scope is refused, because the probe would silently cover all shards. Other parameters, such as cache busters, are ignored.
+fn is_meant_as_scope(name: &str, value: &str) -> bool {
+    matches!((name, value), ("scope" | "ns", _) | ("node", ""))
+        || resembles(name, "namespace")
+        || (resembles(name, "scope") && resembles(value, "node"))
 }
 
 /// Why the node serves no client, whatever the state of the shards.

@@ -4,6 +4,7 @@ use super::error::{Origin, Report};
 use super::file::{self, Unreadable};
 use super::kind::Kind;
 use super::settings::{self, PEER_FIELDS, SETTINGS};
+use crate::spelling::{allowed_distance, distance};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use toml::Spanned;
@@ -305,24 +306,4 @@ fn nearest(key: &str) -> Option<&'static str> {
     };
     let allowed = allowed_distance(&last(key));
     SETTINGS.iter().map(|s| s.key).min_by_key(|k| score(k)).filter(|k| score(k) <= allowed)
-}
-
-/// How many typing errors a word of this length may have and still be recognised.
-fn allowed_distance(word: &str) -> usize {
-    1 + word.len() / 4
-}
-
-/// Levenshtein distance over bytes, ignoring case; the inputs are short keys.
-fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.bytes().enumerate() {
-            let replaced = diagonal + usize::from(!x.eq_ignore_ascii_case(&y));
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }
