@@ -121,6 +121,8 @@ pub enum ErrorCode {
     WaitingForPeers,
     /// There is no leader, or the node is not ready or is overloaded.
     Unavailable,
+    /// The disks of a majority of replicas are full. Reads and deletions still work.
+    DiskFull,
     /// The change may or may not have been committed. Read before retrying.
     OutcomeUnknown,
     /// The change was committed, but did not take effect on every reachable node in time.
@@ -161,7 +163,7 @@ impl ErrorCode {
             UnsupportedMediaType => 415,
             TooManyLogins | Throttled => 429,
             Internal | Other => 500,
-            WaitingForPeers | Unavailable | OutcomeUnknown | NotPropagated => 503,
+            WaitingForPeers | Unavailable | DiskFull | OutcomeUnknown | NotPropagated => 503,
         }
     }
 
@@ -176,6 +178,7 @@ impl ErrorCode {
                 | Throttled
                 | WaitingForPeers
                 | Unavailable
+                | DiskFull
         )
     }
 }

@@ -346,13 +346,21 @@ impl<'a> Planner<'a> {
         let namespace = shard.namespace;
         let fewest = self.usable.iter().map(|n| self.held(namespace, *n)).min()?;
         let mut loaded = shard.replicas.clone();
-        loaded.retain(|n| self.held(namespace, *n) >= fewest + 2);
+        loaded.retain(|n| self.held(namespace, *n) >= fewest + 2 && !self.is_pinned(id, shard, *n));
         // The one that holds most comes first; where zones tie it to its place, another one may move.
         loaded.sort_by_key(|n| Reverse((self.held(namespace, *n), *n)));
         let (from, to) = loaded.into_iter().find_map(|from| Some((from, self.lighter(shard, from)?)))?;
         let (has, gets) = (self.held(namespace, from), self.held(namespace, to));
         let reason = format!("node {from} holds {has} replicas of the namespace and node {to} {gets}");
         Some(self.step(id, shard, swapped(shard, from, to), reason))
+    }
+
+    /// Whether balancing leaves a replica on a full node. It could not move back, so while too few nodes have space for all replicas, the
+    /// move would take away the only target of a drain. Only a shard that is known to be large or busy is worth that.
+    fn is_pinned(&self, id: u32, shard: &ShardRecord, node: u64) -> bool {
+        self.seen.disks.get(&node) == Some(&Disk::Full)
+            && self.usable.iter().filter(|n| self.map.may_hold(**n, shard.namespace)).count() < shard.replicas.len()
+            && !self.seen.loads.contains_key(&id)
     }
 
     /// A node that holds less than `from`, and can take its replica without crowding a zone.

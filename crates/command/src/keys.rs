@@ -30,6 +30,13 @@ impl Command {
     pub fn first_key(&self) -> Option<&Bytes> {
         self.keys().next()
     }
+
+    /// Whether its arguments make a command that can add data a mere read, such as `SORT` without `STORE`.
+    #[must_use]
+    pub fn is_read_form(&self) -> bool {
+        let only_reads = |uses: &[KeyUse]| !uses.is_empty() && uses.iter().all(|key| key.flags.contains(&KeyFlag::Ro));
+        self.spec.flags.has(Flag::DenyOom) && self.spec.key_uses(&self.args).is_ok_and(|uses| only_reads(&uses))
+    }
 }
 
 impl Spec {

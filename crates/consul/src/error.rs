@@ -98,6 +98,7 @@ impl From<layer::Error> for Error {
             layer::Error::OutcomeUnknown(_) => {
                 Error { cause: Cause::OutcomeUnknown, ..Error::unavailable(error.to_string()) }
             }
+            layer::Error::DiskFull => Error { status: 507, ..Error::unavailable(error.to_string()) },
             _ if error.is_too_large() => Error::new(413, error.to_string()),
             _ if error.is_denial() => Error::denied(format!("Permission denied: {error}")),
             _ => Error::unavailable(error.to_string()),

@@ -14,6 +14,9 @@ pub enum Error {
     /// Every attempt of a read-modify-write met a concurrent change. It had no effect.
     #[error("too many concurrent changes; try again")]
     Contended,
+    /// The disks have no space for the write. It had no effect.
+    #[error("the disk of a majority of replicas is full; writes are refused until space returns")]
+    DiskFull,
     /// The keyspace refused the request. Repeating it does not help.
     #[error("{}", .0.text().trim_start_matches("etcdserver: "))]
     Refused(etcd::Error),
@@ -29,7 +32,7 @@ impl Error {
         match fault {
             Fault::OutcomeUnknown | Fault::Deadline => Error::OutcomeUnknown(fault.to_string()),
             Fault::TooLarge(_) => Error::Refused(etcd::Error::RequestTooLarge),
-            Fault::DiskFull => Error::Refused(etcd::Error::NoSpace),
+            Fault::DiskFull => Error::DiskFull,
             _ => Error::Unavailable(fault.to_string()),
         }
     }

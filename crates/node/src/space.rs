@@ -106,7 +106,7 @@ impl Claim {
     fn of_command(command: &Command) -> Claim {
         let spec = command.spec;
         if spec.flags.has(Flag::DenyOom) {
-            Claim::Growth
+            if command.is_read_form() { Claim::Removal } else { Claim::Growth }
         } else if spec.is_readonly() || REMOVALS.contains(&spec.name) || state::serves(command) != Some(true) {
             Claim::Removal
         } else {
@@ -152,6 +152,28 @@ mod tests {
         };
         assert_eq!([80, 40, 10].map(largest), [[8, 16, 22, 22], [0, 0, 2, 4], [0, 0, 0, 4]]);
         assert!(!Space::EXHAUSTED.admits(1, Claim::Removal));
+    }
+
+    #[test]
+    fn a_write_command_that_only_reads_needs_no_space() {
+        let parse = |line: &str| Command::parse(line.split(' ').map(|word| word.to_owned().into()).collect());
+        let claim = |line: &str| Claim::of_command(&parse(line).unwrap());
+        for (read, write) in [
+            ("sort k by w* get #", "store d"),
+            ("georadius k 1 2 3 m", "STOREDIST d"),
+            ("georadiusbymember k m 3 m", "store d"),
+            ("bitfield k get u8 0", "incrby u8 0 1"),
+        ] {
+            assert_eq!([claim(read), claim(&format!("{read} {write}"))], [Claim::Removal, Claim::Growth], "{read}");
+        }
+        let shortest = command::specs().iter().filter_map(|spec| {
+            let arguments =
+                " 1".repeat((spec.arity.number().unsigned_abs() as usize).saturating_sub(spec.name.split('|').count()));
+            parse(&(spec.name.replace('|', " ") + &arguments)).ok()
+        });
+        let mut names: Vec<_> = shortest.filter(Command::is_read_form).map(|command| command.spec.name).collect();
+        names.sort_unstable();
+        assert_eq!(names, ["bitfield", "georadius", "georadiusbymember", "sort"]);
     }
 
     #[test]

@@ -197,6 +197,31 @@ fn a_node_whose_disk_takes_nothing_is_given_nothing() {
     }
 }
 
+fn three_full_nodes() -> Survey {
+    Survey { disks: (1..=3).map(|id| (id, Disk::Full)).collect(), ..Survey::default() }
+}
+
+#[test]
+fn full_nodes_are_replaced_one_by_one() {
+    let mut map = map(&["", "", ""]);
+    for old in 1..=3 {
+        map.nodes.insert(old + 3, node(old + 3, ""));
+        settle(&mut map, &three_full_nodes());
+        map = after(&map, Order::Drain { node: old });
+        settle(&mut map, &three_full_nodes());
+        assert_eq!(loads(&map)[&old], 0);
+    }
+}
+
+#[test]
+fn a_new_node_relieves_full_ones_of_large_shards() {
+    let mut map = map(&["", "", ""]);
+    map.nodes.insert(4, node(4, ""));
+    let (size, rate) = (Measured { amount: 1 << 30, half: None }, Measured::default());
+    let loads = map.shards.iter().map(|(id, shard)| (*id, Load { slots: shard.slots, size, rate })).collect();
+    assert_eq!(settle(&mut map, &Survey { loads, ..three_full_nodes() }), 12);
+}
+
 #[test]
 fn what_a_dead_node_held_does_not_wait_for_a_disk() {
     let map = moving(map(&["", "", "", "", ""]), [(2, [1, 2, 4])]);

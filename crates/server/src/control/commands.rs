@@ -125,7 +125,11 @@ pub async fn classify(node: &Node, order: &Order, why: String) -> Error {
 
 /// The error for a request that no leader answered.
 pub fn unavailable(fault: Fault) -> Error {
-    let code = if fault == Fault::OutcomeUnknown { ErrorCode::OutcomeUnknown } else { ErrorCode::Unavailable };
+    let code = match fault {
+        Fault::OutcomeUnknown => ErrorCode::OutcomeUnknown,
+        Fault::DiskFull => ErrorCode::DiskFull,
+        _ => ErrorCode::Unavailable,
+    };
     Error::new(code, fault.to_string())
 }
 

@@ -4,7 +4,8 @@ use super::VERSION;
 use super::call::{Call, decode};
 use super::kv;
 use super::status::{internal, not_here, of};
-use cluster::Consistency;
+use crate::clock;
+use cluster::{Consistency, Fitness};
 use command::{Coordinate, Right};
 use etcd::Error;
 use etcd::etcdserverpb::alarm_request::AlarmAction;
@@ -26,7 +27,7 @@ pub async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Stat
     let leader = shard.leader();
     let mut errors = Vec::new();
     errors.extend(leader.is_none().then(|| Error::NoLeader.text().to_owned()));
-    errors.extend(full(&call, &size).map(|alarm| format!("memberID:{} alarm:NOSPACE ", alarm.member_id)));
+    errors.extend(alarms(&call, &size).iter().map(|alarm| format!("memberID:{} alarm:NOSPACE ", alarm.member_id)));
     Ok(StatusResponse {
         version: VERSION.to_owned(),
         leader: leader.map_or(0, |l| l.0),
@@ -45,10 +46,21 @@ fn quota(call: &Call) -> i64 {
     i64::try_from(call.api.quota_bytes()).unwrap_or(i64::MAX)
 }
 
-/// The alarm of a keyspace of this size, if it takes no more.
-fn full(call: &Call, size: &StatusResponse) -> Option<AlarmMember> {
-    let is_full = size.db_size >= quota(call);
-    is_full.then(|| AlarmMember { member_id: call.api.node.id.0, alarm: AlarmType::Nospace as i32 })
+/// The alarms of a keyspace of this size. As in etcd, there is one only while writes are refused.
+fn alarms(call: &Call, size: &StatusResponse) -> Vec<AlarmMember> {
+    let members = if size.db_size >= quota(call) { Some(vec![call.api.node.id.0]) } else { full_members(call) };
+    members.into_iter().flatten().map(|member_id| AlarmMember { member_id, alarm: AlarmType::Nospace as i32 }).collect()
+}
+
+/// The replicas on full disks, if the others are no majority.
+fn full_members(call: &Call) -> Option<Vec<u64>> {
+    let (node, now) = (&call.api.node, clock::now());
+    let table = node.shared.table();
+    let record = table.map.shards.get(&call.api.shard(&table)?.id.0)?;
+    let voters = if record.from.is_empty() { &record.replicas } else { &record.from };
+    let is_full = |id: &u64| node.health(NodeId(*id), now).fitness.0 == Fitness::Full;
+    let full: Vec<u64> = voters.iter().copied().filter(is_full).collect();
+    (2 * full.len() >= voters.len()).then_some(full)
 }
 
 /// There is an alarm for as long as its cause lasts: it is neither raised nor disarmed by anybody.
@@ -59,7 +71,7 @@ pub async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResponse, S
         Ok(AlarmAction::Get) => {
             let size: StatusResponse = call.ask(Coordinate::Status).await?;
             let asked = |alarm: &AlarmMember| [AlarmType::None as i32, alarm.alarm].contains(&request.alarm);
-            Ok(AlarmResponse { header: None, alarms: full(&call, &size).into_iter().filter(asked).collect() })
+            Ok(AlarmResponse { header: None, alarms: alarms(&call, &size).into_iter().filter(asked).collect() })
         }
         Ok(AlarmAction::Deactivate) => Ok(AlarmResponse::default()),
         _ => Err(not_here("alarms cannot be raised; writes are refused while a quota or a disk is full")),

@@ -3,6 +3,7 @@
 use command::Fault;
 use etcd::Error;
 use std::fmt::Display;
+use std::sync::Arc;
 use tonic::{Code, Status};
 
 /// An error of etcd's.
@@ -28,7 +29,12 @@ pub fn of_fault(fault: &Fault) -> Status {
         // Nobody knows whether a write happened, as after every time-out of etcd's.
         Fault::OutcomeUnknown | Fault::Deadline => Error::Timeout,
         Fault::Overloaded => Error::TooManyRequests,
-        Fault::DiskFull => Error::NoSpace,
+        Fault::DiskFull => {
+            // etcd has one error for a quota and a disk. The source tells them apart for the data API.
+            let mut status = of(Error::NoSpace);
+            status.set_source(Arc::new(Fault::DiskFull));
+            return status;
+        }
         Fault::Fenced => Error::Unhealthy,
         Fault::ShuttingDown => Error::Stopped,
         Fault::TooLarge(_) => Error::RequestTooLarge,

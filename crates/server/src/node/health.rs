@@ -104,7 +104,7 @@ impl Evidence {
         Evidence { state, why, value: None, bound: None, unit: "", by: Vec::new(), seconds: None }
     }
 
-    /// `what` is the text before the value, such as "its log has room for".
+    /// `what` is the text before the value, such as "it still holds".
     fn measured(state: NodeState, what: &str, value: f64, bound: f64, unit: &'static str) -> Evidence {
         // One decimal place is enough, in JSON too.
         let [value, bound] = [value, bound].map(|figure| (figure * 10.0).round() / 10.0);
@@ -228,8 +228,14 @@ fn self_reported(health: &Health) -> Option<Evidence> {
         Fitness::Full => {
             let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
             let room = vitals.map_or(0, |vitals| vitals.room_bytes);
-            let (room, bound) = (mib(room), mib(HEADROOM_MIN_BYTES));
-            Some(Evidence::measured(NodeState::Full, "its log has room for", room, bound, "MiB"))
+            // A disk counts as full from one headroom down, and until it has two again.
+            let (room, bound) = (mib(room), mib(2 * HEADROOM_MIN_BYTES));
+            let why = if room < bound {
+                format!("its disk has {} MiB above the reserve, and needs {bound} MiB", room.floor())
+            } else {
+                "its disk has too little space outside the log".to_owned()
+            };
+            Some(Evidence { why, ..Evidence::measured(NodeState::Full, "its disk has", room, bound, "MiB") })
         }
         Fitness::Stalled => {
             let stands = vitals.and_then(|vitals| vitals.sync_us).unwrap_or(0) as f64 / 1_000_000.0;

@@ -101,8 +101,9 @@ impl Caller<'_, '_> {
         self.wrote |= spec.is_write();
         if spec.flags.has(Flag::DenyOom)
             && let Ok(txn) = self.ctx.txn()
+            && !txn.draft.script_adds
         {
-            txn.draft.script_adds = true;
+            txn.draft.script_adds = !command.is_read_form();
         }
         Ok(command)
     }

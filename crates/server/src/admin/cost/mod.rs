@@ -193,6 +193,7 @@ fn failure(error: impl Into<metering::Error>) -> Error {
         Invalid(_) => ErrorCode::InvalidArgument,
         Conflict(_) | Keyspace(layer::Error::Refused(_) | layer::Error::Malformed(_)) => ErrorCode::Conflict,
         Keyspace(layer::Error::Unavailable(_) | layer::Error::Contended) => ErrorCode::Unavailable,
+        Keyspace(layer::Error::DiskFull) => ErrorCode::DiskFull,
         Keyspace(layer::Error::OutcomeUnknown(_)) => ErrorCode::OutcomeUnknown,
     };
     Error::new(code, error.to_string())

@@ -8,6 +8,7 @@ use api::{ETCD_PAGE_MAX, Error, ErrorCode, EtcdDelete, EtcdEntry, EtcdPage, Etcd
 use axum::http::Request;
 use bytes::Bytes;
 use cluster::{Layout, Refusal};
+use command::Fault;
 use etcd::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use etcd::etcdserverpb::request_op::Request as Op;
 use etcd::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
@@ -109,16 +110,18 @@ fn connect(node: &Node, caller: &Caller, head: &Request<()>, namespace: &str) ->
 
 fn failure(status: &Status, writes: bool) -> Error {
     let is = |error: etcd::Error| status.message() == error.text();
+    let source = std::error::Error::source(status);
     let code = match status.code() {
         _ if is(etcd::Error::UserEmpty) => {
             let why = "this namespace has users of its own, which only the etcd port serves; set auth.required to use cluster users";
             return Error::new(ErrorCode::PermissionDenied, why);
         }
         _ if writes && is(etcd::Error::Timeout) => ErrorCode::OutcomeUnknown,
-        _ if is(etcd::Error::NoSpace) => ErrorCode::Conflict,
-        _ if std::error::Error::source(status).is_some_and(|source| source.is::<tenancy::Refusal>()) => {
-            ErrorCode::Throttled
+        _ if source.and_then(|source| source.downcast_ref::<Fault>()) == Some(&Fault::DiskFull) => {
+            return Error::new(ErrorCode::DiskFull, layer::Error::DiskFull.to_string());
         }
+        _ if is(etcd::Error::NoSpace) => ErrorCode::Conflict,
+        _ if source.is_some_and(|source| source.is::<tenancy::Refusal>()) => ErrorCode::Throttled,
         Code::PermissionDenied => ErrorCode::PermissionDenied,
         Code::Unauthenticated => ErrorCode::Unauthenticated,
         Code::InvalidArgument | Code::OutOfRange => ErrorCode::InvalidArgument,

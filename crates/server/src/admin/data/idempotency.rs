@@ -31,6 +31,7 @@ pub fn to_error(refusal: Refusal) -> Error {
         Refusal::OutcomeUnknown => ErrorCode::OutcomeUnknown,
         Refusal::ResponseTooLarge => ErrorCode::ResponseNotStored,
         Refusal::Keyspace(layer::Error::Malformed(_)) => ErrorCode::Internal,
+        Refusal::Keyspace(layer::Error::DiskFull) => ErrorCode::DiskFull,
         Refusal::Keyspace(_) => ErrorCode::Unavailable,
     };
     Error::new(code, refusal.to_string())

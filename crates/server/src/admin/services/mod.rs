@@ -127,6 +127,7 @@ fn of_open(error: OpenError) -> Error {
 fn of_store(error: layer::Error) -> Error {
     let code = match &error {
         layer::Error::Unavailable(_) | layer::Error::Contended => ErrorCode::Unavailable,
+        layer::Error::DiskFull => ErrorCode::DiskFull,
         layer::Error::OutcomeUnknown(_) => ErrorCode::OutcomeUnknown,
         layer::Error::Malformed(_) => ErrorCode::Internal,
         layer::Error::Refused(_) if error.is_denial() => ErrorCode::PermissionDenied,

@@ -98,6 +98,7 @@ fn failure(error: sessions::Error) -> Error {
             return Error::new(ErrorCode::PermissionDenied, why);
         }
         Keyspace(layer::Error::Unavailable(_) | layer::Error::Contended) => ErrorCode::Unavailable,
+        Keyspace(layer::Error::DiskFull) => ErrorCode::DiskFull,
         Keyspace(layer::Error::OutcomeUnknown(_)) => ErrorCode::OutcomeUnknown,
         Keyspace(layer::Error::Refused(_) | layer::Error::Malformed(_)) => ErrorCode::Conflict,
     };

@@ -134,7 +134,7 @@ impl Client {
         use etcd::Error::{FutureRevision, LeaseNotFound, NoSpace};
         let is_explained = match error {
             layer::Error::Unavailable(why) => !why.contains("reloaded"),
-            layer::Error::OutcomeUnknown(_) | layer::Error::Contended => true,
+            layer::Error::OutcomeUnknown(_) | layer::Error::Contended | layer::Error::DiskFull => true,
             layer::Error::Refused(refusal) => matches!(refusal, NoSpace | LeaseNotFound | FutureRevision),
             layer::Error::Malformed(_) => false,
         };
