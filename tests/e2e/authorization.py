@@ -38,7 +38,7 @@ OPERATIONS = {
         ListRegistries ListServices GetService RegisterInstance DeregisterInstance SetMaintenance""",
     "view": """QueryHistory GetHot GetClusterStats ListSlowRequests
         GetCostSettings QueryCost QueryUsage QueryAdvice
-        ListRestores ListBackups Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings
+        ListRestores ListBackups Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings GetCheck
         GetEncryption ListQuotas ListAlerts QueryEvents GetLogLevels""",
     "operate": """CreateNamespace UpdateNamespace RunCommand PreviewCommand StartCheck ProbeLeader
         UpdateNamespaceQuota UpdateUserQuota SetFairShares

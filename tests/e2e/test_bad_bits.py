@@ -129,8 +129,9 @@ def damage_all(system, model):
     system.start(ready=False)
     lost = "s1 of namespace default is damaged on n1 n2 n3 and has no intact replica"
     read_until_plan_says(system, model, "empty it with `polder cluster recover`")
-    assert lost in run(system, "cluster", "plan")
-    assert lost in " ".join(system.admin(0, "doctor")[1].split())
+    for said in (run(system, "cluster", "plan"), " ".join(system.admin(0, "doctor")[1].split())):
+        assert lost in said
+        assert "--replace --at TIME" in said
 
 
 def test_a_shard_without_an_intact_replica_is_restored(system, tmp_path):

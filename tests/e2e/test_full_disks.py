@@ -4,6 +4,7 @@ import base64
 import itertools
 import json
 import os
+import re
 import subprocess
 import time
 import urllib.error
@@ -15,6 +16,7 @@ import pytest
 from .harness import proc
 from .harness.nodes import Nodes
 from .harness.resp import Connection, ReplyError, ask
+from .harness.sessions import Sessions
 from .harness.small_disks import DISK_BYTES, SmallDisks, free_bytes, occupy
 from .harness.versions import Model
 
@@ -31,7 +33,7 @@ def system():
     with SmallDisks(4) as mounts:
         for mount in mounts[:3]:
             occupy(mount / "other", DISK_BYTES - USABLE_BYTES)
-        with Nodes({"alerts.interval": "500ms"}, disks=mounts, later=1).start() as nodes:
+        with Nodes({"alerts.interval": "500ms"}, disks=mounts, later=1, discovery=True).start() as nodes:
             yield nodes
             assert nodes.dead() == {}
 
@@ -112,6 +114,58 @@ def test_reads_and_removals_work_and_writes_return(system):
     proc.wait_for("the alert to end", lambda: "disk-filling" not in system.admin(0, "alerts")[1], every=0.5)
 
 
+def send(method, port, path, body):
+    """The status and body of a response."""
+    headers = {"Content-Type": "application/json"}
+    request = urllib.request.Request(
+        f"http://127.0.0.1:{port}{path}", json.dumps(body).encode(), headers, method=method
+    )
+    try:
+        response = urllib.request.urlopen(request, timeout=proc.DEADLINE_SECONDS)
+    except urllib.error.HTTPError as error:
+        response = error
+    with response:
+        return response.status, response.read().decode()
+
+
+def test_every_port_names_the_full_disk(system):
+    node, why = system.nodes[0], FULL.removeprefix("OOM ")
+    session = Sessions(system).create("ann")
+    assert send("PUT", node.consul, "/v1/kv/k", 1)[0] == 200
+    ask(node.redis, "RPUSH", "list", 2, 1)
+    assert etcdctl(system, "alarm", "list") == ""
+    for mount in system.disks[:3]:
+        occupy(mount / "more", free_bytes(mount) - 60 * MIB)
+    proc.wait_for("three alarms", lambda: etcdctl(system, "alarm", "list").count("alarm:NOSPACE") == 3)
+
+    assert "NOSPACE" in etcdctl(system, "endpoint", "status")
+    status, body = send("PUT", node.consul, "/v1/kv/k", 2)
+    assert (status, body[: len(why)]) == (507, why)
+    for path, request in [
+        ("sessions", {"user": "bob"}),
+        ("data/etcd/put", {"namespace": "etcd", "key": "k", "value": "v"}),
+        ("namespaces", {"name": "new", "layout": "single"}),
+    ]:
+        status, body = send("POST", node.http, f"/api/v1/{path}", request)
+        assert (status, json.loads(body)["error"]["code"]) == (503, "disk_full"), body
+        assert why in body
+    assert Sessions(system).is_live(session)
+
+    with Connection(node.redis) as connection:
+        with pytest.raises(ReplyError, match=FULL):
+            connection.call("SORT", "list", "STORE", "sorted")
+        assert connection.call("SORT", "list") == [b"1", b"2"]
+        assert connection.call("EVAL", "return redis.call('SORT', KEYS[1])", 1, "list") == [b"1", b"2"]
+        assert connection.call("BITFIELD", "bits", "GET", "u8", 0) == [0]
+        assert connection.call("GEORADIUS", "places", 1, 2, 3, "m") == []
+    assert "MiB above the reserve, and needs 64 MiB" in system.admin(0, "status")[1]
+    assert "Delete data" in run(system, "cluster", "plan")
+
+    for mount in system.disks[:2]:
+        (mount / "more").unlink()
+    proc.wait_for("the alarms to end", lambda: etcdctl(system, "alarm", "list") == "")
+
+
 def test_a_flood_does_not_take_the_reserve(system):
     numbers, value = itertools.count(), os.urandom(MIB)
 
@@ -178,11 +232,11 @@ def test_an_etcd_namespace_is_emptied_and_compacted(system):
 
 def test_a_node_joins_and_another_is_drained(system):
     model, _ = filled(system)
-    run(system, "cluster", "pause")
     system.join_node()
     proc.wait_for("the new node", lambda: system.ready(3))
+    proc.wait_for("the end of balancing", lambda: not re.search("next:|moves to", run(system, "cluster", "plan")))
+    assert "1 node can hold replicas" in run(system, "cluster", "plan")
     run(system, "cluster", "drain", "1")
-    run(system, "cluster", "resume")
     proc.wait_for("the drain", lambda: "n1 is drained" in run(system, "cluster", "plan"), every=1)
     proc.wait_for("its space", lambda: free_bytes(system.disks[0]) > USABLE_BYTES / 2)
     assert model.wrong() == []

@@ -169,6 +169,11 @@ impl Client {
         self.call(Operation::StartCheck, Some(""), "/cluster/check", Some("")).map(drop)
     }
 
+    /// The progress and result of the latest requested comparison.
+    pub fn comparison(&self) -> Result<crate::Comparison> {
+        decode(&self.call_namespaces(Operation::GetCheck, "", None)?)
+    }
+
     /// Where the logs of the node's intact replicas end.
     pub fn logs(&self) -> Result<Logs> {
         let body = self.call(Operation::GetLogs, None, "/recovery/logs", None)?;

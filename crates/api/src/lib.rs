@@ -17,6 +17,7 @@ mod access;
 mod alerts;
 mod audit;
 mod backup;
+mod check;
 mod client;
 mod command;
 mod cost;
@@ -60,6 +61,7 @@ pub use alerts::{
     SILENCE_COMMENT_MAX, Silence, UpdateAlertRule,
 };
 pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, StartBackup};
+pub use check::{Comparison, ComparisonState, ShardComparison};
 pub use client::{Client, ClientError, READ_TIMEOUT};
 pub use command::{Command, ScalingPolicy};
 pub use cost::{

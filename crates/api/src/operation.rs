@@ -184,6 +184,8 @@ pub enum Operation {
     GetFindings,
     /// `POST /cluster/check`
     StartCheck,
+    /// `GET /cluster/check`
+    GetCheck,
     /// `GET /privacy`
     GetPrivacyPolicy,
     /// `GET /privacy/report`

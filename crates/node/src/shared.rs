@@ -2,6 +2,7 @@
 
 use crate::backlog::Streams;
 use crate::known_long::KnownLong;
+use crate::requested_check::RequestedCheck;
 use crate::safe_time::SafeTime;
 use crate::storage_quota::StorageQuota;
 use crate::time::ShardTime;
@@ -47,6 +48,8 @@ pub struct ShardHandle {
     reigns: Arc<Reigns>,
     /// The time by which its keys expire.
     pub time: ShardTime,
+    /// The latest requested consistency check that the local replica has seen.
+    pub requested_check: Mutex<Option<RequestedCheck>>,
     applied: AtomicU64,
     committed: AtomicU64,
     log_end: Mutex<LogEnd>,
@@ -188,6 +191,7 @@ impl ShardHandle {
             fenced: AtomicBool::new(false),
             heard: Arc::default(),
             reigns: Arc::default(),
+            requested_check: Mutex::default(),
             time: ShardTime::default(),
             applied: AtomicU64::new(0),
             committed: AtomicU64::new(0),

@@ -3,7 +3,7 @@
 use crate::admin::{self, Failure, Output};
 use crate::cli::{AdmissionMode, ClusterArgs, ClusterCommand, NodeCommand};
 use crate::table::span;
-use crate::{node, recover, status, upgrade};
+use crate::{check, node, recover, status, upgrade};
 use api::{Client, Command, CreateToken, PastStep, Plan, StuckShards};
 use serde_json::json;
 use server::config::http_beside;
@@ -28,10 +28,7 @@ pub fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
             let plan = admin::call(client, Client::plan)?;
             Output { text: render(&plan), json: json!(plan) }
         }
-        ClusterCommand::Check => {
-            admin::call(client, Client::start_check)?;
-            Output::done("replicas are being compared; `polder status` shows which differ\n")
-        }
+        ClusterCommand::Check { wait } => return check::run(client, wait, as_json),
         ClusterCommand::Token { ttl, node, gateways } => {
             let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
             return token(client, &CreateToken { ttl_ms, node, gateways }, as_json);
@@ -106,10 +103,15 @@ fn render(plan: &Plan) -> String {
         lines.push("If they are permanently lost, see `polder cluster recover`.".to_owned());
     }
     for (node, replicas) in &plan.silent {
-        lines.push(format!("n{node} is unreachable: it holds {replicas} replicas."));
+        lines.push(format!("n{node} is unreachable: it holds {}.", counted(*replicas, "replica")));
     }
     for node in &plan.full {
         lines.push(format!("n{node} is given no replicas: its disk is full."));
+    }
+    if !plan.full.is_empty() {
+        lines.push(
+            "Delete data, enlarge the disks or add larger nodes; see the runbook of the alert disk-filling.".to_owned(),
+        );
     }
     for node in &plan.stalled {
         lines.push(format!("n{node} is given no replicas: its disk is stalled."));
@@ -117,6 +119,7 @@ fn render(plan: &Plan) -> String {
     for (node, left) in &plan.draining {
         lines.push(match left {
             0 => format!("n{node} is drained: it holds no replicas and can be stopped."),
+            1 => format!("n{node} is being drained: 1 replica is left."),
             left => format!("n{node} is being drained: {left} replicas are left."),
         });
     }
@@ -130,10 +133,12 @@ fn render(plan: &Plan) -> String {
         lines.push(format!("s{shard} is being merged into s{into}."));
     }
     for (namespace, (able, wanted)) in &plan.regional_shortages {
-        lines.push(format!("{able} nodes in the regions of namespace {namespace} can hold replicas, and it needs {wanted}: start or add one there."));
+        let (able, missing) = (counted(*able, "node"), wanted.saturating_sub(*able));
+        lines.push(format!("{able} in the regions of namespace {namespace} can hold replicas, and it needs {wanted}: start or add {missing} more there."));
     }
     if let Some((able, wanted)) = plan.shortage {
-        lines.push(format!("{able} nodes can hold replicas, and shards need {wanted}: start or add one."));
+        let (able, missing) = (counted(able, "node"), wanted.saturating_sub(able));
+        lines.push(format!("{able} can hold replicas, and shards need {wanted}: start or add {missing} more."));
     }
     lines.extend(plan.next.iter().map(|step| format!("next: {}", step.reason)));
     lines.extend(plan.later.iter().map(|step| format!("later: {}", step.reason)));
@@ -152,6 +157,11 @@ fn explain(stuck: &StuckShards) -> String {
     let (shards, missing) = (names('s', &stuck.shards), names('n', &stuck.missing));
     let some = if stuck.needed < stuck.missing.len() { format!("{} of ", stuck.needed) } else { String::new() };
     format!("{shards} lost the majority: {missing} unreachable. Start {some}{missing} again, with the same data_dir.")
+}
+
+/// `1 node` or `2 nodes`.
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// `n1 n2 n5`.
@@ -180,16 +190,21 @@ If they are permanently lost, see `polder cluster recover`.
 n6 is unreachable: it holds 3 replicas.
 n8 is unreachable: it holds 2 replicas.
 n1 is given no replicas: its disk is full.
+Delete data, enlarge the disks or add larger nodes; see the runbook of the alert disk-filling.
 n2 is given no replicas: its disk is stalled.
 n4 is being drained: 2 replicas are left.
 n5 is drained: it holds no replicas and can be stopped.
 s7 moves to n1 n2.
 s3 is being split at slot 500.
 s5 is being merged into s4.
-2 nodes can hold replicas, and shards need 3: start or add one.
+2 nodes can hold replicas, and shards need 3: start or add 1 more.
 next: shard 8: node 4 is being drained; node 1 takes its replica
 ";
         assert_eq!(plan(body), expected);
+        assert_eq!(
+            plan(r#"{"shortage": [1, 3]}"#),
+            "1 node can hold replicas, and shards need 3: start or add 2 more.\n"
+        );
         assert_eq!(plan(r#"{"later": [{"reason": "why"}]}"#), "later: why\n");
         assert_eq!(plan(r#"{"warnings": ["too few"]}"#), "WARNING: too few\n");
         let past = r#"{"decided": [{"seconds_ago": 40, "reason": "first"}, {"seconds_ago": 3, "reason": "second"}]}"#;

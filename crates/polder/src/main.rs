@@ -22,6 +22,7 @@ mod bench;
 mod bundle;
 mod cert;
 mod chaos;
+mod check;
 mod cli;
 mod cluster;
 mod connection;

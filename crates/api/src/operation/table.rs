@@ -440,6 +440,10 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .access(OPERATE)
         .summary("Starts comparing the replicas of every shard.")
         .errors(&[409]),
+    Spec::new(Operation::GetCheck, "GET", "/cluster/check", 200)
+        .access(VIEW)
+        .summary("The progress and result of the latest requested comparison.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Comparison>)),
     Spec::new(Operation::GetPrivacyPolicy, "GET", "/privacy", 200)
         .access(Access::Guarded(Right::Audit))
         .summary("The privacy rules, retention rules and legal holds.")

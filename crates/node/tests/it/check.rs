@@ -9,8 +9,11 @@ use cluster::Work;
 use cluster::{Level, Request};
 use command::{Command, SessionId};
 use consensus::{Entry, EntryKind, Role};
-use node::{CheckConfig, ConsensusInput, StateEvent, StateInput, StateOutput, StateSide, Task};
+use node::{
+    CheckConfig, CheckResult, ConsensusInput, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task,
+};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId};
 use storage::{Batch, Fault, MemEngine, Op, Store};
@@ -22,6 +25,7 @@ const CHECKED: Duration = Duration::from_secs(15);
 
 struct Bench {
     replicas: Vec<(StateSide<()>, Store, MemEngine)>,
+    handles: Vec<Arc<ShardHandle>>,
     leader: usize,
     term: u64,
     last: u64,
@@ -40,12 +44,13 @@ impl Bench {
             let engine = MemEngine::new();
             let (side, handle, store) = founded_as(NodeId(id), check, engine.clone(), SHARD);
             handle.set_lease(Mono(u64::MAX));
-            (side, store, engine)
+            ((side, store, engine), handle)
         };
-        let replicas: Vec<_> = (1..=3).map(replica).collect();
+        let (replicas, handles): (Vec<_>, Vec<_>) = (1..=3).map(replica).unzip();
         let last = replicas[0].1.replica(SHARD).unwrap().applied().index;
         let found = vec![Vec::new(); 3];
-        let mut bench = Bench { replicas, leader: 0, term: TERM, last, now: BEGIN, found, damaged: Vec::new() };
+        let mut bench =
+            Bench { replicas, handles, leader: 0, term: TERM, last, now: BEGIN, found, damaged: Vec::new() };
         bench.elect(0, TERM);
         for i in 0..30 {
             let words = ["SET".to_owned(), format!("key{i}"), "x".repeat(40)].map(Bytes::from);
@@ -158,6 +163,11 @@ impl Bench {
         self.replicas[at].1.replica(SHARD).unwrap().snapshot().unwrap().checksum().unwrap()
     }
 
+    /// Each replica's result of the requested check.
+    fn results(&self) -> [Option<CheckResult>; 3] {
+        [0, 1, 2].map(|at| self.handles[at].requested_check.lock().unwrap().result)
+    }
+
     /// What a replica found at last.
     fn told(&self, at: usize) -> &str {
         self.found[at].last().unwrap().as_deref().unwrap_or("equal")
@@ -174,6 +184,9 @@ fn equal_replicas_are_found_equal_and_stay_as_they_are() {
     assert_eq!(bench.found, vec![vec![None]; 3]);
     assert!(bench.last - last >= 3 * 4, "several spans, each with an entry and one for each replica");
     assert_eq!([0, 1, 2].map(|at| bench.checksum(at)), [before; 3]);
+    assert_eq!(bench.results(), [Some(CheckResult::Equal); 3]);
+    bench.ask(Work::Control(cluster::Control::Check(cluster::Check::Begin)));
+    assert_eq!(bench.results(), [None; 3], "a new request has no result yet");
 }
 
 #[test]
@@ -183,6 +196,7 @@ fn the_odd_one_is_rebuilt_whoever_leads() {
         bench.change(odd, b"rotten");
         bench.check();
         assert_eq!(bench.damaged, [odd]);
+        assert_eq!(bench.results(), [Some(CheckResult::Differed); 3]);
         for at in 0..3 {
             let expected = format!("n{} differed from the majority behind entry", odd + 1);
             assert!(bench.told(at).starts_with(&expected), "{:?}", bench.found);
@@ -208,6 +222,7 @@ fn without_a_majority_nothing_is_rebuilt_and_all_say_so() {
     bench.check();
     assert!(bench.damaged.is_empty());
     assert!((0..3).all(|at| bench.told(at).contains("no majority agreed")), "{:?}", bench.found);
+    assert_eq!(bench.results(), [Some(CheckResult::Differed); 3]);
     // As good as equal again.
     (0..3).for_each(|at| bench.change(at, b"three"));
     bench.check();
@@ -230,6 +245,7 @@ fn replicas_that_cannot_be_read_forget_nothing() {
     bench.check();
     assert!(bench.damaged.is_empty());
     assert!(bench.found.iter().all(Vec::is_empty), "nothing was compared to the end: {:?}", bench.found);
+    assert_eq!(bench.results(), [Some(CheckResult::Incomplete); 3]);
 }
 
 /// Nodes of another version might sum them up in another way.

@@ -74,7 +74,11 @@ pub enum ClusterCommand {
     /// Resume replica moves
     Resume,
     /// Compare the replicas of every shard now, and rebuild those that differ from the majority
-    Check,
+    Check {
+        /// Wait for the result; exit with 1 if replicas differ or could not be compared
+        #[arg(long)]
+        wait: bool,
+    },
     /// Create a single-use join token for a new node; it is printed only once
     Token {
         /// How long the token is valid, such as 30m

@@ -81,7 +81,7 @@ fn assess(map: &ClusterMap, shard: u32, reports: &BTreeMap<NodeId, Report>) -> O
     } else if incomplete == members {
         (
             "has no intact replica",
-            "put the damaged files back, or empty it with `polder cluster recover` and run `polder backup restore`",
+            "put the damaged files back, or empty it with `polder cluster recover` and run `polder backup restore --replace --at TIME`, with a time before the recovery",
         )
     } else {
         ("has no intact replica", "put the damaged files back, or run `polder backup restore --replace`")

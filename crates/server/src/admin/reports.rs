@@ -20,6 +20,7 @@ pub fn report(node: Arc<Node>, topic: &str, request: Bytes) -> Reporting {
         "hot" => answer(&request, |()| ready(super::hot::report(&node))),
         super::stats::TOPIC => answer(&request, |()| super::stats::report(node)),
         super::damage::TOPIC => answer(&request, |()| ready(super::damage::report(&node))),
+        super::check::TOPIC => answer(&request, |()| ready(super::check::report(&node))),
         survey::TOPIC => answer(&request, |()| survey::report(node)),
         POLL_TOPIC => answer(&request, |poll| ready(node.alert_report(&poll))),
         UPDATE_TOPIC => answer(&request, |update| {

@@ -308,6 +308,7 @@ async fn execute(
         Operation::GetEncryption => Ok(json(&super::encryption::status(node))),
         Operation::RotateKeys => Ok(json(&super::encryption::rotate(node, parse_body(body)?).await?)),
         Operation::GetFindings => Ok(json(&super::doctor::findings(node).await)),
+        Operation::GetCheck => Ok(json(&check::progress(node).await)),
         Operation::StartCheck => check::begin(node).await.map(|()| empty()),
         Operation::GetPrivacyPolicy => Ok(json(&privacy::policy::get(node))),
         Operation::GetPrivacyReport => Ok(json(&privacy::report::report(node).await?)),

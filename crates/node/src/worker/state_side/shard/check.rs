@@ -12,6 +12,8 @@
 
 use super::{Shard, Step};
 use crate::io::{StateOutput, Task};
+use crate::requested_check::{CheckResult, RequestedCheck};
+use crate::shared::ShardHandle;
 use crate::worker::entry::Payload;
 use crate::worker::state_side::pending::Waiter;
 use bytes::Bytes;
@@ -21,6 +23,7 @@ use consensus::{Entry, EntryKind, Membership};
 use state::records::Kind;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, WallMs};
 use storage::{Batch, Checksum, EngineError, Op, Summed, View};
@@ -81,6 +84,8 @@ pub struct Check {
     round: Option<Round>,
     /// Whether this replica knows that all were equal in every span since the first one.
     all_equal: bool,
+    /// Until a requested check has a result: the entry with the request, and where the result goes.
+    requested: Option<(u64, Arc<ShardHandle>)>,
 }
 
 /// A span that is being compared.
@@ -100,6 +105,14 @@ impl Check {
     /// The state is not what it was: what was begun with it counts no more.
     pub fn give_up(&mut self) {
         (self.round, self.all_equal) = (None, false);
+        self.conclude(CheckResult::Incomplete);
+    }
+
+    /// Publishes the result of a requested check. The first one counts.
+    fn conclude(&mut self, result: CheckResult) {
+        if let Some((index, handle)) = self.requested.take() {
+            *handle.requested_check.lock() = Some(RequestedCheck { index, result: Some(result) });
+        }
     }
 }
 
@@ -151,6 +164,7 @@ impl<R: Clone> Shard<R> {
         self.check.due_at = Some(now + config.patience);
         // The only replica has nobody to be rebuilt from: damage that nobody meets is not to be looked for.
         if self.members().voters.len() < 2 {
+            self.check.conclude(CheckResult::SingleReplica);
             return false;
         }
         let step = CheckStep::Span { bytes: config.span_bytes, after: self.span_start() };
@@ -181,12 +195,17 @@ impl<R: Clone> Shard<R> {
             // Every replica notes the request, because leadership may move before the first span begins.
             CheckStep::Begin => {
                 self.check = Check { due_at: Some(Mono(0)), ..Check::default() };
+                self.check.requested = Some((at, self.handle.clone()));
+                *self.handle.requested_check.lock() = Some(RequestedCheck { index: at, result: None });
                 Ok(())
             }
             CheckStep::Span { bytes, after } => {
                 self.compare(true, out)?;
                 // What cannot be read costs a check, no replica: see `sum_up`.
                 let snapshot = self.replica.snapshot().ok();
+                if snapshot.is_none() {
+                    self.check.give_up();
+                }
                 self.check.all_equal = snapshot.is_some() && (self.check.all_equal || after.is_empty());
                 self.check.round = snapshot.map(|snapshot| Round {
                     index: at,
@@ -273,6 +292,12 @@ impl<R: Clone> Shard<R> {
         if found.is_some() && found != round.found {
             round.found.clone_from(&found);
             out.push(StateOutput::Compared(self.handle.id, found));
+            self.check.conclude(CheckResult::Differed);
+        }
+        let is_last_span = ours.is_some() && self.check.after.is_empty();
+        if is_last_span && odd.is_empty() && (is_complete || at_last) {
+            let is_equal = is_complete && self.check.all_equal;
+            self.check.conclude(if is_equal { CheckResult::Equal } else { CheckResult::Incomplete });
         }
         if right.is_some() && ours.is_some() && ours != right {
             return Err(self.diverged(format!("it differs from the majority behind entry {index}")));
