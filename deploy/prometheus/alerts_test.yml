@@ -126,6 +126,51 @@ tests:
               summary: "a has found damaged or lost data."
               runbook_url: docs/runbooks.md#data-damaged
 
+  - name: backup-unproven
+    interval: 1m
+    input_series:
+      - series: 'polder_backup_proof_failing{job="polder", instance="a"}'
+        values: '0x4 1x5'
+    alert_rule_test:
+      - {alertname: PolderBackupUnproven, eval_time: 5m, exp_alerts: []}
+      - alertname: PolderBackupUnproven
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "warning"}
+            exp_annotations:
+              summary: "A restore from the backups is not proven."
+              runbook_url: docs/runbooks.md#backup-unproven
+
+  - name: backup-unproven, when a proof is overdue
+    interval: 1m
+    input_series:
+      - series: 'polder_backup_proof_due_timestamp_seconds{job="polder", instance="a"}'
+        values: '60x70'
+    alert_rule_test:
+      - {alertname: PolderBackupUnproven, eval_time: 61m, exp_alerts: []}
+      - alertname: PolderBackupUnproven
+        eval_time: 64m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "warning"}
+            exp_annotations:
+              summary: "A restore from the backups is not proven."
+              runbook_url: docs/runbooks.md#backup-unproven
+
+  - name: backup-damaged
+    interval: 1m
+    input_series:
+      - series: 'polder_backup_damage_timestamp_seconds{job="polder", instance="a"}'
+        values: '0x4 300x5'
+    alert_rule_test:
+      - {alertname: PolderBackupDamaged, eval_time: 4m, exp_alerts: []}
+      - alertname: PolderBackupDamaged
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "warning"}
+            exp_annotations:
+              summary: "Objects of the backups are missing or damaged."
+              runbook_url: docs/runbooks.md#backup-damaged
+
   - name: backup-late
     interval: 1m
     input_series:

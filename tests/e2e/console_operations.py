@@ -199,6 +199,13 @@ def restore(report, console, system):
     audit_screen(report, console, "restores")
     console.submit("Stop restoring other", {}, "Stop")
     report.equal("another client's restore is stopped", api(system, "GET", "/restores")["restores"], [])
+    api(system, "POST", "/backups", {"rate": 1 << 30, "schedule": {}})
+    console.open("backups")
+    console.page.get_by_text("Schedule 1").wait_for()
+    console.submit("Schedule", {"Full backup every": "2d"}, "Save")
+    [job] = api(system, "GET", "/backups")["jobs"]
+    kept = (1 << 30, schedule | {"full_every_ms": 2 * 86_400_000})
+    report.equal("a changed schedule keeps its other settings", (job["rate"], job["schedule"]), kept)
     api(system, "DELETE", "/backups/1")
 
 

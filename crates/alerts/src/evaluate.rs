@@ -72,6 +72,14 @@ impl<'a> Cluster<'a> {
                 verdict(facts.has_damage, || format!("Node {node} has found damaged or lost data."))
             }),
             Rule::BackupLate => of_cluster(self.backup_late(threshold)),
+            Rule::BackupUnproven => of_cluster(self.of_proofs("A restore from the backups is not proven.", |proofs| {
+                proofs.is_failing || proofs.overdue_seconds as f64 > threshold
+            })),
+            Rule::BackupDamaged => {
+                of_cluster(self.of_proofs("Objects of the backups are missing or damaged.", |proofs| {
+                    proofs.damage_age_seconds.is_some_and(|age| (age as f64) < threshold)
+                }))
+            }
             Rule::CertificateExpiring => of_nodes(certificate_expiring),
             Rule::ClockSkew => of_nodes(clock_skew),
             Rule::TimeStepped => of_cluster(self.time_stepped()),
@@ -131,6 +139,16 @@ impl<'a> Cluster<'a> {
             _ if !self.topology.has_backup_schedule => Verdict::Clear,
             None => Verdict::Unknown,
             Some(lag) => verdict(lag as f64 >= threshold, || format!("Writes of the last {lag} s are not backed up.")),
+        }
+    }
+
+    /// A node that is cut off from the job has an old report, so the one that is least overdue counts.
+    fn of_proofs(&self, summary: &str, is_bad: impl Fn(crate::BackupProofs) -> bool) -> Verdict {
+        let reports = self.facts.values().filter_map(|facts| facts.backup_proofs);
+        match reports.min_by_key(|proofs| (proofs.overdue_seconds, !is_bad(*proofs))) {
+            _ if !self.topology.has_backup_schedule => Verdict::Clear,
+            None => Verdict::Unknown,
+            Some(proofs) => verdict(is_bad(proofs), || summary.to_owned()),
         }
     }
 
@@ -328,6 +346,21 @@ mod tests {
         check(|_, reports| first(reports).sync_seconds = 0.09, &[]);
         check(|_, reports| first(reports).sync_seconds = 0.25, &["A log sync takes 0.250 s on node 1."]);
         check(|_, reports| first(reports).differing = [7].into(), &["Replicas differ in shard 7."]);
+    }
+
+    #[test]
+    fn proofs_of_backups() {
+        let proofs = |overdue_seconds, is_failing, damage_age_seconds| {
+            move |topology: &mut Topology, reports: &mut Reports| {
+                topology.has_backup_schedule = true;
+                first(reports).backup_proofs =
+                    Some(crate::BackupProofs { overdue_seconds, is_failing, damage_age_seconds });
+            }
+        };
+        check(proofs(3_600, false, Some(86_400)), &[]);
+        check(proofs(3_601, false, None), &["A restore from the backups is not proven."]);
+        check(proofs(0, true, None), &["A restore from the backups is not proven."]);
+        check(proofs(0, false, Some(86_399)), &["Objects of the backups are missing or damaged."]);
     }
 
     #[test]

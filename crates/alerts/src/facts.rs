@@ -23,6 +23,8 @@ pub struct Facts {
     pub sync_seconds: f64,
     /// The age of the newest restorable time, if it knows of one.
     pub backup_lag_seconds: Option<u64>,
+    /// What the backup schedule has found by reading its archive, if it knows.
+    pub backup_proofs: Option<BackupProofs>,
     /// The spent share of each namespace's monthly budget, if it is the node that checks them.
     pub budget_shares: Option<BTreeMap<String, f64>>,
     /// Of its certificate and its CAs, the one that expires first.
@@ -86,6 +88,17 @@ pub struct Topology {
     pub has_backup_schedule: bool,
     /// Whether there are usage records, and so perhaps budgets.
     pub has_metering: bool,
+}
+
+/// The state of a backup schedule's proofs of restorability.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct BackupProofs {
+    /// For how long the next proof has been due.
+    pub overdue_seconds: u64,
+    /// Whether the latest one failed.
+    pub is_failing: bool,
+    /// How long ago missing or damaged objects were last found.
+    pub damage_age_seconds: Option<u64>,
 }
 
 /// A shard and its placement.

@@ -24,6 +24,10 @@ pub enum Rule {
     DataDamaged,
     /// The backup schedule has fallen behind.
     BackupLate,
+    /// The backup schedule cannot prove a restore.
+    BackupUnproven,
+    /// Objects of the backup schedule are missing or damaged.
+    BackupDamaged,
     /// A node's certificate or CA expires soon.
     CertificateExpiring,
     /// A node's wall clock differs from the cluster time.
@@ -166,6 +170,26 @@ const ROWS: &[Row] = &[
         is_per_node: false,
         description: "The newest time that the backup schedule can restore is long ago.",
         remedy: "`polder backup status` shows the cause. The schedule catches up by itself once that is gone.",
+    },
+    Row {
+        rule: Rule::BackupUnproven,
+        name: "backup-unproven",
+        severity: Severity::Warning,
+        threshold: Some((3_600.0, 1e8, "seconds")),
+        for_seconds: 60,
+        is_per_node: false,
+        description: "The backup schedule's proof of restorability fails, or is overdue.",
+        remedy: "`polder backup status` shows the cause. Check the store and the master key.",
+    },
+    Row {
+        rule: Rule::BackupDamaged,
+        name: "backup-damaged",
+        severity: Severity::Warning,
+        threshold: Some((86_400.0, 1e8, "seconds")),
+        for_seconds: 0,
+        is_per_node: false,
+        description: "The backup schedule has recently found missing or damaged objects.",
+        remedy: "`polder backup status` names the affected times. Find what removes or alters objects in the store.",
     },
     Row {
         rule: Rule::CertificateExpiring,

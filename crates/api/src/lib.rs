@@ -60,6 +60,7 @@ pub use alerts::{
     ALERT_SECONDS_MAX, Alert, AlertList, AlertReceiver, AlertRule, AlertState, AlertTest, CreateSilence,
     SILENCE_COMMENT_MAX, Silence, UpdateAlertRule,
 };
+pub use backup::{BackupDamage, BackupGrace, BackupProof, ScheduleSettings};
 pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, StartBackup};
 pub use check::{Comparison, ComparisonState, ShardComparison};
 pub use client::{Client, ClientError, READ_TIMEOUT};

@@ -80,6 +80,8 @@ pub struct RestoredNamespace {
     pub name: String,
     /// Its name in the backup.
     pub source: String,
+    /// The time of its restored state. It is older than that of the restore if the newest backup leaves the namespace out.
+    pub time_ms: u64,
     /// Its layout.
     pub layout: Layout,
     /// The number of its shards.

@@ -1,9 +1,10 @@
-//! A node's part in backups: it runs the jobs while it leads the system shard, does the tasks that it is sent, and keeps the jobs'
+//! A node's part in backups: it runs the jobs while it leads the system shard, runs the tasks and barriers that it is sent, and keeps the jobs'
 //! latest reports.
 
-use crate::job::{Job, Question};
+use crate::barrier::{Barrier, Question};
+use crate::job::Job;
 use crate::task::{Content, Failure, Lack, Message, Outcome, Progress, Task};
-use cluster::{BackupSpec, ClusterMap, Order};
+use cluster::{BackupSpec, ClusterMap, Feature, Order};
 use command::Reply;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,6 +30,18 @@ pub struct Surroundings<'a> {
     pub leader: &'a dyn Fn(ShardId) -> Option<NodeId>,
     /// Whether a node is reachable. This one is.
     pub alive: &'a dyn Fn(NodeId) -> bool,
+}
+
+impl Surroundings<'_> {
+    pub(crate) fn live_leader(&self, shard: u32) -> Option<NodeId> {
+        (self.leader)(ShardId(shard)).filter(|leader| (self.alive)(*leader))
+    }
+
+    /// A node's region. While some nodes may be unable to run a barrier, all count as one region.
+    pub(crate) fn region(&self, node: NodeId) -> &str {
+        let record = self.map.nodes.get(&node.0).filter(|_| self.map.level.allows(Feature::Resilience));
+        record.map_or("", |record| &record.region)
+    }
 }
 
 /// Identifies a task on the node that does it.
@@ -79,6 +92,7 @@ pub struct Agent {
     rng: Rng,
     chunk_bytes_max: Option<u64>,
     jobs: BTreeMap<u32, Job>,
+    barriers: BTreeMap<u32, Barrier>,
     /// `None` while the task runs.
     tasks: BTreeMap<Ticket, Option<Kept>>,
     reports: BTreeMap<u32, (Progress, Mono)>,
@@ -88,7 +102,14 @@ impl Agent {
     /// The generator must differ between processes. `chunk_bytes_max` lets little data span many chunks.
     #[must_use]
     pub fn new(rng: Rng, chunk_bytes_max: Option<u64>) -> Agent {
-        Agent { rng, chunk_bytes_max, jobs: BTreeMap::new(), tasks: BTreeMap::new(), reports: BTreeMap::new() }
+        Agent {
+            rng,
+            chunk_bytes_max,
+            jobs: BTreeMap::new(),
+            barriers: BTreeMap::new(),
+            tasks: BTreeMap::new(),
+            reports: BTreeMap::new(),
+        }
     }
 
     /// A job's latest report, and when it came.
@@ -103,7 +124,9 @@ impl Agent {
         self.jobs.retain(|id, _| leads && spec_of(cx, *id).is_some());
         self.reports.retain(|id, _| spec_of(cx, *id).is_some());
         self.tasks.retain(|_, kept| kept.as_ref().is_none_or(|(_, until)| cx.now < *until));
+        self.barriers.retain(|id, _| spec_of(cx, *id).is_some());
         let mut out = Vec::new();
+        self.barriers.values_mut().for_each(|barrier| barrier.advance(cx.now, &mut out));
         for (id, spec) in cx.map.backups.running().filter(|_| leads) {
             let job = self.jobs.entry(id).or_insert_with(|| Job::new(id, self.chunk_bytes_max, &mut self.rng, cx.now));
             job.advance(cx, spec, &mut out);
@@ -121,8 +144,8 @@ impl Agent {
     /// Takes the answer to a question, or `None` if there was a fault.
     pub fn answered(&mut self, cx: &Surroundings<'_>, asked: Question, reply: Option<&Reply>) -> Vec<Output> {
         let mut out = Vec::new();
-        if let Some((job, spec)) = self.jobs.get_mut(&asked.job).zip(spec_of(cx, asked.job)) {
-            job.answered(cx, spec, asked, reply, &mut out);
+        if let Some(barrier) = self.barriers.get_mut(&asked.job) {
+            barrier.answered(asked, reply, cx.now, &mut out);
         }
         self.deliver(cx, out)
     }
@@ -162,6 +185,20 @@ impl Agent {
             Content::Done(id, result) => {
                 if let Some(running) = self.jobs.get_mut(&job) {
                     running.done(cx, spec, id, result, out);
+                }
+            }
+            Content::Hold(hold) => {
+                let barrier = self.barriers.entry(job).or_insert_with(|| Barrier::new(job, self.rng.next_u64()));
+                barrier.begin(cx, from, hold, out);
+            }
+            Content::Marked(shard, marked) => {
+                if let Some(running) = self.jobs.get_mut(&job) {
+                    running.marked(cx, spec, shard, marked, out);
+                }
+            }
+            Content::Held(held) => {
+                if let Some(running) = self.jobs.get_mut(&job) {
+                    running.held(cx, spec, from, held, out);
                 }
             }
             Content::Report(progress, archived) => {

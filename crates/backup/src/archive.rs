@@ -2,6 +2,7 @@
 
 use crate::catalog::{Object, Round, Summary};
 use crate::envelope::{FORMAT, Framed, KeyRing, UNSEALED_FORMAT};
+use crate::packs::Packs;
 use crate::{Error, Store, StoreError, layout};
 use bytes::Bytes;
 use encryption::MasterKey;
@@ -25,6 +26,8 @@ struct Marker {
 #[derive(Debug)]
 pub struct Archive {
     pub(crate) store: Arc<dyn Store>,
+    /// Rounds and data objects are read through this, because they may have been merged.
+    pub(crate) packs: Packs,
     keys: KeyRing,
 }
 
@@ -45,7 +48,7 @@ impl Archive {
     /// Reads with any of these master keys.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, masters: Vec<Arc<dyn MasterKey>>) -> Archive {
-        Archive { store, keys: KeyRing::new(masters) }
+        Archive { packs: Packs::new(store.clone()), store, keys: KeyRing::new(masters) }
     }
 
     /// Marks the destination as a cluster's, unless it is marked.
@@ -124,9 +127,10 @@ impl Archive {
     pub(crate) fn timeline(&self, name: String) -> Result<Option<Timeline>, Error> {
         let mut damage = None;
         for group in self.numbers(&format!("{name}/{}", layout::ROUNDS))?.into_iter().rev() {
-            for head in self.numbers(&layout::group(&name, layout::ROUNDS, group))?.into_iter().rev() {
+            let listed = self.store.list(&layout::group(&name, layout::ROUNDS, group))?;
+            for head in listed.iter().rev().filter_map(|name| layout::last_round(name)) {
                 let round = layout::round(&name, head);
-                let bytes = match self.store.get(&round) {
+                let bytes = match self.packs.get(&round) {
                     // Retention is removing the timeline.
                     Err(StoreError::NotFound(_)) => continue,
                     read => read?,
@@ -159,7 +163,7 @@ impl Archive {
         for first in numbers.step_by(FETCH_OBJECTS) {
             let numbers = (first..=last).take(FETCH_OBJECTS);
             let names: Vec<_> = numbers.clone().map(|number| layout::round(&timeline.name, number)).collect();
-            for ((number, name), bytes) in numbers.zip(&names).zip(self.store.get_all(&names)) {
+            for ((number, name), bytes) in numbers.zip(&names).zip(self.packs.packed_or_loose(&names)) {
                 let round = self
                     .open(timeline, name, bytes)
                     .and_then(|body| serde_json::from_slice(&body).map_err(|why| Error::damaged(name, why)));
@@ -186,7 +190,7 @@ impl Archive {
             let (group, rest) = objects.split_at_checked(fitting.count().max(1))?;
             objects = rest;
             let names: Vec<_> = group.iter().map(|object| object.name(&timeline.name)).collect();
-            Some(self.store.get_all(&names).into_iter().zip(names))
+            Some(self.packs.loose_or_packed(&names).into_iter().zip(names))
         });
         groups.flatten().map(|(bytes, name)| {
             let body = self.open(timeline, &name, bytes);
@@ -194,7 +198,12 @@ impl Archive {
         })
     }
 
-    fn open(&self, timeline: &Timeline, name: &str, bytes: Result<Bytes, StoreError>) -> Result<Bytes, Error> {
+    pub(crate) fn open(
+        &self,
+        timeline: &Timeline,
+        name: &str,
+        bytes: Result<Bytes, StoreError>,
+    ) -> Result<Bytes, Error> {
         let framed = Framed::check(name, bytes?)?;
         if !framed.is_encrypted() && !timeline.summary.keys().is_empty() {
             return Err(Error::damaged(name, "it is not encrypted, although its backup is"));

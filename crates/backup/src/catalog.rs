@@ -72,6 +72,18 @@ pub struct Cut {
     /// The cluster map, if it differs from that of the previous cut or a full backup has begun since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map: Option<String>,
+    /// Set if the leaders were in several regions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub regional: Option<Regional>,
+}
+
+/// How a cut was divided among regions.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Regional {
+    /// The shards that were held together.
+    pub groups: Vec<BTreeSet<u32>>,
+    /// Every group was held at some instant within so long before the cut's time.
+    pub spread_ms: u64,
 }
 
 /// A full backup. Its chunks are listed in the rounds from its first to the next one's first.
@@ -118,7 +130,46 @@ pub struct Summary {
     /// The privacy rules that it is sealed by.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed_rules: Option<SealedRules>,
+    /// The starts of those `pauses` in which the clock stepped ahead, while the cuts went on.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub clock_steps: BTreeSet<u64>,
+    /// The rounds before this one are merged into packs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub merged_round: Option<u64>,
+    /// The latest proof of restorability that succeeded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proof: Option<Proof>,
+    /// The full backups that have lost objects, by their first round.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub losses: BTreeMap<u64, Loss>,
 }
+
+/// A successful reading of the newest full backup and its log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Proof {
+    /// When it ended.
+    pub time_ms: u64,
+    /// The first round of that full backup.
+    pub full: u64,
+    /// The stored size of the data that it decoded.
+    pub decoded_bytes: u64,
+    /// The stored size of the data that a restore needs. All of that exists.
+    pub needed_bytes: u64,
+    /// All that it fetched, including the catalog and an older full backup.
+    pub read_bytes: u64,
+}
+
+/// An object of a full backup or of its log is missing or damaged.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Loss {
+    /// When that was found.
+    pub found_ms: u64,
+    /// Which object, and what is wrong with it.
+    pub why: String,
+}
+
+/// The first and the last of the times that a loss affects, and the loss.
+pub type LostSpan = (u64, u64, Loss);
 
 /// The data objects from a round on were sealed by all privacy rules up to an ID.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -130,10 +181,34 @@ pub struct SealedRules {
 }
 
 impl Summary {
-    /// The first and the last time that can be restored.
+    /// The first and the last time that was archived.
     #[must_use]
     pub fn window(&self) -> Option<(u64, u64)> {
         Some((self.fulls.first()?.from_ms?, self.until_ms))
+    }
+
+    /// Each complete full backup, with the first and the last time that is restored from it.
+    pub(crate) fn spans(&self) -> Vec<(&Full, u64, u64)> {
+        let starts = self.fulls.iter().filter_map(|full| Some((full, full.from_ms?)));
+        let ends = starts.clone().skip(1).map(|(_, next)| next.saturating_sub(1)).chain([self.until_ms]);
+        starts.zip(ends).map(|((full, from), until)| (full, from, until)).collect()
+    }
+
+    /// The newest part of the window in which no object is known to be lost.
+    #[must_use]
+    pub fn intact_window(&self) -> Option<(u64, u64)> {
+        let spans = self.spans();
+        let mut runs = spans.rsplit(|(full, ..)| self.losses.contains_key(&full.first_round));
+        runs.find_map(|run| Some((run.first()?.1, run.last()?.2)))
+    }
+
+    /// The parts of the window in which a restore may fail, oldest first.
+    #[must_use]
+    pub fn lost_spans(&self) -> Vec<LostSpan> {
+        let spans = self.spans().into_iter();
+        spans
+            .filter_map(|(full, from, until)| Some((from, until, self.losses.get(&full.first_round)?.clone())))
+            .collect()
     }
 
     /// The size of its data objects.

@@ -5,7 +5,10 @@
 //!   job-000007-001/                          a timeline: job 7, first attempt
 //!     rounds/000012/000012345                round 12,345, in a folder of a thousand
 //!     data/000012/000012345-9f0c…            records or log entries, written while that round was open
+//!     rounds/000012/000012000-000012249-….pack    the small objects of a folder that are named after these rounds
 //! ```
+
+use std::ops::RangeInclusive;
 
 pub const MARKER: &str = "polder-backup.json";
 pub const ROUNDS: &str = "rounds";
@@ -35,7 +38,27 @@ pub fn data(timeline: &str, round: u64, token: u64) -> String {
     format!("{}/{round:09}-{token:016x}", group(timeline, DATA, round / GROUP))
 }
 
-/// The number of a group, or the round of an object, from the last part of its name.
+pub fn pack(folder: &str, rounds: &RangeInclusive<u64>, hash: u64) -> String {
+    format!("{folder}/{:09}-{:09}-{hash:016x}.pack", rounds.start(), rounds.end())
+}
+
+/// The rounds of a pack, from the last part of its name; `None` for any other object.
+pub fn pack_rounds(name: &str) -> Option<RangeInclusive<u64>> {
+    let (first, rest) = name.strip_suffix(".pack")?.split_once('-')?;
+    Some(first.parse().ok()?..=number(rest)?)
+}
+
+/// The round of an object, or the last round of a pack.
+pub fn last_round(name: &str) -> Option<u64> {
+    pack_rounds(name).map_or_else(|| number(name), |rounds| Some(*rounds.end()))
+}
+
+/// The folder of an object, and the last part of its name.
+pub fn split(name: &str) -> (&str, &str) {
+    name.rsplit_once('/').unwrap_or(("", name))
+}
+
+/// The number of a group, the round of an object, or the first round of a pack, from the last part of its name.
 pub fn number(name: &str) -> Option<u64> {
     name.split('-').next()?.parse().ok()
 }

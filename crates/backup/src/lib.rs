@@ -1,12 +1,12 @@
 //! Backups: their format, the job that writes them, and reading them back.
 //!
 //! ```text
-//!   Agent on the system shard's leader ── marks ──▶ leaders of all shards        a cut, once a second
+//!   Agent on the system shard's leader ── holds ──▶ a Barrier in each region     a cut, once a second
 //!        │ tasks                       ── round ──▶ store                        lists objects and cuts; the commit point
 //!        ▼
 //!   Agent on a follower ─▶ Writer ── chunks of records, log entries ──▶ store
 //!
-//!   store ─▶ Archive::plan ─▶ Archive::replay ─▶ batches, for a restore
+//!   store ─▶ Archive::plan ─▶ Archive::replay ─▶ batches, for a restore, or for the schedule's proof of one
 //! ```
 //!
 //! A chunk holds a key range of a shard as of whatever entry its replica had applied. Entries are blind writes, so replaying the log from
@@ -16,6 +16,7 @@
 
 mod agent;
 mod archive;
+mod barrier;
 mod body;
 mod catalog;
 mod envelope;
@@ -23,7 +24,11 @@ mod erasures;
 mod error;
 mod job;
 mod layout;
+mod merge;
+mod newest;
+mod packs;
 mod plan;
+mod proof;
 mod replay;
 mod retention;
 mod store;
@@ -36,12 +41,12 @@ mod writer;
 
 pub use agent::{Agent, Assignment, Output, Surroundings, Ticket};
 pub use archive::{Archive, Timeline};
-pub use catalog::{Full, Position, SealedRules, Summary};
+pub use barrier::Question;
+pub use catalog::{Full, Loss, LostSpan, Position, Proof, SealedRules, Summary};
 pub use envelope::FORMAT;
 pub use error::{Error, show_time};
-pub use job::Question;
 pub use plan::{Plan, ShardPlan};
 pub use store::{MemStore, Store, StoreError};
-pub use task::{Failure, Lack, Message, Outcome, Progress, Task};
+pub use task::{Failure, Lack, Message, Outcome, Progress, ProofStatus, Task};
 pub use verify::Verified;
 pub use writer::{Scanned, Sealer, Source, Writer};

@@ -1,6 +1,6 @@
 //! Chooses what a restore reads: a timeline, a full backup and a cut.
 
-use crate::catalog::{Chunk, Cut, CutShard, EMPTY_INDEX, GAP_MS, LogObject};
+use crate::catalog::{Chunk, Cut, CutShard, EMPTY_INDEX, GAP_MS, LogObject, Regional};
 use crate::{Archive, Error, Timeline, layout, show_time};
 use cluster::{ClusterMap, Layout, NamespaceId, SlotRange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,8 +21,12 @@ pub struct Plan {
     pub bytes: u64,
     /// Where they are.
     pub timeline: Timeline,
+    /// The plans of further namespaces that only older backups have. [`Archive::replay`] takes each of [`Plan::parts`] by itself.
+    pub older: Vec<Plan>,
     pub(crate) chunks: Vec<Chunk>,
     pub(crate) logs: Vec<LogObject>,
+    /// Those of its one or two cuts that were taken in several regions.
+    pub(crate) regional: Vec<Regional>,
 }
 
 /// One shard of a plan.
@@ -47,6 +51,7 @@ struct Point {
     time_ms: u64,
     map: Arc<ClusterMap>,
     shards: Vec<(NamespaceId, CutShard)>,
+    regional: Option<Regional>,
 }
 
 /// What the rounds of one full backup say about a time.
@@ -92,6 +97,16 @@ impl Archive {
         let Some(timeline) = candidates.max_by_key(|timeline| (is_whole(timeline), timeline.summary.until_ms)) else {
             return Err(unreadable.unwrap_or_else(|| outside(&timelines, at)));
         };
+        self.plan_from(timeline, at, namespaces)
+    }
+
+    /// As [`Archive::plan`], once the timeline is chosen.
+    pub(crate) fn plan_from(
+        &self,
+        timeline: &Timeline,
+        at: Option<WallMs>,
+        namespaces: &[String],
+    ) -> Result<Plan, Error> {
         let refuse = |why: String| Err(Error::NotRestorable(why));
         if let (Some(damage), None) = (&timeline.damage, at) {
             return refuse(format!(
@@ -135,7 +150,9 @@ impl Archive {
         };
         let shards = point.shards.iter().map(shard_plan).collect();
         let (time, map) = (WallMs(point.time_ms), ClusterMap::clone(&point.map));
-        let mut plan = Plan { time, map, shards, bytes: 0, timeline: timeline.clone(), chunks, logs };
+        let regional = Vec::from_iter(point.regional);
+        let mut plan =
+            Plan { time, map, shards, bytes: 0, timeline: timeline.clone(), chunks, logs, regional, older: Vec::new() };
         if let Some(after) = after {
             plan.extend(&after, WallMs(at_ms));
         }
@@ -187,7 +204,7 @@ impl Point {
         for namespace in wanted {
             shards.extend(cut.namespaces.get(&namespace)?.iter().map(|shard| (namespace, *shard)));
         }
-        Some(Point { time_ms: cut.time_ms, map: map.clone(), shards })
+        Some(Point { time_ms: cut.time_ms, map: map.clone(), shards, regional: cut.regional.clone() })
     }
 }
 
@@ -199,6 +216,18 @@ impl Plan {
         WallMs(
             fulls.rfind(|full| full.from_ms.is_some_and(|from| from <= self.time.0)).map_or(0, |full| full.started_ms),
         )
+    }
+
+    /// The restore holds every write that was acknowledged so long before its time. It is 0 if all leaders were in one region.
+    #[must_use]
+    pub fn spread_ms(&self) -> u64 {
+        self.regional.iter().map(|cut| cut.spread_ms).max().unwrap_or(0)
+    }
+
+    /// Whether two shards were led from the same region, so that the restore keeps the order of all their writes.
+    #[must_use]
+    pub fn keeps_order(&self, a: ShardId, b: ShardId) -> bool {
+        self.regional.iter().all(|cut| cut.groups.iter().any(|group| group.contains(&a.0) && group.contains(&b.0)))
     }
 
     /// Moves the plan on to `at` if at most one shard changed before the next cut: any prefix of its log is then consistent.
@@ -215,6 +244,7 @@ impl Plan {
         if second.is_none() {
             first.into_iter().for_each(|(plan, index)| plan.last_index = index);
             self.time = at;
+            self.regional.extend(next.regional.clone());
         }
     }
 

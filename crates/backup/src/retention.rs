@@ -2,7 +2,7 @@
 //!
 //! Invariant: a round stops listing an object before the object goes, so an interrupted removal leaves only garbage.
 
-use crate::{Archive, Error, Summary, layout};
+use crate::{Archive, Error, Full, Summary, layout};
 use std::time::Duration;
 
 impl Summary {
@@ -11,17 +11,21 @@ impl Summary {
         self.until_ms.min(self.retention_ms).saturating_sub(keep_ms)
     }
 
-    /// Forgets the full backups that no time within `keep_ms` needs; the newest complete one always stays. `elapsed` is the monotonic
+    /// Forgets the full backups that no time within `keep_ms` needs; the newest intact one always stays. `elapsed` is the monotonic
     /// time since the last call.
     pub(crate) fn expire(&mut self, keep_ms: u64, elapsed: Duration) {
         // Twice as fast, to catch up after the cluster was down.
         let reachable_ms = self.retention_ms.saturating_add(2 * elapsed.as_millis() as u64);
         self.retention_ms = self.latest_ms.clamp(self.retention_ms, reachable_ms);
         let horizon_ms = self.horizon_ms(keep_ms);
-        let needed = self.fulls.iter().rposition(|full| full.from_ms.is_some_and(|from| from <= horizon_ms));
+        let is_intact = |full: &Full| !self.losses.contains_key(&full.first_round);
+        let needed =
+            self.fulls.iter().rposition(|full| is_intact(full) && full.from_ms.is_some_and(|from| from <= horizon_ms));
         self.fulls.drain(..needed.unwrap_or(0));
         let oldest = self.fulls.first().and_then(|full| full.from_ms);
         self.pauses.retain(|(_, until)| Some(*until) > oldest);
+        self.clock_steps.retain(|step| self.pauses.iter().any(|(from, _)| from == step));
+        self.losses.retain(|round, _| self.fulls.iter().any(|full| full.first_round == *round));
     }
 }
 
@@ -54,7 +58,7 @@ impl Archive {
             for group in groups.into_iter().rev().filter(|group| *group <= before_round / layout::GROUP) {
                 let folder = layout::group(timeline, kind, group);
                 let names = self.store.list(&folder)?.into_iter().rev();
-                let old = names.filter(|name| layout::number(name).is_some_and(|round| round < before_round));
+                let old = names.filter(|name| layout::last_round(name).is_some_and(|round| round < before_round));
                 self.store.delete(&old.map(|name| format!("{folder}/{name}")).collect::<Vec<_>>())?;
             }
         }

@@ -1,8 +1,11 @@
 //! What a job asks of nodes, and what they answer. Messages travel as JSON.
 
-use crate::catalog::{Chunk, LogObject, Position, Round, Summary};
+use crate::barrier::{Held, Hold};
+use crate::catalog::{Chunk, LogObject, LostSpan, Position, Proof, Round, Summary};
+use crate::proof::Findings;
 use crate::{Error, StoreError};
 use bytes::Bytes;
+use cluster::Marked;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -31,6 +34,11 @@ pub enum Content {
     Done(u64, Result<Outcome, Failure>),
     /// The job's progress, and by shard the entry up to which the store has the log.
     Report(Progress, BTreeMap<u32, u64>),
+    /// Asks for one region's part of a cut. This and the next two leave a node only from `Feature::Resilience` on.
+    Hold(Hold),
+    /// Where a shard's leader stands.
+    Marked(u32, Marked),
+    Held(Held),
 }
 
 impl Message {
@@ -51,6 +59,14 @@ impl Message {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Task(pub(crate) Work);
 
+impl Task {
+    /// Whether it needs a writer that has just opened its store and keys, and so has no data key cached.
+    #[must_use]
+    pub fn needs_fresh_keys(&self) -> bool {
+        matches!(self.0, Work::Prove { .. })
+    }
+}
+
 /// Which timeline of the job, and which round of it is open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Place {
@@ -70,6 +86,12 @@ pub enum Work {
     Commit { place: Place, summary: Summary, round: Round },
     /// Applies retention. `place` has the oldest round to keep.
     Prune { place: Place, horizon_ms: u64 },
+    /// Checks that a round still exists.
+    Probe { place: Place },
+    /// Reads the timeline whose newest round is `head`, as a restore would.
+    Prove { head: Place, summary: Summary, budget_bytes: u64 },
+    /// Merges these rounds of that timeline into packs.
+    Merge { head: Place, summary: Summary, rounds: std::ops::Range<u64> },
 }
 
 /// The result of a task.
@@ -103,6 +125,10 @@ pub enum Done {
         log: Option<LogObject>,
         shards: BTreeMap<u32, Result<Position, Lack>>,
     },
+    Probed {
+        exists: bool,
+    },
+    Proved(Findings),
     Finished,
 }
 
@@ -161,4 +187,22 @@ pub struct Progress {
     pub problem: Option<String>,
     /// Why the previous timeline ended.
     pub gap: Option<String>,
+    /// What reading the archive back has shown. Earlier releases send none.
+    #[serde(default)]
+    pub proofs: ProofStatus,
+}
+
+/// What a schedule knows from reading its archive.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct ProofStatus {
+    /// The latest proof that succeeded.
+    pub latest: Option<Proof>,
+    /// When the next one is due.
+    pub due_ms: Option<u64>,
+    /// Why the latest attempt failed.
+    pub problem: Option<String>,
+    /// Why the node cannot open an older full backup.
+    pub locked: Option<String>,
+    /// The times that may not be restorable.
+    pub losses: Vec<LostSpan>,
 }

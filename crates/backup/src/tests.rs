@@ -1,5 +1,8 @@
 //! A small backup, written through the writer and then read whole, damaged, and with wrong keys.
 
+mod bench;
+mod schedule;
+
 use crate::catalog::{Cut, CutShard, Round};
 use crate::task::{Done, Place, Work};
 use crate::*;
@@ -87,7 +90,13 @@ fn backup(master: Option<&Master>, compress: bool, changing: &[u32]) -> Arc<MemS
     for (time_ms, index) in [(1_000, 5), (2_000, 7)] {
         let position = |shard: &u32| CutShard(*shard, if changing.contains(shard) { index } else { 5 }, 0, 16_383);
         let namespaces = map.shards.iter().map(|(id, record)| (record.namespace, vec![position(id)])).collect();
-        round.cuts.push(Cut { time_ms, namespaces, complete: true, map: String::from_utf8(map.to_json().into()).ok() });
+        round.cuts.push(Cut {
+            time_ms,
+            namespaces,
+            complete: true,
+            map: String::from_utf8(map.to_json().into()).ok(),
+            regional: None,
+        });
     }
     let keys = master.iter().map(|key| key.name()).collect();
     let full = Full {

@@ -3,7 +3,7 @@
 use crate::catalog::{Chunk, LogObject, Object, Position, Round, Summary};
 use crate::envelope::{self, FORMAT, SealingKey, UNSEALED_FORMAT};
 use crate::task::{Done, Failure, Lack, Outcome, Place, Task, Work};
-use crate::{Archive, Error, StoreError, body, layout};
+use crate::{Archive, Error, StoreError, Timeline, body, layout};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use encryption::{MasterKey, SECRET_BYTES, Salt};
@@ -128,8 +128,23 @@ impl Writer {
                 self.archive.prune((self.job, place.timeline), place.round, horizon_ms)?;
                 Done::Finished
             }
+            Work::Probe { place } => Done::Probed {
+                exists: self.archive.has_round(&layout::timeline(self.job, place.timeline), place.round)?,
+            },
+            Work::Prove { head, summary, budget_bytes } => {
+                let dice = xxhash_rust::xxh3::xxh3_64(&salt.0);
+                Done::Proved(self.archive.prove(&self.timeline(head, summary), budget_bytes, dice)?)
+            }
+            Work::Merge { head, summary, rounds } => {
+                self.archive.merge(&self.timeline(head, summary), rounds)?;
+                Done::Finished
+            }
         };
         Ok(Outcome { result, key: self.key.as_ref().map(|key| key.master_key.clone()) })
+    }
+
+    fn timeline(&self, head: Place, summary: Summary) -> Timeline {
+        Timeline { name: layout::timeline(self.job, head.timeline), head: head.round, damage: None, summary }
     }
 
     fn resume(&self) -> Result<Done, Error> {

@@ -18,6 +18,10 @@ const FORMER_DESTINATIONS_MAX: usize = 16;
 const TEXT_BYTES_MAX: usize = 2_048;
 const RATE_MIN: u64 = 64 << 10;
 const PERIOD_MS: RangeInclusive<u64> = 1_000..=100 * 365 * 86_400_000;
+const INTERVAL_MS: RangeInclusive<u64> = 1_000..=300_000;
+const PROOF_BYTES_MIN: u64 = 1 << 20;
+/// How long a shorter retention deletes nothing that the previous one would have kept.
+const GRACE_MS: u64 = 86_400_000;
 
 /// The backup jobs of a cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -35,6 +39,18 @@ pub struct Backups {
     /// Where the latest of the forgotten jobs have written, oldest first. Erasures report on these too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub former_destinations: Vec<String>,
+    /// By job, the grace period after its retention was shortened. Needs `Feature::Resilience`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub grace: BTreeMap<u32, RetentionGrace>,
+}
+
+/// A longer retention that stays in force for a while, so that a mistake can be undone.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RetentionGrace {
+    /// The previous retention.
+    pub keep_ms: u64,
+    /// When it ends.
+    pub until_ms: u64,
 }
 
 /// One backup, or one schedule.
@@ -90,6 +106,38 @@ pub struct BackupSchedule {
     pub full_every_ms: u64,
     /// Every time within this span stays restorable.
     pub keep_ms: u64,
+    /// Anything but the default needs `Feature::Resilience`.
+    #[serde(default, skip_serializing_if = "ArchiveSettings::is_default")]
+    pub archive: ArchiveSettings,
+}
+
+impl Default for BackupSchedule {
+    fn default() -> BackupSchedule {
+        BackupSchedule { full_every_ms: 86_400_000, keep_ms: 7 * 86_400_000, archive: ArchiveSettings::default() }
+    }
+}
+
+/// How often a schedule writes to its archive, and how much of it is read back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ArchiveSettings {
+    /// The time between uploads of the log.
+    pub interval_ms: u64,
+    /// The time between proofs of restorability.
+    pub prove_every_ms: u64,
+    /// The bytes that proofs read in that time.
+    pub proof_bytes: u64,
+}
+
+impl Default for ArchiveSettings {
+    fn default() -> ArchiveSettings {
+        ArchiveSettings { interval_ms: 2_000, prove_every_ms: 3_600_000, proof_bytes: 256 << 20 }
+    }
+}
+
+impl ArchiveSettings {
+    pub(crate) fn is_default(&self) -> bool {
+        *self == ArchiveSettings::default()
+    }
 }
 
 /// How a job ended.
@@ -119,6 +167,8 @@ pub enum BackupChange {
     Start(BackupSpec),
     /// Ends a job, unless it has ended.
     End(u32, BackupEnd),
+    /// Ends the grace period of the running schedule. Needs `Feature::Resilience`.
+    EndGrace,
 }
 
 impl Backups {
@@ -143,6 +193,39 @@ impl Backups {
     #[must_use]
     pub fn destinations(&self) -> BTreeSet<&String> {
         self.jobs.values().map(|job| &job.spec.destination).chain(&self.former_destinations).collect()
+    }
+
+    /// The retention of a schedule that is in force at a time.
+    #[must_use]
+    pub fn keep_ms(&self, job: u32, schedule: BackupSchedule, now_ms: u64) -> u64 {
+        self.grace.get(&job).filter(|grace| now_ms < grace.until_ms).map_or(schedule.keep_ms, |grace| grace.keep_ms)
+    }
+
+    /// The grace period that a schedule gets if it keeps less than the previous one at its destination.
+    fn grace_for(&self, spec: &BackupSpec, now: WallMs) -> Option<RetentionGrace> {
+        let (new_ms, until_ms) = (spec.schedule?.keep_ms, now.0.saturating_add(GRACE_MS));
+        // Other options, such as new credentials, may reach the same objects.
+        let is_same = |url: &String| url.split('?').next() == spec.destination.split('?').next();
+        let mut jobs = self.jobs.iter().rev().filter(|(_, job)| is_same(&job.spec.destination));
+        let grace = match jobs.find_map(|(id, job)| Some((*id, job.spec.schedule?))) {
+            Some((id, old)) if new_ms < old.keep_ms => {
+                RetentionGrace { keep_ms: self.keep_ms(id, old, now.0), until_ms }
+            }
+            Some((id, _)) => *self.grace.get(&id)?,
+            // The retention of a forgotten job is unknown.
+            None if self.former_destinations.iter().any(is_same) => {
+                RetentionGrace { keep_ms: *PERIOD_MS.end(), until_ms }
+            }
+            None => return None,
+        };
+        (new_ms < grace.keep_ms).then_some(grace)
+    }
+
+    /// Sets or ends the grace period of the running schedule.
+    fn set_grace(&mut self, grace: Option<RetentionGrace>) {
+        let Some((running, _)) = self.find_running(true) else { return };
+        self.grace.retain(|id, _| *id != running && self.jobs.contains_key(id));
+        self.grace.extend(grace.map(|grace| (running, grace)));
     }
 
     fn start(&mut self, spec: &BackupSpec, now: WallMs) -> Result<(), Refusal> {
@@ -183,6 +266,12 @@ impl BackupSpec {
         })
     }
 
+    /// Those of its schedule, or the defaults.
+    #[must_use]
+    pub fn archive_settings(&self) -> ArchiveSettings {
+        self.schedule.unwrap_or_default().archive
+    }
+
     fn is_continued_by(&self, new: &BackupSpec) -> bool {
         (&self.destination, &self.namespaces, &self.key) == (&new.destination, &new.namespaces, &new.key)
             && self.subject_keys == new.subject_keys
@@ -203,6 +292,16 @@ impl BackupSpec {
         }
         if self.schedule.is_some_and(|s| !PERIOD_MS.contains(&s.full_every_ms) || !PERIOD_MS.contains(&s.keep_ms)) {
             return invalid("the interval of full backups and the retention are between 1 second and 100 years");
+        }
+        let archive = self.archive_settings();
+        if !INTERVAL_MS.contains(&archive.interval_ms) {
+            return invalid("the interval of log uploads is between 1 second and 5 minutes");
+        }
+        if !PERIOD_MS.contains(&archive.prove_every_ms) {
+            return invalid("the interval of proofs is between 1 second and 100 years");
+        }
+        if archive.proof_bytes < PROOF_BYTES_MIN {
+            return invalid("the budget of a proof is at least 1 MiB");
         }
         let unknown = self.namespaces.iter().find(|name| map.namespace(name).is_none());
         unknown.map_or(Ok(()), |name| Err(Refusal::NoNamespace(name.clone())))
@@ -244,8 +343,13 @@ impl ClusterMap {
             BackupChange::Identify(_) => {}
             BackupChange::Start(spec) => {
                 spec.check(self)?;
+                let grace = self.backups.grace_for(spec, now);
                 self.backups.start(spec, now)?;
+                if spec.schedule.is_some() && self.level.allows(Feature::Resilience) {
+                    self.backups.set_grace(grace);
+                }
             }
+            BackupChange::EndGrace => self.backups.set_grace(None),
             BackupChange::End(id, end) => self.backups.end(*id, end)?,
         }
         Ok(())
@@ -367,8 +471,27 @@ mod tests {
     }
 
     #[test]
+    fn a_shorter_retention_applies_after_a_grace_period() {
+        let keep = |map: &mut ClusterMap, url, keep_ms, now_ms| {
+            let schedule = BackupSchedule { keep_ms, ..BackupSchedule::default() };
+            map.change_backups(&BackupChange::Start(spec(url, Some(schedule))), WallMs(now_ms)).unwrap();
+            [GRACE_MS - 1, GRACE_MS].map(|at| map.backups.keep_ms(map.backups.last_job, schedule, at))
+        };
+        let map = &mut cluster();
+        assert_eq!(keep(map, "s3://a", 9_000, 0), [9_000, 9_000]);
+        assert_eq!(keep(map, "s3://a", 5_000, 0), [9_000, 5_000]);
+        assert_eq!(keep(map, "s3://a", 5_000, 7), [9_000, 5_000], "another change leaves the period as it is");
+        assert_eq!(keep(map, "s3://b", 1_000, 7), [1_000, 1_000], "another destination has nothing to lose");
+        assert_eq!(keep(map, "s3://a?profile=new", 2_000, 7), [9_000, 9_000], "a further cut begins it anew");
+        assert_eq!(keep(map, "s3://a", 10_000, 8), [10_000, 10_000]);
+        map.level = Level(Feature::Privacy as u32);
+        assert_eq!(keep(map, "s3://a", 1_000, 9), [1_000, 1_000], "an earlier release could not read the map");
+    }
+
+    #[test]
     fn a_schedule_is_changed_in_place_unless_its_destination_changes() {
-        let every = |full_every_ms| Some(BackupSchedule { full_every_ms, keep_ms: 60_000 });
+        let every =
+            |full_every_ms| Some(BackupSchedule { full_every_ms, keep_ms: 60_000, ..BackupSchedule::default() });
         let map = after(&cluster(), BackupChange::Start(spec("/a", every(1_000)))).unwrap();
         let map = after(&map, BackupChange::Start(spec("/a", every(2_000)))).unwrap();
         assert_eq!(map.backups.running().collect::<Vec<_>>(), [(1, &spec("/a", every(2_000)))]);

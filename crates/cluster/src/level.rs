@@ -174,6 +174,10 @@ impl ClusterMap {
             Order::Split { .. } => Feature::Splits,
             Order::CreateKeyspace { .. } | Order::LimitKeyspace { .. } => Feature::Keyspaces,
             Order::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,
+            Order::Backup { change: crate::BackupChange::EndGrace } => Feature::Resilience,
+            Order::Backup { change: crate::BackupChange::Start(spec) } if !spec.archive_settings().is_default() => {
+                Feature::Resilience
+            }
             Order::Backup { change: crate::BackupChange::Start(spec) }
                 if spec.subject_keys.is_some() || spec.region.is_some() =>
             {

@@ -52,6 +52,7 @@ pub mod vitals;
 pub use admission::{Admission, Applicant, Invitation, TOKEN_SECRET_BYTES, Token};
 pub use alerts::{AlertChange, AlertOverrides, AlertPolicy, Silence};
 pub use audit::{AuditChange, AuditPolicy, AuditRule};
+pub use backup::{ArchiveSettings, RetentionGrace};
 pub use backup::{BackupChange, BackupEnd, BackupJob, BackupKey, BackupSchedule, BackupSpec, Backups, CutStep, Marked};
 pub use clients::{ClientMessage, FilterMessage, Query, SettingUpdate, SubscriberCount, SubscriptionKind};
 pub use command::{Consistency, SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};

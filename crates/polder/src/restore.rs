@@ -219,11 +219,17 @@ fn moment(time_ms: u64, requested: Option<WallMs>) -> String {
 
 fn render(report: &Report, requested: Option<WallMs>) -> String {
     let verb = if report.dry_run { "Would restore" } else { "Restored" };
-    let mut lines = vec![format!("{verb} {} as of {}.", HumanBytes(report.bytes), moment(report.time_ms, requested))];
-    let mut rows = vec![row([&"namespace", &"from", &"layout", &"shards", &""])];
+    let time = if report.namespaces.iter().all(|namespace| namespace.time_ms == report.time_ms) {
+        moment(report.time_ms, requested)
+    } else {
+        "different times, because the newest backup does not include every namespace".to_owned()
+    };
+    let mut lines = vec![format!("{verb} {} as of {time}.", HumanBytes(report.bytes))];
+    let mut rows = vec![row([&"namespace", &"from", &"layout", &"shards", &"as of", &""])];
     rows.extend(report.namespaces.iter().map(|namespace| {
+        let time = show_time(namespace.time_ms);
         let fate = if namespace.replaced { "replaces its data" } else { "" };
-        row([&namespace.name, &namespace.source, &layout_name(namespace.layout), &namespace.shards, &fate])
+        row([&namespace.name, &namespace.source, &layout_name(namespace.layout), &namespace.shards, &time, &fate])
     }));
     lines.extend(align(&rows));
     lines.extend(report.access.iter().flat_map(render_access));

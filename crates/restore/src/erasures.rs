@@ -45,6 +45,7 @@ impl SourceErasures {
 
     /// Says that the restore may bring erased subjects back, if it may.
     pub fn warning(&self, plan: &Plan, target: &ClusterMap) -> Option<String> {
+        let plan = plan.older.last().unwrap_or(plan);
         let remedy = "this restore cannot tell which and brings them back, so erase them again";
         match self.unrecorded.filter(|time| *time >= plan.time) {
             _ if request::is_own_backup(plan, target) => None,
@@ -58,6 +59,25 @@ impl SourceErasures {
 
     /// Replays the backup. The restore must have begun: from then on, no erasure in the target cluster gets past its shredding.
     pub fn replay(
+        &self,
+        archive: &Archive,
+        plan: &Plan,
+        selections: &[Selection],
+        connection: &Connection<'_>,
+        apply: Apply<'_, Error>,
+    ) -> Result<LeftOut, Error> {
+        let (mut left_out, mut done_before) = (LeftOut::default(), 0);
+        for part in plan.parts() {
+            let apply = &mut |shard, batch, done: u64| apply(shard, batch, done.saturating_add(done_before));
+            let LeftOut { erased, incomplete_keys } = self.replay_part(archive, part, selections, connection, apply)?;
+            left_out.erased |= erased;
+            left_out.incomplete_keys += incomplete_keys;
+            done_before = part.bytes.saturating_add(done_before);
+        }
+        Ok(left_out)
+    }
+
+    fn replay_part(
         &self,
         archive: &Archive,
         plan: &Plan,

@@ -128,8 +128,8 @@ pub enum Error {
 pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &Control) -> Result<Report, Error> {
     control.set_phase("Reading the catalog");
     let sources: Vec<String> = options.namespaces.iter().map(|selection| selection.source.clone()).collect();
-    let plan = archive.plan(options.at, &sources)?;
-    control.set_plan(plan.time, plan.bytes);
+    let plan = archive.plan_each(options.at, &sources)?;
+    control.set_plan(plan.time, plan.total_bytes());
     let erasures = SourceErasures::open(archive, &plan, options)?;
     let selections = request::selections(&plan, options)?;
     let target = client.map()?;
@@ -154,6 +154,7 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
     let BegunRestore { restore, replaces, .. } = begun;
     let describe = |(selection, wanted): (Selection, api::RestoreNamespace)| RestoredNamespace {
         replaced: replaces.contains(&selection.target),
+        time_ms: plan.part_of(&selection.source).time.0,
         name: selection.target,
         source: selection.source,
         layout: wanted.layout,
@@ -162,7 +163,7 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
     Ok(Report {
         dry_run: options.dry_run,
         time_ms: plan.time.0,
-        bytes: plan.bytes,
+        bytes: plan.total_bytes(),
         namespaces: selections.into_iter().zip(request.namespaces).map(describe).collect(),
         access: Some(access).filter(|_| scope.users != UserMode::Skip),
         notes: restore.notes.into_iter().chain(erasures::notes(left_out)).chain(warnings).collect(),

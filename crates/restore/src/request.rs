@@ -12,8 +12,10 @@ const USUAL_REPLICAS: u8 = 3;
 
 /// The namespaces to restore: those that were named, or all that the plan has.
 pub fn selections(plan: &Plan, options: &Options) -> Result<Vec<Selection>, Error> {
-    let ids: BTreeSet<_> = plan.shards.iter().map(|shard| shard.namespace).collect();
-    let records = ids.iter().filter_map(|id| plan.map.namespaces.get(id));
+    let records = plan.parts().flat_map(|part| {
+        let ids: BTreeSet<_> = part.shards.iter().map(|shard| shard.namespace).collect();
+        ids.into_iter().filter_map(|id| part.map.namespaces.get(&id))
+    });
     let names: Vec<&String> =
         records.filter(|record| record.layout != Layout::System).map(|record| &record.name).collect();
     if options.namespaces.is_empty() {
@@ -38,6 +40,7 @@ fn source<'a>(
     plan: &'a Plan,
     selection: &Selection,
 ) -> (&'a NamespaceRecord, impl Iterator<Item = &'a ShardPlan> + use<'a>) {
+    let plan = plan.part_of(&selection.source);
     let (id, record) = plan.map.namespace(&selection.source).expect("selections are namespaces of the plan");
     (record, plan.shards.iter().filter(move |shard| shard.namespace == id))
 }
@@ -62,6 +65,7 @@ pub fn is_own_backup(plan: &Plan, target: &ClusterMap) -> bool {
 }
 
 fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> RestoreNamespace {
+    let plan = plan.part_of(&selection.source);
     let (record, shards) = source(plan, selection);
     let shards: Vec<_> = shards.collect();
     let first = shards.first().and_then(|shard| plan.map.shards.get(&shard.id.0));

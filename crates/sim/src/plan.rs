@@ -199,6 +199,10 @@ impl Plan {
         if plan.upkeep.chores.iter().any(|chore| chore.work == crate::Work::Backup && chore.dice % 4 != 0) {
             plan.shape.log_bytes_kept *= ARCHIVED_LOG_FACTOR;
         }
+        // A cut keeps the strict order only within a region, and one zone is one region.
+        if plan.upkeep.chores.iter().any(|chore| chore.work == crate::Work::Backup && chore.dice & 4 == 0) {
+            plan.shape.zones = plan.shape.zones.max(1);
+        }
         plan.shape.proxies = Rng::new(seed ^ PROXIES_STREAM).one_in(2);
         plan.faults.sort_by_key(|fault| fault.at);
         plan

@@ -8,6 +8,8 @@ fn plan(seed: u64) -> Plan {
     let (mut plan, mut rng) = (Plan::steady(seed, 3, 3, Duration::from_secs(20)), Rng::new(seed));
     (plan.shape.shards, plan.shape.skew_ms_max, plan.shape.log_bytes_kept) = (3, 1_000, 2 << 20);
     (plan.rates.delay_one_in, plan.rates.delay_max) = (4, Duration::from_millis(20));
+    // One zone is one region. Without zones, each node is a region.
+    plan.shape.zones = seed % 2;
     plan.upkeep.chores.push(Chore { at: Duration::from_secs(2), work: Work::Backup, dice: seed });
     for (round, kind) in (0..).zip([Kind::Split, Kind::Kill, Kind::Merge, Kind::Kill, Kind::Split, Kind::Pause]) {
         let (at, node) = (Duration::from_millis(3_000 + round * 2_800 + rng.below(1_000)), NodeId(1 + rng.below(3)));

@@ -7,7 +7,7 @@ use crate::catalog::{
 use crate::task::Place;
 use cluster::{BackupSpec, ClusterMap};
 use std::collections::{BTreeMap, VecDeque};
-use stdx::ShardId;
+use stdx::{Mono, ShardId};
 
 /// The shards of all cuts that wait for the store. Beyond this, the cuts that lie closest together are dropped.
 const PENDING_SHARDS_MAX: usize = 1 << 18;
@@ -25,6 +25,8 @@ pub struct Ledger {
     pending: VecDeque<Taken>,
     /// The version of the last map that was written.
     map_version: Option<u64>,
+    /// When this node took the newest recorded cut with every namespace.
+    complete_at: Option<Mono>,
 }
 
 impl Ledger {
@@ -43,7 +45,7 @@ impl Ledger {
     /// Goes on with the round at `place`.
     pub fn resume(place: Place, summary: Summary, tracks: BTreeMap<u32, Track>) -> Ledger {
         let (chunks, logs, pending) = (Vec::new(), Vec::new(), VecDeque::new());
-        Ledger { place, summary, tracks, chunks, logs, pending, map_version: None }
+        Ledger { place, summary, tracks, chunks, logs, pending, map_version: None, complete_at: None }
     }
 
     /// Tracks the shards of a map. A new shard needs no chunks, because its whole log is archived. Returns a shard whose history a
@@ -189,7 +191,7 @@ impl Ledger {
         // The clock of another leader may have been ahead.
         let time_ms = taken.time_ms.max(self.summary.latest_ms + 1);
         let completes_full = self.completes_full(&taken);
-        let Taken { map, mut namespaces, missing, .. } = taken;
+        let Taken { map, mut namespaces, missing, at, regional, .. } = taken;
         let count = namespaces.len();
         namespaces.retain(|_, shards| shards.iter().all(|shard| self.has_log(shard) == Some(true)));
         let complete = missing.is_empty() && namespaces.len() == count;
@@ -204,11 +206,15 @@ impl Ledger {
             {
                 pauses.drain(..pauses.len().saturating_sub(PAUSES_MAX - 1));
                 pauses.push((self.summary.until_ms, time_ms));
+                if self.complete_at.is_some_and(|before| at.since(before).as_millis() <= u128::from(GAP_MS)) {
+                    self.summary.clock_steps.insert(self.summary.until_ms);
+                }
             }
+            self.complete_at = Some(at);
             self.summary.until_ms = time_ms;
         }
         let is_new = self.map_version.replace(map.version) != Some(map.version);
         let map = is_new.then(|| String::from_utf8_lossy(&map.to_json()).into_owned());
-        Cut { time_ms, namespaces, complete, map }
+        Cut { time_ms, namespaces, complete, map, regional }
     }
 }

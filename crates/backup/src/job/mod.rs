@@ -6,38 +6,37 @@
 mod cuts;
 mod ledger;
 mod results;
+mod upkeep;
 mod uploads;
 
-pub use cuts::Question;
-
 use crate::agent::{Output, Surroundings};
+use crate::barrier::Held;
 use crate::catalog::{Position, Summary, Track};
 use crate::task::{Content, Issued, Message, Place, Progress, Task, Work};
-use cluster::{BackupChange, BackupEnd, BackupSpec, Order};
-use command::Reply;
+use cluster::{BackupChange, BackupEnd, BackupSpec, Marked, Order};
 use cuts::Cutter;
 use ledger::Ledger;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng};
+use upkeep::Upkeep;
 use uploads::Uploads;
 
 /// How often tasks, reports and the end of a job are sent again.
 const REPEAT: Duration = Duration::from_millis(500);
-/// The least time between two rounds, with and without new objects.
+/// The least time between two rounds with new objects.
 const ROUND_INTERVAL: Duration = Duration::from_millis(1_200);
-const IDLE_ROUND_INTERVAL: Duration = Duration::from_millis(2_800);
+/// A round without new objects waits for so much longer than the upload interval, in case an upload is about to end.
+const IDLE_ROUND_DELAY: Duration = Duration::from_millis(800);
 /// Another replica takes over an upload that takes longer.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// A single backup fails after so long without progress, or after this many timelines.
 const STALL_LIMIT: Duration = Duration::from_secs(600);
 const TIMELINES_MAX: u32 = 3;
-/// How often earlier timelines are checked for expiry, at most.
-const PRUNE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Cuts may lack a namespace for so long before that is reported.
 const INCOMPLETE_GRACE: Duration = Duration::from_secs(5);
-/// Likewise for a store that takes no cut.
-const STALL_GRACE: Duration = Duration::from_secs(15);
+/// Likewise for a store that takes no cut, beyond two upload intervals.
+const STALL_GRACE: Duration = Duration::from_secs(11);
 /// A clock that is further behind the newest cut begins a new timeline, because later cuts could not be labelled with its time.
 const CLOCK_BEHIND_MAX_MS: u64 = 30_000;
 
@@ -58,6 +57,15 @@ impl Running {
     }
 }
 
+/// The newest round in the store.
+#[derive(Debug)]
+struct Committed {
+    place: Place,
+    summary: Summary,
+    /// By shard, the entry up to which the log is archived.
+    archived: BTreeMap<u32, u64>,
+}
+
 /// See the module.
 #[derive(Debug)]
 pub struct Job {
@@ -71,12 +79,11 @@ pub struct Job {
     next_task: u64,
     /// A round that is to be written again.
     unwritten: Option<Work>,
-    /// What the newest round in the store says.
-    committed: Option<(Summary, BTreeMap<u32, u64>)>,
+    committed: Option<Committed>,
     committed_at: Mono,
     /// Nothing is asked of the store before this; the pause doubles with each failure.
     backoff: (Mono, Duration),
-    prune_at: Mono,
+    upkeep: Upkeep,
     report_at: Mono,
     advanced_at: Mono,
     complete_at: Mono,
@@ -85,7 +92,6 @@ pub struct Job {
     missing: Vec<String>,
     /// The last failure of the store, until a round is written.
     problem: Option<String>,
-    prune_problem: Option<String>,
     end: Option<BackupEnd>,
 }
 
@@ -103,14 +109,13 @@ impl Job {
             committed: None,
             committed_at: now,
             backoff: (now, Duration::ZERO),
-            prune_at: now,
+            upkeep: Upkeep::default(),
             report_at: now,
             advanced_at: now,
             complete_at: now,
             cut_at: now,
             missing: Vec::new(),
             problem: None,
-            prune_problem: None,
             end: None,
         }
     }
@@ -118,7 +123,7 @@ impl Job {
     /// Does what is due.
     pub fn advance(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec, out: &mut Vec<Output>) {
         if spec.schedule.is_none() && cx.now.since(self.advanced_at) >= STALL_LIMIT {
-            let why = self.progress(cx).problem.unwrap_or_else(|| "no node has answered".to_owned());
+            let why = self.progress(cx, spec).problem.unwrap_or_else(|| "no node has answered".to_owned());
             self.end.get_or_insert(BackupEnd::Failed(format!("no progress for {} s: {why}", STALL_LIMIT.as_secs())));
         }
         if self.end.is_none() {
@@ -126,12 +131,7 @@ impl Job {
                 self.break_timeline(cx, spec, format!("shard {shard} was recovered from one replica"), out);
             }
             if self.ledger.as_ref().is_some_and(|ledger| ledger.summary.latest_ms > cx.wall.0 + CLOCK_BEHIND_MAX_MS) {
-                self.break_timeline(
-                    cx,
-                    spec,
-                    format!("the clock of node {} is behind the newest restore point", cx.node.0),
-                    out,
-                );
+                self.break_timeline(cx, spec, "the cluster's clock was set back".to_owned(), out);
             }
             self.take_cuts(cx, spec, out);
             self.repeat_tasks(cx, out);
@@ -140,16 +140,14 @@ impl Job {
             }
         }
         if cx.now >= self.report_at {
-            self.report(cx, out);
+            self.report(cx, spec, out);
         }
     }
 
     fn take_cuts(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec, out: &mut Vec<Output>) {
         let Some(ledger) = &mut self.ledger else { return };
         let is_unmeasured = |track: &Track| track.next_key.is_some() && track.estimate.is_none();
-        let mut questions = Vec::new();
-        let taken = self.cutter.advance(cx, spec, |s| ledger.tracks.get(&s).is_some_and(is_unmeasured), &mut questions);
-        out.extend(questions.into_iter().map(Output::Ask));
+        let taken = self.cutter.advance(cx, spec, |s| ledger.tracks.get(&s).is_some_and(is_unmeasured), out);
         let Some(taken) = taken else { return };
         self.missing = taken.missing.iter().filter_map(|id| Some(taken.map.namespaces.get(id)?.name.clone())).collect();
         if self.missing.is_empty() {
@@ -162,20 +160,16 @@ impl Job {
         }
     }
 
-    /// Takes a leader's answer to a step of a cut.
-    pub fn answered(
+    /// Takes the position of a shard's leader.
+    pub fn marked(
         &mut self,
         cx: &Surroundings<'_>,
         spec: &BackupSpec,
-        asked: Question,
-        reply: Option<&Reply>,
+        shard: u32,
+        marked: Marked,
         out: &mut Vec<Output>,
     ) {
-        let mut questions = Vec::new();
-        let marked = self.cutter.answered(asked, reply, cx.now, &mut questions);
-        out.extend(questions.into_iter().map(Output::Ask));
-        let shard = asked.shard.0;
-        if let Some((marked, track)) = marked.zip(self.ledger.as_mut().and_then(|l| l.tracks.get_mut(&shard))) {
+        if let Some(track) = self.ledger.as_mut().and_then(|ledger| ledger.tracks.get_mut(&shard)) {
             let archived = *track.archived.get_or_insert(Position { index: marked.index, term: marked.term });
             track.estimate = track.estimate.or(marked.bytes.map(|bytes| (bytes, bytes)));
             let is_rewritten = marked.index <= archived.index && marked.term > archived.term && archived.term > 0;
@@ -183,6 +177,11 @@ impl Job {
                 self.break_timeline(cx, spec, format!("shard {shard} was recovered from one replica"), out);
             }
         }
+    }
+
+    /// Takes a region's part of a cut.
+    pub fn held(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec, from: NodeId, held: Held, out: &mut Vec<Output>) {
+        self.cutter.held(from, held, cx.now);
         if self.end.is_none() {
             self.take_cuts(cx, spec, out);
         }
@@ -228,7 +227,7 @@ impl Job {
         let Some(ledger) = &self.ledger else { return };
         let mut copying: Vec<u32> = self.shards_of(|work| matches!(work, Work::Copy { .. }));
         let archiving: BTreeSet<u32> = self.shards_of(|work| matches!(work, Work::Archive { .. }));
-        let mut due = self.uploads.next_logs(cx, ledger, &archiving);
+        let mut due = self.uploads.next_logs(cx, interval(spec), ledger, &archiving);
         while let Some((node, work)) = self.uploads.next_chunk(cx, spec, ledger, &copying) {
             copying.extend(work.shards());
             due.push((node, work));
@@ -260,35 +259,36 @@ impl Job {
         let (ledger, waited) = (self.ledger.as_mut()?, cx.now.since(self.committed_at));
         let is_due = self.committed.is_none()
             || ledger.is_completing()
-            || (waited >= ROUND_INTERVAL && ledger.has_uploads() && !is_archiving)
-            || (waited >= IDLE_ROUND_INTERVAL && (ledger.has_uploads() || ledger.ready_cuts() > 0));
+            || self.committed.as_ref().is_some_and(|stored| stored.summary.losses != ledger.summary.losses)
+            || (waited >= ROUND_INTERVAL.min(interval(spec) * 3 / 4) && ledger.has_uploads() && !is_archiving)
+            || (waited >= interval(spec) + IDLE_ROUND_DELAY && (ledger.has_uploads() || ledger.ready_cuts() > 0));
         if !is_due {
             return None;
         }
         if let Some(schedule) = spec.schedule {
-            ledger.summary.expire(schedule.keep_ms, waited);
+            let keep_ms = cx.map.backups.keep_ms(self.id, schedule, ledger.summary.retention_ms);
+            ledger.summary.expire(keep_ms, waited);
         }
         let (place, summary, round) = ledger.close_round();
         Some(Work::Commit { place, summary, round })
     }
 
-    /// Begins a full backup when one is due. Returns the task of retention when that is.
+    /// Begins a full backup when one is due. Returns the task of upkeep that is due.
     fn follow_schedule(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec) -> Option<Work> {
-        let is_pruning = self.is_running(|work| matches!(work, Work::Prune { .. }));
+        let is_busy = self.is_running(Work::is_upkeep);
         let (schedule, ledger) = spec.schedule.zip(self.ledger.as_mut())?;
         let started_ms = ledger.summary.fulls.last()?.started_ms;
-        if !ledger.is_copying() && cx.wall.0.saturating_sub(started_ms) >= schedule.full_every_ms {
+        let is_due = cx.wall.0.saturating_sub(started_ms) >= schedule.full_every_ms;
+        if !ledger.is_copying() && (is_due || self.upkeep.replaces_full(&ledger.summary, cx.now)) {
             let uploads = self.running.values().filter_map(|task| match &task.work {
                 Work::Archive { place, .. } => Some(place.round),
                 _ => None,
             });
             ledger.begin_full(cx.wall.0, uploads.min().unwrap_or(u64::MAX));
         }
-        let (summary, _) = self.committed.as_ref().filter(|_| cx.now >= self.prune_at && !is_pruning)?;
-        summary.window()?;
-        self.prune_at = cx.now + PRUNE_INTERVAL.min(Duration::from_millis(schedule.keep_ms));
-        let place = Place { round: summary.fulls.first()?.oldest_object, ..ledger.place };
-        Some(Work::Prune { place, horizon_ms: summary.horizon_ms(schedule.keep_ms) })
+        let Committed { place, summary, .. } = self.committed.as_ref().filter(|_| !is_busy)?;
+        let keep_ms = cx.map.backups.keep_ms(self.id, schedule, summary.retention_ms);
+        self.upkeep.next(cx, (schedule.archive, keep_ms), (*place, summary), ledger)
     }
 
     /// Ends the timeline with a gap, and begins the next.
@@ -323,25 +323,26 @@ impl Job {
     fn forget(&mut self) {
         (self.ledger, self.unwritten, self.committed) = (None, None, None);
         self.uploads = Uploads::new(self.chunk_bytes_max);
+        self.upkeep = Upkeep::default();
         self.running.clear();
         self.cutter.discard();
     }
 
-    fn report(&mut self, cx: &Surroundings<'_>, out: &mut Vec<Output>) {
+    fn report(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec, out: &mut Vec<Output>) {
         self.report_at = cx.now + REPEAT;
         out.extend(
             self.end.clone().map(|end| Output::Order(Order::Backup { change: BackupChange::End(self.id, end) })),
         );
-        let progress = self.progress(cx);
+        let progress = self.progress(cx, spec);
         for node in cx.map.nodes.keys().map(|node| NodeId(*node)).filter(|node| (cx.alive)(*node)) {
-            let archived = self.committed.iter().flat_map(|(_, archived)| archived);
+            let archived = self.committed.iter().flat_map(|committed| &committed.archived);
             let hosted = archived.filter(|(shard, _)| cx.map.hosts(node, stdx::ShardId(**shard)));
             let content = Content::Report(progress.clone(), hosted.map(|(shard, index)| (*shard, *index)).collect());
             out.push(Output::Send(node, Message { job: self.id, content, issued: None }));
         }
     }
 
-    fn progress(&self, cx: &Surroundings<'_>) -> Progress {
+    fn progress(&self, cx: &Surroundings<'_>, spec: &BackupSpec) -> Progress {
         let is_incomplete = !self.missing.is_empty() && cx.now.since(self.complete_at) >= INCOMPLETE_GRACE;
         let incomplete = is_incomplete.then(|| {
             format!(
@@ -349,7 +350,7 @@ impl Job {
                 self.missing.join(", ")
             )
         });
-        let stalled = Some(cx.now.since(self.cut_at)).filter(|time| *time >= STALL_GRACE);
+        let stalled = Some(cx.now.since(self.cut_at)).filter(|time| *time >= STALL_GRACE + 2 * interval(spec));
         let stalled =
             stalled.map(|_| "the archive does not advance: the store or a replica does not answer".to_owned());
         let summary = self.ledger.as_ref().map(|ledger| &ledger.summary);
@@ -358,20 +359,30 @@ impl Job {
             copying: self.ledger.as_ref().filter(|ledger| ledger.is_copying()).map(Ledger::share_copied),
             copied_bytes: summary.and_then(|summary| summary.fulls.last()).map_or(0, |full| full.raw_bytes),
             stored_bytes: summary.map_or(0, Summary::stored_bytes),
-            window: self.committed.as_ref().and_then(|(summary, _)| summary.window()),
-            problem: self.problem.clone().or(incomplete).or(stalled).or_else(|| self.prune_problem.clone()),
+            window: self.committed.as_ref().and_then(|committed| committed.summary.intact_window()),
+            problem: self.problem.clone().or(incomplete).or(stalled).or_else(|| self.upkeep.prune_problem.clone()),
             gap: summary.and_then(|summary| summary.gap.clone()),
+            proofs: summary.map(|summary| self.upkeep.status(cx, spec.archive_settings(), summary)).unwrap_or_default(),
         }
     }
 }
 
+/// The time between uploads of the log.
+fn interval(spec: &BackupSpec) -> Duration {
+    Duration::from_millis(spec.archive_settings().interval_ms)
+}
+
 impl Work {
+    fn is_upkeep(&self) -> bool {
+        matches!(self, Work::Prune { .. } | Work::Probe { .. } | Work::Prove { .. } | Work::Merge { .. })
+    }
+
     /// The shards that it uploads from.
     fn shards(&self) -> Vec<u32> {
         match self {
             Work::Copy { shard, .. } => vec![*shard],
             Work::Archive { shards, .. } => shards.iter().map(|(shard, ..)| *shard).collect(),
-            Work::Resume | Work::Commit { .. } | Work::Prune { .. } => Vec::new(),
+            _ => Vec::new(),
         }
     }
 }

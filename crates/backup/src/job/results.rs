@@ -1,7 +1,7 @@
 //! What a job makes of the results of its tasks.
 
 use super::ledger::Ledger;
-use super::{Job, Running};
+use super::{Committed, Job, Running};
 use crate::agent::{Output, Surroundings};
 use crate::catalog::{Round, Summary};
 use crate::task::{Done, Failure, Lack, Outcome, Place, Work};
@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The pause after a failure of the store doubles from the first to the second.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-const PRUNE_RETRY: Duration = Duration::from_secs(10);
+const TRUNCATION_CAUSES: &str = "disks were full, the log reached its limit, or all replicas moved";
 
 impl Job {
     /// Takes the result of a task.
@@ -24,9 +24,14 @@ impl Job {
         out: &mut Vec<Output>,
     ) {
         let Some(task) = self.running.remove(&id) else { return };
-        match result {
-            Ok(outcome) => self.succeeded(cx, spec, task, outcome, out),
-            Err(failure) => self.failed(cx, spec, task, failure, out),
+        match (result, &mut self.ledger) {
+            (result, Some(ledger)) if task.work.is_upkeep() => {
+                let warnings =
+                    self.upkeep.done(cx, task.work, result.map(|outcome| outcome.result), &mut ledger.summary);
+                out.extend(warnings.into_iter().map(|why| Output::Warn(self.id, why)));
+            }
+            (Ok(outcome), _) => self.succeeded(cx, spec, task, outcome, out),
+            (Err(failure), _) => self.failed(cx, spec, task, failure, out),
         }
         self.advance(cx, spec, out);
     }
@@ -46,10 +51,10 @@ impl Job {
             (_, Done::Resumed { place, summary, round }, _) => {
                 let next = Place { round: place.round + 1, ..place };
                 self.ledger = Some(Ledger::resume(next, summary.clone(), round.tracks.clone()));
-                self.note_round(cx, summary, &round);
+                self.note_round(cx, place, summary, &round);
             }
-            (Work::Commit { summary, round, .. }, ..) => {
-                self.note_round(cx, summary, &round);
+            (Work::Commit { place, summary, round }, ..) => {
+                self.note_round(cx, place, summary, &round);
                 self.backoff.1 = Duration::ZERO;
             }
             (Work::Copy { max_bytes, .. }, Done::Copied { chunk, next_key, left_bytes }, Some(ledger)) => {
@@ -70,7 +75,9 @@ impl Job {
                                 self.problem = Some(format!("node {}: {why}", task.node.0));
                             }
                             if self.uploads.failed(cx, shard, task.node, lack) {
-                                let why = format!("the log of shard {shard} was truncated before it was archived");
+                                let why = format!(
+                                    "the log of shard {shard} was truncated before it was archived: {TRUNCATION_CAUSES}"
+                                );
                                 return self.break_timeline(cx, spec, why, out);
                             }
                             continue;
@@ -83,7 +90,6 @@ impl Job {
                     }
                 }
             }
-            (Work::Prune { .. }, ..) => self.prune_problem = None,
             _ => {}
         }
         if let Some(ledger) = &mut self.ledger {
@@ -92,16 +98,13 @@ impl Job {
     }
 
     /// The store has this round.
-    fn note_round(&mut self, cx: &Surroundings<'_>, summary: Summary, round: &Round) {
-        let oldest = |summary: &Summary| summary.fulls.first().map(|full| full.first_round);
-        if self.committed.as_ref().is_some_and(|(before, _)| oldest(before) != oldest(&summary)) {
-            self.prune_at = cx.now;
-        }
+    fn note_round(&mut self, cx: &Surroundings<'_>, place: Place, summary: Summary, round: &Round) {
         if let Some((time_ms, _)) = summary.window().filter(|_| !summary.scheduled) {
             self.end = Some(BackupEnd::Done { time_ms, stored_bytes: summary.stored_bytes() });
         }
         let archived = round.tracks.iter().filter_map(|(shard, track)| Some((*shard, track.archived?.index))).collect();
-        (self.committed, self.committed_at, self.report_at) = (Some((summary, archived)), cx.now, cx.now);
+        (self.committed, self.committed_at, self.report_at) =
+            (Some(Committed { place, summary, archived }), cx.now, cx.now);
         if !round.cuts.is_empty() {
             self.cut_at = cx.now;
         }
@@ -132,12 +135,6 @@ impl Job {
             Failure::Replica(Lack::Unreadable(why)) | Failure::Transient(why) | Failure::Permanent(why) => why,
         };
         let why = format!("node {}: {why}", node.0);
-        if matches!(work, Work::Prune { .. }) {
-            self.prune_at = self.prune_at.min(cx.now + PRUNE_RETRY);
-            let why = format!("expired backups cannot be removed: {why}");
-            out.extend(self.prune_problem.replace(why.clone()).is_none().then_some(Output::Warn(self.id, why)));
-            return;
-        }
         if is_permanent && spec.schedule.is_none() {
             (self.end, self.report_at) = (Some(BackupEnd::Failed(why.clone())), cx.now);
         }

@@ -16,8 +16,8 @@ const BUSY_CHUNKS: (usize, u64) = (1, 4 << 20);
 const BUSY_REQUESTS: u64 = 500;
 /// In a busy cluster, a chunk is followed by a pause of this many times its duration.
 const BUSY_PAUSE_FACTOR: u32 = 2;
-/// How often new log entries are uploaded.
-const LOG_INTERVAL: Duration = Duration::from_millis(1_500);
+/// The log is uploaded at the first cut that comes no more than this before the end of the interval.
+const LOG_LEEWAY: Duration = Duration::from_millis(500);
 /// The pause before a shard's next replica is tried.
 const RETRY: Duration = Duration::from_millis(100);
 /// How long the replica that took over keeps a shard, after the previous one was behind or could not reach the store.
@@ -140,9 +140,13 @@ impl Uploads {
     pub fn next_logs(
         &mut self,
         cx: &Surroundings<'_>,
+        interval: Duration,
         ledger: &Ledger,
         archiving: &BTreeSet<u32>,
     ) -> Vec<(NodeId, Work)> {
+        let pause = interval.saturating_sub(LOG_LEEWAY);
+        // The interval may have been shortened.
+        self.log_at = self.log_at.min(cx.now + pause);
         if cx.now < self.log_at {
             return Vec::new();
         }
@@ -156,7 +160,7 @@ impl Uploads {
             }
         }
         if !by_node.is_empty() {
-            (self.log_at, self.turn) = (cx.now + if is_waiting { RETRY } else { LOG_INTERVAL }, self.turn + 1);
+            (self.log_at, self.turn) = (cx.now + if is_waiting { RETRY } else { pause }, self.turn + 1);
         }
         let work = |(node, mut shards): (NodeId, Vec<_>)| {
             let first = self.turn % shards.len();

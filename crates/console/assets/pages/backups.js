@@ -12,6 +12,7 @@ import { LiveTable } from "../ui/table.js";
 
 /** @type {Record<string, import("../ui/parts.js").Tone | undefined>} */
 const TONES = { running: "info", done: "good", failed: "bad" };
+const DAY_MS = 86_400_000;
 
 /** @type {import("../pages.js").Page} */
 export const page = {
@@ -39,14 +40,21 @@ export const page = {
         { title: "State", cell: state },
         { title: "Destination", kind: "wide", cell: (job) => stacked(mono(visible(job.destination)), scope(job)) },
         { title: "Restorable", kind: "nowrap", cell: restorable },
+        { title: "Last proven", kind: "nowrap", cell: proven },
         { title: "Size", kind: "number", cell: (job) => size(job.stored_bytes) },
         may("admin") && { title: "Actions", kind: "buttons", cell: stopButton },
       ],
     });
-    const refresh = view.poll("the backups", async () => jobs.set((await get("/backups")).jobs.toReversed()));
+    /** @type {Api.BackupJob | undefined} */
+    let running;
+    const refresh = view.poll("the backups", async () => {
+      const list = (await get("/backups")).jobs;
+      running = list.find((job) => job.schedule && job.state === "running");
+      jobs.set(list.toReversed());
+    });
     if (may("admin")) {
       view.setActions(
-        button("Schedule", () => start(true).then(refresh)),
+        button("Schedule", () => start(true, running).then(refresh)),
         button("Back up now", () => start(false).then(refresh), { kind: "primary" }),
       );
     }
@@ -55,11 +63,20 @@ export const page = {
 };
 
 /** @param {Api.BackupJob} job */
-function state({ state, progress, problem, gap }) {
-  const trouble = problem ?? gap;
-  const tone = state === "running" && problem ? "warn" : (TONES[state] ?? "plain");
+function state({ state, progress, problem, gap, grace, proof }) {
+  const failure = problem ?? proof?.problem;
+  const notes = [
+    failure ?? gap,
+    ...(proof?.damage ?? []).map(
+      ({ from_ms, until_ms, cause }) => `times from ${time(from_ms)} to ${time(until_ms)} may not restore: ${cause}`,
+    ),
+    grace &&
+      `times before ${time(grace.expires_before_ms)} expire at ${time(grace.until_ms)}, unless you keep backups for longer`,
+  ];
+  const trouble = notes.flatMap((note) => (note ? sentence(note) : [])).join(" ");
+  const tone = state === "running" && (failure || proof?.damage.length) ? "warn" : (TONES[state] ?? "plain");
   const share = progress !== null && h("div", "meter", bar(progress), `${Math.round(100 * progress)}%`);
-  return [stacked(badge(tone, state), trouble && prose(visible(sentence(trouble)))), share];
+  return [stacked(badge(tone, state), trouble && prose(visible(trouble))), share];
 }
 
 /** @param {Api.BackupJob} job */
@@ -76,20 +93,41 @@ export function restorable({ restorable_from_ms: from, restorable_until_ms: unti
   return until === null ? "–" : stacked(time(until), from !== null && from < until && `back to ${time(from)}`);
 }
 
-/** @param {boolean} isSchedule */
-function start(isSchedule) {
+/** @param {Api.BackupJob} job */
+function proven({ proof }) {
+  if (!proof) return "–";
+  if (proof.proven_ms === null) return "Not yet";
+  return stacked(time(proof.proven_ms), `read ${size(proof.decoded_bytes)} of ${size(proof.needed_bytes)}`);
+}
+
+/**
+ * A duration that is left out of the request while it is empty, so that the schedule keeps its value.
+ * @param {string} label
+ * @param {number} currentMs
+ */
+function settingField(label, currentMs) {
+  const { node, value } = durationField(label, { placeholder: duration(currentMs / 1000) });
+  return { node, ms: () => (value() === undefined ? undefined : 1000 * Number(value())) };
+}
+
+/**
+ * @param {boolean} isSchedule
+ * @param {Api.BackupJob} [running] The schedule to change.
+ */
+function start(isSchedule, running) {
   const destination = textField("Destination", {
+    value: running?.destination,
     required: true,
     hint: "A folder that all nodes share, or s3://BUCKET/PREFIX.",
   });
-  const namespaces = listField("Namespaces", { placeholder: "All" });
+  const namespaces = listField("Namespaces", { value: running?.namespaces.join(", "), placeholder: "All" });
   const subjectKeys = textField("Subject keys", {
     placeholder: "Those of earlier jobs, if any",
     hint: "Another folder or prefix, for the keys that let erasures reach backups. Losing them loses the backups.",
   });
-  const every = durationField("Full backup every", { value: "1d", required: true });
-  const keep = durationField("Keep restorable for", { value: "7d", required: true });
-  const schedule = () => ({ full_every_ms: 1000 * Number(every.value()), keep_ms: 1000 * Number(keep.value()) });
+  const every = settingField("Full backup every", running?.schedule?.full_every_ms ?? DAY_MS);
+  const keep = settingField("Keep restorable for", running?.schedule?.keep_ms ?? 7 * DAY_MS);
+  const schedule = () => ({ full_every_ms: every.ms(), keep_ms: keep.ms() });
   return ask({
     title: isSchedule ? "Schedule backups" : "Back up now",
     body: [
@@ -98,10 +136,10 @@ function start(isSchedule) {
       subjectKeys.node,
       isSchedule && [
         h("div", "pair", every.node, keep.node),
-        h("p", "detail", "This replaces the running schedule, if there is one."),
+        h("p", "detail", "A schedule keeps the settings that you leave out. A shorter span applies after a day."),
       ],
     ],
-    action: "Start",
+    action: running ? "Save" : "Start",
     run: () =>
       post("/backups", {
         destination: destination.value(),
@@ -109,7 +147,7 @@ function start(isSchedule) {
         subject_keys: subjectKeys.value() || undefined,
         schedule: isSchedule ? schedule() : null,
       }),
-    done: "The job has started.",
+    done: running ? "The schedule is changed." : "The job has started.",
   });
 }
 

@@ -8,7 +8,7 @@ use crate::records::{Records, owner};
 use crate::translate::{BOOTSTRAPPED, LEAVING, REJECTED_REVISION, update_strategy};
 use crate::{Error, Release, Result};
 use api::{
-    BackupSchedule, BackupState, Client, ClientError, Command, CreateApiToken, CreateUser, ErrorCode, StartBackup,
+    BackupState, Client, ClientError, Command, CreateApiToken, CreateUser, ErrorCode, ScheduleSettings, StartBackup,
 };
 use serde_json::{Value, json};
 
@@ -91,11 +91,11 @@ fn set_backup(client: &Client, backup: Option<&Backup>) -> Result<()> {
         return running.map_or(Ok(()), |job| Ok(client.stop_backup(job.id)?));
     };
     let [full_every_ms, keep_ms] =
-        [backup.full_every_seconds, backup.keep_seconds].map(|seconds| seconds.saturating_mul(1000));
+        [backup.full_every_seconds, backup.keep_seconds].map(|seconds| Some(seconds.saturating_mul(1000)));
     client.start_backup(&StartBackup {
         destination: backup.destination.clone(),
-        namespaces: backup.namespaces.clone(),
-        schedule: Some(BackupSchedule { full_every_ms, keep_ms }),
+        namespaces: Some(backup.namespaces.clone()),
+        schedule: Some(ScheduleSettings { full_every_ms, keep_ms, ..ScheduleSettings::default() }),
         ..StartBackup::default()
     })?;
     Ok(())

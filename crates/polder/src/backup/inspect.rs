@@ -1,5 +1,6 @@
 //! `polder backup list` and `verify`, which read the store and need no cluster.
 
+use super::gaps::{Gap, gaps};
 use super::show_window;
 use crate::admin::{Failure, Output};
 use crate::progress::Progress;
@@ -8,7 +9,6 @@ use ::backup::{Error, Timeline, show_time};
 use indicatif::{BinaryBytes, HumanCount};
 use serde_json::{Value, json};
 use std::fmt::Write;
-use stdx::escape;
 
 fn failed(error: Error) -> Failure {
     Failure::failed(error.to_string())
@@ -21,50 +21,27 @@ pub fn list(url: &str) -> Result<(Output, bool), Failure> {
         problems.extend(timeline.as_ref().map_or_else(|error| Some(error.clone()), |t| t.damage.clone()));
         timelines.extend(timeline);
     }
-    let mut rows = vec![row([&"TIMELINE", &"RESTORABLE (UTC)", &"NAMESPACES", &"FULL", &"SIZE", &"MASTER KEY"])];
+    let mut rows = vec![row([&"timeline", &"restorable (UTC)", &"namespaces", &"full", &"size", &"master key"])];
     for Timeline { name, summary, .. } in &timelines {
         let or = |names: Vec<&str>, none: &str| if names.is_empty() { none.to_owned() } else { names.join(", ") };
         let namespaces = or(summary.namespaces.iter().map(String::as_str).collect(), "all");
         let keys = or(summary.keys().into_iter().collect(), "not encrypted");
-        let window = summary.window().map_or_else(|| "nothing: incomplete".to_owned(), show_window);
+        let nothing = if summary.losses.is_empty() { "nothing: incomplete" } else { "nothing: damaged" };
+        let window = summary.intact_window().map_or_else(|| nothing.to_owned(), show_window);
         let fulls = summary.fulls.iter().filter(|full| full.from_ms.is_some()).count();
         rows.push(row([name, &window, &namespaces, &fulls, &BinaryBytes(summary.stored_bytes()), &keys]));
     }
     let mut text =
         if timelines.is_empty() { "There are no backups yet.".to_owned() } else { align(&rows).join("\n") } + "\n";
     let gaps = gaps(&timelines);
-    for (from, until, why) in &gaps {
-        let end = until.map_or_else(|| "the next full backup".to_owned(), show_time);
-        let _ = writeln!(text, "GAP from {} to {end}: {}", show_time(*from), escape(why));
-    }
+    text.extend(gaps.iter().map(|gap| format!("{gap}\n")));
     text.extend(problems.iter().map(|problem| format!("PROBLEM: {problem}\n")));
     let json = json!({
         "timelines": timelines.iter().map(timeline_json).collect::<Vec<_>>(),
-        "gaps": gaps.iter().map(|(from, until, why)| json!({ "from_ms": from, "until_ms": until, "cause": why })).collect::<Vec<_>>(),
+        "gaps": gaps.iter().map(|Gap { from, until, why }| json!({ "from_ms": from, "until_ms": until, "cause": why })).collect::<Vec<_>>(),
         "problems": problems.iter().map(Error::to_string).collect::<Vec<_>>(),
     });
     Ok((Output { text, json }, problems.is_empty()))
-}
-
-/// The spans within and between the windows of schedules that have no restore point, each with its cause. The last may have no end yet.
-fn gaps(timelines: &[Timeline]) -> Vec<(u64, Option<u64>, String)> {
-    let (mut gaps, mut covered_until) = (Vec::<(u64, Option<u64>, String)>::new(), None);
-    for Timeline { summary, .. } in timelines.iter().filter(|timeline| timeline.summary.scheduled) {
-        if let Some(from) = covered_until.take() {
-            gaps.push((
-                from,
-                None,
-                summary.gap.clone().unwrap_or_else(|| "the schedule was stopped or replaced".into()),
-            ));
-        }
-        if let Some((from, until)) = summary.window() {
-            gaps.last_mut().into_iter().for_each(|(_, end, _)| *end = end.or(Some(from)));
-            let why = "no restore point was taken, because the cluster, a shard or the store was unavailable";
-            gaps.extend(summary.pauses.iter().map(|(from, until)| (*from, Some(*until), why.to_owned())));
-            covered_until = Some(until);
-        }
-    }
-    gaps
 }
 
 fn timeline_json(Timeline { name, summary, .. }: &Timeline) -> Value {
@@ -75,8 +52,8 @@ fn timeline_json(Timeline { name, summary, .. }: &Timeline) -> Value {
         "name": name,
         "scheduled": summary.scheduled,
         "namespaces": summary.namespaces,
-        "restorable_from_ms": summary.window().map(|(from, _)| from),
-        "restorable_until_ms": summary.window().map(|(_, until)| until),
+        "restorable_from_ms": summary.intact_window().map(|(from, _)| from),
+        "restorable_until_ms": summary.intact_window().map(|(_, until)| until),
         "full_backups": fulls.collect::<Vec<_>>(),
         "stored_bytes": summary.stored_bytes(),
         "master_keys": summary.keys(),

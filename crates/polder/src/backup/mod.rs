@@ -1,5 +1,6 @@
 //! `polder backup`: starts and watches the cluster's backup jobs, and inspects what they wrote.
 
+mod gaps;
 mod inspect;
 mod kit;
 mod pause;
@@ -10,7 +11,7 @@ use crate::cli::{BackupArgs, BackupCommand, EXIT_FAILED};
 use crate::progress::Progress;
 use crate::table::{align, row, span};
 use ::backup::show_time;
-use api::{BackupJob, BackupSchedule, BackupState, Client, StartBackup};
+use api::{BackupJob, BackupProof, BackupSchedule, BackupState, Client, StartBackup};
 use indicatif::BinaryBytes;
 use serde_json::json;
 use std::process::ExitCode;
@@ -100,7 +101,8 @@ fn watch(client: &Client, mut job: BackupJob) -> Result<BackupJob, Failure> {
 
 fn status(client: &Client) -> Result<(Output, bool), Failure> {
     let list = call(client, Client::backups)?;
-    let is_well = list.jobs.iter().all(|job| job.state != BackupState::Running || job.problem.is_none());
+    let is_readable = list.jobs.iter().flat_map(|job| &job.proof).all(|proof| proof.problem.is_none());
+    let is_well = is_readable && list.jobs.iter().all(|job| job.state != BackupState::Running || job.problem.is_none());
     let text = if list.jobs.is_empty() {
         "There is no backup job. Start one with `polder backup schedule --to URL`.\n".to_owned()
     } else {
@@ -128,15 +130,45 @@ fn describe(job: &BackupJob) -> String {
         let [every, keep] = [full_every_ms, keep_ms].map(|ms| span(Duration::from_millis(ms)));
         row([&"  policy", &format!("a full backup every {every}, restorable for {keep}")])
     }));
+    if let Some(grace) = job.grace {
+        let [until, before] = [grace.until_ms, grace.expires_before_ms].map(show_time);
+        rows.push(row([&"  grace period", &format!("until {until}; then the times before {before} expire")]));
+        rows.push(row([&"", &"raise --keep to keep them, or pass --skip-grace to delete old backups at once"]));
+    }
+    rows.extend(
+        job.interval_ms.map(|ms| row([&"  log uploads", &format!("every {}", span(Duration::from_millis(ms)))])),
+    );
     rows.extend(job.rate.map(|rate| row([&"  rate", &format!("{}/s", BinaryBytes(rate))])));
     let window = job.restorable_from_ms.zip(job.restorable_until_ms);
     rows.extend(window.map(|window| row([&"  restorable", &show_window(window)])));
     let encryption = if job.encrypted { "encrypted" } else { "not encrypted" };
     let size = if job.stored_bytes > 0 { format!("{}, ", BinaryBytes(job.stored_bytes)) } else { String::new() };
     rows.push(row([&"  stored", &format!("{size}{encryption}")]));
+    rows.extend(job.proof.iter().flat_map(describe_proof));
     rows.extend(job.gap.iter().map(|gap| row([&"  gap before", gap])));
     rows.extend(job.problem.iter().map(|problem| row([&"  problem", problem])));
     align(&rows).join("\n") + "\n"
+}
+
+fn describe_proof(proof: &BackupProof) -> Vec<Vec<String>> {
+    let [decoded, needed, budget] = [proof.decoded_bytes, proof.needed_bytes, proof.budget_bytes].map(BinaryBytes);
+    let proven = proof.proven_ms.map(|ms| format!("{}, by reading {decoded} of {needed}", show_time(ms)));
+    let mut rows = vec![
+        row([
+            &"  proofs",
+            &format!("every {}, with a budget of {budget}", span(Duration::from_millis(proof.every_ms))),
+        ]),
+        row([&"  last proven", &proven.as_deref().unwrap_or("not yet")]),
+    ];
+    rows.extend(proof.problem.iter().map(|problem| row([&"  proof fails", problem])));
+    rows.extend(proof.locked.iter().map(|why| row([&"  older backup", why])));
+    for damage in &proof.damage {
+        rows.push(row([
+            &"  damaged",
+            &format!("{}: {}", show_window((damage.from_ms, damage.until_ms)), damage.cause),
+        ]));
+    }
+    rows
 }
 
 fn show_window((from, until): (u64, u64)) -> String {

@@ -1,7 +1,7 @@
 //! The command line of `polder backup`.
 
 use super::quota::{Limit, size};
-use super::values::duration;
+use super::values::{byte_count, duration};
 use super::{ConnectionArgs, RestoreArgs};
 use clap::{Args, Subcommand};
 use std::time::Duration;
@@ -69,9 +69,21 @@ pub struct ScheduleArgs {
     /// The time between full backups [default: 1d]
     #[arg(long, alias = "every", value_name = "DURATION", value_parser = duration)]
     pub full_every: Option<Duration>,
-    /// How far back every time stays restorable [default: 7d]
+    /// How far back every time stays restorable; a shorter span applies after a day [default: 7d]
     #[arg(long, alias = "retention", value_name = "DURATION", value_parser = duration)]
     pub keep: Option<Duration>,
+    /// Apply a shorter --keep at once, and delete older backups
+    #[arg(long)]
+    pub skip_grace: bool,
+    /// The time between uploads of the log, from 1s to 5m; a lost cluster loses about that much [default: 2s]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub interval: Option<Duration>,
+    /// How often the schedule reads its archive as a restore would [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub prove_every: Option<Duration>,
+    /// How much it reads for that each time [default: 256MiB]
+    #[arg(long, value_name = "SIZE", value_parser = byte_count)]
+    pub proof_budget: Option<u64>,
     #[command(flatten)]
     pub job: JobArgs,
     /// Undo an earlier --namespace

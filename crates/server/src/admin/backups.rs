@@ -3,8 +3,10 @@
 use super::commands;
 use super::namespaces::{await_map, catch_up};
 use crate::node::Node;
+use api::{BackupDamage, BackupGrace, BackupProof};
 use api::{BackupJob, BackupList, BackupState, Error, ErrorCode, StartBackup};
-use cluster::{BackupChange, BackupEnd, BackupKey, BackupSchedule, BackupSpec, ClusterMap, Order};
+use backup::ProofStatus;
+use cluster::{ArchiveSettings, BackupChange, BackupEnd, BackupKey, BackupSpec, ClusterMap, Feature, Order};
 use remote::Destination;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +26,9 @@ fn describe(node: &Node, id: u32, job: &cluster::BackupJob) -> BackupJob {
     let report = node.backups.report(id).filter(|_| job.end.is_none());
     let is_silent = report.as_ref().is_some_and(|(_, age)| *age > SILENCE_MAX);
     let progress = report.map(|(progress, _)| progress).unwrap_or_default();
+    let map = node.shared.table().map.clone();
+    let schedule = spec.schedule.filter(|_| job.end.is_none() && map.level.allows(Feature::Resilience));
+    let grace = map.backups.grace.get(&id).map(|grace| grace.until_ms).filter(|until| crate::clock::wall().0 < *until);
     let mut described = BackupJob {
         id,
         state: BackupState::Running,
@@ -46,6 +51,12 @@ fn describe(node: &Node, id: u32, job: &cluster::BackupJob) -> BackupJob {
             .then(|| "the job does not report; the system shard may have no leader".into())
             .or(progress.problem),
         gap: progress.gap,
+        interval_ms: spec.schedule.map(|schedule| schedule.archive.interval_ms),
+        grace: grace.zip(schedule).map(|(until_ms, schedule)| BackupGrace {
+            until_ms,
+            expires_before_ms: until_ms.saturating_sub(schedule.keep_ms),
+        }),
+        proof: schedule.map(|schedule| describe_proofs(schedule.archive, progress.proofs)),
     };
     match &job.end {
         None => {}
@@ -59,6 +70,27 @@ fn describe(node: &Node, id: u32, job: &cluster::BackupJob) -> BackupJob {
     described
 }
 
+fn describe_proofs(settings: ArchiveSettings, status: ProofStatus) -> BackupProof {
+    let ProofStatus { latest, due_ms, problem, locked, losses } = status;
+    let damage = losses.into_iter().map(|(from_ms, until_ms, loss)| BackupDamage {
+        from_ms,
+        until_ms,
+        found_ms: loss.found_ms,
+        cause: loss.why,
+    });
+    BackupProof {
+        every_ms: settings.prove_every_ms,
+        budget_bytes: settings.proof_bytes,
+        proven_ms: latest.map(|proof| proof.time_ms),
+        needed_bytes: latest.map_or(0, |proof| proof.needed_bytes),
+        decoded_bytes: latest.map_or(0, |proof| proof.decoded_bytes),
+        due_ms,
+        problem,
+        locked,
+        damage: damage.collect(),
+    }
+}
+
 pub async fn start(node: &Arc<Node>, request: StartBackup) -> Result<BackupJob, Error> {
     let before = catch_up(node).await;
     if node.config.is_gateway() {
@@ -67,12 +99,16 @@ pub async fn start(node: &Arc<Node>, request: StartBackup) -> Result<BackupJob, 
         let why = format!("a gateway has no access to stores and keys; ask another node, such as {address}");
         return Err(Error::new(ErrorCode::Conflict, why));
     }
+    let skips_grace = request.schedule.is_some_and(|s| s.skip_grace) && before.level.allows(Feature::Resilience);
     let spec = spec_of(node, request).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
     let order = Order::Backup { change: BackupChange::Start(spec.clone()) };
     commands::local_refusal(node, &order).map_or(Ok(()), |refusal| Err(Error::from(&refusal)))?;
     identify(node).await?;
     check_destination(node, &spec).await?;
     commands::run(node, &order).await?;
+    if skips_grace {
+        commands::run(node, &Order::Backup { change: BackupChange::EndGrace }).await?;
+    }
     let is_schedule = spec.schedule.is_some();
     let find = |map: &ClusterMap| {
         let is_new =
@@ -80,14 +116,19 @@ pub async fn start(node: &Arc<Node>, request: StartBackup) -> Result<BackupJob, 
         let mut jobs = map.backups.jobs.iter().rev();
         jobs.find(|(id, job)| job.spec == spec && is_new(**id, job)).map(|(id, job)| describe(node, *id, job))
     };
-    await_map(node, "the backup jobs", &|map| find(map).is_some()).await?;
+    await_map(node, "the backup jobs", &|map| find(map).is_some_and(|job| !skips_grace || job.grace.is_none())).await?;
     find(&node.shared.table().map).ok_or_else(|| Error::new(ErrorCode::Conflict, "the job was replaced meanwhile"))
 }
 
-fn spec_of(node: &Node, request: StartBackup) -> Result<BackupSpec, String> {
-    let StartBackup { destination, namespaces, key, encrypt, compress, rate, schedule, subject_keys, region } = request;
-    let destination = place("the destination", &destination)?;
+fn spec_of(node: &Node, mut request: StartBackup) -> Result<BackupSpec, String> {
+    if !request.destination.is_empty() {
+        request.destination = place("the destination", &request.destination)?.to_string();
+    }
     let backups = node.shared.table().map.backups.clone();
+    let schedule = request.complete(&backups);
+    let StartBackup { destination, namespaces, key, encrypt, compress, rate, schedule: _, subject_keys, region } =
+        request;
+    let destination = place("the destination", &destination)?;
     let subject_keys = subject_keys.or(backups.subject_keys.clone());
     let subject_keys = subject_keys.map(|url| place("the location of the subject keys", &url)).transpose()?;
     let mut destinations = backups.destinations().into_iter().flat_map(|url| Destination::parse(url));
@@ -103,11 +144,11 @@ fn spec_of(node: &Node, request: StartBackup) -> Result<BackupSpec, String> {
     };
     Ok(BackupSpec {
         destination: destination.to_string(),
-        namespaces: namespaces.into_iter().collect(),
+        namespaces: namespaces.into_iter().flatten().collect(),
         key,
         compress: compress.unwrap_or(true),
-        rate,
-        schedule: schedule.map(|s| BackupSchedule { full_every_ms: s.full_every_ms, keep_ms: s.keep_ms }),
+        rate: rate.flatten(),
+        schedule,
         subject_keys: subject_keys.map(|place| place.to_string()),
         region,
     })

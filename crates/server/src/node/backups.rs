@@ -144,7 +144,12 @@ impl Node {
     }
 
     fn run_assignment(&self, Assignment { ticket, spec, task, issued }: Assignment) -> Result<Outcome, Failure> {
-        let writer = self.writer(ticket.job, &spec)?;
+        let writer = if task.needs_fresh_keys() {
+            self.backups.subject_keys.lock().take();
+            Arc::new(self.open_writer(ticket.job, &spec, false)?)
+        } else {
+            self.writer(ticket.job, &spec)?
+        };
         let logs = self.backups.logs.get().map_or(&[][..], Vec::as_slice);
         let (table, keys) =
             (self.shared.table(), spec.subject_keys.as_deref().map(|url| self.subject_keys(url)).transpose()?);

@@ -5,7 +5,7 @@ use super::Broken;
 use backup::{Archive, Plan, ShardPlan};
 use bytes::Bytes;
 use consensus::{Entry, EntryKind};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::codec::Reader;
 use stdx::{Mono, ShardId};
@@ -72,8 +72,8 @@ impl History {
             Ok::<(), backup::Error>(())
         });
         replayed.map_err(|error| format!("a restore at {} fails: {error}", plan.time.0))?;
-        // The write in the restore that was committed last, and the one outside it that was acknowledged first.
-        let (mut last_held, mut first_missed) = (None, None::<(Mono, ShardId, u64)>);
+        // By shard: the commit of the last write in the restore, and the acknowledgement of the first one outside it.
+        let (mut last_held, mut first_missed) = (Vec::new(), Vec::new());
         for shard in &plan.shards {
             let (held, missed) = self.divide(shard, plan.time.0);
             let mut model = Records::new();
@@ -88,24 +88,35 @@ impl History {
             if held.iter().any(|(index, write)| *index <= shard.index && write.committed > true_time + clock_error) {
                 return Err(format!("{} restored at {} holds a later write", shard.id, plan.time.0));
             }
-            last_held = last_held.max(held.last().map(|(index, write)| (write.committed, shard.id, *index)));
+            last_held.extend(held.last().map(|(index, write)| (write.committed, shard.id, *index)));
             // Between two cuts, the users stay those of the first.
             let missed = missed.filter(|_| shard.id != ShardId::SYSTEM);
             let missed = missed.and_then(|(index, write)| Some((write.acknowledged?, shard.id, index)));
-            first_missed = first_missed.into_iter().chain(missed).min();
+            first_missed.extend(missed);
         }
-        match (first_missed, last_held) {
-            (Some((acknowledged, shard, index)), Some((committed, other, held))) if acknowledged < committed => {
-                Err(format!(
+        // A monotonic clock may drift by a thousandth.
+        let spread = Duration::from_micros(plan.spread_ms() * 1_002);
+        for (acknowledged, shard, index) in first_missed {
+            let slack = |other: ShardId| if plan.keeps_order(shard, other) { Duration::ZERO } else { spread };
+            if let Some((_, other, held)) =
+                last_held.iter().find(|(committed, other, _)| acknowledged + slack(*other) < *committed)
+            {
+                return Err(format!(
                     "a restore holds entry {held} of {other} without entry {index} of {shard}, which was acknowledged before"
-                ))
+                ));
             }
-            (Some((acknowledged, shard, index)), _) if acknowledged + clock_error < true_time => Err(format!(
-                "a restore at {} lacks entry {index} of {shard}, which was acknowledged earlier",
-                plan.time.0
-            )),
-            _ => Ok(()),
+            if acknowledged + spread + clock_error < true_time {
+                let time = plan.time.0;
+                return Err(format!(
+                    "a restore at {time} lacks entry {index} of {shard}, which was acknowledged earlier"
+                ));
+            }
         }
+        let regions: BTreeSet<_> = plan.map.nodes.values().map(|node| &node.region).collect();
+        if regions.len() == 1 && !spread.is_zero() {
+            return Err(format!("the cut at {} gives up the order of shards in a cluster of one region", plan.time.0));
+        }
+        Ok(())
     }
 
     /// The writes of a shard that a restore must hold, and the first that it must not.

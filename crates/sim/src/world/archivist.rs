@@ -49,7 +49,11 @@ impl Archivist {
     pub fn new(dice: u64) -> Archivist {
         let (mut rng, store) = (Rng::new(dice), Arc::new(MemStore::default()));
         Archive::new(store.clone(), Vec::new()).claim(SOURCE).expect("an empty store can be claimed");
-        let schedule = BackupSchedule { full_every_ms: rng.range(3_000, 15_000), keep_ms: rng.range(2_000, 20_000) };
+        let schedule = BackupSchedule {
+            full_every_ms: rng.range(3_000, 15_000),
+            keep_ms: rng.range(2_000, 20_000),
+            ..BackupSchedule::default()
+        };
         let (takes_single, history) = (rng.one_in(3), History::default());
         Archivist { rng, store, schedule, takes_single, outage_until: Mono(0), oldest: None, end: None, history }
     }
@@ -63,6 +67,9 @@ impl Archivist {
         let archive = self.archive();
         let timelines = archive.timelines().and_then(|all| all.into_iter().collect::<Result<Vec<_>, _>>());
         let timelines = timelines.map_err(|error| format!("the backups cannot be listed: {error}"))?;
+        if let Some(loss) = timelines.iter().find_map(|timeline| timeline.summary.losses.values().next()) {
+            return Err(format!("a proof reports a loss, although the store loses nothing: {}", loss.why));
+        }
         if let Some(current) = timelines.iter().rfind(|timeline| timeline.summary.scheduled)
             && let Some((from, until)) = current.summary.window()
         {

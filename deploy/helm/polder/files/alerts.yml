@@ -76,6 +76,26 @@ groups:
           summary: "The backup schedule cannot restore the last 15 minutes."
           runbook_url: docs/runbooks.md#backup-late
 
+      - alert: PolderBackupUnproven
+        expr: |
+          max by (job) (polder_backup_proof_failing) == 1
+          or
+          time() - max by (job) (polder_backup_proof_due_timestamp_seconds > 0) > 3600
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A restore from the backups is not proven."
+          runbook_url: docs/runbooks.md#backup-unproven
+
+      - alert: PolderBackupDamaged
+        expr: time() - max by (job) (polder_backup_damage_timestamp_seconds > 0) < 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "Objects of the backups are missing or damaged."
+          runbook_url: docs/runbooks.md#backup-damaged
+
       - alert: PolderCertificateExpiring
         expr: polder_tls_expiry_timestamp_seconds - time() < 14 * 86400
         labels:

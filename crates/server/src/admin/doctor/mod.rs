@@ -1,5 +1,6 @@
 //! The checks of `polder doctor`: what this node finds unsafe or unwise in itself and in the cluster. docs/secure/checklist.md lists them.
 
+mod archive;
 mod clocks;
 mod machine;
 mod security;
@@ -50,8 +51,8 @@ fn health(node: &Node) -> Vec<Finding> {
 }
 
 fn backups(node: &Node) -> Vec<Finding> {
-    let Some(job) = super::backups::schedule(node) else { return Vec::new() };
-    let mut findings = Vec::new();
+    let Some(job) = super::backups::schedule(node) else { return vec![archive::no_schedule()] };
+    let mut findings = job.proof.as_ref().map(archive::of_proofs).unwrap_or_default();
     if let Some(problem) = job.problem {
         let remedy =
             "`polder backup status` shows the newest restorable time; the schedule resumes once the cause is gone";

@@ -81,6 +81,7 @@ impl Node {
             disk: space.map(|(used_bytes, free_bytes)| Disk { used_bytes, free_bytes, is_full }),
             sync_seconds: writing.map(|since| now.since(Mono(since))).fold(mean_sync, Duration::max).as_secs_f64(),
             backup_lag_seconds: self.backup_lag(&table.map, wall),
+            backup_proofs: self.backup_proofs(&table.map, wall),
             budget_shares: self.alerting.budget_shares.lock().clone(),
             certificate: self.first_expiring_certificate(wall),
             requests,
@@ -126,6 +127,17 @@ impl Node {
             (None, None) => return None,
         };
         Some(wall.0.saturating_sub(newest_ms) / 1000)
+    }
+
+    /// `None` until there is a full backup to prove, and so below the cluster version that knows these alerts.
+    fn backup_proofs(&self, map: &ClusterMap, wall: WallMs) -> Option<alerts::BackupProofs> {
+        let proofs = self.backups.report(map.backups.find_running(true)?.0)?.0.proofs;
+        let seconds_since = |time_ms: u64| wall.0.saturating_sub(time_ms) / 1000;
+        Some(alerts::BackupProofs {
+            overdue_seconds: seconds_since(proofs.due_ms?),
+            is_failing: proofs.problem.is_some(),
+            damage_age_seconds: proofs.losses.iter().map(|(_, _, loss)| seconds_since(loss.found_ms)).min(),
+        })
     }
 
     fn first_expiring_certificate(&self, wall: WallMs) -> Option<Certificate> {

@@ -1,0 +1,42 @@
+//! Whether there are backups, and what reading them back has shown.
+
+use crate::clock;
+use api::Severity::{Critical, Info, Warning};
+use api::{BackupProof, Finding};
+use backup::show_time;
+
+/// A proof may be overdue for so long.
+const OVERDUE_MS: u64 = 3_600_000;
+/// Damage is a warning for so long. It stays until it expires, and nothing can be done about it.
+const RECENT_MS: u64 = 86_400_000;
+
+/// Only a note: a cache needs no backups, and single backups may be started from outside.
+pub fn no_schedule() -> Finding {
+    let what = "no backup schedule runs, so deleted data and a lost cluster cannot be restored to a recent time";
+    Finding::of_cluster(Info, "no-backup-schedule", what, "run `polder backup schedule --to URL`")
+}
+
+pub fn of_proofs(proof: &BackupProof) -> Vec<Finding> {
+    let (mut findings, now_ms) = (Vec::new(), clock::wall().0);
+    let remedy = "check the store and the master key; `polder backup verify` reads every object";
+    if let Some(problem) = &proof.problem {
+        let what = format!("the newest backup cannot be read: {problem}");
+        findings.push(Finding::of_cluster(Critical, "backup-unproven", what, remedy));
+    } else if let Some(due_ms) = proof.due_ms.filter(|due_ms| now_ms.saturating_sub(*due_ms) >= OVERDUE_MS) {
+        let what = format!("a proof of restorability has been due since {}", show_time(due_ms));
+        findings.push(Finding::of_cluster(Warning, "backup-unproven", what, remedy));
+    }
+    if let Some(damage) = proof.damage.iter().max_by_key(|damage| damage.found_ms) {
+        let severity = if now_ms.saturating_sub(damage.found_ms) < RECENT_MS { Warning } else { Info };
+        let what = format!("some archived times may not be restorable: {}", damage.cause);
+        let remedy =
+            "find what removes or alters objects, such as a lifecycle rule; `polder backup status` names the times";
+        findings.push(Finding::of_cluster(severity, "backup-damaged", what, remedy));
+    }
+    if let Some(why) = &proof.locked {
+        let what = format!("the cluster cannot open an older full backup: {why}");
+        let remedy = "keep that master key, and try it with `polder backup verify --master-key URL`";
+        findings.push(Finding::of_cluster(Info, "backup-older-key", what, remedy));
+    }
+    findings
+}
