@@ -29,7 +29,7 @@ pub use engine::{
 pub use lookups::Lookups;
 pub use memdisk::{DiskStats, MemDisk, MemFile, SECTOR_BYTES};
 pub use replica::{
-    Applied, CacheShare, Checksum, Chunk, FlushReport, GarbageReport, Install, MemoryUse, PREFETCH_KEYS, ReadGuard,
-    Replica, ReplicaSnapshot, Store, StoreOptions, Summed,
+    Applied, CacheShare, Checksum, Chunk, Finding, FlushReport, GarbageReport, Install, MemoryUse, PREFETCH_KEYS,
+    ReadGuard, Replica, ReplicaSnapshot, Store, StoreOptions, Summed,
 };
 pub use view::{EngineError, View};

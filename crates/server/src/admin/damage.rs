@@ -19,6 +19,10 @@ pub struct Report {
     incomplete: BTreeSet<u32>,
     /// Those with unreadable keys, which may still serve the others.
     unreadable: BTreeSet<u32>,
+    /// Those whose repair has had to wait for disk space.
+    short_of_space: BTreeSet<u32>,
+    /// Those that have no log, and so no vote.
+    voteless: BTreeSet<u32>,
     leads: BTreeSet<u32>,
 }
 
@@ -42,6 +46,8 @@ pub fn report(node: &Node) -> Report {
         quarantined: node.quarantined().keys().map(|shard| shard.0).collect(),
         incomplete: those(&|shard| shard.fenced()),
         unreadable: those(&|shard| shard.local.as_ref().is_some_and(|local| local.replica.damage().is_some())),
+        short_of_space: those(&|shard| shard.local.as_ref().is_some_and(|local| local.replica.lacks_space())),
+        voteless: those(&|shard| shard.fenced() && shard.log_end().index == 0),
         leads: those(&|shard| shard.leader() == Some(node.id) && !shard.fenced()),
     }
 }
@@ -69,9 +75,14 @@ fn assess(map: &ClusterMap, shard: u32, reports: &BTreeMap<NodeId, Report>) -> O
     }
     let is_repairing = !with(|report| &report.leads).is_subset(&damaged);
     let incomplete = with(|report| &report.incomplete);
-    let (state, remedy) = if is_repairing {
-        ("is being repaired", "wait; each of these nodes needs free space for a copy of the shard")
-    } else if &incomplete | &damaged != members {
+    let has_intact = &incomplete | &damaged != members;
+    let (state, remedy) = if is_repairing && !with(|report| &report.short_of_space).is_empty() {
+        ("waits for disk space", "its damaged data is deleted first; if this lasts, delete keys or enlarge those disks")
+    } else if is_repairing {
+        ("is being repaired", "wait")
+    } else if has_intact && 2 * (&with(|report| &report.voteless) & &damaged).len() >= members.len() {
+        ("has lost its majority", "stop these nodes, and run `polder cluster recover` on another")
+    } else if has_intact {
         (
             "has no leader",
             "start its other nodes; if they run and this lasts, follow the runbook of the alert data-damaged",

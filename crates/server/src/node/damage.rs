@@ -6,6 +6,7 @@ use cluster::Feature;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::ShardId;
+use storage::Finding;
 
 /// Damage is reported for at least this long: most repairs end before anybody could look.
 const REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
@@ -13,17 +14,32 @@ const REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
 impl Node {
     /// Narrows damage in the engine down to the replicas that it touches. Where that fails, the whole engine is replaced.
     pub fn confine_damage(&self) {
-        let Some(why) = self.store.engine().damage().filter(|_| self.engine_damage().is_none()) else { return };
+        if self.engine_damage().is_some() {
+            return;
+        }
         let may_confine = self.shared.table().map.level.allows(Feature::Resilience);
-        let Some(Ok(found)) = may_confine.then(|| self.store.confine_damage()) else { return self.engine_damaged(why) };
-        for why in found {
-            tracing::error!(
+        if let Some(Ok(found)) = may_confine.then(|| self.store.confine_damage()) {
+            found.into_iter().for_each(|finding| self.report_finding(finding));
+        } else if let Some(why) = self.store.engine().damage() {
+            self.engine_damaged(why);
+        }
+    }
+
+    fn report_finding(&self, finding: Finding) {
+        match finding {
+            Finding::DamagedTable(why) => tracing::error!(
                 event = "table-damaged",
                 why,
-                "a table is damaged; the replicas that it touches are repaired"
-            );
-            *self.damaged_at.lock() = Some(clock::now());
+                "a file of the engine is damaged; the replicas that it touches are repaired"
+            ),
+            Finding::NoSpace(shard, why) => tracing::warn!(
+                event = "repair-needs-space",
+                %shard,
+                why,
+                "a repair waits for disk space, so the damaged replica's data is deleted first; if it still waits, delete keys or enlarge the disk"
+            ),
         }
+        *self.damaged_at.lock() = Some(clock::now());
     }
 
     /// Whether this node has damaged data, or has found some lately.

@@ -1,6 +1,6 @@
 //! Bringing the parts of a node together.
 
-use super::engine::{check_space_to_encrypt, migrate_engine, open_store};
+use super::engine::{check_space_to_encrypt, is_replicated, migrate_engine, open_store};
 use super::listeners::{Entrance, Listeners};
 use super::{Server, Signals, Threads, keep_time, start_flusher, stateless, watch_engine};
 use crate::admin;
@@ -281,7 +281,7 @@ fn open_state(
     recovered: &[(LogReader<SharedDisk>, Recovered)],
     entrance: &Entrance<'_>,
 ) -> Result<(Store, Boot), StartError> {
-    let is_rebuildable = config.peers.len() > 1 && !data.has_unreplicated_data(config.node);
+    let is_rebuildable = is_replicated(config, data);
     let logs: Vec<&Recovered> = recovered.iter().map(|(_, log)| log).collect();
     let open = || {
         migrate_engine(config, data, keys, entrance)?;

@@ -32,6 +32,11 @@ fn table_options(config: &Config) -> TableOptions {
     }
 }
 
+/// Whether every shard of this node has a replica elsewhere.
+pub(super) fn is_replicated(config: &Config, data: &DataDir) -> bool {
+    config.peers.len() > 1 && !data.has_unreplicated_data(config.node)
+}
+
 /// Opens the applied state of all replicas.
 pub(super) fn open_store(
     config: &Config,
@@ -64,6 +69,7 @@ fn open_engine(config: &Config, data: &DataDir, keys: &Arc<dyn Keys>) -> Result<
         let options = FjallOptions { block_cache_bytes, reserve_bytes, scarce_bytes, ..FjallOptions::default() };
         return Ok(Arc::new(FjallEngine::open(&path, &options)?));
     }
+    let options = TableOptions { is_replicated: is_replicated(config, data), ..options };
     let engine = TableEngine::open(&path, &options, keys.clone())?;
     Migration::new(&path).remove_source()?;
     Ok(Arc::new(engine))

@@ -70,7 +70,9 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
             }
             // Nothing that is in memory may be trusted to be durable: no drain, no flush; the peers take over.
             Some(End::Failed(why)) => {
-                if let Some((damage, data)) = server.store.engine().damage().zip(server.data.as_ref()) {
+                let engine = server.store.engine();
+                let unconfined = engine.damage().filter(|_| engine.protected_records().is_none());
+                if let Some((damage, data)) = unconfined.zip(server.data.as_ref()) {
                     // The next process would fail as soon as it meets it.
                     server.node.engine_damaged(damage);
                     server.runtime.block_on(mark_engine(&server.node, &data.engine_mark()));

@@ -8,9 +8,9 @@ use cluster::Feature;
 use stdx::{NodeId, Rng, ShardId};
 
 impl World {
-    /// Returns whether the atlas has allowed it.
-    pub(super) fn damage_two_replicas(&mut self, rng: &mut Rng) -> bool {
-        let map = self.map();
+    /// Returns whether the atlas has allowed it. With `dice` 0, their disks have no space for a second copy.
+    pub(super) fn damage_two_replicas(&mut self, dice: u64) -> bool {
+        let (map, rng) = (self.map(), &mut Rng::new(dice));
         let mut choices = Vec::new();
         for (id, record) in map.shards.iter().filter(|(_, record)| record.forming.is_none()) {
             let first = rng.below(record.replicas.len() as u64) as usize;
@@ -32,6 +32,9 @@ impl World {
         }
         for (node, key) in victims {
             self.nodes[node].disks.engine.corrupt(key);
+            if dice == 0 {
+                self.nodes[node].disks.engine.crowd();
+            }
             self.note(format!("a key of {shard} is corrupted on {node}"));
         }
         true

@@ -69,7 +69,7 @@ impl World {
                 // It counts when writes have returned.
                 false
             }
-            Kind::DoubleDamage => self.damage_two_replicas(&mut Rng::new(fault.dice)),
+            Kind::DoubleDamage => self.damage_two_replicas(fault.dice),
             _ => self.disk_fault(number, fault),
         };
         if counted {

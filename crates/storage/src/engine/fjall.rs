@@ -390,7 +390,7 @@ impl Engine for FjallEngine {
         // The compactor may be able to make some.
         self.check_room(purpose).inspect_err(|_| self.compactor.signal())?;
         let result = self.tree.damage.contained(|| self.tree.ingest(changes))?;
-        if purpose == Purpose::Copy {
+        if matches!(purpose, Purpose::Copy | Purpose::Repair) {
             *self.tree.copied_at.lock() = Some(Instant::now());
         }
         self.compactor.signal();

@@ -76,9 +76,38 @@ pub(crate) struct LongKeys<V> {
 impl LongKeys<Arc<dyn Engine>> {
     /// Wraps an engine.
     pub(crate) fn open(inner: Arc<dyn Engine>) -> Result<Self, EngineError> {
-        let in_use = has_long_keys(inner.as_ref(), &[], &REGION)?;
+        let in_use = match has_long_keys(inner.as_ref(), &[], &REGION) {
+            Err(EngineError::Damaged(_)) => true,
+            found => found?,
+        };
         Ok(LongKeys { inner, in_use: Arc::new(AtomicBool::new(in_use)), orders: Arc::new(Orders::new()) })
     }
+}
+
+/// The prefixes under which the heads of long keys are stored.
+pub(crate) fn long_key_regions() -> [Vec<u8>; 3] {
+    Part::ALL.map(|part| part.key(&[], &[]))
+}
+
+/// Where the long keys in `start..end` are stored.
+pub(super) fn stored_ranges(start: &[u8], end: &[u8]) -> [(Vec<u8>, Vec<u8>); 3] {
+    Part::ALL.map(|part| part.range(start, end))
+}
+
+/// Removes the long keys in `start..end` from the wrapped engine without assembling them: a salvage may have left fragments.
+pub(crate) fn remove_long_keys(inner: &dyn Engine, start: &[u8], end: &[u8]) -> Result<(), EngineError> {
+    assert!(start.len().max(end.len()) <= HEAD_BYTES, "a bound must not divide keys that share a head");
+    let mut keys = Vec::new();
+    for (from, to) in stored_ranges(start, end) {
+        inner.scan(&from, &to, &mut |key, _| {
+            keys.push(key.to_vec());
+            ControlFlow::Continue(())
+        })?;
+    }
+    if keys.is_empty() {
+        return Ok(());
+    }
+    inner.ingest(Purpose::Removal, &mut keys.iter().map(|key| Change::removal(key)))
 }
 
 /// Whether a long key may lie in `start..end`.
@@ -207,7 +236,7 @@ impl Engine for LongKeys<Arc<dyn Engine>> {
         if !self.in_use.load(SeqCst) || !has_long_keys(self.inner.as_ref(), start, end).unwrap_or(true) {
             return short;
         }
-        let ranges = Part::ALL.map(|part| part.range(start, end));
+        let ranges = stored_ranges(start, end);
         short + ranges.iter().map(|(from, to)| self.inner.approximate_bytes(from, to)).sum::<u64>()
     }
 
@@ -216,7 +245,7 @@ impl Engine for LongKeys<Arc<dyn Engine>> {
         if !self.in_use.load(SeqCst) || !has_long_keys(self.inner.as_ref(), start, end).unwrap_or(true) {
             return short;
         }
-        let ranges = Part::ALL.map(|part| part.range(start, end));
+        let ranges = stored_ranges(start, end);
         short + ranges.iter().map(|(from, to)| self.inner.measured_bytes(from, to)).sum::<u64>()
     }
 
@@ -228,29 +257,20 @@ impl Engine for LongKeys<Arc<dyn Engine>> {
         self.inner.damage()
     }
 
+    fn protect_records(&self) -> Result<(), EngineError> {
+        self.inner.protect_records()
+    }
+
+    fn protected_records(&self) -> Option<Vec<Bytes>> {
+        self.inner.protected_records()
+    }
+
     fn damaged_tables(&self) -> Result<Vec<DamagedTable>, EngineError> {
-        let tables = self.inner.damaged_tables()?;
-        // Salvaging would leave long keys with only some of their records.
-        match tables.iter().find(|table| table.lost.iter().any(|lost| lost.end[..] > REGION[..])) {
-            Some(table) => Err(EngineError::Damaged(table.why.clone())),
-            None => Ok(tables),
-        }
+        self.inner.damaged_tables()
     }
 
     fn salvage(&self, table: &DamagedTable) -> Result<(), EngineError> {
         self.inner.salvage(table)
-    }
-
-    fn next_readable_key(&self, start: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-        let short = self.inner.next_readable_key(start)?.filter(|key| key[..] < REGION[..]);
-        let (from, to) = Part::Index.range(start, &REGION);
-        // A long key is represented by its head.
-        let mut head = None;
-        self.inner.scan(&from, &to, &mut |key, _| {
-            head = key.get(REGION.len() + 1..REGION.len() + 1 + HEAD_BYTES).map(<[u8]>::to_vec);
-            ControlFlow::Break(())
-        })?;
-        Ok(short.into_iter().chain(head).min())
     }
 
     fn stats(&self) -> Option<super::EngineStats> {

@@ -30,6 +30,8 @@ struct Contents {
     faults: Vec<Fault>,
     /// Keys that cannot be read until they are salvaged.
     corrupt: Vec<Vec<u8>>,
+    /// Whether copies are refused until then.
+    is_crowded: bool,
 }
 
 /// See the module. Cheap to clone; all clones are the same engine.
@@ -53,6 +55,11 @@ impl MemEngine {
     /// Corrupts a key for good. Unlike `Fault::Damage`, it is reported as a damaged table, and only salvaging ends it.
     pub fn corrupt(&self, key: &[u8]) {
         self.contents.write().corrupt.push(key.to_vec());
+    }
+
+    /// Leaves no space for a snapshot beside corrupt data.
+    pub fn crowd(&self) {
+        self.contents.write().is_crowded = true;
     }
 
     /// Removes all faults.
@@ -180,7 +187,10 @@ impl View for MemEngine {
 }
 
 impl Engine for MemEngine {
-    fn check_room(&self, _: Purpose) -> Result<(), EngineError> {
+    fn check_room(&self, purpose: Purpose) -> Result<(), EngineError> {
+        if purpose == Purpose::Copy && self.view().is_crowded && self.damage().is_some() {
+            return Err(EngineError::Full("no space for a copy (injected)".into()));
+        }
         let full = |fault: &Fault| match fault {
             Fault::Ingests(error @ EngineError::Full(_)) => Some(error.clone()),
             _ => None,

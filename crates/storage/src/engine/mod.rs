@@ -24,12 +24,13 @@ pub(crate) mod value;
 
 pub use directory::EngineFormat;
 pub use fjall::{FjallEngine, FjallOptions};
-pub(crate) use long_keys::LongKeys;
+pub(crate) use long_keys::{LongKeys, long_key_regions, remove_long_keys};
 pub use mem::{Fault, MemEngine};
 pub use migration::{MIGRATION_EXTENSIONS, Migration, MigrationStep};
 pub use table::{TableEngine, TableOptions};
 
 use crate::{EngineError, Lookups, View};
+use bytes::Bytes;
 use encryption::KeyId;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -72,6 +73,8 @@ pub enum Purpose {
     State,
     /// A snapshot beside the state that it replaces. Should it not fit, there must be room to remove it again.
     Copy,
+    /// A snapshot in place of state that was discarded. It must fit where that did, so also on a disk that counts as full.
+    Repair,
 }
 
 impl Purpose {
@@ -80,6 +83,7 @@ impl Purpose {
         match self {
             Purpose::Removal => state_bytes / 4,
             Purpose::State => state_bytes,
+            Purpose::Repair => state_bytes.saturating_add(state_bytes / 4),
             // Tables must be compacted after a copy was given up.
             Purpose::Copy => state_bytes.saturating_mul(4),
         }
@@ -101,7 +105,7 @@ pub struct EngineStats {
     pub block_lookups: Lookups,
 }
 
-/// A table that failed a checksum.
+/// A table that is missing, unreadable or fails a checksum; or one copy of the manifest, which loses no key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DamagedTable {
     /// Identifies it in its engine.
@@ -113,10 +117,12 @@ pub struct DamagedTable {
 }
 
 impl DamagedTable {
-    /// Whether a key in `start..end` may be lost.
+    /// Whether a key in `start..end` may be lost, long keys included.
     #[must_use]
     pub fn touches(&self, start: &[u8], end: &[u8]) -> bool {
-        self.lost.iter().any(|lost| &lost.start[..] < end && start < &lost.end[..])
+        let overlaps =
+            |from: &[u8], to: &[u8]| self.lost.iter().any(|lost| &lost.start[..] < to && from < &lost.end[..]);
+        overlaps(start, end) || long_keys::stored_ranges(start, end).iter().any(|(from, to)| overlaps(from, to))
     }
 }
 
@@ -155,6 +161,20 @@ pub trait Engine: View + Send + Sync + 'static {
     /// What was found damaged since it was opened, if anything: parts of the data cannot be read any more, and reorganization
     /// has to stop at them.
     fn damage(&self) -> Option<String> {
+        None
+    }
+
+    /// From here on, keeps all records outside the tables too, if the engine can. A record is a key whose second four bytes are zero.
+    /// No damage to tables, and no salvage, then affects `get` of one. Earlier releases cannot open the engine afterwards.
+    ///
+    /// # Errors
+    /// As `ingest` and `scan`; the call may be repeated.
+    fn protect_records(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// The keys of all records, if they are protected.
+    fn protected_records(&self) -> Option<Vec<Bytes>> {
         None
     }
 

@@ -1,24 +1,36 @@
 //! Confines a damaged table to the replicas whose keys it has lost.
 //!
 //! ```text
-//!   Intact ── lost keys ──▶ Damaged ── its owner stops serving ──▶ Quarantined ── table salvaged ──▶ Discarded
-//!      ▲                                                                                                │
-//!      └────────────────────────────────── a snapshot is installed ─────────────────────────────────────┘
+//!   Intact ── lost keys ──▶ Damaged ── its owner stops serving ──▶ Quarantined ── salvage, or no space ──▶ Discarded
+//!      ▲                                                                                                      │
+//!      └───────────────────────────────────── a snapshot is installed ────────────────────────────────────────┘
 //! ```
 //!
 //! Invariants:
-//! - Salvaging makes lost keys look absent, so every replica that it touches is durably `Discarded` before.
-//! - A table that touches live data is salvaged only when all those replicas are quarantined, and a complete snapshot for one of
-//!   them has arrived. Until then, putting the file back undoes the damage.
+//! - Salvaging makes lost keys look absent, so every replica that it touches is durably `Discarded` before. Its data is then garbage.
+//! - Only quarantined replicas are discarded, and only when a snapshot for one of them is complete or has found no space. Until then,
+//!   putting the file back undoes the damage.
+//! - A replica's record outlives its data, so its log and its vote stay valid.
 
 use super::keys::{encode_discarded, encode_record, prefix, prefix_end, record_key};
 use super::{Replica, State, Store};
 use crate::{Change, DamagedTable, EngineError, Purpose};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use stdx::ShardId;
 
 /// Why a discarded replica cannot be read.
-pub(super) const DISCARDED: &str = "its data was discarded with a damaged table";
+pub(super) const DISCARDED: &str = "its damaged data was discarded";
+
+/// What an operator should hear of. Each is reported once, with its error.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Finding {
+    /// A file of the engine is damaged.
+    DamagedTable(String),
+    /// The repair of a replica waits for disk space.
+    NoSpace(ShardId, String),
+}
 
 /// Whether a replica's live incarnation has all its keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,25 +48,38 @@ pub(super) struct Damage {
     tables: Vec<DamagedTable>,
     /// Counts the tables that were found.
     pub(super) findings: u64,
+    /// The replicas whose snapshot has just found no space, with the error.
+    space_requests: BTreeMap<ShardId, String>,
 }
 
 impl Store {
-    /// Marks the replicas that damaged tables touch, and salvages the tables that touch none. Returns the errors of the tables
-    /// that are new since the last call. Call it regularly, but only if no earlier release can open the engine again.
+    /// Protects the engine's records, marks the replicas that damaged tables touch, and frees space for repairs. Call it regularly,
+    /// but only if no earlier release can open the engine again.
     ///
     /// # Errors
     /// When the damage cannot be confined, so that the whole engine has to be replaced.
-    pub fn confine_damage(&self) -> Result<Vec<String>, EngineError> {
-        let shared = &self.inner.shared;
-        if shared.engine.damage().is_none() {
-            return Ok(Vec::new());
+    pub fn confine_damage(&self) -> Result<Vec<Finding>, EngineError> {
+        let (shared, mut found) = (&self.inner.shared, Vec::new());
+        let protected = shared.engine.protect_records();
+        if shared.engine.damage().is_some() {
+            protected?;
+            found.extend(self.examine_tables()?.into_iter().map(Finding::DamagedTable));
         }
+        let requests = std::mem::take(&mut shared.damage.lock().space_requests);
+        found.extend(requests.into_iter().filter_map(|(shard, why)| self.free_space_for(shard, why)));
+        Ok(found)
+    }
+
+    /// Returns the errors of the tables that are new since the last call.
+    fn examine_tables(&self) -> Result<Vec<String>, EngineError> {
+        let shared = &self.inner.shared;
         let _exclusive = shared.maintenance.lock();
         let tables = shared.engine.damaged_tables()?;
         let mut damage = shared.damage.lock();
         let new =
             Vec::from_iter(tables.iter().filter(|table| !damage.tables.contains(table)).map(|new| new.why.clone()));
-        *damage = Damage { tables: tables.clone(), findings: damage.findings + new.len() as u64 };
+        damage.tables.clone_from(&tables);
+        damage.findings += new.len() as u64;
         drop(damage);
         for table in &tables {
             let touched = self.touched_by(table);
@@ -64,12 +89,23 @@ impl Store {
                     state.integrity = Integrity::Damaged(table.why.clone());
                 }
             }
-            if touched.is_empty() && shared.engine.check_room(Purpose::State).is_ok() {
+            if touched.iter().all(|replica| replica.is_discarded())
+                && shared.engine.check_room(Purpose::Removal).is_ok()
+            {
                 // The next call tries again.
                 let _ = self.salvage(table);
             }
         }
         Ok(new)
+    }
+
+    fn free_space_for(&self, shard: ShardId, why: String) -> Option<Finding> {
+        let _exclusive = self.inner.shared.maintenance.lock();
+        let replica = self.replica(shard).filter(|replica| replica.is_quarantined())?;
+        let is_new = !std::mem::replace(&mut replica.state.write().lacks_space, true);
+        // Garbage collection stops at damage. After a failure, the leader's next offer repeats the request.
+        let _ = self.salvage_shard(shard).and_then(|()| self.discard(vec![replica]));
+        is_new.then_some(Finding::NoSpace(shard, why))
     }
 
     fn touched_by(&self, table: &DamagedTable) -> Vec<Arc<Replica>> {
@@ -81,23 +117,40 @@ impl Store {
         replicas
     }
 
+    /// Salvages the damaged tables in a shard's key range. The caller holds the maintenance lock.
+    fn salvage_shard(&self, shard: ShardId) -> Result<(), EngineError> {
+        let mut tables = self.inner.shared.damage.lock().tables.clone();
+        tables.retain(|table| table.touches(&record_key(shard), &prefix_end(prefix(shard, u32::MAX))));
+        tables.iter().try_for_each(|table| self.salvage(table))
+    }
+
     /// The caller holds the maintenance lock.
     fn salvage(&self, table: &DamagedTable) -> Result<(), EngineError> {
         let (shared, touched) = (&self.inner.shared, self.touched_by(table));
         if let Some(serving) = touched.iter().find(|replica| !replica.is_quarantined()) {
             return Err(EngineError::Io(format!("{}, and {} still needs it", table.why, serving.shard)));
         }
-        touched.iter().for_each(|replica| replica.discard());
-        // Any record may be among the lost keys, so all are written again.
-        let records = Vec::from_iter(self.replicas().iter().map(|r| (record_key(r.shard), r.state.read().record())));
-        {
-            let locals = shared.locals.lock();
-            let records = records.iter().map(|(key, value)| Change::put(key, value));
-            let mut changes = records.chain(locals.iter().map(|(key, value)| Change::put(key, value)));
-            shared.engine.ingest(Purpose::State, &mut changes)?;
-        }
+        self.discard(touched)?;
         shared.engine.salvage(table)?;
         shared.damage.lock().tables.retain(|other| other != table);
+        Ok(())
+    }
+
+    /// Turns the data of replicas, sorted by shard, into garbage. The caller holds the maintenance lock.
+    fn discard(&self, mut replicas: Vec<Arc<Replica>>) -> Result<(), EngineError> {
+        assert!(replicas.iter().all(|replica| replica.is_quarantined()), "a replica that serves keeps its data");
+        replicas.retain(|replica| !replica.is_discarded());
+        if replicas.is_empty() {
+            return Ok(());
+        }
+        let records = Vec::from_iter(replicas.iter().map(|replica| {
+            let state = replica.state.read();
+            (record_key(replica.shard), encode_discarded(state.incarnation, &state.applied))
+        }));
+        // The records come first: the log may be truncated as soon as `flushed` moves.
+        let mut changes = records.iter().map(|(key, value)| Change::put(key, value));
+        self.inner.shared.engine.ingest(Purpose::Removal, &mut changes)?;
+        replicas.iter().for_each(|replica| replica.forget_data());
         Ok(())
     }
 }
@@ -127,26 +180,45 @@ impl Replica {
         matches!(self.state.read_recursive().integrity, Integrity::Quarantined(_) | Integrity::Discarded)
     }
 
-    fn discard(&self) {
+    /// Declares that the snapshot which would end its quarantine does not fit. [`Store::confine_damage`] then discards its data.
+    pub fn request_space(&self, why: &str) {
+        self.shared.damage.lock().space_requests.insert(self.shard, why.to_owned());
+    }
+
+    /// Whether its repair has had to wait for disk space.
+    #[must_use]
+    pub fn lacks_space(&self) -> bool {
+        self.state.read_recursive().lacks_space
+    }
+
+    fn is_discarded(&self) -> bool {
+        self.state.read_recursive().integrity == Integrity::Discarded
+    }
+
+    fn forget_data(&self) {
         let mut state = self.state.write();
         let mut discarded = State::new(state.incarnation, &self.shared, state.applied.clone());
         (discarded.integrity, discarded.cache) = (Integrity::Discarded, state.cache.clone());
-        self.shared.forget_tables(&std::mem::replace(&mut *state, discarded));
+        discarded.lacks_space = state.lacks_space;
+        let old = std::mem::replace(&mut *state, discarded);
+        drop(state);
+        self.shared.forget_tables(&old);
+        self.shared.add_garbage(self.shard, old.incarnation);
     }
 
-    /// Salvages the damaged tables in this shard's key range, which reads of a new incarnation could meet. `findings` is the count
-    /// from the start of the installation. The caller holds the maintenance lock.
+    /// A snapshot may use the space of the old data once that is removed. Earlier, it would starve the removal.
+    pub(super) fn install_purpose(&self) -> Purpose {
+        let is_empty = self.is_discarded() && !self.shared.garbage.lock().has_shard(self.shard);
+        if is_empty { Purpose::Repair } else { Purpose::Copy }
+    }
+
+    /// Salvages the damaged tables that reads of a new incarnation could meet. `findings` is the count from the start of the
+    /// installation. The caller holds the maintenance lock.
     pub(super) fn clear_for_install(&self, findings: u64) -> Result<(), EngineError> {
-        let mut tables = {
-            let damage = self.shared.damage.lock();
-            if damage.findings != findings {
-                return Err(EngineError::Io("a damaged table may have held a part of the snapshot".into()));
-            }
-            damage.tables.clone()
-        };
-        tables.retain(|table| table.touches(&record_key(self.shard), &prefix_end(prefix(self.shard, u32::MAX))));
-        let Some(store) = self.shared.store.upgrade().map(|inner| Store { inner }) else { return Ok(()) };
-        tables.iter().try_for_each(|table| store.salvage(table))
+        if self.shared.damage.lock().findings != findings {
+            return Err(EngineError::Io("a damaged table may have held a part of the snapshot".into()));
+        }
+        self.shared.store.upgrade().map_or(Ok(()), |inner| Store { inner }.salvage_shard(self.shard))
     }
 }
 

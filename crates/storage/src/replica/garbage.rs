@@ -1,9 +1,9 @@
 //! Removing incarnations that nobody will read again.
 
 use super::Store;
-use super::keys::{PREFIX_BYTES, Prefix, prefix_end, record_key};
+use super::keys::{PREFIX_BYTES, Prefix, prefix, prefix_end, record_key};
 use crate::EngineError;
-use crate::engine::{Change, Purpose};
+use crate::engine::{Change, Purpose, remove_long_keys};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -34,6 +34,10 @@ pub(super) struct Garbage {
 impl Garbage {
     pub(super) fn add(&mut self, prefix: Prefix) {
         self.from.entry(prefix).or_insert_with(|| Bytes::copy_from_slice(&prefix));
+    }
+
+    pub(super) fn has_shard(&self, shard: ShardId) -> bool {
+        self.from.range(record_key(shard)..=prefix(shard, u32::MAX)).next().is_some()
     }
 }
 
@@ -81,7 +85,7 @@ impl Store {
         let mut keys: Vec<Bytes> = Vec::new();
         // One more than wanted tells whether that was all, and where to go on.
         let (mut next, mut bytes) = (None, 0);
-        shared.engine.scan(&from, &prefix_end(prefix), &mut |key, _| {
+        let scanned = shared.engine.scan(&from, &prefix_end(prefix), &mut |key, _| {
             debug_assert!(key.len() >= PREFIX_BYTES, "the range holds only keys with the prefix");
             if keys.len() == max_keys.max(1) || bytes >= STEP_BYTES {
                 next = Some(Bytes::copy_from_slice(key));
@@ -90,10 +94,19 @@ impl Store {
             bytes += key.len();
             keys.push(Bytes::copy_from_slice(key));
             ControlFlow::Continue(())
-        })?;
+        });
+        // Fragments of a long key either fail a scan or are invisible to it.
+        let remove_fragments = || remove_long_keys(shared.raw_engine.as_ref(), &prefix, &prefix_end(prefix));
+        if matches!(scanned, Err(EngineError::Damaged(_))) {
+            remove_fragments()?;
+        }
+        scanned?;
         let removed = keys.len();
         if removed > 0 {
             shared.engine.ingest(Purpose::Removal, &mut keys.iter().map(|key| Change::removal(key)))?;
+        }
+        if next.is_none() {
+            remove_fragments()?;
         }
         let mut garbage = shared.garbage.lock();
         match next {

@@ -2,7 +2,7 @@
 
 use super::keys::{Applied, Prefix, encode_record, prefix, record_key};
 use super::{ReadGuard, Replica, State};
-use crate::engine::{Change, Purpose};
+use crate::engine::Change;
 use crate::{EngineError, View};
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -42,8 +42,8 @@ impl Replica {
     /// # Errors
     /// When the replica was removed; `Full` when there is no room for a copy.
     pub fn begin_install(self: &Arc<Self>, applied: Applied) -> Result<Install, EngineError> {
-        self.state.read_recursive().check()?;
-        self.shared.engine.check_room(Purpose::Copy)?;
+        self.state.read_recursive().check_exists()?;
+        self.shared.engine.check_room(self.install_purpose())?;
         let incarnation = self.shared.next_incarnation(self.shard)?;
         self.shared.garbage.lock().installs += 1;
         Ok(Install {
@@ -116,12 +116,13 @@ impl Install {
         let replica = Arc::clone(&self.replica);
         // No flush may be under way: it would write the record of the old incarnation over ours.
         let _exclusive = replica.shared.maintenance.lock();
-        replica.state.read_recursive().check()?;
+        replica.state.read_recursive().check_exists()?;
+        let purpose = replica.install_purpose();
         replica.clear_for_install(self.findings)?;
         let record = encode_record(self.incarnation, &self.applied);
         let key = record_key(replica.shard);
         let mut changes = std::iter::once(Change::put(&key, &record)).chain(self.changes());
-        let result = replica.shared.engine.ingest(Purpose::Copy, &mut changes);
+        let result = replica.shared.engine.ingest(purpose, &mut changes);
         drop(changes);
         if let Err(error) = result {
             // Without room nothing has changed, and what was written before goes back to the disk.
@@ -157,7 +158,7 @@ impl Install {
     }
 
     fn ingest_pending(&mut self) -> Result<(), EngineError> {
-        self.replica.shared.engine.ingest(Purpose::Copy, &mut self.changes())?;
+        self.replica.shared.engine.ingest(self.replica.install_purpose(), &mut self.changes())?;
         self.pending.clear();
         self.pending_bytes = 0;
         Ok(())

@@ -38,12 +38,14 @@ mod scan;
 mod sharded;
 mod snapshot;
 mod store;
+mod survey;
 mod table;
 mod tags;
 #[cfg(test)]
 mod tests;
 
 pub use checksum::{Checksum, Summed};
+pub use damage::Finding;
 pub use flush::FlushReport;
 pub use garbage::GarbageReport;
 pub use install::Install;
@@ -96,6 +98,8 @@ struct State {
     flushed: Applied,
     removed: bool,
     integrity: Integrity,
+    /// Whether a snapshot that would have repaired it did not fit.
+    lacks_space: bool,
 }
 
 /// A table that no longer changes, and how far it goes.
@@ -117,6 +121,7 @@ impl State {
             applied,
             removed: false,
             integrity: Integrity::Intact,
+            lacks_space: false,
         }
     }
 
@@ -139,10 +144,15 @@ impl State {
         true
     }
 
-    fn check(&self) -> Result<(), EngineError> {
+    fn check_exists(&self) -> Result<(), EngineError> {
         if self.removed {
             return Err(EngineError::Io("the replica was removed from this node".into()));
         }
+        Ok(())
+    }
+
+    fn check(&self) -> Result<(), EngineError> {
+        self.check_exists()?;
         if matches!(self.integrity, Integrity::Discarded) {
             return Err(EngineError::Damaged(DISCARDED.into()));
         }

@@ -3,12 +3,10 @@
 use super::cache::Owner;
 use super::damage::{Damage, Integrity};
 use super::garbage::Garbage;
-use super::keys::{
-    Applied, FIRST_INCARNATION, Record, decode_record, encode_record, is_valid_shard, local_key, prefix, prefix_end,
-    record_key, split,
-};
+use super::keys::{Applied, FIRST_INCARNATION, Record, encode_record, is_valid_shard, local_key, prefix, record_key};
 use super::partitions::Partitions;
 use super::ranges::RangeCache;
+use super::survey::{Found, survey};
 use super::table::Probe;
 use super::{Replica, State};
 use crate::EngineError;
@@ -16,7 +14,6 @@ use crate::engine::{Change, Engine, LongKeys, Purpose};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use stdx::ShardId;
@@ -69,6 +66,8 @@ pub(super) struct Inner {
 /// What replicas share.
 pub(super) struct Shared {
     pub(super) engine: Arc<dyn Engine>,
+    /// The same without the layer for long keys.
+    pub(super) raw_engine: Arc<dyn Engine>,
     pub(super) caches: Partitions,
     pub(super) ranges: RangeCache,
     hash_seed: u64,
@@ -77,8 +76,6 @@ pub(super) struct Shared {
     pub(super) maintenance: Mutex<()>,
     pub(super) garbage: Mutex<Garbage>,
     pub(super) damage: Mutex<Damage>,
-    /// The node's records that were read or written, by key, in case their table is damaged later.
-    pub(super) locals: Mutex<BTreeMap<Bytes, Bytes>>,
     pub(super) store: Weak<Inner>,
     pub(super) active_bytes: AtomicUsize,
     frozen_bytes: AtomicUsize,
@@ -96,14 +93,21 @@ impl Store {
     /// # Errors
     /// Of the engine, or `Damaged` when a replica's record cannot be read.
     pub fn open(engine: Arc<dyn Engine>, options: StoreOptions) -> Result<Store, EngineError> {
-        let engine: Arc<dyn Engine> = Arc::new(LongKeys::open(engine)?);
+        let wrapped: Arc<dyn Engine> = Arc::new(LongKeys::open(engine.clone())?);
         let found = survey(engine.as_ref())?;
-        Ok(Store { inner: Arc::new_cyclic(|store| Store::assemble(engine, &options, found, store.clone())) })
+        Ok(Store { inner: Arc::new_cyclic(|store| Store::assemble(wrapped, engine, &options, found, store.clone())) })
     }
 
-    fn assemble(engine: Arc<dyn Engine>, options: &StoreOptions, found: Found, store: Weak<Inner>) -> Inner {
+    fn assemble(
+        engine: Arc<dyn Engine>,
+        raw_engine: Arc<dyn Engine>,
+        options: &StoreOptions,
+        found: Found,
+        store: Weak<Inner>,
+    ) -> Inner {
         let shared = Arc::new(Shared {
             engine,
+            raw_engine,
             caches: Partitions::new(options.cache_bytes - options.cache_bytes / RANGES_PART),
             ranges: RangeCache::new(options.cache_bytes / RANGES_PART),
             hash_seed: options.hash_seed,
@@ -111,7 +115,6 @@ impl Store {
             maintenance: Mutex::new(()),
             garbage: Mutex::new(found.garbage),
             damage: Mutex::default(),
-            locals: Mutex::default(),
             store,
             active_bytes: AtomicUsize::new(0),
             frozen_bytes: AtomicUsize::new(0),
@@ -209,10 +212,7 @@ impl Store {
     /// # Errors
     /// Of the engine.
     pub fn get_local(&self, name: &str) -> Result<Option<Bytes>, EngineError> {
-        let (key, mut locals) = (local_key(name), self.inner.shared.locals.lock());
-        let value = self.inner.shared.engine.get(&key)?;
-        locals.extend(value.clone().map(|value| (key, value)));
-        Ok(value)
+        self.inner.shared.engine.get(&local_key(name))
     }
 
     /// Sets a record of the node, durably when it returns. It may use the reserve: deleting a namespace changes such a record.
@@ -220,10 +220,8 @@ impl Store {
     /// # Errors
     /// Of the engine.
     pub fn put_local(&self, name: &str, value: Bytes) -> Result<(), EngineError> {
-        let (key, mut locals) = (local_key(name), self.inner.shared.locals.lock());
-        self.inner.shared.engine.ingest(Purpose::Removal, &mut std::iter::once(Change::put(&key, &value)))?;
-        locals.insert(key, value);
-        Ok(())
+        let key = local_key(name);
+        self.inner.shared.engine.ingest(Purpose::Removal, &mut std::iter::once(Change::put(&key, &value)))
     }
 
     /// Bytes of all tables: what the next flush will write, roughly. Snapshots freeze tables, too, and a flush that failed
@@ -392,59 +390,5 @@ impl Shared {
     pub(super) fn forget_tables(&self, old: &State) {
         self.active_bytes.fetch_sub(old.active.memory(), Relaxed);
         self.forget_frozen(old.frozen.iter().map(|f| f.table.memory()).sum());
-    }
-}
-
-/// What lies in an engine.
-#[derive(Default)]
-struct Found {
-    records: BTreeMap<ShardId, Record>,
-    incarnations: BTreeMap<ShardId, u32>,
-    garbage: Garbage,
-}
-
-/// Looks for the first key of each shard and incarnation; the data between is skipped.
-fn survey(engine: &dyn Engine) -> Result<Found, EngineError> {
-    let mut found = Found::default();
-    let end = local_key("");
-    let mut from = prefix(ShardId(0), 0);
-    let mut previous = None;
-    while let Some(key) = first_key(engine, &from, &end)? {
-        let (shard, incarnation) =
-            split(&key).ok_or_else(|| EngineError::Damaged("a key without shard and incarnation".into()))?;
-        if previous.replace(shard) != Some(shard)
-            && let Some(record) = engine.get(&record_key(shard))?
-        {
-            found.records.insert(shard, decode_record(record)?);
-        }
-        if incarnation >= FIRST_INCARNATION {
-            found.incarnations.insert(shard, incarnation);
-            let live = found.records.get(&shard).map(|record| record.incarnation);
-            if live != Some(incarnation) {
-                found.garbage.add(prefix(shard, incarnation));
-            }
-        }
-        from = prefix_end(prefix(shard, incarnation));
-    }
-    for (shard, record) in &found.records {
-        // A live incarnation without data leaves no key behind.
-        let highest = found.incarnations.entry(*shard).or_insert(record.incarnation);
-        *highest = (*highest).max(record.incarnation);
-    }
-    Ok(found)
-}
-
-/// The first key in `from..end`, skipping damage.
-fn first_key(engine: &dyn Engine, from: &[u8], end: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
-    let mut first = None;
-    let scanned = engine.scan(from, end, &mut |key, _| {
-        first = Some(key.to_vec());
-        ControlFlow::Break(())
-    });
-    match scanned {
-        Err(error @ EngineError::Damaged(_)) => {
-            Ok(engine.next_readable_key(from).map_err(|_| error)?.filter(|key| &key[..] < end))
-        }
-        scanned => scanned.map(|()| first),
     }
 }

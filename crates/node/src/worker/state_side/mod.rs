@@ -472,12 +472,12 @@ impl<R: Clone> StateSide<R> {
     }
 
     fn transfer_failed(&mut self, id: ShardId, error: &EngineError, now: Mono, out: &mut Vec<StateOutput<R>>) {
-        // Nothing is damaged: the replica goes on with what it has, and the leader offers again.
-        if matches!(error, EngineError::Full(_) | EngineError::Io(_)) {
-            return;
-        }
-        if let Some(shard) = self.shards.get_mut(&id) {
-            self.failed |= fence(shard, error, now, out);
+        let Some(shard) = self.shards.get_mut(&id) else { return };
+        // After the first two, the leader offers again.
+        match error {
+            EngineError::Full(why) => shard.snapshot_lacks_space(why),
+            EngineError::Io(_) => {}
+            _ => self.failed |= fence(shard, error, now, out),
         }
     }
 }

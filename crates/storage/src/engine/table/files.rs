@@ -119,6 +119,8 @@ pub(super) struct Files {
     obsolete: Mutex<Vec<u64>>,
     /// The first error of each damaged file, by its name.
     pub(super) damaged: Mutex<BTreeMap<String, String>>,
+    /// Whether the loss of a table can be repaired.
+    is_repairable: AtomicBool,
 }
 
 impl Files {
@@ -136,7 +138,16 @@ impl Files {
             usage: Mutex::default(),
             obsolete: Mutex::default(),
             damaged: Mutex::default(),
+            is_repairable: AtomicBool::new(false),
         }
+    }
+
+    pub(super) fn set_repairable(&self, is_repairable: bool) {
+        self.is_repairable.store(is_repairable, SeqCst);
+    }
+
+    pub(super) fn is_repairable(&self) -> bool {
+        self.is_repairable.load(SeqCst)
     }
 
     /// Makes all later file numbers higher than `number`.
@@ -246,14 +257,17 @@ impl Files {
     }
 
     pub(super) fn read_error(&self, name: &str, error: &io::Error) -> EngineError {
+        let is_bad_sector = Errno::from_io_error(error) == Some(Errno::IO);
         match error.kind() {
             ErrorKind::NotFound => self.damaged(name, "is missing"),
             ErrorKind::UnexpectedEof => self.flawed(name, Flaw::Damaged),
+            // A repair discards nothing unless an intact replica leads, so this is safe even if the error hits all nodes.
+            _ if is_bad_sector && self.is_repairable() => self.damaged(name, &format!("cannot be read: {error}")),
             _ => {
                 let why = format!("{}: {error}", self.path.join(name).display());
                 // A sector that the disk cannot read hardly comes back, so it is remembered as damage. The reader still gets `Io`,
                 // because the error may pass, and may come to all nodes at once.
-                if Errno::from_io_error(error) == Some(Errno::IO) {
+                if is_bad_sector {
                     self.damaged.lock().entry(name.to_owned()).or_insert_with(|| why.clone());
                 }
                 EngineError::Io(why)

@@ -8,8 +8,10 @@ use encryption::{Cipher, KeyError, KeyId, Keys, Salt, TAG_BYTES};
 use stdx::codec::Put;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// The version that this code writes. It refuses a higher one.
-const FORMAT_VERSION: u32 = 1;
+/// The version of tables, and of a manifest without records.
+pub(super) const FORMAT_VERSION: u32 = 1;
+/// That of a manifest with records. Higher versions are refused.
+pub(super) const RECORDS_VERSION: u32 = 2;
 pub(super) const HEADER_BYTES: usize = 40;
 pub(super) const FOOTER_BYTES: usize = 32;
 const CHECKSUM_BYTES: usize = 8;
@@ -100,8 +102,13 @@ impl Codec {
         })
     }
 
-    pub(super) fn header(&self, magic: Magic) -> Vec<u8> {
-        with_checksum([&magic[..], &FORMAT_VERSION.to_le_bytes(), &self.key.0.to_le_bytes(), &self.salt.0].concat())
+    /// The codec of a file of which nothing is ever decoded.
+    pub(super) fn unusable(key: KeyId) -> Codec {
+        Codec { key, ..Codec::PLAINTEXT }
+    }
+
+    pub(super) fn header(&self, magic: Magic, version: u32) -> Vec<u8> {
+        with_checksum([&magic[..], &version.to_le_bytes(), &self.key.0.to_le_bytes(), &self.salt.0].concat())
     }
 
     /// The codec of an existing file.
@@ -111,8 +118,9 @@ impl Codec {
             let (key, salt) = rest.split_first_chunk()?;
             Some((u32::from_le_bytes(*version), KeyId(u32::from_le_bytes(*key)), Salt(salt.try_into().ok()?)))
         };
+        let newest = if magic == MANIFEST_MAGIC { RECORDS_VERSION } else { FORMAT_VERSION };
         match fields().ok_or(Flaw::Damaged)? {
-            (version, ..) if version > FORMAT_VERSION => Err(Flaw::Newer(version)),
+            (version, ..) if version > newest => Err(Flaw::Newer(version)),
             (_, KeyId::PLAINTEXT, _) => Ok(Codec::PLAINTEXT),
             (_, key, salt) => {
                 let cipher = keys.get(key).map_err(Flaw::Key)?.cipher(Codec::PURPOSE, &salt);

@@ -6,12 +6,15 @@
 //!   run     tables varint | table …
 //!   table   number varint | bytes varint | digest u64 | entries varint | tombstones varint | flags u8 | first key | last key
 //! ```
+//!
+//! In version 2 the block ends with `records varint | key, value …`, and the file has two copies of header and block around a gap.
 
 use super::files::Files;
-use super::format::{Codec, Flaw, HEADER_BYTES, MANIFEST_MAGIC};
+use super::format::{Codec, Compressor, FORMAT_VERSION, Flaw, HEADER_BYTES, MANIFEST_MAGIC, RECORDS_VERSION};
 use super::reader::{Summary, TableFile};
+use super::records::Records;
 use super::version::{LEVELS, Run, Table, Version};
-use crate::EngineError;
+use crate::{DiskFile, EngineError};
 use bytes::Bytes;
 use encryption::KeyId;
 use std::collections::BTreeSet;
@@ -23,6 +26,8 @@ use stdx::codec::{DecodeError, Put, Reader};
 pub(in crate::engine) const MANIFEST: &str = "MANIFEST";
 /// Its name while it is written.
 pub(super) const UNFINISHED: &str = "MANIFEST.new";
+/// Zeros between the two copies, so that no sector holds a part of both. Persisted.
+const GAP_BYTES: usize = 4096;
 /// Flags of a table. Persisted.
 const COMPRESSED: u8 = 1;
 const TRIMMED: u8 = 2;
@@ -38,25 +43,29 @@ pub(super) struct Manifest {
 
 impl Manifest {
     /// Reads the manifest and opens its tables.
-    pub(super) fn load(files: &Arc<Files>) -> Result<(Manifest, Version), EngineError> {
-        let mut header = read_file(files).map_err(|error| files.read_error(MANIFEST, &error))?;
-        let len = header.len();
-        let stored = header.split_off(HEADER_BYTES.min(len));
+    pub(super) fn load(files: &Arc<Files>, is_replicated: bool) -> Result<(Manifest, Version), EngineError> {
+        let failed = |error| files.read_error(MANIFEST, &error);
+        let file = files.directory.open(MANIFEST, false).map_err(failed)?;
+        let len = file.len().map_err(failed)?;
+        let (key, block) = read_block(files, file.as_ref(), len)?;
         let flawed = |flaw| files.flawed(MANIFEST, flaw);
-        let codec = Codec::from_header(&header, MANIFEST_MAGIC, files.keys.as_ref()).map_err(flawed)?;
-        let block = codec.decode(stored, HEADER_BYTES as u64).map_err(flawed)?;
-        let (number, runs) = decode(block.into()).map_err(|_| flawed(Flaw::Damaged))?;
+        let Contents { number, runs, records } = decode(block.into()).map_err(|_| flawed(Flaw::Damaged))?;
         files.skip_number(number);
-        files.record_usage(number, codec.key, len as u64);
-        let open = |(summary, first_key, is_trimmed): Listed| {
+        files.record_usage(number, key, len);
+        files.set_repairable(is_replicated && records.is_some());
+        let open = |(summary, first_key, is_trimmed): Listed| -> Result<Table, EngineError> {
             files.skip_number(summary.number);
-            Ok(Table { file: Arc::new(TableFile::open(files, summary)?), first_key, is_trimmed })
+            let file = match TableFile::open(files, summary.clone()) {
+                Err(EngineError::Damaged(_)) if files.is_repairable() => TableFile::lost(files, summary, key),
+                opened => opened?,
+            };
+            Ok(Table { file: Arc::new(file), first_key, is_trimmed })
         };
         let runs = runs.into_iter().map(|run| run.into_iter().map(open).collect::<Result<Run, EngineError>>());
         let mut ingested = runs.collect::<Result<Vec<Run>, _>>()?;
         let levels = ingested.split_off(ingested.len().saturating_sub(LEVELS));
         let levels = levels.try_into().map_err(|_| flawed(Flaw::Damaged))?;
-        Ok((Manifest { candidates: vec![(number, codec.key)], in_doubt: Vec::new() }, Version { ingested, levels }))
+        Ok((Manifest { candidates: vec![(number, key)], in_doubt: Vec::new() }, Version { ingested, levels, records }))
     }
 
     /// Whether a restart is sure to find the last version that was stored, sealed with `key`.
@@ -78,8 +87,7 @@ impl Manifest {
     /// After `Full` a restart finds `old`. After `Io` it finds either.
     pub(super) fn store(&mut self, files: &Files, old: &Version, new: &Version) -> Result<(), EngineError> {
         let (number, codec) = files.begin_file();
-        let mut bytes = codec.header(MANIFEST_MAGIC);
-        codec.encode(&encode(number, new), HEADER_BYTES as u64, None, &mut bytes);
+        let bytes = encode_file(number, new, &codec);
         files.record_usage(number, codec.key, bytes.len() as u64);
         if let Err(error) = write_unfinished(files, &bytes) {
             // If this fails, too, the next attempt or the next start removes it.
@@ -107,13 +115,55 @@ impl Manifest {
     }
 }
 
-fn read_file(files: &Files) -> io::Result<Vec<u8>> {
-    let file = files.directory.open(MANIFEST, false)?;
+/// The manifest's data key and block, from a copy that is intact.
+fn read_block(files: &Files, file: &dyn DiskFile, len: u64) -> Result<(KeyId, Vec<u8>), EngineError> {
+    let copy_len = len.saturating_sub(GAP_BYTES as u64) / 2;
+    match [0, len - copy_len].map(|offset| read_copy(files, file, offset, copy_len)) {
+        [Ok(Some(copy)), Ok(Some(_))] => Ok(copy),
+        [Ok(Some(copy)), _] | [_, Ok(Some(copy))] => {
+            files.damaged(MANIFEST, "is damaged in one of its two copies");
+            Ok(copy)
+        }
+        [Err(error), _] | [_, Err(error)] => Err(error),
+        // Version 1 is a single copy.
+        [Ok(None), Ok(None)] => read_copy(files, file, 0, len)?.ok_or_else(|| files.flawed(MANIFEST, Flaw::Damaged)),
+    }
+}
+
+/// `None` if these bytes are not an intact copy.
+fn read_copy(
+    files: &Files,
+    file: &dyn DiskFile,
+    offset: u64,
+    len: u64,
+) -> Result<Option<(KeyId, Vec<u8>)>, EngineError> {
+    if len < HEADER_BYTES as u64 {
+        return Ok(None);
+    }
+    let mut header = read_bytes(file, offset, len).map_err(|error| files.read_error(MANIFEST, &error))?;
+    let stored = header.split_off(HEADER_BYTES);
+    let codec = Codec::from_header(&header, MANIFEST_MAGIC, files.keys.as_ref());
+    match codec.and_then(|codec| Ok((codec.key, codec.decode(stored, HEADER_BYTES as u64)?))) {
+        Ok(copy) => Ok(Some(copy)),
+        Err(Flaw::Damaged) => Ok(None),
+        Err(flaw) => Err(files.flawed(MANIFEST, flaw)),
+    }
+}
+
+fn read_bytes(file: &dyn DiskFile, offset: u64, len: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let len = usize::try_from(file.len()?).map_err(io::Error::other)?;
+    let len = usize::try_from(len).map_err(io::Error::other)?;
     bytes.try_reserve_exact(len)?;
     bytes.resize(len, 0);
-    file.read_at(0, &mut bytes).map(|()| bytes)
+    file.read_at(offset, &mut bytes).map(|()| bytes)
+}
+
+fn encode_file(number: u64, version: &Version, codec: &Codec) -> Vec<u8> {
+    let has_records = version.records.is_some();
+    let mut copy = codec.header(MANIFEST_MAGIC, if has_records { RECORDS_VERSION } else { FORMAT_VERSION });
+    let mut compressor = has_records.then(Compressor::default);
+    codec.encode(&encode(number, version), HEADER_BYTES as u64, compressor.as_mut(), &mut copy);
+    if has_records { [&copy[..], &[0; GAP_BYTES][..], &copy[..]].concat() } else { copy }
 }
 
 fn write_unfinished(files: &Files, bytes: &[u8]) -> io::Result<()> {
@@ -143,20 +193,38 @@ fn encode(number: u64, version: &Version) -> Vec<u8> {
             out.put_bytes(&summary.last_key);
         }
     }
+    if let Some(records) = &version.records {
+        out.put_varint(records.len() as u64);
+        for (key, value) in records.iter() {
+            out.put_bytes(key);
+            out.put_bytes(value);
+        }
+    }
     out
 }
 
 /// A table as the manifest lists it: its summary, its first key, and whether it is trimmed.
 type Listed = (Summary, Bytes, bool);
 
-fn decode(block: Bytes) -> Result<(u64, Vec<Vec<Listed>>), DecodeError> {
+struct Contents {
+    number: u64,
+    runs: Vec<Vec<Listed>>,
+    records: Option<Arc<Records>>,
+}
+
+fn decode(block: Bytes) -> Result<Contents, DecodeError> {
     let mut reader = Reader::new(block);
     let (number, ingested) = (reader.varint()?, reader.varint()?);
     let mut runs = Vec::new();
     for _ in 0..ingested.saturating_add(LEVELS as u64) {
         runs.push((0..reader.varint()?).map(|_| decode_table(&mut reader)).collect::<Result<_, _>>()?);
     }
-    reader.finish().map(|()| (number, runs))
+    let records = if reader.remaining() == 0 { None } else { Some(Arc::new(decode_records(&mut reader)?)) };
+    reader.finish().map(|()| Contents { number, runs, records })
+}
+
+fn decode_records(reader: &mut Reader) -> Result<Records, DecodeError> {
+    (0..reader.varint()?).map(|_| Ok((reader.bytes()?, reader.bytes()?))).collect()
 }
 
 fn decode_table(reader: &mut Reader) -> Result<Listed, DecodeError> {

@@ -23,6 +23,7 @@ mod policy;
 mod purge;
 mod readahead;
 mod reader;
+mod records;
 mod salvage;
 #[cfg(test)]
 mod tests;
@@ -71,6 +72,9 @@ pub struct TableOptions {
     pub scarce_bytes: u64,
     /// After so long without an ingestion, tables are compacted for the readers' sake.
     pub calm_after: Duration,
+    /// Whether other nodes have all of its data. With protected records, a table that cannot be opened or read then counts as
+    /// damaged, and the engine goes on without it.
+    pub is_replicated: bool,
 }
 
 impl Default for TableOptions {
@@ -83,6 +87,7 @@ impl Default for TableOptions {
             reserve_bytes: 64 << 20,
             scarce_bytes: 256 << 20,
             calm_after: Duration::from_secs(10),
+            is_replicated: false,
         }
     }
 }
@@ -185,6 +190,14 @@ impl Engine for TableEngine {
 
     fn damage(&self) -> Option<String> {
         self.tree.files.damage()
+    }
+
+    fn protect_records(&self) -> Result<(), EngineError> {
+        self.tree.protect_records()
+    }
+
+    fn protected_records(&self) -> Option<Vec<Bytes>> {
+        self.tree.current().records.as_ref().map(|records| records.keys().cloned().collect())
     }
 
     fn damaged_tables(&self) -> Result<Vec<DamagedTable>, EngineError> {

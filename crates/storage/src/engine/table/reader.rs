@@ -79,6 +79,13 @@ impl TableFile {
         Ok(table)
     }
 
+    /// Stands in for a table that cannot be opened. Its root lies outside the file, so every read in its key range fails as damaged.
+    pub(super) fn lost(files: &Arc<Files>, summary: Summary, key: KeyId) -> TableFile {
+        files.record_usage(summary.number, key, summary.bytes);
+        let (owner, root) = (FileOwner::new(files, summary.number, true), Handle { offset: summary.bytes, len: 1 });
+        TableFile { summary, owner, codec: Codec::unusable(key), root, pinned_root: OnceLock::new() }
+    }
+
     pub(super) fn key(&self) -> KeyId {
         self.codec.key
     }

@@ -5,6 +5,7 @@
 use super::cursor::{Direction, Merge};
 use super::files::{table_name, table_number};
 use super::format::Handle;
+use super::manifest::MANIFEST;
 use super::reader::Caching;
 use super::tree::Tree;
 use super::version::{Run, Table, overlapping};
@@ -12,13 +13,15 @@ use super::writer::RunWriter;
 use crate::{DamagedTable, EngineError};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 type Keys = Range<Vec<u8>>;
 
 /// The levels of blocks above the data: the root, and the index partitions.
 const INDEX_LEVELS: usize = 2;
+/// The `DamagedTable::number` of the manifest. Files are numbered from 1.
+const MANIFEST_NUMBER: u64 = 0;
 
 /// A tree's state of salvaging.
 #[derive(Default)]
@@ -43,7 +46,10 @@ impl Tree {
         let damaged = self.files.damaged.lock().clone();
         let (version, mut found) = (self.current(), BTreeMap::new());
         for (name, why) in damaged {
-            let Some(number) = table_number(&name) else { return Err(EngineError::Damaged(why)) };
+            let Some(number) = table_number(&name) else {
+                found.insert(usize::MAX, DamagedTable { number: MANIFEST_NUMBER, why, lost: Vec::new() });
+                continue;
+            };
             match version.tables().enumerate().find(|(_, table)| table.number() == number) {
                 Some((age, table)) => drop(found.insert(age, DamagedTable { number, why, lost: self.examine(table)? })),
                 // Only a snapshot can still read it.
@@ -75,14 +81,25 @@ impl Tree {
 
     /// See [`crate::Engine::salvage`].
     pub(super) fn salvage(&self, damaged: &DamagedTable) -> Result<(), EngineError> {
+        if damaged.number == MANIFEST_NUMBER {
+            return self.commit(|_| {}).map(|()| drop(self.files.damaged.lock().remove(MANIFEST)));
+        }
         let mut is_plan_stale = self.salvage.is_plan_stale.lock();
         let (version, is_damaged) = (self.current(), |table: &Table| table.number() == damaged.number);
         let mut runs = version.runs();
         let Some(table) = runs.find_map(|run| run.iter().find(|table| is_damaged(table))) else { return Ok(()) };
-        let salvaged = self.rewrite(table, &Vec::from_iter(runs), damaged)?;
+        // A lost flush can span the whole engine. Older tables inside a lost range are dropped, which bounds the tombstones.
+        let mut older = Vec::from_iter(runs.cloned());
+        let is_lost = |table: &mut Table| damaged.lost.iter().any(|lost| lies_within(table, lost));
+        let mut dropped = BTreeSet::new();
+        for run in &mut older {
+            dropped.extend(run.extract_if(.., is_lost).map(|table| table.number()));
+        }
+        let salvaged = self.rewrite(table, &older, damaged)?;
         *is_plan_stale = true;
         let committed = self.commit(|version| {
             for run in version.ingested.iter_mut().chain(&mut version.levels) {
+                run.retain(|table| !dropped.contains(&table.number()));
                 if let Some(at) = run.iter().position(is_damaged) {
                     run.splice(at..=at, salvaged.iter().cloned());
                 }
@@ -95,12 +112,14 @@ impl Tree {
     }
 
     /// Copies the readable entries, and writes tombstones for what `older` runs have in the lost ranges.
-    fn rewrite(&self, table: &Table, older: &[&Run], damaged: &DamagedTable) -> Result<Run, EngineError> {
+    fn rewrite(&self, table: &Table, older: &[Run], damaged: &DamagedTable) -> Result<Run, EngineError> {
         let mut writer = RunWriter::new(&self.files, self.options.layout());
+        let mut confirmed = 0;
         let mut add = |key: &[u8], value: Option<&[u8]>| writer.cut_before(key).and_then(|()| writer.add(key, value));
         walk(table, &mut |found| match found {
             Found::Entry(key, value) => add(key, value.as_deref()),
             Found::Lost(keys) if damaged.lost.contains(&keys) => {
+                confirmed += 1;
                 let runs = older.iter().map(|run| &run[overlapping(run, &keys.start, &keys.end)]);
                 let mut merge = Merge::new(runs, &keys.start, Direction::Forward, Caching::Uncached)?;
                 while let Some(top) = merge.top().filter(|top| top.key() < &keys.end[..]) {
@@ -109,12 +128,18 @@ impl Tree {
                 }
                 Ok(())
             }
-            Found::Lost(_) => {
-                self.salvage.examined.lock().remove(&damaged.number);
-                Err(EngineError::Damaged(damaged.why.clone()))
-            }
+            Found::Lost(_) => Err(self.examine_again(damaged)),
         })?;
+        if confirmed < damaged.lost.len() {
+            // A read error has passed.
+            return Err(self.examine_again(damaged));
+        }
         writer.finish()
+    }
+
+    fn examine_again(&self, damaged: &DamagedTable) -> EngineError {
+        self.salvage.examined.lock().remove(&damaged.number);
+        EngineError::Damaged(damaged.why.clone())
     }
 
     /// See [`crate::Engine::next_readable_key`].
@@ -124,18 +149,32 @@ impl Tree {
             if least.as_ref().is_some_and(|least| least[..] <= table.first_key[..]) {
                 continue;
             }
-            walk(table, &mut |found| {
-                if let Found::Entry(key, _) = found
-                    && key >= start
-                    && least.as_deref().is_none_or(|least| key < least)
-                {
-                    least = Some(key.to_vec());
-                }
-                Ok(())
-            })?;
+            least = least.into_iter().chain(first_readable_key(table, start)?).min();
         }
         Ok(least)
     }
+}
+
+/// The first readable key of a table from `start` on.
+fn first_readable_key(table: &Table, start: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
+    match Merge::new(std::iter::once(std::slice::from_ref(table)), start, Direction::Forward, Caching::Cached) {
+        Err(EngineError::Damaged(_)) => {}
+        merge => return Ok(merge?.top().map(|top| top.key().to_vec())),
+    }
+    let mut first = None;
+    walk(table, &mut |found| {
+        if let Found::Entry(key, _) = found
+            && key >= start
+        {
+            first.get_or_insert_with(|| key.to_vec());
+        }
+        Ok(())
+    })?;
+    Ok(first)
+}
+
+fn lies_within(table: &Table, keys: &Keys) -> bool {
+    keys.start[..] <= table.first_key[..] && table.last_key() < &keys.end[..]
 }
 
 fn successor(key: &[u8]) -> Vec<u8> {

@@ -5,10 +5,12 @@ use super::files::{Files, table_name, table_number};
 use super::filter_scan::FilterScan;
 use super::manifest::{MANIFEST, Manifest, UNFINISHED};
 use super::purge::Purge;
+use super::records::{RecordChange, is_record};
 use super::salvage::Salvage;
 use super::version::{Run, Table, Version};
 use super::writer::{Layout, RunWriter};
 use crate::{Change, EngineError, MAX_ENGINE_KEY_BYTES, Purpose};
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +24,7 @@ pub(super) struct Tree {
     /// Held while a version is made and stored.
     manifest: Mutex<Manifest>,
     /// Held during an ingestion.
-    ingesting: Mutex<()>,
+    pub(super) ingesting: Mutex<()>,
     ingestions: AtomicU64,
     pub(super) purge: Mutex<Option<Purge>>,
     pub(super) salvage: Salvage,
@@ -40,7 +42,7 @@ impl Tree {
             manifest.store(&files, &empty, &empty)?;
             (manifest, empty)
         } else {
-            Manifest::load(&files)?
+            Manifest::load(&files, options.is_replicated)?
         };
         // A process that was killed may have renamed the manifest without a sync. The previous one may name what is deleted next.
         files.directory.sync().map_err(failed)?;
@@ -104,11 +106,14 @@ impl Tree {
     ) -> Result<(), EngineError> {
         let _one_at_a_time = self.ingesting.lock();
         self.check_room(purpose)?;
-        let result = self.write_run(purpose, changes).and_then(|tables| {
-            if tables.is_empty() && self.is_manifest_settled() {
+        let result = self.write_run(purpose, changes).and_then(|(tables, records)| {
+            if tables.is_empty() && records.is_empty() && self.is_manifest_settled() {
                 return Ok(());
             }
-            self.commit(|version| version.add_ingested(tables))
+            self.commit(|version| {
+                version.add_ingested(tables);
+                version.change_records(records);
+            })
         });
         if result.is_ok() {
             self.ingestions.fetch_add(1, Relaxed);
@@ -118,15 +123,20 @@ impl Tree {
         result
     }
 
-    fn write_run(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<Run, EngineError> {
+    /// Returns the new tables, and the changes of protected records.
+    fn write_run(
+        &self,
+        purpose: Purpose,
+        changes: &mut dyn Iterator<Item = Change<'_>>,
+    ) -> Result<(Run, Vec<RecordChange>), EngineError> {
         // A flush is soon rewritten. The tables of a copy move down as they are, so they get their final form here.
         let layout = match purpose {
-            Purpose::Copy => self.options.layout(),
+            Purpose::Copy | Purpose::Repair => self.options.layout(),
             Purpose::State | Purpose::Removal => Layout { compress: false, group_bytes: 0, ..self.options.layout() },
         };
         let (version, mut writer) = (self.current(), RunWriter::new(&self.files, layout));
         let mut older = FilterScan::new(version.runs());
-        let (mut last, mut key) = (Vec::new(), Vec::new());
+        let (mut last, mut key, mut records) = (Vec::new(), Vec::new(), Vec::new());
         for (index, change) in changes.enumerate() {
             key.clear();
             key.extend_from_slice(change.prefix);
@@ -137,6 +147,9 @@ impl Tree {
             if key.len() > MAX_ENGINE_KEY_BYTES {
                 return Err(EngineError::Damaged("a key is too long".into()));
             }
+            if is_record(&key) && version.records.is_some() {
+                records.push((Bytes::copy_from_slice(&key), change.value.map(Bytes::copy_from_slice)));
+            }
             // A key that came and went between two flushes, as most of a queue's do, needs no tombstone.
             if change.value.is_some() || older.may_contain(&key) {
                 writer.cut_before(&key)?;
@@ -144,6 +157,6 @@ impl Tree {
             }
             std::mem::swap(&mut last, &mut key);
         }
-        writer.finish()
+        Ok((writer.finish()?, records))
     }
 }

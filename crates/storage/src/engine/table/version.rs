@@ -3,6 +3,7 @@
 use super::cursor::{Direction, Merge};
 use super::filter::KeyHash;
 use super::reader::{Caching, Summary, TableFile};
+use super::records::{Records, is_record};
 use crate::{EngineError, View};
 use bytes::Bytes;
 use std::ops::{ControlFlow, Range};
@@ -71,6 +72,8 @@ pub(super) struct Version {
     pub(super) ingested: Vec<Run>,
     /// The lower levels. They fill from the last one upwards.
     pub(super) levels: [Run; LEVELS],
+    /// All records, once they are protected.
+    pub(super) records: Option<Arc<Records>>,
 }
 
 impl Version {
@@ -164,6 +167,11 @@ fn insert(run: &mut Run, tables: Run) {
 
 impl View for Version {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if is_record(key)
+            && let Some(records) = &self.records
+        {
+            return Ok(records.get(key).cloned());
+        }
         let hash = KeyHash::of(key);
         for table in self.runs().filter_map(|run| covering(run, key)) {
             if let Some(value) = table.file.get(key, hash)? {

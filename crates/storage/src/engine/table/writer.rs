@@ -3,7 +3,7 @@
 use super::block::{BlockBuilder, Kind, common_prefix};
 use super::files::{FileOwner, Files, table_name};
 use super::filter::{self, KeyHash};
-use super::format::{Codec, Compressor, Footer, Handle, TABLE_MAGIC};
+use super::format::{Codec, Compressor, FORMAT_VERSION, Footer, Handle, TABLE_MAGIC};
 use super::reader::{Summary, TableFile};
 use super::version::{Run, Table};
 use crate::{DiskFile, EngineError};
@@ -81,7 +81,7 @@ impl TableWriter {
         let (number, codec) = files.begin_file();
         let (owner, name) = (FileOwner::new(files, number, false), table_name(number));
         let file = files.directory.open(&name, true).map_err(|error| files.write_error(&name, &error))?;
-        let (buffer, compressor) = (codec.header(TABLE_MAGIC), compress.then(Compressor::default));
+        let (buffer, compressor) = (codec.header(TABLE_MAGIC, FORMAT_VERSION), compress.then(Compressor::default));
         Ok(TableWriter {
             sink: Sink { file, codec, compressor, buffer, flushed_bytes: 0, digest: 0 },
             owner,

@@ -51,6 +51,14 @@ impl<R: Clone> Shard<R> {
         }
     }
 
+    /// A leader's snapshot does not fit on the disk. A quarantined replica applies no deletions, so it gives up its old data instead.
+    pub fn snapshot_lacks_space(&self, why: &str) {
+        if self.fenced && !self.rebuilt && self.applied.index > 0 && self.is_repairable() {
+            self.replica.quarantine(self.replica.damage().as_deref().unwrap_or(why));
+            self.replica.request_space(why);
+        }
+    }
+
     /// The error for wrong data that passed its checksums. It may have come from the log, which must not be replayed.
     pub(super) fn diverged(&mut self, why: String) -> EngineError {
         self.trusts_log = false;

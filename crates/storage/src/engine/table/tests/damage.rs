@@ -91,6 +91,8 @@ fn only_a_read_that_the_medium_fails_is_remembered_as_damage() {
         assert!(matches!(files.write_error("1.table", &errno.into()), EngineError::Io(_)) && files.damage().is_none());
         assert!(matches!(files.read_error("1.table", &errno.into()), EngineError::Io(_)));
         assert_eq!(files.damage().is_some(), is_remembered);
+        files.set_repairable(true);
+        assert_eq!(matches!(files.read_error("1.table", &errno.into()), EngineError::Damaged(_)), is_remembered);
     }
 }
 
@@ -98,11 +100,11 @@ fn only_a_read_that_the_medium_fails_is_remembered_as_damage() {
 fn a_later_format_is_refused_and_is_not_damage() {
     let fixture = small(false);
     let mut manifest = fixture.disk.contents(MANIFEST).unwrap();
-    manifest[8] = 2;
+    manifest[8] = 3;
     let checksum = xxh3_64(&manifest[..32]);
     manifest[32..40].copy_from_slice(&checksum.to_le_bytes());
     fixture.disk.set_contents(MANIFEST, manifest);
-    let refusal = EngineError::Io("engine/MANIFEST has format 2, which only a later release reads".into());
+    let refusal = EngineError::Io("engine/MANIFEST has format 3, which only a later release reads".into());
     assert_eq!(verify(&fixture), Err(refusal));
 }
 
@@ -160,6 +162,7 @@ fn a_replica_that_shares_lost_keys_with_a_repaired_one_stays_unreadable() {
     };
     let (store, applied) = (open(), Applied { index: 1, ..Applied::default() });
     store.create_replicas(&[1, 2, 3].map(|id| (stdx::ShardId(id), Applied::default()))).unwrap();
+    store.confine_damage().unwrap();
     let (before, replicas) = (Disk::list(&disk).unwrap(), store.replicas());
     for replica in &replicas[..2] {
         replica.apply(&[Batch { ops: vec![Op::Put("key".into(), "old".into())] }], applied.clone()).unwrap();

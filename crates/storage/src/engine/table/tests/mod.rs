@@ -5,6 +5,7 @@ mod damage;
 mod encryption;
 mod model;
 mod purge;
+mod repair;
 mod scans;
 
 use super::*;
