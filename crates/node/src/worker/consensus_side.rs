@@ -4,10 +4,14 @@
 mod catch_up;
 mod effects;
 mod lag;
+mod leadership;
 mod members;
+mod messages;
+mod proposals;
 mod rebuild;
 mod repair;
 mod reserve;
+mod ticks;
 
 pub use lag::FollowerLag;
 pub use members::Placement;
@@ -17,13 +21,9 @@ use crate::io::{ConsensusInput, ConsensusOutput, StateEvent};
 use crate::shared::ShardHandle;
 use crate::space::{Claim, Space};
 use crate::worker::log_view::ShardLog;
-use bytes::Bytes;
 use catch_up::CatchUp;
-use cluster::{Fitness, PeerMessage};
-use command::Fault;
-use consensus::{
-    Barrier, Config, Entry, EntryKind, Group, HardState, Message, MessageKind, ProposeError, Restored, Role, StepError,
-};
+use consensus::{Barrier, Config, Group, HardState, MessageKind, Restored, Role};
+use proposals::Proposals;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,13 +44,6 @@ pub struct ConsensusConfig {
     /// How often a leadership that the cluster map prefers elsewhere is offered to that node; zero never.
     pub balance_interval: Duration,
 }
-
-/// Entries of one shard on their way to the disk, in bytes, beyond which no more are taken from a leader.
-const UNWRITTEN_BYTES_MAX: u64 = 64 << 20;
-/// The time between two offers of leadership grows up to 2^n times.
-const OFFERS_DOUBLED: u32 = 6;
-/// A preferred node that could not lead when it was looked at so often in a row is not waited for. Once may be a pause of this process.
-const MISSED_MAX: u32 = 2;
 
 /// A replica as found or created at start.
 #[derive(Debug)]
@@ -103,22 +96,6 @@ struct Slot<D: Disk> {
     refused_epoch: u64,
     /// Why the replica has to be rebuilt.
     damage: Option<String>,
-}
-
-/// Whether there is room on disks for another entry.
-#[derive(Clone, Copy)]
-struct Room {
-    here: bool,
-    majority: bool,
-}
-
-/// The fields of `ConsensusInput::Propose`.
-struct Proposals {
-    epoch: u64,
-    sequence: u64,
-    term: u64,
-    entries: Vec<Bytes>,
-    claim: Claim,
 }
 
 /// All Raft groups of one worker.
@@ -350,145 +327,6 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         }
     }
 
-    fn tick(&mut self, now: Mono, out: &mut Vec<ConsensusOutput>) {
-        let mut asleep: BTreeMap<NodeId, Vec<(ShardId, u64, u64)>> = BTreeMap::new();
-        for (shard, slot) in &mut self.slots {
-            if slot.handle.is_kept_awake(now) && slot.group.role() == Role::Leader {
-                slot.wake(now);
-                slot.active_at = now;
-            }
-            if slot.hibernating {
-                continue;
-            }
-            slot.group.tick(now);
-            slot.watch_catch_up(now);
-            self.touched.insert(*shard);
-            if slot.group.role() != Role::Leader || slot.group.is_quarantined() {
-                continue;
-            }
-            slot.pursue(self.node, now, out);
-            let stands_in = !self.resigned && slot.hand_back(self.node, self.config.balance_interval, now);
-            if !stands_in
-                && slot.group.can_hibernate()
-                && slot.is_placed()
-                && now.since(slot.active_at) >= self.config.hibernate_after
-                && slot.barriers.is_empty()
-            {
-                slot.hibernating = true;
-                slot.group.hibernate();
-                for peer in slot.group.peers() {
-                    asleep.entry(peer).or_default().push((*shard, slot.group.term(), slot.group.last_index()));
-                }
-            }
-        }
-        self.lend_log();
-        self.review_rationing(out);
-        self.let_go(now, out);
-        self.find_room(now);
-        out.extend(asleep.into_iter().map(|(to, shards)| ConsensusOutput::Send(to, PeerMessage::Hibernate { shards })));
-    }
-
-    fn raft(&mut self, shard: ShardId, message: Message, now: Mono, out: &mut Vec<ConsensusOutput>) {
-        if self
-            .slots
-            .get(&shard)
-            .is_some_and(|slot| slot.is_late_heartbeat_response(&message) || self.is_replay_too_long(slot, &message))
-        {
-            return;
-        }
-        let mut damage = None;
-        self.with(shard, now, |slot| {
-            // A log or an engine that does not keep up must not be fed: the leader sends it again.
-            if !message.entries.is_empty() && slot.unwritten > UNWRITTEN_BYTES_MAX
-                || message.entries.iter().any(fills_tables) && slot.is_overfull()
-            {
-                return;
-            }
-            // Heartbeats are no activity: they must not keep a group awake.
-            if !message.entries.is_empty() {
-                slot.active_at = now;
-            }
-            slot.group.set_eager(slot.handle.is_tailed(now));
-            // Any other refusal is of a stale or foreign message: Raft tolerates its loss.
-            if let Err(error @ (StepError::LogLost { .. } | StepError::Fenced(_))) = slot.group.step(message, now) {
-                damage = Some(error.to_string());
-            }
-        });
-        if let Some(why) = damage {
-            self.rebuild(shard, why, now, out);
-        }
-    }
-
-    fn hibernate(&mut self, from: NodeId, shards: &[(ShardId, u64, u64)]) {
-        for (shard, term, last) in shards {
-            let Some(slot) = self.slots.get_mut(shard) else { continue };
-            let group = &slot.group;
-            if group.leader() == Some(from)
-                && group.term() == *term
-                && group.last_index() == *last
-                && group.role() == Role::Follower
-                && !group.is_quarantined()
-            {
-                slot.hibernating = true;
-                slot.group.hibernate();
-            }
-        }
-    }
-
-    /// Takes proposals into the log of a group, or says from which one on it did not.
-    fn propose(&mut self, shard: ShardId, proposals: Proposals, now: Mono, out: &mut Vec<ConsensusOutput>) {
-        let Proposals { epoch, sequence, term, entries, claim } = proposals;
-        let total = entries.len() as u64;
-        let weakest_claim = self.weakest_claim();
-        let Some(slot) = self.slots.get_mut(&shard) else {
-            let fault = Fault::NotLeader { leader: None };
-            out.push(ConsensusOutput::State(StateEvent::Refused { shard, sequence, count: total, fault }));
-            return;
-        };
-        slot.wake(now);
-        slot.active_at = now;
-        self.touched.insert(shard);
-        let mut first = None;
-        let mut taken = 0;
-        let room =
-            Room { here: !self.disk_full, majority: slot.majority_has_room(self.node, self.disk_full, &self.full) };
-        if !room.here && room.majority {
-            slot.evade(&self.config.raft, now);
-        }
-        let mut refusal = slot.refuses(epoch, term, room);
-        if matches!(refusal, None | Some(Fault::DiskFull)) {
-            let bytes = entries.iter().map(|entry| entry.len() as u64).sum();
-            let is_served = if claim == Claim::Growth { refusal.is_none() } else { claim >= weakest_claim };
-            refusal = (!is_served || !self.space.admits(bytes, claim)).then_some(Fault::DiskFull);
-            if refusal.is_none() {
-                self.space = self.space.after(bytes);
-                self.reserve_used += if claim == Claim::Growth { 0 } else { bytes };
-            }
-        }
-        for data in entries {
-            if refusal.is_some() {
-                break;
-            }
-            match slot.group.propose(data) {
-                Ok(position) => {
-                    first.get_or_insert(position.index);
-                    taken += 1;
-                }
-                Err(error) => refusal = Some(fault_of(&error)),
-            }
-        }
-        if let Some(index) = first {
-            out.push(ConsensusOutput::State(StateEvent::Proposed { shard, sequence, count: taken, term, index }));
-        }
-        let Some(fault) = refusal else { return };
-        slot.refused_epoch = epoch;
-        if fault == Fault::DiskFull {
-            self.ration(shard, claim, out);
-        }
-        let (sequence, count) = (sequence + taken, total - taken);
-        out.push(ConsensusOutput::State(StateEvent::Refused { shard, sequence, count, fault }));
-    }
-
     fn persisted(&mut self, ticket: u64, now: Mono) {
         while self.in_flight.front().is_some_and(|(t, _)| *t <= ticket) {
             let Some((_, numbers)) = self.in_flight.pop_front() else { break };
@@ -536,167 +374,6 @@ impl<D: Disk + Clone> ConsensusSide<D> {
                 slot.barriers.insert(barrier, token);
             }
             Err(_) => out.push(failed),
-        }
-    }
-
-    fn step_down(&mut self, now: Mono) {
-        self.resigned = true;
-        for (shard, slot) in &mut self.slots {
-            if slot.group.role() == Role::Leader {
-                slot.wake(now);
-            }
-            slot.group.step_down(now);
-            self.touched.insert(*shard);
-        }
-    }
-
-    fn fitness(&mut self, node: NodeId, fitness: Fitness, now: Mono) {
-        let put = |set: &mut BTreeSet<NodeId>, holds: bool| if holds { set.insert(node) } else { set.remove(&node) };
-        put(&mut self.full, fitness == Fitness::Full);
-        if node == self.node {
-            self.impaired = fitness == Fitness::Impaired;
-        }
-        if put(&mut self.unfit, fitness != Fitness::Fit) {
-            self.slots.values_mut().for_each(|slot| slot.group.avoid(&self.unfit));
-        }
-        if fitness == Fitness::Fit {
-            self.hand_back_to(node, now);
-        }
-        self.find_room(now);
-    }
-
-    /// A node can lead again: what this one leads in its place goes back to it, also where nobody writes.
-    fn hand_back_to(&mut self, node: NodeId, now: Mono) {
-        for (shard, slot) in &mut self.slots {
-            if slot.group.role() == Role::Leader && slot.placement.members.first() == Some(&node) && node != self.node {
-                slot.missed = 0;
-                slot.wake(now);
-                self.touched.insert(*shard);
-            }
-        }
-    }
-
-    /// Hands leaderships to nodes that lead better: without room on the disk to those that have some, and from an impaired node to those
-    /// that are fit.
-    fn find_room(&mut self, now: Mono) {
-        if !self.disk_full && !self.impaired {
-            return;
-        }
-        for (shard, slot) in &mut self.slots {
-            let leaves = if self.disk_full {
-                slot.majority_has_room(self.node, true, &self.full)
-            } else {
-                slot.group.membership().voters.iter().any(|voter| !self.unfit.contains(voter))
-            };
-            if slot.group.role() == Role::Leader && leaves {
-                slot.wake(now);
-                if self.disk_full || slot.has_successor() {
-                    slot.evade(&self.config.raft, now);
-                }
-                self.touched.insert(*shard);
-            }
-        }
-    }
-
-    fn resume(&mut self) {
-        self.resigned = false;
-        self.slots.values_mut().for_each(|slot| slot.group.allow_campaign());
-    }
-}
-
-/// Whether applying an entry takes memory until a flush. The first entry of a term does not, nor does a new membership: with full disks,
-/// too, a leader can begin to serve reads, and a node with room can take the place of one without.
-fn fills_tables(entry: &Entry) -> bool {
-    entry.kind == EntryKind::Normal && !entry.data.is_empty()
-}
-
-fn fault_of(error: &ProposeError) -> Fault {
-    match error {
-        ProposeError::Busy => Fault::Overloaded,
-        ProposeError::NotLeader { leader } => Fault::NotLeader { leader: *leader },
-        ProposeError::TransferInProgress => Fault::NotLeader { leader: None },
-        ProposeError::TooLarge => Fault::TooLarge("the effects of the command exceed the limit of one log entry"),
-    }
-}
-
-impl<D: Disk + Clone> Slot<D> {
-    /// Why proposals of this epoch and term cannot be taken, if so.
-    fn refuses(&self, epoch: u64, term: u64, room: Room) -> Option<Fault> {
-        if epoch <= self.refused_epoch || self.group.term() != term || self.group.role() != Role::Leader {
-            Some(Fault::NotLeader { leader: self.group.leader() })
-        } else if room.here && room.majority {
-            None
-        } else if room.majority && self.group.fit_transferee().is_some() {
-            // Leadership is on its way to a node with room.
-            Some(Fault::NotLeader { leader: None })
-        } else {
-            Some(Fault::DiskFull)
-        }
-    }
-
-    /// Whether applied state waits for the engine beyond what this node may keep in memory.
-    fn is_overfull(&self) -> bool {
-        self.handle.local.as_ref().is_some_and(|local| local.replica.must_refuse())
-    }
-
-    /// Whether an entry fits onto the disks of a majority, as far as is known. Refused in time, none has to wait for room with
-    /// its outcome open.
-    fn majority_has_room(&self, node: NodeId, disk_full: bool, full: &BTreeSet<NodeId>) -> bool {
-        let voters = &self.group.membership().voters;
-        let without = voters.iter().filter(|v| if **v == node { disk_full } else { full.contains(v) }).count();
-        2 * without < voters.len()
-    }
-
-    /// Hands leadership to a node that is fit, if there is one: at most once in the time that an attempt may take.
-    fn evade(&mut self, raft: &Config, now: Mono) {
-        if now.since(self.evaded_at) < raft.election_timeout {
-            return;
-        }
-        if let Some(to) = self.group.fit_transferee() {
-            self.evaded_at = now;
-            self.group.transfer_leader(to, now);
-        }
-    }
-
-    /// Whether a fit node could take over without letting clients wait until it has caught up.
-    fn has_successor(&self) -> bool {
-        self.group.fit_transferee().is_some_and(|to| self.group.is_caught_up(to))
-    }
-
-    /// As leader, offers leadership to the node that the cluster map prefers, when that can take it. An offer in vain costs the lease of the
-    /// term and holds up writes for an election timeout, so the time between two doubles. Returns whether that node is waited for: the group
-    /// must not fall asleep before.
-    fn hand_back(&mut self, node: NodeId, interval: Duration, now: Mono) -> bool {
-        let Some(preferred) = self.placement.members.first().copied().filter(|first| *first != node) else {
-            return false;
-        };
-        if interval.is_zero() {
-            return false;
-        }
-        if now.since(self.balanced_at) >= interval * (1 << self.offers.min(OFFERS_DOUBLED)) {
-            self.balanced_at = now;
-            if self.group.is_caught_up(preferred) {
-                self.missed = 0;
-                self.offers += 1;
-                self.group.transfer_leader(preferred, now);
-            } else {
-                self.missed += 1;
-            }
-        }
-        self.missed < MISSED_MAX
-    }
-
-    /// Whether a message answers a heartbeat from before the group hibernated. It must not wake the group: with a long round
-    /// trip, one is always in flight. The leader already knows that every follower is up to date.
-    fn is_late_heartbeat_response(&self, message: &Message) -> bool {
-        self.hibernating && message.kind == MessageKind::HeartbeatResponse && message.term == self.group.term()
-    }
-
-    fn wake(&mut self, now: Mono) {
-        if self.hibernating {
-            self.hibernating = false;
-            self.active_at = now;
-            self.group.wake(now);
         }
     }
 }

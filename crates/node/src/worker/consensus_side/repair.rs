@@ -1,6 +1,7 @@
 //! Replicas whose applied state is repaired while they keep their log and their vote. See `state_side::shard::repair`.
 
-use super::{ConsensusSide, Slot, fills_tables};
+use super::messages::fills_tables;
+use super::{ConsensusSide, Slot};
 use crate::io::{ConsensusOutput, StateEvent};
 use consensus::{Message, MessageKind};
 use stdx::{Mono, ShardId};
