@@ -19,6 +19,7 @@ from .harness.resp import Connection, ReplyError, ask
 from .harness.sessions import Sessions
 from .harness.small_disks import DISK_BYTES, SmallDisks, free_bytes, occupy
 from .harness.versions import Model
+from .test_bad_bits import assert_every_replica_is_right, flip, shards_with, stop
 
 MIB = 1 << 20
 USABLE_BYTES = 400 * MIB
@@ -210,6 +211,27 @@ def test_deletion_works_when_other_files_take_most_of_the_reserve(system):
     for mount in system.disks[:3]:
         occupy(mount / "more", free_bytes(mount) - 20 * MIB)
     ask(system.nodes[0].redis, "FLUSHALL")
+    assert_space_returns(system)
+
+
+@pytest.mark.parametrize("fits", [True, False], ids=["in place of the old data", "after deletions"])
+def test_two_damaged_replicas_are_repaired(system, fits):
+    model, _ = filled(system)
+    stop(system)
+    for index in (0, 1):
+        flip(system, index, model, 10)
+        if not fits:
+            occupy(system.disks[index] / "more", free_bytes(system.disks[index]) - 24 * MIB)
+    system.start()
+    proc.wait_for("a check to begin", lambda: system.admin(2, "cluster", "check")[0] == 0)
+    proc.wait_for("the warnings", lambda: all(shards_with(system, index, "repair-needs-space") for index in (0, 1)))
+    if fits:
+        proc.wait_for("the repairs", lambda: all(shards_with(system, index, "replica-rebuilt") for index in (0, 1)))
+        assert_every_replica_is_right(system, model)
+    else:
+        assert "is damaged on n1 n2 and waits for disk space" in run(system, "cluster", "plan")
+    ask(system.nodes[2].redis, "FLUSHALL")
+    proc.wait_for("a clean plan", lambda: "damaged" not in run(system, "cluster", "plan"), every=0.5)
     assert_space_returns(system)
 
 

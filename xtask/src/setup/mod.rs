@@ -24,6 +24,8 @@ pub enum Need {
     Namespaces,
     /// libfaketime and its wrapper.
     Faketime,
+    /// strace, which injects errors into system calls.
+    Strace,
     /// nftables, libfaketime and libfiu.
     FaultTools,
     /// redis-server, redis-cli and redis-benchmark.
@@ -201,6 +203,7 @@ fn provide(need: Need, profile: Profile) -> Outcome {
         | Need::HaProxy
         | Need::Dig
         | Need::Faketime
+        | Need::Strace
         | Need::Valgrind
         | Need::Etcd
         | Need::OpenSsl

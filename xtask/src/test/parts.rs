@@ -194,6 +194,7 @@ pub const PARTS: &[Part] = &[
     long("memory-limited", Py("memory limited"), &[Root, Etcd, Binary], "heavy loads on nodes limited to 1 GiB"),
     long("disks", Py("disks"), &[Root, Binary], "full disks, a lagging replica, every kind of corruption"),
     long("cluster-check", Cases("test_cluster_check.py"), &[Binary], "waiting for the result of a consistency check"),
+    long("bad-files", Cases("test_bad_files.py"), &[Strace, Binary], "lost and unreadable tables, damaged metadata and long keys on two nodes"),
     long("full-disks", Cases("test_full_disks.py"), &[Root, Etcd, Binary], "a full cluster serves reads and removals, and takes writes again"),
     long("alerts-faults", Py("alerts faults"), &[Root, Alertmanager, Binary], "a kill, a full disk and a lost majority reach a webhook and Alertmanager"),
     long("lost-files", Check(&[runners::lost_files]), &[], "every file lost or cut, after each kind of stop"),

@@ -169,19 +169,9 @@ fn a_damaged_engine_is_set_aside_and_rebuilt() {
     for i in 0..50 {
         assert_eq!(c.insist(&format!("SET k{i} v{i}")), "+OK");
     }
-    // The drain writes the state to the engine; every table ends with where its parts are.
     cluster.stop_node(1);
     let data = cluster.dir.path().join("n2");
-    let files = std::fs::read_dir(data.join("engine")).unwrap().map(|entry| entry.unwrap().path());
-    let mut changed = 0;
-    for path in files.filter(|path| path.extension().is_some_and(|extension| extension == "table")) {
-        let mut bytes = std::fs::read(&path).unwrap();
-        let at = bytes.len() - 40;
-        bytes[at] ^= 0x10;
-        std::fs::write(&path, bytes).unwrap();
-        changed += 1;
-    }
-    assert!(changed > 0);
+    std::fs::write(data.join("engine/MANIFEST"), "neither copy is left").unwrap();
     cluster.start_node(1).unwrap_or_else(|e| panic!("{e}"));
     // Nobody writes meanwhile.
     cluster.wait_ready();
