@@ -143,7 +143,7 @@ function start(isSchedule, running) {
     run: () =>
       post("/backups", {
         destination: destination.value(),
-        namespaces: namespaces.value(),
+        namespaces: running || namespaces.value().length > 0 ? namespaces.value() : undefined,
         subject_keys: subjectKeys.value() || undefined,
         schedule: isSchedule ? schedule() : null,
       }),

@@ -125,7 +125,7 @@ fn spec_of(node: &Node, mut request: StartBackup) -> Result<BackupSpec, String> 
         request.destination = place("the destination", &request.destination)?.to_string();
     }
     let backups = node.shared.table().map.backups.clone();
-    let schedule = request.complete(&backups);
+    let schedule = request.complete(&node.shared.table().map.as_if_resumed().backups);
     let StartBackup { destination, namespaces, key, encrypt, compress, rate, schedule: _, subject_keys, region } =
         request;
     let destination = place("the destination", &destination)?;
