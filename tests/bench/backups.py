@@ -8,6 +8,7 @@ import time
 
 from e2e.harness import proc, schedules
 from e2e.harness.cluster import BINARY
+from e2e.harness.standby import Follower
 
 from . import generators
 from .results import Result
@@ -18,6 +19,7 @@ SIZES = (200 << 20, 2 << 30)
 CLIENTS = 50
 REQUESTS = {"set": 300_000, "get": 600_000}
 LOAD_SECONDS = 15
+FIRST_LOAD_SECONDS = 900
 
 
 def copy_rate(folder, size):
@@ -123,3 +125,36 @@ def rows(bench):
                     share >= 0.7,
                 )
             yield lag(system, data / "schedule")
+
+
+def standby_lag(source, standby, size):
+    """The most seconds by which a standby trails while clients write as fast as they can."""
+    samples, most = [], 0
+    load = threading.Thread(target=lambda: samples.append(generators.load(source, "redis-set", 2 * LOAD_SECONDS)))
+    load.start()
+    while load.is_alive():
+        most = max(most, schedules.metric(standby.cluster, "polder_standby_lag_seconds"))
+        time.sleep(0.2)
+    ours = f"{most:.1f} s at {samples[0].rate:,.0f} SET/s"
+    return Result(f"a standby trails by at most, {size >> 20:,} MiB", ours, "", "", "≤ 15 s", most <= 15)
+
+
+def standby_rows(bench):
+    """Three nodes follow three others, and are promoted once those are killed."""
+    promotions = []
+    for size in (int(size * bench.scale) for size in SIZES):
+        with Polder() as source, Polder() as standby:
+            folder = source.cluster.data / "schedule"
+            generators.fill(source.port, "redis-fill", size // VALUE_BYTES, VALUE_BYTES)
+            timed(source, "backup", "schedule", "--to", folder)
+            with Follower(standby.cluster, "--from", folder) as follower:
+                follower.catch_up(FIRST_LOAD_SECONDS)
+                # Also with the time that the first load took.
+                follower.catch_up()
+                yield standby_lag(source, standby, size)
+                follower.catch_up(FIRST_LOAD_SECONDS)
+                source.cluster.kill_everything()
+                took = timed(standby, "restore", "--promote", "--from", folder)[0]
+        promotions.append(took)
+        limit = promotions[0] + 1
+        yield Result(f"promotion, {size >> 20:,} MiB", f"{took:.2f} s", "", "", f"≤ {limit:.2f} s", took <= limit)

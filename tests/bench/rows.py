@@ -205,6 +205,7 @@ ROWS = {
     "tls": tls.rows,
     "encryption": encryption.rows,
     "backups": backups.rows,
+    "standby": backups.standby_rows,
     "telemetry": telemetry.rows,
     "tenants": tenants.rows,
     "tenant-cost": tenant_cost.rows,

@@ -53,6 +53,7 @@ OPERATIONS = {
         RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule StartBackup PauseBackups StopBackup
         UpdateMetering SetPrices DeletePrices SetBill DeleteBill
         InspectBackup ListRestoreJobs PreviewRestoreJob StartRestoreJob CancelRestoreJob
+        TakeOverStandby ArrangeStandby ClaimStandbyShard SaveStandby BeginDrill CompareDrill
         BeginRestore CancelRestore RenewRestore LoadRestorePart PublishRestore""",
 }
 CLUSTER_COMMANDS = {

@@ -201,6 +201,7 @@ impl From<&Refusal> for Error {
             NoRestore(_) => ErrorCode::RestoreNotFound,
             Quota(_) => ErrorCode::InvalidArgument,
             RestorePlan(_) => ErrorCode::InvalidArgument,
+            Standby(_) => ErrorCode::Conflict,
             Restoring { .. } => ErrorCode::ChangeInProgress,
             NoBackupJob(_) => ErrorCode::BackupNotFound,
             BackupSpec(_) => ErrorCode::InvalidArgument,

@@ -45,6 +45,7 @@ mod restore_job;
 mod service;
 mod session;
 mod slow;
+mod standby;
 mod stats;
 mod status;
 mod token;
@@ -114,6 +115,10 @@ pub use service::{
 };
 pub use session::{BeginOidcLogin, CreateSession, NewSession, OidcCallback, OidcRedirect, SESSION_HEADER, Session};
 pub use slow::{SlowRequest, SlowRequests, Stage};
+pub use standby::{
+    ArrangeStandby, CHECKPOINT_BYTES_MAX, ClaimStandbyShard, CompareDrill, ComparedPage, KeptShard, Opaque,
+    SaveStandby, StandbyCheckpoint, StandbyStatus, TakeOverStandby,
+};
 pub use stats::{ClusterStats, NodeStats, ReplicaStats, ShardStats};
 pub use status::{CertificateStatus, Evidence, NodeStatus, ShardStatus, Status, TlsStatus};
 pub use token::{CreateToken, JoinToken};

@@ -66,6 +66,18 @@ pub enum Operation {
     LoadRestorePart,
     /// `POST /restores/publish/{name}`
     PublishRestore,
+    /// `POST /standby`
+    TakeOverStandby,
+    /// `POST /standby/arrange/{name}`
+    ArrangeStandby,
+    /// `POST /standby/claim/{name}`
+    ClaimStandbyShard,
+    /// `POST /standby/checkpoint/{name}`
+    SaveStandby,
+    /// `POST /drills`
+    BeginDrill,
+    /// `POST /drills/compare/{name}`
+    CompareDrill,
     /// `POST /backups/inspect`
     InspectBackup,
     /// `GET /restore-jobs`
@@ -336,6 +348,7 @@ impl Operation {
     #[must_use]
     pub fn continues_restore(self) -> bool {
         matches!(self, Operation::RenewRestore | Operation::LoadRestorePart)
+            || matches!(self, Operation::ClaimStandbyShard | Operation::SaveStandby | Operation::CompareDrill)
     }
 
     /// Whether the audit log records it as a login or as access to data, and not as an admin operation.

@@ -116,6 +116,9 @@ pub struct Restore {
     pub ready: bool,
     /// Its hidden shards.
     pub shards: Vec<RestoreShard>,
+    /// Set if it keeps the cluster a standby. Such a restore does not time out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<crate::StandbyStatus>,
     /// The settings of the backup that do not fit this cluster, for people.
     pub notes: Vec<String>,
 }

@@ -59,7 +59,7 @@ impl Archive {
         let marker = serde_json::to_vec(&Marker { format: UNSEALED_FORMAT, cluster: format!("{source:016x}") });
         let marker = Bytes::from(marker.expect("a marker has a JSON form"));
         match self.check_owner(source) {
-            Err(Error::NoBackup) => {}
+            Err(Error::NoBackup) => self.check_claimable(source)?,
             checked => return checked,
         }
         // The second attempt must fail: two leaders are kept apart only by conditional writes.

@@ -80,6 +80,7 @@ pub struct Scanned {
 #[derive(Debug)]
 pub struct Writer {
     archive: Archive,
+    source: u64,
     job: u32,
     compress: bool,
     key: Option<SealingKey>,
@@ -98,7 +99,7 @@ impl Writer {
     ) -> Result<Writer, Error> {
         archive.check_owner(source)?;
         let key = key.map(|(master, secret)| SealingKey::new(master, secret)).transpose()?;
-        Ok(Writer { archive, job, compress, key })
+        Ok(Writer { archive, source, job, compress, key })
     }
 
     /// Does a task. `salt` must be random.
@@ -106,6 +107,9 @@ impl Writer {
     /// # Errors
     /// What the job has to know about the failure.
     pub fn execute(&self, task: Task, source: &dyn Source, salt: Salt) -> Result<Outcome, Failure> {
+        if !matches!(task.0, Work::Copy { .. } | Work::Archive { .. }) {
+            self.archive.check_fence(self.source)?;
+        }
         let format = if source.sealer().is_some() { FORMAT } else { UNSEALED_FORMAT };
         let result = match task.0 {
             Work::Resume => self.resume()?,

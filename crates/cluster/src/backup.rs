@@ -261,7 +261,7 @@ impl BackupSpec {
     /// Whether it includes a namespace. The system namespace, with the users, is always included.
     #[must_use]
     pub fn covers(&self, map: &ClusterMap, namespace: NamespaceId) -> bool {
-        map.namespaces.get(&namespace).is_some_and(|record| {
+        map.namespaces.get(&namespace).filter(|_| !map.is_scratch(namespace)).is_some_and(|record| {
             self.namespaces.is_empty() || record.layout == Layout::System || self.namespaces.contains(&record.name)
         })
     }

@@ -189,6 +189,9 @@ impl ClusterMap {
             Order::Audit { .. } => Feature::Audit,
             Order::Alerts { .. } => Feature::Observability,
             Order::Quotas { .. } => Feature::Tenants,
+            Order::Restore { change: crate::RestoreChange::Drill(_) | crate::RestoreChange::Standby(_) } => {
+                Feature::Resilience
+            }
             Order::Restore { .. } => Feature::Backups,
             Order::Privacy { .. } => Feature::Privacy,
             Order::Reside { .. } => Feature::Residency,

@@ -76,6 +76,7 @@ pub use quota::{Quota, QuotaChange, QuotaHolder, Quotas, Resource};
 pub use refused::Refused;
 pub use request::{Freshness, Principal, Request, Work};
 pub use restore::inheritance::Inheritance;
+pub use restore::{Arrangement, CheckpointStep, Follower, RestorePurpose, Standby, StandbyChange};
 pub use restore::{
     NamespacePlan, Policies, Publication as RestorePublication, RestoreChange, RestoreMessage, RestorePlan,
     RestoreRecord, RestoreStep, UserImport,

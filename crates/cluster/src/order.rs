@@ -431,6 +431,7 @@ impl ClusterMap {
         map.settle_privacy();
         map.settle_paused_schedule();
         map.check_backup_regions(self)?;
+        map.check_standby()?;
         if map == *self {
             return Ok(None);
         }

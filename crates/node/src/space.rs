@@ -117,7 +117,11 @@ impl Claim {
     fn of_control(control: &Control) -> Claim {
         match control {
             Control::Admin(order) => Claim::of_order(order),
-            Control::Restore(message) if matches!(message.step, RestoreStep::Load { .. }) => Claim::Growth,
+            Control::Restore(message)
+                if matches!(message.step, RestoreStep::Load { .. } | RestoreStep::LoadRedacted { .. }) =>
+            {
+                Claim::Growth
+            }
             Control::Handoff(Handoff::Part { .. }) => Claim::Growth,
             Control::Restore(_) | Control::Handoff(_) => Claim::Upkeep,
             Control::Audit(message) => match audit::Message::decode(message.0.clone()) {

@@ -38,7 +38,7 @@ pub use self::privacy::{
     ErasureCommand, HoldCommand, PrivacyArgs, PrivacyCommand, PrivacyRuleCommand, RetentionCommand, TagArgs,
 };
 pub use self::quota::{HolderKind, QuotaArgs, QuotaCommand, Switch};
-pub use self::restore::RestoreArgs;
+pub use self::restore::{BackupKeyArgs, DrillArgs, RestoreArgs};
 pub use cluster::{
     AdmissionMode, ClusterArgs, ClusterCommand, KeyspaceArgs, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs,
 };
@@ -152,8 +152,8 @@ pub enum Command {
     Debug(DebugArgs),
     /// Import from a live Redis or Valkey, RDB or AOF files, or an etcd snapshot
     Import(ImportArgs),
-    /// Restore a backup to a point in time, into a new cluster or into a new namespace
-    #[command(hide = true)]
+    /// Restore a backup into a running cluster, or keep a standby
+    #[command(hide = true, long_about = restore::ABOUT)]
     Restore(RestoreArgs),
     /// Write a namespace as an RDB file that Redis and Valkey load
     Export(ExportArgs),

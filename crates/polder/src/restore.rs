@@ -1,12 +1,15 @@
 //! `polder backup restore`: runs a restore, shows its progress and its result, and passes Ctrl-C on to it.
 
+pub mod drill;
+mod standby;
+
 use crate::admin::{Failure, Output, call};
-use crate::cli::{EXIT_INTERRUPTED, RestoreArgs};
+use crate::cli::{BackupKeyArgs, EXIT_INTERRUPTED, RestoreArgs};
 use crate::namespace::layout_name;
 use crate::table::{align, row};
-use ::restore::{Control, Error, Options, Progress, Report, UserMode};
+use ::restore::{Control, Error, Options, Report, UserMode};
 use api::{AccessChanges, Client, NameChanges};
-use backup::show_time;
+use backup::{Archive, show_time};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use remote::{Destination, Patience};
 use serde_json::json;
@@ -30,6 +33,8 @@ const NAMES_SHOWN_MAX: usize = 20;
 pub fn run(args: &RestoreArgs) -> Result<ExitCode, Failure> {
     let client = args.connection.client()?;
     let output = match (&args.from, args.cancel) {
+        _ if args.promote => standby::promote(args, &client)?,
+        (Some(url), _) if args.follow => standby::follow(args, url, &client)?,
         (Some(url), _) => restore(args, url, &client)?,
         (None, Some(id)) => {
             call(&client, |client| client.cancel_restore(id))?;
@@ -48,58 +53,68 @@ fn list(client: &Client) -> Result<Output, Failure> {
         let names: BTreeSet<_> = restore.shards.iter().map(|shard| shard.namespace.as_str()).collect();
         rows.push(row([&restore.id, &show_time(restore.time_ms), &Vec::from_iter(names).join(",")]));
     }
-    let text = if list.restores.is_empty() { "No restore is running.".to_owned() } else { align(&rows).join("\n") };
+    let mut lines = align(&rows);
+    lines.extend(list.restores.iter().filter_map(standby::describe));
+    let text = if list.restores.is_empty() { "No restore is running.".to_owned() } else { lines.join("\n") };
     Ok(Output { text: text + "\n", json: json!(list) })
 }
 
 fn restore(args: &RestoreArgs, url: &str, client: &Client) -> Result<Output, Failure> {
     let options = options(args)?;
     let at = options.at;
-    let archive = remote::open_archive(url, &args.master_keys).map_err(|error| Failure::usage(error.to_string()))?;
-    let control = Arc::new(Control::default());
-    let (worker_client, worker_control) = (client.clone(), control.clone());
-    let work = move || ::restore::run(&archive, &worker_client, &options, &worker_control);
-    let mut screen = Screen::new(at, !args.dry_run);
-    let result = watch(work, &control, &mut screen);
-    screen.clear();
-    let report = result?.map_err(|error| failure(client, error))?;
+    let archive = open(url, &args.keys)?;
+    let restored = supervise(client, Screen::new(at, !args.dry_run), move |client, control| {
+        ::restore::run(&archive, client, &options, control)
+    })?;
+    let report = restored.map_err(|error| failure(client, error, "nothing was restored"))?;
     let mut json = json!(report);
     json["time"] = show_time(report.time_ms).into();
     json["requested_time"] = at.map(|at| show_time(at.0)).into();
     Ok(Output { text: render(&report, at), json })
 }
 
+fn open(url: &str, keys: &BackupKeyArgs) -> Result<Archive, Failure> {
+    remote::open_archive(url, &keys.master_keys).map_err(|error| Failure::usage(error.to_string()))
+}
+
 fn options(args: &RestoreArgs) -> Result<Options, Failure> {
-    let mut random = [0; 8];
-    if !platform::fill_secret(&mut random[..6]) {
-        return Err(Failure::failed("the system's random number generator failed".to_owned()));
-    }
     let namespaces = args.namespaces.0.clone();
     let users = match () {
         () if args.replace_users => UserMode::Replace,
         () if args.users || (namespaces.is_empty() && !args.no_users) => UserMode::Add,
         () => UserMode::Skip,
     };
-    let subject_keys = args.subject_keys.as_deref().map(|url| {
+    let (at, replace, dry_run) = (args.at.and_then(|at| at.0).map(WallMs), args.replace, args.dry_run);
+    Ok(Options { at, namespaces, replace, users, dry_run, ..base_options(&args.keys, args.timeout)? })
+}
+
+/// The options for all namespaces at the latest time, without users.
+fn base_options(keys: &BackupKeyArgs, timeout: Duration) -> Result<Options, Failure> {
+    let mut random = [0; 8];
+    if !platform::fill_secret(&mut random[..6]) {
+        return Err(Failure::failed("the system's random number generator failed".to_owned()));
+    }
+    let subject_keys = keys.subject_keys.as_deref().map(|url| {
         let store =
             Destination::parse(url).and_then(|place| place.open(Patience::Long).map_err(|error| error.to_string()));
         store.map_err(|why| Failure::usage(format!("--subject-keys: {why}")))
     });
     Ok(Options {
         subject_keys: subject_keys.transpose()?,
-        at: args.at.and_then(|at| at.0).map(WallMs),
-        namespaces,
-        replace: args.replace,
-        users,
-        dry_run: args.dry_run,
-        timeout: args.timeout,
+        at: None,
+        namespaces: Vec::new(),
+        replace: false,
+        users: UserMode::Skip,
+        dry_run: false,
+        timeout,
         // 48 bits, which every reader of JSON keeps exactly.
         request_id: u64::from_le_bytes(random),
     })
 }
 
-fn failure(client: &Client, error: Error) -> Failure {
-    let nothing = |error: &dyn std::fmt::Display| format!("{error}; nothing was restored");
+/// `outcome` says what state the failure leaves.
+fn failure(client: &Client, error: Error, outcome: &str) -> Failure {
+    let with_outcome = |error: &dyn std::fmt::Display| format!("{error}; {outcome}");
     match error {
         Error::Usage(why) => Failure::usage(why),
         Error::Backup(
@@ -109,18 +124,31 @@ fn failure(client: &Client, error: Error) -> Failure {
             "{error}\n    name the master key that the backup was written with: --master-key URL"
         )),
         Error::Cluster(api::ClientError::Api(error)) if error.code == api::ErrorCode::RestoreNotFound => {
-            let message = nothing(&error);
+            let message = with_outcome(&error);
             let mut failure = Failure::of_call(client, error.into()).with_code(crate::cli::EXIT_FAILED);
             failure.message = message;
             failure
         }
         Error::Cluster(error) => Failure::of_call(client, error),
-        Error::Interrupted => Failure::failed(nothing(&error)).with_code(EXIT_INTERRUPTED),
+        Error::Interrupted => Failure::failed(with_outcome(&error)).with_code(EXIT_INTERRUPTED),
         Error::OutcomeUnknown(_) => {
             Failure::failed(format!("{error}\n    `polder namespace list` and the data tell which"))
         }
-        Error::Backup(_) | Error::Scratch(_) | Error::Failed(_) => Failure::failed(nothing(&error)),
+        Error::Backup(_) | Error::Scratch(_) | Error::Failed(_) => Failure::failed(with_outcome(&error)),
     }
+}
+
+/// Runs `work` under [`watch`], and clears the screen.
+fn supervise<T: Send + 'static>(
+    client: &Client,
+    mut screen: Screen,
+    work: impl FnOnce(&Client, &Control) -> T + Send + 'static,
+) -> Result<T, Failure> {
+    let control = Arc::new(Control::default());
+    let (client, worker_control) = (client.clone(), control.clone());
+    let result = watch(move || work(&client, &worker_control), &control, &mut screen);
+    screen.clear();
+    result
 }
 
 /// Runs the restore on a thread and draws its progress. The first signal cancels it, and a second one leaves that to the cluster.
@@ -142,12 +170,11 @@ fn watch<T: Send + 'static>(
                 result = &mut result => return result.map_err(|_| failed(&"the restore ended unexpectedly")),
                 _ = async { tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} } } => {
                     if std::mem::replace(&mut is_stopping, true) {
-                        let why = "interrupted; unless the restore was just being published, the cluster deletes it after its timeout";
-                        return Err(failed(&why).with_code(EXIT_INTERRUPTED));
+                        return Err(failed(&screen.if_abandoned).with_code(EXIT_INTERRUPTED));
                     }
                     control.stop();
                 }
-                () = tokio::time::sleep(DRAW_INTERVAL) => screen.draw(&control.progress()),
+                () = tokio::time::sleep(DRAW_INTERVAL) => screen.draw(control),
             }
         }
     })
@@ -162,6 +189,8 @@ struct Screen {
     last_line: Option<(&'static str, Instant)>,
     /// Since when calls are being repeated, and whether that was reported.
     waiting: Option<(Instant, bool)>,
+    /// The message after a second signal.
+    if_abandoned: &'static str,
 }
 
 impl Screen {
@@ -170,10 +199,19 @@ impl Screen {
             ProgressStyle::with_template("{prefix} {bar:30} {percent:>3} %  {msg}  {bytes_per_sec}  {eta} left");
         let bar =
             style.ok().filter(|_| std::io::stderr().is_terminal()).map(|style| ProgressBar::new(1).with_style(style));
-        Screen { bar, requested, owes_time, last_line: None, waiting: None }
+        let if_abandoned =
+            "interrupted; unless the restore was just being published, the cluster deletes it after its timeout";
+        Screen { bar, requested, owes_time, last_line: None, waiting: None, if_abandoned }
     }
 
-    fn draw(&mut self, now: &Progress) {
+    /// A follower has no end for a bar to reach.
+    fn for_standby() -> Screen {
+        Screen { bar: None, if_abandoned: "interrupted; the same command resumes", ..Screen::new(None, false) }
+    }
+
+    fn draw(&mut self, control: &Control) {
+        control.take_announcement().iter().for_each(|line| self.print(line));
+        let now = control.progress();
         if let Some(time) = now.time.filter(|_| self.owes_time) {
             self.owes_time = false;
             self.print(&format!("Restoring the state of {}.", moment(time.0, self.requested)));
@@ -187,6 +225,8 @@ impl Screen {
         }
         // The size is known only once the catalog has been read.
         let amount = (now.total > 0).then(|| format!("{} of {}", HumanBytes(now.done), HumanBytes(now.total)));
+        let lag = now.following.map(|time| format!("data up to {}, lag {}", show_time(time.0), standby::age(time.0)));
+        let amount = lag.or(amount);
         if let Some(bar) = &self.bar {
             bar.set_message(amount.unwrap_or_default());
             bar.set_length(now.total.max(1));
@@ -224,14 +264,18 @@ fn render(report: &Report, requested: Option<WallMs>) -> String {
     } else {
         "different times, because the newest backup does not include every namespace".to_owned()
     };
-    let mut lines = vec![format!("{verb} {} as of {time}.", HumanBytes(report.bytes))];
+    let size = HumanBytes(report.bytes);
+    format!("{verb} {size} as of {time}.\n{}", render_details(report))
+}
+
+fn render_details(report: &Report) -> String {
     let mut rows = vec![row([&"namespace", &"from", &"layout", &"shards", &"as of", &""])];
     rows.extend(report.namespaces.iter().map(|namespace| {
         let time = show_time(namespace.time_ms);
         let fate = if namespace.replaced { "replaces its data" } else { "" };
         row([&namespace.name, &namespace.source, &layout_name(namespace.layout), &namespace.shards, &time, &fate])
     }));
-    lines.extend(align(&rows));
+    let mut lines = align(&rows);
     lines.extend(report.access.iter().flat_map(render_access));
     lines.extend(report.notes.iter().map(|note| format!("Note: {}.", escape(note))));
     lines.join("\n") + "\n"

@@ -2,9 +2,11 @@
 
 use crate::{Control, Error, Target};
 use api::http::HttpError;
-use api::{BeginRestore, BegunRestore, ClientError, ErrorCode, Restore};
+use api::{BeginRestore, BegunRestore, ClientError, ErrorCode, Operation, Restore};
 use cluster::ClusterMap;
 use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -27,8 +29,8 @@ const TIMEOUT_SLACK: Duration = Duration::from_secs(5);
 pub struct Connection<'a> {
     /// The node that the user named.
     entry: &'a dyn Target,
-    /// The addresses in the cluster map, by node.
-    advertised: BTreeMap<u64, String>,
+    /// The addresses in the cluster map, by node, until they are tried.
+    advertised: Mutex<BTreeMap<u64, String>>,
     /// Those of them at which this very restore was seen. From here, an address may be unreachable or lead to another cluster.
     verified: Mutex<BTreeMap<u64, Arc<dyn Target>>>,
     /// Which node takes the calls that are for no leader: 0 is `entry`, and the others follow.
@@ -53,7 +55,7 @@ fn is_transient(error: &ClientError) -> bool {
 impl<'a> Connection<'a> {
     /// `map` is the cluster map of `entry`.
     pub fn new(entry: &'a dyn Target, map: &ClusterMap, timeout: Duration, control: &'a Control) -> Connection<'a> {
-        let advertised = map.nodes.iter().map(|(id, node)| (*id, node.http.clone())).collect();
+        let advertised = Mutex::new(map.nodes.iter().map(|(id, node)| (*id, node.http.clone())).collect());
         let (verified, leaders, is_cancelled) = Default::default();
         Connection { entry, advertised, verified, turn: AtomicUsize::new(0), leaders, is_cancelled, timeout, control }
     }
@@ -111,6 +113,24 @@ impl<'a> Connection<'a> {
         call(other.as_deref().unwrap_or(self.entry)).inspect_err(|_| self.turn.store(turn + 1, Relaxed))
     }
 
+    /// Calls an operation of a standby or a drill on any node.
+    pub fn post<T: DeserializeOwned>(
+        &self,
+        operation: Operation,
+        id: Option<u32>,
+        body: &impl Serialize,
+    ) -> Result<T, Error> {
+        let body = serde_json::json!(body);
+        let answer = self.call(None, |client| client.post(operation, id, &body))?;
+        Ok(serde_json::from_value(answer).map_err(|error| ClientError::Body(error.to_string()))?)
+    }
+
+    /// Describes a restore, and refreshes its shards' leaders.
+    pub fn renew(&self, id: u32) -> Result<Restore, Error> {
+        let renewed = self.call(None, |client| client.renew_restore(id, self.timeout / RENEWALS_PER_TIMEOUT));
+        renewed.inspect(|restore| self.note_leaders(restore))
+    }
+
     /// Begins the restore. It waits for another one that has one of its namespaces, because that may have been killed.
     pub fn begin(&self, request: &BeginRestore) -> Result<BegunRestore, Error> {
         self.call_within(self.timeout + TIMEOUT_SLACK, None, |client| client.begin_restore(request))
@@ -123,8 +143,9 @@ impl<'a> Connection<'a> {
             _ => Err(api::Error::new(ErrorCode::Unavailable, "the new shards have no leaders yet").into()),
         })?;
         self.note_leaders(&restore);
+        let untried = std::mem::take(&mut *self.advertised.lock());
         thread::scope(|scope| {
-            for (node, address) in &self.advertised {
+            for (node, address) in &untried {
                 scope.spawn(|| {
                     if let Some(client) = self.entry.peer(address, begun.request_id) {
                         self.verified.lock().insert(*node, client);

@@ -12,15 +12,19 @@
 
 mod connection;
 mod control;
+mod drill;
 mod erasures;
 mod load;
 mod request;
 mod scope;
+mod standby;
 mod target;
 mod users;
 
 pub use api::RestoredNamespace;
 pub use control::{Control, Progress};
+pub use drill::{Comparison, DrillReport, drill};
+pub use standby::{FollowEnd, follow, promote};
 pub use target::Target;
 
 use api::{AccessChanges, BegunRestore, ClientError, ErrorCode, PublishRestore, Restore, RestoreUsers};

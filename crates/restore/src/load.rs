@@ -19,6 +19,8 @@ const RANGE_WEIGHT: usize = 64 << 10;
 /// The open parts of all shards together. Beyond this the largest is closed.
 const OPEN_BYTES_MAX: usize = 16 << 20;
 const SENDERS: usize = 4;
+/// The parts that wait for each sender, and keep its shards busy while the next objects are fetched.
+const QUEUED_PARTS: usize = 3;
 /// The parts that a sender keeps because they may not be durable, in bytes.
 const UNCONFIRMED_BYTES_MAX: usize = 5 * PART_BYTES;
 
@@ -27,6 +29,7 @@ struct Part {
     shard: u32,
     number: u64,
     body: Vec<u8>,
+    is_redacted: bool,
 }
 
 /// A shard's open part.
@@ -36,6 +39,7 @@ struct Open {
     number: u64,
     body: Vec<u8>,
     weight: usize,
+    is_redacted: bool,
 }
 
 /// Takes the batches of all shards.
@@ -60,13 +64,23 @@ impl Loader {
         shards: impl Iterator<Item = u32>,
         feed: impl FnOnce(&mut Loader) -> Result<(), Error>,
     ) -> Result<Vec<LoadedShard>, Error> {
+        Loader::resume(connection, shards.map(|id| LoadedShard { id, parts: 0 }), feed)
+    }
+
+    /// As [`Loader::run`], for shards that have parts already.
+    pub fn resume(
+        connection: &Connection<'_>,
+        shards: impl Iterator<Item = LoadedShard>,
+        feed: impl FnOnce(&mut Loader) -> Result<(), Error>,
+    ) -> Result<Vec<LoadedShard>, Error> {
         thread::scope(|scope| {
             let spawn = |_| {
-                let (sender, parts) = mpsc::sync_channel(1);
+                let (sender, parts) = mpsc::sync_channel(QUEUED_PARTS);
                 (sender, scope.spawn(move || send_all(connection, &parts)))
             };
             let (senders, threads): (Vec<_>, Vec<_>) = (0..SENDERS).map(spawn).unzip();
-            let open = |(at, shard)| (shard, Open { sender: at % SENDERS, ..Open::default() });
+            let open =
+                |(at, LoadedShard { id, parts })| (id, Open { sender: at % SENDERS, number: parts, ..Open::default() });
             let mut loader = Loader { shards: shards.enumerate().map(open).collect(), open_bytes: 0, senders };
             let fed = feed(&mut loader).and_then(|()| loader.close_all());
             drop(loader);
@@ -90,6 +104,10 @@ impl Loader {
             let count = fitting.count();
             let rest = Batch { ops: batch.ops.split_off(count) };
             let before = open.body.len();
+            // Growing by doubling would copy a large part, and take twice its memory.
+            if open.weight >= PART_BYTES / 4 {
+                open.body.reserve_exact((PART_BYTES + PART_BYTES / 8).saturating_sub(before));
+            }
             if count > 0 {
                 open.body.resize(before.max(RestoreMessage::PART_HEADER_BYTES), 0);
                 batch.encode(&mut open.body);
@@ -100,6 +118,25 @@ impl Loader {
             }
             batch = rest;
         }
+        self.limit_open_parts()
+    }
+
+    /// Adds a log entry that lacks its derived records. The shard derives them from whole entries, so it is never cut.
+    pub fn add_redacted(&mut self, shard: u32, entry: &Batch) -> Result<(), Error> {
+        let entry_weight: usize = entry.ops.iter().map(weight).sum();
+        if self.shards[&shard].weight + entry_weight > PART_BYTES {
+            self.close(shard)?;
+        }
+        let open = self.shards.get_mut(&shard).expect("the loader was given every shard");
+        let before = open.body.len();
+        open.body.resize(before.max(RestoreMessage::PART_HEADER_BYTES), 0);
+        entry.encode(&mut open.body);
+        (open.weight, open.is_redacted) = (open.weight + entry_weight, true);
+        self.open_bytes += open.body.len() - before;
+        self.limit_open_parts()
+    }
+
+    fn limit_open_parts(&mut self) -> Result<(), Error> {
         while self.open_bytes > OPEN_BYTES_MAX
             && let Some((&largest, _)) = self.shards.iter().max_by_key(|(_, open)| open.body.len())
         {
@@ -110,7 +147,8 @@ impl Loader {
 
     fn close(&mut self, shard: u32) -> Result<(), Error> {
         let Some(open) = self.shards.get_mut(&shard).filter(|open| !open.body.is_empty()) else { return Ok(()) };
-        let part = Part { shard, number: open.number, body: std::mem::take(&mut open.body) };
+        let part =
+            Part { shard, number: open.number, body: std::mem::take(&mut open.body), is_redacted: open.is_redacted };
         (open.number, open.weight) = (open.number + 1, 0);
         self.open_bytes -= part.body.len();
         self.senders[open.sender].send(part).map_err(|_| Error::Failed("a sender has stopped".to_owned()))
@@ -125,7 +163,8 @@ impl Loader {
 fn send_all(connection: &Connection<'_>, parts: &Receiver<Part>) -> Result<(), Error> {
     let mut unconfirmed: VecDeque<Part> = VecDeque::new();
     for mut part in parts {
-        RestoreMessage::frame_part(part.number, &mut part.body);
+        let flag = if part.is_redacted { RestoreMessage::REDACTED } else { 0 };
+        RestoreMessage::frame_part(part.number | flag, &mut part.body);
         let previous =
             unconfirmed.iter().position(|sent| sent.shard == part.shard).and_then(|at| unconfirmed.remove(at));
         deliver(connection, &part, previous.as_ref(), part.number + 1)?;
@@ -141,8 +180,8 @@ fn send_all(connection: &Connection<'_>, parts: &Receiver<Part>) -> Result<(), E
 
 /// Waits until a part is durable, by sending an empty one behind it.
 fn confirm(connection: &Connection<'_>, part: &Part) -> Result<(), Error> {
-    let mut empty =
-        Part { shard: part.shard, number: part.number + 1, body: vec![0; RestoreMessage::PART_HEADER_BYTES] };
+    let body = vec![0; RestoreMessage::PART_HEADER_BYTES];
+    let mut empty = Part { shard: part.shard, number: part.number + 1, body, is_redacted: false };
     RestoreMessage::frame_part(empty.number, &mut empty.body);
     deliver(connection, &empty, Some(part), empty.number)
 }
@@ -155,6 +194,10 @@ fn deliver(connection: &Connection<'_>, part: &Part, previous: Option<&Part>, wa
         let next = send(part)?.next_part;
         if next == wanted {
             return Ok(());
+        }
+        // The shard has waited for the part before, and can take this one now.
+        if next == part.number {
+            continue;
         }
         let lost = || {
             Error::Failed(format!("shard {} asks for part {next} instead of {wanted}: it has lost data", part.shard))

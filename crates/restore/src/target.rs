@@ -1,10 +1,11 @@
 //! The operations of the admin API that a restore calls.
 
 use api::{
-    AccessChanges, BeginRestore, BegunRestore, Client, ClientError, FindErased, FoundErased, LoadedPart,
+    AccessChanges, BeginRestore, BegunRestore, Client, ClientError, FindErased, FoundErased, LoadedPart, Operation,
     PublishRestore, Restore,
 };
 use cluster::ClusterMap;
+use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ pub trait Target: Send + Sync {
     fn publish_restore(&self, id: u32, request: &PublishRestore) -> Result<AccessChanges>;
     /// Aborts a restore.
     fn cancel_restore(&self, id: u32) -> Result<()>;
+    /// Calls an operation of a standby or a drill. `id` is the number of its restore.
+    fn post(&self, operation: Operation, id: Option<u32>, body: &Value) -> Result<Value>;
     /// The node at `address`, if it can be called directly and knows the restore with this `request_id`.
     fn peer(&self, address: &str, request_id: u64) -> Option<Arc<dyn Target>>;
 }
@@ -57,6 +60,10 @@ impl Target for Client {
 
     fn cancel_restore(&self, id: u32) -> Result<()> {
         Client::cancel_restore(self, id)
+    }
+
+    fn post(&self, operation: Operation, id: Option<u32>, body: &Value) -> Result<Value> {
+        self.post_restore(operation, id, body)
     }
 
     fn peer(&self, address: &str, request_id: u64) -> Option<Arc<dyn Target>> {

@@ -49,6 +49,7 @@ mod registry;
 mod resp;
 mod server;
 mod spelling;
+mod standby;
 mod trace;
 mod worker;
 

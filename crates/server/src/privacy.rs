@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub async fn run_erasures(node: Arc<Node>) {
     let cluster = LiveCluster(node);
     let stages = join_all(Stage::OPEN.map(|stage| cluster.work(stage)));
-    tokio::join!(stages, legal_holds::store_key_after_upgrade(&cluster.0));
+    tokio::join!(stages, legal_holds::store_key_after_upgrade(&cluster.0), crate::standby::tend(&cluster));
 }
 
 /// The cluster as one node reaches it.
@@ -48,7 +48,8 @@ impl LiveCluster {
         }
     }
 
-    fn leads(&self) -> bool {
+    /// Whether this node runs the jobs of the system shard.
+    pub fn leads(&self) -> bool {
         let table = self.0.shared.table();
         table.map.level.allows(Feature::Privacy)
             && table.shards.get(&ShardId::SYSTEM).and_then(|shard| shard.job_leader(self.0.id)) == Some(self.0.id)

@@ -11,6 +11,7 @@
 //!
 //! Not here: jobs and objects (`backup`), and when a subject is shredded (`erasure`). docs/internals/backups.md has the formats.
 
+mod follow;
 mod key_store;
 mod names;
 mod owners;
@@ -25,6 +26,7 @@ mod tests;
 mod tree;
 mod unseal;
 
+pub use follow::{IncompleteCollections, LogOpener};
 pub use key_store::{KeyStore, Random, SubjectKeys};
 pub use replay::{Apply, Erasures, FindErased, LeftOut, replay};
 pub use seal::SubjectSealer;

@@ -34,7 +34,7 @@ fn live_key(collection: &Collection) -> Bytes {
     [&[LIVE], &collection[..]].concat().into()
 }
 
-fn incomplete_key(collection: &Collection) -> Bytes {
+pub fn incomplete_key(collection: &Collection) -> Bytes {
     [&[Kind::Sub as u8], &collection[..], &[INCOMPLETE]].concat().into()
 }
 
@@ -240,6 +240,8 @@ impl<'a> Rebuild<'a> {
     ) -> Result<(), EngineError> {
         if let Some(collection) = collection_of_meta(&key, &value) {
             if view.get(&incomplete_key(&collection))?.is_some() {
+                // This deletes nothing, and tells `IncompleteCollections`.
+                ops.push(Op::Delete(incomplete_key(&collection)));
                 self.left_out.incomplete_keys += 1;
                 return Ok(());
             }

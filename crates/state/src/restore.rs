@@ -3,6 +3,13 @@
 //!
 //! Not here: when each of these happens (crate `node`).
 
+pub mod checkpoint;
+mod derive;
+mod digest;
+
+pub use derive::{outside_key, with_derived_records};
+pub use digest::DigestPage;
+
 use crate::coordination::Document;
 use crate::directory::read_directory;
 use crate::env::Env;

@@ -45,7 +45,7 @@ class HeldRestore:
     The proxy also drops the answer to the first part, so that it is sent twice.
     """
 
-    def __init__(self, node, *words):
+    def __init__(self, node, *words, command=("restore",)):
         self.node, self.parts = node, 0
         self.is_held, self.is_released = threading.Event(), threading.Event()
         self.lock = threading.Lock()
@@ -63,7 +63,7 @@ class HeldRestore:
         self.proxy = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self.address = f"127.0.0.1:{self.proxy.server_port}"
         threading.Thread(target=self.proxy.serve_forever, args=(0.01,), daemon=True).start()
-        self.process = start(self.address, "restore", *words)
+        self.process = start(self.address, *command, *words)
 
     def __enter__(self):
         try:

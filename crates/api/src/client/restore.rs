@@ -5,6 +5,7 @@ use crate::{
     AccessChanges, BeginRestore, BegunRestore, FindErased, FoundErased, LoadedPart, Operation, PublishRestore, Restore,
     RestoreList,
 };
+use serde_json::Value;
 use std::time::Duration;
 
 /// A part waits for memory, for a leader and for the part before it.
@@ -46,6 +47,13 @@ impl Client {
     /// Publishes a restore, and returns when every reachable node serves its namespaces. It can be repeated.
     pub fn publish_restore(&self, id: u32, request: &PublishRestore) -> Result<AccessChanges> {
         decode(&self.call_namespaces(Operation::PublishRestore, &id.to_string(), Some(&encode(request)))?)
+    }
+
+    /// Calls an operation of a standby or a drill. `id` is the number of its restore.
+    pub fn post_restore(&self, operation: Operation, id: Option<u32>, body: &Value) -> Result<Value> {
+        let name = id.map(|id| id.to_string()).unwrap_or_default();
+        let answer = self.call_namespaces(operation, &name, Some(&encode(body)))?;
+        if answer.is_empty() { Ok(Value::Null) } else { decode(&answer) }
     }
 
     /// Aborts a restore, and deletes its hidden shards.

@@ -121,6 +121,39 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .request(SchemaGenerator::subschema_for::<crate::PublishRestore>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::AccessChanges>))
         .errors(&[404, 409, 500]),
+    Spec::new(Operation::TakeOverStandby, "POST", "/standby", 200)
+        .summary("Makes the caller the standby's only follower, and returns the checkpoint.")
+        .request(SchemaGenerator::subschema_for::<crate::TakeOverStandby>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::StandbyCheckpoint>))
+        .errors(&[409, 500]),
+    Spec::new(Operation::ArrangeStandby, "POST", "/standby/arrange/{name}", 200)
+        .body_bytes_max(crate::RESTORE_BODY_BYTES_MAX)
+        .summary("Adds and removes hidden shards and namespaces of the standby with this number.")
+        .request(SchemaGenerator::subschema_for::<crate::ArrangeStandby>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::BegunRestore>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::ClaimStandbyShard, "POST", "/standby/claim/{name}", 200)
+        .summary("Makes a shard of the standby refuse the parts of earlier followers.")
+        .request(SchemaGenerator::subschema_for::<crate::ClaimStandbyShard>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::LoadedPart>))
+        .errors(&[404, 409, 500]),
+    Spec::new(Operation::SaveStandby, "POST", "/standby/checkpoint/{name}", 204)
+        .body_bytes_max(crate::CHECKPOINT_BYTES_MAX)
+        .summary("Stores how far the standby has come.")
+        .request(SchemaGenerator::subschema_for::<crate::SaveStandby>)
+        .errors(&[404, 409]),
+    Spec::new(Operation::BeginDrill, "POST", "/drills", 200)
+        .body_bytes_max(crate::RESTORE_BODY_BYTES_MAX)
+        .summary("Begins a restore that is never published or backed up.")
+        .request(SchemaGenerator::subschema_for::<crate::BeginRestore>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::BegunRestore>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::CompareDrill, "POST", "/drills/compare/{name}", 200)
+        .body_bytes_max(crate::RESTORE_BODY_BYTES_MAX)
+        .summary("Compares a page of a drill's shard with the shard that was backed up.")
+        .request(SchemaGenerator::subschema_for::<crate::CompareDrill>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::ComparedPage>))
+        .errors(&[404, 409, 500]),
     Spec::new(Operation::InspectBackup, "POST", "/backups/inspect", 200)
         .read_only()
         .summary("The times and namespaces that the destination of a backup job can restore.")

@@ -83,6 +83,9 @@ pub enum Refusal {
     /// The request about a restore is invalid, for this reason.
     #[error("{0}")]
     RestorePlan(String),
+    /// The request does not fit the state of the standby, for this reason.
+    #[error("{0}")]
+    Standby(String),
     /// A restore cannot change a namespace's layout.
     #[error("namespace {namespace:?} has the layout {}, and the backup has {}; restore it under another name with --as", .has.name(), .wanted.name())]
     OtherLayout {

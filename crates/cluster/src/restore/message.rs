@@ -16,7 +16,7 @@ pub struct RestoreMessage {
     pub payload: Bytes,
 }
 
-/// What a [`RestoreMessage`] asks for.
+/// What a [`RestoreMessage`] asks for. The steps that only standbys and drills take need `Feature::Resilience`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum RestoreStep {
@@ -28,6 +28,28 @@ pub enum RestoreStep {
         /// The part's number, from 0.
         part: u64,
     },
+    /// To a standby's shard: as `Load`, for whole log entries that lack their derived records.
+    ///
+    /// The reply is this part's number while the one before is being applied.
+    LoadRedacted {
+        /// The part's number.
+        part: u64,
+    },
+    /// To a standby's shard: skips to [`RestoreMessage::first_part`], so that no part of an earlier follower is the next one.
+    ///
+    /// The reply is the number of the next part.
+    Claim {
+        /// The follower's epoch.
+        epoch: u32,
+        /// A shard with fewer parts has lost data, and does not skip.
+        parts: u64,
+    },
+    /// To a standby's shard: asks for the index of its last applied entry.
+    AppliedIndex,
+    /// To the system shard: reads or changes the checkpoint of the standby with this restore.
+    Checkpoint(u32, CheckpointStep),
+    /// To a drill's shard or its original: asks for a `state::restore::DigestPage`. The payload is its first key.
+    Digest,
     /// To a hidden shard: makes the loaded records those of a shard of this cluster. The payload is a new secret for etcd auth tokens.
     ///
     /// The reply is a log index at which the shard is complete, or 0 if the sender has to ask again.
@@ -67,6 +89,30 @@ pub enum RestoreStep {
     },
 }
 
+/// What to do with a standby's checkpoint; see `state::restore::checkpoint`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum CheckpointStep {
+    /// Reads it, and refuses earlier followers from then on.
+    Fence {
+        /// The follower's epoch.
+        epoch: u32,
+    },
+    /// Replaces it with the payload.
+    Save {
+        /// The follower's epoch.
+        epoch: u32,
+        /// Ascends within an epoch.
+        sequence: u64,
+        /// The time of the standby's data.
+        time_ms: u64,
+    },
+    /// Asks for that time.
+    Time,
+    /// Deletes it.
+    Clear,
+}
+
 /// How the users of a backup are merged into the cluster's; see `access::Users::import`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UserImport {
@@ -79,6 +125,14 @@ pub struct UserImport {
 impl RestoreMessage {
     /// In the admin API a part's records follow its number (8 bytes) and their CRC-32C (4 bytes), both little-endian.
     pub const PART_HEADER_BYTES: usize = 12;
+    /// This bit in the header's number asks for [`RestoreStep::LoadRedacted`].
+    pub const REDACTED: u64 = 1 << 63;
+
+    /// The number of the first part that a standby's follower sends to a shard that it has claimed.
+    #[must_use]
+    pub fn first_part(epoch: u32) -> u64 {
+        u64::from(epoch) << 32
+    }
 
     /// Fills in the header of a part, for which `body` begins with space.
     pub fn frame_part(part: u64, body: &mut [u8]) {
@@ -97,7 +151,11 @@ impl RestoreMessage {
         if crc32c(&payload) != checksum {
             return Err(DecodeError::Malformed("checksum"));
         }
-        Ok(RestoreMessage { step: RestoreStep::Load { part }, payload })
+        let step = match part.checked_sub(RestoreMessage::REDACTED) {
+            Some(part) => RestoreStep::LoadRedacted { part },
+            None => RestoreStep::Load { part },
+        };
+        Ok(RestoreMessage { step, payload })
     }
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {

@@ -11,10 +11,12 @@
 pub(crate) mod inheritance;
 mod message;
 mod settings;
+mod standby;
 #[cfg(test)]
 mod tests;
 
-pub use message::{RestoreMessage, RestoreStep, UserImport};
+pub use message::{CheckpointStep, RestoreMessage, RestoreStep, UserImport};
+pub use standby::{Arrangement, Follower, RestorePurpose, Standby, StandbyChange};
 
 use crate::audit::AuditPolicy;
 use crate::keyspace::{Retention, is_name};
@@ -43,6 +45,10 @@ pub enum RestoreChange {
     Publish(Publication),
     /// Deletes the hidden shards. It does nothing if the restore has ended.
     Abort(u32),
+    /// As `Begin`, for a drill. Needs `Feature::Resilience`.
+    Drill(Box<RestorePlan>),
+    /// Begins or changes the standby. Needs `Feature::Resilience`.
+    Standby(StandbyChange),
 }
 
 /// What to restore.
@@ -106,8 +112,11 @@ pub struct Publication {
 }
 
 /// A running restore.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RestoreRecord {
+    /// Why it runs.
+    #[serde(default, skip_serializing_if = "RestorePurpose::is_restore")]
+    pub purpose: RestorePurpose,
     /// See [`RestorePlan::request_id`].
     pub request_id: u64,
     /// See [`RestorePlan::time_ms`].
@@ -188,8 +197,14 @@ impl ClusterMap {
 
     pub(crate) fn change_restore(&mut self, change: &RestoreChange, now: WallMs) -> Result<(), Refusal> {
         match change {
-            RestoreChange::Begin(plan) if self.restore_of_request(plan.request_id).is_some() => Ok(()),
+            RestoreChange::Begin(plan) | RestoreChange::Drill(plan)
+                if self.restore_of_request(plan.request_id).is_some() =>
+            {
+                Ok(())
+            }
             RestoreChange::Begin(plan) => self.begin_restore(plan, now),
+            RestoreChange::Drill(plan) => self.begin_drill(plan, now),
+            RestoreChange::Standby(change) => self.change_standby(change, now),
             RestoreChange::Publish(publication) => self.publish_restore(publication, now),
             RestoreChange::Abort(restore) => {
                 self.restores.remove(restore);
@@ -221,7 +236,9 @@ impl ClusterMap {
             }
         }
         let policies = plan.policies.as_ref().map(|policies| self.fit_policies(policies, &mut notes));
-        let record = RestoreRecord { request_id, time_ms, timeout_ms, replace, namespaces, policies, notes, privacy };
+        let purpose = RestorePurpose::Restore;
+        let record =
+            RestoreRecord { purpose, request_id, time_ms, timeout_ms, replace, namespaces, policies, notes, privacy };
         self.restores.insert(id, record);
         Ok(())
     }
@@ -278,10 +295,12 @@ impl ClusterMap {
         if self.keyspace(known_as).is_ok() {
             return Err(Refusal::NamespaceExists(name.clone()));
         }
-        if self.namespaces.len() >= NAMESPACES_MAX {
+        // A standby's hidden namespaces keep their numbers when it is rearranged.
+        let own = self.namespaces.iter().find(|(_, n)| n.hidden && n.name == *name && n.layout == *layout);
+        if own.is_none() && self.namespaces.len() >= NAMESPACES_MAX {
             return Err(Refusal::TooManyNamespaces);
         }
-        let (id, initial_shards) = (self.peek_number(), wanted.initial_shards);
+        let (id, initial_shards) = (own.map_or(self.peek_number(), |(id, _)| *id), wanted.initial_shards);
         let record = NamespaceRecord::new(name, *layout, self.default_factor());
         self.namespaces.insert(id, NamespaceRecord { hidden: true, initial_shards, ..record });
         Ok(id)
@@ -290,6 +309,7 @@ impl ClusterMap {
     fn publish_restore(&mut self, publication: &Publication, now: WallMs) -> Result<(), Refusal> {
         let id = publication.restore;
         let restore = self.restores.remove(&id).ok_or(Refusal::NoRestore(id))?;
+        restore.check_publishable()?;
         let replaced: Vec<u32> = self.replaced_shards(&restore).map(|(shard, _)| shard.0).collect();
         // A shard that a split has added since the others were sealed may have been written to.
         let unsealed = replaced.iter().find(|shard| !publication.sealed.contains(shard));

@@ -42,6 +42,9 @@ pub fn run(args: BackupArgs) -> Result<ExitCode, Failure> {
         }
         BackupCommand::Pause => (pause::pause(&connection.client()?)?, true),
         BackupCommand::Kit(args) => kit::run(&connection.client()?, &args)?,
+        BackupCommand::Drill(args) => {
+            crate::restore::drill::run(&args, &source(args.from.clone())?, &connection.client()?)?
+        }
         BackupCommand::Stop { id } => (stop(&connection.client()?, id)?, true),
         BackupCommand::List { from } => inspect::list(&source(from)?)?,
         BackupCommand::Verify { from, master_keys } => inspect::verify(&source(from)?, &master_keys)?,

@@ -29,8 +29,11 @@ pub enum BackupCommand {
     },
     /// Start or change continuous backups; omitted options keep their values, and defaults apply only to a new schedule
     Schedule(ScheduleArgs),
-    /// Restore a backup to a point in time, into a new cluster or into a new namespace
+    /// Restore a backup into a running cluster, or keep a standby
+    #[command(long_about = super::restore::ABOUT)]
     Restore(Box<RestoreArgs>),
+    /// Rehearse a restore in scratch namespaces, compare it with the live data, and clean up; exits with 1 if it fails
+    Drill(super::DrillArgs),
     /// Show the running and the recent jobs; exits with 1 if a running one has a problem
     Status,
     /// Stop the schedule, and keep its options for `resume`

@@ -52,6 +52,10 @@ polder backup schedule --to s3://backups/prod --keep 30d
 polder backup schedule --full-every 12h
 polder backup restore --from s3://backups/prod
 polder backup restore --from /mnt/backups --at '10m ago' --namespace default --as rescued
+polder backup restore --from /mnt/backups --at '2026-03-01 14:05' --namespace shop --replace
+polder backup restore --from s3://backups/prod --follow
+polder backup restore --from s3://backups/prod --promote
+polder backup drill --namespace shop
 polder import dump.rdb --namespace shop
 polder import redis://old.example:6379 --follow --rate 50MB
 polder export --rdb shop.rdb --namespace shop

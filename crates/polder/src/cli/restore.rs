@@ -1,4 +1,4 @@
-//! The command line of `polder backup restore`.
+//! The command line of `polder backup restore` and `drill`.
 
 use super::ConnectionArgs;
 use super::time::exact_time;
@@ -23,53 +23,102 @@ const RESTORING: [&str; 11] = [
     "timeout",
 ];
 
+/// The flags that a standby does not take: it follows all of a schedule, into an empty cluster.
+const NOT_FOR_STANDBY: [&str; 7] = ["at", "namespace", "as", "replace", "dry_run", "list", "cancel"];
+
+const WHAT: &str = "What to restore";
+const USERS: &str = "Users and roles";
+const STANDBY: &str = "Standby";
+const RUNNING: &str = "Running restores";
+
+/// The introduction of `--help`.
+pub const ABOUT: &str = "\
+Restore a backup into a running cluster, or keep a standby
+
+This command reads the backup and sends it to the cluster, so start an empty cluster first if yours is lost.
+With only --from, it restores all namespaces, users and policies at the newest time.
+
+No data is overwritten without --replace, and clients see nothing until the restore is complete.
+`polder backup list --from URL` shows the times that can be restored.";
+
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("action").required(true))]
 pub struct RestoreArgs {
-    /// The backup: a folder, or a URL such as s3://bucket/prefix. This command reads it, not the cluster
+    /// Where the backups are: the folder or s3://BUCKET/PREFIX that was their --to. This machine must be able to read it
     #[arg(long, value_name = "URL", group = "action")]
     pub from: Option<String>,
-    /// The time to restore: "10m ago", "2026-03-01 14:05" (local time), the same with a zone or an offset, RFC 3339, or Unix seconds
+    #[command(flatten)]
+    pub keys: BackupKeyArgs,
+    /// Restore the data as it was at this time: "10m ago", "2026-03-01 14:05" (local time, or add a zone), RFC 3339, or Unix seconds
     /// [default: latest]
-    #[arg(long, value_name = "TIME", value_parser = restore_time, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = restore_time, allow_hyphen_values = true, help_heading = WHAT)]
     pub at: Option<RestoreTime>,
     #[command(flatten)]
     pub namespaces: Selections,
-    /// Discard the data that the namespaces hold now
-    #[arg(long)]
+    /// Delete what the restored namespaces hold now. Without this, a namespace that holds data is refused
+    #[arg(long, help_heading = WHAT)]
     pub replace: bool,
-    /// Add the backup's users and roles that the cluster lacks [default: only without --namespace]
-    #[arg(long)]
+    /// Add the backup's users and roles that the cluster lacks. This is the default unless you pass --namespace
+    #[arg(long, help_heading = USERS)]
     pub users: bool,
-    /// Leave users and roles alone
-    #[arg(long, conflicts_with_all = ["users", "replace_users"])]
+    /// Restore no users or roles
+    #[arg(long, conflicts_with_all = ["users", "replace_users"], help_heading = USERS)]
     pub no_users: bool,
-    /// As --users, and also replace users and roles of the same name, except your own
-    #[arg(long)]
+    /// Like --users, and also overwrite users and roles of the same name, except your own
+    #[arg(long, help_heading = USERS)]
     pub replace_users: bool,
-    /// The master key of an encrypted backup: a file, awskms:KEY or vault:URL (may be repeated)
-    #[arg(long = "master-key", value_name = "URL")]
-    pub master_keys: Vec<String>,
-    /// The subject keys of a backup that has them: a folder, or an S3 URL. Erased subjects are left out
-    #[arg(long, value_name = "URL")]
-    pub subject_keys: Option<String>,
     /// Show what would be restored, and change nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Abort the restore if this command and the cluster lose contact for this long
+    /// Give up if the cluster is unreachable for this long. It does not limit how long a restore takes
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = timeout)]
     pub timeout: Duration,
-    /// List the running restores
-    #[arg(long, group = "action", conflicts_with_all = RESTORING)]
+    /// Keep an empty cluster up to date with another cluster's backup schedule. Runs until stopped, and resumes where it was
+    #[arg(long, conflicts_with_all = NOT_FOR_STANDBY, help_heading = STANDBY)]
+    #[arg(conflicts_with_all = ["promote", "without_archive", "users", "no_users", "replace_users"])]
+    pub follow: bool,
+    /// Apply the rest of the backups at --from to the standby, and let it serve clients
+    #[arg(long, conflicts_with_all = NOT_FOR_STANDBY, help_heading = STANDBY)]
+    pub promote: bool,
+    /// With --promote, in place of --from: use only the data that the standby has
+    #[arg(long, group = "action", requires = "promote", conflicts_with_all = NOT_FOR_STANDBY, help_heading = STANDBY)]
+    pub without_archive: bool,
+    /// List the running restores, and show a standby's lag
+    #[arg(long, group = "action", conflicts_with_all = RESTORING, help_heading = RUNNING)]
     pub list: bool,
-    /// Cancel a running restore, and delete what it has loaded
-    #[arg(long, value_name = "ID", group = "action", conflicts_with_all = RESTORING)]
+    /// Cancel the restore or standby with this ID from --list, and delete what it has loaded
+    #[arg(long, value_name = "ID", group = "action", conflicts_with_all = RESTORING, help_heading = RUNNING)]
     pub cancel: Option<u32>,
     /// Print JSON
     #[arg(long)]
     pub json: bool,
     #[command(flatten)]
     pub connection: ConnectionArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct BackupKeyArgs {
+    /// For encrypted backups, the master key that they were written with: a file, awskms:KEY or vault:URL (may be repeated)
+    #[arg(long = "master-key", value_name = "URL")]
+    pub master_keys: Vec<String>,
+    /// For backups that were taken with --subject-keys, the same folder or S3 URL. Erased subjects are left out
+    #[arg(long, value_name = "URL")]
+    pub subject_keys: Option<String>,
+}
+
+#[derive(Args, Debug)]
+pub struct DrillArgs {
+    /// Where the backups are [default: the destination of the cluster's latest job]
+    #[arg(long, value_name = "URL")]
+    pub from: Option<String>,
+    /// Restore only this namespace (may be repeated) [default: all]
+    #[arg(long = "namespace", value_name = "NAME", value_delimiter = ',')]
+    pub namespaces: Vec<String>,
+    #[command(flatten)]
+    pub keys: BackupKeyArgs,
+    /// Give up if the cluster is unreachable for this long. If this command is killed, the cluster cleans up after this time
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = timeout)]
+    pub timeout: Duration,
 }
 
 /// Milliseconds since 1970, or `None` for the latest time that the backup has.
@@ -95,13 +144,13 @@ pub struct Selections(pub Vec<Selection>);
 
 impl Args for Selections {
     fn augment_args(command: Command) -> Command {
-        let flag = |name: &'static str| Arg::new(name).long(name).value_name("NAME").action(ArgAction::Append);
+        let flag = |name: &'static str| {
+            Arg::new(name).long(name).value_name("NAME").action(ArgAction::Append).help_heading(WHAT)
+        };
         let namespace = flag("namespace").value_delimiter(',');
         command
-            .arg(
-                namespace.help("Restore only this namespace (may be repeated) [default: all, with users and policies]"),
-            )
-            .arg(flag("as").help("Give the preceding --namespace this name"))
+            .arg(namespace.help("Restore only this namespace (may be repeated) [default: all]"))
+            .arg(flag("as").help("Restore the --namespace before it as a copy with this name, and keep the original"))
     }
 
     fn augment_args_for_update(command: Command) -> Command {

@@ -236,6 +236,12 @@ async fn execute(
         | Operation::RenewRestore
         | Operation::FindErased
         | Operation::LoadRestorePart
+        | Operation::TakeOverStandby
+        | Operation::ArrangeStandby
+        | Operation::ClaimStandbyShard
+        | Operation::SaveStandby
+        | Operation::BeginDrill
+        | Operation::CompareDrill
         | Operation::PublishRestore => {
             Ok(restore::execute(node, caller, operation, name, body).await?.map_or_else(empty, |body| json(&body)))
         }

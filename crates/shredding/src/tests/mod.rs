@@ -1,5 +1,6 @@
 //! Backs up what the real evaluator writes, and compares restores with what it leaves when it deletes the subject itself.
 
+mod follow;
 mod formats;
 mod shard;
 mod workload;

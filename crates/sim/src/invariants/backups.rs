@@ -14,7 +14,7 @@ use storage::{Batch, Op};
 /// An entry's payload has a version, a proposer and a sequence number before its time.
 const STAMP_AT: usize = 17;
 
-type Records = BTreeMap<Bytes, Bytes>;
+pub(super) type Records = BTreeMap<Bytes, Bytes>;
 
 struct Write {
     stamp_ms: u64,
@@ -139,7 +139,7 @@ impl History {
 
 type Indexed<'a> = (u64, &'a Write);
 
-fn apply(records: &mut Records, batch: &Batch) {
+pub(super) fn apply(records: &mut Records, batch: &Batch) {
     for op in &batch.ops {
         match op {
             Op::Put(key, value) => drop(records.insert(key.clone(), value.clone())),

@@ -31,12 +31,14 @@ mod maps;
 mod members;
 mod replicas;
 mod retries;
+mod standby;
 mod waits;
 
 pub use barriers::Barriers;
 pub use hibernation::Hibernation;
 pub use logs::Recovery;
 pub use retries::Retries;
+pub use standby::StandbyModel;
 pub use waits::Waits;
 
 use bounds::Bounds;

@@ -4,6 +4,7 @@
 use super::slot::EPOCH_MS;
 use super::{Event, World};
 use crate::fault::Kind;
+use crate::invariants::StandbyModel;
 use crate::invariants::backups::History;
 use backup::{Archive, Assignment, Failure, MemStore, Outcome, Ticket, Writer};
 use cluster::{BackupChange, BackupKey, BackupSchedule, BackupSpec, Feature, Order};
@@ -34,6 +35,8 @@ pub struct Archivist {
     /// Once clients have stopped: when that was, and whether everything before is restorable.
     end: Option<(Mono, bool)>,
     pub history: History,
+    /// It has a generator of its own, because it only observes.
+    standby: (StandbyModel, Rng),
 }
 
 /// A step of a backup in a process.
@@ -55,7 +58,18 @@ impl Archivist {
             ..BackupSchedule::default()
         };
         let (takes_single, history) = (rng.one_in(3), History::default());
-        Archivist { rng, store, schedule, takes_single, outage_until: Mono(0), oldest: None, end: None, history }
+        let standby = (StandbyModel::default(), Rng::new(dice));
+        Archivist {
+            standby,
+            rng,
+            store,
+            schedule,
+            takes_single,
+            outage_until: Mono(0),
+            oldest: None,
+            end: None,
+            history,
+        }
     }
 
     fn archive(&self) -> Archive {
@@ -65,6 +79,7 @@ impl Archivist {
     /// Restores a random time of a random timeline, as a whole or one namespace.
     fn restore(&mut self, clock_error: Duration) -> Result<bool, String> {
         let archive = self.archive();
+        self.standby.0.follow(&archive, &mut self.standby.1)?;
         let timelines = archive.timelines().and_then(|all| all.into_iter().collect::<Result<Vec<_>, _>>());
         let timelines = timelines.map_err(|error| format!("the backups cannot be listed: {error}"))?;
         if let Some(loss) = timelines.iter().find_map(|timeline| timeline.summary.losses.values().next()) {

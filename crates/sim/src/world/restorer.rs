@@ -5,6 +5,7 @@
 //! - A replica that may be read holds exactly the records of all parts, applied once and in order.
 //! - A shard never asks for a part that it has confirmed, nor for one that was not sent.
 //! - An acknowledged write to the namespace survives the restore.
+//! - A shard that a standby's follower has claimed takes no part or claim of an earlier one.
 //! - Every restore ends.
 
 use super::{Event, World};
@@ -25,6 +26,7 @@ const INTERVAL: Duration = Duration::from_millis(10);
 const RESEND: Duration = Duration::from_millis(300);
 const TIMEOUT_MS: u64 = 2_000;
 const PARTS: u64 = 24;
+const EPOCH: u32 = 2;
 /// The restored records: parts of a collection in a keyspace that no database uses.
 const PREFIX: [u8; 2] = [state::records::Kind::Sub as u8, 0x7f];
 /// Requests whose answer does not matter have this number, and the write of round `n` has `WRITE + n`.
@@ -36,6 +38,8 @@ enum Stage {
     Create,
     Begin,
     Load,
+    /// Takes the shard over, as the promotion of a standby does.
+    Claim,
     Finish,
     Seal,
     Publish,
@@ -62,6 +66,7 @@ struct Round {
     /// The parts before this one are durable.
     confirmed: u64,
     finished_at: u64,
+    claims: bool,
 }
 
 /// The client's state.
@@ -110,6 +115,14 @@ fn load(number: u64) -> Work {
     message(RestoreStep::Load { part: number }, records.into())
 }
 
+/// What the follower before a claim may still send.
+fn superseded_request(rng: &mut Rng) -> Work {
+    let mut records = Vec::new();
+    part(PARTS).encode(&mut records);
+    let claim = RestoreStep::Claim { epoch: EPOCH - 1, parts: PARTS };
+    message(if rng.one_in(2) { claim } else { RestoreStep::Load { part: PARTS } }, records.into())
+}
+
 fn command(line: &'static str) -> Work {
     Work::Single(Command::parse(line.split(' ').map(Bytes::from).collect()).expect("the commands here are valid"))
 }
@@ -129,6 +142,7 @@ impl Round {
             next_part: 0,
             confirmed: 0,
             finished_at: 0,
+            claims: false,
         }
     }
 
@@ -150,6 +164,7 @@ impl Round {
             && let Some((shard, _)) = map.restore_shards(id).find(|(_, shard)| shard.forming.is_none())
         {
             (self.stage, self.hidden) = (Stage::Load, Some((id, shard)));
+            self.claims = self.number % 2 == 1 && map.level.allows(Feature::Resilience);
         }
         if self.vanishes_in == Some(self.stage) {
             self.stage = Stage::Abandon;
@@ -182,8 +197,10 @@ impl Round {
                 order(RestoreChange::Begin(Box::new(plan)).into())
             }
             (Stage::Load, Some((_, shard))) => Some((shard, load(self.next_part))),
+            (Stage::Claim, Some((_, shard))) => step(shard, RestoreStep::Claim { epoch: EPOCH, parts: PARTS }),
             (Stage::Finish, Some((_, shard))) => {
-                step(shard, RestoreStep::Finish { parts: PARTS, time_ms: 0, replaced_revision: 0 })
+                let parts = if self.claims { RestoreMessage::first_part(EPOCH) } else { PARTS };
+                step(shard, RestoreStep::Finish { parts, time_ms: 0, replaced_revision: 0 })
             }
             (Stage::Seal, Some((restore, _))) => step(self.replaced?, RestoreStep::Seal { restore, replace: false }),
             (Stage::Publish, Some((restore, shard))) => {
@@ -212,9 +229,10 @@ impl Round {
                 }
                 (self.next_part, self.confirmed) = (next, self.confirmed.max(next.min(sent)));
                 if self.confirmed == PARTS {
-                    self.stage = Stage::Finish;
+                    self.stage = if self.claims { Stage::Claim } else { Stage::Finish };
                 }
             }
+            (Stage::Claim, Reply::Integer(_)) => self.stage = Stage::Finish,
             (Stage::Finish, Reply::Integer(index @ 1..)) => {
                 self.finished_at = index.unsigned_abs();
                 self.stage = if self.replaced.is_some() { Stage::Seal } else { Stage::Publish };
@@ -273,6 +291,9 @@ impl World {
         {
             sent.push((UNHEARD, shard, load(rng.below(seen.confirmed))));
         }
+        if let Some((_, shard)) = seen.hidden.filter(|_| seen.claims && seen.stage == Stage::Finish && rng.one_in(2)) {
+            sent.push((UNHEARD, shard, superseded_request(rng)));
+        }
         let (dice, moves_leader) = (rng.next_u64() as usize, rng.one_in(10));
         let running: Vec<_> = self.living().into_iter().filter(|id| !self.nodes[id].paused).collect();
         for ((number, shard, work), by) in sent.into_iter().zip(running.iter().cycle().skip(dice % 16)) {
@@ -311,7 +332,7 @@ impl World {
         round.is_written |= number == WRITE + round.number && answer == Ok(Reply::OK);
         let Some(reply) = answer.ok().filter(|_| number == request.0) else { return };
         // Changes of the cluster map show in the map, and are repeated at leisure.
-        if matches!(round.stage, Stage::Load | Stage::Finish | Stage::Seal | Stage::Read) {
+        if matches!(round.stage, Stage::Load | Stage::Claim | Stage::Finish | Stage::Seal | Stage::Read) {
             *request = (number + 1, self.now);
         }
         if let Err(why) = round.answered(&reply) {

@@ -26,7 +26,7 @@ impl RestoreTimeouts {
         let elapsed = now.since(self.stepped_at.replace(now).unwrap_or(now)).min(STEP_MAX);
         self.idle.retain(|id, _| map.restores.contains_key(id));
         let mut expired = None;
-        for (id, restore) in &map.restores {
+        for (id, restore) in map.restores.iter().filter(|(_, restore)| restore.standby().is_none()) {
             let idle = self.idle.entry(*id).or_default();
             *idle += elapsed;
             expired = expired.or((*idle > Duration::from_millis(restore.timeout_ms)).then_some(*id));

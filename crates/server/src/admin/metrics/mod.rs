@@ -8,6 +8,7 @@ mod health;
 mod machine;
 mod replication;
 mod requests;
+mod standby;
 mod storage;
 mod tls;
 
@@ -33,6 +34,7 @@ const COLLECTORS: &[fn(&Node, &mut Registry)] = &[
     storage::collect,
     health::collect,
     backups::collect,
+    standby::collect,
     groups::collect,
     tls::collect,
     super::alerts::collect,

@@ -1,8 +1,10 @@
 //! Restores in the admin API: beginning, renewing, listing and cancelling one. The client reads the backup and drives the restore.
 
+mod drill;
 mod erased;
 mod parts;
 mod publish;
+mod standby;
 
 pub use parts::{Part, load_part, read_part};
 
@@ -41,11 +43,23 @@ pub async fn execute(
     body: &[u8],
 ) -> Result<Option<Value>, Error> {
     Ok(Some(match operation {
-        Operation::ListRestores => json!(list(node)),
-        Operation::BeginRestore => json!(begin(node, caller, parse_body(body)?).await?),
+        Operation::ListRestores => json!(standby::with_lag(node, list(node)).await?),
+        Operation::BeginRestore => json!(begin_as(node, caller, parse_body(body)?, RestoreChange::Begin).await?),
+        Operation::BeginDrill => json!(begin_as(node, caller, parse_body(body)?, RestoreChange::Drill).await?),
+        Operation::CompareDrill => json!(drill::compare(node, number(name)?, parse_body(body)?).await?),
+        Operation::TakeOverStandby => json!(standby::take_over(node, parse_body(body)?).await?),
+        Operation::ArrangeStandby => json!(standby::arrange(node, caller, number(name)?, parse_body(body)?).await?),
+        Operation::ClaimStandbyShard => json!(standby::claim(node, number(name)?, parse_body(body)?).await?),
+        Operation::SaveStandby => return standby::save(node, number(name)?, parse_body(body)?).await.map(|()| None),
         Operation::RenewRestore => json!(renew(node, number(name)?).await?),
         Operation::FindErased => json!(erased::find(node, parse_body(body)?).await?),
-        Operation::PublishRestore => json!(publish::publish(node, caller, number(name)?, parse_body(body)?).await?),
+        Operation::PublishRestore => {
+            let id = number(name)?;
+            // Checked first, because shards that were finished take no more parts.
+            let checked = catch_up(node).await.restores.get(&id).map(RestoreRecord::check_publishable);
+            checked.transpose().map_err(|refusal| Error::from(&refusal))?;
+            json!(publish::publish(node, caller, id, parse_body(body)?).await?)
+        }
         Operation::CancelRestore => return cancel(node, number(name)?).await.map(|()| None),
         _ => return Err(Error::new(ErrorCode::Internal, format!("{operation:?} is not about a restore"))),
     }))
@@ -79,6 +93,7 @@ fn describe(node: &Node, map: &ClusterMap, id: u32, restore: &RestoreRecord) -> 
         timeout_ms: restore.timeout_ms,
         ready: map.restore_shards(id).all(|(_, shard)| shard.forming.is_none()),
         shards: shards.collect(),
+        standby: restore.standby().map(standby::status),
         notes: restore.notes.clone(),
     }
 }
@@ -87,7 +102,13 @@ fn namespace_of(map: &ClusterMap, shard: ShardId) -> &str {
     map.namespace_of(shard).and_then(|id| map.namespaces.get(&id)).map_or("", |namespace| &namespace.name)
 }
 
-async fn begin(node: &Node, caller: &Caller, request: BeginRestore) -> Result<BegunRestore, Error> {
+/// `change` says what becomes of the plan.
+async fn begin_as(
+    node: &Node,
+    caller: &Caller,
+    request: BeginRestore,
+    change: impl FnOnce(Box<RestorePlan>) -> RestoreChange,
+) -> Result<BegunRestore, Error> {
     let BeginRestore { request_id, time_ms, timeout_ms, replace, dry_run, namespaces, policies, users } = request;
     if !RESTORE_TIMEOUT_MS.contains(&timeout_ms) {
         return Err(invalid("`timeout_ms`: it must be between a second and an hour"));
@@ -97,7 +118,7 @@ async fn begin(node: &Node, caller: &Caller, request: BeginRestore) -> Result<Be
     node.describe_change(|event| event.with_detail(detail.to_string()));
     let namespaces = namespaces.into_iter().map(namespace_plan).collect::<Result<_, _>>()?;
     let plan = RestorePlan { request_id, time_ms, timeout_ms, replace, namespaces, policies };
-    let order = Order::from(RestoreChange::Begin(Box::new(plan)));
+    let order = Order::from(change(Box::new(plan)));
 
     commands::await_registration(node, &order).await;
     let before = catch_up(node).await;

@@ -7,7 +7,7 @@ use api::{Error, ErrorCode, LoadedPart, PART_BYTES_MAX};
 use axum::extract::Request;
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
-use cluster::RestoreMessage;
+use cluster::{RestoreMessage, RestoreStep};
 use command::Reply;
 use futures_util::StreamExt as _;
 use node::{LARGE_BYTES, Reservation, WRITE_COPIES};
@@ -83,6 +83,9 @@ pub async fn load_part(node: &Node, name: &str, part: Part) -> Result<LoadedPart
         return Err(Error::new(ErrorCode::RestoreNotFound, why));
     }
     let message = RestoreMessage::of_part(part.body.clone()).map_err(|error| invalid(format!("the part: {error}")))?;
+    if matches!(message.step, RestoreStep::LoadRedacted { .. }) && node.shared.table().map.standby().is_none() {
+        return Err(invalid("the part: its number is too high"));
+    }
     match ask(node, ShardId(shard), message).await? {
         Reply::Integer(next) => Ok(LoadedPart { next_part: next.unsigned_abs() }),
         other => Err(Error::new(ErrorCode::Internal, format!("shard {shard} answers a part with {other:?}"))),

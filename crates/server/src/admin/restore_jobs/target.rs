@@ -101,6 +101,10 @@ impl Target for LocalTarget {
         self.call(Operation::CancelRestore, Some(id), &Value::Null)
     }
 
+    fn post(&self, operation: Operation, id: Option<u32>, body: &Value) -> Result<Value, ClientError> {
+        self.call(operation, id, body)
+    }
+
     /// This node forwards parts to their leaders over its peer links.
     fn peer(&self, _: &str, _: u64) -> Option<Arc<dyn Target>> {
         None

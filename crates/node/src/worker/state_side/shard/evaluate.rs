@@ -187,6 +187,11 @@ impl<R: Clone> Shard<R> {
             let evaluated = self.publish_restore(publication, users.as_ref().zip(Some(&message.payload)), env, rng)?;
             return self.audited(task, evaluated, env, rng);
         }
+        if let Work::Control(Control::Restore(message)) = &task.request.work
+            && let RestoreStep::Checkpoint(restore, step) = message.step
+        {
+            return self.standby_checkpoint(restore, step, message.payload.clone(), env, rng);
+        }
         let known = if is_system { self.handle.map() } else { None };
         let guards_scripts = self.rationing.is_some() && task.request.work.has_script();
         let evaluated = self.build(rng, |builder, on| {

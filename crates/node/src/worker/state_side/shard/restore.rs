@@ -13,9 +13,12 @@ use crate::revocations::Credentials;
 use crate::worker::state_side::pending::Waiter;
 use access::Users;
 use bytes::Bytes;
-use cluster::{Control, Layout, RestoreChange, RestoreMessage, RestorePublication, RestoreStep, UserImport, Work};
+use cluster::{
+    CheckpointStep, Control, Layout, RestoreChange, RestoreMessage, RestorePublication, RestoreStep, UserImport, Work,
+};
 use command::Reply;
-use state::restore::{self, Progress, RevisionClock};
+use state::restore::checkpoint::{Action, Header};
+use state::restore::{self, DigestPage, Progress, RevisionClock};
 use state::{Env, Evaluated, Merged};
 use stdx::{Mono, Rng, WallMs};
 use storage::{Batch, EngineError};
@@ -99,6 +102,13 @@ impl<R: Clone> Shard<R> {
         let payload = message.payload.clone();
         Ok(match message.step {
             RestoreStep::Load { part } => self.load_part(progress, part, payload),
+            RestoreStep::LoadRedacted { part } => self.load_redacted_part(progress, part, payload)?,
+            RestoreStep::Claim { epoch, parts } => self.claim_for_follower(progress, epoch, parts),
+            RestoreStep::AppliedIndex => Answer::Behind(integer(self.applied.index)),
+            RestoreStep::Digest => {
+                let page = DigestPage::read(&self.replica.read(), self.applied.index, &payload)?;
+                Answer::Behind(Reply::Bulk(page.encode()))
+            }
             RestoreStep::Finish { parts, .. } if parts != progress.parts => {
                 Answer::Behind(Reply::Error(format!("ERR the shard has {} of {parts} parts", progress.parts).into()))
             }
@@ -117,7 +127,7 @@ impl<R: Clone> Shard<R> {
                 Answer::Behind(Reply::Bulk(page.encode()))
             }
             RestoreStep::KeepRevocations => self.keep_revocations(progress, payload)?,
-            RestoreStep::Renew(_) | RestoreStep::Publish { .. } => {
+            RestoreStep::Renew(_) | RestoreStep::Checkpoint(..) | RestoreStep::Publish { .. } => {
                 Answer::Behind(Reply::error("ERR this step of a restore is for the system shard"))
             }
         })
@@ -133,6 +143,29 @@ impl<R: Clone> Shard<R> {
         let Ok(batch) = restore::decode_part(records) else { return Answer::Behind(MALFORMED) };
         let parts = progress.parts + 1;
         Answer::Ahead(integer(parts), batch, Progress { parts, ..progress })
+    }
+
+    fn load_redacted_part(&self, progress: Progress, part: u64, records: Bytes) -> Result<Answer, EngineError> {
+        let answer = self.load_part(progress, part, records);
+        let Answer::Ahead(reply, entries, next) = answer else { return Ok(answer) };
+        let view = self.replica.read();
+        // Deriving reads what the part before has written.
+        if Progress::read(&view)? != progress {
+            return Ok(Answer::Behind(integer(part)));
+        }
+        let batch = restore::with_derived_records(&view, entries, self.handle.layout == Layout::Sharded)?;
+        Ok(Answer::Ahead(reply, batch, next))
+    }
+
+    fn claim_for_follower(&self, progress: Progress, epoch: u32, parts_min: u64) -> Answer {
+        let first = RestoreMessage::first_part(epoch);
+        if !self.handle.is_restoring() {
+            Answer::Behind(NOT_LOADING)
+        } else if (parts_min..first).contains(&progress.parts) {
+            Answer::With(integer(first), Batch::default(), Progress { parts: first, ..progress })
+        } else {
+            Answer::Behind(integer(progress.parts))
+        }
     }
 
     fn finish_loading(&self, progress: Progress, clock: RevisionClock, secret: Bytes) -> Result<Answer, EngineError> {
@@ -240,6 +273,26 @@ impl<R: Clone> Shard<R> {
             users.import(&backup, *replace, caller).map(drop).map_err(|refused| refused.to_string())
         };
         self.build(rng, |builder, on| builder.amend_map_and_users(on, env, change_map, change_users))
+    }
+
+    /// On the system shard: reads or changes a standby's checkpoint.
+    pub(super) fn standby_checkpoint(
+        &mut self,
+        restore: u32,
+        step: CheckpointStep,
+        payload: Bytes,
+        env: Env,
+        rng: &mut Rng,
+    ) -> Result<Evaluated, EngineError> {
+        let action = match step {
+            CheckpointStep::Fence { epoch } => Action::Fence(Header { restore, epoch, ..Header::default() }),
+            CheckpointStep::Save { epoch, sequence, time_ms } => {
+                Action::Save(Header { restore, epoch, sequence, time_ms }, payload)
+            }
+            CheckpointStep::Time => Action::Time(restore),
+            CheckpointStep::Clear => Action::Clear(restore),
+        };
+        self.build(rng, |builder, on| builder.standby_checkpoint(on, env, action))
     }
 
     /// On the system shard: deletes the hidden shards of a restore.

@@ -1,0 +1,74 @@
+//! What the system shard's leader does for a standby: it purges erased data from the nodes' files, and deletes the checkpoint of a
+//! standby that has ended. Each round starts from the cluster map, so it may be dropped at any point.
+
+use crate::node::Node;
+use crate::privacy::LiveCluster;
+use cluster::{CheckpointStep, ClusterMap, Control, Order, RestoreChange, RestoreStep, StandbyChange};
+use command::Reply;
+use erasure::job::Cluster;
+use erasure::{Pass, PurgeReport, PurgeRequest, Step};
+use state::restore::checkpoint::Header;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use stdx::ShardId;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The header of the checkpoint, if this node has a replica of the system shard.
+pub fn local_checkpoint(node: &Node) -> Option<Header> {
+    Header::read(&node.store.replica(ShardId::SYSTEM)?.read()).ok()?
+}
+
+/// Never returns.
+pub async fn tend(cluster: &LiveCluster) {
+    let node = &cluster.0;
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if !cluster.leads() {
+            continue;
+        }
+        let map = node.shared.table().map.clone();
+        if let Some(ended) = local_checkpoint(node).filter(|header| map.has_restore_ended(header.restore)) {
+            ask(node, ShardId::SYSTEM, RestoreStep::Checkpoint(ended.restore, CheckpointStep::Clear)).await;
+        }
+        // A spare shard may still hold what its replacement leaves out.
+        if let Some((id, standby)) = map.standby().filter(|(_, it)| it.erased_ms > it.purged_ms && !it.has_spares)
+            && purge(cluster, &map, id).await.is_some()
+        {
+            let order = Order::from(RestoreChange::Standby(StandbyChange::Purged(standby.erased_ms)));
+            // If this fails, the next round purges again.
+            let _ = node.ask_leader(ShardId::SYSTEM, order.into()).await;
+        }
+    }
+}
+
+async fn ask(node: &Node, shard: ShardId, step: RestoreStep) -> Option<Reply> {
+    node.ask_leader(shard, Control::Restore(Box::new(step.into()))).await.ok()
+}
+
+/// Takes every node through the steps of an erasure's purge. `None` if that has to begin again.
+async fn purge(cluster: &LiveCluster, map: &ClusterMap, id: u32) -> Option<()> {
+    let (shards, mut marks) = (Vec::from_iter(map.restore_shards(id).map(|(shard, _)| shard)), BTreeMap::new());
+    for shard in shards {
+        let Reply::Integer(index) = ask(&cluster.0, shard, RestoreStep::AppliedIndex).await? else { return None };
+        marks.insert(shard.0, index.unsigned_abs());
+    }
+    let number = u64::from_le_bytes(*cluster.random().ok()?.first_chunk()?).max(1);
+    let pass = Pass { number, ids: Vec::new(), map_version: map.version, marks };
+    let mut request = PurgeRequest { pass, step: Step::CatchUp };
+    for step in [Step::CatchUp, Step::Truncate, Step::Rewrite] {
+        request.step = step;
+        loop {
+            // After a promotion the cluster's own erasures can purge, and a node works on one pass at a time.
+            if !cluster.leads() || cluster.0.shared.table().map.has_restore_ended(id) {
+                return None;
+            }
+            let reports = cluster.purge(&request).await;
+            if cluster.topology().nodes.iter().all(|node| matches!(reports.get(node), Some(PurgeReport::Done))) {
+                break;
+            }
+            cluster.pause().await;
+        }
+    }
+    Some(())
+}

@@ -1,0 +1,179 @@
+"""A standby through erasures, gaps, outages and kills."""
+
+import itertools
+import os
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from . import test_standby
+from .harness import proc, subjects
+from .harness.contents import connect
+from .harness.nodes import Nodes
+from .harness.restores import HeldRestore
+from .harness.schedules import ARCHIVE_SECONDS, archived
+from .harness.standby import Follower
+from .test_standby import assert_equal, layout, refusal, reshape, run
+
+source, standby = test_standby.source, test_standby.standby
+
+
+def files_with(system, subject):
+    return subjects.files_with(subjects.traces(subject), system.data_of(0))
+
+
+def purged(follower, after_ms=0) -> int:
+    return follower.wait("the purge", lambda one: one["standby"]["purged_ms"] > after_ms)["standby"]["purged_ms"]
+
+
+@pytest.mark.parametrize("is_sealed", [True, False])
+def test_erasures_reach_the_data_and_the_files_of_a_standby(source, standby, tmp_path, is_sealed):
+    keys = ("--subject-keys", tmp_path / "keys") if is_sealed else ()
+    archive, names = ("--from", tmp_path / "archive", *keys), ("first", "second", "third", "kept")
+    subjects.add_rules(source.nodes[0])
+    sessions = [subjects.write(source, name, "old") for name in names]
+    run(source, "backup", "schedule", "--to", tmp_path / "archive", *keys)
+    with Follower(standby, *archive) as follower:
+        follower.catch_up()
+        subjects.write(source, "first", "new")
+        reshape(source, "split", 2, 3)
+        follower.catch_up()
+        assert files_with(standby, "first")
+        run(source, "privacy", "erase", "first")
+        purged_ms = purged(follower)
+        assert (files_with(standby, "first"), follower.reloads()) == ([], 0)
+    run(source, "privacy", "erase", "second")
+    with Follower(standby, *archive) as follower:
+        purged(follower, purged_ms)
+        assert (files_with(standby, "second"), follower.reloads()) == ([], is_sealed)
+        subjects.write(source, "kept", "new")
+        follower.catch_up()
+    drilled = run(source, "backup", "drill", *keys)["namespaces"].values()
+    assert all(counts["equal"] > 0 and counts["unverified"] == 0 for counts in drilled)
+
+    run(source, "backup", "stop")
+    expected = subjects.dumps(source.nodes[0])
+    run(source, "privacy", "erase", "third")
+    notes = run(standby, "restore", "--promote", *archive)["notes"]
+    assert any("erase them again" in note for note in notes) != is_sealed
+    assert_equal(subjects.without("third", expected) if is_sealed else expected, standby)
+    assert [bool(note) for note in subjects.session_notes(standby, sessions)] == [False, False, not is_sealed, True]
+
+
+def test_a_sealed_log_is_followed_through_splits_merges_and_flushes(source, standby, tmp_path):
+    node, keys = source.nodes[0], ("--subject-keys", tmp_path / "keys")
+    subjects.add_rules(node)
+    subjects.write(source, "ann", "old")
+    run(source, "backup", "schedule", "--to", tmp_path / "archive", *keys)
+    assert "--subject-keys" in refusal(standby, "restore", "--follow", "--from", tmp_path / "archive")
+    with Follower(standby, "--from", tmp_path / "archive", *keys) as follower:
+        follower.catch_up()
+        reshape(source, "split", 2, 3)
+        connect(node).flushall()
+        connect(node).mset({f"user:{n}:large": os.urandom(500_000) for n in range(5)})
+        subjects.write(source, "ann", "new")
+        follower.catch_up()
+        reshape(source, "merge", 3, 2)
+        follower.catch_up()
+        follower.process.terminate()
+        assert (follower.exit_code(), follower.reloads()) == (0, 0)
+    run(standby, "restore", "--promote", "--without-archive")
+    assert_equal(subjects.dumps(node), standby)
+    assert "ann:new" in str(run(standby, "privacy", "export", "ann"))
+
+
+def test_a_standby_outlasts_an_outage_a_rollback_a_new_timeline_and_a_lost_log(source, standby, tmp_path):
+    client, folder = connect(source.nodes[0]), tmp_path / "archive"
+    client.set("key", "first")
+    run(source, "backup", "schedule", "--to", folder)
+    with Follower(standby, "--from", folder) as follower:
+        time_ms = follower.catch_up()["time_ms"]
+        client.set("rolled", "back")
+        run(source, "restore", "--from", folder, "--at", time_ms, "--namespace", "default", "--replace")
+        standby.kill_everything()
+        standby.start()
+        follower.catch_up()
+        assert follower.reloads() == 0
+        run(source, "backup", "stop")
+        folder.rename(tmp_path / "away")
+        proc.wait_for("a report", lambda: "Waiting: no schedule" in follower.output(), ARCHIVE_SECONDS)
+        (tmp_path / "away").rename(folder)
+        client.set("in", "the gap")
+        run(source, "backup", "schedule", "--to", folder, "--full-every", "3s")
+        follower.catch_up()
+        assert follower.reloads() == 1
+    client.set("in", "the lost log")
+    archived(source)
+    for data in folder.glob("job-*/data/*/*"):
+        data.unlink()
+    with Follower(standby, "--from", folder) as follower:
+        follower.catch_up()
+        assert follower.reloads() >= 1
+    run(standby, "restore", "--promote", "--from", folder)
+    assert_equal(subjects.dumps(source.nodes[0]), standby)
+    assert layout(standby) == layout(source)
+
+
+def test_a_standby_between_two_restore_points_is_promoted_only_with_the_archive(source, standby, tmp_path):
+    run(source, "backup", "schedule", "--to", tmp_path)
+    with Follower(standby, "--from", tmp_path) as follower:
+        follower.catch_up()
+    connect(source.nodes[0]).mset({f"key-{n}": os.urandom(1 << 20) for n in range(5)})
+    archived(source)
+    with HeldRestore(standby.nodes[0], "--follow", "--from", tmp_path) as stalled:
+        assert "between two restore points" in refusal(standby, "restore", "--promote", "--without-archive")
+        connect(source.nodes[0]).mset({f"key-{n}": "newer" for n in range(5)})
+        with Follower(standby, "--from", tmp_path) as follower:
+            follower.catch_up()
+            assert stalled.release() == (0, {"end": "taken-over"})
+    run(standby, "restore", "--promote", "--from", tmp_path)
+    assert_equal(subjects.dumps(source.nodes[0]), standby)
+
+
+def test_a_cancelled_standby_is_an_empty_cluster_again(source, standby, tmp_path):
+    run(source, "namespace", "create", "shop", "--layout", "single")
+    run(source, "backup", "schedule", "--to", tmp_path)
+    before = layout(standby)
+    for _ in range(2):
+        with Follower(standby, "--from", tmp_path) as follower:
+            run(standby, "restore", "--cancel", follower.catch_up()["id"])
+            assert follower.exit_code() == 0
+        assert (layout(standby), connect(standby.nodes[0]).get("key")) == (before, None)
+
+
+def test_a_promotion_under_load_and_kills_keeps_the_order_of_writes_across_shards(source, tmp_path):
+    client, is_done = connect(source.nodes[0], sharded=True), threading.Event()
+
+    def write():
+        for n in itertools.takewhile(lambda _: not is_done.wait(0.02), itertools.count()):
+            client.set(n, n)
+
+    run(source, "backup", "schedule", "--to", tmp_path)
+    with Nodes(subjects.SETTINGS).start() as three, ThreadPoolExecutor() as pool:
+        writer = pool.submit(write)
+        try:
+            for victim in (1, 2):
+                with Follower(three, "--from", tmp_path) as follower:
+                    follower.catch_up()
+                    three.kill_node(victim)
+                    follower.catch_up()
+                    assert follower.reloads() == 0
+                three.start_node(victim)
+                three.wait_ready()
+            with Follower(three, "--from", tmp_path) as frozen:
+                written = client.dbsize()
+                frozen.catch_up()
+                frozen.process.send_signal(signal.SIGSTOP)
+                archived(source)
+                run(three, "restore", "--promote", "--from", tmp_path)
+                frozen.process.send_signal(signal.SIGCONT)
+                assert frozen.exit_code() == 0
+        finally:
+            is_done.set()
+        writer.result()
+        promoted = connect(three.nodes[0], sharded=True)
+        present = [value is not None for value in promoted.mget_nonatomic(list(range(client.dbsize())))]
+        assert present == sorted(present, reverse=True)
+        assert sum(present) >= written > 0
