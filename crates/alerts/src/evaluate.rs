@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const ERRORS_MIN: u64 = 10;
 /// The shards or namespaces that a summary names.
 const NAMED_MAX: usize = 5;
-const DAY_SECONDS: f64 = 86_400.0;
+pub(crate) const DAY_SECONDS: f64 = 86_400.0;
 
 /// An alert whose condition holds.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -81,6 +81,8 @@ impl<'a> Cluster<'a> {
                 }))
             }
             Rule::CertificateExpiring => of_nodes(certificate_expiring),
+            Rule::ClientCertificateExpiring => of_cluster(crate::credentials::expiring_users(&self.facts, threshold)),
+            Rule::MasterKeyFailing => of_nodes(crate::credentials::master_key_failing),
             Rule::ClockSkew => of_nodes(clock_skew),
             Rule::TimeStepped => of_cluster(self.time_stepped()),
             Rule::ErrorRate => of_cluster(self.error_rate(threshold)),
@@ -245,7 +247,7 @@ fn magnitude(seconds: f64) -> String {
 }
 
 /// `a, b, c and 4 more`.
-fn listed(names: impl ExactSizeIterator<Item: ToString>) -> String {
+pub(crate) fn listed(names: impl ExactSizeIterator<Item: ToString>) -> String {
     let more = names.len().saturating_sub(NAMED_MAX);
     let named = names.take(NAMED_MAX).map(|name| name.to_string()).collect::<Vec<_>>().join(", ");
     if more == 0 { named } else { format!("{named} and {more} more") }

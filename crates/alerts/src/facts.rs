@@ -29,6 +29,8 @@ pub struct Facts {
     pub budget_shares: Option<BTreeMap<String, f64>>,
     /// Of its certificate and its CAs, the one that expires first.
     pub certificate: Option<Certificate>,
+    /// Its master keys, and its clients' certificates.
+    pub credentials: crate::Credentials,
     /// How far its machine's clock is ahead of the cluster time; negative if it is behind.
     pub clock_skew_seconds: f64,
     /// The latest step of its cluster time in the last hour: negative if it went back, and 0 if there was none.

@@ -16,6 +16,7 @@
 //! Not here: where thresholds and silences are stored (`cluster`), measuring facts and sending requests (`server`).
 
 mod alerter;
+mod credentials;
 mod evaluate;
 mod facts;
 mod ledger;
@@ -24,6 +25,7 @@ mod rule;
 mod window;
 
 pub use alerter::{Alerter, Change, Context, Policy, Poll, Rank, Report, Update, View};
+pub use credentials::{Credentials, UserCertificates};
 pub use evaluate::Condition;
 pub use evaluate::{describe_skew, describe_step};
 pub use facts::{BackupProofs, Certificate, Disk, Facts, QuotaUse, Shard, Topology};

@@ -30,6 +30,10 @@ pub enum Rule {
     BackupDamaged,
     /// A node's certificate or CA expires soon.
     CertificateExpiring,
+    /// Users' client certificates expire soon.
+    ClientCertificateExpiring,
+    /// A master key failed a node's trial.
+    MasterKeyFailing,
     /// A node's wall clock differs from the cluster time.
     ClockSkew,
     /// The cluster time has stepped.
@@ -199,7 +203,27 @@ const ROWS: &[Row] = &[
         for_seconds: 0,
         is_per_node: true,
         description: "A node's certificate, or a CA that it trusts, expires soon.",
-        remedy: "Replace the file, for example with `polder cert node`. The node loads it without a restart.",
+        remedy: "Renew it, for example with `polder cert renew`. The node loads it without a restart.",
+    },
+    Row {
+        rule: Rule::ClientCertificateExpiring,
+        name: "client-certificate-expiring",
+        severity: Severity::Warning,
+        threshold: Some((14.0, 36_500.0, "days")),
+        for_seconds: 0,
+        is_per_node: false,
+        description: "Users connect with certificates that expire soon.",
+        remedy: "Renew them, for example with `polder cert renew`, and let their clients reconnect.",
+    },
+    Row {
+        rule: Rule::MasterKeyFailing,
+        name: "master-key-failing",
+        severity: Severity::Critical,
+        threshold: None,
+        for_seconds: 120,
+        is_per_node: true,
+        description: "A node cannot use a master key, or its Vault token is about to expire.",
+        remedy: "Do not restart the node. Restore the key file, the key service or its credentials; `polder doctor` shows the cause.",
     },
     Row {
         rule: Rule::ClockSkew,

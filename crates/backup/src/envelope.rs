@@ -6,8 +6,8 @@
 //! Integers are little-endian. The body is compressed, then sealed with everything before it as its context. The checksum covers the
 //! ciphertext, so damage is never taken for a wrong key.
 
-use crate::Error;
 use crate::catalog::Summary;
+use crate::{Error, Rewraps, Store, key_label};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -45,24 +45,49 @@ struct Header {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Encryption {
-    master_key: String,
-    /// In Base64, as is the salt.
-    wrapped_key: String,
+    #[serde(flatten)]
+    key: WrappedKey,
+    /// In Base64.
     salt: String,
+}
+
+/// A data key as it is stored.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WrappedKey {
+    /// The name of the master key.
+    master_key: String,
+    /// In Base64.
+    pub wrapped_key: String,
+}
+
+impl WrappedKey {
+    pub fn new(master: &dyn MasterKey, secret: &[u8; SECRET_BYTES]) -> Result<WrappedKey, KeyError> {
+        Ok(WrappedKey { master_key: master.name(), wrapped_key: STANDARD.encode(master.wrap(secret)?) })
+    }
+
+    /// Empty if the key does not decode.
+    pub fn bytes(&self) -> Vec<u8> {
+        STANDARD.decode(&self.wrapped_key).unwrap_or_default()
+    }
+
+    pub fn label(&self) -> String {
+        key_label(&self.master_key, &self.bytes())
+    }
 }
 
 /// A data key, and its wrapped form that goes into every object.
 #[derive(Debug)]
 pub struct SealingKey {
+    /// The label of the master key.
     pub master_key: String,
-    wrapped: String,
+    wrapped: WrappedKey,
     key: DataKey,
 }
 
 impl SealingKey {
     pub fn new(master: &dyn MasterKey, secret: [u8; SECRET_BYTES]) -> Result<SealingKey, KeyError> {
-        let wrapped = STANDARD.encode(master.wrap(&secret)?);
-        Ok(SealingKey { master_key: master.name(), wrapped, key: data_key(secret) })
+        let wrapped = WrappedKey::new(master, &secret)?;
+        Ok(SealingKey { master_key: wrapped.label(), wrapped, key: data_key(secret) })
     }
 }
 
@@ -79,11 +104,7 @@ pub fn seal(
     lz4: bool,
     key: Option<(&SealingKey, Salt)>,
 ) -> Bytes {
-    let encryption = key.map(|(key, salt)| Encryption {
-        master_key: key.master_key.clone(),
-        wrapped_key: key.wrapped.clone(),
-        salt: STANDARD.encode(salt.0),
-    });
+    let encryption = key.map(|(key, salt)| Encryption { key: key.wrapped.clone(), salt: STANDARD.encode(salt.0) });
     let header = Header { name: name.to_owned(), raw_bytes: body.len() as u64, lz4, encryption, summary };
     let header = serde_json::to_vec(&header).expect("numbers and strings always have a JSON form");
     let start = FIXED_BYTES + header.len();
@@ -146,15 +167,20 @@ impl Framed {
         self.header.encryption.is_some()
     }
 
+    pub fn key(self) -> Option<WrappedKey> {
+        self.header.encryption.map(|encryption| encryption.key)
+    }
+
     /// Decrypts and decompresses the body.
     pub fn open(self, keys: &KeyRing) -> Result<Bytes, Error> {
         let Framed { header, mut bytes, body_at } = self;
         let damaged = |why: &str| Error::damaged(&header.name, why);
         if let Some(encryption) = &header.encryption {
             let salt = STANDARD.decode(&encryption.salt).ok().and_then(|salt| salt.try_into().ok());
-            let wrapped = STANDARD.decode(&encryption.wrapped_key).ok();
-            let (salt, wrapped) = salt.zip(wrapped).ok_or_else(|| damaged("its key does not decode"))?;
-            let cipher = keys.unwrap(&encryption.master_key, wrapped)?.cipher(PURPOSE, &Salt(salt));
+            let salt = salt
+                .filter(|_| !encryption.key.bytes().is_empty())
+                .ok_or_else(|| damaged("its key does not decode"))?;
+            let cipher = keys.unwrap(&encryption.key)?.cipher(PURPOSE, &Salt(salt));
             let mut owned = Vec::from(bytes);
             let (context, sealed) = owned.split_at_mut(body_at);
             let length = cipher.open(0, context, sealed).map_err(|_| damaged("it fails authentication"))?.len();
@@ -174,39 +200,67 @@ impl Framed {
 #[derive(Debug, Default)]
 pub struct KeyRing {
     masters: Vec<Arc<dyn MasterKey>>,
-    unwrapped: Mutex<BTreeMap<Vec<u8>, DataKey>>,
+    unwrapped: Mutex<BTreeMap<String, DataKey>>,
+    /// Where the records of rewraps are.
+    store: Option<Arc<dyn Store>>,
 }
 
 impl KeyRing {
     pub fn new(masters: Vec<Arc<dyn MasterKey>>) -> KeyRing {
-        KeyRing { masters, unwrapped: Mutex::default() }
+        KeyRing { masters, unwrapped: Mutex::default(), store: None }
+    }
+
+    /// Also tries the copies of data keys that rewraps have left in `store`.
+    pub fn with_rewraps(self, store: Arc<dyn Store>) -> KeyRing {
+        KeyRing { store: Some(store), ..self }
     }
 
     pub fn is_empty(&self) -> bool {
         self.masters.is_empty()
     }
 
-    /// The name in an object only orders the attempts. It is untrusted, so it is never opened as a URL.
-    fn unwrap(&self, name: &str, wrapped: Vec<u8>) -> Result<DataKey, KeyError> {
-        if let Some(key) = self.unwrapped.lock().get(&wrapped) {
-            return Ok(key.clone());
+    pub fn unwrap(&self, key: &WrappedKey) -> Result<DataKey, Error> {
+        if let Some(known) = self.unwrapped.lock().get(&key.wrapped_key) {
+            return Ok(known.clone());
         }
-        let (named, others): (Vec<_>, Vec<_>) = self.masters.iter().partition(|master| master.name() == name);
-        let mut unavailable = None;
+        let secret = self.try_masters(key).or_else(|error| self.try_rewraps(key, error))?;
+        Ok(self.unwrapped.lock().entry(key.wrapped_key.clone()).or_insert(data_key(secret)).clone())
+    }
+
+    /// The records are read anew, because a rewrap may have run since this reader began.
+    fn try_rewraps(&self, key: &WrappedKey, original: KeyError) -> Result<[u8; SECRET_BYTES], Error> {
+        let rewraps = self.store.as_ref().map(|store| Rewraps::read(&**store)).transpose()?.unwrap_or_default();
+        let mut errors = Vec::new();
+        for copy in rewraps.copies(key) {
+            match self.try_masters(copy) {
+                Ok(secret) => return Ok(secret),
+                Err(error) => errors.push(error),
+            }
+        }
+        errors.push(original);
+        let unavailable = errors.iter().position(|error| matches!(error, KeyError::Unavailable(_)));
+        Err(errors.swap_remove(unavailable.unwrap_or(0)).into())
+    }
+
+    /// The stored name only orders the attempts. It is untrusted, so it is never opened as a URL.
+    fn try_masters(&self, key: &WrappedKey) -> Result<[u8; SECRET_BYTES], KeyError> {
+        let (named, others): (Vec<_>, Vec<_>) = self.masters.iter().partition(|master| master.name() == key.master_key);
+        let (mut unavailable, mut refusal) = (None, None);
         for master in named.into_iter().chain(others) {
-            match master.unwrap(&wrapped) {
-                Ok(secret) => return Ok(self.unwrapped.lock().entry(wrapped).or_insert(data_key(secret)).clone()),
+            match master.unwrap(&key.bytes()) {
+                Ok(secret) => return Ok(secret),
                 Err(error @ KeyError::Unavailable(_)) => unavailable = unavailable.or(Some(error)),
+                Err(error) if master.name() == key.master_key => refusal = Some(error),
                 Err(_) => {}
             }
         }
         let given: Vec<_> = self.masters.iter().map(|master| master.name()).collect();
-        let remedy = if given.is_empty() {
-            "; name it with --master-key".into()
-        } else {
-            format!(", not with {}", given.join(" or "))
+        let remedy = match refusal {
+            Some(why) => format!(", and {why}"),
+            None if given.is_empty() => "; name it with --master-key".into(),
+            None => format!(", not with {}", given.join(" or ")),
         };
-        let wrong = format!("the backup is encrypted with the master key {}{remedy}", escape(name));
+        let wrong = format!("the backup is encrypted with the master key {}{remedy}", escape(&key.label()));
         Err(unavailable.unwrap_or(KeyError::Wrong(wrong)))
     }
 }

@@ -1,5 +1,7 @@
 //! `polder cert`: a CA in a folder, and the certificates that it signs.
 
+mod renew;
+
 use crate::admin::{Failure, Output};
 use crate::cli::{CertArgs, CertCommand, IssueArgs};
 use crate::shell::quote;
@@ -35,6 +37,9 @@ pub fn run(args: &CertArgs) -> Result<ExitCode, Failure> {
         }
         CertCommand::Node { hosts, issue } => {
             let issued = load_ca(dir)?.node(hosts, validity(issue.lifetime.unwrap_or(issue::NODE_LIFETIME))?)?;
+            if issue.force {
+                renew::warn_of_dropped_hosts(&issue.out.as_ref().unwrap_or(dir).join("node.crt"), hosts);
+            }
             let next =
                 "Name them in the node's settings tls.cert and tls.key. A running node reloads them by itself.\n";
             report(&save_leaf(&issued, dir, "node", issue)?, next)?
@@ -46,6 +51,7 @@ pub fn run(args: &CertArgs) -> Result<ExitCode, Failure> {
             let flags = format!("--cacert {ca} --cert {cert} --key {key}");
             report(&path, &format!("For polder, redis-cli --tls, etcdctl and curl: {flags}\n"))?
         }
+        CertCommand::Renew { files, lifetime, new_key } => renew::run(dir, files, *lifetime, *new_key)?,
         CertCommand::Show { files } if files.is_empty() => show(&certificates_in(dir)?)?,
         CertCommand::Show { files } => show(files)?,
         CertCommand::Revoke { files } => revoke(dir, files)?,

@@ -10,6 +10,7 @@ mod tests;
 mod vault;
 
 pub use file::create as create_file;
+pub use vault::TokenLease;
 
 use crate::aws::Aws;
 use encryption::{KeyError, MasterKey};
@@ -30,6 +31,16 @@ pub fn open(url: &str) -> Result<Arc<dyn MasterKey>, KeyError> {
         })
     };
     Location::parse(url).and_then(open).map_err(KeyError::Unavailable)
+}
+
+/// Renews the token with which `url` logs in to Vault, if that is due and possible. `None` for other kinds of keys, and for a token
+/// that never expires.
+///
+/// # Errors
+/// Vault does not say how long the token lasts.
+pub fn renew_token(url: &str) -> Result<Option<TokenLease>, KeyError> {
+    let Ok(Location::Vault(address)) = Location::parse(url) else { return Ok(None) };
+    vault::VaultKey::new(address).map_err(KeyError::Unavailable)?.renew_token()
 }
 
 /// Checks the form of `url` without reading the key.

@@ -5,6 +5,7 @@ mod inspect;
 mod kit;
 mod pause;
 mod request;
+mod rewrap;
 
 use crate::admin::{Failure, Output, call, call_all};
 use crate::cli::{BackupArgs, BackupCommand, EXIT_FAILED};
@@ -47,6 +48,9 @@ pub fn run(args: BackupArgs) -> Result<ExitCode, Failure> {
         }
         BackupCommand::Stop { id } => (stop(&connection.client()?, id)?, true),
         BackupCommand::List { from } => inspect::list(&source(from)?)?,
+        BackupCommand::Rewrap { from, master_key, previous_keys } => {
+            rewrap::run(&source(from)?, &master_key, &previous_keys)?
+        }
         BackupCommand::Verify { from, master_keys } => inspect::verify(&source(from)?, &master_keys)?,
     };
     output.print(json);

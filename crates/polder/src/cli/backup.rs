@@ -53,6 +53,18 @@ pub enum BackupCommand {
         #[arg(long, alias = "to", value_name = "URL")]
         from: Option<String>,
     },
+    /// Make existing backups readable with a new master key or key version, so that the old one can be retired
+    Rewrap {
+        /// Where the backups are [default: the destination of the cluster's latest job]
+        #[arg(long, alias = "to", value_name = "URL")]
+        from: Option<String>,
+        /// The new master key: a file, awskms:ID or vault:URL
+        #[arg(long, value_name = "URL")]
+        master_key: String,
+        /// A master key that the backups need so far (may be repeated); older versions of the new key need not be named
+        #[arg(long = "previous-key", value_name = "URL")]
+        previous_keys: Vec<String>,
+    },
     /// Read and check every object; with --from, no cluster is needed
     Verify {
         /// Where the backups are [default: the destination of the cluster's latest job]

@@ -110,6 +110,18 @@ pub enum CertCommand {
         #[command(flatten)]
         issue: IssueArgs,
     },
+    /// Renew certificates in place; each keeps its names, its key and its file's owner
+    Renew {
+        /// The certificates of nodes or clients, such as node.crt
+        #[arg(value_name = "FILE", required = true, value_parser = path())]
+        files: Vec<PathBuf>,
+        /// How long they are valid, such as 90d [default: as long as before]
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        lifetime: Option<Duration>,
+        /// Also replace the .key file beside each; needed for a revoked certificate, and for a move to another CA
+        #[arg(long)]
+        new_key: bool,
+    },
     /// Show the names, the issuer and the validity of certificates
     Show {
         /// PEM files [default: every *.crt in the CA's folder]

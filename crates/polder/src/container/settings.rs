@@ -54,6 +54,8 @@ impl Plan {
         assumed.extend(listeners(is_local));
         if issues_certificate {
             let (own, ca) = (volume.certs(), volume.ca());
+            // `NodeCertificate` renews it.
+            assumed.push(("tls.renew", "false".to_owned()));
             assumed.extend([("tls.cert", text(own.join("node.crt"))), ("tls.key", text(own.join("node.key")))]);
             assumed.extend(
                 [("tls.ca", CA_CERT), ("tls.ca_key", CA_KEY), ("tls.crl", CRL)]

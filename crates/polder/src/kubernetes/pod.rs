@@ -65,7 +65,9 @@ fn membership(release: &Release, ordinal: u32, initial: u32, is_bootstrapped: bo
 
 fn serve(args: &StartArgs, mut overrides: Settings) -> ExitCode {
     overrides.extend(args.config.overrides.iter().cloned());
-    start::run_from(Sources { file: args.config.config.clone(), overrides, ..Sources::default() }, args)
+    // The chart's values and Secrets are the desired state, also while pods with earlier ones still run.
+    let assumed = ["join.inherit", "tls.renew"].map(|key| (key, "false".to_owned())).into();
+    start::run_from(Sources { file: args.config.config.clone(), overrides, assumed, ..Sources::default() }, args)
 }
 
 #[cfg(test)]

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use encryption::{KeyError, MasterKey, SECRET_BYTES};
 use serde_json::{Value, json};
 use std::path::PathBuf;
+use std::time::Duration;
 use stdx::escape;
-use ureq::http::{Request, Response};
+use ureq::http::{Method, Request, Response};
 
 const FORM: &str = "write vault:https://HOST:8200/MOUNT/KEY, such as vault:https://vault.example:8200/transit/polder";
 
@@ -63,6 +64,15 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.trim().is_empty())
 }
 
+/// How long a Vault token lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TokenLease {
+    /// The time until it expires.
+    pub left: Duration,
+    /// The TTL that it was created with.
+    pub ttl: Duration,
+}
+
 #[derive(Debug)]
 pub(super) struct VaultKey {
     address: Address,
@@ -94,18 +104,42 @@ impl VaultKey {
         if is_token { Ok(token.to_owned()) } else { Err(format!("{source} must hold one token and nothing else")) }
     }
 
+    /// Renews the token once a third of its TTL has passed.
+    pub fn renew_token(&self) -> Result<Option<TokenLease>, KeyError> {
+        let seconds = |field: &Value| Duration::from_secs(field.as_u64().unwrap_or(0));
+        let found = self.request("auth/token/lookup-self", None)?;
+        let token = &found["data"];
+        let mut lease = TokenLease { left: seconds(&token["ttl"]), ttl: seconds(&token["creation_ttl"]) };
+        // After a failed renewal the lease runs down, which the caller reports.
+        if token["renewable"] == true
+            && lease.left <= lease.ttl / 3 * 2
+            && let Ok(renewed) = self.request("auth/token/renew-self", Some(&json!({})))
+        {
+            lease.left = seconds(&renewed["auth"]["lease_duration"]);
+        }
+        Ok((!lease.ttl.is_zero()).then_some(lease))
+    }
+
     fn call(&self, action: &str, body: &Value) -> Result<Value, KeyError> {
-        let Address { origin, mount, key, namespace, .. } = &self.address;
+        self.request(&format!("{}/{action}/{}", self.address.mount, self.address.key), Some(body))
+    }
+
+    /// A POST with a body, or a GET without.
+    fn request(&self, path: &str, body: Option<&Value>) -> Result<Value, KeyError> {
+        let (method, body) = body.map_or((Method::GET, Bytes::new()), |body| (Method::POST, body.to_string().into()));
+        let Address { origin, namespace, .. } = &self.address;
         let unusable = |why: String| Failure::Final(KeyError::Unavailable(format!("{}: {why}", self.name())));
         retry(|| {
-            let mut request = Request::post(format!("{origin}/v1/{mount}/{action}/{key}"))
+            let mut request = Request::builder()
+                .method(method.clone())
+                .uri(format!("{origin}/v1/{path}"))
                 .header("content-type", "application/json")
                 .header("x-vault-request", "true")
                 .header("x-vault-token", self.token().map_err(unusable)?);
             if let Some(namespace) = namespace.clone().or_else(|| variable("VAULT_NAMESPACE")) {
                 request = request.header("x-vault-namespace", namespace);
             }
-            let request = request.body(Bytes::from(body.to_string())).map_err(|error| unusable(error.to_string()))?;
+            let request = request.body(body.clone()).map_err(|error| unusable(error.to_string()))?;
             let response = self.http.send(request).map_err(|error| {
                 Failure::Transient(format!("{}: no answer from {origin}: {}", self.name(), quote(&error.to_string())))
             })?;
@@ -124,6 +158,10 @@ impl VaultKey {
             400 if message.contains("authentication failed") || message.contains("invalid ciphertext") => {
                 Failure::Final(self.wrong())
             }
+            400 if message.contains("too old") => Failure::Final(KeyError::Wrong(format!(
+                "Vault has retired the needed version of {}; lower its min_decryption_version",
+                self.name()
+            ))),
             // A sealed Vault answers 503, and a replica that lags 412.
             412 | 429 | 500.. => Failure::Transient(what),
             300..400 => Failure::Final(KeyError::Unavailable(format!("{what}(a redirect); name the active server"))),

@@ -61,6 +61,8 @@ pub async fn rotate(node: &Arc<Node>, RotateKeys { master, data }: RotateKeys) -
 pub fn collect(node: &Node, metrics: &mut Registry) {
     let status = status(node);
     metrics.gauge("polder_encryption_enabled", "Whether this node encrypts its files.", status.enabled);
+    let help = "Whether a master key failed its latest trial.";
+    metrics.gauge("polder_encryption_master_key_failing", help, node.keys.trial_problem().is_some());
     let Some((active, older)) = status.data_keys.split_last() else { return };
     let help = "Whether files in plaintext or under older data keys are being rewritten.";
     metrics.gauge("polder_encryption_rewriting", help, status.rewriting);
@@ -86,6 +88,11 @@ pub async fn findings(node: &Node) -> Vec<Finding> {
         let remedy = "wait: `polder encryption status --wait`; rewriting needs free disk space";
         findings.push(Finding::of_node(Severity::Warning, "encryption-incomplete", message, remedy));
     }
+    findings.extend(keys.trial_problem().map(|problem| {
+        let remedy =
+            "do not restart the node; restore the key or its credentials (docs/runbooks.md#master-key-failing)";
+        Finding::of_node(Severity::Critical, "master-key-failing", problem, remedy)
+    }));
     if let Ok(Some(problem)) = tokio::task::spawn_blocking(move || keys.restart_problem()).await {
         let message = format!("after a restart the node would not unlock its data: {problem}");
         let remedy = "before it stops, correct its configuration and run `polder encryption rotate --master`";

@@ -30,6 +30,8 @@ pub fn report(node: Arc<Node>, topic: &str, request: Bytes) -> Reporting {
         events::EVENTS_TOPIC => answer(&request, |query| ready(events::own(&node, &query))),
         events::LOG_LEVEL_TOPIC => answer(&request, |change| ready(events::own_log_level(&node, change))),
         PURGE_TOPIC => answer(&request, |request| node.purge(request)),
+        crate::bootstrap::SETTINGS_TOPIC => answer(&request, |()| ready(node.own_offer())),
+        crate::node::RENEWAL_TOPIC => answer(&request, |certificate| node.sign_renewal(certificate)),
         USERS_TOPIC => answer(&request, |()| ready(node.users_version())),
         SLOW_TOPIC => answer(&request, |()| ready(node.tracer.slow_list.requests())),
         TIMELINES_TOPIC => ready(node.report_timelines(request)).boxed(),

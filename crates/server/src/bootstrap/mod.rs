@@ -19,10 +19,14 @@
 //! A node that is configured to join (`Join`) never bootstraps. A node with data asks too: whether another process
 //! already runs as this node, or has continued from another copy of its directory (`cluster::believe`).
 
+mod inheritance;
+mod offer;
 mod roles;
 #[cfg(test)]
 mod tests;
 
+pub use inheritance::inherit;
+pub use offer::{Offer, SETTINGS_TOPIC, answer_request, may_request};
 pub use roles::join_as_gateway;
 
 use crate::clock;
@@ -42,7 +46,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use stdx::NodeId;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 
 /// The timeout of each step of a query: resolving the name, connecting, and the answer.
@@ -158,16 +162,15 @@ async fn empty_directory_round(
                 before = Some(directories);
                 continue;
             }
-            Verdict::Waits(missing) => {
-                let missing: Vec<_> = missing.into_iter().map(|id| NodeId(id).to_string()).collect();
-                let missing = missing.join(", ");
-                return responses.keep_waiting(format!(
-                    "waiting for {missing} to bootstrap the cluster, or to learn that it exists"
-                ));
-            }
+            Verdict::Waits(missing) => return responses.keep_waiting(waiting_for(&missing)),
         };
         return Ok(ControlFlow::Break((decision, joined, level)));
     }
+}
+
+fn waiting_for(missing: &[u64]) -> String {
+    let missing: Vec<_> = missing.iter().map(|id| NodeId(*id).to_string()).collect();
+    format!("waiting for {} to bootstrap the cluster, or to learn that it exists", missing.join(", "))
 }
 
 /// Waits until no peer disputes that this process is the node named in `hello`.
@@ -414,10 +417,14 @@ async fn query(
 
 /// Reads the map that follows a `Hello`. An older release closes the connection instead.
 async fn read_map(stream: &mut Stream, buffer: &mut BytesMut) -> Option<ClusterMap> {
+    let PeerMessage::Map { json } = read_message(stream, buffer).await? else { return None };
+    ClusterMap::from_json(&json).ok()
+}
+
+async fn read_message(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut) -> Option<PeerMessage> {
     loop {
         match decode(buffer).ok()? {
-            Some(PeerMessage::Map { json }) => return ClusterMap::from_json(&json).ok(),
-            Some(_) => return None,
+            Some(message) => return Some(message),
             None if stream.read_buf(buffer).await.ok()? == 0 => return None,
             None => {}
         }
@@ -428,13 +435,16 @@ async fn read_map(stream: &mut Stream, buffer: &mut BytesMut) -> Option<ClusterM
 async fn answer_handshakes(config: &Config, standing: Standing, listener: &Listener) -> Infallible {
     let hello = query_hello(config, standing);
     let connection = |mut stream: Stream| {
-        let hello = hello.clone();
+        let (hello, offer) = (hello.clone(), Offer::of(config));
         async move {
-            let mut out = Vec::new();
-            let responses = read_hello(&mut stream, &mut BytesMut::new()).await;
-            if responses.is_ok() && hello.encode_into(&mut out).is_ok() {
+            let (mut out, mut buffer) = (Vec::new(), BytesMut::new());
+            let Ok(theirs) = read_hello(&mut stream, &mut buffer).await else { return };
+            if hello.encode_into(&mut out).is_ok() {
                 // The other node asks again if this is lost.
                 let _ = stream.write_all(&out).await;
+            }
+            if hello.agree(&theirs).is_ok() && may_request(&theirs) {
+                answer_request(&mut stream, &mut buffer, std::future::ready(offer)).await;
             }
         }
     };

@@ -7,6 +7,7 @@ use super::typed::Typed;
 use remote::master_key;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::time::Duration;
 
 const KEY: &str = "encryption.key";
 const PREVIOUS_KEYS: &str = "encryption.previous_keys";
@@ -18,7 +19,9 @@ pub struct EncryptionSettings {
     pub key: Option<String>,
     /// Keys that only unwrap.
     pub previous_keys: Vec<String>,
-    /// Where the configuration came from, for a rotation of the master key. Set by whoever starts the node.
+    /// The time between two trials of the master keys.
+    pub check_interval: Duration,
+    /// Where the configuration came from, for reading it again. Set by whoever starts the node.
     pub sources: Option<Sources>,
 }
 
@@ -54,6 +57,7 @@ pub(super) fn read(typed: &Typed<'_>) -> EncryptionSettings {
     EncryptionSettings {
         key: Some(typed.text(KEY)).filter(|url| !url.is_empty()).map(|url| resolved(KEY, &url)),
         previous_keys: typed.list(PREVIOUS_KEYS).iter().map(|url| resolved(PREVIOUS_KEYS, url)).collect(),
+        check_interval: typed.duration("encryption.check_interval"),
         sources: None,
     }
 }

@@ -37,6 +37,7 @@ mod record;
 mod reference;
 mod registry;
 mod settings;
+mod shared;
 mod source;
 mod telemetry;
 #[cfg(test)]
@@ -65,6 +66,8 @@ pub use record::check_name;
 pub(crate) use record::check_record;
 pub use reference::{annotated_default, markdown, plain_default};
 pub use registry::RegistrySettings;
+pub use shared::SharedSettings;
+pub(crate) use shared::{INHERITED_FILE, Inherited, render_inherited};
 pub use source::Sources;
 pub use telemetry::{Collector, TelemetrySettings};
 pub(crate) use tls::certificate_warnings;
@@ -118,6 +121,10 @@ pub struct Config {
     pub cluster: String,
     /// How this node comes into a cluster that exists.
     pub join: Join,
+    /// Whether it inherits the shared settings when it joins.
+    pub inherits: bool,
+    /// Its values of the settings that should be alike on all nodes.
+    pub shared: SharedSettings,
     /// Where the log and the engine live. Writable, or it can be created.
     pub data_dir: PathBuf,
     /// Whether the engine compresses new tables.
@@ -351,6 +358,7 @@ pub fn explain(sources: &Sources) -> Result<(Config, String), ConfigErrors> {
     let mut report = error::Report::default();
     let mut values = source::gather(sources, &mut report);
     join::assume_secure(&mut values);
+    shared::read_inherited(&mut values, &mut report);
     let typed = typed::Typed::new(&values, &mut report);
     let config = check::check(&typed, &mut report);
     let config = Config { warnings: report.finish()?, ..config };

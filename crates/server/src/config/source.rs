@@ -144,7 +144,7 @@ fn peer_variable(rest: &str) -> Option<Target> {
     target(&format!("peers.{id}.{}", field.to_lowercase()))
 }
 
-fn read_file(path: &Path, values: &mut Values, report: &mut Report) {
+pub(super) fn read_file(path: &Path, values: &mut Values, report: &mut Report) {
     let text = match file::read(path) {
         Ok(text) => text,
         Err(Unreadable { line, what, remedy }) => {

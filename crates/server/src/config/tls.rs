@@ -67,6 +67,8 @@ pub struct TlsSettings {
     pub files: Option<Files>,
     /// The CA's private key, with which this node signs the certificates of joining nodes.
     pub ca_key: Option<PathBuf>,
+    /// Whether the node renews its certificate.
+    pub renews: bool,
     /// How long open connections outlive the removal of their CA.
     pub ca_grace: Duration,
 }
@@ -99,7 +101,14 @@ impl Typed<'_> {
             crl: self.file("tls.crl"),
             peer_names: (peers != TlsMode::Off).then(|| self.list("tls.peer_names")),
         });
-        TlsSettings { clients, peers, files, ca_key: self.file("tls.ca_key"), ca_grace: self.duration("tls.ca_grace") }
+        TlsSettings {
+            clients,
+            peers,
+            files,
+            ca_key: self.file("tls.ca_key"),
+            renews: self.flag("tls.renew"),
+            ca_grace: self.duration("tls.ca_grace"),
+        }
     }
 }
 

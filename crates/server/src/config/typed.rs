@@ -177,6 +177,8 @@ impl<'a> Typed<'a> {
             node: NodeId(node),
             cluster,
             join: self.join(),
+            inherits: self.flag("join.inherit"),
+            shared: super::SharedSettings::read(self),
             data_dir: self.data_dir.clone(),
             listen,
             advertise: NodeRecord { role, ..advertise },

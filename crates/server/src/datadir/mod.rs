@@ -9,6 +9,8 @@
 //!     nodes.json      the nodes of the cluster as they were last known, without gateways: also for when the engine is damaged
 //!     map.json        a copy of the last cluster map, which takes precedence over joined.json
 //!     keyring.json    with encryption: the data keys, wrapped by the master key
+//!     inherited.toml  the shared settings that the node inherited when it joined
+//!     clients.bin     with TLS: when users' certificates expire; it may be lost
 //!     history.bin     a day of the node's metrics; it may be deleted
 //!     events.bin, alerts.bin, differences.bin  recent events, the alert ledger, failed consistency checks; they may be lost
 //!     log-0/ …        a worker's log
@@ -20,6 +22,7 @@
 
 mod disk;
 mod encryption;
+mod inherited;
 mod losses;
 mod permissions;
 mod side_file;
@@ -424,6 +427,7 @@ fn is_own_entry(name: &str) -> bool {
         || ["LOCK", IDENTITY, JOINED, NODES, MAP, KEY_RING, ENGINE, ENGINE_MARK].into_iter().any(named)
         || storage::MIGRATION_EXTENSIONS.iter().any(|extension| name == format!("{ENGINE}.{extension}"))
         || SideFile::ALL.iter().any(|file| named(file.name))
+        || named(crate::config::INHERITED_FILE)
         || name == crate::config::CERTIFICATES_DIRECTORY
 }
 

@@ -37,8 +37,10 @@ impl SideFile {
     pub const ALERTS: SideFile = SideFile { name: "alerts.bin", magic: b"PLDALRT1", is_synced: true };
     /// The shards whose last consistency check failed.
     pub const DIFFERENCES: SideFile = SideFile { name: "differences.bin", magic: b"PLDDIFF1", is_synced: true };
-    pub(super) const ALL: [SideFile; 4] =
-        [SideFile::HISTORY, SideFile::EVENTS, SideFile::ALERTS, SideFile::DIFFERENCES];
+    /// Each user's newest client certificate.
+    pub const CLIENTS: SideFile = SideFile { name: "clients.bin", magic: b"PLDCLNT1", is_synced: false };
+    pub(super) const ALL: [SideFile; 5] =
+        [SideFile::HISTORY, SideFile::EVENTS, SideFile::ALERTS, SideFile::DIFFERENCES, SideFile::CLIENTS];
 
     /// Replaces the file, under the active data key if there is one.
     ///

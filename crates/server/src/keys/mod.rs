@@ -9,8 +9,10 @@
 //! `encryption.key`. A key leaves the file only when no other file needs it.
 
 mod start;
+mod trial;
 
 pub use start::Unlocked;
+pub use trial::Trial;
 
 use crate::clock;
 use crate::config::EncryptionSettings;
@@ -20,7 +22,7 @@ use parking_lot::{Mutex, RwLock};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 /// Data keys in a ring. Each costs a request to the key service at every start.
 const DATA_KEYS_MAX: usize = 16;
@@ -56,6 +58,10 @@ pub struct NodeKeys {
     /// Held during a change, which waits for the key service and the disk.
     changing: Mutex<()>,
     is_closed: AtomicBool,
+    generation: AtomicU64,
+    last_trial: Mutex<Trial>,
+    /// Notified after each rotation.
+    pub rotated: tokio::sync::Notify,
 }
 
 #[derive(Debug)]
@@ -85,12 +91,25 @@ impl NodeKeys {
         ring: Option<KeyRing>,
     ) -> NodeKeys {
         let state = RwLock::new(State { settings: settings.clone(), masters, ring, dropped: Vec::new() });
-        NodeKeys { file: data_dir.join(KEY_RING), state, changing: Mutex::new(()), is_closed: AtomicBool::new(false) }
+        NodeKeys {
+            file: data_dir.join(KEY_RING),
+            state,
+            changing: Mutex::new(()),
+            is_closed: AtomicBool::new(false),
+            generation: AtomicU64::new(0),
+            last_trial: Mutex::default(),
+            rotated: tokio::sync::Notify::new(),
+        }
     }
 
     /// The current master key, then the previous ones. Empty without encryption.
     pub fn master_keys(&self) -> Vec<Arc<dyn MasterKey>> {
         self.state.read().masters.clone()
+    }
+
+    /// Rises whenever a master key or its version may have changed. Whoever keeps a wrapped key for new data then wraps another.
+    pub fn generation(&self) -> u64 {
+        self.generation.load(SeqCst)
     }
 
     /// The settings as of the last rotation of the master key.
@@ -131,6 +150,8 @@ impl NodeKeys {
         self.store(&ring)?;
         let mut state = self.state.write();
         (state.settings, state.masters, state.ring) = (settings, masters, Some(ring));
+        self.generation.fetch_add(1, SeqCst);
+        self.rotated.notify_one();
         Ok(())
     }
 

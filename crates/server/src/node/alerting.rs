@@ -1,5 +1,6 @@
 //! Drives this node's `alerts::Alerter`: its rounds over the peer links, and its deliveries.
 
+mod credentials;
 mod delivery;
 mod facts;
 

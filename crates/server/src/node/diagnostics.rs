@@ -24,6 +24,7 @@ type Source = Option<(u64, Option<KeyId>)>;
 pub(super) struct Saved {
     events: Mutex<Source>,
     alert_state: Mutex<[Source; 2]>,
+    clients: Mutex<Source>,
 }
 
 /// The content of a file, or the default if it is missing or damaged.
@@ -47,6 +48,7 @@ pub async fn keep_diagnostics(node: Arc<Node>) {
         }
     });
     tokio::spawn(keep_saving(node.clone(), Node::save_events));
+    tokio::spawn(keep_saving(node.clone(), Node::save_client_certificates));
     keep_saving(node, Node::save_alert_state).await;
 }
 
@@ -63,6 +65,17 @@ impl Node {
     pub fn save_diagnostics(&self) {
         self.save_events();
         self.save_alert_state();
+        self.save_client_certificates();
+    }
+
+    /// Returns the bytes written.
+    fn save_client_certificates(&self) -> u64 {
+        if self.config.tls.files.is_none() {
+            return 0;
+        }
+        let (mut saved, newest) = (self.saved_diagnostics.clients.lock(), self.transport.client_certificates());
+        let revision = BuildHasherDefault::<DefaultHasher>::default().hash_one(&newest);
+        self.save_changed(SideFile::CLIENTS, &mut saved, revision, || newest)
     }
 
     /// Returns the bytes written.

@@ -3,6 +3,7 @@
 pub mod alerting;
 mod audit;
 mod backups;
+mod certificates;
 mod damage;
 mod diagnostics;
 mod export;
@@ -10,6 +11,7 @@ mod health;
 mod history;
 mod hosting;
 mod inbox;
+mod key_trials;
 mod memory;
 mod meters;
 mod probe_meters;
@@ -21,6 +23,7 @@ mod reports;
 mod requests;
 mod return_paths;
 mod rewriting;
+mod shared_settings;
 mod shredder;
 mod tenants;
 mod time;
@@ -30,12 +33,14 @@ mod version;
 
 pub use audit::{PendingEvent, log_checkpoints, require_audit_log, system_event, write_audit_log};
 pub use backups::run_backups;
+pub use certificates::{RENEWAL_TOPIC, renew_certificate};
 pub use diagnostics::keep_diagnostics;
 pub use export::{Export, ExportError, ExportEvent};
 pub use health::{Evidence, LogSampler, NodeState};
 pub use history::{HistoryRange, keep_history};
 pub use hosting::{AdminOutcome, admin_outcome};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
+pub use key_trials::try_master_keys;
 pub use memory::{Memory, cache_bytes, large_write_bytes, manage_memory};
 pub use meters::{DiskUse, ReplicationLag};
 pub use purging::PURGE_TOPIC;
@@ -200,6 +205,7 @@ impl Node {
         clock::publish(liveness.compare_clocks(clock::now(), clock::machine_offset()));
         let peers = Peers::new(config.limits.peer_queue_bytes, memory.budget.clone());
         crate::logging::journal::restore(diagnostics::load(SideFile::EVENTS, &config, &*keys));
+        transport.restore_client_certificates(diagnostics::load(SideFile::CLIENTS, &config, &*keys));
         let differences: Vec<(u32, String)> = diagnostics::load(SideFile::DIFFERENCES, &config, &*keys);
         let node = Node {
             alerting: alerting::Alerting::new(&config, diagnostics::load(SideFile::ALERTS, &config, &*keys)),

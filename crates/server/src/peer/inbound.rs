@@ -2,6 +2,7 @@
 
 use super::admit::{Verdict, judge};
 use super::route::Router;
+use crate::bootstrap::{answer_request, may_request};
 use crate::clock;
 use crate::link::health::{PeerEvent, dead_host_timeout, detect_dead_host, is_dead_host};
 use crate::link::{LinkError, read_hello, warn_on_clock_skew};
@@ -97,6 +98,10 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
     stream.write_all(&out).await?;
     stream.flush().await?;
     hello.agree(&theirs)?;
+    if may_request(&theirs) {
+        answer_request(&mut stream, &mut buffer, node.cluster_offer()).await;
+        return Ok(());
+    }
     if let Some(why) = why {
         return Err(LinkError::Refused(why));
     }

@@ -4,7 +4,7 @@ use super::engine::{check_space_to_encrypt, is_replicated, migrate_engine, open_
 use super::listeners::{Entrance, Listeners};
 use super::{Server, Signals, Threads, keep_time, start_flusher, stateless, watch_engine};
 use crate::admin;
-use crate::bootstrap::{WaitReason, confirm_identity, decide, wait_for_intact_peers};
+use crate::bootstrap::{WaitReason, confirm_identity, decide, inherit, wait_for_intact_peers};
 use crate::clock;
 use crate::config::Config;
 use crate::datadir::SharedDisk;
@@ -75,17 +75,22 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     }
     let entrance = Entrance::open(&runtime, &config, signals)?;
     let mut data = DataDir::open(&config, entropy() >> 1, secret()?)?;
-    let unlocked = Unlocked::open(&config, &data)?;
+    let mut unlocked = Unlocked::open(&config, &data)?;
     config.workers = data.workers;
     config.peers = data.members(&config.peers)?;
     let mut hello = Hello { knows: config.knows, ..Hello::new(config.cluster.clone(), config.node, entropy()) };
     let reason = WaitReason::default();
     if data.stage() == Stage::Empty {
         let directory = data.directory();
+        let inherited = entrance.wait(&reason, inherit(&mut config, directory, &entrance.peer, &reason))??;
+        if !inherited.is_empty() {
+            unlocked = Unlocked::open(&config, &data)?;
+        }
         let (decision, joined, level) =
             entrance.wait(&reason, decide(&config, directory, &entrance.peer, &reason))??;
         let action = if matches!(decision, crate::datadir::Decision::Found(_)) { "bootstrap" } else { "join" };
         tracing::info!(event = "data-directory-new", action, cluster_version = level.0, "the data directory is empty");
+        data.save_inherited(&inherited)?;
         data.decided(decision, &joined, level)?;
     } else {
         (hello.standing, hello.joined, hello.life) = (standing(&data), data.joined(), data.life());
@@ -517,6 +522,8 @@ fn start_tasks(
     runtime.spawn(crate::node::alerting::run_alerts(node.clone()));
     runtime.spawn(crate::node::keep_diagnostics(node.clone()));
     runtime.spawn(crate::node::finish_rewrites(node.clone()));
+    runtime.spawn(crate::node::try_master_keys(node.clone()));
+    runtime.spawn(crate::node::renew_certificate(node.clone()));
     runtime.spawn(crate::node::govern_tenants(node.clone()));
     runtime.spawn(manage_memory(node.clone()));
     runtime.spawn(crate::node::keep_history(node.clone()));

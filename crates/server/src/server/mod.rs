@@ -98,6 +98,8 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
             Some(End::EngineDamaged) => {
                 tracing::warn!("draining, to restart without the damaged engine");
                 let keys = server.node.keys.clone();
+                // The node may have inherited settings since it was configured.
+                config = Config { peers: config.peers, advertise: config.advertise, ..server.node.config.clone() };
                 server.stop();
                 // The master key may have been rotated.
                 config.encryption = keys.settings();

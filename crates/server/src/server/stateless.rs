@@ -4,7 +4,7 @@
 use super::assembly::{entropy, new_node, serve};
 use super::listeners::Entrance;
 use super::{Server, Signals};
-use crate::bootstrap::{WaitReason, join_as_gateway};
+use crate::bootstrap::{WaitReason, inherit, join_as_gateway};
 use crate::clock;
 use crate::config::Config;
 use crate::datadir::SharedDisk;
@@ -28,8 +28,9 @@ pub(super) fn start(mut config: Config, runtime: Runtime, signals: &Signals) -> 
     let keys = NodeKeys::without_ring(&config.encryption).map_err(|error| StartError::Failed(error.to_string()))?;
     let entrance = Entrance::open(&runtime, &config, signals)?;
     let reason = WaitReason::default();
-    let (map, standing) =
-        entrance.wait(&reason, join_as_gateway(&config, entropy() | 1, &entrance.peer, &reason))??;
+    let directory = entropy() | 1;
+    entrance.wait(&reason, inherit(&mut config, directory, &entrance.peer, &reason))??;
+    let (map, standing) = entrance.wait(&reason, join_as_gateway(&config, directory, &entrance.peer, &reason))??;
     let store = Store::open(Arc::new(MemEngine::new()), StoreOptions::default())?;
     let table = boot::<SharedDisk>(config.node, Arc::new(map), &store, &[], Origin::Existing, clock::now())?.table;
     assert!(store.replicas().is_empty(), "the cluster map gives a gateway no replica");

@@ -3,7 +3,7 @@
 use super::{Issued, hex, random};
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
 /// What to do with a file that is already there.
@@ -11,7 +11,7 @@ use std::path::Path;
 pub enum Existing {
     /// Fail with [`io::ErrorKind::AlreadyExists`].
     Keep,
-    /// Replace it.
+    /// Replace it, and keep its owner and group.
     Replace,
 }
 
@@ -35,6 +35,9 @@ pub fn write_file(path: &Path, text: &str, mode: u32, existing: Existing) -> io:
     let temporary = path.with_extension(format!("{}.tmp", hex(&random::<4>().map_err(io::Error::other)?)));
     let write = || {
         let mut file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
+        if let Ok(replaced) = path.metadata() {
+            keep_access(&file, &replaced, mode)?;
+        }
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         refuse_existing(path, existing)?;
@@ -47,6 +50,19 @@ pub fn write_file(path: &Path, text: &str, mode: u32, existing: Existing) -> io:
         let _ = fs::remove_file(&temporary);
         at(path, &error)
     })
+}
+
+/// Lets the owner and the group of a replaced file read its successor, so that root can replace a service's key.
+fn keep_access(file: &File, replaced: &fs::Metadata, mode: u32) -> io::Result<()> {
+    const GROUP_READ: u32 = 0o040;
+    const OTHERS_READ: u32 = 0o004;
+    // Only root can give a file away. Anybody else becomes its owner.
+    if fchown(file, Some(replaced.uid()), Some(replaced.gid())).is_err() {
+        return Ok(());
+    }
+    // A key that everybody could read was not meant for its group.
+    let group = if replaced.mode() & OTHERS_READ == 0 { replaced.mode() & GROUP_READ } else { 0 };
+    file.set_permissions(fs::Permissions::from_mode(mode | group))
 }
 
 fn refuse_existing(path: &Path, existing: Existing) -> io::Result<()> {

@@ -4,6 +4,7 @@
 //!   Authority::create ─▶ ca.crt, ca.key ─▶ Authority::load ─┬─ node(hosts)       CN=node, serverAuth + clientAuth, hosts as SANs
 //!                                                           ├─ client(user)      CN=user, clientAuth
 //!                      signing_request(key) ────────────────┼─ sign_node(request, hosts)
+//!                                                           ├─ renew(old)        the same key, name and hosts
 //!                                                           └─ revoke(serials)   a revocation list
 //! ```
 //!
@@ -15,11 +16,13 @@
 
 mod files;
 mod pin;
+mod renewal;
 #[cfg(test)]
 mod tests;
 
 pub use files::{Existing, write_file};
 pub use pin::Pin;
+pub use renewal::{Renewable, replace_certificate};
 
 use crate::{Authorities, Error, NODE_NAME, show_time};
 use base64::Engine;
@@ -49,6 +52,8 @@ pub const CLIENT_LIFETIME: Duration = DAY.saturating_mul(365);
 const LIFETIME_MAX: Duration = DAY.saturating_mul(36_500);
 /// Certificates are valid from this long before they are issued, for machines whose clocks are behind.
 const BACKDATE: Duration = Duration::from_secs(3600);
+/// In the subject of every certificate.
+const ORGANIZATION: &str = "Polder";
 /// RFC 5280's upper bound for a common name.
 const COMMON_NAME_CHARS_MAX: usize = 64;
 /// Bounds the size of a certificate, which every handshake carries.
@@ -93,6 +98,12 @@ pub enum IssueError {
     /// A certificate or revocation list comes from another CA.
     #[error("it was signed by another CA")]
     OtherIssuer,
+    /// A certificate has fields that a renewal would lose.
+    #[error("it is not a node's or client's certificate that Polder issued")]
+    NotRenewable,
+    /// A certificate shares its file with a key.
+    #[error("the file also holds a private key; move that into a file of its own")]
+    HoldsKey,
     /// A signing request cannot be parsed, or its signature is wrong.
     #[error("the certificate signing request is not valid")]
     Request,
@@ -265,9 +276,7 @@ impl Authority {
             return Err(IssueError::UserName);
         }
         let key = new_key()?;
-        let mut params = base_params(user, validity)?;
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        Ok(Issued { certificate: self.sign(params, &key)?, key: key.serialize_pem() })
+        Ok(Issued { certificate: self.sign(client_params(user, validity)?, &key)?, key: key.serialize_pem() })
     }
 
     /// Revocation lists as PEM: this CA's list in `lists` with `certificates` added, followed by the lists of other CAs.
@@ -364,7 +373,7 @@ fn hex(bytes: &[u8]) -> String {
 
 fn subject(common_name: &str) -> DistinguishedName {
     let mut name = DistinguishedName::new();
-    name.push(DnType::OrganizationName, "Polder");
+    name.push(DnType::OrganizationName, ORGANIZATION);
     name.push(DnType::CommonName, common_name);
     name
 }
@@ -381,6 +390,12 @@ fn base_params(common_name: &str, validity: Validity) -> Result<CertificateParam
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
+    Ok(params)
+}
+
+fn client_params(user: &str, validity: Validity) -> Result<CertificateParams> {
+    let mut params = base_params(user, validity)?;
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     Ok(params)
 }
 

@@ -4,6 +4,7 @@ mod archive;
 mod clocks;
 mod machine;
 mod security;
+mod shared_settings;
 mod topology;
 
 use super::{VERSION, reasons};
@@ -15,6 +16,8 @@ use std::sync::Arc;
 /// Runs every check.
 pub async fn findings(node: &Arc<Node>) -> Findings {
     let (config, map) = (node.config.clone(), node.shared.table().map.clone());
+    // It waits for other nodes, so it runs beside the other checks.
+    let differences = tokio::spawn(shared_settings::differences(node.clone()));
     let mut findings = security::of_settings(&config);
     findings.extend(quick_build());
     findings.extend(security::of_users(node));
@@ -30,6 +33,7 @@ pub async fn findings(node: &Arc<Node>) -> Findings {
     }));
     findings.extend(backups(node));
     findings.extend(tokio::task::spawn_blocking(move || machine::of_machine(&config)).await.unwrap_or_default());
+    findings.extend(differences.await.unwrap_or_default());
     Findings { node: node.id.0, version: VERSION.to_owned(), cluster_version_max: node.config.knows.0, findings }
 }
 

@@ -16,6 +16,11 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
     if let Some(first) = report.credentials.authorities().iter().map(|authority| authority.expires).min() {
         expiry.set(&[("certificate", "ca")], first.0 / 1000);
     }
+    let help = "When the newest certificate that a user has shown this node expires.";
+    let mut clients = metrics.gauges("polder_tls_client_expiry_timestamp_seconds", help);
+    for (user, (_, expires_ms)) in node.transport.client_certificates() {
+        clients.set(&[("user", user.as_str())], expires_ms / 1000);
+    }
     metrics.counter("polder_tls_reloads_total", "Reloads of changed TLS files.", report.reloads);
     metrics.gauge("polder_tls_reload_errors", "Changed TLS files that cannot be used.", report.reload_errors.len());
     metrics.counter("polder_tls_handshakes_total", "Completed handshakes on this node's ports.", report.handshakes);

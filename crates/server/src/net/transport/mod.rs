@@ -3,12 +3,14 @@
 //! | module | job |
 //! |---|---|
 //! | `accept` | tells TLS from plain text, and makes the server's handshake |
+//! | `clients` | remembers each user's newest certificate |
 //! | `pending` | bounds the handshakes in progress |
 //! | `refusals` | answers, counts and logs refused connections |
 //! | `reload` | loads changed files |
 //! | `watchlist` | ends open connections whose certificate is no longer valid |
 
 mod accept;
+mod clients;
 mod pending;
 mod refusals;
 mod reload;
@@ -58,6 +60,7 @@ struct Secure {
     current: RwLock<Loaded>,
     reload_errors: Mutex<Vec<String>>,
     watchlist: Watchlist,
+    clients: Mutex<clients::Newest>,
     /// Separate, so that clients cannot crowd out peers.
     pending_clients: Arc<Pending>,
     pending_peers: Arc<Pending>,
@@ -111,6 +114,7 @@ impl Transport {
             current: RwLock::new(Loaded { credentials: Arc::new(credentials), generation: 0 }),
             reload_errors: Mutex::default(),
             watchlist: Watchlist::default(),
+            clients: Mutex::default(),
             pending_clients: Pending::new(client_handshakes),
             pending_peers: Pending::new(client_handshakes.min(PEER_HANDSHAKES_MAX)),
             refusals: Refusals::default(),
@@ -157,6 +161,11 @@ impl Transport {
         }
     }
 
+    /// The files in use; `None` without TLS.
+    pub fn credentials(&self) -> Option<Arc<Credentials>> {
+        Some(self.0.as_ref()?.loaded().credentials)
+    }
+
     /// `None` without TLS.
     pub fn report(&self) -> Option<TlsReport> {
         let secure = self.0.as_ref()?;
@@ -192,6 +201,7 @@ impl Secure {
         generation: u64,
     ) -> io::Result<Stream> {
         let watch = connection.peer_certificates().map(|chain| self.watchlist.watch(chain, generation)).transpose()?;
+        watch.iter().for_each(|watch| clients::note(&mut self.clients.lock(), watch.certificate()));
         Ok(Stream::secure(socket, remote, Session::new(connection, watch, self.sessions.clone())))
     }
 }

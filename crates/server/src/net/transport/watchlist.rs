@@ -83,6 +83,11 @@ impl Watchlist {
         self.entries.lock().retain(|_, entry| entry.upgrade().is_some_and(|entry| entry.cause.get().is_none()));
     }
 
+    /// The certificates of open connections.
+    pub fn certificates(&self) -> Vec<Arc<ClientCertificate>> {
+        self.entries.lock().values().filter_map(|entry| Some(entry.upgrade()?.certificate.clone())).collect()
+    }
+
     /// The number of connections that were ended.
     pub fn ended(&self) -> u64 {
         self.ended.load(Relaxed)

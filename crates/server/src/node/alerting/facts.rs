@@ -84,6 +84,7 @@ impl Node {
             backup_proofs: self.backup_proofs(&table.map, wall),
             budget_shares: self.alerting.budget_shares.lock().clone(),
             certificate: self.first_expiring_certificate(wall),
+            credentials: self.credential_facts(),
             requests,
             errors,
             quotas: self.fullest_quotas(),
