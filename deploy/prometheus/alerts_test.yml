@@ -224,6 +224,40 @@ tests:
               summary: "The node certificate of a has less than 14 days left."
               runbook_url: docs/runbooks.md#certificate-expiring
 
+  - name: client-certificate-expiring
+    interval: 1m
+    input_series:
+      - series: 'polder_tls_client_expiry_timestamp_seconds{job="polder", instance="a", user="ada"}'
+        values: '1210200x20'
+      - series: 'polder_tls_client_expiry_timestamp_seconds{job="polder", instance="a", user="renewed"}'
+        values: '1210200x20'
+      - series: 'polder_tls_client_expiry_timestamp_seconds{job="polder", instance="b", user="renewed"}'
+        values: '99999999x20'
+    alert_rule_test:
+      - {alertname: PolderClientCertificateExpiring, eval_time: 10m, exp_alerts: []}
+      - alertname: PolderClientCertificateExpiring
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: "polder", user: "ada", severity: "warning"}
+            exp_annotations:
+              summary: "The certificate of user ada has less than 14 days left."
+              runbook_url: docs/runbooks.md#client-certificate-expiring
+
+  - name: master-key-failing
+    interval: 1m
+    input_series:
+      - series: 'polder_encryption_master_key_failing{job="polder", instance="a"}'
+        values: '0 1x5'
+    alert_rule_test:
+      - {alertname: PolderMasterKeyFailing, eval_time: 2m, exp_alerts: []}
+      - alertname: PolderMasterKeyFailing
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: "polder", instance: "a", severity: "critical"}
+            exp_annotations:
+              summary: "A master key failed its trial on a."
+              runbook_url: docs/runbooks.md#master-key-failing
+
   - name: clock-skew
     interval: 1m
     input_series:

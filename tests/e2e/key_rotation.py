@@ -2,40 +2,27 @@
 
 import contextlib
 import itertools
-import json
 import random
 import signal
-import ssl
 import subprocess
 import sys
 import threading
 import time
-import urllib.request
 
 import boto3
 
-from .harness import conda, proc
+from .harness import proc
+from .harness.alerting import firing, polder
 from .harness.cluster import BINARY
 from .harness.encrypted import SMALL_FILES, EncryptedNodes
 from .harness.report import main
+from .harness.vault import VAULT_TOKEN, Vault, service
 from .harness.versions import Model
 
 KEYS = 400
 VALUE_BYTES = 10_000
-VAULT_TOKEN = "root-token-of-this-test"
 # Longer than one request to a key service may take, and shorter than its retries.
 OUTAGE_SECONDS = 6
-
-
-@contextlib.contextmanager
-def service(command, port, environment):
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=environment)
-    try:
-        proc.wait_for(f"a listener on port {port}", lambda: proc.listening_inodes(port))
-        yield process
-    finally:
-        process.kill()
-        process.wait()
 
 
 class Kms:
@@ -55,39 +42,6 @@ class Kms:
         """Its URL and its name."""
         name = "awskms:" + self.client.create_key()["KeyMetadata"]["Arn"]
         return f"{name}?{self.query}", name
-
-
-class Vault:
-    """A development server with TLS and the transit engine."""
-
-    def __init__(self, stack, system):
-        port, folder = proc.free_base_port([0, 1]), system.data / "vault"
-        folder.mkdir()
-        flags = f"-dev-tls -dev-no-store-token -dev-root-token-id={VAULT_TOKEN} -dev-listen-address=127.0.0.1:{port}"
-        command = [conda.program("vault-2.0", "vault"), "server", *flags.split(), f"-dev-tls-cert-dir={folder}"]
-        stack.enter_context(service(command, port, {**system.environment, "HOME": str(folder)}))
-        self.origin, self.ca, self.token = f"https://127.0.0.1:{port}", folder / "vault-ca.pem", folder / "token"
-        self.token.write_text(VAULT_TOKEN + "\n")
-        proc.wait_for("Vault's root token", self._is_ready)
-        self.call("sys/mounts/transit", {"type": "transit"})
-
-    def _is_ready(self):
-        try:
-            return self.call("sys/mounts/secret/tune")
-        except OSError:
-            return False
-
-    def call(self, path, fields=None):
-        data = None if fields is None else json.dumps(fields).encode()
-        request = urllib.request.Request(f"{self.origin}/v1/{path}", data, {"X-Vault-Token": VAULT_TOKEN})
-        secure = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=self.ca))
-        with urllib.request.build_opener(secure, urllib.request.ProxyHandler({})).open(request, timeout=30) as answer:
-            return answer.status
-
-    def new_key(self, name):
-        """Its URL and its name."""
-        self.call(f"transit/keys/{name}", {})
-        return f"vault:{self.origin}/transit/{name}?ca={self.ca}&token_file={self.token}", f"vault:transit/{name}"
 
 
 class Load(threading.Thread):
@@ -155,6 +109,12 @@ def kms_faults(report, system, kms, key):
     threading.Timer(OUTAGE_SECONDS, kms.process.send_signal, [signal.SIGCONT]).start()
     restart(system, 0)
     report.check("a KMS that is briefly away only delays the start", system.ready(0))
+    polder(system, 0, "alerts", "set", "master-key-failing", "--for", "0s")
+    is_named = lambda: key[1] in firing(system, 0).get("master-key-failing/n1", {}).get("summary", "")
+    kms.process.send_signal(signal.SIGSTOP)
+    report.becomes("a KMS that hangs raises an alert", is_named, True, 120)
+    kms.process.send_signal(signal.SIGCONT)
+    report.becomes("which ends when it answers", is_named, False, 120)
 
 
 def vault_faults(report, system, vault, key):
@@ -175,7 +135,7 @@ def vault_faults(report, system, vault, key):
 
 def body(report):
     dice = random.Random(29)
-    with EncryptedNodes(SMALL_FILES) as system, contextlib.ExitStack() as stack:
+    with EncryptedNodes(SMALL_FILES | {"encryption.check_interval": "5s"}) as system, contextlib.ExitStack() as stack:
         kms, vault = Kms(stack, system), Vault(stack, system)
         keys = [
             system.new_key("1.key"),

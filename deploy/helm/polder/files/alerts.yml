@@ -104,6 +104,23 @@ groups:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than 14 days left."
           runbook_url: docs/runbooks.md#certificate-expiring
 
+      - alert: PolderClientCertificateExpiring
+        expr: max by (job, user) (polder_tls_client_expiry_timestamp_seconds) - time() < 14 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of user {{ $labels.user }} has less than 14 days left."
+          runbook_url: docs/runbooks.md#client-certificate-expiring
+
+      - alert: PolderMasterKeyFailing
+        expr: polder_encryption_master_key_failing == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A master key failed its trial on {{ $labels.instance }}."
+          runbook_url: docs/runbooks.md#master-key-failing
+
       - alert: PolderClockSkew
         expr: abs(polder_clock_skew_seconds) > 2
         labels:
