@@ -48,7 +48,7 @@ impl Archive {
     /// Reads with any of these master keys.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, masters: Vec<Arc<dyn MasterKey>>) -> Archive {
-        Archive { packs: Packs::new(store.clone()), store, keys: KeyRing::new(masters) }
+        Archive { packs: Packs::new(store.clone()), keys: KeyRing::new(masters).with_rewraps(store.clone()), store }
     }
 
     /// Marks the destination as a cluster's, unless it is marked.

@@ -2,7 +2,7 @@
 //!
 //! These types are the stored format, in JSON. Fields may be added; anything else needs a new `FORMAT`.
 
-use crate::layout;
+use crate::{KeyUse, layout};
 use cluster::NamespaceId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,6 +124,9 @@ pub struct Summary {
     pub pauses: Vec<(u64, u64)>,
     /// Why the job's previous timeline ended, if there was one.
     pub gap: Option<String>,
+    /// When each master key was last used.
+    #[serde(default, skip_serializing_if = "KeyUse::is_empty")]
+    pub key_use: KeyUse,
     /// The URL of the subject keys that it is sealed with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject_keys: Option<String>,

@@ -4,15 +4,13 @@
 //! those data keys wrapped by the new master key. A reader turns to the records when it cannot unwrap an object's own copy.
 
 use crate::envelope::{self, Framed, KeyRing, UNSEALED_FORMAT, WrappedKey};
-use crate::{Archive, Error, KeyUse, Store, StoreError, Timeline, layout};
+use crate::{Archive, Error, Store, Timeline, layout};
 use encryption::{KeyError, MasterKey, SECRET_BYTES};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const FOLDER: &str = "rewraps";
-/// Objects that are in memory together.
-const FETCH_OBJECTS: usize = 8;
 
 /// The stored result of one rewrap.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -71,11 +69,12 @@ impl Rewraps {
 
     /// The labels of the master keys that a restore from `timeline` needs, oldest first.
     #[must_use]
-    pub fn needed_keys(&self, timeline: &Timeline, used: &KeyUse) -> Vec<String> {
+    pub fn needed_keys(&self, timeline: &Timeline) -> Vec<String> {
         let Timeline { name, head, summary, .. } = timeline;
         let covered =
             self.records.iter().find_map(|record| Some((*record.timelines.get(name)?, record.master_key.as_str())));
-        let uses = summary.keys().into_iter().map(|label| (used.0.get(label).copied().unwrap_or(*head), label));
+        let uses =
+            summary.keys().into_iter().map(|label| (summary.key_use.0.get(label).copied().unwrap_or(*head), label));
         let (mut needed, replaced): (Vec<_>, Vec<_>) =
             uses.partition(|(last, _)| covered.is_none_or(|(round, _)| *last > round));
         let is_listed = |label: &str| needed.iter().any(|(_, other)| *other == label);
@@ -144,32 +143,20 @@ impl Archive {
         timeline: &Timeline,
         progress: &mut dyn FnMut(u64),
     ) -> Result<(BTreeSet<WrappedKey>, Option<String>), Error> {
-        let entries = |folder: &str| -> Result<Vec<String>, StoreError> {
-            Ok(self.store.list(folder)?.iter().map(|name| format!("{folder}/{name}")).collect())
-        };
         let (mut keys, mut newest, head) = (BTreeSet::new(), None, layout::round(&timeline.name, timeline.head));
-        let groups = entries(&timeline.name)?.iter().map(|kind| entries(kind)).collect::<Result<Vec<_>, _>>()?;
-        for group in groups.concat() {
-            for names in entries(&group)?.chunks(FETCH_OBJECTS) {
-                for (name, bytes) in names.iter().zip(self.store.get_all(names)) {
-                    let bytes = match bytes {
-                        // Retention has removed it.
-                        Err(StoreError::NotFound(_)) => continue,
-                        read => read?,
-                    };
-                    progress(bytes.len() as u64);
-                    let key = match Framed::check(name, bytes) {
-                        // No key opens a damaged object.
-                        Err(Error::Damaged { .. }) => continue,
-                        framed => framed?.key(),
-                    };
-                    if *name == head {
-                        newest = key.as_ref().map(WrappedKey::label);
-                    }
-                    keys.extend(key);
-                }
+        self.each_object(timeline, &mut |name, bytes| {
+            progress(bytes.len() as u64);
+            let key = match Framed::check(name, bytes) {
+                // No key opens a damaged object.
+                Err(Error::Damaged { .. }) => None,
+                framed => framed?.key(),
+            };
+            if name == head {
+                newest = key.as_ref().map(WrappedKey::label);
             }
-        }
+            keys.extend(key);
+            Ok(())
+        })?;
         Ok((keys, newest))
     }
 }

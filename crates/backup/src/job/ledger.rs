@@ -132,6 +132,7 @@ impl Ledger {
     /// Notes a master key that objects are sealed with.
     pub fn add_key(&mut self, key: Option<String>) {
         self.summary.fulls.last_mut().into_iter().for_each(|full| full.keys.extend(key.clone()));
+        self.summary.key_use.note(key, self.place.round, &self.summary.fulls);
     }
 
     pub fn add_cut(&mut self, cut: Taken) {

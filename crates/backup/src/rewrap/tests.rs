@@ -1,6 +1,6 @@
 use super::*;
 use crate::envelope::SealingKey;
-use crate::{MemStore, Summary};
+use crate::{KeyUse, MemStore, Summary};
 use bytes::Bytes;
 use encryption::Salt;
 use serde_json::json;
@@ -50,8 +50,9 @@ impl Schedule {
         let full = json!({
             "first_round": 0, "oldest_object": 0, "started_ms": 0, "raw_bytes": 0, "stored_bytes": 0, "keys": self.labels,
         });
-        let summary = Summary { fulls: vec![serde_json::from_value(full).unwrap()], ..Summary::default() };
+        let mut summary = Summary { fulls: vec![serde_json::from_value(full).unwrap()], ..Summary::default() };
         self.used.note(Some(key.master_key.clone()), round.into(), &summary.fulls);
+        summary.key_use = self.used.clone();
         let (name, key) = (Schedule::name(round), Some((&key, Salt([round; 16]))));
         self.store.put(&name, envelope::seal(UNSEALED_FORMAT, &name, b"body", Some(summary), false, key)).unwrap();
     }
@@ -67,7 +68,7 @@ impl Schedule {
 
     fn needed(&self) -> Vec<String> {
         let timeline = self.archive().timelines().unwrap().remove(0).unwrap();
-        self.archive().rewraps().unwrap().needed_keys(&timeline, &self.used)
+        self.archive().rewraps().unwrap().needed_keys(&timeline)
     }
 }
 

@@ -21,11 +21,15 @@ pub fn list(url: &str) -> Result<(Output, bool), Failure> {
         problems.extend(timeline.as_ref().map_or_else(|error| Some(error.clone()), |t| t.damage.clone()));
         timelines.extend(timeline);
     }
+    let rewraps = remote::open_archive(url, &[]).and_then(|archive| archive.rewraps()).map_err(failed)?;
+    problems.extend(rewraps.damage.iter().cloned());
+    let needed: Vec<_> = timelines.iter().map(|timeline| rewraps.needed_keys(timeline)).collect();
+    let oldest_key = ::backup::oldest_key(&needed.concat()).cloned();
     let mut rows = vec![row([&"timeline", &"restorable (UTC)", &"namespaces", &"full", &"size", &"master key"])];
-    for Timeline { name, summary, .. } in &timelines {
+    for (Timeline { name, summary, .. }, keys) in timelines.iter().zip(&needed) {
         let or = |names: Vec<&str>, none: &str| if names.is_empty() { none.to_owned() } else { names.join(", ") };
         let namespaces = or(summary.namespaces.iter().map(String::as_str).collect(), "all");
-        let keys = or(summary.keys().into_iter().collect(), "not encrypted");
+        let keys = or(keys.iter().map(String::as_str).collect(), "not encrypted");
         let nothing = if summary.losses.is_empty() { "nothing: incomplete" } else { "nothing: damaged" };
         let window = summary.intact_window().map_or_else(|| nothing.to_owned(), show_window);
         let fulls = summary.fulls.iter().filter(|full| full.from_ms.is_some()).count();
@@ -33,18 +37,20 @@ pub fn list(url: &str) -> Result<(Output, bool), Failure> {
     }
     let mut text =
         if timelines.is_empty() { "There are no backups yet.".to_owned() } else { align(&rows).join("\n") } + "\n";
+    text.extend(oldest_key.iter().map(|key| format!("Oldest master key needed: {}\n", stdx::escape(key))));
     let gaps = gaps(&timelines);
     text.extend(gaps.iter().map(|gap| format!("{gap}\n")));
     text.extend(problems.iter().map(|problem| format!("PROBLEM: {problem}\n")));
     let json = json!({
-        "timelines": timelines.iter().map(timeline_json).collect::<Vec<_>>(),
+        "timelines": timelines.iter().zip(&needed).map(timeline_json).collect::<Vec<_>>(),
+        "oldest_master_key": oldest_key,
         "gaps": gaps.iter().map(|Gap { from, until, why }| json!({ "from_ms": from, "until_ms": until, "cause": why })).collect::<Vec<_>>(),
         "problems": problems.iter().map(Error::to_string).collect::<Vec<_>>(),
     });
     Ok((Output { text, json }, problems.is_empty()))
 }
 
-fn timeline_json(Timeline { name, summary, .. }: &Timeline) -> Value {
+fn timeline_json((Timeline { name, summary, .. }, keys): (&Timeline, &Vec<String>)) -> Value {
     let fulls = summary.fulls.iter().map(
         |full| json!({ "started_ms": full.started_ms, "restorable_from_ms": full.from_ms, "bytes": full.raw_bytes }),
     );
@@ -56,7 +62,7 @@ fn timeline_json(Timeline { name, summary, .. }: &Timeline) -> Value {
         "restorable_until_ms": summary.intact_window().map(|(_, until)| until),
         "full_backups": fulls.collect::<Vec<_>>(),
         "stored_bytes": summary.stored_bytes(),
-        "master_keys": summary.keys(),
+        "master_keys": keys,
         "subject_keys": summary.subject_keys,
     })
 }

@@ -36,7 +36,7 @@ pub struct Backups {
 /// A writer, and what it was opened for.
 struct OpenWriter {
     spec: BackupSpec,
-    node_key: Option<String>,
+    key_generation: u64,
     until: Mono,
     writer: Arc<Writer>,
 }
@@ -184,13 +184,15 @@ impl Node {
     }
 
     fn writer(&self, job: u32, spec: &BackupSpec) -> Result<Arc<Writer>, Error> {
-        let (node_key, now) = (self.master_keys().first().map(|key| key.name()), clock::now());
-        let is_current = |open: &&OpenWriter| open.spec == *spec && open.node_key == node_key && now < open.until;
+        let (key_generation, now) = (self.keys.generation(), clock::now());
+        let is_current =
+            |open: &&OpenWriter| open.spec == *spec && open.key_generation == key_generation && now < open.until;
         if let Some(open) = self.backups.writers.lock().get(&job).filter(is_current) {
             return Ok(open.writer.clone());
         }
         let writer = Arc::new(self.open_writer(job, spec, false)?);
-        let open = OpenWriter { spec: spec.clone(), node_key, until: now + WRITER_LIFETIME, writer: writer.clone() };
+        let open =
+            OpenWriter { spec: spec.clone(), key_generation, until: now + WRITER_LIFETIME, writer: writer.clone() };
         self.backups.writers.lock().insert(job, open);
         Ok(writer)
     }
