@@ -5,7 +5,7 @@ use super::show_window;
 use crate::admin::{Failure, Output};
 use crate::progress::Progress;
 use crate::table::{align, row};
-use ::backup::{Error, Timeline, show_time};
+use ::backup::{Error, Timeline};
 use indicatif::{BinaryBytes, HumanCount};
 use serde_json::{Value, json};
 use std::fmt::Write;
