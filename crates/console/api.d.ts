@@ -1112,6 +1112,11 @@ declare namespace Api {
     type: string;
     value: unknown;
   }
+  interface SubjectListing {
+    holds: LegalHold[];
+    items: SubjectItem[];
+    next: string | null;
+  }
   interface SubjectPage {
     items: SubjectItem[];
     next: string | null;

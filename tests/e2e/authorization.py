@@ -48,7 +48,7 @@ OPERATIONS = {
         GetPrivacyPolicy GetPrivacyReport QueryErasures""",
     "admin": """DeleteNamespace RotateKeys CreateToken ForceLeaders ListUsers CreateUser GetUser UpdateUser DeleteUser ListRoles CreateRole
         GetRole UpdateRole DeleteRole ListApiTokens CreateApiToken RevokeApiToken ListRevokedCertificates RevokeCertificate
-        EraseSubjects ExportSubject TagKey FindErased AddPrivacyRule RemovePrivacyRule
+        EraseSubjects ExportSubject FindSubject TagKey FindErased AddPrivacyRule RemovePrivacyRule
         SetRetention RemoveRetention AddLegalHold RemoveLegalHold
         RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule StartBackup PauseBackups StopBackup
         UpdateMetering SetPrices DeletePrices SetBill DeleteBill

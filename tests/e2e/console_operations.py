@@ -50,7 +50,8 @@ def set_up(system):
 def sizes(_, console, system):
     console.open("namespaces")
     expect(cells(row_of(console, "shop"), "Keys")).to_have_text("153")
-    expect(cells(row_of(console, "shop"), "Size")).to_contain_text("KiB")
+    expect(cells(row_of(console, "shop"), "Stored size")).to_contain_text("KiB")
+    expect(cells(row_of(console, "coordination"), "Layout")).to_have_text(re.compile("^etcd"))
 
     def shows_load():
         api(system, "POST", "/data/redis", {"namespace": "shop", "commands": [["GET", "cart:1"]] * 20})
@@ -125,8 +126,8 @@ def quotas(report, console, system):
     console.fill({"Name": "shop", "Storage": "10"})
     audit_screen(report, console, "the form of a quota")
     refused(console, "is not a size", "Review")
-    console.submit("New quota", {"Name": "shop", "Rate": "5000", "Storage": "1.5 MiB"}, "Review", "Save")
-    fields = {"Tenant": "user", "Name": "aud", "Bandwidth": "10MB", "Script time": "200"}
+    console.submit("New quota", {"Name": "shop", "Rate": "5,000/s", "Storage": "1.5 MiB"}, "Review", "Save")
+    fields = {"Tenant": "user", "Name": "aud", "Bandwidth": "10 MB/s", "Script time": "200 ms/s"}
     console.submit("New quota", fields, "Review", "Save")
     of_user = {("aud", "bandwidth"): 10**7, ("aud", "script-time"): 200}
     report.equal("quotas are set", limits(), {("shop", "rate"): 5000, ("shop", "storage"): 3 << 19, **of_user})
@@ -232,9 +233,12 @@ def download(console, button):
 
 def privacy_rules(report, console, system):
     console.open("personal-data")
+    console.button("Add retention rule").click()
+    console.fill({"Namespace": "shop", "Pattern": "cart:*", "Keep for": "6M"})
+    refused(console, "write 6 minutes or 6 months", "Review")
     for opener, fields, reach, confirmation in (
         ("Add subject rule", {"Pattern": "user:{subject}:*"}, "3 keys", {}),
-        ("Add retention rule", {"Pattern": "cart:*", "Keep for": "30d"}, "150 keys", {"Type shop to confirm": "shop"}),
+        ("Add retention rule", {"Pattern": "cart:*", "Keep for": "6 months"}, "150 keys", {"Type shop to confirm": "shop"}),
     ):
         console.button(opener).click()
         console.fill({"Namespace": "shop", **fields})
@@ -243,8 +247,8 @@ def privacy_rules(report, console, system):
         console.fill(confirmation)
         console.button("Add", console.dialog).click()
         expect(row_of(console, fields["Pattern"])).to_be_visible()
-    report.equal("a retention rule", api(system, "GET", "/privacy")["retention"][0]["max_age_seconds"], 30 * 86_400)
-    console.submit("Add legal hold", {"Subject": "1", "Reason": MARKUP.decode()}, "Add")
+    report.equal("a retention rule", api(system, "GET", "/privacy")["retention"][0]["max_age_seconds"], 180 * 86_400)
+    console.submit("Add legal hold", {"Subject": " 1 ", "Reason": MARKUP.decode()}, "Add")
     expect(row_of(console, MARKUP.decode())).to_be_visible()
 
 
@@ -254,23 +258,32 @@ def erasure(report, console, system):
         "the index", lambda: all(one["indexed"] for one in api(system, "GET", "/privacy/report")["namespaces"])
     )
     console.open("personal-data")
-    console.main.get_by_label("Subject", exact=True).fill("1")
+    console.main.get_by_label("Subject", exact=True).fill("1\u00a0 ")
     console.button("Find").click()
     expect(console.main).to_contain_text("1 has 3 items")
+    expect(console.main).to_contain_text(f"Legal hold 3 blocks the erasure of this subject: {MARKUP.decode()}")
+    expect(console.button("Erase")).to_be_disabled()
     audit_screen(report, console, "a subject")
+    records = api(system, "POST", "/audit/query", {"actions": ["find-subject", "export-subject"]})["records"]
+    report.equal("a search is not audited as an export", {record["action"] for record in records}, {"find-subject"})
+    listed = api(system, "POST", "/privacy/find", {"subject": "1"})["items"]
+    report.equal("and returns no values", [item["value"] for item in listed], [None] * 3)
     exported = json.loads(download(console, "Export").read_text())["items"]
     report.equal(
         "the export is the command's", exported, json.loads(system.admin(0, "privacy", "export", "1")[1])["items"]
     )
+    console.submit("Delete legal hold 3", {}, "Delete")
+    console.button("Find").click()
     console.button("Erase").click()
     expect(console.dialog).to_contain_text("This removes 3 items")
     audit_screen(report, console, "the reach of an erasure")
     console.button("Erase", console.dialog).click()
     expect(console.dialog).to_contain_text("does not match")
     console.fill({"Type 1 to confirm": "1"})
+    api(system, "POST", "/privacy/holds", {"subject": "1", "reason": MARKUP.decode()})
     refused(console, "onerror", "Erase")
-    report.equal("a hold blocks the erasure", ["409" in line for line in console.take_errors()], [True])
-    console.submit("Delete legal hold 3", {}, "Delete")
+    report.equal("a later hold blocks the erasure", ["409" in line for line in console.take_errors()], [True])
+    api(system, "DELETE", "/privacy/holds/4")
     console.submit("Erase", {"Type 1 to confirm": "1"}, "Erase")
     certificate, key = download(console, "Certificate of erasure 1"), api(system, "GET", "/audit/key")["public_key"]
     verified = subprocess.run(
@@ -286,10 +299,15 @@ def erasure(report, console, system):
     expect(cells(console.main, "Erasure")).to_have_text(["2", "1"])
 
 
-def events_and_audit(report, console, _):
+def events_and_audit(report, console, system):
     console.open("events")
     console.main.get_by_label("Filter events").fill("create-namespace shop")
     expect(cells(console.main, "Event")).to_contain_text("User root ran create-namespace for shop.layout: single")
+    shown = cells(console.main, "Time").text_content()
+    said = system.admin(0, "events", "--since", shown, "--kind", "admin-command")[1]
+    report.check("the command line reads the console's times", "ran create-namespace for shop" in said, said)
+    console.open("audit", namespace="other")
+    expect(row_of(console, "cancel-restore")).to_contain_text("other (ID ")
     console.open("audit", category="admin")
     console.main.get_by_role("link", name="ada").first.click()
     expect(console.main.get_by_label("User", exact=True)).to_have_value("ada")
@@ -358,6 +376,8 @@ def node(report, console, system):
     for unknown in ("9", "x"):
         console.open("node", id=unknown)
         expect(console.main).to_contain_text("There is no such node")
+    console.open("node", id="n2")
+    expect(console.page).to_have_title("Node 2 · Polder")
     console.open("nodes")
     console.main.get_by_role("link", name="Node 3").click()
     expect(console.page).to_have_title("Node 3 · Polder")
@@ -372,7 +392,7 @@ def node(report, console, system):
     expect(cells(console.main, "Event")).to_contain_text("Node 3 accepts connections.")
     system.kill_node(2)
     expect(summary.locator(".badge")).to_have_class(re.compile(r"\bbad\b"))
-    expect(cells(row_of(console, "shop"), "Size")).to_have_text("–")
+    expect(cells(row_of(console, "shop"), "Stored size")).to_have_text("–")
 
 
 CASES = (

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import socket
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -116,6 +117,75 @@ def test_namespace_covers_keyspace(shell: Shell) -> None:
     assert "only to the etcd layout" in shell.text("polder namespace set default --history 1h", USAGE)
     shell.text("polder keyspace limit locks --quota 1GiB")
     assert "1.00 GiB also applies" in shell.text("polder quota set namespace locks --storage 2GiB")
+    assert re.search(r"namespace locks +keyspace-limit +1.00 GiB", shell.text("polder quota"))
+
+
+def test_printed_settings_can_be_typed(shell: Shell) -> None:
+    shell.text("polder namespace create typed --layout etcd --region any")
+    shown = shell.text("polder namespace show typed")
+    printed = dict(re.findall(r"(?m)^(region|replicas|consistency|port|history|revisions)s?  +(.+)", shown))
+    assert (printed["region"], printed["history"], printed["revisions"]) == ("any", "1h", "unlimited")
+    flags = " ".join(f"--{name} '{value}'" for name, value in printed.items())
+    for undo in (flags, "--history default --revisions default"):
+        assert " 1d\n" in shell.text("polder namespace set typed --history 24h --revisions 5,000")
+        reset = shell.json(f"polder namespace set typed {undo}")
+        assert (reset["regions"], reset["history_ms"], reset["revisions"]) == ([], 3_600_000, 0)
+    assert shell.json("polder quota set namespace typed --rate 5,000/s")["limits"][0]["limit"] == 5000
+    assert "means 100 bytes" in shell.text("polder quota set namespace typed --storage 100")
+    assert "warning" not in shell.text("polder quota set namespace typed --storage '100 B'")
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "said", "unsaid"),
+    [
+        ("keyspac", USAGE, "unrecognized", "keyspace"),
+        ("cluster forge", USAGE, "unrecognized", "forget"),
+        ("backup restor", USAGE, "'restore'", None),
+        ("backup create --detac", USAGE, "'--no-wait'", "--detach"),
+        ("namespace set default --storag 1", USAGE, "unexpected", "--storage"),
+        ("namespace set default", USAGE, "--replicas", "--storage"),
+        ("namespace set default --region any,eu", USAGE, "cannot be combined", None),
+        ("backup schedule --keep 1M", USAGE, "months", "30m"),
+        ("node drain n1", USAGE, "no other node can take its replicas", None),
+        ("events --node n9", USAGE, "no node 9", None),
+        ("events --since 1h --until 2h", USAGE, "earlier than", None),
+        ("events --since 2999-01-01", 0, "in the future", None),
+        ("audit query --since 2999-01-01", 0, "in the future", None),
+        ("events --kind started,elected", 0, "has the kind elected", None),
+        ("events --kind started --until 1d", 0, "no events match", "has the kind"),
+    ],
+)
+def test_mistakes_are_explained(shell: Shell, words: str, code: int, said: str, unsaid: str | None) -> None:
+    text = shell.text(f"polder {words}", code)
+    assert said in text
+    assert not unsaid or unsaid not in text
+
+
+@pytest.mark.parametrize("noun", ["namespace", "user", "role"])
+def test_a_noun_alone_lists(shell: Shell, noun: str) -> None:
+    assert shell.text(f"polder {noun}") == shell.text(f"polder {noun} list")
+
+
+def test_connection_errors_name_the_profile(shell: Shell, tmp_path: Path) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        for name, port in (("down", closed.getsockname()[1]), ("plain", shell.system.nodes[0].http)):
+            line = f"export HOME={tmp_path}; polder profile add {name} --http :{port} --use && polder status"
+            assert f"the profile in use is {name}" in shell.text(line, 1)
+
+
+def test_records_and_events_name_their_namespaces(shell: Shell) -> None:
+    shell.text("polder audit enable && polder quota set namespace default --storage 1GiB --rate none")
+    shell.text("polder backup create --to audited --no-encryption")
+    shell.text("polder backup restore --from audited --namespace default --as one --namespace cluster --as two")
+    assert '"rate":null' in shell.text("polder audit query --namespace default --action update-namespace-quota")
+    records = shell.text("polder audit query --namespace two")
+    assert re.search(r"begin-restore .* namespace=one,two ", records)
+    assert re.search(r"publish-restore .* namespace=one,two id=\d+ ", records)
+    events = shell.text("polder events --kind admin-command")
+    assert re.search(r"user root ran update-namespace-quota for default \(.*rate: none.*storage: 1.00 GiB", events)
+    assert "user root ran publish-restore for one,two" in events
+    assert "{" not in events
 
 
 def test_the_hints_of_a_new_namespace_run(shell: Shell) -> None:

@@ -50,19 +50,37 @@ pub struct Client {
     address: String,
     transport: Transport,
     read_timeout: Duration,
+    profile: Option<String>,
 }
 
 impl Client {
     /// A client of the node whose admin port is at `host:port`, over plain HTTP and without credentials.
     #[must_use]
     pub fn new(address: &str) -> Client {
-        Client { address: address.to_owned(), transport: Transport::default(), read_timeout: READ_TIMEOUT }
+        Client {
+            address: address.to_owned(),
+            transport: Transport::default(),
+            read_timeout: READ_TIMEOUT,
+            profile: None,
+        }
     }
 
     /// Replaces the TLS configuration and the credentials.
     #[must_use]
     pub fn with_transport(self, transport: Transport) -> Client {
         Client { transport, ..self }
+    }
+
+    /// Names the profile that configured this client, for error messages.
+    #[must_use]
+    pub fn with_profile(self, profile: Option<String>) -> Client {
+        Client { profile, ..self }
+    }
+
+    /// The name or path of that profile.
+    #[must_use]
+    pub fn profile(&self) -> Option<&str> {
+        self.profile.as_deref()
     }
 
     /// A client of another node of the cluster, with the same TLS configuration and credentials.

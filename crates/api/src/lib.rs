@@ -93,7 +93,8 @@ pub use operation::{Operation, PREFIX};
 pub use plan::{PastStep, Plan, PlannedStep, Preview, PreviewMove, PreviewNode, StuckShards};
 pub use privacy::{
     AddLegalHold, AddPrivacyRule, BackupPrivacy, ExportSubject, LegalHold, NamespacePrivacy, PrivacyPolicy,
-    PrivacyReport, PrivacyRule, RetentionRule, SetRetention, SubjectItem, SubjectPage, TagKey, TagResult,
+    PrivacyReport, PrivacyRule, RetentionRule, SetRetention, SubjectItem, SubjectListing, SubjectPage, TagKey,
+    TagResult,
 };
 pub use query::parse_query;
 pub use quota::{QuotaLimit, QuotaList, SetFairShares, UpdateQuota};

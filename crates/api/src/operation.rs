@@ -216,6 +216,8 @@ pub enum Operation {
     RemoveLegalHold,
     /// `POST /privacy/tags`
     TagKey,
+    /// `POST /privacy/find`
+    FindSubject,
     /// `POST /privacy/export`
     ExportSubject,
     /// `POST /privacy/erasures`

@@ -130,6 +130,17 @@ pub struct SubjectPage {
     pub next: Option<String>,
 }
 
+/// A page of a subject's data, without values.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SubjectListing {
+    /// Keys and sessions, each with a null `value`. There may be none although more follow.
+    pub items: Vec<SubjectItem>,
+    /// The cursor of the next page, unless this is the last.
+    pub next: Option<String>,
+    /// The holds that block the subject's erasure.
+    pub holds: Vec<LegalHold>,
+}
+
 /// A key or a session of a subject.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SubjectItem {

@@ -183,7 +183,7 @@ impl Status {
         })
     }
 
-    /// What `node` leads: `default, system, 6 of cluster`.
+    /// What `node` leads: `cluster (6/16), default, system`.
     pub fn led_by(&self, node: u64) -> String {
         let mut led: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
         for shard in &self.shards {
@@ -194,7 +194,7 @@ impl Status {
         let named: Vec<_> = led
             .iter()
             .filter(|(_, (mine, _))| *mine > 0)
-            .map(|(name, (mine, all))| if *all == 1 { (*name).to_owned() } else { format!("{mine} of {name}") })
+            .map(|(name, (mine, all))| if *all == 1 { (*name).to_owned() } else { format!("{name} ({mine}/{all})") })
             .collect();
         if named.is_empty() { "-".to_owned() } else { named.join(", ") }
     }

@@ -65,11 +65,12 @@ impl Failure {
     /// Explains a failed call, with its remedy.
     pub fn of_call(client: &Client, error: ClientError) -> Failure {
         let address = client.address();
+        let profile = client.profile().map(|name| format!("\n    the profile in use is {name}")).unwrap_or_default();
         if let Some(message) = connection::diagnose(client, &error) {
             let cause = if let ClientError::Api(error) = error { Some(error) } else { None };
-            return Failure { cause, ..Failure::failed(message) };
+            return Failure { cause, ..Failure::failed(message + &profile) };
         }
-        let hint = "name the HTTP address of a running node with --http";
+        let hint = format!("name the HTTP address of a running node with --http{profile}");
         Failure::failed(match error {
             ClientError::Api(error) => return Failure::of_api(address, error),
             ClientError::Http(error) => format!("the request to {address} failed: {error}\n    {hint}"),

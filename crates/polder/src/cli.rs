@@ -12,6 +12,7 @@ mod cost;
 mod encryption;
 mod export;
 mod help;
+mod hidden;
 mod kit;
 mod kubernetes;
 mod namespace;
@@ -47,9 +48,10 @@ pub use container::{ContainerArgs, ContainerCommand, HealthArgs, VolumeArgs};
 pub use cost::{CostArgs, CostCommand, CostEditArgs, CostFormat, CostListingArgs};
 pub use export::ExportArgs;
 pub use help::command;
+pub use hidden::without_hidden_names;
 pub use kit::KitArgs;
 pub use kubernetes::{ControllerArgs, KubernetesCommand, PodGatewayArgs, PodNodeArgs, SmokeTestArgs};
-pub use namespace::{HistoryArgs, NamespaceArgs, NamespaceCommand, join_consistency_bound};
+pub use namespace::{HistoryArgs, NamespaceArgs, NamespaceCommand, SettingsArgs, join_consistency_bound};
 pub use node::{NodeArgs, NodeCommand, OneNode};
 pub use observe::{AlertsArgs, AlertsCommand, DebugArgs, DebugCommand, EventsArgs, LogLevelArgs};
 pub use service::{RegisterArgs, ServiceArgs, ServiceCommand};
@@ -57,6 +59,7 @@ pub use session::{NewSessionArgs, SessionArgs, SessionCommand};
 pub use setup::{CertArgs, CertCommand, DoctorArgs, InitArgs, IssueArgs, ProfileArgs, ProfileCommand};
 pub use simulator::SimArgs;
 pub use slow::SlowArgs;
+pub use time::check_time_range;
 pub use user::{
     DataAccess, GrantArgs, PasswordArgs, RoleArgs, RoleCommand, TokenCommand, UserArgs, UserCertCommand, UserCommand,
 };
@@ -105,7 +108,9 @@ pub struct Cli {
 
 /// The command in this process's arguments. Exits after printing the help or a usage error.
 pub fn parse() -> Command {
-    let matches = command().get_matches_from(join_consistency_bound(std::env::args_os()));
+    let words = join_consistency_bound(std::env::args_os());
+    let matches = command().try_get_matches_from(&words);
+    let matches = matches.unwrap_or_else(|error| hidden::suggest_current_names(error, &command(), &words).exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command()).exit());
     cli.command.unwrap_or_default()
 }

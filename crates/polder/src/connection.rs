@@ -84,6 +84,7 @@ impl ConnectionSettings {
             login: self.login.or(lower.login),
             password_file: self.password_file.or(lower.password_file),
             token_file: self.token_file.or(lower.token_file),
+            origin: self.origin.or(lower.origin),
         }
     }
 
@@ -94,7 +95,7 @@ impl ConnectionSettings {
         let credentials = self.credentials()?;
         let clients = addresses.iter().map(|address| {
             let transport = self.transport(address, credentials.clone())?;
-            Ok(Client::new(&address.address).with_transport(transport))
+            Ok(Client::new(&address.address).with_transport(transport).with_profile(self.origin.clone()))
         });
         let mut clients = clients.collect::<Result<Vec<_>, Failure>>()?;
         let first_answering = if clients.len() > 1 { first_answering(&clients) } else { 0 };
@@ -112,7 +113,12 @@ impl ConnectionSettings {
     }
 
     fn without_credentials(self) -> ConnectionSettings {
-        ConnectionSettings { http: self.http, cacert: self.cacert, ..ConnectionSettings::default() }
+        ConnectionSettings {
+            http: self.http,
+            cacert: self.cacert,
+            origin: self.origin,
+            ..ConnectionSettings::default()
+        }
     }
 
     fn lists_all(&self, addresses: &[HttpAddress]) -> bool {
@@ -202,6 +208,7 @@ fn from_environment() -> Result<ConnectionSettings, Failure> {
         login: variable("POLDER_LOGIN"),
         password_file: path("POLDER_LOGIN_PASSWORD_FILE"),
         token_file: path("POLDER_TOKEN_FILE"),
+        origin: None,
     })
 }
 

@@ -1,12 +1,14 @@
 //! `polder events` and `polder log-level`.
 
+mod sentence;
+
 use crate::admin::{Failure, Output, call};
-use crate::cli::{EventsArgs, LogLevelArgs};
+use crate::cli::{EventsArgs, LogLevelArgs, check_time_range};
 use crate::cluster::names;
 use crate::table::{align, row, span};
 use api::{Client, ClientError, EVENTS_MAX, Event, EventPage, EventQuery, EventSeverity, SetLogLevel};
-use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,6 +21,7 @@ const FOLLOW_OVERLAP_MS: u64 = 300_000;
 
 /// Runs `polder events`.
 pub fn run(args: EventsArgs) -> Result<ExitCode, Failure> {
+    check_time_range(args.since, args.until).map_err(Failure::usage)?;
     let client = args.connection.client()?;
     let limit = args.limit.unwrap_or(if args.since.is_some() { EVENTS_MAX } else { DEFAULT_LIMIT });
     let query = EventQuery {
@@ -30,7 +33,15 @@ pub fn run(args: EventsArgs) -> Result<ExitCode, Failure> {
         node: args.node,
     };
     let page = call(&client, |client| client.query_events(&query))?;
+    if let Some(node) = args.node.filter(|_| page.events.is_empty())
+        && !call(&client, Client::map)?.nodes.contains_key(&node)
+    {
+        return Err(Failure::usage(format!("there is no node {node}; `polder node list` shows the nodes")));
+    }
     report_missing(&page.missing);
+    if !args.json {
+        report_unseen_kinds(&client, &query.kinds, &page);
+    }
     if args.follow {
         return follow(&client, query, page, limit as usize, args.json);
     }
@@ -41,6 +52,24 @@ pub fn run(args: EventsArgs) -> Result<ExitCode, Failure> {
     }
     Output { text: page.events.iter().rev().map(render).collect(), json: json!(page) }.print(args.json);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Points out kinds that may be misspelt. They are not refused, because a node of another release may know them.
+fn report_unseen_kinds(client: &Client, wanted: &[String], page: &EventPage) {
+    let mut unseen: Vec<&str> = wanted.iter().map(String::as_str).collect();
+    unseen.retain(|kind| page.events.iter().all(|event| event.kind != *kind));
+    if unseen.is_empty() {
+        return;
+    }
+    let Ok(recent) = client.query_events(&EventQuery { limit: Some(EVENTS_MAX), ..EventQuery::default() }) else {
+        return;
+    };
+    let kinds: BTreeSet<&str> = recent.events.iter().map(|event| event.kind.as_str()).collect();
+    unseen.retain(|kind| !kinds.contains(kind));
+    if !unseen.is_empty() {
+        let (unseen, kinds) = (unseen.join(" or "), Vec::from_iter(kinds).join(", "));
+        eprintln!("polder: no recent event has the kind {unseen}\n    recent kinds: {kinds}");
+    }
 }
 
 fn report_missing(missing: &[u64]) {
@@ -97,12 +126,8 @@ fn render(event: &Event) -> String {
         EventSeverity::Warning => "WARN ",
         EventSeverity::Error => "ERROR",
     };
-    let field = |(name, value): (&String, &Value)| match value {
-        Value::String(text) if text.starts_with('{') || !text.contains(' ') => format!(" {name}={text}"),
-        other => format!(" {name}={other}"),
-    };
-    let (time, fields) = (time.unwrap_or_default(), event.fields.iter().map(field).collect::<String>());
-    let line = format!("{time:.3} n{} {severity} {:<20} {}{fields}", event.node, event.kind, event.message);
+    let (time, sentence) = (time.unwrap_or_default(), sentence::describe(event));
+    let line = format!("{time:.3} n{} {severity} {:<20} {sentence}", event.node, event.kind);
     format!("{}\n", escape(&line))
 }
 

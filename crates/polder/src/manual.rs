@@ -9,7 +9,7 @@ use std::process::ExitCode;
 pub fn print_completions(shell: Shell) -> ExitCode {
     // The generator panics on a failed write, so it does not get standard output, which may be a closed pipe.
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut cli::command(), "polder", &mut script);
+    clap_complete::generate(shell, &mut cli::without_hidden_names(&cli::command()), "polder", &mut script);
     print(&String::from_utf8_lossy(&script));
     ExitCode::SUCCESS
 }

@@ -1,12 +1,13 @@
 //! `polder namespace`: the tenants of a cluster.
 
 use crate::admin::{self, Failure, Output, call};
-use crate::cli::{HistoryArgs, NamespaceArgs, NamespaceCommand};
+use crate::cli::{HistoryArgs, NamespaceArgs, NamespaceCommand, SettingsArgs};
 use crate::cluster::names;
 use crate::shell::quote;
 use crate::table::{align, row, span};
 use api::{Client, Command, CreateNamespace, Layout, Namespace, UpdateNamespace, UpdateQuota};
 use serde_json::json;
+use server::EtcdLimits;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -20,11 +21,11 @@ pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
     let describe = |namespace: Namespace| {
         Ok::<_, Failure>(with_quota(client, &namespace.name, with_history(client, &namespace, show(&namespace, tls))?))
     };
-    let output = match args.command {
+    let output = match args.command.unwrap_or(NamespaceCommand::List) {
         NamespaceCommand::Create { name, layout, shards, settings } => {
             check_history(layout, settings.history)?;
             let (replicas, regions, consistency, port) =
-                (settings.replicas, settings.regions, settings.consistency, settings.port);
+                (settings.replicas, constraint(settings.regions)?, settings.consistency, settings.port);
             let request = CreateNamespace { name, layout, shards, replicas, regions, consistency, port };
             let created = call(client, |client| client.create_namespace(&request))?;
             if settings.history.is_given() {
@@ -39,16 +40,21 @@ pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
         }
         NamespaceCommand::Show { name } => describe(call(client, |client| client.namespace(&name))?)?,
         NamespaceCommand::Set { name, settings, anywhere, limits } => {
+            let quota = limits.request();
+            if settings == SettingsArgs::default() && !anywhere && quota == UpdateQuota::default() {
+                let flags = "--replicas, --region, --consistency, --port, --history or --revisions";
+                return Err(Failure::usage(format!("name a change: {flags}\n    `polder quota set` changes limits")));
+            }
+            let regions = Some(settings.regions).filter(|regions| anywhere || !regions.is_empty());
+            let regions = regions.map(constraint).transpose()?;
             if settings.history.is_given() {
                 let namespace = call(client, |client| client.namespace(&name))?;
                 check_history(namespace.layout, settings.history)?;
                 set_history(client, &namespace, settings.history)?;
             }
-            let quota = limits.request();
             if quota != UpdateQuota::default() {
                 call(client, |client| client.update_namespace_quota(&name, &quota))?;
             }
-            let regions = Some(settings.regions).filter(|regions| anywhere || !regions.is_empty());
             let request = UpdateNamespace {
                 replicas: settings.replicas,
                 regions,
@@ -69,6 +75,15 @@ pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
 /// A layout as `--layout` names it. JSON says `coordination` for `etcd`.
 pub fn layout_name(layout: Layout) -> String {
     if layout == Layout::Coordination { "etcd".to_owned() } else { layout.to_string() }
+}
+
+/// The regions of `--region`; none for `any`.
+fn constraint(regions: Vec<String>) -> Result<Vec<String>, Failure> {
+    match (regions.iter().any(|region| region.eq_ignore_ascii_case("any")), regions.len()) {
+        (false, _) => Ok(regions),
+        (true, 1) => Ok(Vec::new()),
+        (true, _) => Err(Failure::usage("--region any cannot be combined with other regions".to_owned())),
+    }
 }
 
 fn check_history(layout: Layout, history: HistoryArgs) -> Result<(), Failure> {
@@ -93,15 +108,14 @@ fn with_history(client: &Client, namespace: &Namespace, mut output: Output) -> R
         return Ok(output);
     };
     let retention = admin::map(client)?.shards.get(&shard.id).map(|record| record.retention).unwrap_or_default();
-    let shown = |limit: Option<u64>, format: fn(u64) -> String| match limit {
-        None => "default".to_owned(),
-        Some(0) => "0 (no limit)".to_owned(),
-        Some(limit) => format(limit),
-    };
-    let rows = [
-        row([&"history", &shown(retention.history_ms, |ms| span(Duration::from_millis(ms)))]),
-        row([&"revisions", &shown(retention.revisions, |count| count.to_string())]),
+    let defaults = EtcdLimits::default();
+    let history = retention.history_ms.map(Duration::from_millis).or(defaults.keep_history);
+    let revisions = retention.revisions.or(defaults.keep_revisions);
+    let limits = [
+        ("history", history.filter(|time| !time.is_zero()).map(span)),
+        ("revisions", revisions.filter(|count| *count > 0).map(|count| count.to_string())),
     ];
+    let rows = limits.map(|(name, limit)| row([&name, &limit.as_deref().unwrap_or("unlimited")]));
     output.text = format!("{}\n{}\n", output.text, align(&rows).join("\n"));
     output.text.extend(retention.quota_bytes.map(crate::quota::keyspace_limit_note));
     output.json["history_ms"] = json!(retention.history_ms);
@@ -223,7 +237,11 @@ fn connecting(namespace: &Namespace, tls: Option<&str>) -> Vec<String> {
         format!("  {shared} --user {name}/USER{password}"),
     ]);
     if is_etcd {
-        lines.push("Without auth.required, it is open to all until `etcdctl auth enable`.".to_owned());
+        lines.extend([
+            "If the nodes have `auth.required = true`, every client must log in.".to_owned(),
+            "Otherwise any client can read and write this namespace until you run `etcdctl auth enable` in it."
+                .to_owned(),
+        ]);
     }
     lines
 }

@@ -4,7 +4,7 @@ use crate::admin::{Failure, Output, call, submit};
 use crate::cli::{NodeArgs, NodeCommand, OneNode};
 use crate::cluster::names;
 use crate::table::{align, row};
-use api::{Client, Command, NodeStatus, ShardStatus, Status};
+use api::{Client, ClientError, Command, ErrorCode, NodeStatus, ShardStatus, Status};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 
@@ -20,10 +20,7 @@ pub fn execute(client: &Client, command: NodeCommand) -> Result<Output, Failure>
     match command {
         NodeCommand::List => Ok(list(&status(client)?)),
         NodeCommand::Show(OneNode { id }) => show(&status(client)?, id),
-        NodeCommand::Drain(OneNode { id }) => change(
-            Command::Drain { node: id },
-            format!("n{id} is being drained. `polder cluster plan` shows the progress.\n"),
-        ),
+        NodeCommand::Drain(OneNode { id }) => drain(client, id),
         NodeCommand::Undrain(OneNode { id }) => {
             change(Command::Undrain { node: id }, format!("n{id} can hold replicas again.\n"))
         }
@@ -33,6 +30,21 @@ pub fn execute(client: &Client, command: NodeCommand) -> Result<Output, Failure>
     }
 }
 
+fn drain(client: &Client, id: u64) -> Result<Output, Failure> {
+    let Err(error) = client.run(&Command::Drain { node: id }) else {
+        return Ok(Output::done(format!("n{id} is being drained. `polder cluster plan` shows the progress.\n")));
+    };
+    let explanation = matches!(&error, ClientError::Api(error) if error.code == ErrorCode::TooFewNodes).then(|| {
+        format!(
+            "n{id} cannot be drained, because no other node can take its replicas\n    {error}\n    \
+             `polder cluster token` admits a new node; a restart needs no drain"
+        )
+    });
+    let mut failure = Failure::of_call(client, error);
+    failure.message = explanation.unwrap_or(failure.message);
+    Err(failure)
+}
+
 fn status(client: &Client) -> Result<Status, Failure> {
     Some(call(client, Client::status)?).filter(|status| !status.waiting).ok_or_else(|| {
         Failure::failed(format!("{} is waiting for its peers; `polder status` shows why", client.address()))
@@ -40,7 +52,7 @@ fn status(client: &Client) -> Result<Status, Failure> {
 }
 
 fn list(status: &Status) -> Output {
-    let mut rows = vec![row([&"node", &"state", &"role", &"region", &"zone", &"replicas", &"leads", &"http"])];
+    let mut rows = vec![row([&"node", &"state", &"role", &"region", &"zone", &"replicas", &"shards led", &"http"])];
     for node in &status.nodes {
         let [state, role, region, zone] = [&node.state, &node.role, &node.region, &node.zone].map(|text| or_dash(text));
         let (replicas, leads) = (hosted(status, node.id).count(), led(status, node.id).count());
@@ -90,7 +102,8 @@ fn hosted(status: &Status, node: u64) -> impl Iterator<Item = &ShardStatus> {
     status.shards.iter().filter(move |shard| shard.replicas.contains(&node))
 }
 
-fn led(status: &Status, node: u64) -> impl Iterator<Item = &ShardStatus> {
+/// The shards that a node leads.
+pub fn led(status: &Status, node: u64) -> impl Iterator<Item = &ShardStatus> {
     status.shards.iter().filter(move |shard| shard.leader() == Some(node))
 }
 

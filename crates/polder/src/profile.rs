@@ -79,7 +79,7 @@ pub fn load(name_or_path: &str) -> Result<ConnectionSettings, Failure> {
         return read(&with_home(Path::new(name_or_path))?);
     };
     match store.existing(name_or_path) {
-        Ok(dir) => read(&dir),
+        Ok(dir) => read_stored(name_or_path, &dir),
         Err(_) if Path::new(name_or_path).exists() => read(Path::new(name_or_path)),
         Err(failure) => Err(failure),
     }
@@ -88,7 +88,11 @@ pub fn load(name_or_path: &str) -> Result<ConnectionSettings, Failure> {
 /// The profile that `polder profile use` chose.
 pub fn load_current() -> Result<Option<ConnectionSettings>, Failure> {
     let Some(store) = Store::open() else { return Ok(None) };
-    store.current()?.map(|name| read(&store.existing(&name)?)).transpose()
+    store.current()?.map(|name| read_stored(&name, &store.existing(&name)?)).transpose()
+}
+
+fn read_stored(name: &str, dir: &Path) -> Result<ConnectionSettings, Failure> {
+    Ok(ConnectionSettings { origin: Some(name.to_owned()), ..read(dir)? })
 }
 
 /// Writes the profile of root into a folder that holds root's certificate and the CA's.
@@ -110,7 +114,7 @@ pub fn make_current(store: &Path, name: &str, settings: &ConnectionSettings) -> 
 }
 
 fn write(dir: &Path, settings: &ConnectionSettings) -> Result<(), Failure> {
-    let ConnectionSettings { http, cacert, cert, key, login, password_file, token_file } = settings.clone();
+    let ConnectionSettings { http, cacert, cert, key, login, password_file, token_file, origin: _ } = settings.clone();
     let http = Addresses::Many(http.iter().map(HttpAddress::to_string).collect());
     let file = ProfileFile { http, cacert, cert, key, login, login_password_file: password_file, token_file };
     let text = toml::to_string(&file).map_err(|e| Failure::usage(format!("the profile cannot be stored: {e}")))?;
@@ -153,6 +157,7 @@ pub fn read(path: &Path) -> Result<ConnectionSettings, Failure> {
         login: file.login,
         password_file: resolve(file.login_password_file)?,
         token_file: resolve(file.token_file)?,
+        origin: Some(path.display().to_string()),
     })
 }
 

@@ -9,6 +9,9 @@ use serde_json::json;
 use std::process::ExitCode;
 use stdx::escape;
 
+/// The resource under which a size limit of `polder keyspace` is listed.
+const KEYSPACE_LIMIT: &str = "keyspace-limit";
+
 /// Runs the command.
 pub fn run(args: QuotaArgs) -> Result<ExitCode, Failure> {
     let client = &args.connection.client()?;
@@ -21,12 +24,14 @@ pub fn run(args: QuotaArgs) -> Result<ExitCode, Failure> {
         Some(
             QuotaCommand::Set { kind: HolderKind::Namespace, name, .. }
             | QuotaCommand::Remove { kind: HolderKind::Namespace, name },
-        ) => keyspace_limit(client, name).map(keyspace_limit_note),
+        ) => keyspace_limits(client).iter().find(|own| own.name == *name).map(|own| keyspace_limit_note(own.limit)),
         _ => None,
     };
     let (list, text) = match args.command.unwrap_or(QuotaCommand::List) {
         QuotaCommand::List => {
-            let list = call(client, Client::quotas)?;
+            let mut list = call(client, Client::quotas)?;
+            list.limits.extend(keyspace_limits(client));
+            list.limits.sort_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
             let text =
                 render(&list.limits).unwrap_or_else(|| "There are no quotas.\n".to_owned()) + &fair_shares(&list);
             (list, text)
@@ -43,11 +48,16 @@ pub fn run(args: QuotaArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The size limit that `polder keyspace` has given an etcd namespace.
-fn keyspace_limit(client: &Client, namespace: &str) -> Option<u64> {
-    let map = client.map().ok()?;
-    let (id, _) = map.namespace(namespace)?;
-    map.shards_of(id).find_map(|(_, shard)| shard.retention.quota_bytes)
+/// The size limits that `polder keyspace` has given to etcd namespaces.
+fn keyspace_limits(client: &Client) -> Vec<QuotaLimit> {
+    let Ok(map) = client.map() else { return Vec::new() };
+    let limits = map.keyspaces().filter_map(|(_, shard, record)| {
+        let (name, limit) =
+            (map.namespaces.get(&map.namespace_of(shard)?)?.name.clone(), record.retention.quota_bytes?);
+        let [kind, resource, unit] = ["namespace", KEYSPACE_LIMIT, "bytes"].map(str::to_owned);
+        Some(QuotaLimit { kind, name, resource, unit, limit, used: None })
+    });
+    limits.collect()
 }
 
 /// Explains why a higher storage quota would have no effect.
@@ -68,7 +78,11 @@ pub fn render(limits: &[QuotaLimit]) -> Option<String> {
         let used = |used: u64| format!("{} ({}%)", amount(limit, used), used.saturating_mul(100) / limit.limit.max(1));
         row([&holder, &limit.resource, &amount(limit, limit.limit), &limit.used.map_or_else(|| "-".to_owned(), used)])
     }));
-    (!limits.is_empty()).then(|| align(&rows).join("\n") + "\n")
+    let mut lines = align(&rows);
+    if limits.iter().any(|limit| limit.resource == "storage") {
+        lines.push("Storage is the logical size of one copy of the data, before compression.".to_owned());
+    }
+    (!limits.is_empty()).then(|| lines.join("\n") + "\n")
 }
 
 fn amount(limit: &QuotaLimit, value: u64) -> String {
@@ -76,7 +90,7 @@ fn amount(limit: &QuotaLimit, value: u64) -> String {
         "rate" => format!("{value}/s"),
         "bandwidth" => format!("{}/s", BinaryBytes(value)),
         "script-time" => format!("{value} ms/s"),
-        "storage" => BinaryBytes(value).to_string(),
+        "storage" | KEYSPACE_LIMIT => BinaryBytes(value).to_string(),
         "cache" => format!("{value}%"),
         _ => value.to_string(),
     }

@@ -41,10 +41,10 @@ fn render(status: &Status) -> String {
         return format!("The node (Polder {version}) is waiting for its peers:{reasons}");
     }
     let mut lines = vec![format!("Cluster {cluster}, as n{} sees it (Polder {version})", status.node), String::new()];
-    let mut nodes = vec![row([&"node", &"state", &"redis", &"cluster", &"http", &"zone", &"leads"])];
+    let mut nodes = vec![row([&"node", &"state", &"redis", &"cluster", &"http", &"zone", &"shards led"])];
     for n in &status.nodes {
         let state = match (n.state.as_str(), n.alive) {
-            ("" | "alive", _) if n.id == status.node => "answers",
+            ("", _) if n.id == status.node => "alive",
             ("", Some(true)) => "alive",
             ("", Some(false)) => "unreachable",
             ("", None) => "-",
@@ -59,7 +59,7 @@ fn render(status: &Status) -> String {
             &n.redis_cluster,
             &n.http,
             &zone,
-            &status.led_by(n.id),
+            &crate::node::led(status, n.id).count(),
         ]));
     }
     if status.nodes.iter().any(|n| !matches!(n.role.as_str(), "" | "all")) {
@@ -139,9 +139,9 @@ mod tests {
         let expected = "\
 Cluster dev, as n2 sees it (Polder 0.1.0)
 
-node  state        redis           cluster         http            zone  leads
-n1    unreachable  127.0.0.1:6379  127.0.0.1:7379  127.0.0.1:9379  -     -
-n2    answers      127.0.0.1:6380  127.0.0.1:7380  127.0.0.1:9380  b     1 of cluster, system
+node  state        redis           cluster         http            zone  shards led
+n1    unreachable  127.0.0.1:6379  127.0.0.1:7379  127.0.0.1:9379  -     0
+n2    alive        127.0.0.1:6380  127.0.0.1:7380  127.0.0.1:9380  b     2
 
 shard  namespace  leader  term  commit  applied  replicas
 s0     system     n2      3     8       7        n1 n2
@@ -166,7 +166,7 @@ s3     cluster    none    1     1       1        n1 n2
                 {"state": "draining", "why": "it still holds 3 replicas (bound 0)"}]}]}"#;
         let shown = render(&Status::parse(body).unwrap());
         for line in [
-            "n1    answers ",
+            "n1    alive ",
             "n2    slow ",
             "n2 is slow: a round trip to it takes 80 ms (bound 50), by n1 n3 for 1m 15s",
             "n2 is draining: it still holds 3 replicas (bound 0), by the cluster map",

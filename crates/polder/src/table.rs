@@ -20,14 +20,18 @@ pub fn row<const N: usize>(cells: [&dyn std::fmt::Display; N]) -> Vec<String> {
     cells.iter().map(|cell| stdx::escape(&cell.to_string()).to_string()).collect()
 }
 
-/// `42s`, `3m 10s`, `2h 5m`, `4d 1h`.
+/// `42s`, `3m 10s`, `2h 5m`, `4d`.
 pub fn span(d: Duration) -> String {
     let s = d.as_secs();
-    match s {
-        0..60 => format!("{s}s"),
-        60..3_600 => format!("{}m {}s", s / 60, s % 60),
-        3_600..86_400 => format!("{}h {}m", s / 3_600, s % 3_600 / 60),
-        _ => format!("{}d {}h", s / 86_400, s % 86_400 / 3_600),
+    let ((major, unit), minor) = match s {
+        0..60 => return format!("{s}s"),
+        60..3_600 => ((s / 60, 'm'), (s % 60, 's')),
+        3_600..86_400 => ((s / 3_600, 'h'), (s % 3_600 / 60, 'm')),
+        _ => ((s / 86_400, 'd'), (s % 86_400 / 3_600, 'h')),
+    };
+    match minor {
+        (0, _) => format!("{major}{unit}"),
+        (minor, minor_unit) => format!("{major}{unit} {minor}{minor_unit}"),
     }
 }
 
@@ -42,8 +46,8 @@ mod tests {
     }
 
     #[test]
-    fn spans_have_two_units() {
-        let shown: Vec<_> = [0, 59, 61, 3_700, 90_000].map(|s| span(Duration::from_secs(s))).into();
-        assert_eq!(shown, ["0s", "59s", "1m 1s", "1h 1m", "1d 1h"]);
+    fn spans_have_at_most_two_units() {
+        let shown: Vec<_> = [0, 59, 60, 61, 3_700, 86_400, 90_000].map(|s| span(Duration::from_secs(s))).into();
+        assert_eq!(shown, ["0s", "59s", "1m", "1m 1s", "1h 1m", "1d", "1d 1h"]);
     }
 }

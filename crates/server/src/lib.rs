@@ -54,6 +54,7 @@ mod trace;
 mod worker;
 
 /// What `GET /cluster/map` answers, and what is decided from it, for programs that steer a cluster from outside.
+pub use ::node::CoordinationLimits as EtcdLimits;
 pub use cluster::{
     BackupKey, BackupSpec, ClusterMap, Consistency, Level, Order, Role, SLOT_COUNT, placement::MERGE_BYTES_MAX,
     recovery, scaling, upgrade,

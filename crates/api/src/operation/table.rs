@@ -522,6 +522,12 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .request(SchemaGenerator::subschema_for::<crate::TagKey>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::TagResult>))
         .errors(&[404, 409]),
+    Spec::new(Operation::FindSubject, "POST", "/privacy/find", 200)
+        .access(Access::Guarded(Right::Admin))
+        .summary("A page of a data subject's keys and sessions without their values, and its legal holds.")
+        .request(SchemaGenerator::subschema_for::<crate::ExportSubject>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::SubjectListing>))
+        .errors(&[409]),
     Spec::new(Operation::ExportSubject, "POST", "/privacy/export", 200)
         .access(Access::Guarded(Right::Admin))
         .summary("A page of a data subject's keys and sessions.")

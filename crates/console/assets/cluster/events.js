@@ -2,7 +2,7 @@
 
 import { sentence } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
-import { duration, latency, size, time } from "../lib/format.js";
+import { duration, latency, layoutName, size, time } from "../lib/format.js";
 import { badge, nodeLink, prose, stacked, toneOf } from "../ui/parts.js";
 import { LiveTable } from "../ui/table.js";
 
@@ -104,6 +104,7 @@ function adminCommand({ user, outcome, parameters, ...own }) {
     ...own,
     user: user ? `user ${user}` : "an anonymous client",
   };
+  if (fields.namespace === fields.name) delete fields.namespace;
   const subject = ["name", "namespace", "shard", "node"].find((name) => name in fields);
   const object = subject && outcome === "success" ? ` for ${subject === "name" ? "" : `${subject} `}{${subject}}` : "";
   return { template: COMMAND_TEMPLATES[String(outcome)]?.concat(object), fields };
@@ -134,7 +135,7 @@ function parseObject(text) {
 /** @param {object} fields */
 function describeFields(fields, separator = " · ") {
   return Object.entries(fields)
-    .filter(([, value]) => value !== undefined && value !== null)
+    .filter(([, value]) => value !== undefined)
     .map(
       ([name, value]) =>
         `${name.replace(/_(ms|bytes|seconds)$/, "").replaceAll("_", " ")}: ${describeValue(name, value)}`,
@@ -152,6 +153,8 @@ function describeValue(name, value) {
   if (typeof value === "object" && value !== null) return `(${describeFields(value, "; ") || "none"})`;
   if (typeof value === "boolean") return value ? "yes" : "no";
   if (typeof value === "number") return describeNumber(name, value);
+  if (name === "layout") return layoutName(String(value));
+  if (value === null) return "none";
   if (name === "shard") return String(value).replace(/^s(\d+)$/, "shard $1");
   return name === "peer" || name === "previous" ? String(value).replace(/^n(\d+)$/, "node $1") : String(value);
 }
@@ -164,5 +167,5 @@ function describeNumber(name, value) {
   if (/^(at|time|until|since)_ms$/.test(name)) return time(value);
   if (name.endsWith("_ms")) return value < 60_000 ? latency(value / 1000) : duration(value / 1000);
   if (name.endsWith("_seconds")) return duration(value);
-  return name.endsWith("_bytes") ? size(value) : String(value);
+  return name.endsWith("_bytes") || name === "storage" ? size(value) : String(value);
 }

@@ -67,11 +67,13 @@ export function usageColumns(usageOf) {
     },
   });
   return [
-    column("Size", "bytes", size),
+    column("Stored size", "bytes", size),
     column("Keys", "keys", count),
     column("Requests/s", "requests_per_second", compact),
   ];
 }
+
+export const STORED_SIZE = "Stored size is one replica's, compressed, with deleted data that awaits compaction.";
 
 /**
  * What a deletion would reach, such as `12 keys (about 3 KiB)`.

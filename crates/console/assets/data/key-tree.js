@@ -69,7 +69,7 @@ export class KeyTree {
     const unmeasured = entries.filter(({ bytes }) => bytes === undefined).length;
     const isFull = entries.length >= KEYS_MAX;
     const summary = [
-      `${isComplete ? "" : "Partial: "}${plural(entries.length, "key")}, ${size(total)}`,
+      `${isComplete ? "" : "Partial: "}${plural(entries.length, "key")}, ${size(total)} uncompressed`,
       unmeasured > 0 && `; ${count(unmeasured)} of unknown size`,
       isFull && !isComplete && ". Search to narrow it down.",
     ];

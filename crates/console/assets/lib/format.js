@@ -1,12 +1,10 @@
 // Numbers, sizes and times as people read them.
 
 const WHOLE = new Intl.NumberFormat("en");
-const ROUNDED = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
+const ROUNDED = new Intl.NumberFormat("en", { maximumSignificantDigits: 3, useGrouping: false });
 const COMPACT = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
 const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 const MINUTE = new Intl.DateTimeFormat(undefined, { timeStyle: "short", hourCycle: "h23" });
-const DAY = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
-const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
 const UTC_DAY = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric", timeZone: "UTC" });
 /** @type {Record<string, number>} */
 const UNIT_SECONDS = { d: 86_400, h: 3600, m: 60, s: 1 };
@@ -19,6 +17,23 @@ const UNIT_BYTES = SIZE_UNITS.flatMap((unit, power) => [
 
 /** @param {number} number */
 export const count = (number) => WHOLE.format(number);
+
+/**
+ * The number in a text such as `5000`, `5,000` or `5k`.
+ * @param {string} text
+ */
+export function parseCount(text) {
+  const isValid = /^(\d+k?|[1-9]\d{0,2}([,_]\d{3})+)$/i.test(text);
+  const number = Number(text.replace(/[,_]/g, "").replace(/k/i, "000"));
+  if (!isValid || !Number.isSafeInteger(number)) throw new Error(`"${text}" is not a whole number such as 500 or 20k`);
+  return number;
+}
+
+/**
+ * A layout as the command line names it.
+ * @param {string} layout
+ */
+export const layoutName = (layout) => (layout === "coordination" ? "etcd" : layout);
 
 /** @param {number} number */
 export const compact = (number) => COMPACT.format(number);
@@ -118,12 +133,14 @@ export const minute = (ms) => MINUTE.format(ms);
 /** @param {number} ms */
 export const utcDay = (ms) => UTC_DAY.format(ms);
 
-/** @param {number} ms */
+/**
+ * In the browser's zone, and in a form that the command line reads: `2026-03-01 14:05:09`.
+ * @param {number} ms
+ */
 export function time(ms) {
-  const year = new Date(ms).getFullYear();
+  const local = new Date(ms - 60_000 * new Date(ms).getTimezoneOffset());
   // A client can set an expiry beyond the range of dates.
-  if (Number.isNaN(year)) return "the far future";
-  return `${(year === new Date().getFullYear() ? DAY : DATE).format(ms)}, ${CLOCK.format(ms)}`;
+  return local.getUTCFullYear() <= 9999 ? local.toISOString().slice(0, 19).replace("T", " ") : "the far future";
 }
 
 /** @param {number} ms */

@@ -121,8 +121,11 @@ function recordTable(records, hasMore) {
   if (records.length === 0)
     return empty("No records", hasMore && "None in this part of the log. The next page searches further back.");
   /** @param {Api.AuditRecord} record */
-  const subject = ({ namespace, keys, detail }) =>
-    stacked(mono(visible([namespace, ...keys].filter(Boolean).join(" "))), describeDetail(detail));
+  const subject = ({ category, namespace, keys, detail }) => {
+    // The keys of an admin record name what the command acted on.
+    const names = category === "admin" ? keys.filter((key) => key !== namespace).map((key) => key.replace(/^\d+$/, "(ID $&)")) : keys;
+    return stacked(mono(visible([namespace, ...names].filter(Boolean).join(" "))), describeDetail(detail));
+  };
   return table(
     "Records",
     [

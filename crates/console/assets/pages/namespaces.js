@@ -1,10 +1,10 @@
 // Namespaces: creating, changing and deleting them.
 
 import { operate } from "../cluster/operation.js";
-import { byNamespace, describeData, loadStats, pollStats, usageColumns } from "../cluster/stats.js";
+import { STORED_SIZE, byNamespace, describeData, loadStats, pollStats, usageColumns } from "../cluster/stats.js";
 import { call, get, pathOf, post } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { compact, count } from "../lib/format.js";
+import { compact, count, layoutName } from "../lib/format.js";
 import { href } from "../lib/route.js";
 import { may } from "../lib/session.js";
 import { ask, confirmation } from "../ui/dialog.js";
@@ -15,7 +15,7 @@ import { LiveTable } from "../ui/table.js";
 const LAYOUTS = {
   single: "Redis, one shard",
   sharded: "Redis Cluster",
-  coordination: "etcd",
+  coordination: "etcd API, one shard",
   system: "The cluster's records",
 };
 
@@ -23,7 +23,7 @@ const LAYOUTS = {
 export const page = {
   path: "namespaces",
   title: "Namespaces",
-  about: "Each namespace has its own keys, replicas and consistency level.",
+  about: `Each namespace has its own keys, replicas and consistency level. ${STORED_SIZE}`,
   group: "Data",
   icon: "M12 4 3 8.5l9 4.5 9-4.5L12 4ZM3 12.5l9 4.5 9-4.5M3 16.5 12 21l9-4.5",
   right: "view",
@@ -34,13 +34,13 @@ export const page = {
     const namespaces = new LiveTable({
       label: "Namespaces",
       empty: ["No namespaces"],
-      text: ({ name, layout }) => `${name} ${layout} ${LAYOUTS[layout]}`,
+      text: ({ name, layout }) => `${name} ${layoutName(layout)} ${LAYOUTS[layout]}`,
       columns: [
         { title: "Name", sort: ({ name }) => name, cell: nameCell },
         {
           title: "Layout",
-          sort: ({ layout }) => layout,
-          cell: ({ layout, port }) => stacked(layout, [LAYOUTS[layout], port !== null && `, port ${port}`]),
+          sort: ({ layout }) => layoutName(layout),
+          cell: ({ layout, port }) => stacked(layoutName(layout), [LAYOUTS[layout], port !== null && `, port ${port}`]),
         },
         ...usageColumns((/** @type {Api.Namespace} */ { name }) => usage.get(name)),
         {
@@ -101,7 +101,7 @@ function create() {
   const choices = /** @type {const} */ (["single", "sharded", "coordination"]);
   const layout = selectField(
     "Layout",
-    choices.map((choice) => [choice, `${choice}: ${LAYOUTS[choice]}`]),
+    choices.map((choice) => [choice, `${layoutName(choice)}: ${LAYOUTS[choice]}`]),
   );
   const shards = numberField("Shards", { min: 1, placeholder: "16", disabled: true });
   const replicas = numberField("Replicas", { min: 1, placeholder: "As in the namespace default" });
@@ -171,7 +171,7 @@ function setRegions({ name, regions }) {
     explanation: "Replicas in other regions move in the background.",
     action: "Apply",
     done: "The regions are set.",
-    command: () => ({ command: "set-regions", namespace: name, regions: wanted.value() }),
+    command: () => ({ command: "set-regions", namespace: name, regions: /^any$/i.test(wanted.value().join()) ? [] : wanted.value() }),
   });
 }
 

@@ -27,7 +27,7 @@ export const page = {
   render(view) {
     const unknown = () =>
       h("div", "card", empty("There is no such node", h("a", { href: href("nodes") }, "All nodes")));
-    const id = Number(view.params.get("id"));
+    const id = Number(view.params.get("id")?.replace(/^n/i, ""));
     if (!Number.isSafeInteger(id) || id < 1) return unknown();
     view.setTitle(`Node ${id}`);
     const [summary, replicas, events] = [h("div", "stack", loading()), replicaTable(id), eventTable(false, 10)];
@@ -77,7 +77,7 @@ function describe(node, status, stats) {
     Zone: node.zone || false,
     Replicas: count(replicas),
     Leads: count(leaders),
-    Data: report ? size(report.replicas.reduce((sum, { bytes }) => sum + bytes, 0)) : "–",
+    "Stored size": report ? size(report.replicas.reduce((sum, { bytes }) => sum + bytes, 0)) : "–",
   });
   const address = (/** @type {string} */ text) => text !== "" && mono(text);
   const addresses = facts({

@@ -3,36 +3,36 @@
 import { call, get, pathOf } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { h, update } from "../lib/dom.js";
-import { count, exactSize, parseSize, size } from "../lib/format.js";
+import { count, exactSize, parseCount, parseSize, size } from "../lib/format.js";
 import { may } from "../lib/session.js";
 import { ask, askToDelete } from "../ui/dialog.js";
-import { field, numberField, selectField, textField } from "../ui/fields.js";
+import { field, selectField, textField } from "../ui/fields.js";
 import { ICONS, badge, bar, button, card, iconButton, notice, stacked } from "../ui/parts.js";
 import { LiveTable, table } from "../ui/table.js";
 
 /** @typedef {{ kind: string, name: string, limits: Api.QuotaLimit[] }} Holder A namespace or a user. */
-/** @typedef {{ title: string, hint: string, format: (value: number) => string, isSize?: boolean, namespaceOnly?: boolean }} Resource */
+/** @typedef {{ title: string, hint: string, format: (value: number) => string, unit?: RegExp, isSize?: boolean, namespaceOnly?: boolean }} Resource */
 
 /** From this share of a limit on, the cluster warns too. */
 const WARNING_SHARE = 0.8;
 
 /** @type {Record<string, Resource>} */
 const RESOURCES = {
-  rate: { title: "Rate", hint: "Requests per second", format: (value) => `${count(value)}/s` },
+  rate: { title: "Rate", hint: "Requests per second", unit: /\/s$/, format: (value) => `${count(value)}/s` },
   burst: { title: "Burst", hint: "Requests at once after a pause", format: count },
   bandwidth: {
     title: "Bandwidth",
-    hint: "Per second, such as 10 MiB",
+    hint: "Per second, such as 10 MiB", unit: /\/s$/,
     format: (value) => `${size(value)}/s`,
     isSize: true,
   },
   connections: { title: "Connections", hint: "Open on all nodes together", format: count },
-  "script-time": { title: "Script time", hint: "Milliseconds per second", format: (value) => `${count(value)} ms/s` },
+  "script-time": { title: "Script time", hint: "Milliseconds per second", unit: /ms(\/s)?$/, format: (value) => `${value} ms/s` },
   weight: { title: "Weight", hint: "Share under overload; 1 by default", format: count },
   storage: { title: "Storage", hint: "Logical size, such as 2 GiB", format: size, isSize: true, namespaceOnly: true },
   cache: {
     title: "Cache",
-    hint: "Percent of each node's value cache",
+    hint: "Percent of each node's value cache", unit: /%$/,
     format: (value) => `${value}%`,
     namespaceOnly: true,
   },
@@ -42,7 +42,7 @@ const RESOURCES = {
 export const page = {
   path: "quotas",
   title: "Quotas",
-  about: "The limits of namespaces and users, and their use on all nodes together.",
+  about: "The limits of namespaces and users, and their use on all nodes together. Storage is the logical size of one copy, before compression.",
   group: "Operations",
   icon: "M5 19a9 9 0 1 1 14 0M12 14l4-5",
   right: "view",
@@ -134,11 +134,13 @@ function save({ kind, name }, changes) {
  * @param {Resource} resource
  * @param {number | undefined} limit
  */
-function limitField({ title, hint, isSize }, limit) {
-  if (!isSize) return numberField(title, { hint, min: 1, value: limit });
-  return field(title, { hint, value: limit && exactSize(limit) }, (text) =>
-    text.trim() ? parseSize(text) : undefined,
-  );
+function limitField({ title, hint, unit, isSize }, limit) {
+  return field(title, { hint, value: limit && (isSize ? exactSize(limit) : limit) }, (text) => {
+    if (/^(none)?$/i.test(text.trim())) return undefined;
+    const amount = (isSize ? parseSize : parseCount)(text.trim().replace(unit ?? "", "").trim());
+    if (amount === 0) throw new Error("a limit is at least 1; an empty field sets none");
+    return amount;
+  });
 }
 
 /**

@@ -79,7 +79,7 @@ export const page = {
         { title: "State", cell: stateCell },
         { title: "Namespaces", kind: "wide", cell: namespacesCell },
         { title: "As of", kind: "nowrap", cell: (row) => time(row.timeMs) },
-        { title: "Size", kind: "number", cell: ({ job }) => (job ? size(job.effect.bytes) : "–") },
+        { title: "Size in backup", kind: "number", cell: ({ job }) => (job ? size(job.effect.bytes) : "–") },
         {
           title: "Actions",
           kind: "buttons",

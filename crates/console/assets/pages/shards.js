@@ -2,7 +2,7 @@
 
 import { SHARD_TONES, downNodes, shardHealth } from "../cluster/health.js";
 import { operate } from "../cluster/operation.js";
-import { byShard, pollStats, usageColumns } from "../cluster/stats.js";
+import { STORED_SIZE, byShard, pollStats, usageColumns } from "../cluster/stats.js";
 import { get, sentence } from "../lib/api.js";
 import { h, update } from "../lib/dom.js";
 import { count, duration, nodeList } from "../lib/format.js";
@@ -19,7 +19,7 @@ import { LiveTable } from "../ui/table.js";
 export const page = {
   path: "shards",
   title: "Shards",
-  about: "Where the replicas are, which of them lead, and what moves.",
+  about: `Where the replicas are, which of them lead, and what moves. ${STORED_SIZE}`,
   group: "Cluster",
   icon: "M4 4h7v7H4zM13 4h7v7h-7zM4 13h7v7H4zM13 13h7v7h-7z",
   right: "view",

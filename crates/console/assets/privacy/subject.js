@@ -12,7 +12,7 @@ import { LiveTable, table } from "../ui/table.js";
 import { toastError } from "../ui/toast.js";
 import { queryErasures } from "./erasures.js";
 
-/** @typedef {{ items: Api.SubjectItem[], isComplete: boolean }} Found */
+/** @typedef {{ items: Api.SubjectItem[], holds: Api.LegalHold[], isComplete: boolean }} Found */
 
 /** A listing stops after this many items. */
 const LISTED_MAX = 10_000;
@@ -65,12 +65,17 @@ async function* pagesOf(subject) {
  */
 async function find(subject) {
   const items = [];
-  for await (const page of pagesOf(subject)) {
-    items.push(...page.items.map((item) => ({ ...item, value: null })));
-    if (items.length >= LISTED_MAX && page.next !== null) return { items, isComplete: false };
-  }
-  return { items, isComplete: true };
+  /** @type {Api.SubjectListing | undefined} */
+  let page;
+  do {
+    page = /** @type {Api.SubjectListing} */ (await post("/privacy/find", { subject, cursor: page?.next }));
+    items.push(...page.items);
+  } while (page.next !== null && items.length < LISTED_MAX);
+  return { items, holds: page.holds, isComplete: page.next === null };
 }
+
+/** @param {Api.LegalHold} hold */
+const describeHold = ({ id, reason }) => `Legal hold ${id} blocks the erasure of this subject: ${visible(reason)}`;
 
 /** @param {Found} found */
 const amountOf = ({ items, isComplete }) => `${isComplete ? "" : "at least "}${plural(items.length, "item")}`;
@@ -100,7 +105,7 @@ async function describe(subject, erased) {
   const earlier = erasures.length > 0 && ` Earlier erasures: ${erasures.map(({ id }) => id).join(", ")}.`;
   const actions = [
     button("Export", () => exportData(subject).catch(toastError), { kind: "small", icon: ICONS.download }),
-    button("Erase", async () => (await erase(subject)) && erased(), { kind: "small", icon: ICONS.remove }),
+    button("Erase", async () => (await erase(subject)) && erased(), { kind: "small", icon: ICONS.remove, disabled: found.holds.length > 0 }),
   ];
   const summary = h(
     "p",
@@ -110,7 +115,8 @@ async function describe(subject, erased) {
     ` has ${amountOf(found)}.`,
     earlier,
   );
-  return [h("div", "toolbar", summary, h("div", "actions", actions)), items.node];
+  const holds = found.holds.map((hold) => h("div", "padded", notice("warn", `${describeHold(hold)}. After deleting the hold, press Find again.`)));
+  return [h("div", "toolbar", summary, h("div", "actions", actions)), holds, items.node];
 }
 
 /**
@@ -149,6 +155,7 @@ function erase(subject) {
 async function reachOf(subject) {
   /** @type {[Found, Api.PrivacyReport]} */
   const [found, { warnings }] = await Promise.all([find(subject), get("/privacy/report")]);
+  if (found.holds.length > 0) throw new Error(describeHold(found.holds[0]));
   const itemsIn = (/** @type {string} */ name) => found.items.filter((item) => item.namespace === name);
   const byNamespace = table(
     "Reach",

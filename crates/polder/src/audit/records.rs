@@ -1,7 +1,7 @@
 //! `polder audit query`, `tail` and `export`. Each holds one page of records at a time.
 
 use crate::admin::{Failure, call};
-use crate::cli::{FilterArgs, RecordFormat};
+use crate::cli::{FilterArgs, RecordFormat, check_time_range};
 use api::{AUDIT_PAGE_MAX, AuditPage, AuditQuery, Client, ClientError};
 use audit::{CSV_HEADER, Checkpoint, RecordLine};
 use std::io::{self, BufWriter, ErrorKind, Write};
@@ -230,9 +230,7 @@ fn fetch(client: &Client, query: &AuditQuery) -> Result<AuditPage, Failure> {
 
 fn query_of(filter: FilterArgs) -> Result<AuditQuery, Failure> {
     let FilterArgs { since, until, users, actions, namespaces, categories, outcomes, keys } = filter;
-    if since.zip(until).is_some_and(|(since, until)| since >= until) {
-        return Err(Failure::usage("--since must be earlier than --until".to_owned()));
-    }
+    check_time_range(since, until).map_err(Failure::usage)?;
     let (since_ms, until_ms) = (since, until);
     Ok(AuditQuery { since_ms, until_ms, users, actions, namespaces, categories, outcomes, keys, ..Default::default() })
 }
@@ -262,6 +260,15 @@ fn write_records(out: &mut impl Write, records: &[RecordLine], format: RecordFor
     out.flush()
 }
 
+/// The `keys` of an admin record name what the command acted on, such as a user or a restore.
+fn keys_label(record: &RecordLine) -> &'static str {
+    match (record.category, record.keys.as_slice()) {
+        (audit::Category::Admin, [only]) if only.parse::<u64>().is_ok() => "id",
+        (audit::Category::Admin, _) => "name",
+        _ => "keys",
+    }
+}
+
 /// One line for people. Only the detail, which comes last, can contain spaces.
 fn describe(record: &RecordLine) -> String {
     let word = |text: &str| text.replace(' ', r"\x20");
@@ -275,7 +282,10 @@ fn describe(record: &RecordLine) -> String {
         ("namespace", word(&record.namespace)),
         ("db", if record.db == 0 { String::new() } else { record.db.to_string() }),
         ("count", if record.count == 1 { String::new() } else { record.count.to_string() }),
-        ("keys", record.keys.iter().map(|key| word(key).replace(',', r"\x2c")).collect::<Vec<_>>().join(",")),
+        (
+            keys_label(record),
+            record.keys.iter().map(|key| word(key).replace(',', r"\x2c")).collect::<Vec<_>>().join(","),
+        ),
         ("detail", record.detail.clone()),
     ];
     for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_empty()) {

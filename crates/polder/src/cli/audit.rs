@@ -33,7 +33,7 @@ pub enum AuditCommand {
         #[command(flatten)]
         filter: FilterArgs,
         /// Stop after this many records
-        #[arg(long, value_name = "N")]
+        #[arg(short = 'n', long, value_name = "N")]
         limit: Option<u64>,
         /// The output format [default: text]
         #[arg(long, ignore_case = true, conflicts_with = "json")]

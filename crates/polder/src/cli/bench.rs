@@ -1,7 +1,7 @@
 //! The flags of `polder bench`. Their limits are checked by `bench::Plan`.
 
 use super::ConnectionArgs;
-use super::values::{byte_count, seconds};
+use super::values::{byte_count, count, seconds};
 use clap::{Args, ValueEnum};
 use std::time::Duration;
 
@@ -95,15 +95,6 @@ pub enum BenchWorkload {
     Get,
     #[value(alias = "mix")]
     Mixed,
-}
-
-/// A whole number, with an optional `k` or `M` for thousands or millions.
-fn count(text: &str) -> Result<u64, String> {
-    let text = text.trim().replace('_', "");
-    let thousands = text.strip_suffix(['k', 'K']).map(|digits| (digits, 1_000));
-    let (digits, unit) = thousands.or(text.strip_suffix('M').map(|digits| (digits, 1_000_000))).unwrap_or((&text, 1));
-    let number = digits.parse::<u64>().map_err(|_| "write a whole number, such as 500, 20k or 1M")?;
-    Ok(number.saturating_mul(unit))
 }
 
 fn percent(text: &str) -> Result<u64, String> {

@@ -21,31 +21,33 @@ pub fn month(text: &str) -> Result<Month, String> {
 }
 
 /// Rewrites `Mon Dec 28 2:05 PM UTC 2026` as `2026-12-28 14:05 UTC`. Words that it does not know pass through.
-pub fn normalize(text: &str) -> Result<String, String> {
+pub fn normalize(text: &str, this_year: i16) -> Result<String, String> {
     let mut words: Vec<String> = Vec::new();
     for word in text.split(' ').map(|word| word.trim_end_matches(',')).filter(|word| *word != "at") {
         if let Some(last) = words.last_mut()
             && word.starts_with(char::is_alphabetic)
             && let Some(time) = from_12_hours(&format!("{last}{word}"))
         {
-            *last = time;
+            *last = time?;
         } else {
-            words.push(from_12_hours(word).map_or_else(|| numeric_date(word), Ok)?);
+            words.push(from_12_hours(word).unwrap_or_else(|| numeric_date(word))?);
         }
     }
     if let Some(month) = take(&mut words, |word| number_in(MONTHS, word)) {
-        let date = named_date(&mut words, month)?;
+        let date = named_date(&mut words, month, this_year)?;
         words.insert(0, date.to_string());
     }
     Ok(words.join(" "))
 }
 
 /// Takes the year, the day and the weekday out of `words`.
-fn named_date(words: &mut Vec<String>, month: i8) -> Result<Date, String> {
+fn named_date(words: &mut Vec<String>, month: i8, this_year: i16) -> Result<Date, String> {
     let year = take(words, |word| word.parse().ok().filter(|_| is_year(word)));
     let day = take(words, |word| word.parse().ok().filter(|_| is_number(word)));
+    // A further number could be a short year or an hour.
+    let year = year.or(Some(this_year).filter(|_| !words.iter().any(|word| is_number(word))));
     let (year, day) = year.zip(day).ok_or("a date needs its day and year, as in \"Dec 28 2026\"")?;
-    let date = Date::new(year, month, day).map_err(|_| format!("that month has no day {day}"))?;
+    let date = checked_date(year, month.into(), day)?;
     match take(words, |word| number_in(WEEKDAYS, word)) {
         Some(weekday) if weekday != date.weekday().to_monday_one_offset() => {
             Err(format!("{date} is a {}; correct the date or the weekday", date.strftime("%A")))
@@ -54,24 +56,41 @@ fn named_date(words: &mut Vec<String>, month: i8) -> Result<Date, String> {
     }
 }
 
-/// `2026/12/28` as `2026-12-28`. With the year last, the order of day and month depends on the country.
-fn numeric_date(word: &str) -> Result<String, String> {
-    let parts: Vec<_> = word.split(['/', '.', '-']).collect();
-    match parts[..] {
-        _ if !parts.iter().all(|part| is_number(part)) => Ok(word.to_owned()),
-        [year, month, day] if is_year(year) => Ok(format!("{year}-{month:0>2}-{day:0>2}")),
-        [_, _, _] => Err(format!("the order of day and month in {word} is ambiguous; write a time such as 2026-03-01")),
-        _ => Ok(word.to_owned()),
-    }
+fn checked_date(year: i16, month: i16, day: i16) -> Result<Date, String> {
+    let date = |day: i16| Date::new(year, month.try_into().ok()?, day.try_into().ok()?).ok();
+    let first = date(1).ok_or_else(|| format!("there is no month {month}"))?;
+    date(day).ok_or_else(|| format!("{} has no day {day}", first.strftime("%B %Y")))
 }
 
-/// `2:05pm` as `14:05`.
-fn from_12_hours(word: &str) -> Option<String> {
+/// `2026/12/28` as `2026-12-28`. With the year last, the order of day and month depends on the country, so only one may fit.
+fn numeric_date(word: &str) -> Result<String, String> {
+    let (date, time) = word.split_at(word.find('T').unwrap_or(word.len()));
+    let parts: Vec<_> = date.split(['/', '.', '-']).collect();
+    let numbers: Option<Vec<i16>> = parts.iter().map(|part| part.parse().ok().filter(|_| is_number(part))).collect();
+    let date = match numbers.unwrap_or_default()[..] {
+        [year, month, day] if is_year(parts[0]) => checked_date(year, month, day)?,
+        [_, _, _] if !is_year(parts[2]) => return Err("write the year with four digits, as in 2026-03-01".to_owned()),
+        [a, b, year] if a == b || a.max(b) > 12 => checked_date(year, a.min(b), a.max(b))?,
+        [a, b, year] => {
+            let (day_first, month_first) = (checked_date(year, b, a)?, checked_date(year, a, b)?);
+            return Err(format!(
+                "the order of day and month in {date} is ambiguous; write {day_first} or {month_first}"
+            ));
+        }
+        _ => return Ok(word.to_owned()),
+    };
+    Ok(format!("{date}{time}"))
+}
+
+/// `2:05pm` as `14:05`; `None` for a word of another form.
+fn from_12_hours(word: &str) -> Option<Result<String, String>> {
     let word = word.to_ascii_lowercase().replace(".m.", "m");
     let (time, offset) = word.strip_suffix("am").zip(Some(0)).or(word.strip_suffix("pm").zip(Some(12)))?;
     let (hour, rest) = time.split_once(':').unwrap_or((time, "00"));
-    let hour = hour.parse::<u8>().ok().filter(|hour| (1..=12).contains(hour))?;
-    Some(format!("{:02}:{rest}", hour % 12 + offset))
+    Some(match hour.parse::<u8>().ok()? {
+        hour @ 1..=12 => Ok(format!("{:02}:{rest}", hour % 12 + offset)),
+        _ => Err("with AM or PM, the hour is from 1 to 12; write 1:05 PM or 13:05".to_owned()),
+    })
 }
 
 /// The position, from 1, of the name that `word` spells or abbreviates.

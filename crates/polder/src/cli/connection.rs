@@ -40,4 +40,7 @@ pub struct ConnectionSettings {
     /// Log in with the API token or JWT in this file, or put it in POLDER_TOKEN [env: POLDER_TOKEN_FILE]
     #[arg(id = "connection_token", long = "token-file", value_name = "FILE", global = true, help_heading = HEADING, value_parser = path())]
     pub token_file: Option<PathBuf>,
+    /// The name or path of the profile that these settings come from.
+    #[arg(skip)]
+    pub origin: Option<String>,
 }

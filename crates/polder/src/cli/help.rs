@@ -159,6 +159,18 @@ mod tests {
     }
 
     #[test]
+    fn n_is_short_for_limit_in_every_command() {
+        let root = command();
+        let mut commands = vec![&root];
+        while let Some(command) = commands.pop() {
+            for arg in command.get_arguments() {
+                assert_eq!(arg.get_short() == Some('n'), arg.get_long() == Some("limit"), "{command} {}", arg.get_id());
+            }
+            commands.extend(command.get_subcommands());
+        }
+    }
+
+    #[test]
     fn every_example_parses() {
         let root = command();
         let footers = root.get_subcommands().chain([&root]).filter_map(Command::get_after_help);

@@ -2,11 +2,11 @@
 
 use super::ConnectionArgs;
 use super::quota::{LIMIT_FLAGS, LimitArgs};
-use super::values::duration;
+use super::values::{count, duration};
 use api::Layout;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use clap::{ArgGroup, Args, Subcommand};
-use server::Consistency;
+use clap::{Args, Subcommand};
+use server::{Consistency, EtcdLimits};
 use std::ffi::OsString;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub struct NamespaceArgs {
     #[arg(long, global = true)]
     pub json: bool,
     #[command(subcommand)]
-    pub command: NamespaceCommand,
+    pub command: Option<NamespaceCommand>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -36,7 +36,7 @@ pub enum NamespaceCommand {
         #[command(flatten)]
         settings: SettingsArgs,
     },
-    /// List all namespaces
+    /// List all namespaces (the default)
     List,
     /// Show a namespace's settings and shards, and how to connect to it
     Show {
@@ -44,15 +44,13 @@ pub enum NamespaceCommand {
         name: String,
     },
     /// Change a namespace; omitted options keep their values. `polder quota set` changes its limits
-    #[command(group = ArgGroup::new("change").required(true).multiple(true).args(["replicas", "regions", "anywhere", "consistency", "port", "history", "revisions"]).args(LIMIT_FLAGS))]
-    #[command(override_usage = "polder namespace set [OPTIONS] <NAME>")]
     Set {
         /// The namespace
         name: String,
         #[command(flatten)]
         settings: SettingsArgs,
-        /// Allow replicas in any region again
-        #[arg(long, conflicts_with = "regions")]
+        /// The same as `--region any`
+        #[arg(long, hide = true, conflicts_with = "regions")]
         anywhere: bool,
         #[command(flatten)]
         limits: LimitArgs,
@@ -67,12 +65,12 @@ pub enum NamespaceCommand {
     },
 }
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default, PartialEq)]
 pub struct SettingsArgs {
     /// Replicas of each shard; a new namespace has as many as `default`
     #[arg(long, value_name = "N")]
     pub replicas: Option<u8>,
-    /// Keep replicas on the nodes of this region (may be repeated)
+    /// Keep replicas on the nodes of this region (may be repeated); `any` removes the constraint
     #[arg(long = "region", value_name = "REGION", value_delimiter = ',')]
     pub regions: Vec<String>,
     /// Default level of reads: linearizable, session, bounded MS or eventual
@@ -85,13 +83,13 @@ pub struct SettingsArgs {
     pub history: HistoryArgs,
 }
 
-#[derive(Args, Clone, Copy, Debug)]
+#[derive(Args, Clone, Copy, Debug, Default, PartialEq)]
 pub struct HistoryArgs {
-    /// For the etcd layout: compact revisions older than this; 0 turns that off. A new namespace has 1h
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    /// For the etcd layout: compact revisions older than this; also `unlimited`, or `default` for 1h
+    #[arg(long, value_name = "DURATION", value_parser = history)]
     pub history: Option<Duration>,
-    /// For the etcd layout: keep only this many revisions, compacting 1,000 at a time; 0 turns that off, as in a new namespace
-    #[arg(long, value_name = "N")]
+    /// For the etcd layout: keep only this many revisions, compacting 1,000 at a time; a new namespace has `unlimited`
+    #[arg(long, value_name = "N", value_parser = revisions)]
     pub revisions: Option<u64>,
 }
 
@@ -122,12 +120,33 @@ fn layout() -> impl TypedValueParser<Value = Layout> {
         .try_map(|name| name.to_lowercase().replace("etcd", "coordination").parse::<Layout>())
 }
 
+fn history(text: &str) -> Result<Duration, String> {
+    history_limit(text, EtcdLimits::default().keep_history, duration)
+}
+
+fn revisions(text: &str) -> Result<u64, String> {
+    history_limit(text, EtcdLimits::default().keep_revisions, count)
+}
+
+/// Zero stands for no limit.
+fn history_limit<T: Default>(
+    text: &str,
+    default: Option<T>,
+    parse: fn(&str) -> Result<T, String>,
+) -> Result<T, String> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "default" => Ok(default.unwrap_or_default()),
+        "unlimited" | "any" => Ok(T::default()),
+        _ => parse(text),
+    }
+}
+
 fn consistency(text: &str) -> Result<String, String> {
     text.parse::<Consistency>().map(|level| level.to_string()).map_err(|why| why.to_string())
 }
 
 fn port(text: &str) -> Result<u16, &'static str> {
-    if text.eq_ignore_ascii_case("none") {
+    if text.eq_ignore_ascii_case("none") || text == "-" {
         Ok(0)
     } else {
         text.parse().map_err(|_| "write a port from 1 to 65535, or none")
@@ -174,7 +193,7 @@ mod tests {
             else {
                 panic!("{line}")
             };
-            let NamespaceCommand::Set { name, settings, .. } = args.command else { panic!("{line}") };
+            let Some(NamespaceCommand::Set { name, settings, .. }) = args.command else { panic!("{line}") };
             assert_eq!((name.as_str(), settings.consistency.as_deref()), ("shop", Some(level)));
         }
     }

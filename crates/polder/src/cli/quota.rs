@@ -1,6 +1,6 @@
 //! The arguments of `polder quota`, and the limits that `polder namespace set` shares with it.
 
-use super::ConnectionArgs;
+use super::{ConnectionArgs, values};
 use api::UpdateQuota;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use server::config::{parse_duration, parse_size};
@@ -85,7 +85,7 @@ pub struct LimitArgs {
     /// Time that scripts may run in each second, such as 200ms
     #[arg(long, value_name = "DURATION", value_parser = time, allow_hyphen_values = true)]
     script_time: Option<Limit>,
-    /// Size of a namespace's keys and values, such as 10GiB
+    /// Logical size of a namespace's keys and values, such as 10GiB
     #[arg(long, value_name = "SIZE", value_parser = size, allow_hyphen_values = true)]
     storage: Option<Limit>,
     /// A namespace's own part of each node's value cache, such as 20%
@@ -128,14 +128,8 @@ fn limit(text: &str, amount: impl FnOnce(&str) -> Result<u64, String>) -> Result
     }
 }
 
-fn whole_number(text: &str) -> Result<u64, String> {
-    let (digits, factor) = text.strip_suffix(['k', 'K']).map_or((text, 1), |digits| (digits, 1000));
-    let number = digits.replace('_', "").parse::<u64>().ok().and_then(|number| number.checked_mul(factor));
-    number.ok_or_else(|| "write a whole number such as 500, 20_000 or 20k, or `none`".to_owned())
-}
-
 fn count(text: &str) -> Result<Limit, String> {
-    limit(text, whole_number)
+    limit(text, values::count)
 }
 
 fn percent(text: &str) -> Result<Limit, String> {
@@ -146,7 +140,10 @@ fn percent(text: &str) -> Result<Limit, String> {
 
 /// A size, a size per second, or `none`.
 pub fn size(text: &str) -> Result<Limit, String> {
-    limit(text, |text| parse_size(text).map_err(|why| format!("it {why}")))
+    limit(text, |text| {
+        values::warn_of_missing_unit(text);
+        parse_size(text).map_err(|why| format!("it {why}"))
+    })
 }
 
 fn time(text: &str) -> Result<Limit, String> {
@@ -163,8 +160,7 @@ mod tests {
         let read = [count("20k"), count(" 20_000/s"), size("20 kB/s"), time("20s"), percent("20 %"), count("None")];
         let wanted = [Some(20_000), Some(20_000), Some(20_000), Some(20_000), Some(20), None];
         assert_eq!(read, wanted.map(|limit| Ok(Limit(limit))));
-        for (refused, cause) in [(count("-5"), "negative"), (size("0"), "at least 1"), (count("1,000"), "whole number")]
-        {
+        for (refused, cause) in [(count("-5"), "negative"), (size("0"), "at least 1"), (count("1,5"), "whole number")] {
             assert!(refused.as_ref().is_err_and(|why| why.contains(cause)), "{refused:?}");
         }
     }

@@ -9,7 +9,7 @@ use clap::{ArgGroup, Args, Subcommand};
 pub struct SessionArgs {
     #[command(flatten)]
     pub connection: ConnectionArgs,
-    /// The coordination namespace of the sessions [default: sessions]
+    /// The etcd namespace of the sessions [default: sessions]
     #[arg(long, value_name = "NAME", global = true)]
     pub namespace: Option<String>,
     /// Print JSON
@@ -27,7 +27,7 @@ pub enum SessionCommand {
         #[arg(value_name = "USER")]
         owner: Option<String>,
         /// How many sessions to show at most
-        #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+        #[arg(short = 'n', long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
         /// Continue a listing after this handle
         #[arg(long, value_name = "HANDLE")]

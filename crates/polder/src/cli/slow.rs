@@ -6,7 +6,7 @@ use clap::Args;
 #[derive(Args, Debug)]
 pub struct SlowArgs {
     /// How many requests to show
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     pub limit: u32,
     /// Show the slowest first, instead of the newest
     #[arg(long)]

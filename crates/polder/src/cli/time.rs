@@ -39,6 +39,19 @@ pub fn lookback(text: &str) -> Result<Duration, String> {
     })
 }
 
+/// Refuses a range of `--since` and `--until` that is empty, and warns of one that has not begun.
+pub fn check_time_range(since_ms: Option<u64>, until_ms: Option<u64>) -> Result<(), String> {
+    if since_ms.zip(until_ms).is_some_and(|(since, until)| since >= until) {
+        return Err("--since must be earlier than --until".to_owned());
+    }
+    let since = since_ms.and_then(|ms| Timestamp::from_millisecond(ms.try_into().ok()?).ok());
+    // Only a warning, because this machine's clock may be behind the cluster's.
+    if let Some(since) = since.filter(|since| *since > Timestamp::now()) {
+        eprintln!("polder: warning: --since is in the future: {since}");
+    }
+    Ok(())
+}
+
 fn milliseconds(time: Timestamp) -> u64 {
     u64::try_from(time.as_millisecond()).unwrap_or(0)
 }
@@ -49,7 +62,7 @@ fn parse(text: &str, now: &Zoned, ambiguity: Ambiguity) -> Result<Timestamp, Str
     if let Some(time) = unix_time(&text).or_else(|| text.parse().ok()).or(relative(&text, now)?) {
         return Ok(time);
     }
-    let text = calendar::normalize(&text)?;
+    let text = calendar::normalize(&text, now.year())?;
     let (local, zone) = split_zone(&text);
     let named = zone.map(|name| (name, zone_named(name)));
     let now = match &named {
@@ -59,7 +72,7 @@ fn parse(text: &str, now: &Zoned, ambiguity: Ambiguity) -> Result<Timestamp, Str
     if let Some(time) = relative(local, &now)?.filter(|_| matches!(named, Some((_, Some(_))))) {
         return Ok(time);
     }
-    let local = local_time(local, now.date()).ok_or(HINT)?;
+    let local = local_time(local, now.date()).ok_or_else(|| why_invalid(local))?;
     let ambiguous = now.time_zone().to_ambiguous_zoned(local);
     if let Some((name, None)) = named {
         // An abbreviation means different things in different places, so only the local zone's own are accepted.
@@ -161,12 +174,23 @@ fn local_time(text: &str, today: Date) -> Option<DateTime> {
         "yesterday" => today.yesterday().ok(),
         _ => text.parse().ok(),
     };
-    let time = |text: &str| ["%H:%M", "%H:%M:%S%.f"].into_iter().find_map(|format| Time::strptime(format, text).ok());
-    let both = || text.split_once(' ').and_then(|(first, second)| Some(day(first)?.to_datetime(time(second)?)));
+    let both = || text.split_once(' ').and_then(|(first, second)| Some(day(first)?.to_datetime(time_of_day(second)?)));
     (text.parse().ok())
         .or_else(both)
-        .or_else(|| time(text).map(|time| today.to_datetime(time)))
+        .or_else(|| time_of_day(text).map(|time| today.to_datetime(time)))
         .or_else(|| day(text).map(DateTime::from))
+}
+
+fn time_of_day(text: &str) -> Option<Time> {
+    ["%H:%M", "%H:%M:%S%.f"].into_iter().find_map(|format| Time::strptime(format, text).ok())
+}
+
+fn why_invalid(local: &str) -> String {
+    match local.split([' ', 'T']).find(|word| word.contains(':') && is_time_of_day(word) && time_of_day(word).is_none())
+    {
+        Some(word) => format!("{word} is not a time of day; write a time from 00:00 to 23:59:59"),
+        None => HINT.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -193,6 +217,10 @@ mod tests {
             ("Tue Dec  1 02:05:09 PM -03 2026", "2026-12-01T17:05:09Z"),
             ("Mon, 28 Dec 2026 14:05:09 +0100", "2026-12-28T13:05:09Z"),
             ("December 1, 2026 at 2 PM", "2026-12-01T12:00:00Z"),
+            ("28.12.2026", "2026-12-27T22:00:00Z"),
+            ("12/30/2026, 2:05:09 PM", "2026-12-30T12:05:09Z"),
+            ("3/3/2026", "2026-03-02T22:00:00Z"),
+            ("Mar 9, 14:05:09", "2026-03-09T12:05:09Z"),
             ("Dec 1 2026", "2026-11-30T22:00:00Z"),
             ("Yesterday", "2026-03-08T22:00:00Z"),
             ("yesterday 14:05", "2026-03-09T12:05:00Z"),
@@ -217,7 +245,7 @@ mod tests {
             assert_eq!(parse(text, &now, Ambiguity::Refuse), Ok(meant.parse().unwrap()), "{text}");
         }
         for text in
-            ["", "5", "31.01.2026", "2026-02-30", "14:05 PST", "14:05 Mars/Olympus", "14:05 +é1", "5 ago", "25:00"]
+            ["", "5", "31.13.2026", "2026-02-30", "14:05 PST", "14:05 Mars/Olympus", "14:05 +é1", "5 ago", "25:00"]
         {
             assert!(parse(text, &now, Ambiguity::Guess).is_err(), "{text}");
         }
@@ -231,7 +259,15 @@ mod tests {
             ("1M ago UTC", "ambiguous unit"),
             ("01/02/2026 14:05", "order of day and month"),
             ("Tue Dec 28 2026", "is a Monday"),
-            ("Dec 28 14:05", "day and year"),
+            ("01.02.2026", "2026-02-01 or 2026-01-02"),
+            ("Dec 28 23", "day and year"),
+            ("28.12.26", "four digits"),
+            ("13:05 PM", "from 1 to 12"),
+            ("0am", "from 1 to 12"),
+            ("25:00", "not a time of day"),
+            ("2026-02-30", "February 2026 has no day 30"),
+            ("2026-02-30T10:00:00Z", "no day 30"),
+            ("2026-13-01", "no month 13"),
             ("Feb 30 2026", "no day 30"),
             ("now+1h", "write a time"),
         ] {

@@ -15,7 +15,7 @@ pub struct UserArgs {
     #[arg(long, global = true)]
     pub json: bool,
     #[command(subcommand)]
-    pub command: UserCommand,
+    pub command: Option<UserCommand>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -30,7 +30,7 @@ pub enum UserCommand {
         #[command(flatten)]
         password: PasswordArgs,
     },
-    /// List all users
+    /// List all users (the default)
     List,
     /// Show a user's roles, credentials and own rules
     Show {
@@ -153,7 +153,7 @@ pub struct RoleArgs {
     #[arg(long, global = true)]
     pub json: bool,
     #[command(subcommand)]
-    pub command: RoleCommand,
+    pub command: Option<RoleCommand>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -166,7 +166,7 @@ pub enum RoleCommand {
         #[command(flatten)]
         grants: GrantArgs,
     },
-    /// List all roles
+    /// List all roles (the default)
     List,
     /// Show what a role gives, and who holds it
     Show {

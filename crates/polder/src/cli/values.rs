@@ -1,7 +1,7 @@
 //! Value parsers of flags. The syntax is that of the configuration (`server::config`); only defaults are added here.
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use server::config::{self, Address, PEER_PORT};
+use server::config::{self, Address, PEER_PORT, QuantityError};
 use std::net::{Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,6 +9,8 @@ use std::time::Duration;
 /// The default ports of `listen.http` and `listen.redis`.
 const HTTP_PORT: u16 = 9379;
 const REDIS_PORT: u16 = 6379;
+/// A limit below this many bytes that has no unit was probably meant to have one.
+const PLAUSIBLE_LIMIT_BYTES: u64 = 100_000;
 
 /// A size of at least one byte.
 pub fn byte_count(text: &str) -> Result<u64, String> {
@@ -21,7 +23,31 @@ pub fn byte_count(text: &str) -> Result<u64, String> {
 
 /// A duration.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    config::parse_duration(text).map_err(|why| format!("it {why}; write a time with its unit, such as 30m"))
+    config::parse_duration(text).map_err(|why| match why {
+        QuantityError::MinutesOrMonths => format!("it {why}"),
+        _ => format!("it {why}; write a duration such as 30m, 12h or 7d"),
+    })
+}
+
+/// A whole number: `5000`, `5,000`, `5_000`, `5k` or `1M`. A comma must be followed by three digits.
+pub fn count(text: &str) -> Result<u64, String> {
+    let text = text.trim();
+    let scaled = text.strip_suffix(['k', 'K']).zip(Some(1_000)).or(text.strip_suffix('M').zip(Some(1_000_000)));
+    let (digits, factor) = scaled.unwrap_or((text, 1));
+    let is_grouped = digits.split_once(',').is_none_or(|(first, rest)| {
+        factor == 1 && matches!(first.parse::<u16>(), Ok(1..=999)) && rest.split(',').all(|group| group.len() == 3)
+    });
+    let number = digits.replace(['_', ','], "").parse::<u64>().ok().filter(|_| is_grouped);
+    number
+        .and_then(|number| number.checked_mul(factor))
+        .ok_or_else(|| "write a whole number such as 500, 20k or 1M".to_owned())
+}
+
+/// Warns of a small size limit without a unit. It is not refused, because scripts pass numbers of bytes.
+pub fn warn_of_missing_unit(text: &str) {
+    if let Ok(bytes @ 1..PLAUSIBLE_LIMIT_BYTES) = text.trim().parse::<u64>() {
+        eprintln!("polder: warning: {bytes} has no unit, so it means {bytes} bytes; for megabytes, write {bytes}MB");
+    }
 }
 
 /// The duration of a test run, or of a part of it. A bare number is seconds.
@@ -32,7 +58,9 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 
 /// Bytes per second, with or without `/s`.
 pub fn byte_rate(text: &str) -> Result<u64, String> {
-    byte_count(text.trim().trim_end_matches("/s"))
+    let size = text.trim().trim_end_matches("/s");
+    warn_of_missing_unit(size);
+    byte_count(size)
 }
 
 /// `n3` as commands print it, or `3`.
@@ -144,6 +172,14 @@ mod tests {
         assert_eq!(redis_address(":6380").unwrap().to_string(), "127.0.0.1:6380");
         assert_eq!(redis_address("redis://:secret@n1/2").unwrap().password.as_deref(), Some("secret"));
         assert_eq!(HttpAddress::parse("HTTPS://n1/").unwrap().to_string(), "https://n1:9379");
+    }
+
+    #[test]
+    fn commas_only_group_thousands() {
+        assert_eq!(["5,000", "1,234,567"].map(count), [Ok(5_000), Ok(1_234_567)]);
+        for text in ["1,5", "0,500", ",500", "5,", "1,500k", "1234,567", "1,00,000"] {
+            assert!(count(text).is_err(), "{text}");
+        }
     }
 
     #[test]

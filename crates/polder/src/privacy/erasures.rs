@@ -3,7 +3,7 @@
 use crate::admin::{Failure, Output, call};
 use crate::cli::{ConnectionArgs, ErasureCommand};
 use crate::table::{align, row};
-use api::{Client, ClientError, ERASURES_MAX, EraseSubjects, Erasure, ErasureList, ErasureQuery};
+use api::{Client, ClientError, ERASURES_MAX, EraseSubjects, Erasure, ErasureList, ErasureQuery, ErasureStage};
 use erasure::{Certificate, Statement};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -43,6 +43,7 @@ fn list(client: &Client, subject: Option<String>) -> Result<Vec<Erasure>, Failur
 fn wait(client: &Client, begun: &[Erasure]) -> Result<Vec<Erasure>, Failure> {
     let after = begun.first().map_or(0, |first| first.id - 1);
     let query = ErasureQuery { subject: None, after, limit: u32::try_from(begun.len()).ok() };
+    eprintln!("The erasure has begun. It can take minutes, and continues if you press Ctrl-C.");
     let (mut shown, mut answered_at) = (BTreeSet::new(), Instant::now());
     loop {
         match client.query_erasures(&query) {
@@ -51,7 +52,7 @@ fn wait(client: &Client, begun: &[Erasure]) -> Result<Vec<Erasure>, Failure> {
                 let Some(open) = erasures.iter().find(|erasure| erasure.certificate.is_none()) else {
                     return Ok(erasures);
                 };
-                let line = format!("erasure {}: {}{}", open.id, open.stage.name(), waiting(open, ", waiting for "));
+                let line = format!("erasure {}: {}{}", open.id, progress(open.stage), waiting(open, ", waiting for "));
                 if shown.insert(line.clone()) {
                     eprintln!("{}", stdx::escape(&line));
                 }
@@ -64,6 +65,15 @@ fn wait(client: &Client, begun: &[Erasure]) -> Result<Vec<Erasure>, Failure> {
             }
         }
         std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn progress(stage: ErasureStage) -> &'static str {
+    match stage {
+        ErasureStage::Deleting => "step 1 of 3, deleting the keys and sessions",
+        ErasureStage::Shredding => "step 2 of 3, shredding their copies in history and sealed backups",
+        ErasureStage::Purging => "step 3 of 3, purging them from the nodes' files",
+        ErasureStage::Certified => "certified",
     }
 }
 

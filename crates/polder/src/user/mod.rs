@@ -19,7 +19,7 @@ pub fn run(args: UserArgs) -> Result<ExitCode, Failure> {
     let client = &args.connection.client()?;
     let update =
         |name: &str, request| call(client, |client| client.update_user(name, &request)).map(|user| show(&user));
-    let output = match args.command {
+    let output = match args.command.unwrap_or(UserCommand::List) {
         UserCommand::Create { name, roles, password } => {
             let request = CreateUser { name, password: password::read(&password)?, roles };
             show(&call(client, |client| client.create_user(&request))?)

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 /// Runs the command.
 pub fn run(args: RoleArgs) -> Result<ExitCode, Failure> {
     let client = &args.connection.client()?;
-    let output = match args.command {
+    let output = match args.command.unwrap_or(RoleCommand::List) {
         RoleCommand::Create { name, grants } => {
             let rules = rules(client, &grants, &[])?;
             if grants.namespaces.is_empty() && !rules.is_empty() {

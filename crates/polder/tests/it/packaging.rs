@@ -66,6 +66,9 @@ fn completions_know_nested_commands_and_their_flags() {
             done.status.success() && script.contains("print-default") && script.contains("accept-data-loss"),
             "{shell}"
         );
+        for hidden in ["keyspace", "reside", "die-with-parent"] {
+            assert!(!script.contains(hidden), "{shell} completes {hidden}");
+        }
     }
     assert_eq!(polder(&["completions", "tcsh"]).status.code(), Some(2));
 }

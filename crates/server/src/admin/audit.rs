@@ -178,7 +178,9 @@ impl Filter<'_> {
             && self.query.until_ms.is_none_or(|until| event.time.0 < until)
             && any(&self.users, |user| *user == event.actor.user)
             && any(&self.actions, is_action)
-            && any(&self.query.namespaces, |name| *name == event.namespace)
+            && any(&self.query.namespaces, |name| {
+                event.namespace.split(|byte| *byte == b',').any(|own| own == name.as_bytes())
+            })
             && any(&self.query.categories, |category| *category == event.category)
             && any(&self.query.outcomes, |outcome| *outcome == event.outcome)
             && self.keys.as_ref().is_none_or(|pattern| event.keys.iter().any(|key| glob::matches(pattern, key)))

@@ -7,8 +7,9 @@ use crate::clock;
 use crate::node::Node;
 use api::{Error, ErrorCode, Operation};
 use audit::{Actor, Category, Event, Outcome, Port};
-use cluster::Order;
+use cluster::{ClusterMap, Order};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// Fields of commands that hold a join token or its digest.
 const SECRET_FIELDS: [&str; 2] = ["token", "digest"];
@@ -33,8 +34,13 @@ pub async fn recorded<T>(
     if !name.is_empty() {
         event = event.with_key(if access::looks_like_token(name.as_bytes()) { "(redacted)" } else { name });
     }
-    if matches!(operation, Operation::UpdateNamespace | Operation::DeleteNamespace) {
-        event = event.in_namespace(name);
+    let namespaces = namespaces_of(&node.shared.table().map, operation, name, body).unwrap_or_default();
+    event = event.in_namespace(&namespaces);
+    if matches!(operation, Operation::UpdateNamespaceQuota | Operation::UpdateUserQuota)
+        && let Ok(request) = api::parse_body::<api::UpdateQuota>(body)
+    {
+        // Null removes a limit, so it stays in the record.
+        event = event.with_detail(serde_json::json!(request).to_string());
     }
     // Parsed first, so that a key sent in a field of its own stays out of the record.
     if let (Operation::RotateKeys, Ok(request)) = (operation, api::parse_body::<api::RotateKeys>(body)) {
@@ -48,6 +54,32 @@ pub async fn recorded<T>(
     node.audit_change(event, work, outcome).await
 }
 
+/// The namespaces that an operation names in its path, in a list, or by the ID of a restore or a rule. Commas separate them.
+fn namespaces_of(map: &ClusterMap, operation: Operation, name: &str, body: &[u8]) -> Option<String> {
+    use Operation::*;
+    let name_of = |id| map.namespaces.get(&id).map(|namespace| namespace.name.clone());
+    let joined = |names: BTreeSet<String>| Some(Vec::from_iter(names).join(","));
+    let listed = |pointer: &str| {
+        let body: Value = serde_json::from_slice(body).ok()?;
+        let items = body.get("namespaces")?.as_array()?.iter();
+        joined(items.filter_map(|item| item.pointer(pointer)?.as_str().map(str::to_owned)).collect())
+    };
+    match operation {
+        UpdateNamespace | DeleteNamespace | UpdateNamespaceQuota | SetBudget | DeleteBudget => Some(name.to_owned()),
+        StartBackup => listed(""),
+        BeginRestore => listed("/name"),
+        StartRestoreJob => listed("/target"),
+        PublishRestore | CancelRestore => {
+            let shards = map.restore_shards(name.parse().ok()?);
+            joined(shards.filter_map(|(shard, _)| name_of(map.namespace_of(shard)?)).collect())
+        }
+        RemovePrivacyRule => name_of(map.privacy.rules.get(&name.parse().ok()?)?.namespace),
+        RemoveRetention => name_of(map.privacy.retention.get(&name.parse().ok()?)?.namespace),
+        RemoveAuditRule => map.audit.rules.get(&name.parse().ok()?)?.namespace.clone(),
+        _ => None,
+    }
+}
+
 /// The operations whose bodies are known to hold no secret. Changes of users are described where they are submitted.
 fn has_public_body(operation: Operation) -> bool {
     use Operation::*;
@@ -57,6 +89,7 @@ fn has_public_body(operation: Operation) -> bool {
             operation,
             CreateNamespace
                 | UpdateNamespace
+                | SetFairShares
                 | RunCommand
                 | CreateToken
                 | ForceLeaders

@@ -325,6 +325,7 @@ async fn execute(
         Operation::AddLegalHold => Ok(json(&privacy::policy::add_hold(node, parse_body(body)?).await?)),
         Operation::RemoveLegalHold => privacy::policy::remove_hold(node, name).await.map(|()| empty()),
         Operation::TagKey => Ok(json(&privacy::tags::tag(node, parse_body(body)?).await?)),
+        Operation::FindSubject => Ok(json(&privacy::export::listing(node, parse_body(body)?).await?)),
         Operation::ExportSubject => Ok(json(&privacy::export::page(node, parse_body(body)?).await?)),
         Operation::EraseSubjects => Ok(json(&privacy::erasures::erase(node, parse_body(body)?).await?)),
         Operation::QueryErasures => Ok(json(&privacy::erasures::query(node, parse_body(body)?).await?)),

@@ -95,6 +95,7 @@ fn log_admin_command(Change { event, trace_id, .. }: &Change, outcome: Outcome) 
         user = text(&event.actor.user),
         source = text(&event.actor.source),
         name = event.keys.first().filter(|_| is_public).and_then(|name| text(name)),
+        namespace = text(&event.namespace).filter(|_| is_public || (is_accepted && action.contains("restore"))),
         parameters = text(&event.detail).filter(|_| is_public),
         outcome = outcome.name(),
         trace_id = trace_id.map(|id| format!("{id:032x}")),

@@ -1,8 +1,9 @@
 //! Pages of a subject's data, shard by shard. Each key is read linearizably, but the export is no snapshot.
 
-use super::{ask_shard, audit_start, current_map, identify, invalid, values};
+use super::values::{self, Values};
+use super::{ask_shard, audit_start, current_map, identify, invalid, policy};
 use crate::node::Node;
-use api::{Error, ErrorCode, ExportSubject, SubjectPage};
+use api::{Error, ErrorCode, ExportSubject, SubjectListing, SubjectPage};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use privacy::{Action, Binary, Target};
@@ -39,8 +40,20 @@ impl Cursor {
     }
 }
 
-pub async fn page(node: &Arc<Node>, ExportSubject { subject, cursor }: ExportSubject) -> Result<SubjectPage, Error> {
-    identify(node, &subject).await?;
+pub async fn page(node: &Arc<Node>, request: ExportSubject) -> Result<SubjectPage, Error> {
+    identify(node, &request.subject).await?;
+    collect(node, request, Values::Included).await
+}
+
+pub async fn listing(node: &Arc<Node>, request: ExportSubject) -> Result<SubjectListing, Error> {
+    let pseudonym = identify(node, &request.subject).await?;
+    let SubjectPage { items, next } = collect(node, request, Values::Omitted).await?;
+    let holds = policy::get(node).holds.into_iter().filter(|hold| hold.pseudonym == pseudonym).collect();
+    Ok(SubjectListing { items, next, holds })
+}
+
+async fn collect(node: &Arc<Node>, request: ExportSubject, values: Values) -> Result<SubjectPage, Error> {
+    let ExportSubject { subject, cursor } = request;
     let targets = current_map(node).await?.privacy_targets();
     let (mut at, mut from) = cursor.map_or(Ok((0, None)), |text| Cursor::locate(&text, &targets))?;
     audit_start(node).await?;
@@ -54,7 +67,7 @@ pub async fn page(node: &Arc<Node>, ExportSubject { subject, cursor }: ExportSub
                 from = Some(position);
                 break;
             }
-            if let Some((item, size)) = values::read(node, target, found).await? {
+            if let Some((item, size)) = values::read(node, target, found, values).await? {
                 items.push(item);
                 bytes += size;
             }

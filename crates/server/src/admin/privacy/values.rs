@@ -13,15 +13,27 @@ use privacy::{Found, Target};
 use serde_json::{Value, json};
 use stdx::{ShardId, WallMs};
 
+/// Whether items carry their values.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Values {
+    Included,
+    Omitted,
+}
+
 /// An item and about its size; `None` if its key was deleted meanwhile.
-pub async fn read(node: &Node, target: &Target, found: Found) -> Result<Option<(SubjectItem, usize)>, Error> {
+pub async fn read(
+    node: &Node,
+    target: &Target,
+    found: Found,
+    values: Values,
+) -> Result<Option<(SubjectItem, usize)>, Error> {
     let item = |key: &[u8], kind: &str, expires: Option<WallMs>, value| SubjectItem {
         namespace: target.namespace.clone(),
         db: None,
         key: blob(key),
         kind: kind.to_owned(),
         expires: expires.map(Time),
-        value,
+        value: if values == Values::Included { value } else { Value::Null },
     };
     Ok(match found {
         Found::Etcd(key, value) => {
@@ -37,6 +49,10 @@ pub async fn read(node: &Node, target: &Target, found: Found) -> Result<Option<(
             let handle = session.handle.to_string();
             (item(handle.as_bytes(), "session", Some(session.expires), value), record.0.len() + data.0.len())
         }),
+        Found::Redis { db, key, kind, expire_ms } if values == Values::Omitted => {
+            let item = item(&key.0, &kind, expire_ms.map(WallMs), Value::Null);
+            Some((SubjectItem { db: Some(db), ..item }, key.0.len() + size_of::<SubjectItem>()))
+        }
         Found::Redis { db, key, kind, expire_ms } => {
             let reply = read_whole(node, ShardId(target.shard), db, &key.0, &kind).await?;
             let bytes = key.0.len() + reply.size_bytes();
