@@ -238,7 +238,12 @@ def privacy_rules(report, console, system):
     refused(console, "write 6 minutes or 6 months", "Review")
     for opener, fields, reach, confirmation in (
         ("Add subject rule", {"Pattern": "user:{subject}:*"}, "3 keys", {}),
-        ("Add retention rule", {"Pattern": "cart:*", "Keep for": "6 months"}, "150 keys", {"Type shop to confirm": "shop"}),
+        (
+            "Add retention rule",
+            {"Pattern": "cart:*", "Keep for": "6 months"},
+            "150 keys",
+            {"Type shop to confirm": "shop"},
+        ),
     ):
         console.button(opener).click()
         console.fill({"Namespace": "shop", **fields})

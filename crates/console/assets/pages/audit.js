@@ -123,7 +123,10 @@ function recordTable(records, hasMore) {
   /** @param {Api.AuditRecord} record */
   const subject = ({ category, namespace, keys, detail }) => {
     // The keys of an admin record name what the command acted on.
-    const names = category === "admin" ? keys.filter((key) => key !== namespace).map((key) => key.replace(/^\d+$/, "(ID $&)")) : keys;
+    const names =
+      category === "admin"
+        ? keys.filter((key) => key !== namespace).map((key) => key.replace(/^\d+$/, "(ID $&)"))
+        : keys;
     return stacked(mono(visible([namespace, ...names].filter(Boolean).join(" "))), describeDetail(detail));
   };
   return table(

@@ -171,7 +171,11 @@ function setRegions({ name, regions }) {
     explanation: "Replicas in other regions move in the background.",
     action: "Apply",
     done: "The regions are set.",
-    command: () => ({ command: "set-regions", namespace: name, regions: /^any$/i.test(wanted.value().join()) ? [] : wanted.value() }),
+    command: () => ({
+      command: "set-regions",
+      namespace: name,
+      regions: /^any$/i.test(wanted.value().join()) ? [] : wanted.value(),
+    }),
   });
 }
 

@@ -22,17 +22,24 @@ const RESOURCES = {
   burst: { title: "Burst", hint: "Requests at once after a pause", format: count },
   bandwidth: {
     title: "Bandwidth",
-    hint: "Per second, such as 10 MiB", unit: /\/s$/,
+    hint: "Per second, such as 10 MiB",
+    unit: /\/s$/,
     format: (value) => `${size(value)}/s`,
     isSize: true,
   },
   connections: { title: "Connections", hint: "Open on all nodes together", format: count },
-  "script-time": { title: "Script time", hint: "Milliseconds per second", unit: /ms(\/s)?$/, format: (value) => `${value} ms/s` },
+  "script-time": {
+    title: "Script time",
+    hint: "Milliseconds per second",
+    unit: /ms(\/s)?$/,
+    format: (value) => `${value} ms/s`,
+  },
   weight: { title: "Weight", hint: "Share under overload; 1 by default", format: count },
   storage: { title: "Storage", hint: "Logical size, such as 2 GiB", format: size, isSize: true, namespaceOnly: true },
   cache: {
     title: "Cache",
-    hint: "Percent of each node's value cache", unit: /%$/,
+    hint: "Percent of each node's value cache",
+    unit: /%$/,
     format: (value) => `${value}%`,
     namespaceOnly: true,
   },
@@ -42,7 +49,8 @@ const RESOURCES = {
 export const page = {
   path: "quotas",
   title: "Quotas",
-  about: "The limits of namespaces and users, and their use on all nodes together. Storage is the logical size of one copy, before compression.",
+  about:
+    "The limits of namespaces and users, and their use on all nodes together. Storage is the logical size of one copy, before compression.",
   group: "Operations",
   icon: "M5 19a9 9 0 1 1 14 0M12 14l4-5",
   right: "view",
@@ -137,7 +145,12 @@ function save({ kind, name }, changes) {
 function limitField({ title, hint, unit, isSize }, limit) {
   return field(title, { hint, value: limit && (isSize ? exactSize(limit) : limit) }, (text) => {
     if (/^(none)?$/i.test(text.trim())) return undefined;
-    const amount = (isSize ? parseSize : parseCount)(text.trim().replace(unit ?? "", "").trim());
+    const amount = (isSize ? parseSize : parseCount)(
+      text
+        .trim()
+        .replace(unit ?? "", "")
+        .trim(),
+    );
     if (amount === 0) throw new Error("a limit is at least 1; an empty field sets none");
     return amount;
   });

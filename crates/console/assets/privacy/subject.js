@@ -105,7 +105,11 @@ async function describe(subject, erased) {
   const earlier = erasures.length > 0 && ` Earlier erasures: ${erasures.map(({ id }) => id).join(", ")}.`;
   const actions = [
     button("Export", () => exportData(subject).catch(toastError), { kind: "small", icon: ICONS.download }),
-    button("Erase", async () => (await erase(subject)) && erased(), { kind: "small", icon: ICONS.remove, disabled: found.holds.length > 0 }),
+    button("Erase", async () => (await erase(subject)) && erased(), {
+      kind: "small",
+      icon: ICONS.remove,
+      disabled: found.holds.length > 0,
+    }),
   ];
   const summary = h(
     "p",
@@ -115,7 +119,9 @@ async function describe(subject, erased) {
     ` has ${amountOf(found)}.`,
     earlier,
   );
-  const holds = found.holds.map((hold) => h("div", "padded", notice("warn", `${describeHold(hold)}. After deleting the hold, press Find again.`)));
+  const holds = found.holds.map((hold) =>
+    h("div", "padded", notice("warn", `${describeHold(hold)}. After deleting the hold, press Find again.`)),
+  );
   return [h("div", "toolbar", summary, h("div", "actions", actions)), holds, items.node];
 }
 
