@@ -7,11 +7,11 @@ import signal
 import time
 
 import pytest
-import redis
 
 from .harness import contents, proc, subjects
 from .harness.contents import Etcd, connect, differing
 from .harness.nodes import Nodes
+from .harness.resp import Lost, ReplyError, ask
 from .harness.restores import HeldRestore, ended, polder, succeeds
 from .harness.schedules import ARCHIVE_SECONDS, archived, job, metric
 from .harness.standby import Follower, restores
@@ -71,12 +71,12 @@ def test_a_standby_follows_every_change_of_its_source_and_is_promoted(source, st
         reshape(source, "split", 2, 3)
         run(source, "namespace", "create", "shop", "--layout", "single")
         connect(node, "shop").set("greeting", "hello")
-        with pytest.raises(redis.ResponseError):
-            connect(standby.nodes[0]).set("early", "client")
+        with pytest.raises((Lost, ReplyError)):
+            ask(standby.nodes[0].redis, "SET", "early", "client")
         killed.catch_up()
     contents.fill(connect(node))
     Etcd(node).fill()
-    run(source, "namespace", "delete", "gone", "--yes")
+    run(source, "namespace", "delete", "gone", "--accept-data-loss")
     run(source, "user", "create", "ann", "--no-password")
     with Follower(standby, *archive) as resumed:
         reshape(source, "merge", 3, 2)

@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import shutil
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -114,6 +115,20 @@ def test_a_standby_outlasts_an_outage_a_rollback_a_new_timeline_and_a_lost_log(s
     run(standby, "restore", "--promote", "--from", folder)
     assert_equal(subjects.dumps(source.nodes[0]), standby)
     assert layout(standby) == layout(source)
+
+
+def test_a_promotion_notices_an_archive_that_has_begun_anew(source, standby, tmp_path):
+    run(source, "backup", "schedule", "--to", tmp_path)
+    with Follower(standby, "--from", tmp_path) as follower:
+        for _ in range(5):
+            follower.catch_up()
+    source.stop()
+    shutil.rmtree(next(tmp_path.glob("job-*")))
+    source.start()
+    connect(source.nodes[0]).set("key", "new")
+    archived(source)
+    run(standby, "restore", "--promote", "--from", tmp_path)
+    assert connect(standby.nodes[0]).get("key") == b"new"
 
 
 def test_a_standby_between_two_restore_points_is_promoted_only_with_the_archive(source, standby, tmp_path):

@@ -66,7 +66,7 @@ pub fn follow(
     let source = Source::open(archive, source, options, control)?;
     let connection = Connection::new(client, &target, options.timeout, control);
     let session = Session::begin(&connection, options, identity)?;
-    match (Follower { archive, control, source, session, is_session_valid: true }).run() {
+    match (Follower { archive, control, source, session, is_session_valid: true, has_failed: false }).run() {
         Err(_) if control.check().is_err() => Ok(FollowEnd::Stopped),
         ended => ended,
     }
@@ -93,6 +93,8 @@ struct Follower<'a> {
     source: Source<'a>,
     session: Session<'a>,
     is_session_valid: bool,
+    /// Whether the cluster has failed a call since the standby was last up to date.
+    has_failed: bool,
 }
 
 impl Follower<'_> {
@@ -119,11 +121,10 @@ impl Follower<'_> {
         match error {
             Error::Backup(error) if error.is_transient() => POLL_INTERVAL,
             Error::Backup(_) | Error::Scratch(_) => RETRY_PAUSE + attempt,
-            _ if self.is_session_valid => {
+            _ => {
                 self.is_session_valid = false;
-                Duration::ZERO
+                if std::mem::replace(&mut self.has_failed, true) { RETRY_PAUSE } else { Duration::ZERO }
             }
-            _ => RETRY_PAUSE,
         }
     }
 
@@ -142,7 +143,7 @@ impl Follower<'_> {
                 self.control.set_following(WallMs(checkpoint.position.cursor.time_ms));
             }
             if self.source.advance(&mut self.session, &timeline, ERASURE_WAIT)? {
-                self.is_session_valid = true;
+                self.has_failed = false;
                 return Ok(None);
             }
         }
@@ -160,6 +161,7 @@ impl Follower<'_> {
         }
         let epoch = standby.follower.epoch.max(identity.epoch) + 1;
         self.session = Session::begin(connection, options, TakeOverStandby { epoch, ..identity })?;
+        self.is_session_valid = true;
         Ok(None)
     }
 }

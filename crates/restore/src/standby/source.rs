@@ -85,7 +85,8 @@ impl<'a> Source<'a> {
 
     fn follow(&mut self, session: &mut Session<'_>, timeline: &Timeline, from: Checkpoint) -> Result<Followed, Error> {
         let Position { cursor, mirrors, has_subject_keys, .. } = &from.position;
-        if timeline.name < cursor.timeline {
+        let has_more = timeline.summary.until_ms > cursor.time_ms;
+        if timeline.name < cursor.timeline && !has_more {
             let why = format!("the archive has lost timeline {}, which the standby follows", cursor.timeline);
             return Err(backup::Error::NotRestorable(why).into());
         }
@@ -96,7 +97,10 @@ impl<'a> Source<'a> {
         if *has_subject_keys != self.keys.is_some() {
             return Ok(Followed::Broken("--subject-keys was added or left out".to_owned()));
         }
-        let Some(step) = self.archive.step(timeline, cursor, &from.map)? else { return Ok(Followed::AtEnd) };
+        let Some(step) = self.archive.step(timeline, cursor, &from.map)? else {
+            // A job that finds its destination emptied begins again, under the same name.
+            return Ok(if has_more { Followed::Broken("the archive has begun anew".into()) } else { Followed::AtEnd });
+        };
         if let Some(shard) = step.missing.first() {
             return Ok(Followed::Broken(format!("the archive no longer has the log of shard {}", shard.0)));
         }
@@ -188,6 +192,7 @@ impl<'a> Source<'a> {
     /// Loads empty mirrors as a restore does, and adds them to a checkpoint.
     fn load(&self, session: &Session<'_>, plan: &Plan, mut new: Mirrors, next: &mut Checkpoint) -> Result<(), Error> {
         self.control.set_plan(plan.time, plan.bytes);
+        self.control.set_done(0);
         self.control.set_phase("Loading");
         let erasures = SourceErasures::open(self.archive, plan, session.options)?;
         let selections = request::selections(plan, session.options)?;
