@@ -1,6 +1,7 @@
 //! What the system shard's leader does for a standby: it purges erased data from the nodes' files, and deletes the checkpoint of a
 //! standby that has ended. Each round starts from the cluster map, so it may be dropped at any point.
 
+use crate::clock;
 use crate::node::Node;
 use crate::privacy::LiveCluster;
 use cluster::{CheckpointStep, ClusterMap, Control, Order, RestoreChange, RestoreStep, StandbyChange};
@@ -15,8 +16,15 @@ use stdx::ShardId;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The header of the checkpoint, if this node has a replica of the system shard.
-pub fn local_checkpoint(node: &Node) -> Option<Header> {
+fn local_checkpoint(node: &Node) -> Option<Header> {
     Header::read(&node.store.replica(ShardId::SYSTEM)?.read()).ok()?
+}
+
+/// The age of the standby's data by that replica; `None` before its first load is complete.
+pub fn local_lag(node: &Node) -> Option<Duration> {
+    let (id, _) = node.shared.table().map.standby()?;
+    let header = local_checkpoint(node).filter(|header| header.restore == id && header.time_ms > 0)?;
+    Some(Duration::from_millis(clock::wall().0.saturating_sub(header.time_ms)))
 }
 
 /// Never returns.

@@ -110,6 +110,7 @@ Exit codes:
 pub fn command() -> Command {
     let command = Cli::command()
         .mut_subcommand("namespace", |namespace| namespace.mut_subcommand("set", hide_quota_flags))
+        .mut_subcommand("restore", |restore| with_examples(restore, "polder backup"))
         .mut_subcommands(|command| with_examples(command, "polder"));
     let (groups, header) = (grouped_commands(&command), *command.get_styles().get_header());
     command.after_help(FOOTER).help_template(format!(

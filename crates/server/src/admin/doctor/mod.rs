@@ -5,6 +5,7 @@ mod clocks;
 mod machine;
 mod security;
 mod shared_settings;
+mod standby;
 mod topology;
 
 use super::{VERSION, reasons};
@@ -55,7 +56,9 @@ fn health(node: &Node) -> Vec<Finding> {
 }
 
 fn backups(node: &Node) -> Vec<Finding> {
-    let Some(job) = super::backups::schedule(node) else { return vec![archive::no_schedule()] };
+    let Some(job) = super::backups::schedule(node) else {
+        return vec![standby::finding(node).unwrap_or_else(archive::no_schedule)];
+    };
     let mut findings = job.proof.as_ref().map(archive::of_proofs).unwrap_or_default();
     if let Some(problem) = job.problem {
         let remedy =
