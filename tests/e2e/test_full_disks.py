@@ -144,7 +144,7 @@ def test_every_port_names_the_full_disk(system):
     assert (status, body[: len(why)]) == (507, why)
     for path, request in [
         ("sessions", {"user": "bob"}),
-        ("data/etcd/put", {"namespace": "etcd", "key": "k", "value": "v"}),
+        ("data/etcd/put", {"namespace": "coordination", "key": "k", "value": "v"}),
         ("namespaces", {"name": "new", "layout": "single"}),
     ]:
         status, body = send("POST", node.http, f"/api/v1/{path}", request)

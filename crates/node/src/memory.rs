@@ -74,7 +74,7 @@ impl MemoryBudget {
     /// Whether new large work that cannot wait has to be refused, for a caller that holds `own` bytes.
     #[must_use]
     pub fn refuses_without(&self, own: usize) -> bool {
-        self.is_exhausted_without(own + self.reclaimable())
+        self.is_exhausted_without(own + self.unread.load(Relaxed)) || self.is_overdrawn_without(own)
     }
 
     /// Reports whether the process as a whole is above its budget. While it is, large work runs one piece at a time.
@@ -174,6 +174,7 @@ mod tests {
         let mut replies = budget.reserve(12 * MIB);
         assert!(budget.refuses_without(0));
         budget.resize_unread(0, 12 * MIB);
+        budget.set_pressure(true);
         assert!(budget.is_exhausted() && !budget.refuses_without(0));
         replies.resize(20 * MIB);
         budget.resize_unread(12 * MIB, 20 * MIB);
