@@ -102,7 +102,7 @@ def test_revoked_sessions_stay_revoked(node, tmp_path: Path) -> None:
     succeeds(node, *restore, "--namespace", "sessions")
     assert [one["user"] for one in sessions(node, "/query")["sessions"]] == ["ann"]
 
-    succeeds(node, "namespace", "delete", "sessions", "--yes")
+    succeeds(node, "namespace", "delete", "sessions", "--accept-data-loss")
     assert "no sessions" in str(succeeds(node, *restore)["notes"])
     assert data_of(node, kept, revoked) == [None, None]
     succeeds(node, *restore, "--replace-users")
@@ -149,6 +149,7 @@ def test_a_rebuilt_cluster_ignores_reads_and_keeps_its_revocations(node, tmp_pat
     call(node.redis + CONSUL_OFFSET, "/v1/kv/flag", 1, "PUT")
     succeeds(node, "user", "create", "admin", "--role", "admin", "--no-password")
     succeeds(node, "audit", "rule", "add", "--writes", "--keys", "payment:*")
+    succeeds(node, "privacy", "hold", "add", "ann", "--reason", "case 7")
     session = sessions(node, user="ann", data=1)["id"]
     succeeds(node, "backup", "create", "--to", tmp_path)
 
@@ -161,11 +162,16 @@ def test_a_rebuilt_cluster_ignores_reads_and_keeps_its_revocations(node, tmp_pat
         call(consul, "/v1/kv/written", 1, "PUT")
         assert polder(new, "restore", "--from", tmp_path)[1]["error"]["code"] == "namespace_not_empty"
         call(consul, "/v1/kv/written", method="DELETE")
+        # With this, the new cluster has a key of pseudonyms before the hold arrives.
+        call(new.http, "/api/v1/privacy/erasures/query", {"subject": "ann"})
         succeeds(new, "restore", "--from", tmp_path)
+        assert polder(new, "privacy", "erase", "ann")[1]["error"]["code"] == "legal_hold"
         assert (call(consul, "/v1/kv/flag?raw"), data_of(new, session)) == (1, [1])
 
         succeeds(new, "user", "delete", "admin")
         sessions(new, "/revoke", id=session)
+        succeeds(new, "privacy", "hold", "remove", 1)
         revoked = access(new)
         succeeds(new, "restore", "--from", tmp_path, "--replace")
         assert (access(new), data_of(new, session)) == (revoked, [None])
+        assert call(new.http, "/api/v1/privacy")["holds"] == []

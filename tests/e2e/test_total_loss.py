@@ -152,7 +152,10 @@ def test_a_destroyed_cluster_comes_back_whole(operator: Operator, way: str) -> N
     operator.run("polder quota set user app --rate 900 --profile polder-cluster")
     operator.run("polder audit rule add --reads --keys 'secret:*' --profile polder-cluster")
 
-    files = {"ssl_certfile": f"{operator.home}/clients/client.app.crt", "ssl_keyfile": f"{operator.home}/clients/client.app.key"}
+    files = {
+        "ssl_certfile": f"{operator.home}/clients/client.app.crt",
+        "ssl_keyfile": f"{operator.home}/clients/client.app.key",
+    }
     with (
         Application("certificate", [old, new], username="shop/app", password="", **files) as first,
         Application("password", [old, new], username="shop/ann", password="a long password") as second,
@@ -167,7 +170,9 @@ def test_a_destroyed_cluster_comes_back_whole(operator: Operator, way: str) -> N
         if way == "restore":
             shutil.rmtree(operator.home / ".config")
             dry_run, last_step = start_empty(new)
-            proc.wait_for("a DNS query to open the registry", lambda: new.api("GET", "/services")["services"], every=0.3)
+            proc.wait_for(
+                "a DNS query to open the registry", lambda: new.api("GET", "/services")["services"], every=0.3
+            )
             assert "schedule is paused" in operator.run(dry_run)
         else:
             last_step = standby_command(new, "Promote")
@@ -200,7 +205,8 @@ def test_the_other_commands_of_both_pages_work(operator: Operator) -> None:
     ca, cert, key = cluster.root_files()
     # What the page says to add on an encrypted and on a secure cluster.
     replace = places(cluster) | {
-        f"backup {verb} --from": f"backup {verb} --master-key {cluster.master_key} --from" for verb in ("verify", "restore")
+        f"backup {verb} --from": f"backup {verb} --master-key {cluster.master_key} --from"
+        for verb in ("verify", "restore")
     }
     replace["--user rescued/default --pass any"] = (
         f"-p {cluster.port('redis')} --tls --cacert {ca} --cert {cert} --key {key} --user rescued/root --pass ''"

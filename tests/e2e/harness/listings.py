@@ -13,13 +13,19 @@ NOT_RESTORED = {
     "the audit log and erasures": "/audit/query /audit/checkpoint /audit/key /privacy/erasures/query",
     "measurements": "/metrics /hot /slow-requests /events/query /history/query /cost/advice/query",
     "usage, which goes on growing": "/cost/usage/query /cost/report/query",
-    "jobs": "/backups",
+    "jobs": "/backups /cluster/check",
 }
-# Fields with new numbers, with the placement, or with measurements.
+# Numbers and dates, the placement, measurements, the new destination and root's new certificate.
+# What is left out of the cluster map is compared in other listings.
 NEW_FIELDS = {
     "/cluster/map": "version nodes shards namespaces next_shard retired decided backups restored_from privacy",
-    "/namespaces": "id",
-    "/privacy": "id",
+    "/namespaces": "id leader shared_address",
+    "/privacy": "id since",
+    "/privacy/report": "id since destination",
+    "/quotas": "used",
+    "/alerts": "alerts evaluator evaluated_ms",
+    "/session": "expires_ms",
+    "/whoami": "expires_ms",
 }
 
 
@@ -38,6 +44,8 @@ def listings(cluster: Production) -> dict[str, Any]:
         elif "get" in paths[path]:
             members = [path] if parent == path else [f"{parent}/{one['name']}" for one in found[parent][parent[1:]]]
             found |= {member: _normal(cluster.api("GET", member), ignored) for member in members}
+    # These services are the nodes themselves.
+    del found["/services/polder"], found["/services/consul"]
     return found
 
 
@@ -54,5 +62,7 @@ def differences(before: Any, after: Any, place: str = "") -> list[str]:
     if isinstance(before, list) and isinstance(after, list) and len(before) == len(after):
         before, after = dict(enumerate(before)), dict(enumerate(after))
     if isinstance(before, dict) and isinstance(after, dict):
-        return [line for key in before | after for line in differences(before.get(key), after.get(key), f"{place} {key}")]
+        return [
+            line for key in before | after for line in differences(before.get(key), after.get(key), f"{place} {key}")
+        ]
     return [] if before == after else [f"{place}: {before!r} became {after!r}"]

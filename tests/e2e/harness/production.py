@@ -195,7 +195,9 @@ class Production:
             except OSError:
                 return False
 
-        proc.wait_for(f"{self.name} to be ready", lambda: all(map(is_ready, numbers or self.numbers)), READY_SECONDS, 0.2)
+        proc.wait_for(
+            f"{self.name} to be ready", lambda: all(map(is_ready, numbers or self.numbers)), READY_SECONDS, 0.2
+        )
         return self
 
     def use(self) -> Self:

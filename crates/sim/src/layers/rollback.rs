@@ -20,7 +20,7 @@ const CHECKED_UNDER_FAULTS: &str = "checked while faults are injected";
 const SEVERAL_PAGES: &str = "the past needs several pages";
 
 const CREDENTIALS: u8 = 16;
-/// Revoked credentials have this size in some rounds, so that two fill a page.
+/// Some rounds have three revoked credentials of this size between the others. Two fill a page.
 const LARGE_BYTES: usize = 130 << 10;
 const LARGE_ONE_IN: u64 = 8;
 const THINK_MS_MAX: u64 = 8_000;
@@ -126,27 +126,29 @@ impl<'a> Round<'a> {
         Some(())
     }
 
-    /// The records of the present, the past and the model, and whether the past has more than two pages.
+    /// The records of the present, the past and the model, and whether the past has several pages.
     fn draw(&self) -> ([Batch; 3], bool) {
         let authority = Op::Put(Bytes::from_static(&AUTH_KEY), Authority::default().encode());
         let [mut present, mut past, mut model] = [(); 3].map(|()| vec![authority.clone()]);
-        let (revoked, mut revoked_bytes) =
-            ("x".repeat(if self.host.one_in(LARGE_ONE_IN) { LARGE_BYTES } else { 1 }), 0);
-        for number in 0..CREDENTIALS {
+        let is_large = self.host.one_in(LARGE_ONE_IN);
+        if is_large {
+            let (is_session, secret) = (self.host.one_in(2), vec![0; LARGE_BYTES]);
+            past.extend([5, 11, 21].map(|number| credential(number, is_session, &secret)));
+        }
+        for number in (0..2 * CREDENTIALS).step_by(2) {
             let (then, now) = match self.host.below(4) {
                 0 => (Some("same"), Some("same")),
                 1 => (Some("old"), Some("new")),
                 2 => (None, Some("new")),
-                _ => (Some(revoked.as_str()), None),
+                _ => (Some("revoked"), None),
             };
-            revoked_bytes += if now.is_none() { revoked.len() } else { 0 };
             let is_session = self.host.one_in(2);
             let record = |secret: Option<&str>| secret.map(|secret| credential(number, is_session, secret.as_bytes()));
             past.extend(record(then));
             present.extend(record(now));
             model.extend(record(now).filter(|_| !is_session || then == now));
         }
-        ([present, past, model].map(|ops| Batch { ops }), revoked_bytes > 4 * LARGE_BYTES)
+        ([present, past, model].map(|ops| Batch { ops }), is_large)
     }
 
     async fn shards(&self) -> Option<[ShardId; 3]> {
