@@ -103,7 +103,8 @@ def test_two_lost_engines_need_a_recovery(system, lost, tmp_path):
 
     proc.wait_for("the way out", lambda: advises("cluster", "plan") and advises("doctor"), every=0.5)
     system.kill_nodes(VICTIMS)
-    proc.wait_for("the recovery", lambda: system.admin(2, "cluster", "recover", "--accept-data-loss")[0] == 0, every=1)
+    recover = ("cluster", "recover", "1", "2", "--accept-data-loss")
+    proc.wait_for("the recovery", lambda: system.admin(2, *recover)[0] == 0, every=1)
     proc.wait_for("the survivor", lambda: system.ready(2))
     with Connection(system.nodes[2].redis) as connection:
         assert model.wrong_at(connection) == ([], 0)

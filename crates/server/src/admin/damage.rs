@@ -81,7 +81,7 @@ fn assess(map: &ClusterMap, shard: u32, reports: &BTreeMap<NodeId, Report>) -> O
     } else if is_repairing {
         ("is being repaired", "wait")
     } else if has_intact && 2 * (&with(|report| &report.voteless) & &damaged).len() >= members.len() {
-        ("has lost its majority", "stop these nodes, and run `polder cluster recover` on another")
+        ("has lost its majority", "stop these nodes, and run `polder cluster recover` with their IDs")
     } else if has_intact {
         (
             "has no leader",

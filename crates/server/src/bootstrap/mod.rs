@@ -216,7 +216,7 @@ pub async fn wait_for_intact_peers(config: &Config, standing: Standing, listener
         let responses =
             query_all(config, listener.transport(), &config.peers, &query_hello(config, standing.clone())).await;
         if responses.intact_nodes().len() + 1 < config.peers.len() {
-            return responses.keep_waiting("the engine is damaged; it is rebuilt when enough other nodes are intact (if a majority is damaged, stop those nodes and run `polder cluster recover` on another)");
+            return responses.keep_waiting("the engine is damaged; it is rebuilt when enough other nodes are intact (if a majority is damaged, stop those nodes and run `polder cluster recover` with their IDs)");
         }
         Ok(ControlFlow::Break(()))
     };
