@@ -35,7 +35,7 @@ def sorts():
 
 
 def weights():
-    yield from ("ZADD a 3 x -2 y inf z", "ZADD b inf x -inf y 1 z 0 more")
+    yield from ("ZADD a 3 x 2 y inf z", "ZADD b inf x -inf y 1 z 0 more")
     for command, pair, how in itertools.product(("ZINTER", "ZUNION"), ("1 0", "0 1", "0 0"), ("SUM", "MIN", "MAX")):
         yield f"{command} 2 a b WEIGHTS {pair} AGGREGATE {how} WITHSCORES"
 

@@ -29,9 +29,8 @@ pub(super) fn ltrim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     list.trim(ctx, keep, dropped)?;
     list.commit(ctx, Event::list("ltrim"))?;
     if exists && !trims {
-        // Redis notifies subscribers and watchers whether it changes anything or not.
+        // Redis tells of it whether it changes anything or not.
         let name = ctx.name(&cmd.args[1])?;
-        ctx.touch(&name)?;
         ctx.notify(Event::list("ltrim"), &name)?;
     }
     Ok(Reply::OK)
