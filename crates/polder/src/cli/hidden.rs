@@ -8,15 +8,15 @@ use std::ffi::OsString;
 pub fn without_hidden_names(command: &Command) -> Command {
     // clap takes only static names, and the process ends after printing the script.
     let keep = |text: &str| -> &'static str { text.to_owned().leak() };
-    let flags = command.get_arguments().filter(|arg| !arg.is_hide_set());
-    let is_visible = |id: &&clap::Id| flags.clone().any(|arg| arg.get_id() == *id);
+    let flags = || command.get_arguments().filter(|arg| !arg.is_hide_set());
+    let is_visible = |id: &&clap::Id| flags().any(|arg| arg.get_id() == *id);
     let groups = command.get_groups().map(|group| {
         clap::ArgGroup::new(group.get_id().clone()).multiple(true).args(group.get_args().filter(is_visible).cloned())
     });
     Command::new(keep(command.get_name()))
         .version(command.get_version().map(keep))
         .about(command.get_about().cloned().unwrap_or_default())
-        .args(flags.clone().cloned())
+        .args(flags().cloned())
         .groups(groups)
         .subcommands(command.get_subcommands().filter(|sub| !sub.is_hide_set()).map(without_hidden_names))
 }

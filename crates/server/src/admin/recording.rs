@@ -67,7 +67,7 @@ fn namespaces_of(map: &ClusterMap, operation: Operation, name: &str, body: &[u8]
     match operation {
         UpdateNamespace | DeleteNamespace | UpdateNamespaceQuota | SetBudget | DeleteBudget => Some(name.to_owned()),
         StartBackup => listed(""),
-        BeginRestore => listed("/name"),
+        BeginRestore | BeginDrill => listed("/name"),
         StartRestoreJob => listed("/target"),
         PublishRestore | CancelRestore => {
             let shards = map.restore_shards(name.parse().ok()?);
