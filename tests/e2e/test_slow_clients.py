@@ -4,11 +4,10 @@ import base64
 import json
 import socket
 import struct
-import threading
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 
 import pytest
 
@@ -132,43 +131,24 @@ def test_unread_replies_make_way_for_other_clients(system, stall):
     assert_only_these_are_closed(system, "redis", stalled)
 
 
-def trickle(clients, stop):
-    """Reads about 400 kB a second from each: too much for a laggard."""
-    while not stop.wait(0.1):
-        for client in clients:
-            with suppress(OSError):
-                client.recv(40_000)
+def test_a_queue_of_slow_readers_gets_no_transaction_refused():
+    with Nodes({**SETTINGS, "limits.memory.total": "512MiB"}, nodes=1).start() as system, ExitStack() as stack:
+        port = system.nodes[0].redis
+        connection = stack.enter_context(Connection(port, timeout=proc.DEADLINE_SECONDS))
+        connection.call("SET", "large", b"v" * (16 * MIB))
+        # Eight replies fill the memory for requests.
+        for _ in range(32):
+            stack.enter_context(Connection(port)).send(encode("GET", "large"))
+        outcomes = set()
 
+        def transact_until_most_are_closed():
+            for words in [("MULTI",), *(("SET", key, b"v" * 10_000) for key in range(10))]:
+                connection.pipeline([words])
+            outcomes.add(str(connection.pipeline([("EXEC",)])[0]))
+            return metric(system, 0, "polder_slow_clients_closed_total") >= 24
 
-def test_a_queue_of_slow_readers_gets_nobody_else_refused():
-    settings = {**SETTINGS, "limits.memory.total": "512MiB", "timeouts.busy": "30s"}
-    with Nodes(settings, nodes=1).start() as system, ThreadPoolExecutor(1) as pool, ExitStack() as stack:
-        port, stop = system.nodes[0].redis, threading.Event()
-        ask(port, "SET", "large", b"v" * (16 * MIB))
-        ask(port, "MSET", *range(100, 60_100))
-        # Eight replies fill the memory for requests, and take 40 s to read.
-        clients = [stack.enter_context(socket.socket()) for _ in range(24)]
-        for client in clients:
-            # Small segments keep the node's send buffer small, so that it sees steady progress.
-            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1400)
-            client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 40_000)
-            client.connect(("127.0.0.1", port))
-            client.sendall(encode("GET", "large"))
-            client.setblocking(False)
-        stack.callback(stop.set)
-        pool.submit(trickle, clients, stop)
-        proc.wait_for(
-            "the readers to hold the memory",
-            lambda: (
-                metric(system, 0, "polder_memory_requests_bytes") >= 128 * MIB
-                or metric(system, 0, "polder_slow_clients_closed_total")
-            ),
-        )
-        with Connection(port, timeout=proc.DEADLINE_SECONDS) as connection:
-            connection.call("MULTI")
-            queued = [connection.pipeline([("SET", key, b"v" * 10_000)]) for key in range(10)]
-            replies = connection.pipeline([("EXEC",), ("KEYS", "*arge")])
-        assert replies == [["OK"] * 10, [b"large"]], (replies, queued[-1])
+        proc.wait_for("the end of the queue", transact_until_most_are_closed, every=0.1)
+        assert outcomes == {str(["OK"] * 10)}
 
 
 def test_client_list_shows_the_backlog_of_a_subscriber(system, stall):
