@@ -48,6 +48,7 @@ export const page = {
     /** @type {Api.BackupJob | undefined} */
     let running;
     const refresh = view.poll("the backups", async () => {
+      /** @type {Api.BackupJob[]} */
       const list = (await get("/backups")).jobs;
       running = list.find((job) => job.schedule && job.state === "running");
       jobs.set(list.toReversed());
