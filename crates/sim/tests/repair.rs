@@ -12,9 +12,11 @@ fn replicas_without_space_for_a_copy_are_repaired() {
         // After the first flush. Each seed kills another node between the discarding and the next offer.
         let (at, lasts, node) = (Duration::from_secs(12), Duration::from_millis(500), NodeId(seed));
         let damage = Fault { at, kind: Kind::DoubleDamage, node, peer: node, lasts, dice: 0 };
-        plan.faults = vec![damage, Fault { at: at + Duration::from_secs(2), kind: Kind::Kill, ..damage }];
+        // The atlas allows it only while all logs are complete, and no other replica is damaged.
+        plan.faults = Vec::from_iter((0..20).map(|n| Fault { at: at + Duration::from_millis(7 * n), ..damage }));
+        plan.faults.push(Fault { at: at + Duration::from_secs(2), kind: Kind::Kill, ..damage });
         let outcome = run(&plan);
         assert_eq!(outcome.failure, None, "seed {seed}");
-        assert!(outcome.counts.of(Kind::DoubleDamage) == 1 && outcome.rebuilt >= 2, "seed {seed}");
+        assert!(outcome.counts.of(Kind::DoubleDamage) > 0 && outcome.rebuilt >= 2, "seed {seed}");
     }
 }

@@ -97,14 +97,16 @@ impl Node {
         replicas
     }
 
-    /// Repairs the replicas, with a restart after each. Returns the number of restarts.
+    /// Repairs the replicas, with a restart after each. Returns the number of repairs.
     fn heal(&self, mut store: Store) -> usize {
         for round in 0..20 {
             let damaged = self.inspect(&store);
-            if damaged.is_empty() && store.collect_garbage(1000).is_ok_and(|report| !report.more) {
+            if damaged.is_empty() {
+                collect_garbage(&store);
                 return round;
             }
-            assert!(damaged.is_empty() || damaged.iter().any(|replica| self.install(replica).is_ok()));
+            // They take turns: a scan can fail at its neighbour's damage, until that one is repaired.
+            self.install(&damaged[round % damaged.len()]).unwrap();
             drop((damaged, store));
             store = self.open();
         }
