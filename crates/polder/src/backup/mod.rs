@@ -29,13 +29,14 @@ const PROBLEM_LIMIT: Duration = Duration::from_secs(30);
 pub fn run(args: BackupArgs) -> Result<ExitCode, Failure> {
     let BackupArgs { connection, json, command } = args;
     let source = |from: Option<String>| from.map_or_else(|| latest_destination(&connection.client()?), Ok);
+    let is_resume = matches!(command, BackupCommand::Resume(_));
     let (output, is_well) = match command {
         BackupCommand::Create { to, job } => {
             (start(&connection.client()?, &request::single(&to, &job)?, job.no_wait)?, true)
         }
         BackupCommand::Schedule(args) | BackupCommand::Resume(args) => {
             let client = connection.client()?;
-            (start(&client, &pause::schedule(&crate::admin::map(&client)?, &args)?, args.job.no_wait)?, true)
+            (start(&client, &pause::schedule(&crate::admin::map(&client)?, &args, is_resume)?, args.job.no_wait)?, true)
         }
         BackupCommand::Restore(args) => return crate::restore::run(&args),
         BackupCommand::Status => {

@@ -14,16 +14,23 @@ pub fn pause(client: &Client) -> Result<Output, Failure> {
 }
 
 /// The request that starts or changes a schedule. A paused one keeps every option that the flags leave out.
-pub fn schedule(map: &ClusterMap, args: &ScheduleArgs) -> Result<StartBackup, Failure> {
-    let Some(PausedSchedule { spec, inherited }) = &map.paused_schedule else { return request::schedule(map, args) };
-    let needs_keys = spec.subject_keys.is_some() && map.backups.subject_keys.is_none();
-    if *inherited && (args.to.is_none() || (needs_keys && args.job.subject_keys.is_none())) {
-        let keys = if needs_keys { ", and a new place for the subject keys with --subject-keys" } else { "" };
-        return Err(Failure::usage(format!(
-            "the paused schedule came with a restore, and {} belongs to the old cluster\n    \
-             name a new destination with --to{keys}",
-            escape(&spec.destination)
-        )));
+///
+/// An inherited schedule cannot keep its subject keys. `resume` insists on new ones, and `schedule` warns.
+pub fn schedule(map: &ClusterMap, args: &ScheduleArgs, is_resume: bool) -> Result<StartBackup, Failure> {
+    if let Some(PausedSchedule { spec, inherited: true }) = &map.paused_schedule {
+        let lacks_keys =
+            spec.subject_keys.is_some() && map.backups.subject_keys.is_none() && args.job.subject_keys.is_none();
+        if args.to.is_none() || (lacks_keys && is_resume) {
+            let keys = if lacks_keys { ", and a new place for the subject keys with --subject-keys" } else { "" };
+            return Err(Failure::usage(format!(
+                "the paused schedule came with a restore, and {} belongs to the old cluster\n    \
+                 name a new destination with --to{keys}",
+                escape(&spec.destination)
+            )));
+        }
+        if lacks_keys {
+            eprintln!("warning: the old cluster had --subject-keys; without them, erasures do not reach the backups");
+        }
     }
     request::schedule(&map.as_if_resumed(), args)
 }
