@@ -66,9 +66,23 @@ def test_a_replacement_works_like_the_node_that_it_replaces(operator: Operator) 
         operator.run("polder backup create --to backups")
         upkeep.assert_restores(cluster, "master.key")
 
-        operator.run(f"polder alerts set node-down --for 0s --http https://127.0.0.1:{cluster.port('http', 4)}")
+        new_node = f"--profile {cluster.name} --http https://127.0.0.1:{cluster.port('http', 4)}"
+        operator.run(f"polder alerts set node-down --for 0s {new_node}")
         operator.kill(cluster.process(1), cluster.process(2))
         proc.wait_for("an alert from the new node", lambda: hook.statuses("node-down/n1"))
+
+
+def test_a_node_that_cannot_back_up_joins_only_on_request(operator: Operator) -> None:
+    cluster = Production(operator, nodes=1).create()
+    operator.run("polder encryption new-key backup.key")
+    operator.run("polder backup schedule --to backups --master-key /proc/self/cwd/backup.key")
+    join = upkeep.join_command(cluster, 2)
+    # In another folder, only the new node misses the key.
+    assert_fails(operator, f"mkdir elsewhere; cd elsewhere; {join}", REFUSED, "it cannot take part in the backups")
+    operator.start("n2", f"env -C elsewhere {join} --set join.inherit=false")
+    cluster.wait_ready(2)
+    differs = ["encryption.key is not set on n2, and set on n1"]
+    proc.wait_for("the finding", lambda: upkeep.findings(cluster, "settings-differ") == differs, every=0.5)
 
 
 def test_a_node_that_joins_while_encryption_is_turned_on_is_encrypted() -> None:
@@ -143,7 +157,8 @@ def test_renewal_keeps_names_and_owner(operator: Operator) -> None:
     assert root.read_bytes() != before
     operator.run("polder status --profile prod")
 
-    operator.run(f"polder cert ca --dir other; polder cert revoke {root} {root}.previous --dir cluster/ca")
+    operator.follow(TLS, "Revocation and expiry", {"client.app.crt": f"{root} {root}.previous"})
+    operator.run("polder cert ca --dir other")
     assert_fails(operator, f"polder cert renew {root} --dir cluster/ca", USAGE, "it is revoked")
     assert_fails(operator, f"polder cert renew {root} --dir other", USAGE, "another CA")
     assert_fails(operator, "polder cert renew other/ca.crt --dir other", USAGE, "not a node's or client's")
