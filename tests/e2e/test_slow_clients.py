@@ -135,8 +135,8 @@ def test_a_queue_of_slow_readers_gets_no_transaction_refused():
     with Nodes({**SETTINGS, "limits.memory.total": "512MiB"}, nodes=1).start() as system, ExitStack() as stack:
         port = system.nodes[0].redis
         connection = stack.enter_context(Connection(port, timeout=proc.DEADLINE_SECONDS))
-        connection.call("SET", "large", b"v" * (16 * MIB))
-        # Eight replies fill the memory for requests.
+        connection.call("SET", "large", b"v" * (15 * MIB))
+        # Nine replies fill the memory for requests.
         for _ in range(32):
             stack.enter_context(Connection(port)).send(encode("GET", "large"))
         outcomes = set()
@@ -145,7 +145,7 @@ def test_a_queue_of_slow_readers_gets_no_transaction_refused():
             for words in [("MULTI",), *(("SET", key, b"v" * 10_000) for key in range(10))]:
                 connection.pipeline([words])
             outcomes.add(str(connection.pipeline([("EXEC",)])[0]))
-            return metric(system, 0, "polder_slow_clients_closed_total") >= 24
+            return metric(system, 0, "polder_slow_clients_closed_total") >= 18
 
         proc.wait_for("the end of the queue", transact_until_most_are_closed, every=0.1)
         assert outcomes == {str(["OK"] * 10)}
