@@ -25,6 +25,8 @@ def main() -> None:
     settings = {"cluster": "production", "namespaces.cluster.shards": 8}
     system = Nodes(settings, zones=[f"eu-west-1{zone}" for zone in "abc"])
     with system.start(), chromium() as browser, Console(browser, system) as console:
+        # It ends below the second row of plots.
+        console.page.set_viewport_size({"width": 1440, "height": 890})
         console.page.goto(console.origin)
         for share in LOAD:
             load = f"--rate {round(share * options.rate)} --duration {options.seconds / len(LOAD)} --warmup 0"

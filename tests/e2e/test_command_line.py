@@ -174,20 +174,6 @@ def test_connection_errors_name_the_profile(shell: Shell, tmp_path: Path) -> Non
             assert f"the profile in use is {name}" in shell.text(line, 1)
 
 
-def test_records_and_events_name_their_namespaces(shell: Shell) -> None:
-    shell.text("polder audit enable && polder quota set namespace default --storage 1GiB --rate none")
-    shell.text("polder backup create --to audited --no-encryption")
-    shell.text("polder backup restore --from audited --namespace default --as one --namespace cluster --as two")
-    assert '"rate":null' in shell.text("polder audit query --namespace default --action update-namespace-quota")
-    records = shell.text("polder audit query --namespace two")
-    assert re.search(r"begin-restore .* namespace=one,two ", records)
-    assert re.search(r"publish-restore .* namespace=one,two id=\d+ ", records)
-    events = shell.text("polder events --kind admin-command")
-    assert re.search(r"user root ran update-namespace-quota for default \(.*rate: none.*storage: 1.00 GiB", events)
-    assert "user root ran publish-restore for one,two" in events
-    assert "{" not in events
-
-
 def test_the_hints_of_a_new_namespace_run(shell: Shell) -> None:
     hints = shell.text("polder namespace create shop --layout single")
     role, user, login = re.findall(r"(?m)^  (.+)", hints.replace("USER", "ada").replace("PASSWORD", "a-long-secret"))
@@ -249,3 +235,17 @@ def test_version_doctor_and_the_log_agree_on_the_build(shell: Shell) -> None:
     texts = [shell.run(f"polder {command}").stdout for command in ("version", "--version", "doctor")]
     mentions = {"quick build" in text for text in (*texts, shell.system.log(0))}
     assert mentions == {shell.json("polder version")["quick_build"]}
+
+
+def test_records_and_events_name_their_namespaces(shell: Shell) -> None:
+    shell.text("polder audit enable && polder quota set namespace default --storage 1GiB --rate none")
+    shell.text("polder backup create --to audited --no-encryption")
+    shell.text("polder backup restore --from audited --namespace default --as one --namespace cluster --as two")
+    assert '"rate":null' in shell.text("polder audit query --namespace default --action update-namespace-quota")
+    records = shell.text("polder audit query --namespace two")
+    assert re.search(r"begin-restore .* namespace=one,two ", records)
+    assert re.search(r"publish-restore .* namespace=one,two id=\d+ ", records)
+    events = shell.text("polder events --kind admin-command")
+    assert re.search(r"user root ran update-namespace-quota for default \(.*rate: none.*storage: 1.00 GiB", events)
+    assert "user root ran publish-restore for one,two" in events
+    assert "{" not in events
