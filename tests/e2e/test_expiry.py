@@ -51,6 +51,8 @@ def test_backups_are_restored_after_vault_has_retired_their_version(operator: Op
     cluster = Production(operator).create(master_key=vault_key)
     upkeep.schedule_backups(cluster)
     operator.run("polder backup create --to backups; polder backup create --to forgotten")
+    operator.run("polder backup schedule --full-every 6s")
+    proc.wait_for("merged objects", lambda: any((operator.home / "backups").rglob("*.pack")), 120, 1)
     assert needed_versions(operator) == {"v1"}
 
     example = "vault:https://vault.example:8200/transit/polder"
