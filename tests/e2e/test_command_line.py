@@ -116,8 +116,10 @@ def test_namespace_covers_keyspace(shell: Shell) -> None:
     assert (history["locks"], history["default"]) == (1_800_000, 7_200_000)
     assert "only to the etcd layout" in shell.text("polder namespace set default --history 1h", USAGE)
     shell.text("polder keyspace limit locks --quota 1GiB")
-    assert "1.00 GiB also applies" in shell.text("polder quota set namespace locks --storage 2GiB")
+    assert "1.00 GiB also applies" in shell.text("polder quota set namespace locks --rate 5000")
     assert re.search(r"namespace locks +keyspace-limit +1.00 GiB", shell.text("polder quota"))
+    assert "also applies" not in shell.text("polder quota set namespace locks --storage 2GiB")
+    assert "keyspace-limit" not in shell.text("polder quota")
 
 
 def test_printed_settings_can_be_typed(shell: Shell) -> None:

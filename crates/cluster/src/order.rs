@@ -416,7 +416,10 @@ impl ClusterMap {
             }
             Order::Audit { change } => map.change_audit(change)?,
             Order::Alerts { change } => map.change_alerts(change, now)?,
-            Order::Quotas { change } => map.change_quotas(change)?,
+            Order::Quotas { change } => {
+                map.change_quotas(change)?;
+                map.replace_keyspace_limit(change);
+            }
             Order::Privacy { change } => map.change_privacy(change, now)?,
             Order::Restore { change } => map.change_restore(change, now)?,
             Order::Raise { level } => map.raise(*level)?,

@@ -183,6 +183,19 @@ impl ClusterMap {
         check_totals(&self.quotas).map_err(Refusal::Quota)
     }
 
+    /// A change of a storage quota drops the namespace's keyspace limit, which would otherwise cap it.
+    pub(crate) fn replace_keyspace_limit(&mut self, change: &QuotaChange) {
+        if let QuotaChange::Set { holder: QuotaHolder::Namespace(name), limits } = change
+            && self.level.allows(crate::Feature::Resilience)
+            && limits.iter().any(|(resource, _)| *resource == Resource::Storage)
+            && let Some(id) = self.namespace(name).map(|(id, _)| id)
+        {
+            for shard in self.shards.values_mut().filter(|shard| shard.namespace == id) {
+                shard.retention.quota_bytes = None;
+            }
+        }
+    }
+
     /// Drops the quotas of deleted namespaces.
     pub(crate) fn settle_quotas(&mut self) {
         let namespaces = &self.namespaces;

@@ -20,11 +20,11 @@ pub fn run(args: QuotaArgs) -> Result<ExitCode, Failure> {
         HolderKind::User => call(client, |client| client.update_user_quota(name, request)),
     };
     let fair_shares = |list: &QuotaList| format!("Fair shares are {}.\n", if list.fair_shares { "on" } else { "off" });
-    let note = match &args.command {
+    let namespace = match &args.command {
         Some(
             QuotaCommand::Set { kind: HolderKind::Namespace, name, .. }
             | QuotaCommand::Remove { kind: HolderKind::Namespace, name },
-        ) => keyspace_limits(client).iter().find(|own| own.name == *name).map(|own| keyspace_limit_note(own.limit)),
+        ) => Some(name.clone()),
         _ => None,
     };
     let (list, text) = match args.command.unwrap_or(QuotaCommand::List) {
@@ -44,6 +44,8 @@ pub fn run(args: QuotaArgs) -> Result<ExitCode, Failure> {
             (list, text)
         }
     };
+    let own = namespace.and_then(|name| keyspace_limits(client).into_iter().find(|own| own.name == name));
+    let note = own.map(|own| keyspace_limit_note(own.limit));
     Output { text: text + &note.unwrap_or_default(), json: json!(list) }.print(args.json);
     Ok(ExitCode::SUCCESS)
 }
@@ -60,9 +62,9 @@ fn keyspace_limits(client: &Client) -> Vec<QuotaLimit> {
     limits.collect()
 }
 
-/// Explains why a higher storage quota would have no effect.
+/// Tells of a size limit that `polder keyspace` has set.
 pub fn keyspace_limit_note(bytes: u64) -> String {
-    format!("A size limit of {} also applies; `polder keyspace limit --quota` changes it.\n", BinaryBytes(bytes))
+    format!("A size limit of {} also applies; `polder quota set --storage` replaces it.\n", BinaryBytes(bytes))
 }
 
 fn changed(list: QuotaList, name: &str) -> (QuotaList, String) {
