@@ -61,6 +61,8 @@ def test_erasures_reach_the_data_and_the_files_of_a_standby(source, standby, tmp
     assert any("erase them again" in note for note in notes) != is_sealed
     assert_equal(subjects.without("third", expected) if is_sealed else expected, standby)
     assert [bool(note) for note in subjects.session_notes(standby, sessions)] == [False, False, not is_sealed, True]
+    proc.wait_for("the purge", lambda: "unpurged" not in str(standby.get(0, "/api/v1/cluster/map")), ARCHIVE_SECONDS)
+    assert bool(files_with(standby, "third")) != is_sealed
 
 
 def test_a_sealed_log_is_followed_through_splits_merges_and_flushes(source, standby, tmp_path):

@@ -273,6 +273,9 @@ pub struct ClusterMap {
     /// The backup schedule, while it is paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused_schedule: Option<crate::PausedSchedule>,
+    /// The time of an erasure that a standby had applied but not purged at its promotion, until it is purged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unpurged_erasure_ms: Option<u64>,
     /// The clusters that this one was rebuilt from, by [`Backups::source`], each with the restored time in milliseconds.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restored_from: BTreeMap<u64, u64>,

@@ -7,7 +7,8 @@ use crate::privacy::LiveCluster;
 use cluster::{CheckpointStep, ClusterMap, Control, Order, RestoreChange, RestoreStep, StandbyChange};
 use command::Reply;
 use erasure::job::Cluster;
-use erasure::{Pass, PurgeReport, PurgeRequest, Step};
+use erasure::{Pass, PurgeReport, PurgeRequest, Stage, Step};
+use node::purge::has_erasures;
 use state::restore::checkpoint::Header;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,11 +40,10 @@ pub async fn tend(cluster: &LiveCluster) {
         if let Some(ended) = local_checkpoint(node).filter(|header| map.has_restore_ended(header.restore)) {
             ask(node, ShardId::SYSTEM, RestoreStep::Checkpoint(ended.restore, CheckpointStep::Clear)).await;
         }
-        // A spare shard may still hold what its replacement leaves out.
-        if let Some((id, standby)) = map.standby().filter(|(_, it)| it.erased_ms > it.purged_ms && !it.has_spares)
-            && purge(cluster, &map, id).await.is_some()
+        if let Some((erased_ms, marks)) = due_purge(node, &map).await
+            && purge(cluster, &map, marks).await.is_some()
         {
-            let order = Order::from(RestoreChange::Standby(StandbyChange::Purged(standby.erased_ms)));
+            let order = Order::from(RestoreChange::Standby(StandbyChange::Purged(erased_ms)));
             // If this fails, the next round purges again.
             let _ = node.ask_leader(ShardId::SYSTEM, order.into()).await;
         }
@@ -54,13 +54,27 @@ async fn ask(node: &Node, shard: ShardId, step: RestoreStep) -> Option<Reply> {
     node.ask_leader(shard, Control::Restore(Box::new(step.into()))).await.ok()
 }
 
-/// Takes every node through the steps of an erasure's purge. `None` if that has to begin again.
-async fn purge(cluster: &LiveCluster, map: &ClusterMap, id: u32) -> Option<()> {
+/// The time of the erasure to purge, and for each shard a log index at which it is applied.
+async fn due_purge(node: &Node, map: &ClusterMap) -> Option<(u64, BTreeMap<u32, u64>)> {
+    let Some((id, standby)) = map.standby() else {
+        let marks = map.shards.iter().map(|(id, shard)| (*id, shard.restored_index));
+        return Some((map.unpurged_erasure_ms?, marks.filter(|(_, index)| *index > 0).collect()));
+    };
+    // A spare shard may still hold what its replacement leaves out.
+    if standby.erased_ms <= standby.purged_ms || standby.has_spares {
+        return None;
+    }
     let (shards, mut marks) = (Vec::from_iter(map.restore_shards(id).map(|(shard, _)| shard)), BTreeMap::new());
     for shard in shards {
-        let Reply::Integer(index) = ask(&cluster.0, shard, RestoreStep::AppliedIndex).await? else { return None };
+        let Reply::Integer(index) = ask(node, shard, RestoreStep::AppliedIndex).await? else { return None };
         marks.insert(shard.0, index.unsigned_abs());
     }
+    Some((standby.erased_ms, marks))
+}
+
+/// Takes every node through the steps of an erasure's purge. `None` if that has to begin again.
+async fn purge(cluster: &LiveCluster, map: &ClusterMap, marks: BTreeMap<u32, u64>) -> Option<()> {
+    let standby = map.standby().map(|(id, _)| id);
     let number = u64::from_le_bytes(*cluster.random().ok()?.first_chunk()?).max(1);
     let pass = Pass { number, ids: Vec::new(), map_version: map.version, marks };
     let mut request = PurgeRequest { pass, step: Step::CatchUp };
@@ -68,7 +82,8 @@ async fn purge(cluster: &LiveCluster, map: &ClusterMap, id: u32) -> Option<()> {
         request.step = step;
         loop {
             // After a promotion the cluster's own erasures can purge, and a node works on one pass at a time.
-            if !cluster.leads() || cluster.0.shared.table().map.has_restore_ended(id) {
+            let must_yield = standby.is_none() && has_erasures(&cluster.0.store, Stage::Purging);
+            if must_yield || !cluster.leads() || cluster.0.shared.table().map.standby().map(|(id, _)| id) != standby {
                 return None;
             }
             let reports = cluster.purge(&request).await;

@@ -310,6 +310,8 @@ impl ClusterMap {
         let id = publication.restore;
         let restore = self.restores.remove(&id).ok_or(Refusal::NoRestore(id))?;
         restore.check_publishable()?;
+        let unpurged = restore.standby().filter(|standby| standby.erased_ms > standby.purged_ms);
+        self.unpurged_erasure_ms = self.unpurged_erasure_ms.max(unpurged.map(|standby| standby.erased_ms));
         let replaced: Vec<u32> = self.replaced_shards(&restore).map(|(shard, _)| shard.0).collect();
         // A shard that a split has added since the others were sealed may have been written to.
         let unsealed = replaced.iter().find(|shard| !publication.sealed.contains(shard));

@@ -81,7 +81,7 @@ pub enum StandbyChange {
     Arrange(Box<Arrangement>),
     /// Raises [`Standby::erased_ms`].
     Erased(u64),
-    /// Raises [`Standby::purged_ms`].
+    /// Raises [`Standby::purged_ms`], or after a promotion clears [`ClusterMap::unpurged_erasure_ms`].
     Purged(u64),
 }
 
@@ -153,6 +153,10 @@ impl ClusterMap {
                 let id = self.next_number();
                 self.restores.insert(id, RestoreRecord { request_id: follower.id, ..RestoreRecord::default() });
                 (id, Standby { follower: *follower, ..Standby::default() })
+            }
+            (None, StandbyChange::Purged(time_ms)) if self.unpurged_erasure_ms == Some(*time_ms) => {
+                self.unpurged_erasure_ms = None;
+                return Ok(());
             }
             (None, _) => return Err(refusal("this cluster is not a standby")),
         };

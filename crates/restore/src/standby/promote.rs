@@ -99,8 +99,9 @@ fn describe(session: &Session<'_>, checkpoint: &Checkpoint, target: &ClusterMap)
     let mut notes = restore.notes;
     notes.extend(erasures::notes(LeftOut { incomplete_keys: checkpoint.position.incomplete_keys, erased: false }));
     if restore.standby.is_some_and(|standby| standby.purged_ms < checkpoint.position.erased_ms) {
-        notes
-            .push("the source's latest erasure is applied but not purged from the files; any erasure does that".into());
+        notes.push(
+            "the source's latest erasure is applied; its purge from the files continues in the background".into(),
+        );
     }
     Ok(Report { dry_run: false, time_ms: plan.time.0, bytes: 0, namespaces: namespaces.collect(), access: None, notes })
 }
