@@ -135,6 +135,8 @@ def test_a_cancelled_job_leaves_nothing(system: SecureNodes, tmp_path: Path) -> 
     damaged = finished(system, "/restore-jobs", ok(system, "POST", "/restore-jobs", request))
     assert (damaged["state"], data.name in damaged["problem"]) == ("failed", True)
     assert "held-copy" not in namespaces(system)
+    records = ok(system, "POST", "/audit/query", {"actions": ["cancel-restore-job"]})["records"]
+    assert {record["namespace"] for record in records if record["outcome"] == "success"} == {"held-copy"}
 
 
 def test_a_job_opens_sealed_backups_omits_erased_subjects_and_is_audited(system: SecureNodes, tmp_path: Path) -> None:

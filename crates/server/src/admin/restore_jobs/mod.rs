@@ -108,7 +108,11 @@ impl RestoreJobs {
         let jobs = self.jobs.lock();
         let job = jobs.iter().find(|job| id.parse() == Ok(job.id) && job.result.get().is_none());
         let unknown = || Error::new(ErrorCode::RestoreNotFound, format!("this node runs no restore job {id:?}"));
-        job.ok_or_else(unknown).map(|job| job.control.stop())
+        let job = job.ok_or_else(unknown)?;
+        let names: Vec<_> = job.planned.namespaces.iter().map(|namespace| namespace.name.as_str()).collect();
+        self.node.describe_change(|event| event.in_namespace(&names.join(",")));
+        job.control.stop();
+        Ok(())
     }
 
     /// Runs `work`, which blocks on the store.
