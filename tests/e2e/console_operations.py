@@ -207,7 +207,13 @@ def restore(report, console, system):
     [job] = api(system, "GET", "/backups")["jobs"]
     kept = (1 << 30, schedule | {"full_every_ms": 2 * 86_400_000})
     report.equal("a changed schedule keeps its other settings", (job["rate"], job["schedule"]), kept)
-    api(system, "DELETE", "/backups/1")
+    api(system, "POST", "/backups/pause")
+    expect(console.main).to_contain_text("is paused. Continue it with polder backup resume.")
+    api(system, "POST", "/standby", {"follower": 2, "epoch": 1, "source": 3, "promotes": False})
+    console.open("restore")
+    expect(cells(console.main, "State")).to_have_text(["standby", "done", "done"])
+    console.submit("Stop the standby", {}, "Stop")
+    report.equal("a standby is given up", api(system, "GET", "/restores")["restores"], [])
 
 
 def single_backup(report, console, system):

@@ -220,4 +220,16 @@ pub struct BackupDamage {
 pub struct BackupList {
     /// Oldest first.
     pub jobs: Vec<BackupJob>,
+    /// The schedule, while it is paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<PausedBackups>,
+}
+
+/// A paused schedule.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct PausedBackups {
+    /// Where it wrote.
+    pub destination: String,
+    /// Whether it came with a restore, and so needs a new destination.
+    pub inherited: bool,
 }

@@ -62,7 +62,7 @@ pub use alerts::{
     SILENCE_COMMENT_MAX, Silence, UpdateAlertRule,
 };
 pub use backup::{BackupDamage, BackupGrace, BackupProof, ScheduleSettings};
-pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, StartBackup};
+pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, PausedBackups, StartBackup};
 pub use check::{Comparison, ComparisonState, ShardComparison};
 pub use client::{Client, ClientError, READ_TIMEOUT};
 pub use command::{Command, ScalingPolicy};

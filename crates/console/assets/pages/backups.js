@@ -2,12 +2,12 @@
 
 import { call, get, pathOf, post, sentence } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
-import { h } from "../lib/dom.js";
+import { h, replace } from "../lib/dom.js";
 import { duration, size, time } from "../lib/format.js";
 import { may } from "../lib/session.js";
 import { ask, askToDelete } from "../ui/dialog.js";
 import { durationField, listField, textField } from "../ui/fields.js";
-import { badge, bar, button, card, mono, prose, stacked } from "../ui/parts.js";
+import { badge, bar, button, card, mono, notice, prose, stacked } from "../ui/parts.js";
 import { LiveTable } from "../ui/table.js";
 
 /** @type {Record<string, import("../ui/parts.js").Tone | undefined>} */
@@ -47,9 +47,12 @@ export const page = {
     });
     /** @type {Api.BackupJob | undefined} */
     let running;
+    const pause = h("div", { hidden: true });
     const refresh = view.poll("the backups", async () => {
-      /** @type {Api.BackupJob[]} */
-      const list = (await get("/backups")).jobs;
+      /** @type {Api.BackupList} */
+      const { jobs: list, paused } = await get("/backups");
+      pause.hidden = !paused;
+      replace(pause, paused && pausedNotice(paused));
       running = list.find((job) => job.schedule && job.state === "running");
       jobs.set(list.toReversed());
     });
@@ -59,9 +62,16 @@ export const page = {
         button("Back up now", () => start(false).then(refresh), { kind: "primary" }),
       );
     }
-    return card("Jobs", jobs.node);
+    return [pause, card("Jobs", jobs.node)];
   },
 };
+
+/** @param {Api.PausedBackups} paused */
+function pausedNotice({ destination, inherited }) {
+  const command = h("code", "", `polder backup resume${inherited ? " --to NEW_URL" : ""}`);
+  const text = `The schedule to ${visible(destination)} is paused. Continue it with `;
+  return notice("warn", h("span", "", text, command, "."));
+}
 
 /** @param {Api.BackupJob} job */
 function state({ state, progress, problem, gap, grace, proof }) {

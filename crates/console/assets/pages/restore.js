@@ -4,7 +4,7 @@ import { askToRestore } from "../backup/restore-dialog.js";
 import { call, get, pathOf, sentence } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
-import { size, time } from "../lib/format.js";
+import { duration, size, time } from "../lib/format.js";
 import { href } from "../lib/route.js";
 import { askToDelete } from "../ui/dialog.js";
 import { badge, bar, button, card, mono, prose, stacked } from "../ui/parts.js";
@@ -20,6 +20,7 @@ import { restorable } from "./backups.js";
  * @property {string[]} namespaces
  * @property {string[]} notes
  * @property {Api.RestoreJob} [job]
+ * @property {Api.StandbyStatus | null} [standby]
  */
 
 /** @type {Record<Api.RestoreJobState, import("../ui/parts.js").Tone>} */
@@ -87,7 +88,7 @@ export const page = {
             row.state === "running" &&
             button("Stop", () => stop(row).then(refresh), {
               kind: "small",
-              name: `Stop restoring ${row.namespaces.join(", ")}`,
+              name: stopTitle(row),
             }),
         },
       ],
@@ -120,7 +121,8 @@ function rowsOf(jobs, running) {
       state: /** @type {const} */ ("running"),
       timeMs: restore.time_ms,
       namespaces: [...new Set(restore.shards.map((shard) => shard.namespace))],
-      notes: ["another node or the command line runs it", ...restore.notes],
+      notes: [describe(restore), ...restore.notes],
+      standby: restore.standby,
     })),
     ...jobs.toReversed().map((job) => ({
       path: pathOf("/restore-jobs", job.id),
@@ -133,8 +135,16 @@ function rowsOf(jobs, running) {
   ];
 }
 
+/** @param {Api.Restore} restore */
+function describe({ standby }) {
+  if (!standby) return "another node or the command line runs it";
+  const lag = standby.lag_ms === null ? "its first load is incomplete" : `it lags ${duration(standby.lag_ms / 1000)}`;
+  return `this standby serves no clients until it is promoted; ${lag}`;
+}
+
 /** @param {Row} row */
-function stateCell({ state, job }) {
+function stateCell({ state, job, standby }) {
+  if (standby) return badge("info", standby.promoting ? "promoting" : "standby");
   const share = job ? Math.min(job.done_bytes / (job.effect.bytes || 1), 1) : 0;
   return [
     badge(TONES[state], state),
@@ -152,12 +162,19 @@ function namespacesCell({ state, namespaces, notes }) {
 }
 
 /** @param {Row} row */
-function stop({ path, namespaces }) {
+function stopTitle({ namespaces, standby }) {
+  return standby ? "Stop the standby" : `Stop restoring ${namespaces.join(", ")}`;
+}
+
+/** @param {Row} row */
+function stop(row) {
   return askToDelete({
-    title: `Stop restoring ${namespaces.join(", ")}`,
-    warning: "What it has loaded is discarded, and the live data stays as it is.",
+    title: stopTitle(row),
+    warning: row.standby
+      ? "Its copy of the source's data is deleted, and it can no longer be promoted."
+      : "What it has loaded is discarded, and the live data stays as it is.",
     action: "Stop",
-    run: () => call("DELETE", path),
-    done: "The restore is being stopped.",
+    run: () => call("DELETE", row.path),
+    done: `The ${row.standby ? "standby" : "restore"} is being stopped.`,
   });
 }

@@ -18,7 +18,12 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 pub fn list(node: &Node) -> BackupList {
-    BackupList { jobs: node.shared.table().map.backups.jobs.iter().map(|(id, job)| describe(node, *id, job)).collect() }
+    let map = node.shared.table().map.clone();
+    let paused = map
+        .paused_schedule
+        .as_ref()
+        .map(|paused| api::PausedBackups { destination: paused.spec.destination.clone(), inherited: paused.inherited });
+    BackupList { jobs: map.backups.jobs.iter().map(|(id, job)| describe(node, *id, job)).collect(), paused }
 }
 
 fn describe(node: &Node, id: u32, job: &cluster::BackupJob) -> BackupJob {
