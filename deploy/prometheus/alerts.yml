@@ -96,6 +96,15 @@ groups:
           summary: "Objects of the backups are missing or damaged."
           runbook_url: docs/runbooks.md#backup-damaged
 
+      - alert: PolderStandbyLate
+        expr: min by (job) (polder_standby_lag_seconds) > 60
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The standby's data is over a minute old."
+          runbook_url: docs/runbooks.md#standby-late
+
       - alert: PolderCertificateExpiring
         expr: polder_tls_expiry_timestamp_seconds - time() < 14 * 86400
         labels:

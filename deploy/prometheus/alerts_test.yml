@@ -207,6 +207,23 @@ tests:
               summary: "The backup schedule cannot restore the last 15 minutes."
               runbook_url: docs/runbooks.md#backup-late
 
+  - name: standby-late
+    interval: 1m
+    input_series:
+      - series: 'polder_standby_lag_seconds{job="polder", instance="a"}'
+        values: '5 5 65 125'
+      - series: 'polder_standby_lag_seconds{job="polder", instance="b"}'
+        values: '65 125 185 245'
+    alert_rule_test:
+      - {alertname: PolderStandbyLate, eval_time: 2m, exp_alerts: []}
+      - alertname: PolderStandbyLate
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "warning"}
+            exp_annotations:
+              summary: "The standby's data is over a minute old."
+              runbook_url: docs/runbooks.md#standby-late
+
   - name: certificate-expiring
     interval: 1m
     input_series:

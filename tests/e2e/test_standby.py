@@ -9,6 +9,7 @@ import time
 import pytest
 
 from .harness import contents, proc, subjects
+from .harness.alerting import firing
 from .harness.contents import Etcd, connect, differing
 from .harness.nodes import Nodes
 from .harness.resp import Lost, ReplyError, ask
@@ -17,7 +18,7 @@ from .harness.schedules import ARCHIVE_SECONDS, archived, job, metric
 from .harness.standby import Follower, restores
 
 FAILED, REFUSED, INTERRUPTED = 1, 2, 130
-SETTINGS = subjects.SETTINGS | {"timeouts.leader_wait": "2s"}
+SETTINGS = subjects.SETTINGS | {"timeouts.leader_wait": "2s", "alerts.interval": "200ms"}
 
 
 @pytest.fixture
@@ -77,6 +78,12 @@ def test_a_standby_follows_every_change_of_its_source_and_is_promoted(source, st
         with pytest.raises((Lost, ReplyError)):
             ask(standby.nodes[0].redis, "SET", "early", "client")
         killed.catch_up()
+        for name in ("default", "shop"):
+            code, why = standby.get(0, f"/readyz?namespace={name}")
+            assert (code, "is a standby" in str(why)) == (503, True)
+        assert standby.get(0, "/readyz?scope=node")[0] == 200
+    run(standby, "alerts", "set", "standby-late", "--threshold", "1", "--for", "0s")
+    proc.wait_for("the alert", lambda: "standby-late" in firing(standby, 0))
     contents.fill(connect(node))
     Etcd(node).fill()
     run(source, "namespace", "delete", "gone", "--accept-data-loss")
@@ -95,6 +102,8 @@ def test_a_standby_follows_every_change_of_its_source_and_is_promoted(source, st
     assert layout(standby) == shards
     assert_equal(expected, standby)
     assert connect(standby.nodes[0], "shop").getset("greeting", "again") == b"hello"
+    assert standby.get(0, "/readyz?namespace=shop")[0] == 200
+    proc.wait_for("the end of the alert", lambda: "standby-late" not in firing(standby, 0))
 
     assert "not a standby" in refusal(standby, "restore", "--promote", *archive)
     assert "hold data" in refusal(standby, "restore", "--follow", *archive)

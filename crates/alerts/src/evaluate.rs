@@ -80,6 +80,7 @@ impl<'a> Cluster<'a> {
                     proofs.damage_age_seconds.is_some_and(|age| (age as f64) < threshold)
                 }))
             }
+            Rule::StandbyLate => of_cluster(self.standby_late(threshold)),
             Rule::CertificateExpiring => of_nodes(certificate_expiring),
             Rule::ClientCertificateExpiring => of_cluster(crate::credentials::expiring_users(&self.facts, threshold)),
             Rule::MasterKeyFailing => of_nodes(crate::credentials::master_key_failing),
@@ -142,6 +143,12 @@ impl<'a> Cluster<'a> {
             None => Verdict::Unknown,
             Some(lag) => verdict(lag as f64 >= threshold, || format!("Writes of the last {lag} s are not backed up.")),
         }
+    }
+
+    /// A replica that trails has an old checkpoint, so the lowest lag counts.
+    fn standby_late(&self, threshold: f64) -> Verdict {
+        let lag = self.facts.values().filter_map(|facts| facts.standby_lag_seconds).min().unwrap_or(0);
+        verdict(lag as f64 > threshold, || format!("The standby's data is {} old.", magnitude(lag as f64)))
     }
 
     /// A node that is cut off from the job has an old report, so the one that is least overdue counts.

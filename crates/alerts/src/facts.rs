@@ -25,6 +25,8 @@ pub struct Facts {
     pub backup_lag_seconds: Option<u64>,
     /// What the backup schedule has found by reading its archive, if it knows.
     pub backup_proofs: Option<BackupProofs>,
+    /// The age of a standby's data, if it holds the system shard and the first load is complete.
+    pub standby_lag_seconds: Option<u64>,
     /// The spent share of each namespace's monthly budget, if it is the node that checks them.
     pub budget_shares: Option<BTreeMap<String, f64>>,
     /// Of its certificate and its CAs, the one that expires first.

@@ -28,6 +28,8 @@ pub enum Rule {
     BackupUnproven,
     /// Objects of the backup schedule are missing or damaged.
     BackupDamaged,
+    /// A standby's data is old.
+    StandbyLate,
     /// A node's certificate or CA expires soon.
     CertificateExpiring,
     /// Users' client certificates expire soon.
@@ -194,6 +196,16 @@ const ROWS: &[Row] = &[
         is_per_node: false,
         description: "The backup schedule has recently found missing or damaged objects.",
         remedy: "`polder backup status` names the affected times. Find what removes or alters objects in the store.",
+    },
+    Row {
+        rule: Rule::StandbyLate,
+        name: "standby-late",
+        severity: Severity::Warning,
+        threshold: Some((60.0, 1e8, "seconds")),
+        for_seconds: 60,
+        is_per_node: false,
+        description: "The cluster is a standby, and its data is old.",
+        remedy: "Check that `polder backup restore --follow` runs, and `polder backup status` at the source.",
     },
     Row {
         rule: Rule::CertificateExpiring,

@@ -10,6 +10,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use cluster::ClusterMap;
 use node::{RouteTable, ShardHandle};
 use std::sync::Arc;
 use stdx::NodeId;
@@ -61,11 +62,20 @@ fn of_namespace(node: &Node, name: &str) -> Vec<String> {
     let (table, mut reasons) = (node.shared.table(), of_process(node));
     let namespace = table.map.namespace(name).map(|(id, _)| id);
     let shards: Vec<_> = namespace.into_iter().flat_map(|id| table.shards_of(id)).collect();
-    if shards.is_empty() {
+    if is_followed(&table.map, name) {
+        reasons.push(format!("the cluster is a standby, and serves namespace '{name}' only after its promotion"));
+    } else if shards.is_empty() {
         reasons.push(format!("there is no namespace '{name}'"));
     }
     reasons.extend(shards.iter().filter_map(|shard| Some(format!("{} {}", shard.id, obstacle(node, &table, shard)?))));
     reasons
+}
+
+/// Whether a standby follows the namespace. The wider scopes ignore this: the follower and rolling restarts need ready nodes.
+fn is_followed(map: &ClusterMap, name: &str) -> bool {
+    let standbys = map.restores.values().filter(|restore| restore.standby().is_some());
+    let mut followed = standbys.flat_map(|restore| restore.namespaces.keys());
+    followed.any(|id| map.namespaces.get(id).is_some_and(|namespace| namespace.name == name))
 }
 
 /// Why a write through this node would fail. An idle leader does not notice the loss of its majority, so replicas are counted too.
