@@ -51,6 +51,8 @@ use std::time::Duration;
 const REPAIR: usize = 0;
 /// Rules that apply while a node may still come back, and to shards that move: repair and drain.
 const URGENT: usize = 2;
+/// A smaller reported size may be that of other shards in the same tables.
+const LARGE_SHARD_BYTES: u64 = 256 << 20;
 
 /// How placement behaves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -356,11 +358,11 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether balancing leaves a replica on a full node. It could not move back, so while too few nodes have space for all replicas, the
-    /// move would take away the only target of a drain. Only a shard that is known to be large or busy is worth that.
+    /// move would take away the only target of a drain. Only a shard that is known to be large is worth that.
     fn is_pinned(&self, id: u32, shard: &ShardRecord, node: u64) -> bool {
         self.seen.disks.get(&node) == Some(&Disk::Full)
             && self.usable.iter().filter(|n| self.map.may_hold(**n, shard.namespace)).count() < shard.replicas.len()
-            && !self.seen.loads.contains_key(&id)
+            && self.seen.loads.get(&id).is_none_or(|load| load.size.amount < LARGE_SHARD_BYTES)
     }
 
     /// A node that holds less than `from`, and can take its replica without crowding a zone.

@@ -217,9 +217,11 @@ fn full_nodes_are_replaced_one_by_one() {
 fn a_new_node_relieves_full_ones_of_large_shards() {
     let mut map = map(&["", "", ""]);
     map.nodes.insert(4, node(4, ""));
-    let (size, rate) = (Measured { amount: 1 << 30, half: None }, Measured::default());
-    let loads = map.shards.iter().map(|(id, shard)| (*id, Load { slots: shard.slots, size, rate })).collect();
-    assert_eq!(settle(&mut map, &Survey { loads, ..three_full_nodes() }), 12);
+    for (amount, moves) in [(16 << 20, 0), (1 << 30, 12)] {
+        let (size, rate) = (Measured { amount, half: None }, Measured::default());
+        let loads = map.shards.iter().map(|(id, shard)| (*id, Load { slots: shard.slots, size, rate })).collect();
+        assert_eq!(settle(&mut map, &Survey { loads, ..three_full_nodes() }), moves);
+    }
 }
 
 #[test]
