@@ -212,6 +212,7 @@ def test_a_schedule_keeps_omitted_options(shell: Shell) -> None:
 
     restored = shell.text("polder backup restore --from backups --master-key backup.key --namespace default --as copy")
     assert "Restored" in restored
+    assert "plain text" not in restored
     assert "of 0 B" not in restored
     assert shell.json("polder backup restore --list") == json.loads(shell.text("polder backup --json restore --list"))
 

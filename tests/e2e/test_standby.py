@@ -68,6 +68,8 @@ def test_a_standby_follows_every_change_of_its_source_and_is_promoted(source, st
         killed.catch_up()
         assert metric(standby, "polder_standby_lag_seconds") > 0
         assert "is a standby" in standby.admin(0, "doctor")[1]
+        assert "is a standby" in standby.admin(0, "backup", "status")[1]
+        assert "--promote" in refusal(standby, "restore", *archive)
         assert "Its lag is" in standby.admin(0, "restore", "--list")[1]
         assert "cannot be a standby and take backups" in refusal(
             standby, "backup", "create", "--to", standby.data / "b"

@@ -176,6 +176,9 @@ def test_a_destroyed_cluster_comes_back_whole(operator: Operator, way: str) -> N
             assert "schedule is paused" in operator.run(dry_run)
         else:
             last_step = standby_command(new, "Promote")
+            keyless = operator.attempt(last_step.partition(" --master-key")[0]).stderr
+            assert "--master-key" in keyless
+            assert "--without-archive" not in keyless
         restored_ms = operator.json(last_step)["time_ms"]
         back_ms = time.time() * 1000
         for application in (first, second, third):
@@ -185,6 +188,9 @@ def test_a_destroyed_cluster_comes_back_whole(operator: Operator, way: str) -> N
     assert operator.json("polder backup status")["paused"]["inherited"]
     for flags in ("", "--to mnt/other", "--to mnt/backups --subject-keys mnt/other-keys"):
         assert operator.attempt(f"polder backup resume {flags}").returncode == USAGE
+    assert "subject keys belong" in operator.attempt("polder backup resume --to mnt/other").stderr
+    assert "--subject-keys" in operator.run("polder backup status")
+    assert "WARNING backup-paused" in operator.attempt("polder doctor").stdout
     operator.follow(RECOVERY, "After the restore", places(new))
     assert schedule(new)["schedule"] == policy
     # The old nodes leave the registry when their leases end.
@@ -241,6 +247,7 @@ def test_a_kit_is_checked_private_and_names_what_it_lacks(operator: Operator) ->
     for command, why in [
         ("backup kit --out kit --ca-dir other", "does not trust"),
         ("backup kit --out kit --master-key other.key", "no node and no backup uses"),
+        ("backup kit --out backups/kit", "inside the backups"),
         ("backup kit --out other", "not an empty folder"),
         ("init --hosts localhost --out kit --ca-dir polder-cluster/admin", "has no ca.key"),
     ]:

@@ -119,6 +119,8 @@ def test_the_old_master_key_can_be_destroyed_after_a_change(operator: Operator) 
     config = cluster.folder / "n1/polder.toml"
     operator.write(config, re.sub(r"\[encryption\]\n.*\n", table, config.read_text()))
     assert f"Oldest master key needed: {name}\n" in operator.run("\n".join(rotation))
+    kept = operator.json("polder backup kit")["items"]
+    assert [item["which"] for item in kept if item["what"] == "master key"] == [name]
     operator.run(f"rm master.key; sed -i /previous_keys/d {config}")
     operator.stop(cluster.process(1))
     upkeep.assert_restores(cluster.start(), "next.key")

@@ -63,6 +63,7 @@ fn restore(args: &RestoreArgs, url: &str, client: &Client) -> Result<Output, Fai
     let options = options(args)?;
     let at = options.at;
     let archive = open(url, &args.keys)?;
+    warn_if_unencrypted(client, &args.keys);
     let restored = supervise(client, Screen::new(at, !args.dry_run), move |client, control| {
         ::restore::run(&archive, client, &options, control)
     })?;
@@ -75,6 +76,19 @@ fn restore(args: &RestoreArgs, url: &str, client: &Client) -> Result<Output, Fai
 
 fn open(url: &str, keys: &BackupKeyArgs) -> Result<Archive, Failure> {
     remote::open_archive(url, &keys.master_keys).map_err(|error| Failure::usage(error.to_string()))
+}
+
+/// `polder init` encrypts only on request, so a rebuilt cluster can lose its encryption unnoticed.
+fn warn_if_unencrypted(client: &Client, keys: &BackupKeyArgs) {
+    let stores_plain_text = || {
+        let (id, map) = (client.status().ok()?.node, client.map().ok()?);
+        Some(!map.nodes.get(&id)?.role.is_gateway() && !client.encryption().ok()?.enabled)
+    };
+    if !keys.master_keys.is_empty() && stores_plain_text() == Some(true) {
+        eprintln!(
+            "warning: the node has no encryption.key, so it stores the restored data in plain text; --master-key only opens the backup"
+        );
+    }
 }
 
 fn options(args: &RestoreArgs) -> Result<Options, Failure> {
@@ -121,7 +135,7 @@ fn failure(client: &Client, error: Error, outcome: &str) -> Failure {
             error @ (backup::Error::NotRestorable(_) | backup::Error::NoBackup | backup::Error::SubjectKeys(_)),
         ) => Failure::usage(error.to_string()),
         Error::Backup(error @ backup::Error::Key(_)) if !error.is_transient() => Failure::usage(format!(
-            "{error}\n    name the master key that the backup was written with: --master-key URL"
+            "{error}\n    `polder backup list --from URL` names the keys that are needed; pass each with --master-key"
         )),
         Error::Cluster(api::ClientError::Api(error)) if error.code == api::ErrorCode::RestoreNotFound => {
             let message = with_outcome(&error);

@@ -137,6 +137,11 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
     let erasures = SourceErasures::open(archive, &plan, options)?;
     let selections = request::selections(&plan, options)?;
     let target = client.map()?;
+    // A standby does not release its namespaces, so waiting for them is futile.
+    if target.standby().is_some() && selections.iter().any(|selection| selection.source == selection.target) {
+        let why = "this cluster is a standby; promote it with `polder backup restore --promote --from URL`";
+        return Err(Error::Usage(why.to_owned()));
+    }
     let scope = scope::Scope::new(&plan, &selections, &target, options);
     let warnings = erasures.warning(&plan, &target).into_iter().chain(scope.notes.clone());
     let mut request = request::begin(&plan, &selections, &target, options);

@@ -7,6 +7,7 @@ use crate::cert::{self, CA_CERT, CA_KEY, CRL};
 use crate::cli::KitArgs;
 use crate::table::{align, row};
 use api::{Client, DebugInfo, ErasureQuery};
+use remote::Destination;
 use serde::Serialize;
 use serde_json::json;
 use server::{BackupKey, ClusterMap, Feature};
@@ -45,6 +46,12 @@ pub fn run(client: &Client, args: &KitArgs) -> Result<(Output, bool), Failure> {
         return Err(Failure::usage(format!("{} is not an empty folder; choose another with --out", out.display())));
     }
     let (map, mut kit) = (admin::map(client)?, Kit::default());
+    if let Some(out) = args.out.as_ref().filter(|out| is_inside_backups(out, &map)) {
+        return Err(Failure::usage(format!(
+            "{} is inside the backups' folder, and the kit holds their keys; choose another place with --out",
+            out.display()
+        )));
+    }
     kit.add_backups(&map);
     let uses_tls = kit.add_nodes(client, &map)?;
     kit.add_master_keys(&args.master_keys)?;
@@ -97,11 +104,10 @@ impl Kit {
             return;
         }
         // Older backups can need keys that no node has any more.
-        let archive = remote::open_archive(&spec.destination, &[]).map_err(|error| error.to_string());
-        match archive.and_then(|archive| archive.timelines().map_err(|error| error.to_string())) {
-            Ok(timelines) => {
-                let names = timelines.iter().flatten().flat_map(|timeline| timeline.summary.keys());
-                self.master_keys.extend(names.map(str::to_owned));
+        let archive = remote::open_archive(&spec.destination, &[]);
+        match archive.and_then(|archive| Ok((archive.timelines()?, archive.rewraps()?))) {
+            Ok((timelines, rewraps)) => {
+                self.master_keys.extend(timelines.iter().flatten().flat_map(|timeline| rewraps.needed_keys(timeline)));
             }
             Err(why) => self.problems.push(format!("the backups cannot be read here, and may need more keys: {why}")),
         }
@@ -214,6 +220,18 @@ impl Kit {
         }
         Ok(())
     }
+}
+
+fn is_inside_backups(out: &Path, map: &ClusterMap) -> bool {
+    // `out` need not exist yet.
+    let Some(place) = Path::new(".").join(out).ancestors().find_map(|path| path.canonicalize().ok()) else {
+        return false;
+    };
+    let paused = map.paused_schedule.iter().map(|paused| &paused.spec);
+    map.backups.jobs.values().map(|job| &job.spec).chain(paused).any(|spec| {
+        let Ok(Destination::Folder(folder)) = Destination::parse(&spec.destination) else { return false };
+        folder.canonicalize().is_ok_and(|folder| place.starts_with(folder))
+    })
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Failure> {

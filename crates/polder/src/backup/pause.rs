@@ -20,13 +20,18 @@ pub fn schedule(map: &ClusterMap, args: &ScheduleArgs, is_resume: bool) -> Resul
     if let Some(PausedSchedule { spec, inherited: true }) = &map.paused_schedule {
         let lacks_keys =
             spec.subject_keys.is_some() && map.backups.subject_keys.is_none() && args.job.subject_keys.is_none();
-        if args.to.is_none() || (lacks_keys && is_resume) {
+        if args.to.is_none() {
             let keys = if lacks_keys { ", and a new place for the subject keys with --subject-keys" } else { "" };
             return Err(Failure::usage(format!(
                 "the paused schedule came with a restore, and {} belongs to the old cluster\n    \
                  name a new destination with --to{keys}",
                 escape(&spec.destination)
             )));
+        }
+        if lacks_keys && is_resume {
+            let why =
+                "the paused schedule's subject keys belong to the old cluster; name a new place with --subject-keys";
+            return Err(Failure::usage(why.to_owned()));
         }
         if lacks_keys {
             eprintln!("warning: the old cluster had --subject-keys; without them, erasures do not reach the backups");
@@ -35,12 +40,21 @@ pub fn schedule(map: &ClusterMap, args: &ScheduleArgs, is_resume: bool) -> Resul
     request::schedule(&map.as_if_resumed(), args)
 }
 
-/// Adds the paused schedule, if there is one, to the output of `status`.
+/// Adds to the output of `status` why no schedule runs: it is paused, or the cluster is a standby.
 pub fn add_to_status(client: &Client, (mut output, is_well): (Output, bool)) -> Result<(Output, bool), Failure> {
-    let Some(PausedSchedule { spec, inherited }) = admin::map(client)?.paused_schedule else {
+    let map = admin::map(client)?;
+    if map.standby().is_some() {
+        let text = "The cluster is a standby, and takes no backups. `polder backup restore --list` shows its lag.\n";
+        return Ok((Output { text: text.to_owned(), ..output }, is_well));
+    }
+    let Some(PausedSchedule { spec, inherited }) = map.paused_schedule else {
         return Ok((output, is_well));
     };
-    let flags = if inherited { " --to NEW_URL" } else { "" };
+    let flags = match (inherited, &spec.subject_keys) {
+        (true, Some(_)) => " --to NEW_URL --subject-keys NEW_KEYS_URL",
+        (true, None) => " --to NEW_URL",
+        (false, _) => "",
+    };
     let to = escape(&spec.destination);
     let line = format!("The schedule to {to} is paused. Continue it with `polder backup resume{flags}`.\n");
     output.text = if output.json["jobs"] == json!([]) { line } else { format!("{}\n{line}", output.text) };

@@ -1,6 +1,6 @@
 //! `polder backup restore --follow` and `--promote`.
 
-use super::{Screen, failure, open, options, render_details, supervise};
+use super::{Screen, failure, open, options, render_details, supervise, warn_if_unencrypted};
 use crate::admin::{Failure, Output};
 use crate::cli::RestoreArgs;
 use crate::table::span;
@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub fn follow(args: &RestoreArgs, url: &str, client: &Client) -> Result<Output, Failure> {
     let (options, archive) = (options(args)?, open(url, &args.keys)?);
+    warn_if_unencrypted(client, &args.keys);
     let ended = supervise(client, Screen::for_standby(), move |client, control| {
         ::restore::follow(&archive, client, &options, control)
     })?;
@@ -30,7 +31,11 @@ pub fn promote(args: &RestoreArgs, client: &Client) -> Result<Output, Failure> {
         ::restore::promote(archive.as_ref(), client, &options, control)
     })?;
     let report = promoted.map_err(|error| {
-        let is_archive = matches!(error, Error::Backup(_));
+        // A forgotten key is no reason to give up the rest of the archive.
+        let is_archive = match &error {
+            Error::Backup(cause @ (backup::Error::Key(_) | backup::Error::SubjectKeys(_))) => cause.is_transient(),
+            other => matches!(other, Error::Backup(_)),
+        };
         let mut failure = failure(client, error, "the standby keeps its data, and the promotion can be repeated");
         if is_archive {
             failure.message += "\n    if the archive is lost, promote with --without-archive in place of --from";

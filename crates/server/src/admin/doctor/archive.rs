@@ -1,6 +1,7 @@
 //! Whether there are backups, and what reading them back has shown.
 
 use crate::clock;
+use crate::node::Node;
 use api::Severity::{Critical, Info, Warning};
 use api::{BackupProof, Finding};
 use backup::show_time;
@@ -10,8 +11,13 @@ const OVERDUE_MS: u64 = 3_600_000;
 /// Damage is a warning for so long. It stays until it expires, and nothing can be done about it.
 const RECENT_MS: u64 = 86_400_000;
 
-/// Only a note: a cache needs no backups, and single backups may be started from outside.
-pub fn no_schedule() -> Finding {
+/// Only a note unless a schedule is paused: a cache needs no backups, and single backups may be started from outside.
+pub fn no_schedule(node: &Node) -> Finding {
+    if node.shared.table().map.paused_schedule.is_some() {
+        let what = "the backup schedule is paused, so new writes cannot be restored";
+        let remedy = "run `polder backup resume`; after a rebuild or a promotion, it needs a new --to";
+        return Finding::of_cluster(Warning, "backup-paused", what, remedy);
+    }
     let what = "no backup schedule runs, so deleted data and a lost cluster cannot be restored to a recent time";
     Finding::of_cluster(Info, "no-backup-schedule", what, "run `polder backup schedule --to URL`")
 }

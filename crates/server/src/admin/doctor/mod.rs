@@ -57,7 +57,7 @@ fn health(node: &Node) -> Vec<Finding> {
 
 fn backups(node: &Node) -> Vec<Finding> {
     let Some(job) = super::backups::schedule(node) else {
-        return vec![standby::finding(node).unwrap_or_else(archive::no_schedule)];
+        return vec![standby::finding(node).unwrap_or_else(|| archive::no_schedule(node))];
     };
     let mut findings = job.proof.as_ref().map(archive::of_proofs).unwrap_or_default();
     if let Some(problem) = job.problem {
