@@ -130,6 +130,8 @@ def test_a_proof_opens_the_master_key_anew(system, tmp_path):
     run(system, "alerts", "set", "backup-unproven", "--for", "0s")
     run(system, "backup", "schedule", "--to", tmp_path / "backups", "--master-key", key, "--prove-every", "1s")
     wait("a proof", lambda: job(system)["proof"]["proven_ms"])
+    source = ("--from", tmp_path / "backups", "--master-key", key)
+    assert "in plain text" in system.admin(0, "backup", "restore", *source, "--dry-run")[1]
     away = key.rename(tmp_path / "away")
     wait("the alert", lambda: "backup-unproven" in firing(system, 0))
     assert findings(system)["backup-unproven"] == "critical"
