@@ -196,7 +196,9 @@ impl Refusals {
 fn append(buffer: &mut BytesMut, received: &[u8]) {
     let wanted = bytes_wanted(buffer).max(received.len());
     if buffer.len() < RESERVE_BYTES_MAX {
-        buffer.reserve(wanted.min(RESERVE_BYTES_MAX));
+        // The read that completes a large frame may bring more, which must not move the frame.
+        let slack = if wanted > READ_BYTES { READ_BYTES } else { 0 };
+        buffer.reserve((wanted + slack).min(RESERVE_BYTES_MAX));
     } else if buffer.capacity() - buffer.len() < wanted {
         let mut whole = BytesMut::with_capacity(buffer.len() + wanted + READ_BYTES);
         whole.extend_from_slice(buffer);

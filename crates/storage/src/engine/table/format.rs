@@ -67,7 +67,7 @@ pub(super) struct Compressor {
 }
 
 impl Compressor {
-    fn compress(&mut self, block: &[u8]) -> Option<&[u8]> {
+    pub(super) fn compress(&mut self, block: &[u8]) -> Option<&[u8]> {
         if self.skip > 0 {
             self.skip -= 1;
             return None;

@@ -14,6 +14,10 @@ use stdx::codec::Put;
 
 /// The size of a block before compression: the unit of reading, checking and caching.
 const BLOCK_BYTES: usize = 4096;
+/// An uncompressed table tries to compress one data block in this many bytes, until one shrinks.
+const PROBE_INTERVAL_BYTES: u64 = 128 << 10;
+/// If none has shrunk within this size, the table counts as compressed, and compaction need not rewrite it.
+const INCOMPRESSIBLE_BYTES_MIN: u64 = 2 << 20;
 /// Keys at which a partition ends, so that its filter is about as large as a block.
 const PARTITION_KEYS: usize = 3072;
 /// Longer values lie outside the data blocks. A merge holds one block of each run, and only one such value at a time.
@@ -28,6 +32,8 @@ struct Sink {
     file: Arc<dyn DiskFile>,
     codec: Codec,
     compressor: Option<Compressor>,
+    /// The offset of the next probe; `None` once a block has shrunk, or with a compressor.
+    next_probe: Option<u64>,
     buffer: Vec<u8>,
     flushed_bytes: u64,
     digest: u64,
@@ -41,6 +47,9 @@ impl Sink {
     /// Indexes and filters are never compressed: every lookup reads them.
     fn append(&mut self, block: &[u8], is_data: bool) -> io::Result<Handle> {
         let offset = self.len();
+        if is_data && self.next_probe.is_some_and(|at| at <= offset) {
+            self.next_probe = Compressor::default().compress(block).is_none().then_some(offset + PROBE_INTERVAL_BYTES);
+        }
         let compressor = self.compressor.as_mut().filter(|_| is_data);
         let checksum = self.codec.encode(block, offset, compressor, &mut self.buffer);
         self.digest = Footer::digest_with(self.digest, checksum);
@@ -82,8 +91,9 @@ impl TableWriter {
         let (owner, name) = (FileOwner::new(files, number, false), table_name(number));
         let file = files.directory.open(&name, true).map_err(|error| files.write_error(&name, &error))?;
         let (buffer, compressor) = (codec.header(TABLE_MAGIC, FORMAT_VERSION), compress.then(Compressor::default));
+        let next_probe = (!compress).then_some(PROBE_INTERVAL_BYTES);
         Ok(TableWriter {
-            sink: Sink { file, codec, compressor, buffer, flushed_bytes: 0, digest: 0 },
+            sink: Sink { file, codec, compressor, next_probe, buffer, flushed_bytes: 0, digest: 0 },
             owner,
             data: BlockBuilder::default(),
             index: BlockBuilder::default(),
@@ -178,7 +188,7 @@ impl TableWriter {
             digest: footer.digest,
             entries: self.entries,
             tombstones: self.tombstones,
-            is_compressed: self.sink.compressor.is_some(),
+            is_compressed: self.sink.compressor.is_some() || self.sink.next_probe > Some(INCOMPRESSIBLE_BYTES_MIN),
             last_key: Bytes::copy_from_slice(&self.last_key),
         };
         self.owner.files.record_usage(summary.number, self.sink.codec.key, summary.bytes);
