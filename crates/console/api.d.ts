@@ -82,6 +82,12 @@ declare namespace Api {
   interface ApiTokenList {
     tokens: ApiToken[];
   }
+  interface ArrangeStandby {
+    epoch: number;
+    kept: KeptShard[];
+    number: number;
+    restore: BeginRestore;
+  }
   type AuditCategory = "login" | "admin" | "read" | "write" | "system";
   interface AuditCheckpoint {
     base_hash: string;
@@ -161,17 +167,30 @@ declare namespace Api {
     problem: string | null;
     windows: RestoreWindow[];
   }
+  interface BackupDamage {
+    cause: string;
+    found_ms: number;
+    from_ms: number;
+    until_ms: number;
+  }
+  interface BackupGrace {
+    expires_before_ms: number;
+    until_ms: number;
+  }
   interface BackupJob {
     compressed: boolean;
     copied_bytes: number;
     destination: string;
     encrypted: boolean;
     gap: string | null;
+    grace: BackupGrace | null;
     id: number;
+    interval_ms: number | null;
     namespaces: string[];
     node: number | null;
     problem: string | null;
     progress: number | null;
+    proof: BackupProof | null;
     rate: number | null;
     region: string | null;
     restorable_from_ms: number | null;
@@ -190,6 +209,17 @@ declare namespace Api {
     keep_seconds: number | null;
     region: string | null;
     sealed: boolean;
+  }
+  interface BackupProof {
+    budget_bytes: number;
+    damage: BackupDamage[];
+    decoded_bytes: number;
+    due_ms: number | null;
+    every_ms: number;
+    locked: string | null;
+    needed_bytes: number;
+    problem: string | null;
+    proven_ms: number | null;
   }
   interface BackupSchedule {
     full_every_ms: number;
@@ -240,12 +270,31 @@ declare namespace Api {
     session: UserSession;
   }
   type CheckKind = "http" | "tcp" | "grpc" | "ttl";
+  interface ClaimStandbyShard {
+    epoch: number;
+    shard: LoadedShard;
+  }
   interface ClusterStats {
     missing: number[];
     nodes: NodeStats[];
     shards: ShardStats[];
   }
   type Command = { command: "drain"; node: number } | { command: "undrain"; node: number } | { command: "remove-node"; node: number } | { command: "set-admission"; require_token: boolean } | { command: "set-replicas"; namespace?: string | null; replicas: number } | { command: "set-regions"; namespace: string; regions: string[] } | { command: "place"; epoch: number; replicas: number[]; shard: number } | { command: "pause" } | { command: "resume" } | { at?: number | null; command: "split"; shard: number } | { command: "merge"; shard: number } | { command: "create-keyspace"; history_ms?: number | null; name: string; quota_bytes?: number | null; revisions?: number | null } | { command: "limit-keyspace"; history_ms?: number | null; name: string; quota_bytes?: number | null; revisions?: number | null } | { command: "delete-keyspace"; name: string } | { command: "set-scaling"; cool_down_seconds?: number; cpu_percent?: number; disk_percent?: number; memory_percent?: number; nodes_max?: number; nodes_min?: number; requests_per_second?: number } | { command: "clear-scaling" } | { command: "raise-version"; version: number } | { command: "remove-lost-nodes"; emptied: number[]; nodes: number[]; recovered: number[] };
+  interface CompareDrill {
+    copy: number;
+    from: Opaque;
+    original: number;
+  }
+  interface ComparedPage {
+    different: Opaque[];
+    equal: number;
+    index: number;
+    next: Opaque | null;
+  }
+  interface Comparison {
+    shards: ShardComparison[];
+  }
+  type ComparisonState = "unknown" | "running" | "equal" | "differed" | "incomplete" | "single_replica";
   type CostBasis = "unpriced" | "prices" | "bill";
   interface CostDay {
     approximate_cost: number;
@@ -422,7 +471,7 @@ declare namespace Api {
   interface ErrorBody {
     error: Error;
   }
-  type ErrorCode = "invalid_json" | "invalid_argument" | "unauthenticated" | "permission_denied" | "forbidden_host" | "forbidden_origin" | "invalid_join_token" | "unknown_route" | "namespace_not_found" | "node_not_found" | "shard_not_found" | "user_not_found" | "role_not_found" | "credential_not_found" | "audit_rule_not_found" | "privacy_rule_not_found" | "alert_not_found" | "backup_not_found" | "restore_not_found" | "session_not_found" | "service_not_found" | "method_not_allowed" | "request_timeout" | "namespace_exists" | "namespace_not_empty" | "name_taken" | "built_in_namespace" | "port_in_use" | "too_few_nodes" | "limit_exceeded" | "upgrade_required" | "registry_disabled" | "change_in_progress" | "version_mismatch" | "session_limit_reached" | "legal_hold" | "conflict" | "request_in_progress" | "response_not_stored" | "idempotency_key_reused" | "body_too_large" | "unsupported_media_type" | "too_many_logins" | "throttled" | "internal" | "waiting_for_peers" | "unavailable" | "outcome_unknown" | "not_propagated";
+  type ErrorCode = "invalid_json" | "invalid_argument" | "unauthenticated" | "permission_denied" | "forbidden_host" | "forbidden_origin" | "invalid_join_token" | "unknown_route" | "namespace_not_found" | "node_not_found" | "shard_not_found" | "user_not_found" | "role_not_found" | "credential_not_found" | "audit_rule_not_found" | "privacy_rule_not_found" | "alert_not_found" | "backup_not_found" | "restore_not_found" | "session_not_found" | "service_not_found" | "method_not_allowed" | "request_timeout" | "namespace_exists" | "namespace_not_empty" | "name_taken" | "built_in_namespace" | "port_in_use" | "too_few_nodes" | "limit_exceeded" | "upgrade_required" | "registry_disabled" | "change_in_progress" | "version_mismatch" | "session_limit_reached" | "legal_hold" | "conflict" | "request_in_progress" | "response_not_stored" | "idempotency_key_reused" | "body_too_large" | "unsupported_media_type" | "too_many_logins" | "throttled" | "internal" | "waiting_for_peers" | "unavailable" | "disk_full" | "outcome_unknown" | "not_propagated";
   interface EtcdDelete {
     if_mod_revision?: number | null;
     key: Blob;
@@ -572,6 +621,10 @@ declare namespace Api {
     node: number;
     token: string;
   }
+  interface KeptShard {
+    first_slot?: number | null;
+    id: number;
+  }
   type Layout = "single" | "sharded" | "coordination" | "system";
   interface LeaderProbe {
     shard: number;
@@ -704,6 +757,7 @@ declare namespace Api {
     url: string;
   }
   type OnSessionLimit = "evict_oldest" | "refuse";
+  type Opaque = string;
   interface PastStep {
     reason: string;
     seconds_ago: number;
@@ -767,6 +821,8 @@ declare namespace Api {
     since: string;
   }
   interface PublishRestore {
+    inheritance?: { [key: string]: unknown } | null;
+    rolled_back?: string[];
     shards: LoadedShard[];
     users?: RestoreUsers | null;
   }
@@ -835,6 +891,7 @@ declare namespace Api {
     ready: boolean;
     request_id: number;
     shards: RestoreShard[];
+    standby?: StandbyStatus | null;
     time_ms: number;
     timeout_ms: number;
   }
@@ -894,6 +951,7 @@ declare namespace Api {
     replaced: boolean;
     shards: number;
     source: string;
+    time_ms: number;
   }
   interface RetentionRule {
     id: number;
@@ -942,6 +1000,22 @@ declare namespace Api {
     namespace?: string | null;
     on_limit?: OnSessionLimit;
     user?: string | null;
+  }
+  interface SaveStandby {
+    epoch: number;
+    erased_ms: number;
+    position: Opaque;
+    sequence: number;
+    system: Opaque;
+    time_ms: number;
+  }
+  interface ScheduleSettings {
+    full_every_ms?: number | null;
+    interval_ms?: number | null;
+    keep_ms?: number | null;
+    proof_bytes?: number | null;
+    prove_every_ms?: number | null;
+    skip_grace?: boolean;
   }
   type Secret = string;
   interface ServiceCheck {
@@ -1019,6 +1093,11 @@ declare namespace Api {
     pattern: string;
   }
   type Severity = "info" | "warning" | "critical";
+  interface ShardComparison {
+    id: number;
+    namespace: string;
+    state: ComparisonState;
+  }
   interface ShardStats {
     bytes: number | null;
     keys: number | null;
@@ -1068,15 +1147,28 @@ declare namespace Api {
     node: number;
     start_seconds: number;
   }
+  interface StandbyCheckpoint {
+    position: Opaque;
+    restore: number;
+    system: Opaque;
+  }
+  interface StandbyStatus {
+    arrangement: number;
+    epoch: number;
+    erased_ms: number;
+    lag_ms: number | null;
+    promoting: boolean;
+    purged_ms: number;
+  }
   interface StartBackup {
     compress?: boolean | null;
-    destination: string;
+    destination?: string;
     encrypt?: boolean | null;
     key?: string | null;
-    namespaces?: string[];
+    namespaces?: string[] | null;
     rate?: number | null;
     region?: string | null;
-    schedule?: BackupSchedule | null;
+    schedule?: ScheduleSettings | null;
     subject_keys?: string | null;
   }
   interface StartRestoreJob {
@@ -1130,6 +1222,12 @@ declare namespace Api {
   }
   interface TagResult {
     changed: boolean;
+  }
+  interface TakeOverStandby {
+    epoch: number;
+    follower: number;
+    promotes: boolean;
+    source: number;
   }
   interface TlsStatus {
     authorities: CertificateStatus[];
