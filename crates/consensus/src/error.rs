@@ -35,7 +35,7 @@ pub enum StepError {
         last: u64,
     },
     /// The log could not be read: this replica takes no part any more.
-    #[error("the replica is fenced: {0}")]
+    #[error("the replica is quarantined: {0}")]
     Fenced(LogUnavailable),
 }
 
