@@ -44,7 +44,8 @@ def new_token(operator: Operator, flags: str) -> None:
 
 def needed_versions(operator: Operator) -> set[str]:
     timelines = operator.json("polder backup list --from backups")["timelines"]
-    return {key.removeprefix("vault:transit/polder@") for timeline in timelines for key in timeline["master_keys"]}
+    labels = (label for timeline in timelines for label in timeline["master_key_versions"])
+    return {label.removeprefix("vault:transit/polder@") for label in labels}
 
 
 def test_backups_are_restored_after_vault_has_retired_their_version(operator: Operator, vault_key: str) -> None:

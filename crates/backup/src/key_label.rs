@@ -20,6 +20,13 @@ pub fn oldest_key(labels: &[String]) -> Option<&String> {
     labels.iter().filter(|label| split(label).0 == first).min_by_key(|label| split(label).1)
 }
 
+/// The names of the keys with these labels, each once.
+#[must_use]
+pub fn key_names(labels: &[String]) -> Vec<&str> {
+    let mut seen = BTreeSet::new();
+    labels.iter().map(|label| split(label).0).filter(|name| seen.insert(*name)).collect()
+}
+
 fn split(label: &str) -> (&str, Option<u32>) {
     let versioned =
         label.rsplit_once(VERSION_MARK).and_then(|(name, version)| Some((name, Some(version.parse().ok()?))));
@@ -54,6 +61,7 @@ mod tests {
     fn versions_are_ordered_as_numbers() {
         let labels = ["vault:v10:x", "vault:v9:x", "other"].map(|wrapped| key_label("k", wrapped.as_bytes()));
         assert_eq!(labels, ["k@v10", "k@v9", "k"]);
+        assert_eq!(key_names(&labels), ["k"]);
         assert_eq!([oldest_key(&labels[..2]), oldest_key(&labels)], [Some(&labels[1]), Some(&labels[2])]);
     }
 }

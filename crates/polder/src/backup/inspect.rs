@@ -62,7 +62,8 @@ fn timeline_json((Timeline { name, summary, .. }, keys): (&Timeline, &Vec<String
         "restorable_until_ms": summary.intact_window().map(|(_, until)| until),
         "full_backups": fulls.collect::<Vec<_>>(),
         "stored_bytes": summary.stored_bytes(),
-        "master_keys": keys,
+        "master_keys": ::backup::key_names(keys),
+        "master_key_versions": keys,
         "subject_keys": summary.subject_keys,
     })
 }
