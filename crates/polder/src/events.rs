@@ -86,13 +86,14 @@ fn follow(
     mut backlog: usize,
     as_json: bool,
 ) -> Result<ExitCode, Failure> {
-    let (mut seen, since_ms) = (BTreeMap::<u64, Seen>::new(), query.since_ms);
+    let (mut seen, since_ms) = (BTreeSet::new(), query.since_ms);
     let mut is_failing = false;
     loop {
         let mut text = String::new();
         for (age, event) in page.events.iter().enumerate().rev() {
+            // Numbers start again when a node restarts, and events move when the time steps back.
             let logged_ms = event.fields.get("logged_ms").and_then(|time| time.as_u64()).unwrap_or(event.time_ms);
-            if seen.entry(event.node).or_default().admit(logged_ms, event.seq) && age < backlog {
+            if seen.insert((event.node, logged_ms, event.seq)) && age < backlog {
                 text += &if as_json { escape_json(&json!(event).to_string()) + "\n" } else { render(event) };
             }
         }
@@ -114,24 +115,6 @@ fn follow(
             Err(error) if !std::mem::replace(&mut is_failing, true) => eprintln!("polder: {error}; trying again"),
             Err(_) => {}
         }
-    }
-}
-
-/// How far one node's events were followed.
-#[derive(Default)]
-struct Seen {
-    logged_ms: u64,
-    seq: u64,
-}
-
-impl Seen {
-    /// Whether an event is new. Numbers start again when the node restarts, and times when the cluster time steps back.
-    fn admit(&mut self, logged_ms: u64, seq: u64) -> bool {
-        let is_new = seq > self.seq || logged_ms > self.logged_ms;
-        if is_new {
-            *self = Seen { logged_ms: logged_ms.max(self.logged_ms), seq };
-        }
-        is_new
     }
 }
 
@@ -169,14 +152,4 @@ pub fn log_level(args: &LogLevelArgs) -> Result<ExitCode, Failure> {
     rows.extend(levels.missing.iter().map(|node| row([&format!("n{node}"), &"?", &"no answer"])));
     Output { text: align(&rows).join("\n") + "\n", json: json!(levels) }.print(args.json);
     Ok(ExitCode::SUCCESS)
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn following_survives_a_step_back_and_a_restart() {
-        let mut seen = super::Seen::default();
-        let events = [(500, 7), (500, 7), (100, 8), (500, 7), (100, 8), (600, 1), (600, 2)];
-        assert_eq!(events.map(|(time, seq)| seen.admit(time, seq)), [true, false, true, false, false, true, true]);
-    }
 }

@@ -104,9 +104,8 @@ impl Kit {
             return;
         }
         // Older backups can need keys that no node has any more.
-        let archive = remote::open_archive(&spec.destination, &[]).map_err(|error| error.to_string());
-        let read = |archive: ::backup::Archive| Ok::<_, ::backup::Error>((archive.timelines()?, archive.rewraps()?));
-        match archive.and_then(|archive| read(archive).map_err(|error| error.to_string())) {
+        let archive = remote::open_archive(&spec.destination, &[]);
+        match archive.and_then(|archive| Ok((archive.timelines()?, archive.rewraps()?))) {
             Ok((timelines, rewraps)) => {
                 let labels = Vec::from_iter(timelines.iter().flatten().flat_map(|it| rewraps.needed_keys(it)));
                 self.master_keys.extend(::backup::key_names(&labels).into_iter().map(str::to_owned));
