@@ -1,5 +1,6 @@
 """Wrong wall clocks: a minority changes nothing, and the cluster follows when all are corrected."""
 
+import subprocess
 import time
 
 import pytest
@@ -8,6 +9,7 @@ from .harness import chaos, proc
 from .harness.alerting import events, firing
 from .harness.audit_log import audit, flush, query
 from .harness.clocks import DAY, HOUR, SETTINGS, SecureSteppedNodes, SteppedNodes
+from .harness.cluster import BINARY
 from .harness.gateway import GATEWAY, WithGateway
 from .harness.resp import Connection, ask
 from .harness.sessions import Sessions
@@ -138,6 +140,20 @@ def test_a_step_of_all_clocks_raises_an_alert_and_costs_no_records():
         assert ["forward" in event["message"] for event in steps] == [True] * 3 + [False] * 3
         assert steps[0]["fields"]["logged_ms"] / 1000 == pytest.approx(time.time() + 400 * DAY, abs=SLACK)
         assert all(abs(event["time_ms"] / 1000 - time.time()) < SLACK for event in events(system, 0))
+
+
+def test_following_events_outlasts_a_step_back(tmp_path):
+    output = tmp_path / "events"
+    with SteppedNodes(SETTINGS, nodes=1).start() as system, output.open("w") as file:
+        command = [BINARY, "events", "--follow", "--json", "--http", f"127.0.0.1:{system.nodes[0].http}"]
+        with subprocess.Popen([*command, "--kind", "time-stepped"], stdout=file) as follower:
+            try:
+                for days, word in [(400, "forward"), (0, "back")]:
+                    system.step(days * DAY)
+                    proc.wait_for(f"the step {word}", lambda word=word: word in output.read_text())
+            finally:
+                follower.kill()
+    assert len(output.read_text().splitlines()) == 2
 
 
 class SteppedWithGateway(SteppedNodes, WithGateway):

@@ -8,7 +8,7 @@ use crate::cluster::names;
 use crate::table::{align, row, span};
 use api::{Client, ClientError, EVENTS_MAX, Event, EventPage, EventQuery, EventSeverity, SetLogLevel};
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
