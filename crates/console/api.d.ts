@@ -203,6 +203,7 @@ declare namespace Api {
   }
   interface BackupList {
     jobs: BackupJob[];
+    paused?: PausedBackups | null;
   }
   interface BackupPrivacy {
     destination: string;
@@ -761,6 +762,10 @@ declare namespace Api {
   interface PastStep {
     reason: string;
     seconds_ago: number;
+  }
+  interface PausedBackups {
+    destination: string;
+    inherited: boolean;
   }
   interface Plan {
     decided: PastStep[];
