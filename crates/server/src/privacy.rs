@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub async fn run_erasures(node: Arc<Node>) {
     let cluster = LiveCluster(node);
     let stages = join_all(Stage::OPEN.map(|stage| cluster.work(stage)));
-    tokio::join!(stages, legal_holds::store_key_after_upgrade(&cluster.0), crate::standby::tend(&cluster));
+    tokio::join!(stages, legal_holds::store_key_after_upgrade(&cluster.0));
 }
 
 /// The cluster as one node reaches it.

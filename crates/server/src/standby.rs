@@ -1,7 +1,6 @@
 //! What the system shard's leader does for a standby: it purges erased data from the nodes' files, and deletes the checkpoint of a
 //! standby that has ended. Each round starts from the cluster map, so it may be dropped at any point.
 
-use crate::clock;
 use crate::node::Node;
 use crate::privacy::LiveCluster;
 use cluster::{CheckpointStep, ClusterMap, Control, Order, RestoreChange, RestoreStep, StandbyChange};
@@ -9,27 +8,16 @@ use command::Reply;
 use erasure::job::Cluster;
 use erasure::{Pass, PurgeReport, PurgeRequest, Stage, Step};
 use node::purge::has_erasures;
-use state::restore::checkpoint::Header;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use stdx::ShardId;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The header of the checkpoint, if this node has a replica of the system shard.
-fn local_checkpoint(node: &Node) -> Option<Header> {
-    Header::read(&node.store.replica(ShardId::SYSTEM)?.read()).ok()?
-}
-
-/// The age of the standby's data by that replica; `None` before its first load is complete.
-pub fn local_lag(node: &Node) -> Option<Duration> {
-    let (id, _) = node.shared.table().map.standby()?;
-    let header = local_checkpoint(node).filter(|header| header.restore == id && header.time_ms > 0)?;
-    Some(Duration::from_millis(clock::wall().0.saturating_sub(header.time_ms)))
-}
-
 /// Never returns.
-pub async fn tend(cluster: &LiveCluster) {
+pub async fn tend(node: Arc<Node>) {
+    let cluster = &LiveCluster(node);
     let node = &cluster.0;
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -37,7 +25,7 @@ pub async fn tend(cluster: &LiveCluster) {
             continue;
         }
         let map = node.shared.table().map.clone();
-        if let Some(ended) = local_checkpoint(node).filter(|header| map.has_restore_ended(header.restore)) {
+        if let Some(ended) = node.standby_checkpoint().filter(|header| map.has_restore_ended(header.restore)) {
             ask(node, ShardId::SYSTEM, RestoreStep::Checkpoint(ended.restore, CheckpointStep::Clear)).await;
         }
         if let Some((erased_ms, marks)) = due_purge(node, &map).await

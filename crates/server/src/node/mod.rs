@@ -25,6 +25,7 @@ mod return_paths;
 mod rewriting;
 mod shared_settings;
 mod shredder;
+mod standby;
 mod tenants;
 mod time;
 mod traces;

@@ -519,6 +519,7 @@ fn start_tasks(
     runtime.spawn(crate::node::log_checkpoints(node.clone()));
     runtime.spawn(crate::node::run_backups(node.clone()));
     runtime.spawn(crate::privacy::run_erasures(node.clone()));
+    runtime.spawn(crate::standby::tend(node.clone()));
     runtime.spawn(crate::node::alerting::run_alerts(node.clone()));
     runtime.spawn(crate::node::keep_diagnostics(node.clone()));
     runtime.spawn(crate::node::finish_rewrites(node.clone()));

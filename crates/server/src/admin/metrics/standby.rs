@@ -1,12 +1,11 @@
 //! How far a standby trails its source.
 
 use crate::node::Node;
-use crate::standby::local_lag;
 use telemetry::Registry;
 
 /// Adds the lag, on a standby whose first load is complete.
 pub(super) fn collect(node: &Node, metrics: &mut Registry) {
-    if let Some(lag) = local_lag(node) {
+    if let Some(lag) = node.standby_lag() {
         metrics.gauge("polder_standby_lag_seconds", "The age of the standby's data.", lag.as_secs_f64());
     }
 }

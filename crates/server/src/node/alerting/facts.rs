@@ -82,7 +82,7 @@ impl Node {
             sync_seconds: writing.map(|since| now.since(Mono(since))).fold(mean_sync, Duration::max).as_secs_f64(),
             backup_lag_seconds: self.backup_lag(&table.map, wall),
             backup_proofs: self.backup_proofs(&table.map, wall),
-            standby_lag_seconds: crate::standby::local_lag(self).map(|lag| lag.as_secs()),
+            standby_lag_seconds: self.standby_lag().map(|lag| lag.as_secs()),
             budget_shares: self.alerting.budget_shares.lock().clone(),
             certificate: self.first_expiring_certificate(wall),
             credentials: self.credential_facts(),
