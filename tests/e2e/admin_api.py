@@ -61,7 +61,8 @@ def malformed_bodies(report, system):
     """Sends malformed JSON to every operation that takes a body, including the destructive ones."""
     node, before = system.nodes[1], freeze(system)
     for template, methods in call(node, "GET", "/openapi.json")[1]["paths"].items():
-        path = template.removeprefix(PREFIX).replace("{name}", "99" if "restores" in template else "default")
+        takes_id = any(word in template for word in ("restores", "standby", "drills"))
+        path = template.removeprefix(PREFIX).replace("{name}", "99" if takes_id else "default")
         contents = {name: operation.get("requestBody", {}).get("content", {}) for name, operation in methods.items()}
         for method in (name.upper() for name, content in contents.items() if "application/json" in content):
             bodies = [*NOT_OBJECTS, {"unknown": 1}, b" " * (2 << 20)]
