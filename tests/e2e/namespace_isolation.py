@@ -294,6 +294,8 @@ def isolation(report, system):
 
     system.kill_everything()
     system.start()
+    # Listing keys node by node misses a shard whose leader moves meanwhile.
+    system.settle()
     for pair in pairs:
         report.run(f"{pair[0].name}: after kill -9", redis_survivors, report, pair)
     report.run("etcd: after kill -9", etcd_survivors, report, etcd_pair)
