@@ -4,6 +4,7 @@
 
 use super::error::{Origin, Report};
 use super::kind::{Kind, Value, toml_string};
+use super::quantity::show_size;
 use super::settings::{SETTINGS, Setting};
 use super::source::{self, Values};
 use super::typed::Typed;
@@ -85,6 +86,7 @@ impl SharedSettings {
         let changed = shared(false).filter(|s| s.kind.parse(s.default).as_ref() != Ok(typed.value(s.key)));
         let text = |Setting { key, kind, .. }: &Setting| match (kind, typed.value(key)) {
             (Kind::FileOrEmpty, _) => absolute(&typed.file(key).unwrap_or_default()).to_string_lossy().into_owned(),
+            _ if *key == "placement.split_above" => show_size(typed.split_above()),
             (_, Value::Text(text)) => text.clone(),
             (_, Value::List(entries)) => entries.join(","),
             (_, value) => kind.to_toml(value).trim_matches('"').to_owned(),

@@ -87,6 +87,14 @@ impl<'a> Typed<'a> {
         self.values.get(key).unwrap_or(&Value::Auto)
     }
 
+    /// The size at which shards split, raised to its minimum; 0 for never.
+    pub fn split_above(&self) -> u64 {
+        match self.number("placement.split_above") {
+            0 => 0,
+            bytes => bytes.max(SPLIT_ABOVE_MIN),
+        }
+    }
+
     pub fn number(&self, key: &str) -> u64 {
         if let Value::Number(n) = self.value(key) { *n } else { 0 }
     }
@@ -204,10 +212,7 @@ impl<'a> Typed<'a> {
             placement: Rules {
                 repair_after: self.duration("placement.repair_after"),
                 moves_max: self.number("placement.moves") as usize,
-                split_above: match self.number("placement.split_above") {
-                    0 => 0,
-                    bytes => bytes.max(SPLIT_ABOVE_MIN),
-                },
+                split_above: self.split_above(),
                 split_above_rate: self.number("placement.split_above_rate"),
                 merge: self.flag("placement.merge"),
             },

@@ -244,7 +244,13 @@ pub fn said_to_peer(port: u16, input: &[u8]) -> Vec<u8> {
 pub fn answer_to(port: u16, hello: &Hello) -> Hello {
     let mut out = Vec::new();
     Hello { asks_only: true, ..hello.clone() }.encode_into(&mut out).unwrap();
-    Hello::decode(&mut BytesMut::from(said_to_peer(port, &out).as_slice())).unwrap().unwrap()
+    let Client { mut stream, .. } = Client::connect(port);
+    stream.write_all(&out).unwrap();
+    // The node would wait for a request that may follow.
+    stream.shutdown(std::net::Shutdown::Write).unwrap();
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer).unwrap();
+    Hello::decode(&mut BytesMut::from(answer.as_slice())).unwrap().unwrap()
 }
 
 /// An introduction of the process that runs as a node, without what only that node knows.
