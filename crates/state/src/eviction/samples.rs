@@ -13,12 +13,15 @@ use bytes::Bytes;
 use std::ops::ControlFlow;
 use stdx::Rng;
 
+/// Cursors that one draw tries. They fail among hashes that are in the expiry index only for their fields.
+const CURSOR_ATTEMPTS: usize = 4;
+
 /// The leader's state between draws.
 #[derive(Debug, Default)]
 pub(super) struct Samples {
     /// Of the expiry index.
     volatile: Sampler,
-    /// Where a search of the expiry index goes on that ended without a key.
+    /// Where to search when the cursors fail: at a key that was found, or where the last search gave up.
     resume: Option<KeyBuf>,
 }
 
@@ -53,21 +56,29 @@ impl Samples {
         let (start, end) = &population.range;
         let mut rng = Rng::new(ctx.rng.next_u64());
         ctx.accesses().reserve(self.volatile.records());
-        let cursor = self.volatile.draw(ctx, &population, &mut rng)?;
-        // The first attempt is at the cursor. A search from where the last one failed finds keys that no cursor is near.
-        let mut found = Vec::new();
-        if let Some(cursor) = cursor {
-            let (mut at, mut half) = (KeyBuf::from_slice(cursor.position()), *left / 2);
-            *left -= half;
-            found = expiring_around(ctx, &mut at, (start, end), count, &mut half)?;
-            *left += half;
+        let allowance = *left / (2 * CURSOR_ATTEMPTS);
+        for _ in 0..CURSOR_ATTEMPTS.min(allowance) {
+            let Some(cursor) = self.volatile.draw(ctx, &population, &mut rng)? else { break };
+            let (mut at, mut unused) = (KeyBuf::from_slice(cursor.position()), allowance);
+            let found = expiring_around(ctx, &mut at, (start, end), count, &mut unused)?;
+            *left -= allowance - unused;
             cursor.pass(&at[..at.len() - 1]);
+            if let Some(first) = found.first() {
+                self.resume.get_or_insert_with(|| index_key(first));
+                return Ok(found);
+            }
         }
-        if found.is_empty() {
-            found = expiring_around(ctx, self.resume.get_or_insert_with(|| start.clone()), (start, end), count, left)?;
+        let resume = self.resume.get_or_insert_with(|| start.clone());
+        let found = expiring_around(ctx, resume, (start, end), count, left)?;
+        if let Some(first) = found.first() {
+            *resume = index_key(first);
         }
         Ok(found)
     }
+}
+
+fn index_key((name, record): &(Name, Record)) -> KeyBuf {
+    name.expiry_key(record.head.due_ms().unwrap_or(0))
 }
 
 fn expiry_index() -> (KeyBuf, KeyBuf) {

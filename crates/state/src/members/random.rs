@@ -268,7 +268,7 @@ mod tests {
             assert!(visited <= visits, "{visited} visits for {count} of {len}");
             let different: BTreeSet<_> = drawn.iter().map(|(name, _)| name).collect();
             assert!(repeat || different.len() as u64 == count);
-            assert!(!drawn.is_sorted(), "in random order");
+            assert!(count == 1 || !drawn.is_sorted(), "in random order");
         }
         assert!(draw(&mut ctx, &Many::new(5_000_000), 4_999_999, false).is_err());
     }
