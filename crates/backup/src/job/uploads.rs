@@ -16,7 +16,7 @@ const BUSY_CHUNKS: (usize, u64) = (1, 4 << 20);
 const BUSY_REQUESTS: u64 = 500;
 /// In a busy cluster, a chunk is followed by a pause of this many times its duration.
 const BUSY_PAUSE_FACTOR: u32 = 2;
-/// The log is uploaded at the first cut that comes no more than this before the end of the interval.
+/// The next upload of the log is due this long before the interval has passed.
 const LOG_LEEWAY: Duration = Duration::from_millis(500);
 /// The pause before a shard's next replica is tried.
 const RETRY: Duration = Duration::from_millis(100);

@@ -49,12 +49,12 @@ fn assert_window_restores(bench: &Bench) {
 
 #[test]
 fn merging_leaves_few_objects_and_no_reader_notices() {
-    let mut bench = scheduled(BackupSchedule::default(), 400);
+    let mut bench = scheduled(BackupSchedule::default(), 300);
     let (archive, before, loose) = (bench.archive(), timeline(&bench), names(&bench, "job-"));
     let plan = archive.plan(None, &[]).unwrap();
-    assert!(loose.len() > 380, "a round and at least one log object every two seconds, not {}", loose.len());
+    assert!(loose.len() > 600, "{}", loose.len());
     assert!(names(&bench, ".pack").is_empty());
-    bench.run(110);
+    bench.run(85);
     assert_eq!(names(&bench, ".pack").len(), 2);
     assert!(names(&bench, "job-").len() < 50, "{:?}", names(&bench, "job-"));
     assert_replays(&archive, &plan);
