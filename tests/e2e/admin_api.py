@@ -65,7 +65,8 @@ def malformed_bodies(report, system):
         path = template.removeprefix(PREFIX).replace("{name}", "99" if takes_id else "default")
         contents = {name: operation.get("requestBody", {}).get("content", {}) for name, operation in methods.items()}
         for method in (name.upper() for name, content in contents.items() if "application/json" in content):
-            bodies = [*NOT_OBJECTS, {"unknown": 1}, b" " * (2 << 20)]
+            too_many = (16 << 20) + 1 if "standby/checkpoint" in template else 2 << 20
+            bodies = [*NOT_OBJECTS, {"unknown": 1}, b" " * too_many]
             wanted = [(400, "invalid_json")] * len(NOT_OBJECTS) + [(400, "invalid_argument"), (413, "body_too_large")]
             report.equal(
                 f"malformed bodies: {method} {path}", [error_of(node, method, path, b) for b in bodies], wanted
