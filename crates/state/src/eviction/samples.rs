@@ -15,6 +15,8 @@ use stdx::Rng;
 
 /// Cursors that one draw tries. They fail among hashes that are in the expiry index only for their fields.
 const CURSOR_ATTEMPTS: usize = 4;
+/// Such hashes that one cursor passes by.
+const CURSOR_PASSES_MAX: usize = 16;
 
 /// The leader's state between draws.
 #[derive(Debug, Default)]
@@ -26,7 +28,7 @@ pub(super) struct Samples {
 }
 
 impl Samples {
-    /// About `maxmemory-samples` keys that the policy may evict. `left` counts down the index records that were passed by.
+    /// About `maxmemory-samples` keys that the policy may evict. `left` counts down the index records that searches pass by.
     pub(super) fn draw(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -56,12 +58,10 @@ impl Samples {
         let (start, end) = &population.range;
         let mut rng = Rng::new(ctx.rng.next_u64());
         ctx.accesses().reserve(self.volatile.records());
-        let allowance = *left / (2 * CURSOR_ATTEMPTS);
-        for _ in 0..CURSOR_ATTEMPTS.min(allowance) {
+        for _ in 0..CURSOR_ATTEMPTS {
             let Some(cursor) = self.volatile.draw(ctx, &population, &mut rng)? else { break };
-            let (mut at, mut unused) = (KeyBuf::from_slice(cursor.position()), allowance);
+            let (mut at, mut unused) = (KeyBuf::from_slice(cursor.position()), CURSOR_PASSES_MAX);
             let found = expiring_around(ctx, &mut at, (start, end), count, &mut unused)?;
-            *left -= allowance - unused;
             cursor.pass(&at[..at.len() - 1]);
             if let Some(first) = found.first() {
                 self.resume.get_or_insert_with(|| index_key(first));
