@@ -151,6 +151,27 @@ def test_a_queue_of_slow_readers_gets_no_transaction_refused():
         assert outcomes == {str(["OK"] * 10)}
 
 
+def test_slow_readers_on_a_follower_get_no_large_read_refused():
+    with Nodes(SETTINGS).start() as system, ExitStack() as stack:
+        system.settle()
+        follower = (system.wait_leader() + 1) % 3
+        port, value = system.nodes[follower].redis, b"v" * MIB
+        connection = stack.enter_context(Connection(port, timeout=proc.DEADLINE_SECONDS))
+        connection.call("MSET", "large", value * 8, "other", value)
+        # Sixteen replies overdraw the memory for requests.
+        for _ in range(40):
+            stack.enter_context(Connection(port)).send(encode("GET", "large"))
+        replies = []
+
+        def read_until_many_are_closed():
+            replies.append(connection.pipeline([("GET", "other")])[0])
+            return metric(system, follower, "polder_slow_clients_closed_total") >= 12
+
+        proc.wait_for("the end of the queue", read_until_many_are_closed)
+        assert [str(reply)[:80] for reply in replies if reply != value] == []
+        assert system.dead() == {}
+
+
 def test_client_list_shows_the_backlog_of_a_subscriber(system, stall):
     port = system.nodes[0].redis
     stall(port, encode("SUBSCRIBE", "news"))

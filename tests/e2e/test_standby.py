@@ -12,7 +12,7 @@ from .harness import contents, proc, subjects
 from .harness.alerting import firing
 from .harness.contents import Etcd, connect, differing
 from .harness.nodes import Nodes
-from .harness.resp import Lost, ReplyError, ask
+from .harness.resp import ReplyError, ask
 from .harness.restores import HeldRestore, ended, polder, succeeds
 from .harness.schedules import ARCHIVE_SECONDS, archived, job, metric
 from .harness.standby import Follower, restores
@@ -68,6 +68,7 @@ def test_a_standby_follows_every_change_of_its_source_and_is_promoted(source, st
         killed.catch_up()
         assert metric(standby, "polder_standby_lag_seconds") > 0
         assert "is a standby" in standby.admin(0, "doctor")[1]
+        assert "is a standby" in standby.admin(0, "status")[1]
         assert "is a standby" in standby.admin(0, "backup", "status")[1]
         assert "--promote" in refusal(standby, "restore", *archive)
         assert "Its lag is" in standby.admin(0, "restore", "--list")[1]
@@ -77,7 +78,7 @@ def test_a_standby_follows_every_change_of_its_source_and_is_promoted(source, st
         reshape(source, "split", 2, 3)
         run(source, "namespace", "create", "shop", "--layout", "single")
         connect(node, "shop").set("greeting", "hello")
-        with pytest.raises((Lost, ReplyError)):
+        with pytest.raises(ReplyError, match="LOADING this cluster is a standby"):
             ask(standby.nodes[0].redis, "SET", "early", "client")
         killed.catch_up()
         for name in ("default", "shop"):

@@ -58,6 +58,9 @@ pub enum Fault {
         "STALE no replica that this node reaches meets the consistency level of the read; retry, or choose a weaker level"
     )]
     Stale,
+    /// The cluster is a standby that follows this namespace.
+    #[error("LOADING this cluster is a standby, and serves the namespace only after its promotion")]
+    Standby,
     /// A request or its effects exceed a limit.
     #[error("ERR {0}")]
     TooLarge(&'static str),
@@ -72,7 +75,7 @@ const LIMITS: [&str; 3] = [
 ];
 
 /// Every fault as it stands in a reply. Who leads is not said in words.
-const EVERY: [Fault; 14] = [
+const EVERY: [Fault; 15] = [
     Fault::NoLeader,
     Fault::NotLeader { leader: None },
     Fault::Overwritten,
@@ -84,6 +87,7 @@ const EVERY: [Fault; 14] = [
     Fault::ShuttingDown,
     Fault::Unblocked,
     Fault::Stale,
+    Fault::Standby,
     Fault::TooLarge(LIMITS[0]),
     Fault::TooLarge(LIMITS[1]),
     Fault::TooLarge(LIMITS[2]),
@@ -116,7 +120,7 @@ impl Fault {
     /// Whether it says that the shard or the node cannot be reached, rather than that the request was refused.
     #[must_use]
     pub fn is_unavailability(&self) -> bool {
-        !matches!(self, Fault::Overloaded | Fault::DiskFull | Fault::Stale | Fault::TooLarge(_))
+        !matches!(self, Fault::Overloaded | Fault::DiskFull | Fault::Stale | Fault::Standby | Fault::TooLarge(_))
     }
 
     /// What the client may do.
@@ -129,7 +133,8 @@ impl Fault {
             | Fault::Overloaded
             | Fault::DiskFull
             | Fault::Fenced
-            | Fault::Stale => Retry::Safe,
+            | Fault::Stale
+            | Fault::Standby => Retry::Safe,
             Fault::NotLeader { .. } | Fault::ShuttingDown | Fault::Unblocked => Retry::Elsewhere,
             Fault::OutcomeUnknown => Retry::Unknown,
             Fault::TooLarge(_) => Retry::Never,

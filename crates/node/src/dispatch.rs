@@ -16,10 +16,12 @@
 //! slot is at the old shard.
 
 mod forwarded;
+mod postponed;
 mod replica_reads;
 mod sequences;
 
 use crate::io::Task;
+use crate::memory::Reservation;
 use crate::routes::Shared;
 use cluster::{Feature, Layout, PeerMessage, Unblock, Work};
 use command::{Coordinate, Fault, Reply, Scope, SessionId};
@@ -75,6 +77,8 @@ struct Flight<R> {
     doubted_since: Option<Mono>,
     /// It is a read whose reply did not fit into a link's queue.
     was_dropped: bool,
+    /// Reserved for the reply of a read that was postponed.
+    reply_memory: Option<Box<Reservation>>,
 }
 
 #[derive(Debug)]
@@ -191,6 +195,7 @@ impl<R> Dispatcher<R> {
             is_in_doubt: false,
             doubted_since: None,
             was_dropped: false,
+            reply_memory: None,
         }
     }
 
@@ -315,7 +320,13 @@ impl<R> Dispatcher<R> {
         }
         let Some(handle) = table.shards.get(&shard) else { return self.fail(flight, Fault::NoLeader, out) };
         // Those before it may come back from another node, and must not be overtaken.
-        let place = self.places.get(&flight.stream()).map(|place| place.node);
+        let place = match self.places.get(&flight.stream()).map(|place| (place.node, place.postponed)) {
+            Some((_, Some(postponed))) => {
+                self.resume(postponed, None, now, out);
+                None
+            }
+            place => place.map(|(node, _)| node),
+        };
         let is_free = |leader| place.is_none_or(|node| node == leader);
         let gives_up = !flight.is_resend && now.since(since) >= RETRY_DELAY;
         match handle.leader() {

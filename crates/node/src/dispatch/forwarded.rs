@@ -20,7 +20,7 @@ pub(super) struct Forwarded<R> {
     pub flight: Flight<R>,
     pub to: NodeId,
     /// It waits there: no deadline counts until it is answered.
-    waits: bool,
+    pub waits: bool,
     sent_at: Mono,
     /// It had not run by this time, or its answer would have arrived.
     unanswered_at: Mono,
@@ -30,7 +30,9 @@ pub(super) struct Forwarded<R> {
 #[derive(Debug)]
 pub(super) struct Place {
     pub node: NodeId,
-    count: usize,
+    pub count: usize,
+    /// The `Forward` ID of its only request, if that is postponed.
+    pub postponed: Option<u64>,
     writes: usize,
     /// Some request since this place was made was a write.
     had_write: bool,
@@ -55,7 +57,7 @@ impl<R> Flight<R> {
             }
             // Only a leader can still tell its outcome.
             Fault::Overloaded | Fault::DiskFull => self.is_in_doubt,
-            Fault::OutcomeUnknown | Fault::Stale | Fault::TooLarge(_) => false,
+            Fault::OutcomeUnknown | Fault::Stale | Fault::Standby | Fault::TooLarge(_) => false,
         }
     }
 }
@@ -80,7 +82,7 @@ impl<R> Dispatcher<R> {
         if flight.sequence.is_none() && is_numbered {
             flight.sequence = Some(self.sequences.begin(flight.task.patience.is_some()));
         }
-        let empty = Place { node: to, count: 0, writes: 0, had_write: false, had_doubt: false };
+        let empty = Place { node: to, count: 0, postponed: None, writes: 0, had_write: false, had_doubt: false };
         let (place, is_write) = (self.places.entry(flight.stream()).or_insert(empty), !request.work.is_read());
         // A read needs its number only for its order among writes.
         if let Some(sequence) = flight.sequence.filter(|_| is_write || place.writes > 0 || flight.is_resend) {
@@ -157,7 +159,7 @@ impl<R> Dispatcher<R> {
     }
 
     /// A request is no longer at a leader.
-    fn take(&mut self, id: u64) -> Option<Forwarded<R>> {
+    pub(super) fn take(&mut self, id: u64) -> Option<Forwarded<R>> {
         let mut taken = self.forwarded.remove(&id)?;
         let flight = &mut taken.flight;
         if let Entry::Occupied(mut entry) = self.places.entry(flight.stream()) {

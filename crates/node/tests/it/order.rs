@@ -443,3 +443,25 @@ fn a_long_wait_is_resent_unless_this_process_was_paused() {
         assert_eq!(bench.seen(), expected);
     }
 }
+
+#[test]
+fn a_postponed_read_outlasts_its_deadline_and_is_never_overtaken() {
+    let (mut bench, budget) = (Bench::new(), Arc::new(node::MemoryBudget::default()));
+    for (name, client) in [("a", 1), ("b", 2)] {
+        let read = task_of(Work::Single(command(&["get", name])), name, client, bench.now);
+        bench.dispatcher.submit(read, bench.now, &mut bench.out);
+    }
+    assert_eq!(bench.seen(), "a>2 b>2");
+    assert!(bench.dispatcher.postpone(bench.sent["a"]) && bench.dispatcher.postpone(bench.sent["b"]));
+    bench.wait(10_000);
+    bench.submit("c", 2);
+    assert_eq!(bench.seen(), "b:BUSY c>2");
+    assert!(!bench.dispatcher.postpone(bench.sent["c"]), "a write runs once");
+    for name in ["a", "b"] {
+        bench.dispatcher.resume(bench.sent[name], Some(budget.reserve(1 << 20)), bench.now, &mut bench.out);
+    }
+    assert_eq!((bench.seen().as_str(), budget.used()), ("a>2", 1 << 20));
+    assert!(!bench.dispatcher.postpone(bench.sent["a"]), "its reply has memory");
+    bench.replied("a", ForwardedReply::Done(Reply::Integer(1), 0));
+    assert_eq!((bench.seen().as_str(), budget.used()), ("a:done", 0));
+}

@@ -60,6 +60,7 @@ impl Wire for Fault {
             }
             Fault::Unblocked => out.put_u8(11),
             Fault::Stale => out.put_u8(12),
+            Fault::Standby => out.put_u8(13),
         }
     }
 
@@ -77,6 +78,7 @@ impl Wire for Fault {
             10 => Fault::too_large(&String::read(r)?),
             11 => Fault::Unblocked,
             12 => Fault::Stale,
+            13 => Fault::Standby,
             _ => return Err(DecodeError::Malformed("kind of fault")),
         })
     }

@@ -263,6 +263,7 @@ fn every_fault() -> Vec<Fault> {
         Fault::Overloaded,
         Fault::DiskFull,
         Fault::Fenced,
+        Fault::Standby,
         Fault::ShuttingDown,
         Fault::Unblocked,
         Fault::REQUEST_TOO_LARGE,

@@ -6,10 +6,13 @@ use crate::{clock, redundancy};
 use api::{CertificateStatus, NodeStatus, ShardStatus, Status, TlsStatus};
 use stdx::NodeId;
 
+const STANDBY: &str = "the cluster is a standby, and serves no clients; `polder backup restore --list` shows its lag";
+
 pub fn status(node: &Node) -> Status {
     let table = node.shared.table();
     let map = &table.map;
     let now = clock::now();
+    let standby = map.standby().map(|_| STANDBY.to_owned());
     let nodes = map.nodes.iter().map(|(id, n)| {
         let evidence = node.evidence(NodeId(*id), now);
         NodeStatus {
@@ -53,7 +56,7 @@ pub fn status(node: &Node) -> Status {
         ready: unready.is_empty(),
         unready,
         differences: node.differences().into_iter().map(|(shard, how)| format!("{shard}: {how}")).collect(),
-        warnings: redundancy::warning(map).into_iter().chain(node.port_errors.lock().clone()).collect(),
+        warnings: redundancy::warning(map).into_iter().chain(standby).chain(node.port_errors.lock().clone()).collect(),
         nodes: nodes.collect(),
         shards: shards.collect(),
         tls: Some(tls_status(node)),

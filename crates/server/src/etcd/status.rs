@@ -23,7 +23,7 @@ pub fn of_text(text: &str) -> Status {
 /// What a client is told of a fault: whether it may try again is in the code and the text, as etcd has them.
 pub fn of_fault(fault: &Fault) -> Status {
     of(match fault {
-        Fault::Stale => return Status::unavailable(format!("Polder: {fault}")),
+        Fault::Stale | Fault::Standby => return Status::unavailable(format!("Polder: {fault}")),
         Fault::NoLeader => Error::NoLeader,
         Fault::NotLeader { .. } | Fault::Overwritten | Fault::Unblocked => Error::LeaderChanged,
         // Nobody knows whether a write happened, as after every time-out of etcd's.

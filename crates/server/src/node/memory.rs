@@ -16,7 +16,8 @@
 use super::Node;
 use crate::backlog::{Backlogs, Pressure};
 use crate::{clock, config};
-use node::MemoryBudget;
+use command::Reply;
+use node::{LARGE_BYTES, MemoryBudget};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -93,6 +94,13 @@ impl Memory {
     /// The same for a large reply. Unread replies count against it, because it may become one of them.
     pub fn must_refuse_reply(&self, own: usize) -> bool {
         self.budget.is_overdrawn_without(own) || (self.is_critical() && self.budget.is_exhausted_without(own))
+    }
+
+    /// Whether a reply from another node is better fetched again later, because it or the next one would be refused. It is held twice
+    /// while it is encoded.
+    pub fn must_postpone(&self, reply: &Reply) -> bool {
+        let would_overdraw = || self.budget.used() + 2 * reply.memory_bytes() >= 2 * self.budget.limit();
+        reply.size_bytes() >= LARGE_BYTES && (would_overdraw() || self.must_refuse_reply(0))
     }
 
     /// Whether the process is so far above its budget that it may be killed.
@@ -173,7 +181,7 @@ async fn close_slow_clients(node: Arc<Node>) {
     loop {
         memory.backlogs.next_sweep().await;
         let (now, patience) = (clock::now(), node.config.timeouts.busy / OVERDUE_PART);
-        // Replies from other nodes cannot wait, and are refused instead.
+        // Pipelined replies from other nodes cannot wait, and are refused instead.
         overdrawn_since = memory.budget.is_overdrawn_without(0).then_some(overdrawn_since.unwrap_or(now));
         let is_overdue =
             Arc::strong_count(&memory.overdue) > 1 || overdrawn_since.is_some_and(|at| now.since(at) > patience);

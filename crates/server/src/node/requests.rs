@@ -104,14 +104,36 @@ impl Node {
     }
 
     /// Takes a peer's answers to forwarded requests, and leaves `replies` empty.
-    pub fn replied(&self, replies: &mut Vec<(u64, ForwardedReply)>, wakes: &mut Wakes) {
+    pub fn replied(self: &Arc<Self>, replies: &mut Vec<(u64, ForwardedReply)>, wakes: &mut Wakes) {
         if replies.is_empty() {
             return;
         }
         self.dispatch(wakes, |dispatcher, out| {
             let now = clock::now();
-            replies.drain(..).for_each(|(id, outcome)| dispatcher.replied(id, outcome, now, out));
+            let lacks_memory = self.memory.budget.is_exhausted();
+            for (id, outcome) in replies.drain(..) {
+                if lacks_memory
+                    && let ForwardedReply::Done(reply, _) = &outcome
+                    && self.memory.must_postpone(reply)
+                    && dispatcher.postpone(id)
+                {
+                    tokio::spawn(self.clone().resume_read(id, reply.memory_bytes()));
+                } else {
+                    dispatcher.replied(id, outcome, now, out);
+                }
+            }
         });
+    }
+
+    /// Repeats a postponed read when it has its turn for `bytes` of memory.
+    async fn resume_read(self: Arc<Self>, id: u64, bytes: usize) {
+        let turn = tokio::time::timeout(self.config.timeouts.busy, self.wait_for_memory(self.memory.turn(0))).await;
+        let mut wakes = Wakes::default();
+        self.dispatch(&mut wakes, |dispatcher, out| {
+            let goes_on = turn.is_ok() && dispatcher.waiter_mut(id).is_some_and(|waiter| self.is_waiting(waiter));
+            dispatcher.resume(id, goes_on.then(|| self.memory.budget.reserve(bytes)), clock::now(), out);
+        });
+        wakes.finish(&self.peers);
     }
 
     /// Runs the dispatcher and carries out its effects.

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use cluster::{
     CheckpointStep, Control, Layout, RestoreChange, RestoreMessage, RestorePublication, RestoreStep, UserImport, Work,
 };
-use command::Reply;
+use command::{Fault, Reply};
 use state::restore::checkpoint::{Action, Header};
 use state::restore::{self, DigestPage, Progress, RevisionClock};
 use state::{Env, Evaluated, Merged};
@@ -61,6 +61,7 @@ impl<R: Clone> Shard<R> {
         };
         match answer {
             Ok(Some(answer)) => self.answer_restore(task, answer, now, wall, rng, out),
+            Ok(None) if self.awaits_promotion() => out.push(StateOutput::Reply(task.to, Err(Fault::Standby))),
             Ok(None) => out.push(StateOutput::Bounce(task, self.leader)),
             Err(error) => {
                 self.waiting.push_front(task);
@@ -87,6 +88,13 @@ impl<R: Clone> Shard<R> {
             self.restore = Some(Progress { sealed_by: None, ..progress });
         }
         Ok(!is_aborted)
+    }
+
+    /// Whether the seal is that of a standby whose promotion has not begun, so that a request would wait in vain.
+    fn awaits_promotion(&self) -> bool {
+        let standby = self.handle.map().and_then(|map| map.standby().map(|(id, standby)| (id, standby.follower)));
+        let sealed_by = self.restore.and_then(|progress| progress.sealed_by);
+        standby.is_some_and(|(id, follower)| sealed_by == Some(id) && !follower.promotes)
     }
 
     fn hear_of_restore(
