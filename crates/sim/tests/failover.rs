@@ -88,6 +88,6 @@ fn a_deposed_leader_answers_its_own_clients() {
             plan.faults.extend([cut].into_iter().chain((seed % 2 == 0).then_some(pause)));
         }
         let outcome = run(&plan);
-        assert_eq!(outcome.failure, None, "seed {seed}");
+        assert_eq!((outcome.failure, outcome.fault_replies), (None, BTreeMap::new()), "seed {seed}");
     }
 }
