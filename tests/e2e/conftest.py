@@ -16,6 +16,7 @@ PLAN = json.loads(Path(os.environ["E2E_PLAN"]).read_text()) if "E2E_PLAN" in os.
 PROGRAMS = [Program(**part) for part in PLAN if "command" in part]
 PART_OF_FILE = {part["file"]: part["name"] for part in PLAN if "file" in part}
 PROGRAMS_FILE = "test_parts.py"
+FAILURE_CHARACTERS_MAX = 1000
 
 
 def part_of(nodeid: str) -> str:
@@ -50,5 +51,8 @@ def pytest_runtest_logreport(report: pytest.TestReport) -> None:
         row |= dict(report.user_properties).get("result", {"passed": int(report.passed)})
     if not report.passed and not row.get("failures"):
         row["failures"] = [f"{report.nodeid} {report.outcome}"]
+    if report.failed:
+        # At once, because a run that is ended early prints no summary.
+        print(f"\n{report.nodeid}: {report.longreprtext[-FAILURE_CHARACTERS_MAX:]}", flush=True)
     with open(os.environ["E2E_RESULTS"], "a", encoding="utf-8") as results:
         print(json.dumps(row), file=results)

@@ -70,10 +70,9 @@ fn run_parts(parts: &[&Part], options: &Options, rows: &mut Vec<Row>) -> Outcome
     let mut setup = Setup::for_tests(if options.quick { Profile::Quick } else { Profile::Release });
     let mut end_to_end = Vec::new();
     for part in parts {
-        let needs = needs_of(&[part], options);
-        if needs.contains(&Need::Binary) {
-            setup.provide(Need::Binary)?;
-        }
+        let mut needs = needs_of(&[part], options);
+        // The binary comes after all downloads: CI builds it meanwhile.
+        needs.retain(|need| *need != Need::Binary || !part.is_end_to_end());
         match (needs.iter().try_for_each(|need| setup.provide(*need)), &part.body) {
             (Err(reason), _) => rows.push(Row::failed(part.name, format!("could not run: {reason}"))),
             (Ok(()), Body::Check(checks)) => {
@@ -85,6 +84,9 @@ fn run_parts(parts: &[&Part], options: &Options, rows: &mut Vec<Row>) -> Outcome
         if part.tier == Tier::Gate && parts.len() > rows.len() && !rows.iter().all(Row::has_passed) {
             return Err(format!("{} failed, so the remaining parts did not run", part.name));
         }
+    }
+    if needs_of(&end_to_end, options).contains(&Need::Binary) {
+        setup.provide(Need::Binary)?;
     }
     if !end_to_end.is_empty() {
         rows.extend(pytest::run(&end_to_end, &setup, options)?);
