@@ -263,7 +263,6 @@ fn every_fault() -> Vec<Fault> {
         Fault::Overloaded,
         Fault::DiskFull,
         Fault::Fenced,
-        Fault::Standby,
         Fault::ShuttingDown,
         Fault::Unblocked,
         Fault::REQUEST_TOO_LARGE,
@@ -318,6 +317,7 @@ fn golden_bodies_of_version_3() {
         (heartbeat, "80808080802007020003c80104010c0d0101ac020101840780808010020201900303000101ac020102"),
         (answer(ForwardedReply::Done(Reply::OK, 300)), "090101024f4bac02"),
         (answer(ForwardedReply::Failed(Fault::Stale)), "09020c"),
+        (answer(ForwardedReply::Failed(Fault::Standby)), "09020d"),
         (
             PeerMessage::Pause(Pause { namespace: Some(7), stamp: 300, everything: true, left_ms: 1_000 }),
             "07ac0201e807",
