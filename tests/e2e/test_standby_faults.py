@@ -4,18 +4,22 @@ import itertools
 import os
 import shutil
 import signal
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
 from . import test_standby
 from .harness import proc, subjects
+from .harness.cluster import BINARY
 from .harness.contents import connect
 from .harness.nodes import Nodes
 from .harness.restores import HeldRestore
 from .harness.schedules import ARCHIVE_SECONDS, archived
 from .harness.standby import Follower
+from .harness.stores import Minio
 from .test_standby import assert_equal, layout, refusal, reshape, run
 
 source, standby = test_standby.source, test_standby.standby
@@ -194,3 +198,35 @@ def test_a_promotion_under_load_and_kills_keeps_the_order_of_writes_across_shard
         present = [value is not None for value in promoted.mget_nonatomic(list(range(client.dbsize())))]
         assert present == sorted(present, reverse=True)
         assert sum(present) >= written > 0
+
+
+def test_a_standby_on_s3_resumes_from_packs_after_a_change_of_the_master_key(standby, tmp_path):
+    old, new = tmp_path / "old.key", tmp_path / "new.key"
+    for key in (old, new):
+        subprocess.run([BINARY, "encryption", "new-key", key], check=True, capture_output=True)
+    with Minio() as store, Nodes(subjects.SETTINGS | {"encryption.key": str(old)}, nodes=1).start() as source:
+        url, numbers = store.url("archive"), itertools.count()
+
+        def write_until_merged():
+            def packs():
+                connect(source.nodes[0]).set(next(numbers), "value")
+                return set(Path(store.folder.name).glob("data/*/archive/*/data/*/*.pack"))
+
+            before = packs()
+            proc.wait_for("a merge", lambda: packs() - before, ARCHIVE_SECONDS, every=0.2)
+
+        run(source, "backup", "schedule", "--to", url, "--full-every", "2s", "--interval", "1s")
+        with Follower(standby, "--from", url, "--master-key", old) as follower:
+            follower.catch_up()
+        write_until_merged()
+        source.stop()
+        source.settings |= {"encryption.key": str(new), "encryption.previous_keys": [str(old)]}
+        source.start()
+        archived(source)
+        run(source, "backup", "rewrap", "--master-key", new, "--previous-key", old)
+        with Follower(standby, "--from", url, "--master-key", new) as follower:
+            write_until_merged()
+            follower.catch_up()
+            assert follower.reloads() == 0
+        run(standby, "restore", "--promote", "--from", url, "--master-key", new)
+        assert_equal(subjects.dumps(source.nodes[0]), standby)

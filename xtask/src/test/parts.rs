@@ -220,7 +220,7 @@ pub const PARTS: &[Part] = &[
     long("total-loss", Cases("test_total_loss.py"), &[PythonClients, Redis, Etcd, Binary], "the manual's commands bring a destroyed cluster back whole"),
     long("backups-s3", Py("backups_s3"), &[Minio, PythonClients, Binary], "a schedule on MinIO under kills, a split and store faults; restores"),
     long("key-rotation", Py("key_rotation"), &[Moto, Vault, Binary], "keys in files, KMS and Vault rotated under load, with kill -9"),
-    long("standby-faults", Cases("test_standby_faults.py"), &[PythonClients, Binary], "a standby through erasures, gaps, outages and kills"),
+    long("standby-faults", Cases("test_standby_faults.py"), &[Minio, PythonClients, Binary], "a standby through erasures, gaps, outages and kills"),
     long("expiry", Cases("test_expiry.py"), &[Vault, Binary], "key versions and tokens of Vault, and certificates that run out"),
     long("queues", Py("queues"), &[Binary], "lists, streams and scripts as queues while leaders are killed"),
     long("unicode", Py("unicode"), &[Redis, UnicodeData, Binary], "UnicodeData.txt by redis-cli --pipe, kill -9 of all"),
