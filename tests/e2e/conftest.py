@@ -6,6 +6,7 @@ or a file of plain cases. Without a plan, pytest runs all plain cases.
 
 import json
 import os
+from collections.abc import Generator
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ PROGRAMS = [Program(**part) for part in PLAN if "command" in part]
 PART_OF_FILE = {part["file"]: part["name"] for part in PLAN if "file" in part}
 PROGRAMS_FILE = "test_parts.py"
 FAILURE_CHARACTERS_MAX = 1000
+CPU_READINGS = [0.0]
 
 
 def part_of(nodeid: str) -> str:
@@ -42,11 +44,20 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         items.sort(key=lambda item: names.index(part_of(item.nodeid)))
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Adds the CPU time since the last report. A worker runs one case at a time, so that time is the case's."""
+    report = yield
+    CPU_READINGS.append(sum(os.times()[:4]))
+    report.cpu_seconds = CPU_READINGS[-1] - CPU_READINGS[-2]
+    return report
+
+
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
     """Writes a row for each phase of a case. A skipped case counts as failed."""
     if not PLAN or "PYTEST_XDIST_WORKER" in os.environ:
         return
-    row = {"part": part_of(report.nodeid), "seconds": report.duration}
+    row = {"part": part_of(report.nodeid), "seconds": report.duration, "cpu_seconds": getattr(report, "cpu_seconds", 0)}
     if report.when == "call":
         row |= dict(report.user_properties).get("result", {"passed": int(report.passed)})
     if not report.passed and not row.get("failures"):

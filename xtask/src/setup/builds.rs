@@ -14,6 +14,8 @@ use std::path::PathBuf;
 pub enum Profile {
     /// Cargo's `dev` profile, with overflow checks and debug assertions.
     Quick,
+    /// The quick build with an optimised server (`.cargo/gate.toml`).
+    Gate,
     /// `--release`.
     #[default]
     Release,
@@ -22,13 +24,28 @@ pub enum Profile {
 impl Profile {
     /// The path of one of its programs.
     pub fn program(self, name: &str) -> PathBuf {
-        target().join(if self == Profile::Quick { "debug" } else { "release" }).join(name)
+        let folder = match self {
+            Profile::Quick => "debug",
+            Profile::Gate => "gate",
+            Profile::Release => "release",
+        };
+        target().join(folder).join(name)
     }
 
     /// Builds one of its programs.
     pub fn build(self, name: &str) -> Outcome {
         let mut build = cargo(&format!("build --locked --workspace --bin {name}"));
-        execute(build.args((self == Profile::Release).then_some("--release")))
+        match self {
+            Profile::Quick => execute(&mut build),
+            Profile::Release => execute(build.arg("--release")),
+            Profile::Gate => {
+                execute(build.args(["--config", ".cargo/gate.toml"]))?;
+                // Cargo gives it the path of the quick build, which the next `cargo build` puts back.
+                let (built, program) = (Profile::Quick.program(name), self.program(name));
+                fs::create_dir_all(program.with_file_name("")).map_err(at(&program))?;
+                fs::rename(&built, &program).map_err(at(&built))
+            }
+        }
     }
 }
 

@@ -1,8 +1,9 @@
-//! `cargo xtask test`: selects parts, provides their prerequisites, runs the checks one at a time, and then the end-to-end
+//! `cargo xtask test`: selects parts, provides their prerequisites, runs the checks, and then the end-to-end
 //! parts side by side.
 //!
 //! Invariants: a run passes only if every selected part ran and passed; no part is run a second time.
 
+mod background;
 pub mod nightly;
 mod parts;
 mod pytest;
@@ -12,8 +13,9 @@ mod summary;
 use crate::setup::builds::Profile;
 use crate::setup::{Need, Setup};
 use crate::shell::Outcome;
+use background::Background;
 use clap::Args;
-use parts::{ALIASES, Body, PARTS, Part, Tier};
+use parts::{ALIASES, Body, PARTS, Part, Sharing, Tier};
 use std::time::Instant;
 use summary::Row;
 
@@ -25,9 +27,12 @@ pub struct Options {
     /// Run the long parts, and judge measured times against their documented bounds
     #[arg(long)]
     long: bool,
-    /// Run end-to-end parts on the quick build instead of the release build: it is ready sooner after an edit
-    #[arg(long, conflicts_with = "long")]
+    /// Run end-to-end parts on the quick build instead of the gate build: it is ready sooner after an edit
+    #[arg(long, conflicts_with_all = ["long", "release"])]
     quick: bool,
+    /// Run end-to-end parts on the release build, as long parts do
+    #[arg(long)]
+    release: bool,
     /// Run only the end-to-end cases whose names match this expression of pytest's
     #[arg(short, value_name = "EXPRESSION")]
     keyword: Option<String>,
@@ -67,31 +72,82 @@ pub fn run(options: &Options) -> Outcome {
 
 /// Adds a row for each part. A failed build stops the run, and so does a failed check or download of the gate.
 fn run_parts(parts: &[&Part], options: &Options, rows: &mut Vec<Row>) -> Outcome {
-    let mut setup = Setup::for_tests(if options.quick { Profile::Quick } else { Profile::Release });
+    let mut setup = Setup::for_tests(profile(parts, options));
+    let mut background = Background::default();
+    let outcome = run_checks(parts, options, &mut setup, &mut background, rows).and_then(|end_to_end| {
+        if needs_of(&end_to_end, options).contains(&Need::Binary) {
+            setup.provide(Need::Binary)?;
+        }
+        let (alone, shared): (Vec<&Part>, Vec<&Part>) =
+            end_to_end.iter().partition(|part| part.sharing == Sharing::Alone || options.long);
+        let mut sessions = pytest::Sessions::new(&setup, options)?;
+        rows.extend(background.finished());
+        stop_after_failure(&end_to_end, rows)?;
+        sessions.side_by_side(&shared);
+        rows.extend(background.wait());
+        sessions.in_turn(&alone);
+        rows.extend(sessions.rows(&end_to_end)?);
+        Ok(())
+    });
+    rows.extend(background.wait());
+    outcome
+}
+
+/// Provides what each part needs, and runs or starts the checks. Returns the end-to-end parts that can run.
+fn run_checks<'a>(
+    parts: &[&'a Part],
+    options: &Options,
+    setup: &mut Setup,
+    background: &mut Background,
+    rows: &mut Vec<Row>,
+) -> Outcome<Vec<&'a Part>> {
     let mut end_to_end = Vec::new();
     for part in parts {
         let mut needs = needs_of(&[part], options);
-        // The binary comes after all downloads: CI builds it meanwhile.
+        // The binary comes last, so that a failed lint or download is reported before its build.
         needs.retain(|need| *need != Need::Binary || !part.is_end_to_end());
         match (needs.iter().try_for_each(|need| setup.provide(*need)), &part.body) {
             (Err(reason), _) => rows.push(Row::failed(part.name, format!("could not run: {reason}"))),
             (Ok(()), Body::Check(checks)) => {
                 println!("══ {}: {}", part.name, part.about);
-                rows.push(Row::of(part.name, checks));
+                if part.sharing == Sharing::Background {
+                    background.start(part.name, checks);
+                } else {
+                    if part.sharing == Sharing::Alone {
+                        rows.extend(background.wait());
+                    }
+                    rows.push(Row::of(part.name, checks));
+                }
             }
             (Ok(()), _) => end_to_end.push(*part),
         }
-        if part.tier == Tier::Gate && parts.len() > rows.len() && !rows.iter().all(Row::has_passed) {
-            return Err(format!("{} failed, so the remaining parts did not run", part.name));
+        rows.extend(background.finished());
+        if part.tier == Tier::Gate && parts.len() > rows.len() {
+            stop_after_failure(&[part], rows)?;
         }
     }
-    if needs_of(&end_to_end, options).contains(&Need::Binary) {
-        setup.provide(Need::Binary)?;
+    Ok(end_to_end)
+}
+
+/// Fails if a part has failed and one of these belongs to the gate. A long run goes on.
+fn stop_after_failure(parts: &[&Part], rows: &[Row]) -> Outcome {
+    match rows.iter().find(|row| !row.has_passed()) {
+        Some(row) if parts.iter().any(|part| part.tier == Tier::Gate) => {
+            Err(format!("{} failed, so the remaining parts did not run", row.part))
+        }
+        _ => Ok(()),
     }
-    if !end_to_end.is_empty() {
-        rows.extend(pytest::run(&end_to_end, &setup, options)?);
+}
+
+/// The build that the end-to-end parts run on. Long parts need the speed of the release build.
+fn profile(parts: &[&Part], options: &Options) -> Profile {
+    if options.quick {
+        Profile::Quick
+    } else if options.release || options.long || parts.iter().any(|part| part.tier == Tier::Long) {
+        Profile::Release
+    } else {
+        Profile::Gate
     }
-    Ok(())
 }
 
 /// `cargo xtask verify`: the gate without its end-to-end parts.
@@ -158,6 +214,12 @@ mod tests {
         let group = selected(&["e2e"], false);
         assert!(group.contains(&"kills") && !group.contains(&"unit") && !group.contains(&"patroni"), "{group:?}");
         assert!(select(&["kils".to_owned()], false).is_err());
+    }
+
+    #[test]
+    fn only_long_parts_need_the_release_build() {
+        let of = |name: &str| profile(&select(&[name.to_owned()], false).expect("a known part"), &Options::default());
+        assert_eq!([of("e2e"), of("kills-long")], [Profile::Gate, Profile::Release]);
     }
 
     #[test]

@@ -27,6 +27,17 @@ pub enum Body {
     Python(&'static str),
 }
 
+/// How a part shares the machine.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Sharing {
+    /// Checks run in turn, and end-to-end parts side by side.
+    Usual,
+    /// No other part runs beside it.
+    Alone,
+    /// A check that runs beside the later parts, in the time that they leave idle.
+    Background,
+}
+
 /// One row of the summary.
 pub struct Part {
     pub name: &'static str,
@@ -34,14 +45,18 @@ pub struct Part {
     pub body: Body,
     pub needs: &'static [Need],
     pub about: &'static str,
-    /// Whether no other part may run beside it.
-    pub is_alone: bool,
+    pub sharing: Sharing,
 }
 
 impl Part {
     /// For a part that keeps all cores busy. Beside others, its requests and theirs could miss the shipped timeouts.
     const fn alone(self) -> Part {
-        Part { is_alone: true, ..self }
+        Part { sharing: Sharing::Alone, ..self }
+    }
+
+    /// For a long check with a target folder of its own.
+    const fn in_background(self) -> Part {
+        Part { sharing: Sharing::Background, ..self }
     }
 
     /// Whether it runs under pytest.
@@ -60,12 +75,12 @@ impl Part {
 }
 
 const fn gate(name: &'static str, body: Body, needs: &'static [Need], about: &'static str) -> Part {
-    Part { name, tier: Tier::Gate, body, needs, about, is_alone: false }
+    Part { name, tier: Tier::Gate, body, needs, about, sharing: Sharing::Usual }
 }
 
 /// Long parts measure times or change the machine's network and mounts, so they run alone.
 const fn long(name: &'static str, body: Body, needs: &'static [Need], about: &'static str) -> Part {
-    Part { name, tier: Tier::Long, body, needs, about, is_alone: true }
+    Part { name, tier: Tier::Long, body, needs, about, sharing: Sharing::Alone }
 }
 
 /// Other names of parts.
@@ -82,10 +97,10 @@ pub const PARTS: &[Part] = &[
     gate("console-lint", Check(&[lints::console_types, lints::console_lints, lints::console_format]), &[WebTools],
         "types, lints and format of the console's files"),
     gate("workflows", Check(&[workflows::lint, workflows::commands]), &[Actionlint], "actionlint on the GitHub workflows"),
+    gate("macos", Check(&[portability::macos]), &[OldestRust], "all Rust targets type-check for Apple silicon").in_background(),
     gate("clippy", Check(&[lints::clippy]), &[], "lints of all Rust targets, including the fuzzer's"),
     gate("unit", Check(&[runners::rust_tests]), &[], "cargo test --workspace: all Rust tests, fixed simulator seeds, the main job"),
     gate("glibc", Check(&[portability::glibc]), &[], "the binary runs with the glibc of RHEL 9"),
-    gate("macos", Check(&[portability::macos]), &[OldestRust], "all Rust targets type-check for Apple silicon"),
 
     // The longest start first. A worker takes two parts at the start, so a short one follows each.
     gate("console", Py("console"), &[Browser, WebTools, Binary], "every page in Chromium: edits, odd keys, a viewer, failures, axe"),

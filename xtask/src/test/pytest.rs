@@ -13,7 +13,8 @@ use crate::setup::{self, Need, Setup, downloads};
 use crate::shell::{Outcome, command};
 use serde_json::{Value, json};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use tempfile::TempDir;
 
 /// Parts mostly wait for elections, expiries and timeouts.
 const JOBS_PER_CORE: usize = 2;
@@ -22,19 +23,51 @@ const JOBS_MAX: usize = 16;
 /// Pytest's exit code when it found no case. `-k` may match cases of only one session.
 const EXIT_NO_CASES: i32 = 5;
 
-/// Runs parts whose needs are provided, and returns a row for each that `-k` left in.
-pub fn run(parts: &[&Part], setup: &Setup, options: &Options) -> Outcome<Vec<Row>> {
-    let folder = tempfile::tempdir().map_err(|e| format!("a temporary folder: {e}"))?;
-    let results = folder.path().join("results.jsonl");
-    let (alone, shared): (Vec<&Part>, Vec<&Part>) = parts.iter().partition(|part| part.is_alone || options.long);
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let jobs = options.jobs.unwrap_or((cores * JOBS_PER_CORE).min(JOBS_MAX)).min(shared.len());
-    let mut exit = Ok(());
-    for (parts, jobs) in [(shared, jobs), (alone, 1)].into_iter().filter(|(parts, _)| !parts.is_empty()) {
-        exit = exit.and(session(&parts, jobs, &results, setup, options));
+/// The pytest sessions of one run. The needs of their parts must be provided.
+pub struct Sessions<'a> {
+    setup: &'a Setup,
+    options: &'a Options,
+    folder: TempDir,
+    exit: Outcome,
+}
+
+impl<'a> Sessions<'a> {
+    pub fn new(setup: &'a Setup, options: &'a Options) -> Outcome<Sessions<'a>> {
+        let folder = tempfile::tempdir().map_err(|e| format!("a temporary folder: {e}"))?;
+        Ok(Sessions { setup, options, folder, exit: Ok(()) })
     }
-    let names: Vec<&str> = parts.iter().map(|part| part.name).collect();
-    rows(&names, &fs::read_to_string(&results).unwrap_or_default(), exit, options.keyword.is_some())
+
+    /// Runs several parts at a time.
+    pub fn side_by_side(&mut self, parts: &[&Part]) {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        self.run(parts, self.options.jobs.unwrap_or((cores * JOBS_PER_CORE).min(JOBS_MAX)).min(parts.len()));
+    }
+
+    /// Runs one part at a time.
+    pub fn in_turn(&mut self, parts: &[&Part]) {
+        self.run(parts, 1);
+    }
+
+    /// A row for each of these parts that `-k` left in.
+    pub fn rows(self, parts: &[&Part]) -> Outcome<Vec<Row>> {
+        if parts.is_empty() {
+            return Ok(Vec::new());
+        }
+        let names: Vec<&str> = parts.iter().map(|part| part.name).collect();
+        let results = fs::read_to_string(self.results()).unwrap_or_default();
+        rows(&names, &results, self.exit, self.options.keyword.is_some())
+    }
+
+    fn run(&mut self, parts: &[&Part], jobs: usize) {
+        if !parts.is_empty() {
+            let exit = session(parts, jobs, &self.results(), self.setup, self.options);
+            self.exit = self.exit.clone().and(exit);
+        }
+    }
+
+    fn results(&self) -> PathBuf {
+        self.folder.path().join("results.jsonl")
+    }
 }
 
 /// Runs pytest once, which appends to `results`.

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 pub struct Row {
     pub part: String,
     seconds: f64,
+    /// User and system time of an end-to-end part and of the processes that it waited for.
+    cpu_seconds: f64,
     passed: usize,
     /// Failed checks; never empty when the part failed.
     failures: Vec<String>,
@@ -40,6 +42,7 @@ impl Row {
     /// The sum of two results of one part.
     pub fn merge(mut self, other: Row) -> Row {
         self.seconds += other.seconds;
+        self.cpu_seconds += other.cpu_seconds;
         self.passed += other.passed;
         self.failures.extend(other.failures);
         self.skipped.extend(other.skipped);
@@ -63,10 +66,15 @@ pub fn print(rows: &[Row], total: Duration) -> bool {
     };
     println!();
     lines("measured", |row| &row.notes);
-    println!("\n{:<18} {:>7} {:>7} {:>7} {:>9} {:>9}", "part", "passed", "failed", "reruns", "excluded", "time");
+    println!(
+        "\n{:<18} {:>7} {:>7} {:>7} {:>9} {:>9} {:>7}",
+        "part", "passed", "failed", "reruns", "excluded", "time", "CPU"
+    );
     for row in rows {
         let (failed, reruns, excluded) = (row.failures.len(), row.reruns.len(), row.excluded.len());
-        println!("{:<18} {:>7} {failed:>7} {reruns:>7} {excluded:>9} {:>7.1} s", row.part, row.passed, row.seconds);
+        let Row { part, passed, seconds, cpu_seconds, .. } = row;
+        let cpu = if *cpu_seconds > 0.0 { format!(" {cpu_seconds:>5.0} s") } else { String::new() };
+        println!("{part:<18} {passed:>7} {failed:>7} {reruns:>7} {excluded:>9} {seconds:>7.1} s{cpu}");
     }
     println!();
     lines("n/a", |row| &row.skipped);
