@@ -64,6 +64,28 @@ def test_only_a_running_local_cluster_lends_its_profile(shell: Shell, tmp_path: 
     assert "tried plain HTTP" in shell.text(f"{stopped} && polder status --http :{node.http}", 1)
 
 
+def test_import_uses_the_chosen_profile_only_for_its_hosts(shell: Shell, tmp_path: Path) -> None:
+    (tmp_path / "one.aof").write_bytes(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n")
+    elsewhere = f"export HOME={tmp_path}; cd {tmp_path};"
+    add = f"{elsewhere} polder profile add prod {shell.system.data}/data/certs --force"
+    load = f"polder import one.aof --to localhost:{shell.system.nodes[0].redis} --replace"
+    assert "requires TLS" in shell.text(f"{add} && {load}", 1)
+    assert "1 key written" in shell.text(f"{elsewhere} POLDER_PROFILE=prod {load}")
+    assert "1 key written" in shell.text(f"{add} --use && {load}")
+    said = shell.text(f"{add} --use --http https://127.0.0.2 && {load}", 1)
+    assert "which the profile prod does not list" in said
+    assert "requires TLS" in said
+
+
+def test_printed_thresholds_can_be_typed(shell: Shell) -> None:
+    before = shell.text("polder alerts rules")
+    printed = {unit: (rule, value) for rule, value, unit in re.findall(r"(?m)^(\S+) +\w+ +([\d.]+) (\w+)", before)}
+    assert {"shard", "percent", "seconds", "days"} <= printed.keys()
+    for unit, (rule, value) in printed.items():
+        shell.text(f"polder alerts set {rule} --threshold '{value} {unit}'")
+    assert shell.text("polder alerts rules") == before
+
+
 @pytest.mark.parametrize(
     ("command", "current", "earlier"),
     [

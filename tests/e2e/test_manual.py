@@ -56,6 +56,12 @@ def test_exported_metrics_are_in_the_reference(node: DevCluster) -> None:
     assert scrapes.undocumented(scrapes.Scrape(node, 0)) == []
 
 
+def test_doctor_names_namespaces_as_the_manual_does(node: DevCluster, tmp_path: Path) -> None:
+    with reader_shell(node, tmp_path) as shell:
+        _, output = shell.run("polder doctor")
+    assert "etcd clients need no login for namespace coordination" in output
+
+
 @pytest.mark.parametrize("page", ["README.md", "docs/start/tutorial.md", "docs/concepts/considerations.md"])
 def test_examples_print_what_the_page_shows(page: str, tmp_path: Path) -> None:
     with DevCluster(environment=LONG_TIMEOUTS).start() as system, reader_shell(system, tmp_path) as shell:

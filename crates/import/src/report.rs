@@ -194,7 +194,8 @@ impl Report {
     #[must_use]
     pub fn render(&self) -> String {
         let verb = if self.dry_run { "read (dry run)" } else { "written" };
-        let mut out = format!("{} keys {verb}, {} bytes", self.keys, self.bytes);
+        let keys = |count| format!("{count} key{}", if count == 1 { "" } else { "s" });
+        let mut out = format!("{} {verb}, {} bytes", keys(self.keys), self.bytes);
         let more = [
             ("updates of keys that changed", self.updates),
             ("libraries of functions", self.libraries),
@@ -205,7 +206,7 @@ impl Report {
             let _ = write!(out, "; {what}: {count}");
         }
         if self.compared > 0 {
-            let _ = write!(out, "; {} keys compared, {} differ", self.compared, self.different.count);
+            let _ = write!(out, "; {} compared, {} differ", keys(self.compared), self.different.count);
         }
         out.push('\n');
         for remark in &self.remarks {

@@ -66,22 +66,42 @@ fn test(client: &Client, as_json: bool) -> Result<ExitCode, Failure> {
 
 /// Reads a bare number, or one with a suffix that fits the rule's unit.
 fn threshold_of(client: &Client, rule: &str, text: &str) -> Result<f64, Failure> {
-    let number = |text: &str| text.trim().parse().ok().filter(|number: &f64| number.is_finite());
     if let Some(number) = number(text) {
         return Ok(number);
     }
     // A change of nothing returns the rule, under any of its names.
     let AlertRule { name, unit, .. } =
         call(client, |client| client.update_alert_rule(rule, &UpdateAlertRule::default()))?;
+    if unit.is_empty() {
+        return Err(Failure::usage(format!("{name} has no threshold; change --for instead")));
+    }
+    parse_threshold(text, &unit)
+        .ok_or_else(|| Failure::usage(format!("the threshold of {name} is a number of {unit}, not {text:?}")))
+}
+
+fn number(text: &str) -> Option<f64> {
+    text.trim().parse().ok().filter(|number: &f64| number.is_finite())
+}
+
+/// Reads a threshold with a unit, including all that [`render_threshold`] prints.
+fn parse_threshold(text: &str, unit: &str) -> Option<f64> {
+    let before = |suffix: &str| text.trim().strip_suffix(suffix).and_then(number);
     let seconds = || parse_duration(text).ok().map(|duration| duration.as_secs_f64());
-    let parsed = match unit.as_str() {
-        "" => return Err(Failure::usage(format!("{name} has no threshold; change --for instead"))),
-        "percent" => text.trim().strip_suffix('%').and_then(number),
+    before(unit).or_else(|| before(singular(unit))).or_else(|| match unit {
+        "percent" => before("%"),
         "seconds" => seconds(),
         "days" => seconds().map(|seconds| seconds / 86_400.0),
         _ => None,
-    };
-    parsed.ok_or_else(|| Failure::usage(format!("the threshold of {name} is a number of {unit}, not {text:?}")))
+    })
+}
+
+fn render_threshold(value: f64, unit: &str) -> String {
+    let number = value.to_string();
+    format!("{number} {}", if number == "1" { singular(unit) } else { unit })
+}
+
+fn singular(unit: &str) -> &str {
+    unit.strip_suffix('s').unwrap_or(unit)
 }
 
 fn render(list: &AlertList) -> String {
@@ -120,7 +140,7 @@ fn render_alert(alert: &Alert) -> String {
 fn render_rules(rules: &[AlertRule]) -> String {
     let mut rows = vec![row([&"rule", &"severity", &"threshold", &"for", &"state", &"fires when"])];
     rows.extend(rules.iter().map(|rule| {
-        let threshold = rule.threshold.map_or_else(|| "-".to_owned(), |value| format!("{value} {}", rule.unit));
+        let threshold = rule.threshold.map_or_else(|| "-".to_owned(), |value| render_threshold(value, &rule.unit));
         let (duration, state) = (span(Duration::from_secs(rule.for_seconds)), if rule.enabled { "on" } else { "off" });
         row([&rule.name, &rule.severity, &threshold, &duration, &state, &rule.description])
     }));

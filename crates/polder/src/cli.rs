@@ -372,7 +372,7 @@ pub struct ImportArgs {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "TLS and logins")]
 pub struct ImportSecurityArgs {
-    /// Take the cluster's CA and the login from this profile
+    /// Take the cluster's CA and the login from this profile [default: the current one, if it lists the hosts of --to] [env: POLDER_PROFILE]
     #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
     /// The cluster's CA; implies TLS [default: the system's CAs]

@@ -15,7 +15,7 @@ use std::time::Duration;
 /// Where a node listens by default.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9379";
 /// How long a probe may take: whether one of several addresses answers, or whether a port speaks TLS.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ConnectionArgs {
     /// A client of the chosen node, with TLS and credentials.
@@ -35,12 +35,7 @@ impl ConnectionArgs {
 
     /// The same for several hosts. The current profile applies only if it lists them all.
     pub fn resolve_for_hosts(&self, hosts: &[&str]) -> Result<ConnectionSettings, Failure> {
-        let is_on_host = |http: &HttpAddress, host: &str| {
-            http.address
-                .rsplit_once(':')
-                .is_some_and(|(own, _)| own.trim_matches(['[', ']']).eq_ignore_ascii_case(host))
-        };
-        self.resolve_if(|profile| hosts.iter().all(|host| profile.http.iter().any(|http| is_on_host(http, host))))
+        self.resolve_if(|profile| hosts.iter().all(|host| profile.lists_host(host)))
     }
 
     /// `applies` may rule out the current profile.
@@ -121,6 +116,13 @@ impl ConnectionSettings {
         }
     }
 
+    /// Whether one of the HTTP addresses is on this host. `localhost` and 127.0.0.1 are one host.
+    pub fn lists_host(&self, host: &str) -> bool {
+        let name = |host: &str| if host == "127.0.0.1" { "localhost".to_owned() } else { host.to_ascii_lowercase() };
+        let mut hosts = self.http.iter().filter_map(|http| http.address.rsplit_once(':'));
+        hosts.any(|(own, _)| name(own.trim_matches(['[', ']'])) == name(host))
+    }
+
     fn lists_all(&self, addresses: &[HttpAddress]) -> bool {
         addresses.iter().all(|wanted| self.http.iter().any(|own| own.address.eq_ignore_ascii_case(&wanted.address)))
     }
@@ -189,6 +191,11 @@ impl From<tls::Error> for Failure {
     fn from(error: tls::Error) -> Failure {
         Failure::usage(error.to_string())
     }
+}
+
+/// The profile that the user has chosen for all commands: that of `POLDER_PROFILE`, or the current one.
+pub fn chosen_profile() -> Result<Option<ConnectionSettings>, Failure> {
+    variable("POLDER_PROFILE").map_or_else(profile::load_current, |name| profile::load(&name).map(Some))
 }
 
 /// An empty variable counts as unset.

@@ -48,7 +48,7 @@ pub fn run(args: EventsArgs) -> Result<ExitCode, Failure> {
     if page.events.is_empty() && !args.json {
         eprintln!("polder: no events match");
     } else if page.events.len() == limit as usize && args.since.is_some() {
-        eprintln!("polder: these are the newest {limit} events; --until shows earlier ones");
+        eprintln!("polder: the list is cut at --limit {limit}; --until shows earlier events");
     }
     Output { text: page.events.iter().rev().map(render).collect(), json: json!(page) }.print(args.json);
     Ok(ExitCode::SUCCESS)

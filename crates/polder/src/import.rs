@@ -4,7 +4,7 @@ use crate::admin::{Failure, Output};
 use crate::cli::{
     ConnectionSettings, EXIT_INCOMPLETE, EXIT_INTERRUPTED, ImportArgs, ImportSecurityArgs, redis_address,
 };
-use crate::connection::read_secret;
+use crate::connection::{PROBE_TIMEOUT, chosen_profile, read_secret};
 use crate::profile;
 use ::import::file::FileError;
 use ::import::{Address, Control, Error, Options, Progress, Report, STANDARD_INPUT};
@@ -135,7 +135,14 @@ fn target(args: &ImportArgs) -> Result<Vec<Address>, Failure> {
             && redis_address(text).is_ok_and(|to| ["127.0.0.1", "localhost"].contains(&to.host.as_str()))
     };
     let of_dev = || crate::dev::profile().filter(|_| cacert.is_none() && args.to.iter().all(is_local));
-    let settings = flags.over(profile.as_deref().map(profile::load).transpose()?.or_else(of_dev).unwrap_or_default());
+    let profile = match profile {
+        Some(name) => Some(profile::load(name)?),
+        None => match of_dev() {
+            Some(of_dev) => Some(of_dev),
+            None => fitting_profile(args)?,
+        },
+    };
+    let settings = flags.over(profile.unwrap_or_default());
     // Not parsed by clap, whose message would repeat a password.
     let nodes = args
         .to
@@ -149,6 +156,24 @@ fn target(args: &ImportArgs) -> Result<Vec<Address>, Failure> {
         ));
     }
     Ok(nodes.iter().map(|node| node.in_namespace(namespace)).collect())
+}
+
+/// The user's chosen profile, if `--to` names TLS ports of its hosts, and nothing else says how to connect. It never
+/// changes where the keys go.
+fn fitting_profile(args: &ImportArgs) -> Result<Option<ConnectionSettings>, Failure> {
+    let ImportSecurityArgs { cacert, cert, password_file, .. } = &args.security;
+    let has_flags = cacert.is_some() || cert.is_some() || password_file.is_some();
+    if args.dry_run || has_flags || args.to.iter().any(|text| text.contains(['/', '@'])) {
+        return Ok(None);
+    }
+    let nodes: Vec<Address> = args.to.iter().filter_map(|text| redis_address(text).ok()).collect();
+    let (Some(first), Some(profile)) = (nodes.first(), chosen_profile()?) else { return Ok(None) };
+    if let Some(other) = nodes.iter().find(|node| !profile.lists_host(&node.host)) {
+        let name = profile.origin.as_deref().unwrap_or_default();
+        eprintln!("polder: importing into {other}, which the profile {name} does not list; --to names the target");
+        return Ok(None);
+    }
+    Ok(api::http::speaks_tls(&first.to_string(), PROBE_TIMEOUT).then_some(profile))
 }
 
 /// Whether two addresses are those of one server. Imported into itself, it would lose what is large: the first part of

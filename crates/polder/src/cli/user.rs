@@ -161,7 +161,7 @@ pub enum RoleCommand {
     /// Create a role that gives access to data, admin rights, or both
     #[command(group = ArgGroup::new("grants").required(true).multiple(true).args(["access", "rules", "rights"]))]
     Create {
-        /// Letters, digits, -, _ and .
+        /// Letters, digits, dots, - and _
         name: String,
         #[command(flatten)]
         grants: GrantArgs,

@@ -161,12 +161,15 @@ pub async fn of_keyspaces(node: &Node, map: &ClusterMap) -> Option<Finding> {
     }
     let mut open = Vec::new();
     let ask_all = async {
-        for (name, shard, _) in map.keyspaces() {
+        for (keyspace, shard, record) in map.keyspaces() {
+            // etcd clients call the built-in namespace `default`, which commands take for the Redis one.
+            let name = map.namespaces.get(&record.namespace).map_or(keyspace, |namespace| namespace.name.as_str());
             open.extend((has_auth(node, shard).await == Some(false)).then_some(name));
         }
     };
     // A keyspace without a leader is reported as such.
     let _ = tokio::time::timeout(KEYSPACE_TIMEOUT, ask_all).await;
+    open.dedup();
     let message = format!("etcd clients need no login for namespace {}", listed(&open));
     let remedy = "set auth.required = true, or run `etcdctl auth enable` for each";
     let severity = if_exposed(Critical, &[node.config.listen.etcd]);
