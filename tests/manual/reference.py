@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
-from . import cli, typescript
+from . import cli, metrics, typescript
 from .markdown import DOCS, ROOT, escape, read, table
 
 UPDATE_COMMAND = "E2E_BIN=target/debug/polder PYTHONPATH=tests python3 -m manual"
@@ -98,6 +98,10 @@ def _quantity(number: float, plural: str) -> str:
     return f"{number:g} {plural.removesuffix('s') if number == 1 else plural}"
 
 
+def _metrics(section: str) -> Callable[[Source], str]:
+    return lambda _: metrics.reference(section)
+
+
 def _prometheus_alerts(_: Source) -> str:
     rows = []
     for rule in read(ROOT / "deploy/prometheus/alerts.yml").split("- alert: ")[1:]:
@@ -114,4 +118,5 @@ BLOCKS = [
     Block(ROOT / "crates/console/api.d.ts", "types", _api_types, comment="// {}"),
     Block(DOCS / "reference/alerts.md", "rules", _built_in_alerts),
     Block(DOCS / "reference/alerts.md", "prometheus", _prometheus_alerts),
+    *(Block(DOCS / "reference/metrics.md", section, _metrics(section)) for section in metrics.SECTIONS),
 ]

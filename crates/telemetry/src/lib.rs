@@ -5,7 +5,7 @@
 //!   (owned by what they count)  (run on each scrape)
 //! ```
 //!
-//! To add a metric, add one line to a collector, and one to docs/reference/metrics.md:
+//! To add a metric, add one line to a collector. docs/reference/metrics.md is generated from those lines:
 //!
 //! ```
 //! let mut metrics = telemetry::Registry::default();

@@ -68,7 +68,8 @@ pub fn collect(node: &Node, metrics: &mut Registry) {
     metrics.gauge("polder_encryption_rewriting", help, status.rewriting);
     let help = "When the active data key was made.";
     metrics.gauge("polder_encryption_data_key_timestamp_seconds", help, active.created_ms / 1000);
-    let mut bytes = metrics.gauges("polder_encryption_bytes", "Bytes of logs and tables, by their data key.");
+    let mut bytes = metrics
+        .gauges("polder_encryption_bytes", "Bytes of logs and tables, by their data key: active, older or none.");
     bytes.set(&[("key", "active")], active.bytes);
     bytes.set(&[("key", "older")], older.iter().map(|key| key.bytes).sum::<u64>());
     bytes.set(&[("key", "none")], status.plaintext_bytes);

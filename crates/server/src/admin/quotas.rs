@@ -66,13 +66,13 @@ pub fn collect(node: &Node, metrics: &mut Registry) {
     limits.truncate(LIMIT_SERIES_MAX);
     let mut gauges = metrics.gauges("polder_quota_limit", "The limits of namespaces and users.");
     limits.iter().for_each(|limit| gauges.set(&labels(limit), limit.limit));
-    let mut gauges = metrics.gauges("polder_quota_used", "The use of those limits on all nodes together.");
+    let mut gauges = metrics.gauges("polder_quota_used", "The use of each quota on all nodes together.");
     for limit in &limits {
         limit.used.iter().for_each(|used| gauges.set(&labels(limit), *used));
     }
     let throttling = node.gateway.tenants.throttling();
     let mut delayed =
-        metrics.counters("polder_requests_delayed_total", "Requests that waited for admission, by cause.");
+        metrics.counters("polder_requests_delayed_total", "Requests that waited for a quota or a fair_share.");
     delayed.set(&[("cause", "quota")], throttling.delayed_by_quota);
     delayed.set(&[("cause", "fair_share")], throttling.delayed_by_fair_share);
     metrics.counter(

@@ -62,7 +62,8 @@ impl Collector for Port {
             }
             node(&self.node, metrics);
             self.meter.collect(metrics);
-            let mut requests = metrics.counters("polder_requests_total", "Client requests, by protocol.");
+            let mut requests =
+                metrics.counters("polder_requests_total", "Redis commands that ran, and finished etcd calls.");
             requests.set(&[("protocol", "etcd")], self.meter.calls());
         })
     }

@@ -174,12 +174,15 @@ impl Tracer {
     /// Adds the metrics of tracing.
     pub fn collect(&self, metrics: &mut Registry) {
         let exports = &self.exports;
-        let help = "Requests that took at least telemetry.slow_threshold.";
+        let help = "Requests that took at least telemetry.slow_threshold, kept or not.";
         metrics.counter("polder_slow_requests_total", help, self.slow.load(Relaxed));
         let help = "Traces that the OTLP collector has accepted.";
         metrics.counter("polder_traces_exported_total", help, exports.exported.load(Relaxed));
         metrics.gauge("polder_traces_queued", "Traces that wait for the collector.", exports.queued.load(Relaxed));
-        let mut dropped = metrics.counters("polder_traces_dropped_total", "Traces that were not exported, by reason.");
+        let mut dropped = metrics.counters(
+            "polder_traces_dropped_total",
+            "Traces that were not exported: queue_full, export_failed or caller_limit.",
+        );
         dropped.set(&[("reason", "queue_full")], exports.queue_full.load(Relaxed));
         dropped.set(&[("reason", "export_failed")], exports.failed.load(Relaxed));
         dropped.set(&[("reason", "caller_limit")], self.over_caller_limit.load(Relaxed));

@@ -62,10 +62,12 @@ fn clients(node: &Node, metrics: &mut Registry) {
     metrics.gauge("polder_connected_clients", "Open Redis connections.", node.gateway.clients.len());
     metrics.gauge("polder_etcd_connected_clients", "Open etcd connections.", node.meters.etcd_clients.load(Relaxed));
     metrics.counter("polder_connections_total", "Redis connections accepted.", stats.connections.load(Relaxed));
-    let help = "Connections that were refused at a port's limit.";
+    let help = "Connections refused at the limit of a Redis, etcd, Consul or HTTP port.";
     metrics.counter("polder_connections_refused_total", help, node.meters.refused_connections.load(Relaxed));
-    metrics.counter("polder_commands_total", "Redis commands processed.", commands);
-    metrics.counters("polder_requests_total", "Client requests, by protocol.").set(&[("protocol", "redis")], commands);
+    metrics.counter("polder_commands_total", "Redis commands that ran, also in transactions.", commands);
+    metrics
+        .counters("polder_requests_total", "Redis commands that ran, and finished etcd calls.")
+        .set(&[("protocol", "redis")], commands);
     metrics.counter(
         "polder_local_reads_total",
         "Redis reads served from the local replica.",
@@ -76,10 +78,10 @@ fn clients(node: &Node, metrics: &mut Registry) {
         "Refused logins on all ports.",
         node.login_limits.refused.load(Relaxed),
     );
-    metrics.counter("polder_errors_total", "Error replies.", stats.errors.load(Relaxed));
-    metrics.counter("polder_received_bytes_total", "Bytes read from clients.", stats.bytes_in.load(Relaxed));
-    metrics.counter("polder_sent_bytes_total", "Bytes written to clients.", stats.bytes_out.load(Relaxed));
-    metrics.gauge("polder_requests_pending", "Requests in progress.", node.pending());
+    metrics.counter("polder_errors_total", "Redis error replies.", stats.errors.load(Relaxed));
+    metrics.counter("polder_received_bytes_total", "Bytes read from Redis clients.", stats.bytes_in.load(Relaxed));
+    metrics.counter("polder_sent_bytes_total", "Bytes written to Redis clients.", stats.bytes_out.load(Relaxed));
+    metrics.gauge("polder_requests_pending", "Requests that wait for a leader, a peer or a worker.", node.pending());
 }
 
 fn memory(node: &Node, metrics: &mut Registry) {
@@ -100,7 +102,11 @@ fn memory(node: &Node, metrics: &mut Registry) {
         "Memory that the value and range caches hold.",
         node.store.cache_bytes_used(),
     );
-    metrics.gauge("polder_memory_cache_limit_bytes", "The current capacity of those caches.", memory.cache_capacity());
+    metrics.gauge(
+        "polder_memory_cache_limit_bytes",
+        "The current capacity of the value and range caches.",
+        memory.cache_capacity(),
+    );
     let mut used = metrics.gauges("polder_memory_used_bytes", "Memory that counts against the budget, by consumer.");
     let store = node.store.memory();
     for (consumer, bytes) in [
@@ -142,10 +148,14 @@ fn cluster(node: &Node, metrics: &mut Registry) {
         ("version", super::VERSION),
         ("zone", &own.zone),
     ];
-    metrics.gauges("polder_node_info", "The identity and release of this node.").set(&labels, true);
-    metrics.gauge("polder_ready", "Whether the node can serve.", reasons(node).is_empty());
+    metrics.gauges("polder_node_info", "The identity and release of this node; always 1.").set(&labels, true);
+    metrics.gauge("polder_ready", "Whether the node can serve, as /readyz says.", reasons(node).is_empty());
     metrics.gauge("polder_shards_led", "Shards that this node leads.", node.leading());
-    metrics.counter("polder_peer_messages_dropped_total", "Messages to peers that were dropped.", node.peers.dropped());
+    metrics.counter(
+        "polder_peer_messages_dropped_total",
+        "Messages dropped because a link was down or its queue full.",
+        node.peers.dropped(),
+    );
     metrics.counter(
         "polder_requests_resent_total",
         "Forwarded requests that were resent because an answer was lost.",

@@ -26,7 +26,7 @@ fn raft(node: &Node, metrics: &mut Registry) {
     for (name, help, count) in [
         (
             "polder_elections_started_total",
-            "Elections in which a replica here was a candidate.",
+            "Elections in which a replica here was a candidate, including planned handovers.",
             &meters.elections_started,
         ),
         ("polder_elections_won_total", "Elections that a replica here won.", &meters.elections_won),
@@ -82,7 +82,9 @@ fn traffic(node: &Node, metrics: &mut Registry) {
     for (peer, outbox) in node.peers.outboxes() {
         let labels = [("peer", &*peer.0.to_string())];
         let (sent, received) = (outbox.sent_bytes.load(Relaxed), outbox.received_bytes.load(Relaxed));
-        metrics.counters("polder_peer_sent_bytes_total", "Bytes sent to each peer.").set(&labels, sent);
+        metrics
+            .counters("polder_peer_sent_bytes_total", "Bytes sent to each peer, after compression and before TLS.")
+            .set(&labels, sent);
         metrics.counters("polder_peer_received_bytes_total", "Bytes received from each peer.").set(&labels, received);
     }
 }

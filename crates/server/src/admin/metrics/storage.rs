@@ -13,8 +13,12 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
     let block_cache = engine.map(|engine| ("block", engine.block_lookups));
     for (cache, lookups) in block_cache.into_iter().chain([("value", node.store.cache_lookups())]) {
         let labels = [("cache", cache)];
-        metrics.counters("polder_cache_hits_total", "Lookups that a cache answered.").set(&labels, lookups.hits);
-        metrics.counters("polder_cache_misses_total", "Lookups that it did not answer.").set(&labels, lookups.misses);
+        metrics
+            .counters("polder_cache_hits_total", "Lookups that the value or the block cache answered.")
+            .set(&labels, lookups.hits);
+        metrics
+            .counters("polder_cache_misses_total", "Lookups that a cache did not answer.")
+            .set(&labels, lookups.misses);
     }
     metrics.histogram("polder_flush_duration_seconds", "Flushes of memtables to the engine.", &node.flush_times);
     if let Some(engine) = engine {

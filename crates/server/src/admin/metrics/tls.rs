@@ -5,7 +5,7 @@ use telemetry::Registry;
 
 /// Adds the modes, and the rest if the node uses TLS.
 pub(super) fn collect(node: &Node, metrics: &mut Registry) {
-    let mut modes = metrics.gauges("polder_tls_mode", "The settings tls.clients and tls.peers.");
+    let mut modes = metrics.gauges("polder_tls_mode", "1 for the modes of tls.clients and tls.peers.");
     for (side, mode) in [("clients", node.config.tls.clients), ("peers", node.config.tls.peers)] {
         modes.set(&[("side", side), ("mode", mode.name())], true);
     }
