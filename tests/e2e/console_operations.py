@@ -34,8 +34,8 @@ def cells(within, column):
 
 
 def local_time(seconds):
-    """As an input of the type datetime-local holds it."""
-    return datetime.fromtimestamp(seconds, UTC).astimezone().strftime("%Y-%m-%dT%H:%M:%S").removesuffix(":00")
+    """As the console prints it."""
+    return datetime.fromtimestamp(seconds, UTC).astimezone().strftime("%Y-%m-%d %H:%M:%S")
 
 
 def set_up(system):
@@ -47,7 +47,7 @@ def set_up(system):
     redis(system, "shop", "MSET", "user:1:name", "Ann", "user:1:photo", os.urandom(25_000).hex(), "user:2:name", "Bob")
 
 
-def sizes(_, console, system):
+def sizes(report, console, system):
     console.open("namespaces")
     expect(cells(row_of(console, "shop"), "Keys")).to_have_text("153")
     expect(cells(row_of(console, "shop"), "Stored size")).to_contain_text("KiB")
@@ -58,11 +58,13 @@ def sizes(_, console, system):
         return cells(row_of(console, "shop"), "Requests/s").text_content() != "0"
 
     proc.wait_for("the load", shows_load)
+    report.check("a laptop shows all buttons of the namespaces", not console.table_overflows_on_laptop())
     console.button("Delete shop").click()
     expect(console.dialog).to_contain_text("This deletes 153 keys")
     refused(console, "does not match", "Delete")
     console.open("shards")
     expect(cells(row_of(console, "shop"), "Keys")).to_have_text("153")
+    report.check("a laptop shows all buttons of the shards", not console.table_overflows_on_laptop())
     shard = cells(row_of(console, "cluster"), "Shard").first.text_content()
     console.submit(f"Split shard {shard}", {}, "Review", "Split")
     expect(row_of(console, "cluster")).to_have_count(4)
@@ -330,6 +332,21 @@ def events_and_audit(report, console, system):
         expect(console.main).to_contain_text("No records")
         console.button("Clear").click()
         expect(cells(console.main, "User").first).to_be_visible()
+    console.main.get_by_label("From", exact=True).fill("soon")
+    console.button("Search").click()
+    expect(console.main).to_contain_text("is not a time such as")
+
+
+def printed_times(report, console, _):
+    script = """async (texts) => {
+        const { parseTime, time } = await import("./lib/format.js");
+        const read = (text) => { try { return parseTime(text); } catch { return null; } };
+        return [...texts, time(1772373900000)].map(read);
+    }"""
+    valid = ["2026-03-01T14:05:00.000Z", "2026-03-01 14:05 UTC", "2026-03-01 9:05 -05:00"]
+    invalid = ["2026-02-30 14:05", "2026-03-01 25:00", "01/02/2026", "1M ago", "5 ago", "UTC"]
+    read = console.page.evaluate(script, invalid + valid)
+    report.equal("time fields read what is printed", read, [None] * len(invalid) + [1772373900000] * (len(valid) + 1))
 
 
 def banners(report, console, system):
@@ -416,6 +433,7 @@ CASES = (
     privacy_rules,
     erasure,
     events_and_audit,
+    printed_times,
     banners,
     time_range,
     auditor,

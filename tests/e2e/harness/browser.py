@@ -21,6 +21,7 @@ AXE = Path(os.environ.get("E2E_CONSOLE", ROOT / ".cache/console")) / "node_modul
 FLAGS = ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update"]
 TIMEOUT_MS = 1000 * proc.DEADLINE_SECONDS
 DESKTOP, PHONE = {"width": 1440, "height": 900}, {"width": 375, "height": 740}
+LAPTOP = {"width": 1280, "height": 800}
 
 expect.set_options(timeout=TIMEOUT_MS)
 
@@ -134,6 +135,13 @@ class Console:
                 if rule["impact"] in ("serious", "critical"):
                     found.append(f"{scheme}: {rule['id']}: {rule['nodes'][0]['html'][:120]}")
         return found
+
+    def table_overflows_on_laptop(self):
+        """Whether a table has to be scrolled sideways on a laptop's screen."""
+        self.page.set_viewport_size(LAPTOP)
+        overflows = self.page.locator(".table").evaluate_all("(all) => all.some((t) => t.scrollWidth > t.clientWidth)")
+        self.page.set_viewport_size(DESKTOP)
+        return overflows
 
     def overflows_on_phone(self):
         """Whether the page is wider than a phone's screen."""

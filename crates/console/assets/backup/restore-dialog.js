@@ -82,7 +82,7 @@ function restorePoint(all, preferredMs, onChange) {
   );
   const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
   const at = timeField("Point in time", undefined, {
-    hint: `In the time zone ${zone}. Leave it empty for the end of the backup.`,
+    hint: `In the time zone ${zone}, or such as 10m ago. Leave it empty for the end of the backup.`,
   });
   const chosen = () => windows[Number(choice.value())];
   const value = () => {
@@ -91,7 +91,14 @@ function restorePoint(all, preferredMs, onChange) {
     return ms === undefined ? until_ms : ms < from_ms && from_ms - ms < 1000 ? from_ms : ms;
   };
   at.node.hidden = isInstant(chosen());
-  at.input.onchange = () => value() > 0 && onChange(value());
+  at.input.oninput = () => {
+    try {
+      const ms = value();
+      if (chosen().from_ms <= ms && ms <= chosen().until_ms) onChange(ms);
+    } catch {
+      // It may be incomplete. The review reports a time that cannot be read or restored.
+    }
+  };
   choice.input.onchange = () => {
     [at.input.value, at.node.hidden] = ["", isInstant(chosen())];
     onChange(value());

@@ -143,6 +143,26 @@ export function time(ms) {
   return local.getUTCFullYear() <= 9999 ? local.toISOString().slice(0, 19).replace("T", " ") : "the far future";
 }
 
+const TIME = /^(\d{4}-\d\d-\d\d)?[ T]*(\d\d:\d\d(?::\d\d(?:\.\d+)?)?)? *(Z|UTC|[+-]\d\d:\d\d)?$/;
+
+/**
+ * The milliseconds since 1970 of a time as the console or the command line prints it, of `14:05` today, or of `10m ago`.
+ * Without a zone, it is in the browser's.
+ * @param {string} text
+ */
+export function parseTime(text) {
+  const span = /^(.*[a-z]) +ago$/i.exec(text);
+  const [, day, clock, zone = ""] =
+    TIME.exec(text.toUpperCase().replace(/(^| )(\d:)/, (_, blank, hour) => `${blank}0${hour}`)) ?? [];
+  const date = day ?? time(Date.now()).slice(0, 10);
+  // Dates would take February 30 for a day in March.
+  const isValid = (day || clock) && new Date(date).toJSON()?.startsWith(date);
+  const absolute = isValid ? Date.parse(`${date}T${clock ?? "00:00"}${zone.replace("UTC", "Z")}`) : NaN;
+  const ms = span ? Date.now() - 1000 * parseDuration(span[1]) : absolute;
+  if (!(ms >= 0)) throw new Error(`"${text}" is not a time such as 2026-03-01 14:05:09, 14:05 or 10m ago`);
+  return ms;
+}
+
 /** @param {number} ms */
 export const ago = (ms) => `${duration((Date.now() - ms) / 1000)} ago`;
 

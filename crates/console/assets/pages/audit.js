@@ -1,7 +1,7 @@
 // Searches the audit log. It does not poll, because each query is recorded in that log.
 
 import { describeDetail } from "../cluster/events.js";
-import { call, get, post } from "../lib/api.js";
+import { call, get, post, sentence } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { h, update } from "../lib/dom.js";
 import { duration, plural, size, time } from "../lib/format.js";
@@ -46,7 +46,7 @@ export const page = {
       await records.restart();
     };
     const refresh = view.poll("the audit policy", load, Infinity);
-    return [off, card("Records", [filters.node, records.node], retention)];
+    return [off, filters.mistake, card("Records", [filters.node, records.node], retention)];
   },
 };
 
@@ -77,11 +77,24 @@ function filterForm(params, search) {
     since_ms: fields.since.value(),
     until_ms: fields.until.value(),
   });
-  let query = read();
+  const mistake = h("div");
+  /** @type {ReturnType<typeof read> | undefined} */
+  let query;
+  const isRead = () => {
+    try {
+      query = read();
+      update(mistake);
+      return true;
+    } catch (error) {
+      update(mistake, notice("bad", sentence(/** @type {Error} */ (error).message)));
+      return false;
+    }
+  };
+  isRead();
   /** @param {Event} [event] */
   const onsubmit = (event) => {
     event?.preventDefault();
-    query = read();
+    if (!isRead()) return;
     remember(
       Object.fromEntries(Object.entries(fields).map(([name, { value }]) => [name, String(value() ?? "") || undefined])),
     );
@@ -98,7 +111,7 @@ function filterForm(params, search) {
     button("Clear", clear),
   );
   const inputs = Object.values(fields).map(({ node }) => node);
-  return { node: h("form", { class: "filters roomy", onsubmit }, inputs, buttons), query: () => query };
+  return { node: h("form", { class: "filters roomy", onsubmit }, inputs, buttons), mistake, query: () => query };
 }
 
 /**
@@ -127,7 +140,9 @@ function recordTable(records, hasMore) {
       category === "admin"
         ? keys.filter((key) => key !== namespace).map((key) => key.replace(/^\d+$/, "(ID $&)"))
         : keys;
-    return stacked(mono(visible([namespace, ...names].filter(Boolean).join(" "))), describeDetail(detail));
+    // The log limits its own records, not the requests.
+    const note = detail === "rate limited" ? "repeats, counted in one record" : describeDetail(detail);
+    return stacked(mono(visible([namespace, ...names].filter(Boolean).join(" "))), note);
   };
   return table(
     "Records",
@@ -137,7 +152,7 @@ function recordTable(records, hasMore) {
         title: "User",
         cell: (record) =>
           stacked(
-            record.user ? narrowTo("user", record.user) : "no login",
+            record.user ? narrowTo("user", record.user) : record.source ? "no login" : "the cluster",
             record.source && h("span", "nowrap", `${record.source} · ${record.port}`),
           ),
       },

@@ -16,7 +16,6 @@ const LAYOUTS = {
   single: "Redis, one shard",
   sharded: "Redis Cluster",
   coordination: "etcd API, one shard",
-  system: "The cluster's records",
 };
 
 /** @type {import("../pages.js").Page} */
@@ -34,13 +33,13 @@ export const page = {
     const namespaces = new LiveTable({
       label: "Namespaces",
       empty: ["No namespaces"],
-      text: ({ name, layout }) => `${name} ${layoutName(layout)} ${LAYOUTS[layout]}`,
+      text: ({ name, layout }) => `${name} ${layoutName(layout)}`,
       columns: [
         { title: "Name", sort: ({ name }) => name, cell: nameCell },
         {
           title: "Layout",
           sort: ({ layout }) => layoutName(layout),
-          cell: ({ layout, port }) => stacked(layoutName(layout), [LAYOUTS[layout], port !== null && `, port ${port}`]),
+          cell: ({ layout, port }) => stacked(layoutName(layout), port !== null && `port ${port}`),
         },
         ...usageColumns((/** @type {Api.Namespace} */ { name }) => usage.get(name)),
         {
@@ -49,9 +48,17 @@ export const page = {
           sort: ({ shards }) => shards.length,
           cell: ({ name, shards }) => h("a", { href: href("shards", { filter: name }) }, count(shards.length)),
         },
-        { title: "Replicas", kind: "number", sort: ({ replicas }) => replicas, cell: ({ replicas }) => replicas },
+        {
+          title: "Replicas",
+          kind: "number",
+          sort: ({ replicas }) => replicas,
+          cell: (row) => editable(row, "Replicas", row.replicas, () => setReplicas(row).then(refresh)),
+        },
         { title: "Reads", cell: ({ consistency }) => consistency },
-        { title: "Regions", cell: ({ regions }) => regions.join(", ") || "any" },
+        {
+          title: "Regions",
+          cell: (row) => editable(row, "Regions", row.regions.join(", ") || "any", () => setRegions(row).then(refresh)),
+        },
         may("operate") && { title: "Actions", kind: "buttons", cell: (namespace) => actions(namespace, refresh) },
       ],
     });
@@ -75,6 +82,18 @@ export const page = {
 function nameCell({ name, layout, built_in, ready }) {
   const link = layout === "system" ? name : h("a", { href: href("keys", { namespace: name }) }, name);
   return h("span", "tags", link, built_in && badge("plain", "built in"), !ready && badge("warn", "being created"));
+}
+
+/**
+ * A setting's value, with a button that changes it.
+ * @param {Api.Namespace} namespace
+ * @param {string} setting
+ * @param {string | number} value
+ * @param {() => unknown} change
+ */
+function editable({ name, layout }, setting, value, change) {
+  const mayChange = may("operate") && layout !== "system";
+  return h("span", "tags unbroken", value, mayChange && iconButton(ICONS.edit, `${setting} of ${name}`, change));
 }
 
 /** @param {Api.Namespace} [namespace] */
@@ -142,8 +161,6 @@ function actions(namespace, refresh) {
     });
   };
   return [
-    button("Replicas", () => setReplicas(namespace).then(refresh), { kind: "small", name: `Replicas of ${name}` }),
-    button("Regions", () => setRegions(namespace).then(refresh), { kind: "small", name: `Regions of ${name}` }),
     iconButton(ICONS.edit, `Change ${name}`, () => edit().then(refresh)),
     may("admin") && iconButton(ICONS.remove, `Delete ${name}`, () => remove(name).then(refresh), built_in),
   ];

@@ -8,7 +8,7 @@ import { h, update } from "../lib/dom.js";
 import { count, duration, nodeList } from "../lib/format.js";
 import { may } from "../lib/session.js";
 import { numberField } from "../ui/fields.js";
-import { badge, button, card, nodeLink, notice, prose } from "../ui/parts.js";
+import { badge, button, card, nodeLink, notice, prose, stacked } from "../ui/parts.js";
 import { LiveTable } from "../ui/table.js";
 
 /** @import { Tone } from "../ui/parts.js" */
@@ -100,11 +100,10 @@ function shardTable(isSharded, usageOf) {
     text: (shard) => `${shard.id} ${shard.namespace} ${shard.health}`,
     columns: [
       { title: "Shard", sort: (shard) => shard.id, cell: (shard) => shard.id },
-      { title: "Namespace", sort: (shard) => shard.namespace, cell: (shard) => shard.namespace },
       {
-        title: "Slots",
-        kind: "nowrap",
-        cell: ({ slots }) => (slots[1] - slots[0] === 16_383 ? "all" : slots.join("–")),
+        title: "Namespace",
+        sort: (shard) => shard.namespace,
+        cell: ({ namespace, slots }) => stacked(namespace, slots[1] - slots[0] < 16_383 && `slots ${slots.join("–")}`),
       },
       { title: "State", sort: (shard) => shard.health, cell: ({ health }) => badge(SHARD_TONES[health], health) },
       {
@@ -113,14 +112,13 @@ function shardTable(isSharded, usageOf) {
         sort: ({ leader }) => leader ?? 0,
         cell: ({ leader }) => (leader ? nodeLink(leader) : "–"),
       },
-      { title: "Replicas", cell: (shard) => h("span", "tags", replicas(shard)) },
+      { title: "Replicas", cell: (shard) => h("span", "tags unbroken", replicas(shard)) },
       ...usageColumns(usageOf),
-      { title: "Term", kind: "number", sort: (shard) => shard.term, cell: (shard) => count(shard.term) },
       {
         title: "Applied",
         kind: "number",
         sort: (shard) => shard.applied,
-        cell: (shard) => (shard.hosted ? count(shard.applied) : "–"),
+        cell: (shard) => stacked(shard.hosted ? count(shard.applied) : "–", `term ${count(shard.term)}`),
       },
       may("operate") && { title: "Actions", kind: "buttons", cell: (shard) => isSharded(shard) && actions(shard) },
     ],

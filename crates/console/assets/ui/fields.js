@@ -1,7 +1,7 @@
 // The labelled inputs of forms. Each has a `node`, and a `value()` that throws if the input is invalid.
 
 import { h, newId } from "../lib/dom.js";
-import { parseDuration } from "../lib/format.js";
+import { parseDuration, parseTime, time } from "../lib/format.js";
 
 /** @import { Attributes } from "../lib/dom.js" */
 /** @typedef {Attributes & { hint?: string }} Options The input's attributes, and a line of help. */
@@ -56,15 +56,14 @@ export const durationField = (label, options = {}) =>
 export const listField = (label, options = {}) => field(label, options, (text) => text.split(/[\s,]+/).filter(Boolean));
 
 /**
- * A time in the browser's zone. Its value is in milliseconds since 1970.
+ * A time as text, so that one can be pasted from a table. Its value is in milliseconds since 1970.
  * @param {string} label
  * @param {number | undefined} ms
  * @param {Options} options
  */
 export function timeField(label, ms, options = {}) {
-  const value = ms && new Date(ms - 60_000 * new Date(ms).getTimezoneOffset()).toJSON()?.slice(0, 19);
-  const attributes = { type: "datetime-local", step: 1, min: "1971-01-01T00:00", max: "9999-01-01T00:00", value };
-  return field(label, { ...attributes, ...options }, (text) => (text ? new Date(text).getTime() : undefined));
+  const attributes = { placeholder: "YYYY-MM-DD hh:mm:ss", value: ms ? time(ms) : undefined, ...options };
+  return field(label, attributes, (text) => (text.trim() ? parseTime(text.trim()) : undefined));
 }
 
 /**
