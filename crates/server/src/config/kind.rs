@@ -174,8 +174,7 @@ impl Kind {
                 _ => Ok(Value::Text(text.to_owned())),
             },
             Kind::MasterKeys => {
-                let urls = text.split(',').map(unwrapped).filter(|url| !url.is_empty());
-                let checked = urls.map(|url| remote::master_key::check(url).map(|()| url.to_owned()));
+                let checked = entries(text).map(|url| remote::master_key::check(url).map(|()| url.to_owned()));
                 checked.collect::<Result<_, _>>().map(Value::List)
             }
             Kind::Text if text.contains(char::is_control) => Err(wrong(&"has a control character")),
@@ -306,9 +305,15 @@ fn within<T: PartialOrd>(value: T, min: T, max: T) -> Result<T, &'static str> {
     }
 }
 
+/// The entries of `a, b`, or of `["a", "b"]` as a configuration file has it. The brackets of an IPv6 address stay.
+fn entries(text: &str) -> impl Iterator<Item = &str> {
+    let inner = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).map(str::trim);
+    let is_array = |inner: &&str| inner.starts_with(['"', '\'']) || inner.matches(':').count() < 2;
+    inner.filter(is_array).unwrap_or(text).split(',').map(unwrapped).filter(|entry| !entry.is_empty())
+}
+
 fn list(text: &str, parse: fn(&str) -> Option<String>, why: &str) -> Result<Value, String> {
-    let entries = text.split(',').map(unwrapped).filter(|entry| !entry.is_empty());
-    let parsed = entries.map(|entry| parse(entry).ok_or_else(|| format!("{} {why}", quoted(entry))));
+    let parsed = entries(text).map(|entry| parse(entry).ok_or_else(|| format!("{} {why}", quoted(entry))));
     parsed.collect::<Result<_, _>>().map(Value::List)
 }
 
@@ -316,4 +321,20 @@ fn list(text: &str, parse: fn(&str) -> Option<String>, why: &str) -> Result<Valu
 pub(super) fn is_name(text: &str) -> bool {
     text.len() <= NAME_LEN_MAX
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_may_be_written_as_in_the_file() {
+        let check = |text, expected: &[&str]| assert_eq!(entries(text).collect::<Vec<_>>(), expected, "{text}");
+        for text in ["a,b", "[a, b]", r#"["a", "b"]"#, "[ 'a','b', ]"] {
+            check(text, &["a", "b"]);
+        }
+        check("[]", &[]);
+        check("[::1],[::2]", &["[::1]", "[::2]"]);
+        check(r#"["[::1]:80"]"#, &["[::1]:80"]);
+    }
 }
