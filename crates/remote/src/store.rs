@@ -77,6 +77,9 @@ impl Destination {
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
         match scheme.to_ascii_lowercase().as_str() {
             _ if rest.is_empty() => Err(format!("the URL is empty; {hint}")),
+            "" if is_mistyped_url(text) => Err(format!(
+                "this is neither a URL nor a plain path; {hint}. For a folder of this name, put ./ before it"
+            )),
             "" => Destination::folder(Path::new(text.strip_prefix("file:").unwrap_or(text))),
             "file" => {
                 let path = url::Url::parse(text).ok().and_then(|url| url.to_file_path().ok());
@@ -179,6 +182,14 @@ impl fmt::Display for Destination {
     }
 }
 
+/// Whether a relative path is more likely meant for another machine, such as `s3:/bucket` or `nas:/backups`. Backups there would
+/// silently stay on the local disk.
+fn is_mistyped_url(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    let first = text.split('/').next().unwrap_or_default();
+    text.starts_with("s3:") || text.starts_with("s3//") || (first.ends_with(':') && first != "file:")
+}
+
 /// The device and the inode of a folder.
 fn identity(path: &Path) -> io::Result<(u64, u64)> {
     let metadata = fs::metadata(path)?;
@@ -279,6 +290,7 @@ mod tests {
             (" /var/backups/ ", "/var/backups"),
             ("file:///var/my%20backups", "/var/my backups"),
             ("file:/var/backups", "/var/backups"),
+            ("/var/s3:/backups", "/var/s3:/backups"),
             ("S3://bucket", "s3://bucket"),
             ("s3://bucket/a/b/?region=eu-west-1", "s3://bucket/a/b?region=eu-west-1"),
         ] {
@@ -293,9 +305,17 @@ mod tests {
             ("s3://id:hunter2@bucket", "followed by the bucket"),
             ("s3://bucket/../x", "a dot"),
             ("file://backups", "three slashes"),
+            ("s3:/bucket/prefix", "neither"),
+            ("S3:bucket", "neither"),
+            ("s3//bucket", "neither"),
+            ("s3:/id:hunter2@bucket", "neither"),
+            ("admin@nas:/backups", "neither"),
         ] {
             let error = Destination::parse(text).unwrap_err();
             assert!(error.contains(hint) && !error.contains("hunter2"), "{text}: {error}");
+        }
+        for relative in ["s3/backups", "./s3:/bucket", "backup-2026-03-01T14:05:00"] {
+            assert!(matches!(Destination::parse(relative), Ok(Destination::Folder(_))), "{relative}");
         }
     }
 
