@@ -287,7 +287,7 @@ impl Plan {
 
 /// Explains that no timeline holds a time.
 fn outside(timelines: &[Timeline], at: Option<WallMs>) -> Error {
-    let windows: Vec<_> = timelines.iter().filter_map(|timeline| timeline.summary.window()).collect();
+    let windows: Vec<_> = timelines.iter().filter_map(|timeline| timeline.summary.intact_window()).collect();
     let Some(at) = at.filter(|_| !windows.is_empty()) else {
         return Error::NotRestorable("there is no complete backup of these namespaces at this URL".into());
     };

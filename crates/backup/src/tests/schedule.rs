@@ -99,6 +99,8 @@ fn a_removed_timeline_is_noticed_without_waiting_for_a_proof() {
     assert!(window.unwrap().0 > removed_ms && proofs.latest.unwrap().time_ms > removed_ms);
     assert_eq!((proofs.losses.len(), proofs.problem), (1, None));
     assert_window_restores(&bench);
+    let too_early = bench.archive().plan(Some(WallMs(0)), &[]).unwrap_err().to_string();
+    assert!(too_early.ends_with(&format!("oldest restorable time is {}", show_time(window.unwrap().0))), "{too_early}");
 }
 
 #[test]
