@@ -132,10 +132,13 @@ def test_a_copy_keeps_its_keys_despite_a_wrong_retention_rule(node, tmp_path: Pa
     connect(node).set("order:1", "paid")
     Etcd(node).put("order:1", "paid")
     succeeds(node, "backup", "create", "--to", tmp_path)
+    rollback = ("restore", "--from", tmp_path, "--replace", "--dry-run")
+    assert "retention" not in str(succeeds(node, *rollback)["notes"])
     for name in ("default", "coordination"):
         succeeds(node, "privacy", "retention", "set", name, "order:*", "1s")
         done = succeeds(node, "restore", "--from", tmp_path, "--namespace", name, "--as", f"{name}-2")
         assert "does not get the retention rules" in str(done["notes"])
+        assert f'{name} has retention rules for "order:*"' in " ".join(succeeds(node, *rollback)["notes"])
 
     # These are younger than the copies.
     connect(node).set("order:2", "paid")

@@ -39,6 +39,7 @@ impl Scope {
                 scope.note(format!("namespace {} does not get the retention rules of {}", copy.target, copy.source));
             }
         }
+        scope.notes.extend(selections.iter().filter_map(|selection| later_retention(plan, selection, target)));
         scope
     }
 
@@ -94,4 +95,20 @@ impl Scope {
             self.note("what was revoked after this time works again; to avoid that, restore the latest time first");
         }
     }
+}
+
+/// Warns of the target's retention rules that the restored keys were not under, because those delete them again.
+fn later_retention(plan: &Plan, selection: &Selection, target: &ClusterMap) -> Option<String> {
+    let rules = |map: &ClusterMap, name: &str| Some(map.privacy.rules_of(map.namespace(name)?.0).retention);
+    let then = rules(&plan.part_of(&selection.source).map, &selection.source)?;
+    let later = rules(target, &selection.target)?.into_iter().filter(|rule| !then.contains(rule));
+    let patterns: Vec<String> = later.map(|rule| format!("{:?}", rule.pattern)).collect();
+    (!patterns.is_empty()).then(|| {
+        format!(
+            "namespace {} has retention rules for {} that the backup lacks, and they also delete the restored keys; \
+             to keep those, remove the rules before restoring",
+            selection.target,
+            patterns.join(", ")
+        )
+    })
 }
