@@ -32,9 +32,12 @@ def wait(what, condition):
     return proc.wait_for(what, condition, ARCHIVE_SECONDS)
 
 
+def doctor(system):
+    return json.loads(system.get(0, "/api/v1/doctor")[1])["findings"]
+
+
 def findings(system):
-    listed = json.loads(system.get(0, "/api/v1/doctor")[1])["findings"]
-    return {found["check"]: found["severity"] for found in listed if "backup" in found["check"]}
+    return {found["check"]: found["severity"] for found in doctor(system) if "backup" in found["check"]}
 
 
 def post(system, body):
@@ -53,6 +56,8 @@ def test_a_restore_takes_the_newest_time_of_each_namespace(system, tmp_path):
     write("single")
     single_ms = run(system, "backup", "create", "--to", tmp_path)["restorable_until_ms"]
     run(system, "backup", "schedule", "--to", tmp_path, "--namespace", "default", "--interval", "1s")
+    [partial] = [found for found in doctor(system) if found["check"] == "backup-partial"]
+    assert partial["message"].endswith(": cluster, coordination")
     write("scheduled")
     moment = archived(system)
     run(system, "backup", "stop")
@@ -79,10 +84,17 @@ def test_the_api_keeps_omitted_options(system, tmp_path):
     hourly = {"full_every_ms": 3_600_000}
     assert options(post(system, {"destination": f"{tmp_path}/backups/", "schedule": hourly})) == limited | hourly
     assert options(post(system, {"rate": None, "schedule": {}})) == first | hourly
-    for flag, value, hint in [("--interval", "1h", "5 minutes"), ("--proof-budget", "1", "1 MiB")]:
+    for flag, value, hint in [
+        ("--interval", "1h", "5 minutes"),
+        ("--proof-budget", "1", "1 MiB"),
+        ("--master-key", tmp_path / "absent", "cannot read the key file"),
+    ]:
         code, output = polder(system.nodes[0], "backup", "schedule", flag, value)
         assert code == 2
         assert hint in output["error"]["message"]
+    for is_moved in (True, False):
+        said = system.admin(0, "backup", "schedule", "--to", str(tmp_path / "other"), "--no-wait")[1]
+        assert (f"The schedule to {tmp_path}/backups is stopped" in said, "expire" in said) == (is_moved, is_moved)
 
 
 def test_a_shorter_retention_has_a_grace_period_and_packs_restore(system, tmp_path):

@@ -15,6 +15,7 @@ use ::backup::show_time;
 use api::{BackupJob, BackupProof, BackupSchedule, BackupState, Client, StartBackup};
 use indicatif::BinaryBytes;
 use serde_json::json;
+use server::ClusterMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use stdx::escape;
@@ -36,7 +37,11 @@ pub fn run(args: BackupArgs) -> Result<ExitCode, Failure> {
         }
         BackupCommand::Schedule(args) | BackupCommand::Resume(args) => {
             let client = connection.client()?;
-            (start(&client, &pause::schedule(&crate::admin::map(&client)?, &args, is_resume)?, args.job.no_wait)?, true)
+            let map = crate::admin::map(&client)?;
+            let request = pause::schedule(&map, &args, is_resume)?;
+            let mut output = start(&client, &request, args.job.no_wait)?;
+            output.text.extend(left_behind(&map, &request.destination));
+            (output, true)
         }
         BackupCommand::Restore(args) => return crate::restore::run(&args),
         BackupCommand::Status => {
@@ -71,6 +76,14 @@ fn start(client: &Client, request: &StartBackup, no_wait: bool) -> Result<Output
     let job = if no_wait { started } else { watch(client, started)? };
     let hint = if no_wait { "`polder backup status` shows its progress.\n" } else { "" };
     Ok(Output { text: describe(&job) + hint, json: json!(job) })
+}
+
+/// A note for a running schedule that moves to another destination.
+fn left_behind(before: &ClusterMap, destination: &str) -> Option<String> {
+    let old = &before.backups.find_running(true)?.1.destination;
+    // Other options, such as new credentials, may reach the same objects.
+    let has_moved = old.split('?').next() != destination.split('?').next();
+    has_moved.then(|| format!("The schedule to {} is stopped. Its backups stay, and no longer expire.\n", escape(old)))
 }
 
 /// Waits until a job can restore something.

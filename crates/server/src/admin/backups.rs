@@ -7,6 +7,7 @@ use api::{BackupDamage, BackupGrace, BackupProof};
 use api::{BackupJob, BackupList, BackupState, Error, ErrorCode, StartBackup};
 use backup::ProofStatus;
 use cluster::{ArchiveSettings, BackupChange, BackupEnd, BackupKey, BackupSpec, ClusterMap, Feature, Order};
+use encryption::KeyError;
 use remote::Destination;
 use std::sync::Arc;
 use std::time::Duration;
@@ -186,8 +187,7 @@ async fn identify(node: &Node) -> Result<(), Error> {
 /// Finds a wrong URL, key or permission before the job exists.
 async fn check_destination(node: &Arc<Node>, spec: &BackupSpec) -> Result<(), Error> {
     let (checker, spec, (sender, receiver)) = (node.clone(), spec.clone(), tokio::sync::oneshot::channel());
-    let check =
-        move || sender.send(checker.open_writer(0, &spec, true).and_then(|_| checker.create_subject_keys(&spec)));
+    let check = move || sender.send(claim_destination(&checker, &spec));
     let started = std::thread::Builder::new().name("backup".into()).spawn(check);
     started.map_err(|error| Error::new(ErrorCode::Unavailable, format!("no thread can be started: {error}")))?;
     let Ok(Ok(checked)) = tokio::time::timeout(CHECK_TIMEOUT, receiver).await else {
@@ -198,6 +198,16 @@ async fn check_destination(node: &Arc<Node>, spec: &BackupSpec) -> Result<(), Er
         let code = if error.is_transient() { ErrorCode::Unavailable } else { ErrorCode::InvalidArgument };
         Error::new(code, format!("on node {}: {error}", node.id.0))
     })
+}
+
+/// Blocks on the store and the key service.
+fn claim_destination(node: &Node, spec: &BackupSpec) -> Result<(), backup::Error> {
+    if let BackupKey::Url(url) = &spec.key {
+        // Opening contacts no service, so a retry would fail too.
+        remote::master_key::open(url).map_err(|error| KeyError::Wrong(error.to_string()))?;
+    }
+    node.open_writer(0, spec, true)?;
+    node.create_subject_keys(spec)
 }
 
 pub async fn stop(node: &Node, id: &str) -> Result<(), Error> {

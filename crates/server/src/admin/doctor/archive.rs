@@ -5,11 +5,14 @@ use crate::node::Node;
 use api::Severity::{Critical, Info, Warning};
 use api::{BackupProof, Finding};
 use backup::show_time;
+use cluster::ClusterMap;
 
 /// A proof may be overdue for so long.
 const OVERDUE_MS: u64 = 3_600_000;
 /// Damage is a warning for so long. It stays until it expires, and nothing can be done about it.
 const RECENT_MS: u64 = 86_400_000;
+/// A finding names so many namespaces, and counts the rest.
+const NAMES_SHOWN_MAX: usize = 10;
 
 /// Only a note unless a schedule is paused: a cache needs no backups, and single backups may be started from outside.
 pub fn no_schedule(node: &Node) -> Finding {
@@ -20,6 +23,18 @@ pub fn no_schedule(node: &Node) -> Finding {
     }
     let what = "no backup schedule runs, so deleted data and a lost cluster cannot be restored to a recent time";
     Finding::of_cluster(Info, "no-backup-schedule", what, "run `polder backup schedule --to URL`")
+}
+
+/// The namespaces that the running schedule leaves out, such as those that were created after it.
+pub fn left_out(map: &ClusterMap) -> Option<Finding> {
+    let (_, spec) = map.backups.find_running(true)?;
+    let missing = map.namespaces.iter().filter(|(id, record)| !record.hidden && !spec.covers(map, **id));
+    let names: Vec<&str> = missing.map(|(_, record)| record.name.as_str()).collect();
+    let (shown, rest) = names.split_at(names.len().min(NAMES_SHOWN_MAX));
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    let what = format!("the backup schedule leaves out these namespaces: {}{more}", shown.join(", "));
+    let remedy = "if they hold data to keep, run `polder backup schedule --all-namespaces`";
+    (!names.is_empty()).then(|| Finding::of_cluster(Info, "backup-partial", what, remedy))
 }
 
 pub fn of_proofs(proof: &BackupProof) -> Vec<Finding> {

@@ -60,6 +60,7 @@ fn backups(node: &Node) -> Vec<Finding> {
         return vec![standby::finding(node).unwrap_or_else(|| archive::no_schedule(node))];
     };
     let mut findings = job.proof.as_ref().map(archive::of_proofs).unwrap_or_default();
+    findings.extend(archive::left_out(&node.shared.table().map));
     if let Some(problem) = job.problem {
         let remedy =
             "`polder backup status` shows the newest restorable time; the schedule resumes once the cause is gone";
