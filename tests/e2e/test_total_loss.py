@@ -19,7 +19,9 @@ from e2e.harness.cluster import ADMIN_SECONDS
 from e2e.harness.listings import differences, listings
 from e2e.harness.production import Operator, Production, commands
 
-BACKUPS, RECOVERY, STANDBY = (f"docs/operate/{name}.md" for name in ("backups", "recovery", "standby"))
+BACKUPS, DRILLS, RECOVERY, STANDBY = (
+    f"docs/operate/{name}.md" for name in ("backups", "drills", "recovery", "standby")
+)
 USAGE = 2
 SETUP = """
 polder role create apps --namespace shop,coordination --access write
@@ -221,6 +223,8 @@ def test_the_other_commands_of_both_pages_work(operator: Operator) -> None:
     assert "there is no backup" in operator.attempt("polder backup kit").stdout
     operator.follow(BACKUPS, "Back up and restore", replace)
     assert operator.follow(BACKUPS, "Restore", replace)[-1] == "hello\n"
+    with_key = replace | {"backup drill": f"backup drill --master-key {cluster.master_key}"}
+    assert all("has passed" in output for output in operator.follow(DRILLS, "Rehearse a restore", with_key))
     operator.follow(BACKUPS, "Regions", replace)
 
     before, (pause, resume) = schedule(cluster), commands(BACKUPS, "Pause a schedule")
@@ -261,3 +265,20 @@ def test_a_kit_is_checked_private_and_names_what_it_lacks(operator: Operator) ->
     assert "root-password" in lacking["file or secret of a setting"]
     assert operator.run("find kit -perm /077") == ""
     operator.run("polder privacy verify kit/erasures/1.json --public-key kit/audit.pub")
+
+
+def test_a_kit_names_the_hosts_and_the_keys_of_every_destination(operator: Operator) -> None:
+    Production(operator, nodes=1).create("--extra-hosts lb.example")
+    name = operator.json("polder encryption new-key yearly.key")["master_key"]
+    operator.run("polder backup create --to deleted && rm -r deleted")
+    operator.run("polder backup create --to yearly --master-key yearly.key")
+    operator.run("polder backup schedule --to backups")
+    items = operator.json("polder backup kit --out kit --master-key yearly.key")["items"]
+    assert {
+        ("backups, and access to them", f"{operator.home}/backups", None),
+        ("other backups", f"{operator.home}/yearly", None),
+        ("other backups (not readable here)", f"{operator.home}/deleted", None),
+        ("master key", name, "master.key"),
+        ("host names in the certificates", "lb.example", "README.txt"),
+    } <= {(item["what"], item["which"], item["file"]) for item in items}
+    assert "lb.example" in operator.run("cat kit/README.txt")

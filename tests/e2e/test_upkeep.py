@@ -35,7 +35,7 @@ def assert_fails(operator: Operator, command: str, code: int, text: str) -> None
 def test_a_replacement_works_like_the_node_that_it_replaces(operator: Operator) -> None:
     with Receiver() as hook:
         cluster = Production(operator).init()
-        upkeep.configure(cluster, f'[alerts.webhook]\nurl = "{hook.url}"\n[placement]\nrepair_after = "5s"\n')
+        upkeep.configure(cluster, f'[alerts.webhook]\nurl = "{hook.url}"\n[placement]\nrepair_after = "1h"\n')
         cluster.start().use()
         operator.run("\n".join(POLICIES))
         upkeep.schedule_backups(cluster)
@@ -51,9 +51,14 @@ def test_a_replacement_works_like_the_node_that_it_replaces(operator: Operator) 
         operator.kill(cluster.process(3))
         operator.start("n4", join)
         cluster.wait_ready(4)
+        assert re.search(r"Problem: node 3 is missing: [^\\]*\n", operator.attempt("polder backup kit").stdout)
         remove = " && ".join(f"{{ {line}\n}}" for line in commands(NODES, "Replace or change a node"))
         proc.wait_for("the repair", lambda: operator.attempt(remove).returncode == 0, 180, 1)
         assert upkeep.findings(cluster, "settings-differ") == []
+        assert "join.token" not in operator.run("polder backup kit --out kit")
+        inherited = operator.run("cat kit/nodes/n4.toml")
+        for setting in ('placement.repair_after = "1h"', "encryption.key = ", "alerts.webhook.url is set"):
+            assert setting in inherited
 
         assert operator.stop("n4") == 0
         assert [name for name, data in contents(operator.home / "n4").items() if b"ada@example" in data] == []
@@ -119,7 +124,8 @@ def test_the_old_master_key_can_be_destroyed_after_a_change(operator: Operator) 
     config = cluster.folder / "n1/polder.toml"
     operator.write(config, re.sub(r"\[encryption\]\n.*\n", table, config.read_text()))
     assert f"Oldest master key needed: {name}\n" in operator.run("\n".join(rotation))
-    kept = operator.json("polder backup kit")["items"]
+    kept = operator.json("polder backup kit --out kit")["items"]
+    assert re.search(r'(?m)^encryption.key = ".*/next.key"$', operator.run("cat kit/nodes/n1.toml"))
     assert [item["which"] for item in kept if item["what"] == "master key"] == [name]
     operator.run(f"rm master.key; sed -i /previous_keys/d {config}")
     operator.stop(cluster.process(1))

@@ -6,10 +6,12 @@ use crate::admin::{self, Failure, Output, call};
 use crate::cert::{self, CA_CERT, CA_KEY, CRL};
 use crate::cli::KitArgs;
 use crate::table::{align, row};
+use ::backup::{Archive, StoreError};
 use api::{Client, DebugInfo, ErasureQuery};
-use remote::Destination;
+use remote::{Destination, Patience};
 use serde::Serialize;
 use serde_json::json;
+use server::config::LOCAL_HOSTS;
 use server::{BackupKey, ClusterMap, Feature};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -19,6 +21,8 @@ use std::path::{Path, PathBuf};
 
 /// The ends of the names of settings that name a file.
 const FILE_SETTINGS: [&str; 3] = ["_file", ".ca", "_ca"];
+/// The file of the kit that has the list.
+const README: &str = "README.txt";
 
 /// One thing to keep.
 #[derive(Serialize, PartialEq)]
@@ -66,7 +70,7 @@ pub fn run(client: &Client, args: &KitArgs) -> Result<(Output, bool), Failure> {
     if let Some(out) = &args.out {
         let (cluster, time) = (call(client, Client::status)?.cluster, tls::show_time(cert::now()));
         let title = format!("Recovery kit of cluster {cluster}, {time}. The steps are in docs/operate/recovery.md.");
-        kit.files.insert("README.txt".to_owned(), format!("{title}\n\n{text}").into());
+        kit.files.insert(README.to_owned(), format!("{title}\n\n{text}").into());
         kit.write(out).map_err(|error| Failure::failed(format!("{} is incomplete: {error}", out.display())))?;
         text += &format!("\nWrote {}. Store it as a secret, away from the cluster and its backups.\n", out.display());
     } else {
@@ -100,17 +104,24 @@ impl Kit {
         if let Some(url) = &spec.subject_keys {
             self.list("subject keys (never a copy)", url, None);
         }
-        if spec.key == BackupKey::None {
-            return;
-        }
         // Older backups can need keys that no node has any more.
-        let archive = remote::open_archive(&spec.destination, &[]);
-        match archive.and_then(|archive| Ok((archive.timelines()?, archive.rewraps()?))) {
-            Ok((timelines, rewraps)) => {
-                let labels = Vec::from_iter(timelines.iter().flatten().flat_map(|it| rewraps.needed_keys(it)));
-                self.master_keys.extend(::backup::key_names(&labels).into_iter().map(str::to_owned));
-            }
+        match needed_keys(&spec.destination, Patience::Long) {
+            Ok(names) => self.master_keys.extend(names),
+            Err(_) if spec.key == BackupKey::None => {}
             Err(why) => self.problems.push(format!("the backups cannot be read here, and may need more keys: {why}")),
+        }
+        for url in map.backups.destinations().into_iter().filter(|url| **url != spec.destination) {
+            // These may have been deleted on purpose, so that is no problem.
+            let Ok(names) = needed_keys(url, Patience::Brief) else {
+                self.list("other backups (not readable here)", url, None);
+                continue;
+            };
+            self.list("other backups", url, None);
+            self.master_keys.extend(names);
+            let jobs = map.backups.jobs.values().filter(|job| job.spec.destination == *url);
+            for keys in jobs.filter_map(|job| job.spec.subject_keys.as_ref()) {
+                self.list("subject keys (never a copy)", keys, None);
+            }
         }
     }
 
@@ -122,13 +133,14 @@ impl Kit {
             let node = if Some(other.address()) == asked { client } else { other };
             let info = serde_json::from_str::<DebugInfo>(&call(node, |node| node.read_raw("/debug", None))?);
             let settings = info.map_err(|error| Failure::failed(error.to_string()))?.configuration;
-            Ok((changed_settings(&settings), call(node, Client::encryption)?.master_key))
+            let certificate = call(node, Client::status)?.tls.and_then(|tls| tls.certificate);
+            Ok((changed_settings(&settings), call(node, Client::encryption)?.master_key, certificate))
         };
-        let mut uses_tls = false;
+        let mut certificates = Vec::new();
         for (id, answer) in admin::call_all(client, map, read) {
             match answer {
-                Ok((lines, master_key)) => {
-                    uses_tls |= lines.iter().any(|line| line.starts_with("tls.cert "));
+                Ok((lines, master_key, certificate)) => {
+                    certificates.extend(certificate);
                     self.bundle(
                         "settings",
                         &format!("node {id}"),
@@ -140,10 +152,19 @@ impl Kit {
                     }
                     self.master_keys.extend(master_key);
                 }
-                Err(failure) => self.problems.push(format!("node {id} is missing: {}", failure.message)),
+                Err(failure) => {
+                    // Further lines advise on a failed command.
+                    let cause = failure.message.lines().next().unwrap_or_default();
+                    self.problems.push(format!("node {id} is missing: {cause}"));
+                }
             }
         }
-        Ok(uses_tls)
+        let hosts = certificates.iter().flat_map(|certificate| &certificate.hosts).map(String::as_str);
+        let hosts: BTreeSet<_> = hosts.filter(|host| !LOCAL_HOSTS.contains(host)).collect();
+        if !hosts.is_empty() {
+            self.list("host names in the certificates", &Vec::from_iter(hosts).join(","), Some(README));
+        }
+        Ok(!certificates.is_empty())
     }
 
     fn add_master_keys(&mut self, urls: &[String]) -> Result<(), Failure> {
@@ -223,6 +244,15 @@ impl Kit {
     }
 }
 
+/// The names of the master keys that the backups at a destination need.
+fn needed_keys(url: &str, patience: Patience) -> Result<Vec<String>, ::backup::Error> {
+    let store = Destination::parse(url).map_err(StoreError::Refused)?.open(patience)?;
+    let archive = Archive::new(store, Vec::new());
+    let (timelines, rewraps) = (archive.timelines()?, archive.rewraps()?);
+    let labels = Vec::from_iter(timelines.iter().flatten().flat_map(|timeline| rewraps.needed_keys(timeline)));
+    Ok(::backup::key_names(&labels).into_iter().map(str::to_owned).collect())
+}
+
 fn is_inside_backups(out: &Path, map: &ClusterMap) -> bool {
     // `out` need not exist yet.
     let Some(place) = Path::new(".").join(out).ancestors().find_map(|path| path.canonicalize().ok()) else {
@@ -246,8 +276,8 @@ fn changed_settings(effective: &str) -> Vec<String> {
     changed.map(|(setting, _)| setting.trim_end().to_owned()).collect()
 }
 
-/// Whether a setting's value is withheld, or names a file that `polder init` does not create.
+/// Whether a setting's value is withheld, or names a file that `polder init` does not create. A rebuild needs no join token.
 fn needs_more(line: &str) -> bool {
-    let Some((key, _)) = line.split_once(" = ") else { return true };
+    let Some((key, _)) = line.split_once(" = ") else { return !line.starts_with("# join.token ") };
     !key.starts_with("tls.") && FILE_SETTINGS.iter().any(|end| key.ends_with(end))
 }

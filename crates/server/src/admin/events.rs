@@ -79,7 +79,7 @@ pub fn debug_info(node: &Node) -> DebugInfo {
         system: format!("{} {}", platform::os_release().unwrap_or_default(), std::env::consts::ARCH),
         uptime_seconds: clock::now().since(node.gateway.started).as_secs(),
         now_ms: clock::machine().0,
-        configuration: node.config.effective.clone(),
+        configuration: node.config.effective_with_keys(&node.keys.settings()),
         log,
     }
 }

@@ -1,11 +1,11 @@
 //! The values that a node would run with, and where each came from: the output of `polder config check`.
 
-use super::Config;
 use super::error::{Origin, printable};
 use super::kind::{Kind, Value, toml_string};
 use super::peers::endpoints;
 use super::settings::{SETTINGS, Setting};
 use super::typed::Typed;
+use super::{Config, EncryptionSettings};
 
 /// Comments begin in this column, or behind a longer line.
 const COMMENT_COLUMN: usize = 56;
@@ -21,7 +21,27 @@ pub(super) fn render(typed: &Typed<'_>, config: &Config) -> String {
             lines.push((format!("peers.{id}.{field} = {}", toml_string(text)), origin.to_string()));
         }
     }
-    lines.iter().map(|(line, comment)| format!("{line:COMMENT_COLUMN$} # {}\n", printable(comment))).collect()
+    lines.iter().map(|(line, comment)| commented(line, comment)).collect()
+}
+
+impl Config {
+    /// The effective values with these master keys, which a rotation changes while the node runs.
+    pub(crate) fn effective_with_keys(&self, keys: &EncryptionSettings) -> String {
+        let at_start = &self.encryption;
+        let key = (keys.key != at_start.key).then(|| toml_string(keys.key.as_deref().unwrap_or_default()));
+        let previous = (keys.previous_keys != at_start.previous_keys)
+            .then(|| Kind::MasterKeys.to_toml(&Value::List(keys.previous_keys.clone())));
+        let changes = [("encryption.key = ", key), ("encryption.previous_keys = ", previous)];
+        let current = |line: &str| match changes.iter().find(|(start, _)| line.starts_with(start)) {
+            Some((start, Some(value))) => commented(&format!("{start}{value}"), "polder encryption rotate"),
+            _ => line.to_owned(),
+        };
+        self.effective.split_inclusive('\n').map(current).collect()
+    }
+}
+
+fn commented(line: &str, comment: &str) -> String {
+    format!("{line:COMMENT_COLUMN$} # {}\n", printable(comment))
 }
 
 fn setting_line(Setting { key, kind, .. }: &Setting, typed: &Typed<'_>, config: &Config) -> (String, String) {
@@ -34,6 +54,9 @@ fn setting_line(Setting { key, kind, .. }: &Setting, typed: &Typed<'_>, config: 
         Kind::SecretUrlOrEmpty if !typed.text(key).is_empty() => format!("# {key} is set and not shown"),
         _ => format!("{key} = {}", kind.to_toml(value)),
     };
+    // The command or the cluster has supplied the value, so another node would not get it by default.
+    let is_implied = origin == Origin::Default && typed.written.settings.contains_key(key);
+    let source = if is_implied { "implied".to_owned() } else { origin.to_string() };
     let comment = match (kind, value) {
         (Kind::Count { .. }, _) if *key == "node" && derived.is_some() && config.is_gateway() => {
             "derived from the peer address".into()
@@ -41,9 +64,9 @@ fn setting_line(Setting { key, kind, .. }: &Setting, typed: &Typed<'_>, config: 
         (Kind::Name | Kind::Count { .. } | Kind::OneOf(_), _) if derived.is_some() && origin == Origin::Default => {
             "join.token".into()
         }
-        _ if derived.is_some() => format!("{origin}, from {}", kind.to_toml(parsed)),
-        (Kind::Size { .. } | Kind::SizeOrAuto { .. }, Value::Number(bytes @ 1..)) => format!("{origin}, {bytes} bytes"),
-        _ => origin.to_string(),
+        _ if derived.is_some() => format!("{source}, from {}", kind.to_toml(parsed)),
+        (Kind::Size { .. } | Kind::SizeOrAuto { .. }, Value::Number(bytes @ 1..)) => format!("{source}, {bytes} bytes"),
+        _ => source,
     };
     (line, comment)
 }

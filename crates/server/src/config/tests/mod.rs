@@ -324,6 +324,32 @@ fn what_is_assumed_gives_way_to_what_is_written() {
     assert_eq!(config.advertise.peer, "10.0.0.4:8400");
 }
 
+/// The effective value of a setting and its origin, without the padding between them.
+fn effective_line(effective: &str, key: &str) -> String {
+    let line = effective.lines().find(|line| line.starts_with(&format!("{key} = "))).unwrap();
+    line.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn what_is_assumed_is_not_shown_as_a_default() {
+    let assumed = vec![("registry.datacenter", "dc2".to_owned())];
+    let (_, effective) = super::explain(&Sources { assumed, ..Sources::default() }).unwrap();
+    assert_eq!(effective_line(&effective, "registry.datacenter"), r#"registry.datacenter = "dc2" # implied"#);
+    assert_eq!(effective_line(&effective, "raft.tick"), r#"raft.tick = "50ms" # default"#);
+}
+
+#[test]
+fn effective_values_follow_a_rotation_of_the_master_key() {
+    let (config, effective) = super::explain(&Sources::default()).unwrap();
+    let config = Config { effective, ..config };
+    assert_eq!(config.effective_with_keys(&config.encryption), config.effective);
+    let (key, previous_keys) = (Some("file:/new".to_owned()), vec!["file:/old".to_owned()]);
+    let rotated = config.effective_with_keys(&super::EncryptionSettings { key, previous_keys, ..Default::default() });
+    let changed: Vec<_> = rotated.lines().filter(|line| !config.effective.contains(line)).collect();
+    let values: Vec<_> = changed.iter().map(|line| line.split(" # ").next().unwrap().trim_end()).collect();
+    assert_eq!(values, [r#"encryption.key = "file:/new""#, r#"encryption.previous_keys = ["file:/old"]"#]);
+}
+
 #[test]
 fn a_missing_file_is_one_error() {
     let sources = Sources { file: Some("/nonexistent/polder.toml".into()), ..Sources::default() };
