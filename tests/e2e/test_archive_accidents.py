@@ -56,3 +56,15 @@ def test_a_gap_from_a_full_disk_is_explained_and_closed(tmp_path):
         ask(node.redis, "FLUSHALL")
         assert succeeds(node, "restore", "--from", tmp_path, "--namespace", "default")["time_ms"] >= moment * 1000
         assert ask(node.redis, "GET", "state") == b"after"
+
+
+def test_a_full_disk_leaves_no_gap_while_the_store_is_well(tmp_path):
+    with SmallDisks(1) as mounts, Nodes(SETTINGS, disks=mounts, nodes=1).start() as system:
+        node, value = system.nodes[0], os.urandom(1 << 20)
+        succeeds(node, "backup", "schedule", "--to", tmp_path)
+        occupy(mounts[0] / "other", free_bytes(mounts[0]) - (150 << 20))
+        proc.wait_for("a full disk", lambda: not takes_write(node, value), ARCHIVE_SECONDS, every=0)
+        assert ask(node.redis, "DEL", "state") == 1
+        proc.wait_for("the log to be truncated", lambda: takes_write(node, "after"), ARCHIVE_SECONDS)
+        archived(system)
+        assert job(system)["gap"] is None

@@ -1,6 +1,7 @@
 //! Steps every Raft group of a worker. Everything that became ready in one round shares one write set and so one fsync:
 //! group commit across groups.
 
+mod archive_lag;
 mod catch_up;
 mod effects;
 mod lag;
@@ -21,6 +22,7 @@ use crate::io::{ConsensusInput, ConsensusOutput, StateEvent};
 use crate::shared::ShardHandle;
 use crate::space::{Claim, Space};
 use crate::worker::log_view::ShardLog;
+use archive_lag::ArchiveLag;
 use catch_up::CatchUp;
 use consensus::{Barrier, Config, Group, HardState, MessageKind, Restored, Role};
 use proposals::Proposals;
@@ -78,6 +80,7 @@ struct Slot<D: Disk> {
     flushed: (u64, u64),
     /// A purge waits for `start` to reach this.
     purge_mark: u64,
+    archive_lag: ArchiveLag,
     active_at: Mono,
     hibernating: bool,
     balanced_at: Mono,
@@ -202,6 +205,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             handed_out: applied,
             flushed: start,
             purge_mark: 0,
+            archive_lag: ArchiveLag::default(),
             active_at: now,
             hibernating: false,
             balanced_at: now,
@@ -283,12 +287,13 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         let mut faults = Vec::new();
         let bytes_kept = self.log_bytes_kept() / self.slots.len().max(1) as u64;
         let limits = (bytes_kept, self.log_bytes_lent, self.config.log_bytes_kept);
+        let archive_timeout = self.archive_timeout();
         for shard in std::mem::take(&mut self.touched) {
             let Some(slot) = self.slots.get_mut(&shard) else { continue };
             while let Some(ready) = slot.group.ready(now) {
                 slot.take(self.node, ready, &mut set, &mut numbers, now, out);
             }
-            slot.compact(&self.log, limits, self.disk_full, &mut set);
+            slot.compact(&self.log, limits, self.disk_full, archive_timeout, now, &mut set);
             slot.publish(now, out);
             let damage = slot.damage.take().or_else(|| slot.group.fault().map(|fault| fault.to_string()));
             faults.extend(damage.map(|why| (shard, why)));

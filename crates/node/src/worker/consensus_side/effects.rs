@@ -6,6 +6,7 @@ use crate::worker::log_view::entry_to_log;
 use cluster::PeerMessage;
 use cluster::recovery::LogEnd;
 use consensus::{EntryKind, HardState, MembershipError, MessageKind, Persist, Ready, Role};
+use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
 use storage::Disk;
 use storage::log::{LogReader, Record, WriteSet};
@@ -135,12 +136,15 @@ impl<D: Disk + Clone> Slot<D> {
 
     /// Frees log entries that the engine holds and that every follower has, or that exceed what is kept for laggards.
     /// Beyond that, while the log has at most `bytes_lent`, those stay that followers need behind a snapshot. Entries that
-    /// a backup has not archived stay until the worker's whole log exceeds `bytes_max`.
+    /// a backup has not archived stay until the worker's whole log exceeds `bytes_max`, and on a full disk only until the archive
+    /// has made no progress for `archive_timeout`.
     pub(super) fn compact(
         &mut self,
         log: &LogReader<D>,
         (bytes_kept, bytes_lent, bytes_max): (u64, u64, u64),
         disk_full: bool,
+        archive_timeout: Duration,
+        now: Mono,
         set: &mut WriteSet,
     ) {
         let flushed = self.flushed.0.min(self.applied);
@@ -161,7 +165,9 @@ impl<D: Disk + Clone> Slot<D> {
             None
         };
         let unarchived = self.handle.needed_by_backups().filter(|archived| *archived < flushed);
-        let unarchived = unarchived.filter(|_| !disk_full && (!over || log.live_bytes() <= bytes_max));
+        self.archive_lag.observe(unarchived, now);
+        let may_wait = !disk_full || !self.archive_lag.exceeds(archive_timeout, now);
+        let unarchived = unarchived.filter(|_| may_wait && (!over || log.live_bytes() <= bytes_max));
         let target = [needed, unarchived].into_iter().flatten().fold(flushed, u64::min);
         if target < self.start + entries_min {
             return;
