@@ -190,6 +190,11 @@ impl Summary {
         Some((self.fulls.first()?.from_ms?, self.until_ms))
     }
 
+    /// Whether a time lies inside one of the `pauses`.
+    pub(crate) fn is_paused_at(&self, time_ms: u64) -> bool {
+        self.pauses.iter().any(|(from, until)| *from < time_ms && time_ms < *until)
+    }
+
     /// Each complete full backup, with the first and the last time that is restored from it.
     pub(crate) fn spans(&self) -> Vec<(&Full, u64, u64)> {
         let starts = self.fulls.iter().filter_map(|full| Some((full, full.from_ms?)));

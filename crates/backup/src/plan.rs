@@ -93,7 +93,10 @@ impl Archive {
         let is_whole = |timeline: &&Timeline| namespaces.is_empty() && timeline.summary.namespaces.is_empty();
         // Schedules follow each other, even if a clock has put the end of an earlier one into the future.
         let (schedules, singles): (Vec<_>, Vec<_>) = holding.partition(|timeline| timeline.summary.scheduled);
-        let candidates = singles.into_iter().chain(schedules.into_iter().max_by_key(is_whole));
+        // A later timeline may span the time only because a clock that was behind was corrected.
+        let has_cuts = |t: &&Timeline| at.is_none_or(|at| !t.summary.is_paused_at(at.0));
+        let schedule = schedules.into_iter().max_by_key(|timeline| (is_whole(timeline), has_cuts(timeline)));
+        let candidates = singles.into_iter().chain(schedule);
         let Some(timeline) = candidates.max_by_key(|timeline| (is_whole(timeline), timeline.summary.until_ms)) else {
             return Err(unreadable.unwrap_or_else(|| outside(&timelines, at)));
         };

@@ -43,7 +43,7 @@ impl fmt::Display for Gap {
         match self.until {
             Some(until) if until < self.from => write!(
                 f,
-                "OVERLAP from {} to {from}: {why}; a time in both timelines is restored from the later one",
+                "OVERLAP from {} to {from}: {why}; a time in both timelines is restored from the later one, unless that has a gap there",
                 show_time(until)
             ),
             Some(until) => write!(f, "GAP from {from} to {}: {why}", show_time(until)),
