@@ -164,7 +164,7 @@ function describeValue(name, value) {
  * @param {number} value
  */
 function describeNumber(name, value) {
-  if (/^(at|time|until|since)_ms$/.test(name)) return time(value);
+  if (/^(at|time|until|since|logged)_ms$/.test(name)) return time(value);
   if (name.endsWith("_ms")) return value < 60_000 ? latency(value / 1000) : duration(value / 1000);
   if (name.endsWith("_seconds")) return duration(value);
   return name.endsWith("_bytes") || name === "storage" ? size(value) : String(value);

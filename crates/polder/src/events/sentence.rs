@@ -65,7 +65,7 @@ fn describe_value(name: &str, value: &Value) -> String {
 /// The last word of a field's name gives its unit.
 fn describe_number(name: &str, number: u64) -> String {
     match name.rsplit_once('_').unwrap_or(("", name)) {
-        ("at" | "time" | "since" | "until", "ms") => audit::Time(stdx::WallMs(number)).to_string(),
+        ("at" | "time" | "since" | "until" | "logged", "ms") => audit::Time(stdx::WallMs(number)).to_string(),
         (_, "ms") if number < 60_000 => format!("{number}ms"),
         (_, "ms") => span(Duration::from_millis(number)),
         (_, "seconds") => span(Duration::from_secs(number)),
@@ -73,5 +73,16 @@ fn describe_number(name: &str, number: u64) -> String {
         ("", "node") => format!("n{number}"),
         ("", "shard") => format!("s{number}"),
         _ => number.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_original_time_of_a_moved_event_is_a_date() {
+        assert_eq!(describe_number("logged_ms", 1_833_229_145_000), "2028-02-03T22:19:05.000Z");
+        assert_eq!(describe_number("took_ms", 140), "140ms");
     }
 }
