@@ -262,3 +262,27 @@ def test_a_node_joins_and_another_is_drained(system):
     proc.wait_for("the drain", lambda: "n1 is drained" in run(system, "cluster", "plan"), every=1)
     proc.wait_for("its space", lambda: free_bytes(system.disks[0]) > USABLE_BYTES / 2)
     assert model.wrong() == []
+
+
+def plan_says(system, *texts):
+    plan = run(system, "cluster", "plan")
+    return all(text in plan for text in texts)
+
+
+def test_a_move_that_does_not_fit_is_explained_and_takes_a_larger_node():
+    settings = {"namespaces.cluster.shards": 1}
+    with SmallDisks(5) as mounts, Nodes(settings, disks=mounts, later=2).start() as system:
+        model = Model(system, False, VALUE_BYTES, "large")
+        for number in range(600):
+            model.write_patiently(number)
+        # Beside its log and twice the reserve, this disk takes the empty shards only.
+        occupy(mounts[3] / "other", DISK_BYTES - 190 * MIB)
+        system.join_node()
+        proc.wait_for("the small node", lambda: system.ready(3))
+        run(system, "node", "drain", "1")
+        expected = ("n4 lacks the disk space for s1:", "n1 is being drained: 1 replica is left")
+        proc.wait_for("the cause", lambda: plan_says(system, *expected), every=0.5)
+        system.join_node()
+        proc.wait_for("the drain", lambda: plan_says(system, "n1 is drained"), every=0.5)
+        assert model.wrong() == []
+        assert system.dead() == {}

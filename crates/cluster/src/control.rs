@@ -29,6 +29,8 @@ pub enum Control {
     Handoff(Handoff),
     /// To the system shard: a leader has measured the load of its shard.
     Load(ShardId, Load),
+    /// To the system shard: a node lacks the disk space for a new replica of this shard. Needs `Feature::Resilience`.
+    NoSpace(ShardId, NodeId),
     /// To the system shard: asks for the view that placement plans by, a `placement::Survey` in JSON.
     Survey,
     /// To the system shard: appends to the audit log, or reads it.
@@ -139,6 +141,7 @@ mod tag {
     pub const MERGE: u8 = 21;
     pub const LOAD: u8 = 24;
     pub const SURVEY: u8 = 25;
+    pub const NO_SPACE: u8 = 26;
     pub const CUT: u8 = 28;
     pub const AUDIT: u8 = 32;
     pub const ERASURE: u8 = 47;
@@ -198,6 +201,11 @@ impl Control {
                 out.put_u8(tag::LOAD);
                 serde_json::to_writer(&mut out, &(shard.0, load)).expect("numbers always have a JSON form");
             }
+            Control::NoSpace(shard, node) => {
+                out.put_u8(tag::NO_SPACE);
+                out.put_varint(u64::from(shard.0));
+                out.put_varint(node.0);
+            }
             Control::Cut(step) => {
                 out.put_u8(tag::CUT);
                 serde_json::to_writer(&mut out, step).expect("numbers always have a JSON form");
@@ -228,6 +236,10 @@ impl Control {
             tag::LOAD => {
                 let (shard, load) = serde_json::from_slice(&bytes[1..]).map_err(malformed)?;
                 return Ok(Control::Load(ShardId(shard), load));
+            }
+            tag::NO_SPACE => {
+                let shard = u32::try_from(r.varint()?).map_err(|_| DecodeError::Malformed("the number of a shard"))?;
+                Control::NoSpace(ShardId(shard), NodeId(r.varint()?))
             }
             tag::RESTORE => Control::Restore(Box::new(RestoreMessage::read(&mut r)?)),
             tag::CHECK_BEGIN => Control::Check(Check::Begin),
@@ -327,12 +339,13 @@ mod tests {
         let slots = SlotRange { start: 5, end: 300 };
         let load = Load { slots, size: Measured { amount: 7, half: Some(9) }, rate: Measured::default() };
         let report = b"\x18[2,{\"slots\":{\"start\":5,\"end\":300},\"size\":{\"amount\":7,\"half\":9},\"rate\":{\"amount\":0,\"half\":null}}]";
-        let golden: [(Control, &[u8]); 14] = [
+        let golden: [(Control, &[u8]); 15] = [
             (Control::Audit(AuditMessage(Bytes::from_static(&[2, 0]))), &[32, 2, 0]),
             (Order::Pause.into(), br#"{"order":"pause"}"#),
             (Control::Ping, b"{}"),
             (Control::Survey, &[25, 1]),
             (Control::Load(ShardId(2), load), report),
+            (Control::NoSpace(ShardId(2), NodeId(300)), &[26, 2, 0xac, 2]),
             (Control::Check(Check::Begin), &[1]),
             (Control::Check(Check::Span { bytes: 300, after: Bytes::from_static(b"k") }), &[2, 0xac, 2, 1, b'k']),
             (

@@ -19,7 +19,8 @@
 //!
 //! A node whose disk is full or stands still is given nothing. A replica that is on its way there goes elsewhere if it takes the place
 //! of one that is lost or is to go; any other move waits for that disk, and keeps no other one waiting. Only a repair crowds a zone
-//! because a node of another one is silent or stands still for the moment.
+//! because a node of another one is silent or stands still for the moment. A replica that has proved too large for its new node
+//! goes elsewhere, whatever the reason for its move (placement/space.rs).
 //!
 //! One replica of a shard changes at a time, and `Rules::moves_max` shards move at a time: a move costs a snapshot. Repairs wait for
 //! each other only, so as many of them may begin beside other moves. Carrying a change out is for the shard's own leader, which makes
@@ -29,6 +30,7 @@
 mod merge;
 mod roles;
 mod seen;
+mod space;
 mod split;
 mod step;
 mod weight;
@@ -99,7 +101,8 @@ fn plan_replicas<'a>(map: &'a ClusterMap, seen: Seen<'a>, rules: &'a Rules) -> V
     let may_move = |s: &ShardRecord| s.forming.is_none() && planner.has_majority(s);
     let led: Vec<(u32, &ShardRecord)> =
         map.shards.iter().map(|(id, s)| (*id, s)).filter(|(_, s)| may_move(s)).collect();
-    let moving = || led.iter().filter(|(_, s)| s.moving && planner.held_up(s).is_none());
+    let moving =
+        || led.iter().filter(|(id, s)| s.moving && planner.held_up(s).is_none() && planner.too_small(*id, s).is_none());
     let (repairing, moving) = (moving().filter(|(_, s)| planner.has_lost_one(s)).count(), moving().count());
     let mut steps = Vec::new();
     let in_doubt = seen.silent.iter().any(|(node, silent)| *silent < rules.repair_after && !map.is_gateway(*node));
@@ -232,6 +235,8 @@ struct Planner<'a> {
     load: BTreeMap<(u64, NamespaceId), usize>,
     /// Nodes that may be given replicas.
     usable: BTreeSet<u64>,
+    /// Nodes that would be usable, but have recently lacked space for a replica.
+    short_of_space: BTreeSet<u64>,
 }
 
 impl<'a> Planner<'a> {
@@ -240,7 +245,8 @@ impl<'a> Planner<'a> {
         for shard in map.shards.values() {
             shard.replicas.iter().for_each(|node| *load.entry((*node, map.pool(shard.namespace))).or_default() += 1);
         }
-        Planner { map, seen, rules, load, usable: usable(map, seen) }
+        let (short_of_space, usable) = usable(map, seen).into_iter().partition(|node| seen.no_space.contains_key(node));
+        Planner { map, seen, rules, load, usable, short_of_space }
     }
 
     fn is_dead(&self, node: u64) -> bool {
@@ -260,14 +266,17 @@ impl<'a> Planner<'a> {
 
     /// The node that a shard is on its way to and whose disk takes nothing.
     fn held_up(&self, shard: &ShardRecord) -> Option<(u64, Disk)> {
-        let mut newcomers = shard.replicas.iter().filter(|n| !shard.from.is_empty() && !shard.from.contains(n));
-        newcomers.find_map(|node| Some((*node, *self.seen.disks.get(node)?)))
+        shard.newcomers().find_map(|node| Some((node, *self.seen.disks.get(&node)?)))
     }
 
     fn repair(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
         if let Some(dead) = shard.replicas.iter().copied().find(|n| self.is_dead(*n)) {
             let reason = |to: u64| format!("node {dead} is unreachable; node {to} takes its replica");
             return self.replace(id, shard, dead, reason);
+        }
+        if let Some(node) = self.too_small(id, shard) {
+            let reason = |to: u64| format!("node {node} lacks the disk space; node {to} takes the replica instead");
+            return self.replace(id, shard, node, reason);
         }
         // Only where a replica is missing, or is to be: what is merely evened out would come back as soon as the disk is well.
         let (node, disk) = self.held_up(shard)?;
@@ -308,7 +317,7 @@ impl<'a> Planner<'a> {
     fn factor(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
         let wanted = self.wanted(shard);
         if shard.replicas.len() < wanted {
-            let to = self.best(shard.namespace, &shard.replicas)?;
+            let to = self.best_or_last_resort(id, shard.namespace, &shard.replicas)?;
             let replicas = shard.replicas.iter().copied().chain([to]).collect();
             let reason = format!("{} of {wanted} replicas; node {to} gets one more", shard.replicas.len());
             return Some(self.step(id, shard, replicas, reason));
@@ -399,7 +408,7 @@ impl<'a> Planner<'a> {
 
     fn replace(&mut self, id: u32, shard: &ShardRecord, from: u64, reason: impl FnOnce(u64) -> String) -> Option<Step> {
         let others: Vec<u64> = shard.replicas.iter().copied().filter(|n| *n != from).collect();
-        let to = self.best(shard.namespace, &others)?;
+        let to = self.best_or_last_resort(id, shard.namespace, &others)?;
         if !self.has_lost_one(shard) && self.is_worth_waiting(shard.namespace, &others, to) {
             return None;
         }
@@ -419,8 +428,12 @@ impl<'a> Planner<'a> {
 
     /// Where one more replica is best: in a zone of its own, then on a node meant for it, then where there are fewest of the namespace, then fewest of all.
     fn best(&self, namespace: NamespaceId, others: &[u64]) -> Option<u64> {
+        self.best_of(self.usable.iter().copied(), namespace, others)
+    }
+
+    fn best_of(&self, nodes: impl Iterator<Item = u64>, namespace: NamespaceId, others: &[u64]) -> Option<u64> {
         let all = |node: u64| self.load.range((node, 0)..=(node, NamespaceId::MAX)).map(|(_, n)| n).sum::<usize>();
-        let free = self.usable.iter().copied().filter(|n| !others.contains(n) && self.map.may_hold(*n, namespace));
+        let free = nodes.filter(|n| !others.contains(n) && self.map.may_hold(*n, namespace));
         let is_substitute = |node: u64| self.map.is_substitute(node, namespace);
         free.min_by_key(|n| (self.conflicts(*n, others), is_substitute(*n), self.held(namespace, *n), all(*n), *n))
     }

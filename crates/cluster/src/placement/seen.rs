@@ -3,7 +3,7 @@
 use super::Load;
 use crate::message::Fitness;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -46,6 +46,9 @@ pub struct Survey {
     pub silent: BTreeMap<u64, Duration>,
     /// Nodes whose disk takes no replica.
     pub disks: BTreeMap<u64, Disk>,
+    /// By node, the shards for whose new replicas it has recently lacked disk space.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub no_space: BTreeMap<u64, BTreeSet<u32>>,
     /// What was measured of shards. Those that are cold (`Load::is_cold`) are missing.
     pub loads: BTreeMap<u32, Load>,
     /// Whether every leader has had the time to measure and to say so since anything changed. Until then a shard that is missing may be
@@ -58,6 +61,7 @@ pub struct Survey {
 pub struct Seen<'a> {
     pub(super) silent: &'a BTreeMap<u64, Duration>,
     pub(super) disks: &'a BTreeMap<u64, Disk>,
+    pub(super) no_space: &'a BTreeMap<u64, BTreeSet<u32>>,
     pub(super) loads: &'a BTreeMap<u32, Load>,
     pub(super) measured: bool,
 }
@@ -67,19 +71,25 @@ impl Seen<'_> {
     pub(super) fn is_away(&self, node: u64) -> bool {
         self.silent.contains_key(&node) || self.disks.get(&node) == Some(&Disk::Stalled)
     }
+
+    /// Whether a node has recently lacked the disk space for a replica of this shard.
+    pub(super) fn lacks_space(&self, node: u64, shard: u32) -> bool {
+        self.no_space.get(&node).is_some_and(|shards| shards.contains(&shard))
+    }
 }
 
 impl<'a> From<&'a Survey> for Seen<'a> {
-    fn from(Survey { silent, disks, loads, measured }: &'a Survey) -> Seen<'a> {
-        Seen { silent, disks, loads, measured: *measured }
+    fn from(Survey { silent, disks, no_space, loads, measured }: &'a Survey) -> Seen<'a> {
+        Seen { silent, disks, no_space, loads, measured: *measured }
     }
 }
 
 impl<'a> From<&'a BTreeMap<u64, Duration>> for Seen<'a> {
     fn from(silent: &'a BTreeMap<u64, Duration>) -> Seen<'a> {
         static NO_DISKS: BTreeMap<u64, Disk> = BTreeMap::new();
+        static ALL_FIT: BTreeMap<u64, BTreeSet<u32>> = BTreeMap::new();
         static NO_LOADS: BTreeMap<u32, Load> = BTreeMap::new();
-        Seen { silent, disks: &NO_DISKS, loads: &NO_LOADS, measured: false }
+        Seen { silent, disks: &NO_DISKS, no_space: &ALL_FIT, loads: &NO_LOADS, measured: false }
     }
 }
 

@@ -236,6 +236,37 @@ fn what_a_dead_node_held_does_not_wait_for_a_disk() {
     }
 }
 
+/// Node 4 has lacked the space for shard 2.
+fn too_large_for_node_4() -> Survey {
+    Survey { no_space: [(4, [2].into())].into(), ..Survey::default() }
+}
+
+#[test]
+fn a_balancing_move_that_does_not_fit_is_taken_back() {
+    let mut map = map(&["", "", ""]);
+    map.nodes.insert(4, node(4, ""));
+    map = moving(map, [(2, [1, 2, 4])]);
+    let order = Order::Place { shard: 2, replicas: vec![1, 2, 3], epoch: 2 };
+    let reason = "shard 2: node 4 lacks the disk space; node 3 takes the replica instead".to_owned();
+    assert_eq!(plan(&map, &too_large_for_node_4(), &Rules::default()), [Step { order, reason }]);
+    settle(&mut map, &too_large_for_node_4());
+    assert_eq!(loads(&map)[&4], 0, "nor does another one begin");
+}
+
+#[test]
+fn a_drained_replica_that_does_not_fit_lets_the_others_pass_and_takes_the_next_node() {
+    let mut map = map(&["", "", ""]);
+    map.nodes.insert(4, node(4, ""));
+    map = after(&moving(map, [(2, [1, 2, 4])]), Order::Drain { node: 3 });
+    let one_at_a_time = Rules { moves_max: 1, ..Rules::default() };
+    assert_eq!(plan(&map, &too_large_for_node_4(), &one_at_a_time).len(), 1);
+    settle(&mut map, &too_large_for_node_4());
+    assert_eq!(map.held(3), 1);
+    map.nodes.insert(5, node(5, ""));
+    settle(&mut map, &too_large_for_node_4());
+    assert!(map.held(3) == 0 && map.shards[&2].replicas.contains(&5), "{:?}", map.shards[&2]);
+}
+
 #[test]
 fn moves_that_wait_for_a_disk_keep_no_other_one_waiting() {
     let map = after(&moving(map(&[""; 6]), [(2, [1, 2, 6]), (3, [2, 3, 6])]), Order::Drain { node: 5 });

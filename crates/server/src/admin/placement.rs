@@ -6,6 +6,7 @@ use api::{PastStep, Plan, PlannedStep, StuckShards};
 
 use cluster::placement::{Disk, Step, Stuck, Survey, foresee, plan, regional_shortages, shortage, stuck};
 use command::Reply;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::ShardId;
@@ -47,7 +48,7 @@ pub async fn current_plan(node: &Arc<Node>) -> Plan {
     });
     let next = plan(map, survey, rules);
     Plan {
-        warnings: damaged.chain(redundancy::warning(map)).collect(),
+        warnings: damaged.chain(redundancy::warning(map)).chain(survey.no_space.iter().map(no_space_warning)).collect(),
         paused: map.placement_paused,
         stuck: stuck.collect(),
         silent: silent.keys().map(|id| (*id, wanted(*id))).filter(|(_, replicas)| *replicas > 0).collect(),
@@ -63,6 +64,14 @@ pub async fn current_plan(node: &Arc<Node>) -> Plan {
         next: describe(next),
         decided: decided.collect(),
     }
+}
+
+fn no_space_warning((node, shards): (&u64, &BTreeSet<u32>)) -> String {
+    let shards = shards.iter().map(|shard| format!("s{shard}")).collect::<Vec<_>>().join(" ");
+    format!(
+        "n{node} lacks the disk space for {shards}: a new replica must leave twice limits.log.reserve free. \
+         Free space there, enlarge its disk, or add a larger node."
+    )
 }
 
 fn describe(steps: Vec<Step>) -> Vec<PlannedStep> {

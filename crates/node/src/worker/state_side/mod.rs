@@ -8,6 +8,7 @@ mod presence;
 mod restore_timeouts;
 mod room;
 mod shard;
+mod shortages;
 mod stored_replies;
 mod system;
 mod transfer;
@@ -475,7 +476,7 @@ impl<R: Clone> StateSide<R> {
         let Some(shard) = self.shards.get_mut(&id) else { return };
         // After the first two, the leader offers again.
         match error {
-            EngineError::Full(why) => shard.snapshot_lacks_space(why),
+            EngineError::Full(why) => shard.snapshot_lacks_space(why, out),
             EngineError::Io(_) => {}
             _ => self.failed |= fence(shard, error, now, out),
         }

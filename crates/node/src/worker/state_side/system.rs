@@ -5,6 +5,7 @@ use super::loads::Loads;
 use super::presence::Presence;
 use super::restore_timeouts::RestoreTimeouts;
 use super::shard::Shard;
+use super::shortages::Shortages;
 use crate::io::StateOutput;
 use access::Users;
 use cluster::Work;
@@ -44,6 +45,7 @@ pub struct SystemShard {
     steady_since: Mono,
     /// What leaders have measured.
     loads: Loads,
+    shortages: Shortages,
     planned_at: Mono,
     /// The version of the map that was looked at last.
     planned: u64,
@@ -70,6 +72,7 @@ impl SystemShard {
             steady_since: Mono(0),
             known: None,
             loads: Loads::default(),
+            shortages: Shortages::default(),
             planned_at: Mono(0),
             planned: 0,
             users_version: 0,
@@ -123,6 +126,10 @@ impl SystemShard {
                 self.loads.report(*shard, *load, now);
                 Some(Reply::OK)
             }
+            Work::Control(Control::NoSpace(shard, node)) => {
+                self.shortages.report(*shard, *node, now);
+                Some(Reply::OK)
+            }
             Work::Control(Control::Admin(order)) => {
                 let Order::Formed { shard } = &**order else { return None };
                 self.known.as_ref()?.shards.get(shard).filter(|record| record.created)?;
@@ -152,6 +159,7 @@ impl SystemShard {
         Survey {
             silent: presence.silent(others, now),
             disks: presence.disks().clone(),
+            no_space: self.shortages.current(map, now),
             loads: self.loads.current(now),
             measured: self.steady(map, now) >= self.measured_after,
         }
@@ -279,6 +287,7 @@ mod tests {
             measured_after: Duration::from_secs(120),
             steady_since: second(100),
             loads: Loads::default(),
+            shortages: Shortages::default(),
             planned_at: second(215),
             planned: 1,
             users_version: 0,

@@ -12,9 +12,9 @@
 
 use super::{Shard, Step};
 use crate::io::{ConsensusInput, StateOutput};
-use cluster::{ClusterMap, Feature};
+use cluster::{ClusterMap, Control, Feature};
 use consensus::{Entry, Membership};
-use stdx::{Mono, NodeId};
+use stdx::{Mono, NodeId, ShardId};
 use storage::{Applied, EngineError};
 
 /// Whether a replica has peers, and they understand a request for a repair.
@@ -52,7 +52,12 @@ impl<R: Clone> Shard<R> {
     }
 
     /// A leader's snapshot does not fit on the disk. A quarantined replica applies no deletions, so it gives up its old data instead.
-    pub fn snapshot_lacks_space(&self, why: &str) {
+    /// A replica that a move adds tells placement instead.
+    pub fn snapshot_lacks_space(&self, why: &str, out: &mut Vec<StateOutput<R>>) {
+        let (id, map) = (self.handle.id, self.handle.map().filter(|map| map.level.allows(Feature::Resilience)));
+        if map.is_some_and(|map| map.shards.get(&id.0).is_some_and(|s| s.newcomers().any(|n| n == self.node.0))) {
+            out.push(StateOutput::Tell(ShardId::SYSTEM, Control::NoSpace(id, self.node)));
+        }
         if self.fenced && !self.rebuilt && self.applied.index > 0 && self.is_repairable() {
             self.replica.quarantine(self.replica.damage().as_deref().unwrap_or(why));
             self.replica.request_space(why);
