@@ -172,6 +172,28 @@ def test_slow_readers_on_a_follower_get_no_large_read_refused():
         assert system.dead() == {}
 
 
+def test_slow_pipelines_on_a_follower_get_no_pipeline_or_transaction_refused():
+    with Nodes(SETTINGS).start() as system, ExitStack() as stack:
+        system.settle()
+        follower = (system.wait_leader() + 1) % 3
+        port, value = system.nodes[follower].redis, b"v" * MIB
+        connection = stack.enter_context(Connection(port, timeout=proc.DEADLINE_SECONDS))
+        connection.call("MSET", "large", value * 2, "other", value)
+        for _ in range(40):
+            stack.enter_context(Connection(port)).send(encode("GET", "large") * 6)
+        replies = []
+
+        def read_until_many_are_closed():
+            replies.extend(connection.pipeline([("GET", "other")] * 3))
+            (transaction,) = connection.pipeline([("MULTI",), ("GET", "other"), ("EXEC",)])[2:]
+            replies.extend(transaction if isinstance(transaction, list) else [transaction])
+            return metric(system, follower, "polder_slow_clients_closed_total") >= 20
+
+        proc.wait_for("the end of the queue", read_until_many_are_closed)
+        assert [str(reply)[:80] for reply in replies if reply != value] == []
+        assert system.dead() == {}
+
+
 def test_client_list_shows_the_backlog_of_a_subscriber(system, stall):
     port = system.nodes[0].redis
     stall(port, encode("SUBSCRIBE", "news"))

@@ -20,12 +20,15 @@ mod postponed;
 mod replica_reads;
 mod sequences;
 
+pub use postponed::Postponed;
+
 use crate::io::Task;
 use crate::memory::Reservation;
 use crate::routes::Shared;
 use cluster::{Feature, Layout, PeerMessage, Unblock, Work};
 use command::{Coordinate, Fault, Reply, Scope, SessionId};
 use forwarded::{Forwarded, Place};
+use postponed::Held;
 use replica_reads::ReplicaRead;
 use sequences::Sequences;
 
@@ -119,6 +122,8 @@ pub struct Dispatcher<R> {
     forwarded: BTreeMap<u64, Forwarded<R>>,
     replica_reads: BTreeMap<u64, ReplicaRead<R>>,
     places: BTreeMap<Stream, Place>,
+    held: BTreeMap<Stream, Held<R>>,
+    has_slow_readers: bool,
     sequences: Sequences,
     /// Whether the cluster version allows resends.
     is_exactly_once: bool,
@@ -147,6 +152,8 @@ impl<R> Dispatcher<R> {
             forwarded: BTreeMap::new(),
             replica_reads: BTreeMap::new(),
             places: BTreeMap::new(),
+            held: BTreeMap::new(),
+            has_slow_readers: false,
             sequences: Sequences::new(first_id),
             is_exactly_once: false,
             resends: 0,
@@ -167,8 +174,17 @@ impl<R> Dispatcher<R> {
         if task.request.is_replica_read() {
             return self.read_nearest(task, now, out);
         }
-        let parked = Parked { flight: self.flight(task), since: now, not_before: now };
-        // Requests of a shard leave in the order in which they came.
+        let flight = self.flight(task);
+        if self.must_hold(&flight) {
+            self.held.entry(flight.stream()).or_default().flights.push_back(flight);
+        } else {
+            self.send_in_order(flight, now, out);
+        }
+    }
+
+    /// Requests of a shard leave in the order in which they came.
+    fn send_in_order(&mut self, flight: Flight<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+        let parked = Parked { flight, since: now, not_before: now };
         if self.parked.contains_key(&parked.flight.task.request.shard) {
             self.park(parked, out);
         } else {
@@ -290,6 +306,7 @@ impl<R> Dispatcher<R> {
         self.unpark(now, out);
         self.expire_replica_reads(now, out);
         self.expire_forwarded(now, out);
+        self.release_all(now, out);
     }
 
     /// How many requests were resent because an answer was lost.
@@ -301,7 +318,8 @@ impl<R> Dispatcher<R> {
     /// Requests waiting here for a leader or for a peer's answer.
     #[must_use]
     pub fn pending(&self) -> usize {
-        self.parked_count + self.forwarded.len() + self.replica_reads.len()
+        let held: usize = self.held.values().map(|held| held.flights.len()).sum();
+        self.parked_count + held + self.forwarded.len() + self.replica_reads.len()
     }
 
     fn route(&mut self, parked: Parked<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
@@ -320,13 +338,7 @@ impl<R> Dispatcher<R> {
         }
         let Some(handle) = table.shards.get(&shard) else { return self.fail(flight, Fault::NoLeader, out) };
         // Those before it may come back from another node, and must not be overtaken.
-        let place = match self.places.get(&flight.stream()).map(|place| (place.node, place.postponed)) {
-            Some((_, Some(postponed))) => {
-                self.resume(postponed, None, now, out);
-                None
-            }
-            place => place.map(|(node, _)| node),
-        };
+        let place = self.places.get(&flight.stream()).map(|place| place.node);
         let is_free = |leader| place.is_none_or(|node| node == leader);
         let gives_up = !flight.is_resend && now.since(since) >= RETRY_DELAY;
         match handle.leader() {

@@ -46,7 +46,7 @@ mod worker;
 
 pub use backup_source::{LocalReplicas, is_backed_up};
 pub use boot::{Boot, Origin, WorkerBoot, boot, worker_of};
-pub use dispatch::{DispatchOutput, Dispatcher};
+pub use dispatch::{DispatchOutput, Dispatcher, Postponed};
 pub use io::{ConsensusInput, ConsensusOutput, StateEvent, StateInput, StateOutput, Task};
 pub use liveness::{Health, Liveness, LivenessOutput, LogTimes};
 pub use memory::{LARGE_BYTES, MemoryBudget, Reservation, WRITE_COPIES};

@@ -33,6 +33,8 @@ pub enum Waiter {
         part: u32,
         /// The shard that was asked.
         shard: ShardId,
+        /// Its large reply from another node was admitted into the memory budget.
+        is_admitted: bool,
         /// For traces.
         hop: Hop,
     },
@@ -56,7 +58,7 @@ pub enum Waiter {
 impl Waiter {
     /// The waiter of the only request that is answered into `mailbox`.
     pub fn only(mailbox: Arc<Mailbox>, shard: ShardId) -> Waiter {
-        Waiter::Client { mailbox, slot: 0, part: 0, shard, hop: Hop::None }
+        Waiter::Client { mailbox, slot: 0, part: 0, shard, is_admitted: false, hop: Hop::None }
     }
 
     /// The shard that was asked.
@@ -106,6 +108,8 @@ pub struct Delivery {
     pub index: u64,
     /// What a large answer holds until the connection has taken it over.
     pub memory: Option<Reservation>,
+    /// The answer was admitted into the memory budget, so no shortage of memory refuses it.
+    pub is_admitted: bool,
     /// Where the request was served, for traces.
     pub hop: Hop,
 }
@@ -365,7 +369,15 @@ mod tests {
         for slot in 0..3 {
             wakes.deliver(
                 mailbox.clone(),
-                Delivery { slot, part: 0, answer: Ok(Reply::OK), index: 0, memory: None, hop: Hop::None },
+                Delivery {
+                    slot,
+                    part: 0,
+                    answer: Ok(Reply::OK),
+                    index: 0,
+                    memory: None,
+                    is_admitted: false,
+                    hop: Hop::None,
+                },
             );
         }
         assert_eq!(wakes.mailboxes.len(), 1);
@@ -379,7 +391,15 @@ mod tests {
         let limits = PushLimits::DEFAULT;
         wakes.deliver(
             mailbox.clone(),
-            Delivery { slot: 3, part: 0, answer: Ok(Reply::OK), index: 0, memory: None, hop: Hop::None },
+            Delivery {
+                slot: 3,
+                part: 0,
+                answer: Ok(Reply::OK),
+                index: 0,
+                memory: None,
+                is_admitted: false,
+                hop: Hop::None,
+            },
         );
         MailboxHandle(mailbox.clone()).push(&Arc::new(Reply::OK), limits, Mono(1));
         assert_eq!(mailbox.next_push_behind_answers(), None, "the answer was given before");

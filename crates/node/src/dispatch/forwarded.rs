@@ -1,5 +1,6 @@
 //! Requests that are at a leader: sending them, and what follows from an answer, a lost link, a new leader or a deadline.
 
+use super::postponed::is_repeatable;
 use super::{DispatchOutput, Dispatcher, FORWARDED_MAX, Flight, ORPHANS_MAX, Parked, RETRY_DELAY, Stream};
 use cluster::{ForwardedReply, PeerMessage, Request, Unblock, Work};
 use command::{Command, Fault, RESEND_WINDOW, Reply, Retry};
@@ -31,9 +32,9 @@ pub(super) struct Forwarded<R> {
 pub(super) struct Place {
     pub node: NodeId,
     pub count: usize,
-    /// The `Forward` ID of its only request, if that is postponed.
-    pub postponed: Option<u64>,
-    writes: usize,
+    /// The order of its latest request that has left, or cannot be repeated. Only reads behind that one can be postponed.
+    pub repeatable_after: u64,
+    pub writes: usize,
     /// Some request since this place was made was a write.
     had_write: bool,
     /// Some request since then has an unknown outcome.
@@ -82,7 +83,7 @@ impl<R> Dispatcher<R> {
         if flight.sequence.is_none() && is_numbered {
             flight.sequence = Some(self.sequences.begin(flight.task.patience.is_some()));
         }
-        let empty = Place { node: to, count: 0, postponed: None, writes: 0, had_write: false, had_doubt: false };
+        let empty = Place { node: to, count: 0, repeatable_after: 0, writes: 0, had_write: false, had_doubt: false };
         let (place, is_write) = (self.places.entry(flight.stream()).or_insert(empty), !request.work.is_read());
         // A read needs its number only for its order among writes.
         if let Some(sequence) = flight.sequence.filter(|_| is_write || place.writes > 0 || flight.is_resend) {
@@ -96,6 +97,9 @@ impl<R> Dispatcher<R> {
         place.count += 1;
         place.writes += usize::from(is_write);
         place.had_write |= is_write;
+        if is_write || !is_repeatable(&request.work) {
+            place.repeatable_after = place.repeatable_after.max(flight.order);
+        }
         out.push(DispatchOutput::Send(to, PeerMessage::Forward { id, request }));
         self.forwarded.insert(id, Forwarded { flight, to, waits: false, sent_at: now, unanswered_at: now });
     }
@@ -105,6 +109,7 @@ impl<R> Dispatcher<R> {
         if let Some(read) = self.replica_reads.remove(&id) {
             return self.replica_replied(id, read, outcome, now, out);
         }
+        let stream = if self.held.is_empty() { None } else { self.forwarded.get(&id).map(|f| f.flight.stream()) };
         // An unknown id belongs to an attempt that was abandoned.
         match outcome {
             ForwardedReply::Waits(again) => self.waits(id, again, out),
@@ -114,6 +119,9 @@ impl<R> Dispatcher<R> {
                 let Some(Forwarded { flight, .. }) = self.take(id) else { return };
                 if flight.is_retried(&fault) { self.retry(flight, now, out) } else { self.fail(flight, fault, out) }
             }
+        }
+        if let Some(stream) = stream {
+            self.release(stream, now, out);
         }
     }
 
@@ -166,6 +174,7 @@ impl<R> Dispatcher<R> {
             let place = entry.get_mut();
             flight.is_resend |= place.had_doubt && flight.sequence.is_some();
             place.writes -= usize::from(!flight.task.request.work.is_read());
+            place.repeatable_after = place.repeatable_after.max(flight.order);
             place.count -= 1;
             if place.count == 0 {
                 entry.remove();

@@ -1,8 +1,9 @@
 //! Reads that a follower may answer. They are offered to the shard's replicas in the order of their round trips from here. A replica that
 //! is not fresh enough refuses, and the next one is asked. When all have refused, the read waits for a leader like any other request.
 
-use super::{DispatchOutput, Dispatcher, FORWARDED_MAX, Parked};
+use super::{DispatchOutput, Dispatcher, FORWARDED_MAX, Flight, Parked};
 use crate::io::Task;
+use crate::memory::Reservation;
 use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
 use smallvec::SmallVec;
@@ -17,8 +18,10 @@ pub(super) struct ReplicaRead<R> {
     pub task: Task<R>,
     to: NodeId,
     rest: Candidates,
-    /// It runs from a snapshot there, so its deadline does not count.
-    is_long: bool,
+    /// It runs from a snapshot there, or is postponed, so its deadline does not count.
+    pub waits: bool,
+    /// Reserved for the reply, if the read was postponed.
+    pub reply_memory: Option<Box<Reservation>>,
 }
 
 impl<R> Dispatcher<R> {
@@ -28,22 +31,45 @@ impl<R> Dispatcher<R> {
         let mut candidates: Candidates = replicas.map(|node| NodeId(*node)).collect();
         self.shared.sort_by_distance(&mut candidates);
         candidates.reverse();
-        self.read_next(task, candidates, now, out);
+        self.read_next(task, candidates, None, now, out);
     }
 
-    fn read_next(&mut self, task: Task<R>, mut rest: Candidates, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+    /// Asks the same replica again with memory for the reply, or refuses the read if there is none.
+    pub(super) fn resume_at_replica(
+        &mut self,
+        mut read: ReplicaRead<R>,
+        memory: Option<Reservation>,
+        now: Mono,
+        out: &mut Vec<DispatchOutput<R>>,
+    ) {
+        let Some(memory) = memory else {
+            return out.push(DispatchOutput::Reply(read.task.to, Err(Fault::Overloaded), 0));
+        };
+        read.task.renew(now);
+        read.rest.push(read.to);
+        self.read_next(read.task, read.rest, Some(Box::new(memory)), now, out);
+    }
+
+    fn read_next(
+        &mut self,
+        task: Task<R>,
+        mut rest: Candidates,
+        reply_memory: Option<Box<Reservation>>,
+        now: Mono,
+        out: &mut Vec<DispatchOutput<R>>,
+    ) {
         assert!(task.request.work.is_read(), "only reads may be sent twice");
         if self.replica_reads.len() >= FORWARDED_MAX {
             return out.push(DispatchOutput::Reply(task.to, Err(Fault::Overloaded), 0));
         }
         // This node has no link to itself: its own replica was tried before the read came here.
         let Some(to) = std::iter::from_fn(|| rest.pop()).find(|node| self.links.contains(node)) else {
-            let flight = self.flight(task);
+            let flight = Flight { reply_memory, ..self.flight(task) };
             return self.route(Parked { flight, since: now, not_before: now }, now, out);
         };
         let id = self.draw_id();
         out.push(DispatchOutput::Send(to, PeerMessage::Forward { id, request: (*task.request).clone() }));
-        self.replica_reads.insert(id, ReplicaRead { task, to, rest, is_long: false });
+        self.replica_reads.insert(id, ReplicaRead { task, to, rest, waits: false, reply_memory });
     }
 
     pub(super) fn replica_replied(
@@ -56,9 +82,9 @@ impl<R> Dispatcher<R> {
     ) {
         match outcome {
             ForwardedReply::Done(reply, index) => out.push(DispatchOutput::Reply(read.task.to, Ok(reply), index)),
-            ForwardedReply::Waits(_) => drop(self.replica_reads.insert(id, ReplicaRead { is_long: true, ..read })),
+            ForwardedReply::Waits(_) => drop(self.replica_reads.insert(id, ReplicaRead { waits: true, ..read })),
             ForwardedReply::Failed(Fault::NotLeader { .. } | Fault::ShuttingDown | Fault::Fenced) => {
-                self.read_next(read.task, read.rest, now, out)
+                self.read_next(read.task, read.rest, read.reply_memory, now, out)
             }
             // The link had no room for the reply.
             ForwardedReply::Failed(Fault::OutcomeUnknown) => {
@@ -71,12 +97,12 @@ impl<R> Dispatcher<R> {
     /// Offers the reads that were under way to `node` to the next replica.
     pub(super) fn replica_lost(&mut self, node: NodeId, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         for read in self.take_replica_reads(|read| read.to == node) {
-            self.read_next(read.task, read.rest, now, out);
+            self.read_next(read.task, read.rest, read.reply_memory, now, out);
         }
     }
 
     pub(super) fn expire_replica_reads(&mut self, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
-        let late = self.take_replica_reads(|read| !read.is_long && now >= read.task.deadline);
+        let late = self.take_replica_reads(|read| !read.waits && now >= read.task.deadline);
         out.extend(late.into_iter().map(|read| DispatchOutput::Reply(read.task.to, Err(Fault::Deadline), 0)));
     }
 

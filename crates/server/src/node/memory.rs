@@ -16,8 +16,7 @@
 use super::Node;
 use crate::backlog::{Backlogs, Pressure};
 use crate::{clock, config};
-use command::Reply;
-use node::{LARGE_BYTES, MemoryBudget};
+use node::MemoryBudget;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -96,11 +95,14 @@ impl Memory {
         self.budget.is_overdrawn_without(own) || (self.is_critical() && self.budget.is_exhausted_without(own))
     }
 
-    /// Whether a reply from another node is better fetched again later, because it or the next one would be refused. It is held twice
-    /// while it is encoded.
-    pub fn must_postpone(&self, reply: &Reply) -> bool {
-        let would_overdraw = || self.budget.used() + 2 * reply.memory_bytes() >= 2 * self.budget.limit();
-        reply.size_bytes() >= LARGE_BYTES && (would_overdraw() || self.must_refuse_reply(0))
+    /// Whether a reply that has waited long may exceed the share for requests, without getting other work refused.
+    pub fn may_overdraw(&self) -> bool {
+        self.budget.used() < self.budget.limit() / 2 * 3 && !self.is_critical()
+    }
+
+    /// Whether unread replies take half of the share for requests.
+    pub fn has_slow_readers(&self) -> bool {
+        self.budget.reclaimable() >= self.budget.limit() / 2
     }
 
     /// Whether the process is so far above its budget that it may be killed.
@@ -181,7 +183,7 @@ async fn close_slow_clients(node: Arc<Node>) {
     loop {
         memory.backlogs.next_sweep().await;
         let (now, patience) = (clock::now(), node.config.timeouts.busy / OVERDUE_PART);
-        // Pipelined replies from other nodes cannot wait, and are refused instead.
+        // Replies from other nodes that cannot be postponed are refused, and so never become overdue.
         overdrawn_since = memory.budget.is_overdrawn_without(0).then_some(overdrawn_since.unwrap_or(now));
         let is_overdue =
             Arc::strong_count(&memory.overdue) > 1 || overdrawn_since.is_some_and(|at| now.since(at) > patience);

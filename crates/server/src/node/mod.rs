@@ -19,6 +19,7 @@ mod pubsub;
 mod purging;
 mod queries;
 mod reads;
+mod replies;
 mod reports;
 mod requests;
 mod return_paths;

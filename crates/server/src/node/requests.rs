@@ -77,6 +77,7 @@ impl Node {
     pub fn submit_elsewhere(&self, tasks: impl IntoIterator<Item = Task<Waiter>>, wakes: &mut Wakes) {
         self.dispatch(wakes, |dispatcher, out| {
             let now = clock::now();
+            dispatcher.set_slow_readers(self.memory.has_slow_readers());
             tasks.into_iter().for_each(|task| dispatcher.submit(task, now, out));
         });
     }
@@ -100,40 +101,10 @@ impl Node {
 
     /// Lets the dispatcher retry and expire requests.
     pub fn tick_dispatcher(&self, wakes: &mut Wakes) {
-        self.dispatch(wakes, |dispatcher, out| dispatcher.tick(clock::now(), out));
-    }
-
-    /// Takes a peer's answers to forwarded requests, and leaves `replies` empty.
-    pub fn replied(self: &Arc<Self>, replies: &mut Vec<(u64, ForwardedReply)>, wakes: &mut Wakes) {
-        if replies.is_empty() {
-            return;
-        }
         self.dispatch(wakes, |dispatcher, out| {
-            let now = clock::now();
-            let lacks_memory = self.memory.budget.is_exhausted();
-            for (id, outcome) in replies.drain(..) {
-                if lacks_memory
-                    && let ForwardedReply::Done(reply, _) = &outcome
-                    && self.memory.must_postpone(reply)
-                    && dispatcher.postpone(id)
-                {
-                    tokio::spawn(self.clone().resume_read(id, reply.memory_bytes()));
-                } else {
-                    dispatcher.replied(id, outcome, now, out);
-                }
-            }
+            dispatcher.set_slow_readers(self.memory.has_slow_readers());
+            dispatcher.tick(clock::now(), out);
         });
-    }
-
-    /// Repeats a postponed read when it has its turn for `bytes` of memory.
-    async fn resume_read(self: Arc<Self>, id: u64, bytes: usize) {
-        let turn = tokio::time::timeout(self.config.timeouts.busy, self.wait_for_memory(self.memory.turn(0))).await;
-        let mut wakes = Wakes::default();
-        self.dispatch(&mut wakes, |dispatcher, out| {
-            let goes_on = turn.is_ok() && dispatcher.waiter_mut(id).is_some_and(|waiter| self.is_waiting(waiter));
-            dispatcher.resume(id, goes_on.then(|| self.memory.budget.reserve(bytes)), clock::now(), out);
-        });
-        wakes.finish(&self.peers);
     }
 
     /// Runs the dispatcher and carries out its effects.
@@ -177,10 +148,10 @@ impl Node {
     /// Gives an answer to its waiter, with a log index that it is no newer than.
     pub fn answer(&self, to: Waiter, answer: Answer, index: u64, wakes: &mut Wakes) {
         match to {
-            Waiter::Client { mailbox, slot, part, hop, .. } => {
+            Waiter::Client { mailbox, slot, part, is_admitted, hop, .. } => {
                 let large = answer.as_ref().ok().filter(|reply| reply.size_bytes() >= LARGE_BYTES);
                 let memory = large.map(|reply| self.memory.budget.reserve(reply.memory_bytes()));
-                wakes.deliver(mailbox, Delivery { slot, part, answer, index, memory, hop });
+                wakes.deliver(mailbox, Delivery { slot, part, answer, index, memory, is_admitted, hop });
             }
             Waiter::Peer { node, id, client, .. } => {
                 self.forward_ended(node, client);

@@ -121,14 +121,14 @@ impl Connection {
         self.output.len() - self.written + self.pipeline.ready_bytes()
     }
 
-    /// Whether a large reply has to give way to `BUSY`. Only that of a read can, and one from another node could not wait for memory.
+    /// Whether a large reply has to give way to `BUSY`. Only that of a read can.
     pub(super) fn cannot_hold(&self, delivery: &Delivery) -> bool {
         let (Some(memory), Ok(reply)) = (&delivery.memory, &delivery.answer) else { return false };
         let (unread, own) = (self.unread_bytes(), self.memory.bytes() + memory.bytes());
-        let is_too_much = || {
-            unread + reply.size_bytes() > self.node.gateway.settings.output_limit() || memory.budget().is_exhausted()
-        };
-        self.pipeline.is_read(delivery.slot)
-            && (self.node.memory.must_refuse_reply(own) || (unread >= LARGE_BYTES && is_too_much()))
+        let has_backlog = unread >= LARGE_BYTES;
+        let exceeds_limit = has_backlog && unread + reply.size_bytes() > self.node.gateway.settings.output_limit();
+        let lacks_memory =
+            || self.node.memory.must_refuse_reply(own) || (has_backlog && memory.budget().is_exhausted());
+        self.pipeline.is_read(delivery.slot) && (exceeds_limit || (!delivery.is_admitted && lacks_memory()))
     }
 }

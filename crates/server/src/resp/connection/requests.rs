@@ -70,7 +70,7 @@ impl Connection {
     }
 
     fn waiter(&self, shard: ShardId, slot: u64, part: u32) -> Waiter {
-        Waiter::Client { mailbox: self.mailbox.clone(), slot, part, shard, hop: Hop::None }
+        Waiter::Client { mailbox: self.mailbox.clone(), slot, part, shard, is_admitted: false, hop: Hop::None }
     }
 
     /// Submits the batch's requests to the workers and the dispatcher.
@@ -93,7 +93,7 @@ impl Connection {
         let mut deliveries = std::mem::take(&mut self.deliveries);
         for delivery in deliveries.drain(..) {
             let is_refused = self.cannot_hold(&delivery);
-            let Delivery { slot, part, answer, index, memory, hop } = delivery;
+            let Delivery { slot, part, answer, index, memory, hop, .. } = delivery;
             let answer = if is_refused { Err(Fault::Overloaded) } else { answer };
             self.had_large_reply = memory.is_some();
             let may_hang_up = answer.is_err() && self.closes_when_unavailable();
