@@ -43,7 +43,11 @@ def test_a_gap_from_a_full_disk_is_explained_and_closed(tmp_path):
         occupy(ballast, free_bytes(mounts[0]) - (150 << 20))
         value = os.urandom(1 << 20)
         proc.wait_for("a full disk", lambda: not takes_write(node, value), ARCHIVE_SECONDS, every=0)
-        proc.wait_for("the log to be truncated", lambda: takes_write(node, "during"), ARCHIVE_SECONDS)
+        # With less than 3/4 of its reserve, the log does not wait for the archive.
+        first_segment = min(mounts[0].glob("data/log-*/*.log"), key=lambda path: path.name)
+        occupy(mounts[0] / "more", free_bytes(mounts[0]) - (44 << 20))
+        proc.wait_for("the log to be truncated", lambda: not first_segment.exists(), ARCHIVE_SECONDS)
+        (mounts[0] / "more").unlink()
         succeeds(node, "backup", "schedule", "--interval", "1s", "--no-wait")
         assert "disks were full" in proc.wait_for("a gap", lambda: job(system)["gap"], ARCHIVE_SECONDS)
 
@@ -63,8 +67,8 @@ def test_a_full_disk_leaves_no_gap_while_the_store_is_well(tmp_path):
         node, value = system.nodes[0], os.urandom(1 << 20)
         succeeds(node, "backup", "schedule", "--to", tmp_path)
         occupy(mounts[0] / "other", free_bytes(mounts[0]) - (150 << 20))
-        proc.wait_for("a full disk", lambda: not takes_write(node, value), ARCHIVE_SECONDS, every=0)
-        assert ask(node.redis, "DEL", "state") == 1
-        proc.wait_for("the log to be truncated", lambda: takes_write(node, "after"), ARCHIVE_SECONDS)
+        for _ in range(3):
+            proc.wait_for("a full disk", lambda: not takes_write(node, value), ARCHIVE_SECONDS, every=0)
+            proc.wait_for("free space", lambda: takes_write(node, "after"), ARCHIVE_SECONDS)
         archived(system)
         assert job(system)["gap"] is None

@@ -181,16 +181,15 @@ def test_slow_pipelines_on_a_follower_get_no_pipeline_or_transaction_refused():
         connection.call("MSET", "large", value * 2, "other", value)
         for _ in range(40):
             stack.enter_context(Connection(port)).send(encode("GET", "large") * 6)
-        replies = []
 
         def read_until_many_are_closed():
-            replies.extend(connection.pipeline([("GET", "other")] * 3))
+            replies = connection.pipeline([("GET", "other")] * 3)
             (transaction,) = connection.pipeline([("MULTI",), ("GET", "other"), ("EXEC",)])[2:]
             replies.extend(transaction if isinstance(transaction, list) else [transaction])
+            assert [str(reply)[:80] for reply in replies if reply != value] == []
             return metric(system, follower, "polder_slow_clients_closed_total") >= 20
 
         proc.wait_for("the end of the queue", read_until_many_are_closed)
-        assert [str(reply)[:80] for reply in replies if reply != value] == []
         assert system.dead() == {}
 
 

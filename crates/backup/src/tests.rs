@@ -1,6 +1,7 @@
 //! A small backup, written through the writer and then read whole, damaged, and with wrong keys.
 
 mod bench;
+mod clock_steps;
 mod schedule;
 
 use crate::catalog::{Cut, CutShard, Round};

@@ -190,21 +190,6 @@ fn a_shorter_retention_deletes_nothing_in_its_grace_period_even_if_the_clock_jum
 }
 
 #[test]
-fn a_time_before_the_clocks_fell_behind_comes_from_the_timeline_that_lived_through_it() {
-    let mut bench = scheduled(BackupSchedule::default(), 20);
-    let (before, first) = (bench.wall_ms - 10_000, timeline(&bench).name);
-    bench.wall_ms -= 86_400_000;
-    bench.run(20);
-    let behind = bench.wall_ms - 5_000;
-    bench.wall_ms += 86_400_000;
-    bench.run(20);
-    let second = timeline(&bench).name;
-    assert_ne!(first, second);
-    let source = |at| bench.archive().plan(Some(WallMs(at)), &[]).unwrap().timeline.name;
-    assert_eq!([before, behind, bench.wall_ms - 10_000].map(source), [first, second.clone(), second]);
-}
-
-#[test]
 fn each_namespace_comes_from_its_newest_backup() {
     let mut bench = Bench::new();
     for (schedule, namespaces) in
