@@ -23,12 +23,11 @@ mod sequences;
 pub use postponed::Postponed;
 
 use crate::io::Task;
-use crate::memory::Reservation;
 use crate::routes::Shared;
 use cluster::{Feature, Layout, PeerMessage, Unblock, Work};
 use command::{Coordinate, Fault, Reply, Scope, SessionId};
 use forwarded::{Forwarded, Place};
-use postponed::Held;
+use postponed::{Held, Repeat};
 use replica_reads::ReplicaRead;
 use sequences::Sequences;
 
@@ -80,8 +79,8 @@ struct Flight<R> {
     doubted_since: Option<Mono>,
     /// It is a read whose reply did not fit into a link's queue.
     was_dropped: bool,
-    /// Reserved for the reply of a read that was postponed.
-    reply_memory: Option<Box<Reservation>>,
+    /// Set on a read that was postponed.
+    repeat: Option<Box<Repeat>>,
 }
 
 #[derive(Debug)]
@@ -211,7 +210,7 @@ impl<R> Dispatcher<R> {
             is_in_doubt: false,
             doubted_since: None,
             was_dropped: false,
-            reply_memory: None,
+            repeat: None,
         }
     }
 

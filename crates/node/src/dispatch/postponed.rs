@@ -1,5 +1,5 @@
 //! Reads whose reply came from another node while this one had no memory for it. The reply is dropped, and the read is repeated once
-//! memory is reserved for it.
+//! memory is reserved for it. A read that the other node has refused as overload is repeated in the same way.
 //!
 //! The later requests of its stream are *held* meanwhile. Reads among them that were in flight are repeated too, one at a time.
 //! A read cannot be repeated once a later write was sent. So while slow clients use up the memory, writes are held behind reads.
@@ -7,6 +7,7 @@
 //! Invariant: a held request is later than every request of its stream that is in flight or parked.
 
 use super::{DispatchOutput, Dispatcher, Flight, Stream};
+use crate::io::Task;
 use crate::memory::Reservation;
 use cluster::Work;
 use command::Fault;
@@ -19,6 +20,24 @@ pub struct Postponed {
     /// The `Forward` ID of the attempt whose reply was dropped.
     id: u64,
     stream: Stream,
+    /// When its first attempt began.
+    pub since: Mono,
+}
+
+/// What a postponed read carries into its next attempt.
+#[derive(Debug)]
+pub(super) struct Repeat {
+    /// Reserved for the reply.
+    memory: Reservation,
+    since: Mono,
+}
+
+impl Postponed {
+    fn new<R>(id: u64, task: &Task<R>, repeat: Option<&Repeat>) -> Postponed {
+        let began = Mono(task.deadline.0.saturating_sub(u64::from(task.request.timeout_ms) * 1_000_000));
+        let since = repeat.map_or(began, |repeat| repeat.since);
+        Postponed { id, stream: (task.request.shard, task.request.session), since }
+    }
 }
 
 /// The requests of one stream that may not be sent yet, in order. The connection bounds their number. They have no deadline.
@@ -52,40 +71,36 @@ impl<R> Dispatcher<R> {
     /// Whether memory is reserved for the reply to this `Forward` ID.
     #[must_use]
     pub fn has_reply_memory(&self, id: u64) -> bool {
-        self.forwarded.get(&id).is_some_and(|forwarded| forwarded.flight.reply_memory.is_some())
-            || self.replica_reads.get(&id).is_some_and(|read| read.reply_memory.is_some())
+        let at_leader = self.forwarded.get(&id).map(|forwarded| &forwarded.flight.repeat);
+        let repeat = at_leader.or_else(|| self.replica_reads.get(&id).map(|read| &read.repeat));
+        repeat.and_then(Option::as_ref).is_some_and(|repeat| repeat.memory.bytes() > 0)
     }
 
     /// Postpones a read, if it can be repeated. The caller then drops its reply, and must call [`Dispatcher::resume`].
     pub fn postpone(&mut self, id: u64) -> Option<Postponed> {
         if let Some(read) = self.replica_reads.get_mut(&id) {
-            let request = &read.task.request;
-            let postponed = Postponed { id, stream: (request.shard, request.session) };
-            let can_repeat = is_repeatable(&request.work);
+            let postponed = Postponed::new(id, &read.task, read.repeat.as_deref());
+            let can_repeat = is_repeatable(&read.task.request.work);
             read.waits |= can_repeat;
             return can_repeat.then_some(postponed);
         }
         let flight = &self.forwarded.get(&id)?.flight;
         let (stream, order) = (flight.stream(), flight.order);
-        let repeatable_after = self.places.get(&stream)?.repeatable_after;
+        let postponed = Postponed::new(id, &flight.task, flight.repeat.as_deref());
+        let (repeatable_after, count) = self.places.get(&stream).map(|place| (place.repeatable_after, place.count))?;
         let mut parked = self.parked.get(&stream.0).into_iter().flatten();
         if order <= repeatable_after || parked.any(|parked| parked.flight.stream() == stream) {
             return None;
         }
-        let repeated = self.forwarded.iter().filter(|(_, f)| f.flight.order >= order && f.flight.stream() == stream);
-        let mut attempts: Vec<(u64, u64)> = repeated.map(|(id, f)| (f.flight.order, *id)).collect();
-        attempts.sort_unstable();
+        // The requests of a stream are sent in order, so the later ones have higher IDs.
+        let repeated = self.forwarded.range(id..).filter(|(_, f)| f.flight.stream() == stream).take(count);
+        let attempts: Vec<u64> = repeated.map(|(id, _)| *id).collect();
         let mut held = self.held.remove(&stream).unwrap_or_default();
-        for (_, attempt) in attempts.into_iter().rev() {
+        for attempt in attempts.into_iter().rev() {
             let Some(forwarded) = self.take(attempt) else { continue };
             // It becomes a new request.
             self.close(&forwarded.flight);
-            held.flights.push_front(Flight {
-                sequence: None,
-                is_resend: false,
-                reply_memory: None,
-                ..forwarded.flight
-            });
+            held.flights.push_front(Flight { sequence: None, is_resend: false, repeat: None, ..forwarded.flight });
             held.repeats += 1;
         }
         held.postponed = Some(id);
@@ -93,25 +108,26 @@ impl<R> Dispatcher<R> {
         if let Some(place) = self.places.get_mut(&stream) {
             place.repeatable_after = repeatable_after;
         }
-        Some(Postponed { id, stream })
+        Some(postponed)
     }
 
     /// Repeats a postponed read with memory for its reply. Without memory it is refused, with the reads that were to be repeated after it.
     pub fn resume(
         &mut self,
-        Postponed { id, stream }: Postponed,
+        Postponed { id, stream, since }: Postponed,
         memory: Option<Reservation>,
         now: Mono,
         out: &mut Vec<DispatchOutput<R>>,
     ) {
+        let repeat = memory.map(|memory| Box::new(Repeat { memory, since }));
         if let Some(read) = self.replica_reads.remove(&id) {
-            return self.resume_at_replica(read, memory, now, out);
+            return self.resume_at_replica(read, repeat, now, out);
         }
         // An earlier read of the stream may have been postponed since.
         let Some(held) = self.held.get_mut(&stream).filter(|held| held.postponed == Some(id)) else { return };
         held.postponed = None;
-        if let (Some(memory), Some(first)) = (memory, held.flights.front_mut()) {
-            first.reply_memory = Some(Box::new(memory));
+        if let (Some(repeat), Some(first)) = (repeat, held.flights.front_mut()) {
+            first.repeat = Some(repeat);
         } else {
             let refused: Vec<_> = held.flights.drain(..std::mem::take(&mut held.repeats)).collect();
             refused.into_iter().for_each(|flight| self.fail(flight, Fault::Overloaded, out));

@@ -1,9 +1,9 @@
 //! Reads that a follower may answer. They are offered to the shard's replicas in the order of their round trips from here. A replica that
 //! is not fresh enough refuses, and the next one is asked. When all have refused, the read waits for a leader like any other request.
 
+use super::postponed::Repeat;
 use super::{DispatchOutput, Dispatcher, FORWARDED_MAX, Flight, Parked};
 use crate::io::Task;
-use crate::memory::Reservation;
 use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
 use smallvec::SmallVec;
@@ -20,8 +20,8 @@ pub(super) struct ReplicaRead<R> {
     rest: Candidates,
     /// It runs from a snapshot there, or is postponed, so its deadline does not count.
     pub waits: bool,
-    /// Reserved for the reply, if the read was postponed.
-    pub reply_memory: Option<Box<Reservation>>,
+    /// Set if the read was postponed.
+    pub repeat: Option<Box<Repeat>>,
 }
 
 impl<R> Dispatcher<R> {
@@ -38,23 +38,23 @@ impl<R> Dispatcher<R> {
     pub(super) fn resume_at_replica(
         &mut self,
         mut read: ReplicaRead<R>,
-        memory: Option<Reservation>,
+        repeat: Option<Box<Repeat>>,
         now: Mono,
         out: &mut Vec<DispatchOutput<R>>,
     ) {
-        let Some(memory) = memory else {
+        if repeat.is_none() {
             return out.push(DispatchOutput::Reply(read.task.to, Err(Fault::Overloaded), 0));
-        };
+        }
         read.task.renew(now);
         read.rest.push(read.to);
-        self.read_next(read.task, read.rest, Some(Box::new(memory)), now, out);
+        self.read_next(read.task, read.rest, repeat, now, out);
     }
 
     fn read_next(
         &mut self,
         task: Task<R>,
         mut rest: Candidates,
-        reply_memory: Option<Box<Reservation>>,
+        repeat: Option<Box<Repeat>>,
         now: Mono,
         out: &mut Vec<DispatchOutput<R>>,
     ) {
@@ -64,12 +64,12 @@ impl<R> Dispatcher<R> {
         }
         // This node has no link to itself: its own replica was tried before the read came here.
         let Some(to) = std::iter::from_fn(|| rest.pop()).find(|node| self.links.contains(node)) else {
-            let flight = Flight { reply_memory, ..self.flight(task) };
+            let flight = Flight { repeat, ..self.flight(task) };
             return self.route(Parked { flight, since: now, not_before: now }, now, out);
         };
         let id = self.draw_id();
         out.push(DispatchOutput::Send(to, PeerMessage::Forward { id, request: (*task.request).clone() }));
-        self.replica_reads.insert(id, ReplicaRead { task, to, rest, waits: false, reply_memory });
+        self.replica_reads.insert(id, ReplicaRead { task, to, rest, waits: false, repeat });
     }
 
     pub(super) fn replica_replied(
@@ -84,7 +84,7 @@ impl<R> Dispatcher<R> {
             ForwardedReply::Done(reply, index) => out.push(DispatchOutput::Reply(read.task.to, Ok(reply), index)),
             ForwardedReply::Waits(_) => drop(self.replica_reads.insert(id, ReplicaRead { waits: true, ..read })),
             ForwardedReply::Failed(Fault::NotLeader { .. } | Fault::ShuttingDown | Fault::Fenced) => {
-                self.read_next(read.task, read.rest, read.reply_memory, now, out)
+                self.read_next(read.task, read.rest, read.repeat, now, out)
             }
             // The link had no room for the reply.
             ForwardedReply::Failed(Fault::OutcomeUnknown) => {
@@ -97,7 +97,7 @@ impl<R> Dispatcher<R> {
     /// Offers the reads that were under way to `node` to the next replica.
     pub(super) fn replica_lost(&mut self, node: NodeId, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         for read in self.take_replica_reads(|read| read.to == node) {
-            self.read_next(read.task, read.rest, read.reply_memory, now, out);
+            self.read_next(read.task, read.rest, read.repeat, now, out);
         }
     }
 

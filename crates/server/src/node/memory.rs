@@ -95,7 +95,7 @@ impl Memory {
         self.budget.is_overdrawn_without(own) || (self.is_critical() && self.budget.is_exhausted_without(own))
     }
 
-    /// Whether a reply that has waited long may exceed the share for requests, without getting other work refused.
+    /// Whether a reply that cannot wait any longer may exceed the share for requests, without getting other work refused.
     pub fn may_overdraw(&self) -> bool {
         self.budget.used() < self.budget.limit() / 2 * 3 && !self.is_critical()
     }

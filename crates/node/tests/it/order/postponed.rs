@@ -79,3 +79,18 @@ fn a_postponed_weak_read_asks_its_replica_again() {
     assert!(bench.dispatcher.has_reply_memory(bench.sent["a"]));
     assert_eq!((bench.answer("a").as_str(), budget.used()), ("a:done", 0));
 }
+
+#[test]
+fn a_read_that_is_postponed_again_keeps_the_time_of_its_first_attempt() {
+    let (mut bench, budget) = (Bench::at(Level::LATEST), Arc::new(MemoryBudget::default()));
+    let began = bench.now;
+    bench.submit_read("a");
+    for _ in 0..3 {
+        assert_eq!(bench.seen(), "a>2");
+        assert!(!bench.dispatcher.has_reply_memory(bench.sent["a"]));
+        bench.wait(1_000);
+        let postponed = bench.postpone("a").unwrap();
+        assert_eq!(postponed.since, began);
+        bench.dispatcher.resume(postponed, Some(budget.reserve(0)), bench.now, &mut bench.out);
+    }
+}
