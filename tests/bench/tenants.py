@@ -13,7 +13,7 @@ from .results import Bench, Result
 RATE_KEPT_MIN, P99_RATIO_MAX, LEVEL_MIN, QUOTA_ERROR_MAX = 0.9, 5, 0.8, 0.1
 KEYS = 100_000
 # A request that overload has failed counts as an error, and its client goes on.
-SETTINGS = {"when_unavailable": "error"}
+SETTINGS = {"when_unavailable": "error", "limits.script.time": "1s"}
 # The phases of a run, in seconds. The onset of the noise counts only for the longest wait.
 ALONE, ONSET, FAIR, UNFAIR = 8, 3, 8, 3
 

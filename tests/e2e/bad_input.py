@@ -233,6 +233,7 @@ def looping_script(case, _):
     keys = [f"{{{tag_for(slot, slot + 1023, 'beside')}}}" for slot in range(0, 16_384, 1024)]
     client, answers = Client([leader.cluster], timeout=30), []
     with Connection(leader.redis, timeout=60) as connection:
+        connection.call("CONFIG", "SET", "busy-reply-threshold", 1000)
         script = ("EVAL", "redis.call('SET', KEYS[1], 1) while true do end", 1, "looped")
         thread = threading.Thread(target=lambda: answers.extend(connection.pipeline([script])))
         thread.start()

@@ -1,11 +1,12 @@
-"""Corners of everyday commands. Each case runs on Polder and on Valkey 9.1."""
+"""Corners of everyday commands. Cases that need one node run on Polder and on Valkey 9.1."""
 
+import contextlib
 import itertools
 
 import pytest
 
 from .harness.nodes import Nodes
-from .harness.resp import Connection, ReplyError
+from .harness.resp import Connection, ReplyError, encode
 from .later_commands import reference
 
 
@@ -46,6 +47,7 @@ CASES = {
     "infinite-scores": list(weights()),
     "integer-sets": [f"SADD a {numbers(20)}", f"SADD b {numbers(500)}", "SMEMBERS a", "SMEMBERS b", "SINTER a b"],
     "unsorted-pages": list(sorts()),
+    "script-limit": ["CONFIG GET busy-reply-threshold"],
 }
 
 
@@ -64,3 +66,40 @@ def test_draws_in_a_pipeline_are_independent(ports, fill, draw):
         replies(port, [f"{fill} {numbers(1000, '{0} {0}')}"])
         with Connection(port) as client:
             assert len(set(client.pipeline([draw.split()] * 20))) > 10
+
+
+def test_a_script_scans_all_keys_and_deletes_the_stale_ones(ports):
+    script = """local cursor, deleted = '0', 0
+    repeat
+        local page = redis.call('SCAN', cursor, 'MATCH', 'stale:*', 'COUNT', 1000)
+        for _, key in ipairs(page[2]) do deleted = deleted + redis.call('DEL', key) end
+        cursor = page[1]
+    until cursor == '0'
+    return deleted"""
+    for port in ports:
+        replies(port, [f"MSET {numbers(1000, 'fresh:{} v')}", f"MSET {numbers(200, 'stale:{} v')}"])
+        with Connection(port) as client:
+            assert client.pipeline([("EVAL", script, 0), ("DBSIZE",)]) == [200, 1000]
+
+
+@pytest.fixture(scope="module")
+def three_nodes():
+    settings = {
+        "limits.script.time": "3s",
+        "timeouts.request": "2500ms",
+        "namespaces.cluster.shards": 1,
+    }
+    with Nodes(settings).start() as system:
+        system.settle()
+        yield system
+
+
+def test_clients_on_every_node_outwait_a_script_that_exceeds_the_request_timeout(three_nodes):
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(Connection(node.redis)) for node in three_nodes.nodes]
+        follower = clients[three_nodes.wait_leader() - 1]
+        follower.send(encode("EVAL", "redis.call('SET', 'n', 100) while true do end", 0))
+        for client in clients:
+            client.send(encode("INCR", "n"))
+        assert "exceeded its time limit" in str(follower.read(raise_errors=False))
+        assert sorted(client.read() for client in clients) == [1, 2, 3]

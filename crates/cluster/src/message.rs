@@ -225,6 +225,11 @@ pub enum PeerMessage {
         /// The outcome.
         outcome: ForwardedReply,
     },
+    /// A long script holds a shard that the sender leads, so its answers are late. Not sent below protocol version 5.
+    ScriptRunning {
+        /// The shard.
+        shard: ShardId,
+    },
     /// Forget a session's watches (its connection closed).
     SessionClosed {
         /// The session.

@@ -34,6 +34,7 @@ mod requested_check;
 pub mod revocations;
 mod routes;
 mod safe_time;
+mod script_delay;
 
 mod shared;
 mod space;

@@ -4,6 +4,7 @@ use crate::backlog::Streams;
 use crate::known_long::KnownLong;
 use crate::requested_check::RequestedCheck;
 use crate::safe_time::SafeTime;
+use crate::script_delay::ANNOUNCEMENT_LIFETIME;
 use crate::storage_quota::StorageQuota;
 use crate::time::ShardTime;
 use crate::uses::Uses;
@@ -73,6 +74,8 @@ pub struct ShardHandle {
     archived: Mutex<BTreeMap<u32, u64>>,
     /// Until when the group must not hibernate while it is led here.
     awake_until: AtomicU64,
+    /// Until when requests that were forwarded to its leader wait beyond their deadline.
+    script_until: AtomicU64,
 }
 
 /// Terms whose leader was known here.
@@ -209,6 +212,7 @@ impl ShardHandle {
             known_long: Arc::default(),
             archived: Mutex::default(),
             awake_until: AtomicU64::new(0),
+            script_until: AtomicU64::new(0),
         }
     }
 
@@ -267,6 +271,15 @@ impl ShardHandle {
     /// That map itself.
     pub(crate) fn map(&self) -> Option<Arc<ClusterMap>> {
         self.map.lock().clone()
+    }
+
+    /// Records that its leader is running a long script, and answers late for that reason.
+    pub fn note_running_script(&self, now: Mono) {
+        self.script_until.store((now + ANNOUNCEMENT_LIFETIME).0, Release);
+    }
+
+    pub(crate) fn is_delayed_by_script(&self, now: Mono) -> bool {
+        now.0 < self.script_until.load(Acquire)
     }
 
     /// Records that a backup job's store has the log up to an entry.

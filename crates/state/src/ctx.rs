@@ -7,7 +7,7 @@ use crate::eviction::{self, Accesses};
 use crate::notifications::Event;
 use crate::records::{self, Flags, Head, KeyBuf, Kind, Name, Record, Type};
 use crate::reply::{Outcome, Stop, WRONG_TYPE, fail, fail_with};
-use crate::scripting::Scripts;
+use crate::scripting::{Deadline, Scripts};
 use crate::split;
 use crate::txn::{Txn, decode_number};
 use crate::wait::Wait;
@@ -32,6 +32,8 @@ const OLD_ENTRY_LIMIT_BYTES: usize = 132 << 20;
 /// What the change of a sub-record costs in an entry besides its name and value, in bytes: its key's prefix and lengths.
 pub(crate) const EFFECT_BYTES: u64 = 40;
 
+type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
+
 /// One command's world.
 pub(crate) struct Ctx<'a> {
     pub(crate) env: Env,
@@ -39,6 +41,8 @@ pub(crate) struct Ctx<'a> {
     pub(crate) access: Access<'a>,
     /// What runs scripts; a leader has it, except while a script runs.
     pub(crate) scripts: Option<&'a mut Scripts>,
+    /// Set while a script runs.
+    pub(crate) deadline: Option<Deadline>,
     /// Whether a key was found expired at a time that the log does not prove yet.
     pub(crate) unproven: Cell<bool>,
     /// What a blocking command that found nothing waits for.
@@ -59,6 +63,7 @@ pub(crate) enum Access<'a> {
 // Raw records.
 impl<'a> Ctx<'a> {
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.deadline.as_ref().map_or(Ok(()), Deadline::count_record)?;
         match &self.access {
             Access::Read { view, .. } => view.get(key),
             Access::Write(txn) => txn.get(key),
@@ -73,7 +78,7 @@ impl<'a> Ctx<'a> {
     ) -> Result<(), EngineError> {
         match &self.access {
             Access::Read { view, .. } => view.scan(start, end, visit),
-            Access::Write(txn) => txn.scan(start, end, visit),
+            Access::Write(txn) => self.until_deadline(visit, |visit| txn.scan(start, end, visit)),
         }
     }
 
@@ -85,8 +90,23 @@ impl<'a> Ctx<'a> {
     ) -> Result<(), EngineError> {
         match &self.access {
             Access::Read { view, .. } => view.scan_reverse(start, end, visit),
-            Access::Write(txn) => txn.scan_reverse(start, end, visit),
+            Access::Write(txn) => self.until_deadline(visit, |visit| txn.scan_reverse(start, end, visit)),
         }
+    }
+
+    /// Runs a scan that fails once the running script's time is up.
+    fn until_deadline(
+        &self,
+        visit: Visit<'_>,
+        scan: impl FnOnce(Visit<'_>) -> Result<(), EngineError>,
+    ) -> Result<(), EngineError> {
+        let Some(deadline) = &self.deadline else { return scan(visit) };
+        let mut in_time = Ok(());
+        scan(&mut |key, value| {
+            in_time = deadline.count_record();
+            if in_time.is_ok() { visit(key, value) } else { ControlFlow::Break(()) }
+        })?;
+        in_time
     }
 
     /// Announces that the reply will hold `bytes` that are not read from records.

@@ -262,6 +262,7 @@ impl ProposalBuilder {
             rng: on.rng,
             access,
             scripts: Some(on.scripts),
+            deadline: None,
             unproven: Cell::new(false),
             wait: None,
             touches: false,

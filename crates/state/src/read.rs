@@ -49,7 +49,17 @@ pub fn prefetch(keys: &[(u16, &[u8])], view: &dyn View, directory: &Directory) {
 /// What a command that only reads works on.
 pub(crate) fn reader<'a>(view: &'a dyn View, directory: &'a Directory, env: Env, rng: &'a mut Rng) -> Ctx<'a> {
     let access = Access::Read { view, directory };
-    Ctx { env, rng, access, scripts: None, unproven: Cell::new(false), wait: None, touches: false, full: false }
+    Ctx {
+        env,
+        rng,
+        access,
+        scripts: None,
+        deadline: None,
+        unproven: Cell::new(false),
+        wait: None,
+        touches: false,
+        full: false,
+    }
 }
 
 /// Whether the script or function that a command runs says of itself that it does not write. One that `view` does not know says

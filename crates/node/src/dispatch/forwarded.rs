@@ -263,7 +263,12 @@ impl<R> Dispatcher<R> {
 
     /// Gives up on requests that no leader has answered by their deadline.
     pub(super) fn expire_forwarded(&mut self, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
-        let is_late = |f: &Forwarded<R>| !f.waits && now >= f.flight.task.deadline;
+        let is_behind_script = |f: &Forwarded<R>| {
+            let table = self.shared.table();
+            let shard = table.shards.get(&f.flight.task.request.shard);
+            shard.is_some_and(|shard| shard.leader() == Some(f.to) && shard.is_delayed_by_script(now))
+        };
+        let is_late = |f: &Forwarded<R>| !f.waits && now >= f.flight.task.deadline && !is_behind_script(f);
         let late: Vec<u64> = self.forwarded.iter().filter(|(_, f)| is_late(f)).map(|(id, _)| *id).collect();
         for id in late {
             let Some(Forwarded { flight, to, .. }) = self.take(id) else { continue };

@@ -465,3 +465,19 @@ fn a_postponed_read_outlasts_its_deadline_and_is_never_overtaken() {
     bench.replied("a", ForwardedReply::Done(Reply::Integer(1), 0));
     assert_eq!((bench.seen().as_str(), budget.used()), ("a:done", 0));
 }
+
+#[test]
+fn a_forwarded_write_waits_for_as_long_as_its_leader_announces_a_script() {
+    let mut bench = Bench::new();
+    bench.submit("a", 1);
+    bench.submit("b", 2);
+    assert_eq!(bench.seen(), "a>2 b>2");
+    for _ in 0..20 {
+        bench.shared.table().shards[&SHARD].note_running_script(bench.now);
+        bench.wait(1_000);
+    }
+    bench.replied("a", ForwardedReply::Done(command::Reply::OK, 0));
+    assert_eq!(bench.seen(), "a:done");
+    bench.wait(4_000);
+    assert_eq!(bench.seen(), "b:UNKNOWNOUTCOME");
+}

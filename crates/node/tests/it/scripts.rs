@@ -2,10 +2,10 @@
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
-use crate::support::{BEGIN, SHARD, WALL, founded_whole, request, tell};
+use crate::support::{BEGIN, SHARD, WALL, founded_whole, request, tell_at};
 use bytes::Bytes;
 use cluster::Request;
-use cluster::Work;
+use cluster::{PeerMessage, Work};
 use command::{Fault, Reply, SessionId};
 use consensus::{Entry, EntryKind, Role};
 use node::{CheckConfig, ConsensusInput, Loan, StateEvent, StateInput, StateOutput, StateSide, Task};
@@ -23,13 +23,14 @@ struct Bench {
     /// The last index of each log.
     last: BTreeMap<ShardId, u64>,
     loans: Vec<Loan<char>>,
+    now: Mono,
 }
 
 impl Bench {
     fn new() -> Bench {
         let check = CheckConfig { interval: Duration::ZERO, ..CheckConfig::default() };
         let (side, table, _) = founded_whole(NodeId(1), check, MemEngine::new());
-        let mut bench = Bench { side, last: BTreeMap::new(), loans: Vec::new() };
+        let mut bench = Bench { side, last: BTreeMap::new(), loans: Vec::new(), now: BEGIN };
         for shard in [SHARD, OTHER] {
             table.shards[&shard].set_lease(Mono(u64::MAX));
             bench.last.insert(shard, table.shards[&shard].applied());
@@ -56,15 +57,23 @@ impl Bench {
 
     /// The shard that is lent comes back, from a turn in which each task takes so long.
     fn give_back(&mut self, each: Duration) -> String {
-        let mut times = std::iter::successors(Some(BEGIN), |now| Some(*now + each));
+        let mut times = std::iter::successors(Some(self.now), |now| Some(*now + each));
         let returned = self.loans.pop().unwrap().run(|| (times.next().unwrap(), WALL));
         self.tell(StateInput::Returned(returned))
+    }
+
+    /// The shard that is lent comes back from one script that takes so long. Time passes meanwhile.
+    fn run_script_for(&mut self, time: Duration) -> String {
+        let mut times = [self.now, self.now + time].into_iter();
+        let returned = self.loans.pop().unwrap().run(|| (times.next().unwrap(), WALL));
+        self.now = self.now + time;
+        self.tell(StateInput::Tick) + &self.tell(StateInput::Returned(returned))
     }
 
     /// Who is answered what because of an input. What is proposed is committed at once.
     fn tell(&mut self, input: StateInput<char>) -> String {
         let (mut told, mut proposed) = (String::new(), Vec::new());
-        for output in tell(&mut self.side, input) {
+        for output in tell_at(&mut self.side, input, self.now) {
             match output {
                 StateOutput::Reply(to, Ok(Reply::Integer(n))) => told += &format!("{to}={n} "),
                 StateOutput::Reply(to, Ok(Reply::NullArray)) => told += &format!("{to} aborted "),
@@ -74,6 +83,7 @@ impl Bench {
                 StateOutput::Reply(to, other) => panic!("{to}: {other:?}"),
                 StateOutput::Bounce(task, _) => told += &format!("{} back ", task.to),
                 StateOutput::Lend(loan) => self.loans.push(loan),
+                StateOutput::Send(to, PeerMessage::ScriptRunning { .. }) => told += &format!("{} hears ", to.0),
                 StateOutput::Consensus(ConsensusInput::Propose { shard, sequence, mut entries, .. }) => {
                     proposed.push((shard, sequence, entries.remove(0)));
                 }
@@ -111,6 +121,28 @@ fn a_shard_comes_back_between_long_scripts() {
         assert_eq!(bench.give_back(each), format!("a=1 {first}"));
         assert_eq!((!bench.loans.is_empty()).then(|| bench.give_back(each)).as_deref(), then);
     }
+}
+
+/// Longer than the timeout of the requests.
+const LONG: Duration = Duration::from_secs(6);
+
+#[test]
+fn a_long_script_and_those_behind_it_are_answered_after_their_deadline() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.ask('a', SHARD, COUNT) + &bench.ask('b', SHARD, "INCR k"), "");
+    assert_eq!(bench.tell(StateInput::Tick), "", "a short script is not announced");
+    assert_eq!(bench.run_script_for(LONG), "2 hears 3 hears a=1 b=2 ");
+}
+
+#[test]
+fn behind_several_long_scripts_requests_are_refused_and_no_outcome_is_unknown() {
+    let mut bench = Bench::new();
+    for (client, line) in [('a', COUNT), ('b', COUNT), ('c', "INCR k")] {
+        assert_eq!(bench.ask(client, SHARD, line), "");
+    }
+    assert_eq!(bench.run_script_for(LONG), "2 hears 3 hears ");
+    let told = bench.run_script_for(LONG);
+    assert!(["a=1", "b=2", "c refused"].iter().all(|answer| told.contains(answer)), "{told}");
 }
 
 #[test]

@@ -46,6 +46,7 @@ mod tag {
     pub(super) const PAUSE_NAMESPACE: u8 = 22;
     pub(super) const MAP_DELTA_WANTED: u8 = 23;
     pub(super) const MAP_DELTA: u8 = 24;
+    pub(super) const SCRIPT_RUNNING: u8 = 27;
 }
 
 /// The version that added what a node measures to its sign of life, and two reasons for not leading. Every other body is as in the
@@ -55,7 +56,7 @@ const WITH_VITALS: u8 = 2;
 const WITH_INDEXES: u8 = 3;
 /// The version that added map deltas, heartbeats without round trips, and filter leases for pub/sub.
 const WITH_DELTAS: u8 = 4;
-/// The version that added clocks to heartbeats.
+/// The version that added clocks to heartbeats, and announcements of long scripts.
 const WITH_CLOCKS: u8 = 5;
 
 /// Appends the frame of `message` to `out`; frames may follow each other in one buffer.
@@ -82,6 +83,7 @@ pub fn encode_for(out: &mut Vec<u8>, message: &PeerMessage, spoken: u8, link: Li
         }
         PeerMessage::MapDeltaWanted { .. } | PeerMessage::MapDelta { .. } => WITH_DELTAS,
         PeerMessage::Clients(ClientMessage::Filter(_)) => WITH_DELTAS,
+        PeerMessage::ScriptRunning { .. } => WITH_CLOCKS,
         _ => OLDEST_VERSION,
     };
     if version > spoken {
@@ -122,6 +124,7 @@ fn kind(message: &PeerMessage) -> u8 {
         PeerMessage::SnapshotGone { .. } => tag::SNAPSHOT_GONE,
         PeerMessage::SnapshotDone { .. } => tag::SNAPSHOT_DONE,
         PeerMessage::Unblock { .. } => tag::UNBLOCK,
+        PeerMessage::ScriptRunning { .. } => tag::SCRIPT_RUNNING,
         PeerMessage::Publish(_) => tag::PUBLISH,
         PeerMessage::UsersWanted => tag::USERS_WANTED,
         PeerMessage::Users { .. } => tag::USERS,
@@ -225,6 +228,7 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             session.put(out);
             how.put(out);
         }
+        PeerMessage::ScriptRunning { shard } => shard.put(out),
         PeerMessage::Publish(publication) => publication.put(out),
         PeerMessage::Backup(message) => message.put(out),
         PeerMessage::Clients(message) => message.put(out),
@@ -308,6 +312,7 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
             PeerMessage::Unblock { shard, number, session: SessionId::read(r)?, how: Unblock::read(r)? }
         }
         tag::PUBLISH => PeerMessage::Publish(Publication::read(r)?),
+        tag::SCRIPT_RUNNING => PeerMessage::ScriptRunning { shard: ShardId::read(r)? },
         tag::LISTEN => PeerMessage::Listen,
         tag::DEAF => PeerMessage::Deaf,
         tag::BACKUP => PeerMessage::Backup(Wire::read(r)?),

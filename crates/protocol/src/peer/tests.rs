@@ -305,6 +305,14 @@ fn golden_bytes_of_every_message() {
 }
 
 #[test]
+fn a_running_script_is_announced_from_version_5_on() {
+    let message = PeerMessage::ScriptRunning { shard: ShardId(300) };
+    assert_eq!(hex(&frame_in(5, &message)[HEADER_BYTES..]), "ac02");
+    assert_eq!(text(messages(&frame(&message), 7).unwrap()), text([message.clone()]));
+    assert!(frame_in(4, &message).is_empty());
+}
+
+#[test]
 fn golden_bodies_of_version_3() {
     let read = |freshness| {
         let PeerMessage::Forward { id, request } = forward(Work::Single(command("GET k"))) else { unreachable!() };

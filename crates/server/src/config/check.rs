@@ -92,7 +92,7 @@ struct Shorter {
     why: &'static str,
 }
 
-const RELATIONS: [Shorter; 5] = [
+const RELATIONS: [Shorter; 4] = [
     Shorter {
         short: "raft.heartbeat",
         long: "raft.lease",
@@ -120,13 +120,6 @@ const RELATIONS: [Shorter; 5] = [
         percent: 100,
         part: "",
         why: "the wait is a part of the request's time",
-    },
-    Shorter {
-        short: "limits.script.time",
-        long: "timeouts.request",
-        percent: 100,
-        part: "",
-        why: "a script runs within its request's time",
     },
 ];
 

@@ -67,6 +67,7 @@ impl Lane {
             | PeerMessage::Map { .. }
             | PeerMessage::MapDeltaWanted { .. }
             | PeerMessage::MapDelta { .. }
+            | PeerMessage::ScriptRunning { .. }
             | PeerMessage::UsersWanted
             | PeerMessage::Users { .. } => Lane::Control,
             // Appends keep their order. Other Raft messages may overtake them.

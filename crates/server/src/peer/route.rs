@@ -72,6 +72,11 @@ impl Router {
                 let worker = worker_of(shard, self.workers.len());
                 self.send_in_order(worker, StateInput::Unblock { shard, session, number, how });
             }
+            PeerMessage::ScriptRunning { shard } => {
+                if let Some(shard) = self.node.shared.table().shards.get(&shard) {
+                    shard.note_running_script(clock::now());
+                }
+            }
             PeerMessage::SessionClosed { session } => {
                 self.node.forwards_abandoned(self.from, session.client..=session.client);
                 for worker in 0..self.workers.len() {

@@ -204,6 +204,11 @@ impl SimNode {
                 let worker = self.worker_of(shard);
                 self.state_input(worker, StateInput::Unblock { shard, session, number, how }, out);
             }
+            PeerMessage::ScriptRunning { shard } => {
+                if let Some(shard) = self.shared.table().shards.get(&shard) {
+                    shard.note_running_script(now);
+                }
+            }
             PeerMessage::SessionClosed { session } => {
                 for worker in 0..self.workers.len() {
                     self.state_input(worker, StateInput::SessionClosed(session), out);

@@ -5,6 +5,7 @@
 //! proposed yet.
 
 mod cache;
+mod deadline;
 mod functions;
 mod host;
 mod library;
@@ -14,6 +15,7 @@ pub use script::Limits as ScriptLimits;
 pub use server::ScriptServer;
 
 pub(crate) use cache::ScriptIndex;
+pub(crate) use deadline::Deadline;
 pub(crate) use library::codes as library_codes;
 
 use crate::ctx::Ctx;
@@ -225,8 +227,11 @@ fn run(ctx: &mut Ctx<'_>, scripts: &mut Scripts, target: Target<'_>, call: &Call
     let script = Script { sha, function, keys: call.keys, arguments: call.arguments, seed };
     let interpreter = scripts.interpreter()?;
     interpreter.set_limits(limits);
+    caller.ctx.deadline = limits.time.map(|(limit, clock)| Deadline::after(limit, clock));
     let ran = interpreter.run(script, &mut caller);
-    let failure = caller.failure.take();
+    let failure = caller.failure.take().filter(|error| *error != deadline::stopped());
+    let was_stopped = ctx.deadline.take().is_some_and(|deadline| deadline.has_stopped());
+    let ran = if was_stopped { Ran::Ended(Ended::Time) } else { ran };
     (ctx.env.db, ctx.env.resp3) = (env.db, env.resp3);
     match (ran, failure) {
         (_, Some(error)) => Err(Stop::Engine(error)),

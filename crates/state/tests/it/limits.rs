@@ -87,6 +87,29 @@ fn a_transaction_beyond_the_limits_leaves_nothing() {
 }
 
 #[test]
+fn one_long_command_of_a_script_is_stopped_at_the_time_limit() {
+    // Each record that is read takes one unit of time.
+    let clock = || stdx::Mono(crate::support::LOOKED_AT.get());
+    let mut shard = new();
+    let numbers = Vec::from_iter((0..5_000).map(|n| n.to_string())).join(" ");
+    run(&mut shard, &format!("SADD s {numbers}"));
+    run(&mut shard, &format!("RPUSH l {numbers}"));
+    shard.settle();
+    let time = Some((stdx::Mono(1_000).since(stdx::Mono(0)), clock as fn() -> stdx::Mono));
+    shard.scripts = state::Scripts::new(state::ScriptLimits { time, ..state::ScriptLimits::DEFAULT });
+    for call in ["'sintercard', 2, 's', 's'", "'lpos', 'l', 'x', 'rank', -1", "'sort', 'l', 'by', 'w*', 'store', 'k'"] {
+        let before = clock().0;
+        let reply = run(&mut shard, &format!("EVAL \"redis.call('set', 'k', 1) redis.pcall({call}) return 1\" 0"));
+        assert!(text::show(&reply).starts_with("!ERR the script exceeded its time limit"), "{call}: {reply:?}");
+        assert!(clock().0 - before < 1_500, "{call} read {} records", clock().0 - before);
+        assert_eq!(run(&mut shard, "EXISTS k"), Reply::Integer(0));
+    }
+    assert_eq!(run(&mut shard, "SINTERCARD 2 s s"), Reply::Integer(5_000), "other commands have no such limit");
+    shard.settle();
+    integrity::check(&shard.base, Layout::Colocated);
+}
+
+#[test]
 fn a_database_that_does_not_exist_is_refused_and_harms_nobody() {
     let mut shard = new();
     run(&mut shard, "SET k v");

@@ -11,10 +11,13 @@
 
 use super::shard::{Shard, Step, WAITING_MAX};
 use crate::io::{StateInput, StateOutput, Task};
+use crate::script_delay::LONG_SCRIPT;
+use crate::shared::ShardHandle;
 use cluster::{Layout, PeerMessage};
 use command::{Fault, SessionId};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, ShardId, WallMs};
 
@@ -87,6 +90,8 @@ struct Away<R> {
     /// How many of them are tasks.
     tasks: usize,
     missed_tick: bool,
+    /// If it runs scripts: the shard, and when that is announced next.
+    announcement: Option<(Arc<ShardHandle>, Mono)>,
 }
 
 /// The shards of a worker that are lent.
@@ -97,11 +102,27 @@ impl<R: Clone> Loans<R> {
         Loans(BTreeMap::new())
     }
 
-    pub(super) fn lend(&mut self, shard: Box<Shard<R>>, rng: Rng) -> Loan<R> {
-        let away = Away { unanswered: shard.unanswered(), inputs: Vec::new(), tasks: 0, missed_tick: false };
-        let earlier = self.0.insert(shard.handle.id, away);
+    pub(super) fn lend(&mut self, shard: Box<Shard<R>>, rng: Rng, now: Mono) -> Loan<R> {
+        let loan = Loan { shard, rng };
+        let (handle, unanswered) = (&loan.shard.handle, loan.shard.unanswered());
+        let announcement = loan.runs_scripts().then(|| (handle.clone(), now + LONG_SCRIPT));
+        let away = Away { unanswered, inputs: Vec::new(), tasks: 0, missed_tick: false, announcement };
+        let earlier = self.0.insert(handle.id, away);
         assert!(earlier.is_none(), "a shard is in one place");
-        Loan { shard, rng }
+        loan
+    }
+
+    /// Tells all nodes which shards are held by a long script, so that they keep waiting for what they have forwarded.
+    pub(super) fn announce_scripts(&mut self, own: NodeId, now: Mono, out: &mut Vec<StateOutput<R>>) {
+        let announcements = self.0.values_mut().filter_map(|away| away.announcement.as_mut());
+        for (handle, due) in announcements.filter(|(_, due)| now >= *due) {
+            *due = now + LONG_SCRIPT;
+            // A node forwards its resends to itself.
+            handle.note_running_script(now);
+            let Some(map) = handle.map() else { continue };
+            let peers = map.nodes.keys().map(|id| NodeId(*id)).filter(|node| *node != own);
+            out.extend(peers.map(|peer| StateOutput::Send(peer, PeerMessage::ScriptRunning { shard: handle.id })));
+        }
     }
 
     /// Keeps what of an input is for a shard that is lent, and gives back the rest.

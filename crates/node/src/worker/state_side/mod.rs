@@ -200,7 +200,7 @@ impl<R: Clone> StateSide<R> {
             if shard.wants_turn()
                 && let Some(shard) = self.shards.remove(&id)
             {
-                out.push(StateOutput::Lend(self.loans.lend(shard, self.rng.fork())));
+                out.push(StateOutput::Lend(self.loans.lend(shard, self.rng.fork(), now)));
             }
         }
     }
@@ -315,6 +315,7 @@ impl<R: Clone> StateSide<R> {
 
     fn tick(&mut self, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
         self.transfers.tick(now, out);
+        self.loans.announce_scripts(self.node, now, out);
         self.tell_all(News::Tick, now, wall, out);
         self.check(now, wall, out);
     }

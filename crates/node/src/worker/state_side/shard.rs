@@ -37,6 +37,7 @@ use super::stored_replies::StoredReplies;
 use crate::io::{ConsensusInput, StateOutput, Task};
 use crate::memory::Reservation;
 
+use crate::script_delay::ScriptDelay;
 use crate::shared::ShardHandle;
 use crate::space::Claim;
 use bytes::Bytes;
@@ -101,6 +102,7 @@ pub struct Shard<R> {
     stored: Option<StoredReplies>,
     replies_expire_at: Mono,
     scripts: Scripts,
+    script_delay: ScriptDelay,
     /// It is on a thread that nobody else waits for.
     is_lent: bool,
     /// What the shard may hold according to the configuration.
@@ -190,6 +192,7 @@ impl<R: Clone> Shard<R> {
             stored: None,
             replies_expire_at: Mono(0),
             scripts,
+            script_delay: ScriptDelay::NONE,
             is_lent: false,
             budget,
             builder: None,
@@ -409,14 +412,17 @@ impl<R: Clone> Shard<R> {
 
     /// Gives up on tasks whose deadline passed.
     pub fn expire(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
-        self.pending.expire(now, |to, outcome| out.push(StateOutput::Reply(to, outcome)));
+        let delay = self.script_delay;
+        if !delay.is_active(now) {
+            self.pending.expire(now, |to, outcome| out.push(StateOutput::Reply(to, outcome)));
+        }
         self.overdue = self.builder.iter().flat_map(|(_, waiters)| waiters).any(|w| now >= w.task.deadline);
         self.replies.resize(0);
         self.tend_held_read(now, out);
-        let queued = self.waiting.take(|task| now >= task.deadline);
+        let queued = self.waiting.take(|task| delay.is_late(task.deadline, now));
         out.extend(queued.into_iter().map(|task| StateOutput::Reply(task.to, Err(self.lateness(now)))));
         let mut late = Vec::new();
-        for held in self.barriers.values_mut() {
+        for held in self.barriers.values_mut().filter(|_| !delay.is_active(now)) {
             let (gone, rest): (Vec<_>, Vec<_>) =
                 std::mem::take(held).into_iter().partition(|h| now >= h.waiter.task.deadline);
             *held = rest;

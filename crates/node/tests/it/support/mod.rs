@@ -112,12 +112,17 @@ pub fn founded_whole<R: Clone>(
 
 /// One input and what it leads to, tasks of snapshots carried out.
 pub fn tell<R: Clone>(side: &mut StateSide<R>, input: StateInput<R>) -> Vec<StateOutput<R>> {
+    tell_at(side, input, BEGIN)
+}
+
+/// As `tell`, at a given time.
+pub fn tell_at<R: Clone>(side: &mut StateSide<R>, input: StateInput<R>, now: Mono) -> Vec<StateOutput<R>> {
     let mut inputs = vec![input];
     let mut all = Vec::new();
     while let Some(input) = inputs.pop() {
         let mut out = Vec::new();
-        side.handle(input, BEGIN, WALL, &mut out);
-        side.advance(BEGIN, WALL, &mut out);
+        side.handle(input, now, WALL, &mut out);
+        side.advance(now, WALL, &mut out);
         for output in out {
             match output {
                 StateOutput::Copy(task) => inputs.push(StateInput::Copied(task.run())),

@@ -93,7 +93,7 @@ pub struct Shard {
     watches: Watches,
     awaited: Awaited,
     rng: Rng,
-    scripts: Scripts,
+    pub scripts: Scripts,
     /// What subscribers were to be told and nobody took.
     pub notices: Vec<Notice>,
     sequence: u64,

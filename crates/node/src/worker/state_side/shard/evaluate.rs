@@ -34,7 +34,7 @@ impl<R: Clone> Shard<R> {
             out.push(StateOutput::Reply(task.to, how.answer()));
             return Ok(());
         }
-        if now >= task.deadline {
+        if self.script_delay.is_late(task.deadline, now) {
             out.push(StateOutput::Reply(task.to, Err(self.lateness(now))));
             return Ok(());
         }

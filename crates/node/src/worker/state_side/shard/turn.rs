@@ -43,6 +43,9 @@ impl<R: Clone> Shard<R> {
             let is_script = work.may_take_long().then(|| work.has_script());
             step = self.evaluate(task, now, wall, rng, out);
             (now, wall) = clock();
+            if is_script == Some(true) {
+                self.script_delay.note(began, now);
+            }
             timed.extend(is_script.map(|is_script| Execution { session, is_script, time: now.since(began) }));
         }
         self.is_lent = false;
