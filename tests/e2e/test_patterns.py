@@ -2,11 +2,13 @@
 
 import contextlib
 import itertools
+import subprocess
 
 import pytest
 
 from .harness.nodes import Nodes
 from .harness.resp import Connection, ReplyError, encode
+from .harness.restores import succeeds
 from .later_commands import reference
 
 
@@ -88,6 +90,7 @@ def three_nodes():
         "limits.script.time": "3s",
         "timeouts.request": "2500ms",
         "namespaces.cluster.shards": 1,
+        "databases": 64,
     }
     with Nodes(settings).start() as system:
         system.settle()
@@ -103,3 +106,30 @@ def test_clients_on_every_node_outwait_a_script_that_exceeds_the_request_timeout
             client.send(encode("INCR", "n"))
         assert "exceeded its time limit" in str(follower.read(raise_errors=False))
         assert sorted(client.read() for client in clients) == [1, 2, 3]
+
+
+def in_database(node, db, *commands):
+    with Connection(node.redis) as client:
+        client.call("SELECT", db)
+        return client.pipeline([command.split() for command in commands])
+
+
+def test_databases_is_a_setting(three_nodes):
+    for node in three_nodes.nodes:
+        assert in_database(node, 30, "SET k v", "MOVE k 63", "CONFIG GET databases") == ["OK", 1, [b"databases", b"64"]]
+        assert in_database(node, 63, "GETDEL k") == [b"v"]
+        with pytest.raises(ReplyError, match="DB index is out of range"):
+            in_database(node, 64)
+
+
+def test_high_databases_return_from_exports_and_backups(three_nodes, tmp_path):
+    node, dump, backup = three_nodes.nodes[0], tmp_path / "dump.rdb", tmp_path / "backup"
+    in_database(node, 40, "SET kept v")
+    succeeds(node, "export", "--rdb", dump)
+    succeeds(node, "backup", "create", "--to", backup, "--namespace", "default")
+    assert in_database(node, 0, "FLUSHALL") + in_database(node, 40, "GET kept") == ["OK", None]
+    command = [*three_nodes.command, "import", dump, "--to", f"{node.host}:{node.redis}"]
+    subprocess.run(command, check=True, capture_output=True, cwd=tmp_path)
+    assert in_database(node, 40, "GETDEL kept") == [b"v"]
+    succeeds(node, "restore", "--from", backup, "--namespace", "default", "--replace")
+    assert in_database(node, 40, "GET kept") == [b"v"]

@@ -58,6 +58,7 @@ pub struct Settings {
     tracked_keys: AtomicU64,
     input_limit: AtomicU64,
     min_replicas: AtomicU64,
+    databases: AtomicU64,
     script_ms: AtomicU64,
     /// The time limit of scripts that the request timeout was chosen for.
     configured_script_ms: u64,
@@ -99,6 +100,7 @@ impl Settings {
             tracked_keys: AtomicU64::new(TRACKED_KEYS),
             input_limit: AtomicU64::new(INPUT_LIMIT_BYTES),
             min_replicas: AtomicU64::new(0),
+            databases: AtomicU64::new(state::DATABASES.into()),
             script_ms: AtomicU64::new(0),
             configured_script_ms: 0,
             updates: Mutex::default(),
@@ -133,6 +135,12 @@ impl Settings {
     /// The followers that must be reachable for a write to be accepted.
     pub(crate) fn min_replicas(&self) -> usize {
         usize::try_from(self.min_replicas.load(Relaxed)).unwrap_or(usize::MAX)
+    }
+
+    /// `databases`.
+    #[must_use]
+    pub fn databases(&self) -> u16 {
+        u16::try_from(self.databases.load(Relaxed)).unwrap_or(state::DATABASES)
     }
 
     /// `maxclients`.
@@ -273,6 +281,7 @@ impl Settings {
             let number = || value.parse().unwrap_or(0);
             match name {
                 "maxclients" => self.max_clients.store(number(), Relaxed),
+                "databases" => self.databases.store(number(), Relaxed),
                 "client-query-buffer-limit" => self.input_limit.store(number(), Relaxed),
                 SCRIPT_TIME => self.script_ms.store(number(), Relaxed),
                 name if SHARED.contains(&name) => {

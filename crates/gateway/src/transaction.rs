@@ -141,7 +141,7 @@ impl ConnectionState {
             self.set_trace_parent(&command);
         }
         let db = self.profile.db;
-        let chosen = if command.spec.name == "select" { self.database(&command.args[1]).ok() } else { None };
+        let chosen = if command.spec.name == "select" { self.database(&command.args[1], cx).ok() } else { None };
         let Some(queue) = &mut self.queue else { return Action::Reply(Reply::error("ERR EXEC without MULTI")) };
         let taken = refused.and_then(|()| queue.check_db(&command, db, chosen)).and_then(|()| queue.push(command));
         self.profile_changed = true;

@@ -1,4 +1,4 @@
-//! Which kind of port the target is. The plain port has 16 databases, and every node answers for all keys. The sharded port
+//! Which kind of port the target is. The plain port has several databases, and every node answers for all keys. The sharded port
 //! has database 0 only, and a node counts and lists the keys of the slots that it leads.
 
 use crate::client::Client;
@@ -14,37 +14,42 @@ pub struct Destination {
     /// The nodes that lead slots; none on the plain port.
     leaders: Vec<Address>,
     addresses: Vec<Address>,
+    /// The databases of its plain port.
+    databases: u32,
 }
 
 impl Destination {
-    /// Asks the target; a dry run asks nobody, and assumes the plain port.
+    /// Asks the target; a dry run asks nobody, and assumes the plain port with the default number of databases.
     ///
     /// # Errors
     /// The target does not serve, or refuses us.
     pub fn discover(options: &Options, control: &Control) -> Result<Destination, Error> {
-        let mut leaders = Vec::new();
+        let (mut leaders, mut databases) = (Vec::new(), u32::from(state::DATABASES));
         if let Some(first) = options.target.first().filter(|_| !options.dry_run) {
-            let replies = Client::new(&options.target, 0, control).exchange(0, &[words("CLUSTER NODES")])?;
+            let mut client = Client::new(&options.target, 0, control);
+            let replies = client.exchange(0, &[words("CLUSTER NODES")])?;
             if let Some([Reply::Bulk(table)]) = replies.as_deref() {
                 leaders = masters(&String::from_utf8_lossy(table), first);
+            } else {
+                databases = count_databases(&mut client, databases)?;
             }
         }
-        Ok(Destination { leaders, addresses: options.target.clone() })
-    }
-
-    fn databases(&self) -> u32 {
-        if self.leaders.is_empty() { DATABASES } else { 1 }
+        Ok(Destination { leaders, addresses: options.target.clone(), databases })
     }
 
     /// Why the target cannot take the keys of a database, if it cannot.
     pub fn refusal(&self, db: u32) -> Option<Reason> {
-        (db >= self.databases()).then_some(if db >= DATABASES { Reason::Database } else { Reason::Sharded })
+        if self.leaders.is_empty() {
+            (db >= self.databases).then_some(Reason::Database)
+        } else {
+            (db > 0).then_some(Reason::Sharded)
+        }
     }
 
     /// Clients and databases whose answers to DBSIZE or SCAN together cover every key once.
     pub fn sections<'a>(&self, control: &'a Control) -> Vec<(Client<'a>, u32)> {
         if self.leaders.is_empty() {
-            return (0..DATABASES).map(|db| (Client::new(&self.addresses, 0, control), db)).collect();
+            return (0..self.databases).map(|db| (Client::new(&self.addresses, 0, control), db)).collect();
         }
         self.leaders.chunks(1).map(|leader| (Client::new(leader, 0, control), 0)).collect()
     }
@@ -64,4 +69,12 @@ impl Destination {
         }
         Ok(())
     }
+}
+
+/// The target's setting `databases`, or `default` if the user may not read it.
+fn count_databases(client: &mut Client<'_>, default: u32) -> Result<u32, Error> {
+    let replies = client.exchange(0, &[words("CONFIG GET databases")])?;
+    let Some([Reply::Array(pair)]) = replies.as_deref() else { return Ok(default) };
+    let Some(Reply::Bulk(value)) = pair.get(1) else { return Ok(default) };
+    Ok(String::from_utf8_lossy(value).parse().map_or(default, |count: u32| count.min(DATABASES)))
 }

@@ -21,8 +21,8 @@ const BATCH_BYTES: usize = 512 * 1024;
 /// How often the place is kept; everything before it has to be done then.
 pub const CHECKPOINT_EVERY: Duration = Duration::from_secs(2);
 
-/// Databases that the target is asked for.
-pub const DATABASES: u32 = 16;
+/// The most databases that a target can have.
+pub const DATABASES: u32 = state::DATABASES_MAX as u32;
 
 /// Imports what is at `path`: an RDB file, an append-only file, an `appendonlydir` or a snapshot of an etcd, each also in gzip or tar.
 /// The path `-` stands for standard input.

@@ -28,7 +28,7 @@ pub enum Reason {
     #[error("values of the type {0} are not served")]
     Type(String),
     /// Its database has a number that the target does not know.
-    #[error("databases 0 to 15 are served")]
+    #[error("databases beyond the target's setting `databases` are not served")]
     Database,
     /// Its database is not 0, and the target is the sharded port.
     #[error("the sharded port serves database 0 only")]

@@ -203,7 +203,7 @@ fn what_a_source_does_not_let_us_ask_is_no_answer() {
     assert_eq!(origin.exist(0, &[b("elsewhere")]).unwrap(), [None]);
     assert!(origin.exist(0, &[b("key")]).is_err(), "whether it exists");
     assert!(origin.read(0, &[b("key")], &mut |_: Vec<Item>| Ok(())).is_err(), "when it expires");
-    assert_eq!(origin.read(16, &[b("key")], &mut |_: Vec<Item>| Ok(())).unwrap(), [(16, b("key"), Reason::Database)]);
+    assert_eq!(origin.read(256, &[b("key")], &mut |_: Vec<Item>| Ok(())).unwrap(), [(256, b("key"), Reason::Database)]);
 }
 
 /// Its slot went to a server that joined later: the one that is read cannot say that it is gone.

@@ -60,6 +60,8 @@ pub struct ShardHandle {
     inherits: AtomicBool,
     /// The cluster version allows `Feature::LargeValues`.
     large_values: AtomicBool,
+    /// The cluster version allows `Feature::Resilience`.
+    extended_formats: AtomicBool,
     /// See `ShardRecord::restored_index`; the largest number while the shard is hidden.
     restored_index: AtomicU64,
     /// The latest restore that sealed the shard and is known to be aborted.
@@ -203,6 +205,7 @@ impl ShardHandle {
             map: Mutex::default(),
             inherits: AtomicBool::new(false),
             large_values: AtomicBool::new(false),
+            extended_formats: AtomicBool::new(false),
             restored_index: AtomicU64::new(0),
             aborted_restore: AtomicU64::new(0),
             storage_quota: StorageQuota::default(),
@@ -226,6 +229,7 @@ impl ShardHandle {
     pub(crate) fn describe(&self, extent: Extent, inherits: bool, map: &Arc<ClusterMap>) {
         self.inherits.store(inherits, Release);
         self.large_values.store(map.level.allows(Feature::LargeValues), Release);
+        self.extended_formats.store(map.level.allows(Feature::Resilience), Release);
         self.storage_quota.set(map.namespace_limit(self.namespace, Resource::Storage));
         *self.extent.lock() = extent;
         *self.map.lock() = Some(map.clone());
@@ -453,6 +457,8 @@ impl ShardHandle {
             layout,
             resp3: resp >= 3,
             large_values: self.large_values.load(Acquire),
+            extended_formats: self.extended_formats.load(Acquire),
+            databases: state::DATABASES,
             storage_limit: self.storage_quota.limit(),
         }
     }

@@ -137,6 +137,13 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
     let erasures = SourceErasures::open(archive, &plan, options)?;
     let selections = request::selections(&plan, options)?;
     let target = client.map()?;
+    // A node of an earlier release could not read its lists, hashes and databases.
+    if plan.map.level.allows(cluster::Feature::Resilience) && !target.level.allows(cluster::Feature::Resilience) {
+        let (needed, found) = (plan.map.level, target.level);
+        let why =
+            format!("the backup has cluster version {needed}, and this cluster {found}; finalize its upgrade first");
+        return Err(Error::Usage(why));
+    }
     // A standby does not release its namespaces, so waiting for them is futile.
     if target.standby().is_some() && selections.iter().any(|selection| selection.source == selection.target) {
         let why = "this cluster is a standby; promote it with `polder backup restore --promote --from URL`";

@@ -52,6 +52,8 @@ fn main() -> Result<(), EngineError> {
         layout: Layout::Colocated,
         resp3: false,
         large_values: true,
+        extended_formats: true,
+        databases: state::DATABASES,
         storage_limit: None,
     };
     let (mut base, mut overlay, mut watches) = (Base::default(), Overlay::new(), Watches::new());

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use command::{Slot, SlotRange};
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::Rng;
 use storage::{EngineError, View};
@@ -160,6 +160,15 @@ impl Ctx<'_> {
         }
     }
 
+    /// The databases that may hold keys.
+    pub(crate) fn databases(&mut self) -> Outcome<Range<u16>> {
+        Ok(0..match (&mut self.access, self.env.layout) {
+            (_, Layout::Sharded) => 1,
+            (Access::Read { directory, .. }, _) => directory.databases(),
+            (Access::Write(txn), _) => txn.keyspaces()?.databases(),
+        })
+    }
+
     /// Locates a key of the connection's database.
     pub(crate) fn name(&mut self, user: &[u8]) -> Outcome<Name> {
         self.name_in(self.env.db, user)
@@ -285,6 +294,7 @@ impl Ctx<'_> {
         }
         let txn = self.txn()?;
         if old.is_none() {
+            txn.register_database(name.db())?;
             txn.adjust(name.keyspace(), slot, 1)?;
             txn.notify(Event::NEW, name.db(), name.user())?;
             if let Some(index_key) = txn.matcher()?.index_key(name.record()) {

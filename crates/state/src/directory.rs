@@ -1,24 +1,30 @@
 //! Which keyspace a database uses, and which slots the shard holds, for readers: a read must not pay a second lookup for it.
 
 use crate::eviction::Accesses;
-use crate::records::{directory_key, directory_range};
+use crate::records::{FIRST_FLUSH_KEYSPACE, directory_key, directory_range};
 use crate::restore::Progress;
 use crate::split;
 use bytes::Bytes;
 use command::{Command, SlotRange};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
 use storage::{Batch, EngineError, Op, View};
 
-/// Databases of a co-located namespace, as Redis has by default.
+/// Databases that every co-located namespace has, as Redis does by default. Earlier releases know no others.
 pub const DATABASES: u16 = 16;
+/// The most that the setting `databases` allows. One above `DATABASES` gets its directory record with its first key, so that
+/// work on all databases finds it whatever the setting is, and does not pay for those that nobody uses.
+pub const DATABASES_MAX: u16 = 256;
+const _: () = assert!(DATABASES_MAX as u32 <= FIRST_FLUSH_KEYSPACE);
 
 /// The applied mapping from database to keyspace of one shard. Kept beside the replica: loaded when it opens or
 /// installs a snapshot, and shown every batch while it is applied. Both happen under the lock that keeps readers out.
 #[derive(Debug)]
 pub struct Directory {
-    keyspaces: [AtomicU32; DATABASES as usize],
+    keyspaces: [AtomicU32; DATABASES_MAX as usize],
+    /// See `Keyspaces::databases`.
+    databases: AtomicU16,
     /// The first slot that the shard holds and the last one, 16 bits each, or `UNSPLIT`.
     held: AtomicU32,
     /// The latest restore that has sealed the shard, or 0.
@@ -38,7 +44,8 @@ fn pack(held: Option<SlotRange>) -> u32 {
 impl Default for Directory {
     fn default() -> Directory {
         Directory {
-            keyspaces: initial().map(AtomicU32::new),
+            keyspaces: std::array::from_fn(|db| AtomicU32::new(db as u32)),
+            databases: AtomicU16::new(DATABASES),
             held: AtomicU32::new(UNSPLIT),
             sealed_by: AtomicU32::new(0),
             accesses: Arc::default(),
@@ -47,9 +54,34 @@ impl Default for Directory {
     }
 }
 
-/// A database that was never flushed uses the keyspace of its own number.
-fn initial() -> [u32; DATABASES as usize] {
-    std::array::from_fn(|db| db as u32)
+/// The keyspace of each database. One that was never flushed uses the keyspace of its own number. A clone is cheap.
+#[derive(Clone, Debug)]
+pub(crate) struct Keyspaces(Arc<Vec<u32>>);
+
+impl Keyspaces {
+    /// One more than the highest database that has ever held a key, and at least `DATABASES`.
+    pub(crate) fn databases(&self) -> u16 {
+        self.0.len() as u16
+    }
+
+    pub(crate) fn get(&self, db: u16) -> u32 {
+        self.0.get(usize::from(db)).copied().unwrap_or(u32::from(db))
+    }
+
+    pub(crate) fn set(&mut self, db: u16, keyspace: u32) {
+        let unlisted = self.databases()..=db;
+        let keyspaces = Arc::make_mut(&mut self.0);
+        keyspaces.extend(unlisted.map(u32::from));
+        keyspaces[usize::from(db)] = keyspace;
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = u32> {
+        self.0.iter().copied()
+    }
+
+    pub(crate) fn contains(&self, keyspace: u32) -> bool {
+        self.0.contains(&keyspace)
+    }
 }
 
 impl Directory {
@@ -79,9 +111,10 @@ impl Directory {
         let sealed_by = Progress::read(view)?.sealed_by.unwrap_or(0);
         Ok(move || {
             self.sealed_by.store(sealed_by, Ordering::Release);
-            for (cell, keyspace) in self.keyspaces.iter().zip(keyspaces) {
-                cell.store(keyspace, Ordering::Release);
+            for (cell, db) in self.keyspaces.iter().zip(0..) {
+                cell.store(keyspaces.get(db), Ordering::Release);
             }
+            self.databases.store(keyspaces.databases(), Ordering::Release);
             self.held.store(held, Ordering::Release);
         })
     }
@@ -91,9 +124,10 @@ impl Directory {
         for op in &batch.ops {
             let Op::Put(key, value) = op else { continue };
             if let Some((db, keyspace)) = decode(key, value)
-                && let Some(cell) = self.keyspaces.get(db)
+                && let Some(cell) = self.keyspaces.get(usize::from(db))
             {
                 cell.store(keyspace, Ordering::Release);
+                self.databases.fetch_max(db + 1, Ordering::Release);
             }
             if let Some(progress) = Progress::after(key, value) {
                 self.sealed_by.store(progress.sealed_by.unwrap_or(0), Ordering::Release);
@@ -134,6 +168,11 @@ impl Directory {
         }
     }
 
+    /// See `Keyspaces::databases`.
+    pub(crate) fn databases(&self) -> u16 {
+        self.databases.load(Ordering::Acquire)
+    }
+
     /// The keyspace of `db`.
     pub(crate) fn keyspace(&self, db: u16) -> u32 {
         self.keyspaces.get(usize::from(db)).map_or(u32::from(db), |cell| cell.load(Ordering::Acquire))
@@ -141,13 +180,14 @@ impl Directory {
 }
 
 /// The mapping in `view`. Records of databases that do not exist mean nothing: a shard must not become unreadable by them.
-pub(crate) fn read_directory(view: &dyn View) -> Result<[u32; DATABASES as usize], EngineError> {
-    let mut out = initial();
+pub(crate) fn read_directory(view: &dyn View) -> Result<Keyspaces, EngineError> {
+    let mut out = Keyspaces(Arc::new((0..DATABASES.into()).collect()));
     let (start, end) = directory_range();
     let mut bad = false;
     view.scan(&start, &end, &mut |key, value| {
         match decode(key, value) {
-            Some((db, keyspace)) => out.get_mut(db).into_iter().for_each(|cell| *cell = keyspace),
+            Some((db, keyspace)) if db < DATABASES_MAX => out.set(db, keyspace),
+            Some(_) => {}
             None => bad = true,
         }
         ControlFlow::Continue(())
@@ -155,8 +195,8 @@ pub(crate) fn read_directory(view: &dyn View) -> Result<[u32; DATABASES as usize
     if bad { Err(EngineError::Damaged("a directory record does not decode".to_owned())) } else { Ok(out) }
 }
 
-fn decode(key: &[u8], value: &Bytes) -> Option<(usize, u32)> {
+fn decode(key: &[u8], value: &Bytes) -> Option<(u16, u32)> {
     let db = u16::from_be_bytes(key.get(1..)?.try_into().ok()?);
     (key == directory_key(db)).then_some(())?;
-    Some((usize::from(db), u32::from_be_bytes(value.as_ref().try_into().ok()?)))
+    Some((db, u32::from_be_bytes(value.as_ref().try_into().ok()?)))
 }

@@ -1,7 +1,7 @@
 //! From a command to the function that evaluates it.
 
 use crate::ctx::{Ctx, EFFECTS_LIMIT_BYTES};
-use crate::directory::DATABASES;
+use crate::directory::DATABASES_MAX;
 use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter};
 use crate::reply::{BAD_DB, Outcome, Stop, fail, fail_with};
 use crate::{bits, geo, hashes, hyperloglog, keys, lists, scripting, sets, streams, strings, users, zsets};
@@ -80,7 +80,7 @@ pub(crate) fn find(cmd: &Command) -> Option<&'static Row> {
 
 /// Evaluates one command. Its database came with the request: what is written into one that does not exist would be lost.
 pub(crate) fn run(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    if ctx.env.db >= DATABASES {
+    if ctx.env.db >= DATABASES_MAX {
         return fail(BAD_DB);
     }
     match find(cmd) {

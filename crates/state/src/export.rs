@@ -5,7 +5,7 @@
 //! is an error.
 
 use crate::ctx::Ctx;
-use crate::directory::{DATABASES, Directory};
+use crate::directory::Directory;
 use crate::env::{Env, Layout};
 use crate::members::Members as _;
 use crate::rdb::{ChunkWriter, kind};
@@ -91,6 +91,8 @@ impl<'a> ShardExport<'a> {
             layout,
             resp3: false,
             large_values: true,
+            extended_formats: true,
+            databases: crate::DATABASES,
             storage_limit: None,
         };
         Ok(ShardExport { view, directory, env, options })
@@ -124,7 +126,7 @@ impl<'a> ShardExport<'a> {
         {
             return Err(ExportError::AmbiguousLength { db: name.db(), key: shown(name.user()), bytes });
         }
-        self.read(|ctx| (0..DATABASES).map(|db| ctx.count_keys(db)).sum())
+        self.read(|ctx| ctx.databases()?.map(|db| ctx.count_keys(db)).sum())
     }
 
     /// Writes the function libraries, which all shards of a namespace have.
@@ -186,7 +188,7 @@ fn each_key(
     mut visit: impl FnMut(&Ctx<'_>, &Name, Record) -> Outcome<ControlFlow<()>>,
 ) -> Outcome<()> {
     let slots = ctx.held()?.unwrap_or(SlotRange::ALL);
-    for db in 0..DATABASES {
+    for db in ctx.databases()? {
         let range = records::slots_range(Kind::Meta, ctx.keyspace(db)?, slots);
         let flow = each_record(ctx, range, |key, value| {
             let record = Record::decode(value)?;
@@ -204,7 +206,7 @@ fn each_key(
 
 /// A hash with fields that expire, if there is one. Every such hash is in the expiry index.
 fn find_field_expiry(ctx: &mut Ctx<'_>) -> Outcome<Option<Name>> {
-    let keyspaces = (0..DATABASES).map(|db| ctx.keyspace(db)).collect::<Outcome<Vec<_>>>()?;
+    let keyspaces = ctx.databases()?.map(|db| ctx.keyspace(db)).collect::<Outcome<Vec<_>>>()?;
     let held = ctx.held()?;
     let (mut found, mut lookups) = (None, 0);
     let index = (records::expiry_start(0), records::successor(&[Kind::Expiry as u8]));
@@ -233,7 +235,7 @@ fn find_field_expiry(ctx: &mut Ctx<'_>) -> Outcome<Option<Name>> {
 /// A stream with a field or value that servers encode differently, and the length of that.
 fn find_ambiguous_length(ctx: &mut Ctx<'_>) -> Outcome<Option<(Name, usize)>> {
     let (mut is_possible, mut found) = (false, None);
-    for db in 0..DATABASES {
+    for db in ctx.databases()? {
         let keyspace = ctx.keyspace(db)?;
         is_possible = is_possible || streams::may_have_ambiguous_length(ctx, keyspace)?;
     }

@@ -68,7 +68,7 @@ mod reply;
 
 pub use audit::AuditRecords;
 pub use awaited::Awaited;
-pub use directory::{DATABASES, Directory};
+pub use directory::{DATABASES, DATABASES_MAX, Directory};
 pub use env::{Env, Layout};
 pub use eviction::{Accesses, Budget, OUT_OF_MEMORY, Policy};
 pub use notifications::{Notice, Notified, Origin};

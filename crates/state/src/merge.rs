@@ -27,7 +27,7 @@ use storage::{Batch, EngineError, Op, View};
 /// When the engine cannot read, as everywhere here.
 pub fn estate(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Result<Option<Batch>, EngineError> {
     // A sharded namespace has one database.
-    let keyspace = read_directory(view)?[0];
+    let keyspace = read_directory(view)?.get(0);
     let (mut ops, mut bytes) = (Vec::new(), 0);
     view.scan(&[], &records::REDIS_END, &mut |key, value| {
         let goes = match slot_of_record(key) {
@@ -86,7 +86,7 @@ pub fn can_absorb(view: &dyn View) -> Result<bool, EngineError> {
 /// # Errors
 /// As `estate`.
 pub fn absorb(view: &dyn View, number: u32, held: SlotRange, estate: Batch) -> Result<Batch, EngineError> {
-    let keyspace = read_directory(view)?[0];
+    let keyspace = read_directory(view)?.get(0);
     let mut budget = Budget::read(view)?;
     let mut ops = [vec![split::hold(held)], close(number).ops, split::forget_given().ops].concat();
     let mut policy = None;
@@ -127,7 +127,7 @@ pub fn reconcile(view: &dyn View, number: u32, slots: SlotRange) -> Result<Batch
     let mut ops = [vec![split::hold(slots)], close(number).ops, split::forget_given().ops].concat();
     if slots.end < SlotRange::ALL.end {
         let behind = SlotRange { start: slots.end + 1, ..SlotRange::ALL };
-        ops.push(Op::Put(records::garbage_slots(read_directory(view)?[0], behind), Bytes::new()));
+        ops.push(Op::Put(records::garbage_slots(read_directory(view)?.get(0), behind), Bytes::new()));
     }
     Ok(Batch { ops })
 }

@@ -76,6 +76,8 @@ pub fn declares_no_writes(cmd: &Command, view: &dyn View, directory: &Directory)
         layout: Layout::Colocated,
         resp3: false,
         large_values: true,
+        extended_formats: true,
+        databases: crate::DATABASES,
         storage_limit: None,
     };
     match scripting::declares_no_writes(&reader(view, directory, env, &mut Rng::new(0)), cmd) {

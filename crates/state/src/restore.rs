@@ -173,7 +173,7 @@ pub fn holds_data(view: &dyn View) -> Result<bool, EngineError> {
     }
     // The keys of a shard that has retired in a merge may not have reached its neighbour yet.
     let held = split::held(view)?.filter(|held| *held != SlotRange::NONE);
-    for keyspace in read_directory(view)? {
+    for keyspace in read_directory(view)?.iter() {
         let (start, end) = records::count_range(keyspace);
         view.scan(&start, &end, &mut |key, count| {
             let is_held = held.zip(slot_of_record(key)).is_none_or(|(held, slot)| held.contains(slot));

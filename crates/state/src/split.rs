@@ -259,7 +259,7 @@ pub fn give(view: &dyn View, left: SlotRange, given: &Given) -> Result<Batch, En
     given.last.put(&mut record);
     put_slots(given.slots, &mut record);
     // A sharded namespace has one database.
-    let keyspace = read_directory(view)?[0];
+    let keyspace = read_directory(view)?.get(0);
     let mut ops =
         vec![hold(left), put(&GIVEN_KEY, record), Op::Put(records::garbage_slots(keyspace, given.slots), Bytes::new())];
     let mut budget = Budget::read(view)?;
@@ -348,7 +348,7 @@ fn put(key: &'static [u8], value: Vec<u8>) -> Op {
 /// # Errors
 /// As `held`.
 pub fn keys_by_slot(view: &dyn View) -> Result<Vec<(Slot, u64)>, EngineError> {
-    let (start, end) = records::count_range(read_directory(view)?[0]);
+    let (start, end) = records::count_range(read_directory(view)?.get(0));
     let mut all = Vec::new();
     view.scan(&start, &end, &mut |key, value| {
         let keys = value.as_ref().try_into().map_or(0, u64::from_be_bytes);
@@ -363,7 +363,7 @@ pub fn keys_by_slot(view: &dyn View) -> Result<Vec<(Slot, u64)>, EngineError> {
 /// # Errors
 /// As `held`.
 pub fn ranges(view: &dyn View, slots: SlotRange) -> Result<[(KeyBuf, KeyBuf); 2], EngineError> {
-    let keyspace = read_directory(view)?[0];
+    let keyspace = read_directory(view)?.get(0);
     Ok([Kind::Meta, Kind::Sub].map(|kind| slots_range(kind, keyspace, slots)))
 }
 

@@ -1,8 +1,8 @@
 //! The figures of `INFO` that describe a shard's data.
 
 use crate::ctx::Ctx;
-use crate::directory::{DATABASES, Directory};
-use crate::env::{Env, Layout};
+use crate::directory::Directory;
+use crate::env::Env;
 use crate::eviction::{self, Budget};
 use crate::read::reader;
 use crate::records::{self, Record};
@@ -80,7 +80,7 @@ impl DataStats {
     pub(crate) fn of(ctx: &mut Ctx<'_>, expiring: Option<&ExpiryCount>) -> Outcome<DataStats> {
         let mut stats = DataStats { budget: eviction::budget(ctx)?, databases: Vec::new() };
         let Some(expiring) = expiring else { return Ok(stats) };
-        for db in 0..if ctx.env.layout == Layout::Sharded { 1 } else { DATABASES } {
+        for db in ctx.databases()? {
             let keys = ctx.count_keys(db)?;
             if keys > 0 {
                 let (count, deadlines) = expiring.by_keyspace.get(&ctx.keyspace(db)?).copied().unwrap_or_default();

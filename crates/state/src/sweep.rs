@@ -182,7 +182,7 @@ pub(crate) fn living(ctx: &mut Ctx<'_>, locator: &[u8]) -> Outcome<Option<Name>>
     if !split::holds(ctx.held()?, &name) {
         return Ok(None);
     }
-    for db in 0..crate::DATABASES {
+    for db in ctx.databases()? {
         if ctx.keyspace(db)? == name.keyspace() {
             return Ok(Some(records::meta_of_locator(db, locator)));
         }

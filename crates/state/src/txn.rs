@@ -1,7 +1,7 @@
 //! Reading and writing on a leader: the applied base, the overlay above it, and the batch that is being built.
 
 use crate::awaited::Awaited;
-use crate::directory::read_directory;
+use crate::directory::{DATABASES, Keyspaces, read_directory};
 use crate::eviction::BUDGET_KEY;
 use crate::notifications::{Event, Notice, Notified};
 use crate::overlay::{Hit, Merged, Overlay};
@@ -307,11 +307,28 @@ impl Txn<'_> {
         if let Hit::Decided(sequence, _) = self.overlay.get(&records::directory_key(db)) {
             self.observed.set(self.observed.get().max(Some(sequence)));
         }
-        let keyspaces = match self.overlay.numbers.keyspaces {
-            Some(k) => k,
-            None => *self.overlay.numbers.keyspaces.insert(read_directory(self.base)?),
-        };
-        Ok(keyspaces.get(usize::from(db)).copied().unwrap_or(u32::from(db)))
+        Ok(self.keyspaces()?.get(db))
+    }
+
+    pub(crate) fn keyspaces(&mut self) -> Result<&mut Keyspaces, EngineError> {
+        match &mut self.overlay.numbers.keyspaces {
+            Some(known) => Ok(known),
+            unknown => Ok(unknown.insert(read_directory(self.base)?)),
+        }
+    }
+
+    /// Lists a database in the directory before anything is stored in it.
+    pub(crate) fn register_database(&mut self, db: u16) -> Result<(), EngineError> {
+        if db >= DATABASES && db >= self.keyspaces()?.databases() {
+            self.set_keyspace(db, db.into())?;
+        }
+        Ok(())
+    }
+
+    fn set_keyspace(&mut self, db: u16, keyspace: u32) -> Result<(), EngineError> {
+        self.keyspaces()?.set(db, keyspace);
+        self.put(Bytes::copy_from_slice(&records::directory_key(db)), Bytes::copy_from_slice(&keyspace.to_be_bytes()));
+        Ok(())
     }
 
     /// Gives `db` an empty keyspace and leaves the old one to background deletion.
@@ -323,10 +340,7 @@ impl Txn<'_> {
         };
         self.overlay.numbers.next_keyspace = Some(next + 1);
         self.draft.keyspace = true;
-        if let Some(cell) = self.overlay.numbers.keyspaces.as_mut().and_then(|k| k.get_mut(usize::from(db))) {
-            *cell = next;
-        }
-        self.put(Bytes::copy_from_slice(&records::directory_key(db)), Bytes::copy_from_slice(&next.to_be_bytes()));
+        self.set_keyspace(db, next)?;
         self.put_garbage(records::garbage_keyspace(old));
         // Counts of the old keyspace go with its records; none may be written again.
         self.overlay.forget_counts(old);
@@ -337,16 +351,8 @@ impl Txn<'_> {
     /// Lets two databases exchange their keyspaces.
     pub(crate) fn swap_keyspaces(&mut self, a: u16, b: u16) -> Result<(), EngineError> {
         let (of_a, of_b) = (self.keyspace(a)?, self.keyspace(b)?);
-        for (db, keyspace) in [(a, of_b), (b, of_a)] {
-            if let Some(cell) = self.overlay.numbers.keyspaces.as_mut().and_then(|k| k.get_mut(usize::from(db))) {
-                *cell = keyspace;
-            }
-            self.put(
-                Bytes::copy_from_slice(&records::directory_key(db)),
-                Bytes::copy_from_slice(&keyspace.to_be_bytes()),
-            );
-        }
-        Ok(())
+        self.set_keyspace(a, of_b)?;
+        self.set_keyspace(b, of_a)
     }
 
     /// Asks for background deletion of a keyspace or a collection.

@@ -7,11 +7,8 @@ use crate::connection::{ConnectionState, ReplyMode};
 use crate::context::{Context, Gateway};
 use access::DEFAULT_USER;
 use bytes::Bytes;
-use cluster::Layout;
+use cluster::{Feature, Layout};
 use command::{Command, Reply};
-
-/// The number of databases in a co-located namespace.
-const DATABASES: i64 = state::DATABASES as i64;
 
 /// The Redis version that is reported to clients.
 pub(crate) const REDIS_VERSION: &str = "7.2.4";
@@ -40,7 +37,7 @@ impl ConnectionState {
                 None => Reply::Simple("PONG".into()),
             },
             "echo" => Reply::Bulk(args[1].clone()),
-            "select" => self.select(&args[1]),
+            "select" => self.select(&args[1], cx),
             "auth" => {
                 let login = auth_words(&args[1..], cx.gateway).and_then(|(user, _)| self.authenticate(user, cx));
                 login.err().unwrap_or(Reply::OK)
@@ -53,8 +50,8 @@ impl ConnectionState {
         }
     }
 
-    fn select(&mut self, index: &[u8]) -> Reply {
-        match self.database(index) {
+    fn select(&mut self, index: &[u8], cx: Context<'_>) -> Reply {
+        match self.database(index, cx) {
             Ok(db) => {
                 self.profile.db = db;
                 self.profile_changed = true;
@@ -68,13 +65,18 @@ impl ConnectionState {
     ///
     /// # Errors
     /// The error reply of `SELECT`.
-    pub(crate) fn database(&self, index: &[u8]) -> Result<u16, Reply> {
+    pub(crate) fn database(&self, index: &[u8], cx: Context<'_>) -> Result<u16, Reply> {
         match integer(index).ok_or(NOT_AN_INTEGER)? {
             db if self.layout == Layout::Sharded && db != 0 => {
                 Err(Reply::error("ERR SELECT is not allowed in cluster mode"))
             }
-            db if (0..DATABASES).contains(&db) => Ok(db as u16),
-            _ => Err(Reply::error("ERR DB index is out of range")),
+            db if !(0..i64::from(cx.gateway.settings.databases())).contains(&db) => {
+                Err(Reply::error("ERR DB index is out of range"))
+            }
+            db if db >= i64::from(state::DATABASES) && !cx.table.map.level.allows(Feature::Resilience) => {
+                Err(Reply::error("ERR DB index is out of range: databases above 15 need a finalized upgrade"))
+            }
+            db => Ok(db as u16),
         }
     }
 

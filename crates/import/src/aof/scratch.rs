@@ -170,6 +170,8 @@ impl Store {
             layout: Layout::Colocated,
             resp3: false,
             large_values: true,
+            extended_formats: true,
+            databases: state::DATABASES_MAX,
             storage_limit: None,
         };
         let reply = builder.evaluate(&mut on, env, command)?.reply;

@@ -260,7 +260,7 @@ fn function_libraries_follow_their_commands() {
 fn commands_that_cannot_be_applied_are_named_with_their_keys() {
     let bench = Bench::new();
     let commands = "SET k v; JSON.SET doc $ 1; LPUSH k x; EVAL return 1 scripted; ACL SETUSER u; PUBLISH c m; \
-                    SELECT 16; SET far 1; FLUSHDB";
+                    SELECT 256; SET far 1; FLUSHDB";
     let report = bench.import(&bench.file(&log(commands))).unwrap();
     let named: Vec<(&str, &str)> =
         report.not_moved.iter().map(|(why, keys)| (&why[..10], &keys.named[0][..])).collect();
@@ -269,7 +269,7 @@ fn commands_that_cannot_be_applied_are_named_with_their_keys() {
         ("EVAL in th", "0: scripted"),
         ("JSON.SET i", "0: doc"),
         ("LPUSH in t", "0: k"),
-        ("databases ", "16: far"),
+        ("databases ", "256: far"),
     ];
     assert_eq!((&named[..], bench.ask("KEYS *").as_str()), (&expected[..], "k"));
 }

@@ -90,6 +90,8 @@ impl Shard {
             layout: Layout::Colocated,
             resp3: false,
             large_values: true,
+            extended_formats: true,
+            databases: state::DATABASES,
             storage_limit: None,
         };
         let done = work(&mut builder, &mut on, env).unwrap();

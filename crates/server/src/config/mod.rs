@@ -135,6 +135,8 @@ pub struct Config {
     pub closes_when_unavailable: bool,
     /// Nodes that do not lead a namespace report the role of a replica to its clients.
     pub sentinel_mode: bool,
+    /// The Redis databases of a namespace that is not sharded.
+    pub databases: u16,
     /// What the node measures.
     pub metrics: Metrics,
     /// The audit log.

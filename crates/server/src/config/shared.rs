@@ -20,6 +20,7 @@ pub(crate) const INHERITED_FILE: &str = "inherited.toml";
 /// The shared settings, by the start of their keys.
 const ON_ALL_NODES: &[&str] = &[
     "sentinel_mode",
+    "databases",
     "auth.required",
     "oidc.",
     "registry.",

@@ -358,6 +358,7 @@ fn gateway(config: &Config, users: Users, standing: &Standing) -> Gateway {
         .with([
             ("busy-reply-threshold", limits.script.time.as_millis().to_string()),
             ("cluster-node-timeout", config.raft.election_timeout.as_millis().to_string()),
+            ("databases", config.databases.to_string()),
             ("io-threads", config.io_threads.to_string()),
             ("loglevel", crate::logging::redis_level(config.log.level).to_owned()),
             ("tls-port", if config.tls.clients.is_preferred() { process.port } else { 0 }.to_string()),
@@ -437,6 +438,7 @@ fn start_worker(
         sweep_interval: SWEEP_INTERVAL,
         nodes: node.config.peers.clone(),
         shards: node.config.shards,
+        databases: node.config.databases,
         scripts: ScriptLimits {
             memory_bytes: node.config.limits.script.memory_bytes,
             time: Some((node.config.limits.script.time, clock::now)),

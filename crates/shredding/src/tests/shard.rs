@@ -88,7 +88,17 @@ impl Shard {
     ) -> T {
         let layout = if self.layout == cluster::Layout::Sharded { Layout::Sharded } else { Layout::Colocated };
         let (now_ms, proven_ms) = (1_000, u64::MAX);
-        let env = Env { db: 0, now_ms, proven_ms, layout, resp3: false, large_values: true, storage_limit: None };
+        let env = Env {
+            db: 0,
+            now_ms,
+            proven_ms,
+            layout,
+            resp3: false,
+            large_values: true,
+            extended_formats: true,
+            databases: state::DATABASES,
+            storage_limit: None,
+        };
         let (mut state, mut builder) = (self.state().clone(), ProposalBuilder::new(1));
         let mut on = Leading {
             base: &state,

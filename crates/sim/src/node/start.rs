@@ -271,6 +271,7 @@ fn state_config(shape: &Shape, level: Level) -> StateConfig {
         nodes: records(shape.nodes, shape.zones),
         shards: shape.shards,
         scripts: node::ScriptLimits::DEFAULT,
+        databases: state::DATABASES,
         script_server: None,
         coordination: node::CoordinationLimits::default(),
         budgets: BTreeMap::new(),

@@ -24,8 +24,7 @@ pub(crate) use budget::BUDGET_KEY;
 pub(crate) use victims::Victims;
 
 use crate::ctx::{Access, Ctx};
-use crate::directory::DATABASES;
-use crate::env::{Env, Layout};
+use crate::env::Env;
 use crate::keys::parts_bytes;
 use crate::notifications::Event;
 use crate::overlay::{Hit, Merged};
@@ -248,9 +247,8 @@ pub(crate) fn flushed(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
     if !ctx.txn()?.budget()?.is_counting() {
         return Ok(());
     }
-    let databases = if ctx.env.layout == Layout::Sharded { 1 } else { DATABASES };
     let mut all = 0;
-    for other in 0..databases {
+    for other in ctx.databases()? {
         all += ctx.count_keys(other)?;
     }
     let part = ctx.count_keys(db)?;

@@ -3,8 +3,6 @@
 use super::budget::Budget;
 use super::policy::Policy;
 use crate::ctx::Ctx;
-use crate::directory::DATABASES;
-use crate::env::Layout;
 use crate::records::{self, KeyBuf, Name, Record};
 use crate::reply::Outcome;
 use crate::sampler::{Population, Sampler};
@@ -52,7 +50,7 @@ impl Samples {
 
     fn volatile(&mut self, ctx: &mut Ctx<'_>, count: usize, left: &mut usize) -> Outcome<Vec<(Name, Record)>> {
         // A flushed database stays in the index until it is swept.
-        let keyspaces = databases(ctx).map(|db| ctx.keyspace(db)).collect::<Outcome<Vec<u32>>>()?;
+        let keyspaces = ctx.databases()?.map(|db| ctx.keyspace(db)).collect::<Outcome<Vec<u32>>>()?;
         let includes = |key: &[u8]| records::keyspace_of_record(key).is_some_and(|it| keyspaces.contains(&it));
         let population = Population { range: expiry_index(), size: sizes(ctx)?.iter().sum(), includes: &includes };
         let (start, end) = &population.range;
@@ -85,12 +83,8 @@ fn expiry_index() -> (KeyBuf, KeyBuf) {
     (records::expiry_start(0), records::expiry_start(u64::MAX))
 }
 
-fn databases(ctx: &Ctx<'_>) -> std::ops::Range<u16> {
-    0..if ctx.env.layout == Layout::Sharded { 1 } else { DATABASES }
-}
-
 fn sizes(ctx: &mut Ctx<'_>) -> Outcome<Vec<u64>> {
-    databases(ctx).map(|db| ctx.size_hint(db)).collect()
+    ctx.databases()?.map(|db| ctx.size_hint(db)).collect()
 }
 
 /// Neighbouring keys of a database that is drawn by its size.

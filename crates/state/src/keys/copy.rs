@@ -55,7 +55,7 @@ pub(super) fn copy(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         } else if is(word, "db")
             && let Some(value) = rest.next()
         {
-            db = database(value)?;
+            db = database(ctx, value)?;
         } else {
             return fail(SYNTAX);
         }
@@ -82,7 +82,7 @@ pub(super) fn move_key(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if ctx.env.layout == Layout::Sharded {
         return fail("ERR MOVE is not allowed in cluster mode");
     }
-    let db = database(&cmd.args[2])?;
+    let db = database(ctx, &cmd.args[2])?;
     if db == ctx.env.db {
         return fail(SAME_OBJECT);
     }

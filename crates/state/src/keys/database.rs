@@ -1,7 +1,6 @@
 //! Whole databases.
 
 use crate::ctx::Ctx;
-use crate::directory::DATABASES;
 use crate::env::Layout;
 use crate::eviction;
 use crate::parse::{int_arg, integer, is};
@@ -19,18 +18,18 @@ pub(super) fn select(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if ctx.env.layout == Layout::Sharded && int_arg(&cmd.args[1])? != 0 {
         return fail("ERR SELECT is not allowed in cluster mode");
     }
-    ctx.env.db = number(&cmd.args[1])?;
+    ctx.env.db = number(ctx, &cmd.args[1])?;
     Ok(Reply::OK)
 }
 
 /// The number of an existing database.
-pub(super) fn number(word: &[u8]) -> Outcome<u16> {
+pub(super) fn number(ctx: &Ctx<'_>, word: &[u8]) -> Outcome<u16> {
     let n = int_arg(word)?;
     if i32::try_from(n).is_err() {
         return fail("ERR value is out of range, value must between -2147483648 and 2147483647");
     }
     match u16::try_from(n) {
-        Ok(db) if db < DATABASES => Ok(db),
+        Ok(db) if db < ctx.env.databases => Ok(db),
         _ => fail(BAD_DB),
     }
 }
@@ -43,7 +42,7 @@ pub(super) fn flushdb(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 
 pub(super) fn flushall(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     check_mode(cmd)?;
-    for db in 0..DATABASES {
+    for db in ctx.databases()? {
         flush(ctx, db)?;
     }
     Ok(Reply::OK)
@@ -58,7 +57,7 @@ pub(super) fn swapdb(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let first = index(&cmd.args[1], "ERR invalid first DB index")?;
     let second = index(&cmd.args[2], "ERR invalid second DB index")?;
     let (first, second) = match (u16::try_from(first), u16::try_from(second)) {
-        (Ok(a), Ok(b)) if a.max(b) < DATABASES => (a, b),
+        (Ok(a), Ok(b)) if a.max(b) < ctx.env.databases => (a, b),
         _ => return fail(BAD_DB),
     };
     if first != second {

@@ -243,6 +243,8 @@ mod tests {
         layout: Layout::Colocated,
         resp3: false,
         large_values: true,
+        extended_formats: true,
+        databases: crate::DATABASES,
         storage_limit: None,
     };
 

@@ -5,7 +5,7 @@ mod effects;
 mod savepoint;
 
 use crate::coordination::Leases;
-use crate::directory::DATABASES;
+use crate::directory::Keyspaces;
 use crate::eviction::{Accesses, Budget};
 use crate::notifications::Notified;
 use crate::scripting::ScriptIndex;
@@ -51,7 +51,7 @@ struct Tombstone {
 /// Numbers the leader keeps in memory between proposals; each is read once per reign and logged as an absolute value.
 #[derive(Debug, Default)]
 pub(crate) struct Numbers {
-    pub(crate) keyspaces: Option<[u32; DATABASES as usize]>,
+    pub(crate) keyspaces: Option<Keyspaces>,
     pub(crate) next_version: Option<u64>,
     pub(crate) next_keyspace: Option<u32>,
     /// Keys per keyspace, or per slot of it.

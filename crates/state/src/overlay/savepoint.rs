@@ -4,7 +4,7 @@
 
 use super::Overlay;
 use super::effects::Effect;
-use crate::directory::DATABASES;
+use crate::directory::Keyspaces;
 use crate::eviction::Budget;
 use crate::notifications::Notified;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ pub(super) struct Savepoint {
     /// The effects of keys as they were, each once.
     effects: Vec<(Bytes, Option<Effect>)>,
     counts: BTreeMap<(u32, Option<u16>), Option<u64>>,
-    keyspaces: Option<[u32; DATABASES as usize]>,
+    keyspaces: Option<Keyspaces>,
     budget: Option<Budget>,
     notified: Option<Notified>,
     order: usize,
@@ -44,7 +44,7 @@ impl Overlay {
             op,
             effects: Vec::new(),
             counts: BTreeMap::new(),
-            keyspaces: self.numbers.keyspaces,
+            keyspaces: self.numbers.keyspaces.clone(),
             budget: self.numbers.budget.clone(),
             notified: self.numbers.notified,
             order: self.order.len(),

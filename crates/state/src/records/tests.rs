@@ -211,6 +211,8 @@ impl Bench {
             layout: Layout::Colocated,
             resp3: false,
             large_values: true,
+            extended_formats: true,
+            databases: crate::DATABASES,
             storage_limit: None,
         };
         self.sequence += 1;

@@ -88,7 +88,7 @@ pub fn verify_index(view: &dyn View) -> Result<Result<usize, String>, EngineErro
     }
     let (matcher, keyspaces, held) = (Matcher::new(&policy.rules)?, read_directory(view)?, split::held(view)?);
     let is_live = |key: &[u8]| {
-        keyspace_of_record(key).is_some_and(|keyspace| keyspaces.contains(&keyspace))
+        keyspace_of_record(key).is_some_and(|keyspace| keyspaces.contains(keyspace))
             && held.zip(slot_of_record(key)).is_none_or(|(held, slot)| held.contains(slot))
     };
     let (mut expected, mut size, mut fault) = (BTreeSet::new(), 0, None);

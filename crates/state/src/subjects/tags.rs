@@ -26,6 +26,7 @@ pub(super) fn add(ctx: &mut Ctx<'_>, matcher: &Matcher, subject: &[u8], db: u16,
         Some(known) if known == tag => Ok(Answer::default()),
         Some(_) => conflict("the key is tagged with another subject"),
         None => {
+            ctx.txn()?.register_database(db)?;
             ctx.txn()?.overlay.numbers.has_tags = Some(true);
             ctx.txn()?.put(tagged_key(subject, &record), Bytes::new());
             ctx.txn()?.put(record, tag.encode());

@@ -113,7 +113,7 @@ fn one_long_command_of_a_script_is_stopped_at_the_time_limit() {
 fn a_database_that_does_not_exist_is_refused_and_harms_nobody() {
     let mut shard = new();
     run(&mut shard, "SET k v");
-    shard.env.db = 99;
+    shard.env.db = state::DATABASES_MAX;
     const REFUSED: &str = "!ERR DB index is out of range";
     for line in ["SET k w", "GET k", "FLUSHDB"] {
         assert_eq!(text::show(&run(&mut shard, line)), REFUSED);
@@ -121,7 +121,7 @@ fn a_database_that_does_not_exist_is_refused_and_harms_nobody() {
     assert_eq!(text::show(&exec(&mut shard, &["SET k w", "FLUSHDB"])), format!("[{REFUSED} {REFUSED}]"));
     shard.env.db = 0;
     // What an earlier version wrote for such a database.
-    let (key, keyspace) = (Bytes::from_static(&[2, 0, 99]), Bytes::from_static(&[0, 0, 1, 0]));
+    let (key, keyspace) = (Bytes::from_static(&[2, 1, 99]), Bytes::from_static(&[0, 0, 1, 0]));
     for replica in [&mut shard.base, &mut shard.follower] {
         replica.0.insert(key.clone(), keyspace.clone());
     }

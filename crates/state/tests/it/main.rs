@@ -7,6 +7,7 @@ mod support;
 
 mod auth;
 mod costs;
+mod databases;
 mod etcd;
 mod eviction;
 mod large;

@@ -52,6 +52,8 @@ pub struct StateConfig {
     pub scripts: ScriptLimits,
     /// Answers the commands of scripts that are about the server. Without one they are refused.
     pub script_server: Option<Arc<dyn ScriptServer>>,
+    /// The setting `databases`.
+    pub databases: u16,
     /// What coordination keyspaces accept.
     pub coordination: Limits,
     /// What shards of a namespace may hold until CONFIG SET says something else.

@@ -103,6 +103,8 @@ pub struct Shard<R> {
     replies_expire_at: Mono,
     scripts: Scripts,
     script_delay: ScriptDelay,
+    /// The setting `databases`.
+    databases: u16,
     /// It is on a thread that nobody else waits for.
     is_lent: bool,
     /// What the shard may hold according to the configuration.
@@ -193,6 +195,7 @@ impl<R: Clone> Shard<R> {
             replies_expire_at: Mono(0),
             scripts,
             script_delay: ScriptDelay::NONE,
+            databases: config.databases,
             is_lent: false,
             budget,
             builder: None,
@@ -355,7 +358,8 @@ impl<R: Clone> Shard<R> {
     }
 
     fn env(&self, db: u16, resp: u8, wall: WallMs) -> Env {
-        self.handle.env_at(db, resp, self.time_ms(wall), self.applied.stamp_ms)
+        let env = self.handle.env_at(db, resp, self.time_ms(wall), self.applied.stamp_ms);
+        if env.extended_formats { Env { databases: self.databases, ..env } } else { env }
     }
 
     fn time_ms(&self, wall: WallMs) -> u64 {

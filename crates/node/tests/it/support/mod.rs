@@ -98,6 +98,7 @@ pub fn founded_whole<R: Clone>(
         shards: 1,
         scripts: ScriptLimits::DEFAULT,
         script_server: None,
+        databases: state::DATABASES,
         coordination: CoordinationLimits::default(),
         budgets: BTreeMap::new(),
         placement: Rules::default(),

@@ -18,7 +18,9 @@ pub async fn tag(node: &Arc<Node>, request: TagKey) -> Result<TagResult, Error> 
     };
     let map = current_map(node).await?;
     let (_, record) = map.namespace(&namespace).ok_or_else(|| Error::from(&Refusal::NoNamespace(namespace.clone())))?;
-    if db >= if record.layout == Layout::Colocated { state::DATABASES } else { 1 } {
+    let databases =
+        if map.level.allows(cluster::Feature::Resilience) { node.config.databases } else { state::DATABASES };
+    if db >= if record.layout == Layout::Colocated { databases } else { 1 } {
         return Err(invalid(format!("namespace {namespace:?} has no database {db}")));
     }
     if record.layout == Layout::Coordination && key.first().is_none_or(|first| *first == 0) {

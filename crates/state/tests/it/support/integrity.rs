@@ -3,7 +3,7 @@
 use super::{MapView, streams};
 use bytes::Bytes;
 use state::records::{self, Garbage, Kind, Name, Part as Parts, Record, Type};
-use state::{Budget, DATABASES, Layout};
+use state::{Budget, DATABASES_MAX, Layout};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A sub-record.
@@ -11,7 +11,7 @@ pub type Part<'v> = (&'v Bytes, &'v Bytes);
 
 /// Checks that counts, expiry index, sub-records and garbage agree with the keys.
 pub fn check(view: &MapView, layout: Layout) {
-    let living: BTreeSet<u32> = (0..DATABASES)
+    let living: BTreeSet<u32> = (0..DATABASES_MAX)
         .map(|db| {
             let mapped = view.0.get(&records::directory_key(db)[..]);
             mapped.map_or(u32::from(db), |v| u32::from_be_bytes(v.as_ref().try_into().unwrap()))

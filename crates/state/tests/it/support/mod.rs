@@ -118,6 +118,8 @@ impl Shard {
                 layout,
                 resp3: false,
                 large_values: true,
+                extended_formats: true,
+                databases: state::DATABASES,
                 storage_limit: None,
             },
             pace,
