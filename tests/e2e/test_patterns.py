@@ -43,12 +43,20 @@ def weights():
         yield f"{command} 2 a b WEIGHTS {pair} AGGREGATE {how} WITHSCORES"
 
 
+def middles():
+    yield f"RPUSH l {numbers(1000)} {numbers(1000)}"
+    for n in range(200):
+        yield from (f"LREM l {n % 3 - 1} {n}", f"LINSERT l {'BEFORE' if n % 2 else 'AFTER'} {n + 200} new{n}")
+    yield from ("LPOS l new100", "LPOP l 50", "LTRIM l 10 -10", "SORT l BY nosort LIMIT 500 20", "LRANGE l 0 -1")
+
+
 CASES = {
     "refused-exec": ["EXEC x", "WATCH k", "MULTI", "SET k 1", "EXEC x", "GET k", "SET k 2", "MULTI", "GET k", "EXEC"],
     "idle-ltrim": ["RPUSH l a b", "WATCH l", "LTRIM l 0 -1", "MULTI", "LLEN l", "EXEC"],
     "infinite-scores": list(weights()),
     "integer-sets": [f"SADD a {numbers(20)}", f"SADD b {numbers(500)}", "SMEMBERS a", "SMEMBERS b", "SINTER a b"],
     "unsorted-pages": list(sorts()),
+    "list-middles": list(middles()),
     "script-limit": ["CONFIG GET busy-reply-threshold"],
 }
 

@@ -1,6 +1,7 @@
 //! The elements of a list in either form.
 
 use super::Spilled;
+use super::runs::Runs;
 use crate::ctx::{Ctx, typed};
 use crate::packed;
 use crate::parse::ReplyMeter;
@@ -64,7 +65,7 @@ impl Body {
     pub(super) fn get(&self, ctx: &Ctx<'_>, at: u64) -> Outcome<Bytes> {
         let element = match self {
             Body::Inline(items) => usize::try_from(at).ok().and_then(|at| items.get(at)).cloned(),
-            Body::Spilled(s) => ctx.get(&s.key(s.head + at))?,
+            Body::Spilled(s) => ctx.get(&s.key(s.runs.index(at)?))?,
         };
         element.ok_or_else(|| damaged("a list without one of its elements").into())
     }
@@ -85,25 +86,11 @@ impl Body {
                 Ok(())
             }
             Body::Spilled(s) => {
-                let (start, end) = (s.key(s.head + range.start), s.key(s.head + range.end));
-                let mut at = if backwards { range.end } else { range.start };
-                let mut expected = true;
-                let mut see = |key: &[u8], element: &Bytes| {
-                    at = if backwards { at - 1 } else { at };
-                    expected = key == &s.key(s.head + at)[..];
-                    if !expected {
-                        return ControlFlow::Break(());
-                    }
-                    let flow = visit(at, element);
-                    at = if backwards { at } else { at + 1 };
-                    flow
-                };
-                if backwards {
-                    ctx.scan_reverse(&start, &end, &mut see)?
-                } else {
-                    ctx.scan(&start, &end, &mut see)?
-                }
-                if expected { Ok(()) } else { Err(damaged("a list without one of its elements").into()) }
+                let mut positions = range.clone();
+                s.each(ctx, &s.runs.slice(range), backwards, |element| {
+                    let at = if backwards { positions.next_back() } else { positions.next() };
+                    at.map_or(ControlFlow::Break(()), |at| visit(at, element))
+                })
             }
         }
     }
@@ -119,5 +106,40 @@ impl Body {
             if fits { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         if fits { Ok(out) } else { fail(REPLY_TOO_LARGE) }
+    }
+}
+
+impl Spilled {
+    /// Visits the elements at some indexes, forwards or backwards, until `visit` breaks.
+    pub(super) fn each(
+        &self,
+        ctx: &Ctx<'_>,
+        runs: &Runs,
+        backwards: bool,
+        mut visit: impl FnMut(&Bytes) -> ControlFlow<()>,
+    ) -> Outcome<()> {
+        let mut runs = runs.iter();
+        while let Some(mut run) = if backwards { runs.next_back() } else { runs.next() } {
+            let (start, end) = (self.key(run.start), self.key(run.end));
+            let (mut is_expected, mut flow) = (true, ControlFlow::Continue(()));
+            let mut see = |key: &[u8], element: &Bytes| {
+                let index = if backwards { run.next_back() } else { run.next() };
+                is_expected = index.is_some_and(|index| key.ends_with(&index.to_be_bytes()));
+                flow = if is_expected { visit(element) } else { ControlFlow::Break(()) };
+                flow
+            };
+            if backwards {
+                ctx.scan_reverse(&start, &end, &mut see)?
+            } else {
+                ctx.scan(&start, &end, &mut see)?
+            }
+            if !is_expected || (flow.is_continue() && !run.is_empty()) {
+                return Err(damaged("a list without one of its elements").into());
+            }
+            if flow.is_break() {
+                break;
+            }
+        }
+        Ok(())
     }
 }

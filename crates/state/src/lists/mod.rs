@@ -1,12 +1,14 @@
 //! Lists. A small one is kept whole in its META record; a larger one has a sub-record for each element under an index,
-//! and indexes are dense: position `i` is index `head + i`. Ends and positions are therefore found without a search.
-//! A change in the middle moves the shorter side.
+//! and its META record lists the runs of consecutive indexes. Ends and positions are therefore found without a search.
+//! A change in the middle splits a run; near an end, or below cluster version 25, it moves the shorter side instead.
 
 mod blocking;
 mod body;
 mod ends;
 mod middle;
 mod positions;
+mod runs;
+mod splice;
 mod writer;
 
 use crate::ctx::Ctx;
@@ -15,6 +17,7 @@ use crate::notifications::Event;
 use crate::records::{self, Home, KeyBuf, Name, Part, Record, damaged};
 use crate::reply::Outcome;
 use bytes::Bytes;
+use runs::Runs;
 use std::ops::ControlFlow;
 use stdx::codec::{Put, Reader};
 
@@ -54,9 +57,6 @@ const LISTPACK_BYTES_MAX: u64 = 8192;
 /// What an element costs in a listpack besides its bytes, when it is short.
 const LISTPACK_ELEMENT_BYTES: u64 = 2;
 
-/// Index of the first element; others follow in both directions.
-const FIRST_INDEX: u64 = 1 << 63;
-
 /// An end of a list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Side {
@@ -80,10 +80,7 @@ struct Spilled {
     home: Home,
     /// What the elements' records start with, the part included.
     prefix: KeyBuf,
-    /// The first index.
-    head: u64,
-    /// One past the last index.
-    tail: u64,
+    runs: Runs,
     /// Bytes of all elements.
     bytes: u64,
 }
@@ -92,7 +89,7 @@ impl Spilled {
     fn new(name: &Name, home: Home) -> Spilled {
         let prefix = records::sub_prefix(name.keyspace(), home.slot, home.version);
         let prefix = records::sub_key(&prefix, Part::Element, &[]);
-        Spilled { home, prefix, head: FIRST_INDEX, tail: FIRST_INDEX, bytes: 0 }
+        Spilled { home, prefix, runs: Runs::default(), bytes: 0 }
     }
 
     fn decode(name: &Name, record: &Record) -> Outcome<Option<Spilled>> {
@@ -101,23 +98,26 @@ impl Spilled {
         let mut reader = Reader::new(record.body.slice(Home::LEN..));
         let numbers =
             (|| Ok::<_, stdx::codec::DecodeError>((number(&mut reader)?, number(&mut reader)?, reader.varint()?)))();
-        (s.head, s.tail, s.bytes) = numbers.map_err(|_| damaged("a list without its ends"))?;
-        if s.head > s.tail {
+        let (head, tail, bytes) = numbers.map_err(|_| damaged("a list without its ends"))?;
+        if head > tail {
             return Err(damaged("a list that ends before it begins").into());
         }
+        (s.runs, s.bytes) = (Runs::decode(head..tail, &mut reader)?, bytes);
         Ok(Some(s))
     }
 
     fn encode(&self) -> Vec<u8> {
         let mut out = self.home.encode().to_vec();
-        out.extend_from_slice(&self.head.to_be_bytes());
-        out.extend_from_slice(&self.tail.to_be_bytes());
+        let bounds = self.runs.bounds();
+        out.extend_from_slice(&bounds.start.to_be_bytes());
+        out.extend_from_slice(&bounds.end.to_be_bytes());
         out.put_varint(self.bytes);
+        self.runs.encode(&mut out);
         out
     }
 
     fn len(&self) -> u64 {
-        self.tail - self.head
+        self.runs.len()
     }
 
     fn key(&self, index: u64) -> KeyBuf {

@@ -9,7 +9,7 @@ use crate::records::{Flags, Head, Home, Name, Record, Type};
 use crate::reply::{EFFECTS_TOO_LARGE, Outcome, fail};
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 
 /// A list that is being changed. Its META record is written by `commit`.
 pub(super) struct Writer {
@@ -65,14 +65,7 @@ impl Writer {
         match (&mut self.body, side) {
             (Body::Inline(items), Side::Left) => items.push_front(element.clone()),
             (Body::Inline(items), Side::Right) => items.push_back(element.clone()),
-            (Body::Spilled(s), Side::Left) => {
-                s.head -= 1;
-                ctx.txn()?.put(owned(&s.key(s.head)), element.clone());
-            }
-            (Body::Spilled(s), Side::Right) => {
-                s.tail += 1;
-                ctx.txn()?.put(owned(&s.key(s.tail - 1)), element.clone());
-            }
+            (Body::Spilled(s), _) => s.push(ctx, side, element.clone())?,
         }
         self.spill_if_large(ctx)
     }
@@ -98,7 +91,7 @@ impl Writer {
         self.bytes = self.bytes - old.len() as u64 + element.len() as u64;
         match &mut self.body {
             Body::Inline(items) => items[at as usize] = element.clone(),
-            Body::Spilled(s) => ctx.txn()?.put(owned(&s.key(s.head + at)), element.clone()),
+            Body::Spilled(s) => ctx.txn()?.put(owned(&s.key(s.runs.index(at)?)), element.clone()),
         }
         self.spill_if_large(ctx)
     }
@@ -123,12 +116,11 @@ impl Writer {
                 let elements = self.body.elements(ctx, keep, false)?;
                 return self.rebuild(ctx, elements);
             }
-            for index in (s.head..s.head + keep.start).chain(s.head + keep.end..s.tail) {
-                ctx.txn()?.delete(owned(&s.key(index)));
-            }
+            let (left, right) = (s.runs.slice(0..keep.start), s.runs.slice(keep.end..len));
+            s.delete(ctx, left.iter().chain(right.iter()).flatten())?;
         }
         // An emptied list leaves with its key, and its sub-records as garbage.
-        (s.head, s.tail) = (s.head + keep.start, s.head + keep.start + kept);
+        s.runs = s.runs.slice(keep);
         self.bytes -= dropped.min(self.bytes);
         self.changed = true;
         Ok(())
@@ -138,63 +130,23 @@ impl Writer {
     pub(super) fn insert(&mut self, ctx: &mut Ctx<'_>, at: u64, element: &Bytes) -> Outcome<()> {
         match &mut self.body {
             Body::Inline(items) => items.insert(at as usize, element.clone()),
-            Body::Spilled(s) => {
-                let side = if at < s.len() / 2 { Side::Left } else { Side::Right };
-                let moved = if side == Side::Left { 0..at } else { at..s.len() };
-                let (from, to) = (s.head + moved.start, s.head + moved.end);
-                let elements = limited(ctx, &self.body, moved)?;
-                let Body::Spilled(s) = &mut self.body else { return Ok(()) };
-                let (first, place) = match side {
-                    Side::Left => (from - 1, to - 1),
-                    Side::Right => (from + 1, from),
-                };
-                for (index, element) in (first..).zip(elements) {
-                    ctx.txn()?.put(owned(&s.key(index)), element);
-                }
-                ctx.txn()?.put(owned(&s.key(place)), element.clone());
-                match side {
-                    Side::Left => s.head -= 1,
-                    Side::Right => s.tail += 1,
-                }
-            }
+            Body::Spilled(s) => s.insert(ctx, at, element)?,
         }
         self.bytes += element.len() as u64;
         self.changed = true;
         self.spill_if_large(ctx)
     }
 
-    /// Removes the elements at some positions, ascending; each has `size` bytes. Of the elements around them those of
-    /// the shorter side move together.
+    /// Removes the elements at some positions, ascending; each has `size` bytes.
     pub(super) fn remove(&mut self, ctx: &mut Ctx<'_>, positions: &[u64], size: u64) -> Outcome<()> {
-        let (Some(first), Some(last)) = (positions.first().copied(), positions.last().copied()) else { return Ok(()) };
-        let Body::Spilled(s) = &self.body else {
+        if positions.is_empty() {
+            return Ok(());
+        }
+        let Body::Spilled(s) = &mut self.body else {
             return self.retain_inline(|at| positions.binary_search(&at).is_err());
         };
-        let (head, tail, count) = (s.head, s.tail, positions.len() as u64);
-        if count < s.len() {
-            let left = last < s.len() - first;
-            let moved = if left { 0..last + 1 } else { first..s.len() };
-            let stay = limited(ctx, &self.body, moved.clone())?;
-            let stay: Vec<Bytes> = moved
-                .clone()
-                .zip(stay)
-                .filter(|(at, _)| positions.binary_search(at).is_err())
-                .map(|(_, e)| e)
-                .collect();
-            let Body::Spilled(s) = &mut self.body else { return Ok(()) };
-            let (start, gone) =
-                if left { (head + count, head..head + count) } else { (head + first, tail - count..tail) };
-            for (index, element) in (start..).zip(stay) {
-                ctx.txn()?.put(owned(&s.key(index)), element);
-            }
-            for index in gone {
-                ctx.txn()?.delete(owned(&s.key(index)));
-            }
-            (s.head, s.tail) = if left { (head + count, tail) } else { (head, tail - count) };
-        } else if let Body::Spilled(s) = &mut self.body {
-            s.tail = s.head;
-        }
-        self.bytes -= (count * size).min(self.bytes);
+        s.remove(ctx, positions)?;
+        self.bytes -= (positions.len() as u64 * size).min(self.bytes);
         self.changed = true;
         Ok(())
     }
@@ -226,8 +178,7 @@ impl Writer {
         let home = Home { slot: self.name.slot(), version: ctx.txn()?.allocate_version()? };
         let mut spilled = Spilled::new(&self.name, home);
         for element in std::mem::take(items) {
-            ctx.txn()?.put(owned(&spilled.key(spilled.tail)), element);
-            spilled.tail += 1;
+            spilled.push(ctx, Side::Right, element)?;
         }
         self.body = Body::Spilled(spilled);
         Ok(())
@@ -293,16 +244,4 @@ pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], elements: Vec<Bytes>, event:
     list.rebuild(ctx, elements)?;
     list.commit(ctx, event)?;
     Ok(count as i64)
-}
-
-/// The elements of a range that is to be written anew, when they fit into one entry.
-fn limited(ctx: &Ctx<'_>, body: &Body, range: Range<u64>) -> Outcome<Vec<Bytes>> {
-    let mut size = 0;
-    let mut out = Vec::new();
-    body.each(ctx, range, false, |_, element| {
-        size += element.len() + EFFECT_BYTES as usize;
-        out.push(element.clone());
-        if size > EFFECTS_LIMIT_BYTES { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    })?;
-    if size > EFFECTS_LIMIT_BYTES { fail(EFFECTS_TOO_LARGE) } else { Ok(out) }
 }

@@ -12,6 +12,7 @@ mod etcd;
 mod eviction;
 mod large;
 mod limits;
+mod lists;
 mod model;
 mod redis;
 mod reference;

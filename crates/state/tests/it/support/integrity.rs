@@ -55,6 +55,7 @@ pub fn check(view: &MapView, layout: Layout) {
                 Type::Hash => check_schedule(&record, &parts),
                 Type::Stream => streams::check(&record, &parts, &spans),
                 Type::String => check_chunks(&record, &parts),
+                Type::List => check_runs(&record, &parts),
                 _ => {}
             }
             let parts =
@@ -63,11 +64,7 @@ pub fn check(view: &MapView, layout: Layout) {
             let counted = match record.head.kind {
                 // What a stream counts was checked, without those parts that wait for deletion.
                 Type::Stream | Type::String => 0,
-                Type::List => {
-                    let mut number = || u64::from_be_bytes(body.take(8).unwrap().as_ref().try_into().unwrap());
-                    let head = number();
-                    number() - head
-                }
+                Type::List => list_indexes(&record).len() as u64,
                 _ => body.varint().unwrap(),
             };
             assert_eq!(counted, parts as u64, "a collection counts its parts");
@@ -105,6 +102,27 @@ fn check_chunks(record: &Record, parts: &[Part<'_>]) {
         assert!(chunk.is_none() || patched == 1, "readers look for chunks");
         last_page = if chunk.is_none() { Some(page) } else { last_page };
     }
+}
+
+/// The indexes in the runs of a spilled list.
+fn list_indexes(record: &Record) -> Vec<u64> {
+    let mut body = stdx::codec::Reader::new(record.body.slice(records::Home::LEN..));
+    let [head, tail] = [(); 2].map(|()| u64::from_be_bytes(body.take(8).unwrap().as_ref().try_into().unwrap()));
+    body.varint().unwrap();
+    let mut indexes = if body.remaining() == 0 { Vec::from_iter(head..tail) } else { Vec::new() };
+    while body.remaining() > 0 {
+        let start = head + body.varint().unwrap();
+        indexes.extend(start..start + body.varint().unwrap());
+    }
+    indexes
+}
+
+/// Checks that a list has a record for each index in its runs, and no other.
+fn check_runs(record: &Record, parts: &[Part<'_>]) {
+    let mut indexes = list_indexes(record);
+    indexes.sort_unstable();
+    let stored = parts.iter().map(|(key, _)| u64::from_be_bytes(key[16..].try_into().unwrap()));
+    assert_eq!(Vec::from_iter(stored), indexes, "a list's runs are its records");
 }
 
 /// Checks that each field that expires has its Due record, and that the key knows the first and the last.

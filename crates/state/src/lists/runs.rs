@@ -1,0 +1,167 @@
+//! Maps the positions of a spilled list to the indexes of its records: a piece table.
+//!
+//! ```text
+//!   positions   0 1 2 | 3 | 4 5        three runs, after an insertion at position 3
+//!   indexes     7 8 9 | 12 | 10 11
+//! ```
+//!
+//! Invariants: no run is empty, no two overlap, and no run continues the one before it. The list has a record for each index in a
+//! run and for no other, so the indexes below the lowest and above the highest are free.
+
+use crate::records::damaged;
+use smallvec::SmallVec;
+use std::ops::Range;
+use stdx::codec::{DecodeError, Put, Reader};
+use storage::EngineError;
+
+/// Index of the first element; others follow in both directions.
+const FIRST_INDEX: u64 = 1 << 63;
+
+/// Runs that a list keeps. Each takes about four bytes of the META record, which every change rewrites.
+const RUNS_MAX: usize = 128;
+
+/// The ranges of indexes that hold a list's elements, from left to right.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Runs(SmallVec<[Range<u64>; 1]>);
+
+fn size(run: &Range<u64>) -> u64 {
+    run.end - run.start
+}
+
+impl Runs {
+    pub(super) fn of(run: Range<u64>) -> Runs {
+        Runs::from_iter([run])
+    }
+
+    /// The number of elements.
+    pub(super) fn len(&self) -> u64 {
+        self.0.iter().map(size).sum()
+    }
+
+    /// Whether position `i` is at the lowest index plus `i`, which is all that earlier releases read.
+    pub(super) fn is_dense(&self) -> bool {
+        self.0.len() <= 1
+    }
+
+    /// From the lowest index to one past the highest.
+    pub(super) fn bounds(&self) -> Range<u64> {
+        let lowest = self.0.iter().map(|run| run.start).min().unwrap_or(FIRST_INDEX);
+        lowest..self.0.iter().map(|run| run.end).max().unwrap_or(lowest)
+    }
+
+    /// The indexes of a range of positions. What lies beyond the list is left out.
+    pub(super) fn slice(&self, positions: Range<u64>) -> Runs {
+        let mut before = 0;
+        let part = |run: &Range<u64>| {
+            let index = |at: u64| run.start + at.saturating_sub(before).min(size(run));
+            let part = index(positions.start)..index(positions.end);
+            before += size(run);
+            part
+        };
+        self.0.iter().map(part).collect()
+    }
+
+    /// The index of a position.
+    pub(super) fn index(&self, at: u64) -> Result<u64, EngineError> {
+        let first = self.slice(at..at + 1).0.first().map(|run| run.start);
+        first.ok_or_else(|| damaged("a list without one of its elements"))
+    }
+
+    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = Range<u64>> + '_ {
+        self.0.iter().cloned()
+    }
+
+    /// These runs with `indexes` in place of a range of positions.
+    pub(super) fn splice(&self, positions: Range<u64>, indexes: Range<u64>) -> Runs {
+        let (left, right) = (self.slice(0..positions.start), self.slice(positions.end..u64::MAX));
+        left.0.into_iter().chain([indexes]).chain(right.0).collect()
+    }
+
+    /// These runs without some positions, which ascend.
+    pub(super) fn without(&self, positions: &[u64]) -> Runs {
+        let (mut kept, mut positions, mut before) = (Runs::default(), positions.iter().peekable(), 0);
+        for run in self.iter() {
+            let mut start = run.start;
+            while let Some(at) = positions.next_if(|at| **at < before + size(&run)) {
+                let index = run.start + (at - before);
+                kept.push(start..index);
+                start = index + 1;
+            }
+            kept.push(start..run.end);
+            before += size(&run);
+        }
+        kept
+    }
+
+    /// If there are too many runs: the fewest positions that leave few enough when they are rewritten as one run.
+    pub(super) fn crowded(&self) -> Option<Range<u64>> {
+        let width = self.0.len().checked_sub(RUNS_MAX).filter(|excess| *excess > 0)? + 1;
+        let mut starts = vec![0];
+        for run in &self.0 {
+            starts.push(starts[starts.len() - 1] + size(run));
+        }
+        starts.iter().zip(&starts[width..]).map(|(start, end)| *start..*end).min_by_key(size)
+    }
+
+    /// Appends indexes on the right.
+    pub(super) fn push(&mut self, run: Range<u64>) {
+        match self.0.last_mut() {
+            _ if run.is_empty() => {}
+            Some(last) if last.end == run.start => last.end = run.end,
+            _ => self.0.push(run),
+        }
+    }
+
+    /// Appends each run as its distance from the lowest index and its length. A dense list needs none.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let lowest = self.bounds().start;
+        for run in self.0.iter().filter(|_| !self.is_dense()) {
+            out.put_varint(run.start - lowest);
+            out.put_varint(size(run));
+        }
+    }
+
+    /// Reads the rest of a body.
+    pub(super) fn decode(bounds: Range<u64>, reader: &mut Reader) -> Result<Runs, EngineError> {
+        if reader.remaining() == 0 {
+            return Ok(Runs::of(bounds));
+        }
+        let mut runs = Runs::default();
+        while reader.remaining() > 0 {
+            let numbers = (|| Ok::<_, DecodeError>((reader.varint()?, reader.varint()?)))();
+            let (offset, length) = numbers.map_err(|_| damaged("a list cut inside a run"))?;
+            if offset.saturating_add(length) > size(&bounds) {
+                return Err(damaged("a list with a run beyond its ends"));
+            }
+            runs.push(bounds.start + offset..bounds.start + offset + length);
+        }
+        Ok(runs)
+    }
+}
+
+impl FromIterator<Range<u64>> for Runs {
+    fn from_iter<I: IntoIterator<Item = Range<u64>>>(parts: I) -> Runs {
+        let mut runs = Runs::default();
+        parts.into_iter().for_each(|part| runs.push(part));
+        runs
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_bytes() {
+        let dense = Runs::of(7..12);
+        for (runs, bytes) in [(dense.splice(3..3, 12..13), &[0, 3, 5, 1, 3, 2][..]), (dense, &[])] {
+            let mut out = Vec::new();
+            runs.encode(&mut out);
+            assert_eq!(out, bytes);
+            assert_eq!(Runs::decode(runs.bounds(), &mut Reader::new(out.into())), Ok(runs));
+        }
+        for bad in [&[0][..], &[3, 3]] {
+            assert!(Runs::decode(7..12, &mut Reader::new(bad.to_vec().into())).is_err());
+        }
+    }
+}
