@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from .harness.nodes import Nodes
-from .harness.resp import Connection, ReplyError, encode
+from .harness.resp import Connection, ReplyError, ask, encode
 from .harness.restores import succeeds
 from .later_commands import reference
 
@@ -99,6 +99,7 @@ def three_nodes():
         "timeouts.request": "2500ms",
         "namespaces.cluster.shards": 1,
         "databases": 64,
+        "sentinel_mode": "true",
     }
     with Nodes(settings).start() as system:
         system.settle()
@@ -141,3 +142,10 @@ def test_high_databases_return_from_exports_and_backups(three_nodes, tmp_path):
     assert in_database(node, 40, "GETDEL kept") == [b"v"]
     succeeds(node, "restore", "--from", backup, "--namespace", "default", "--replace")
     assert in_database(node, 40, "GET kept") == [b"v"]
+
+
+def test_glide_finds_exactly_one_primary_in_sentinel_mode(three_nodes):
+    """GLIDE's standalone client sends `INFO REPLICATION` to every address, and counts the replies with `role:master`."""
+    three_nodes.settle()
+    primaries = [node.index for node in three_nodes.nodes if b"role:master" in ask(node.redis, "INFO", "REPLICATION")]
+    assert primaries == [three_nodes.wait_leader()]
