@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A line for each crate: its depth, name, version and licence.
 const TREE: &str = "tree --locked --package polder --edges normal,no-proc-macro --prefix depth --format {p}|{l}";
-/// `mlua-sys` compiles and links this Lua, whose source comes in a build dependency.
+/// `mlua-sys` calls this Lua, which the crate `script` compiles from a build dependency.
 const LUA_VERSION: &str = "5.1.5";
 
 #[derive(Debug, Default)]

@@ -414,3 +414,37 @@ fn a_large_reply_counts_towards_the_time_limit() {
     let mut interpreter = Interpreter::new(Limits { instructions: 100_000, ..SMALL }).unwrap();
     assert!(matches!(run_in(&mut interpreter, "return #redis.pcall('many')", &[]), Ran::Ended(Ended::Time)));
 }
+
+/// A table is walked in the order of its slots. Keys with one hash fill them from the end, in the order of their insertion.
+#[test]
+fn long_strings_that_differ_in_one_byte_have_different_hashes() {
+    let body = "for length = 32, 200 do for at = length - 3, length do
+        local function name(n) return ('0'):rep(at - 1) .. string.char(n) .. ('0'):rep(length - at) end
+        local function order(step)
+            local t, walked = {}, {}
+            for n = 1, 8 do t[name(n * step)] = n end
+            for _, n in pairs(t) do walked[#walked + 1] = n end
+            return table.concat(walked)
+        end
+        local first = order(1)
+        if first == order(3) and first == order(5) and first == order(7) then return length .. ' ' .. at end
+    end end return 'all differ'";
+    let mut interpreter = Interpreter::new(Limits::DEFAULT).unwrap();
+    assert_eq!(shown(run_in(&mut interpreter, body, &[])), "all differ");
+}
+
+/// `os.clock` advances whenever the limits are checked.
+#[test]
+fn the_limits_are_checked_after_each_step_on_a_long_string() {
+    for step in ["s .. 'x'", "s < s", "s <= s", "s + 1", "1 + s", "tonumber(s)"] {
+        let body = format!(
+            "local s = ('0'):rep(70000)
+            for _ = 1, 5 do
+                local before = os.clock()
+                local _ = {step}
+                if os.clock() == before then return 'unchecked' end
+            end return 'checked'"
+        );
+        assert_eq!(shown(testing::run(&body, &[])), "checked", "{step}");
+    }
+}
