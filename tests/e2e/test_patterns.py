@@ -50,12 +50,20 @@ def middles():
     yield from ("LPOS l new100", "LPOP l 50", "LTRIM l 10 -10", "SORT l BY nosort LIMIT 500 20", "LRANGE l 0 -1")
 
 
+def hashes():
+    for count in (60, 500):
+        yield f"HSET h{count} {numbers(count, 'field{0} twenty-bytes-of-{0}')}"
+        yield from (f"HDEL h{count} field-300", f"HSET h{count} field619 changed field-300 again")
+        yield from (f"{command} h{count}" for command in ("HGETALL", "HKEYS", "HVALS"))
+
+
 CASES = {
     "refused-exec": ["EXEC x", "WATCH k", "MULTI", "SET k 1", "EXEC x", "GET k", "SET k 2", "MULTI", "GET k", "EXEC"],
     "idle-ltrim": ["RPUSH l a b", "WATCH l", "LTRIM l 0 -1", "MULTI", "LLEN l", "EXEC"],
     "infinite-scores": list(weights()),
     "integer-sets": [f"SADD a {numbers(20)}", f"SADD b {numbers(500)}", "SMEMBERS a", "SMEMBERS b", "SINTER a b"],
     "unsorted-pages": list(sorts()),
+    "hash-order": list(hashes()),
     "list-middles": list(middles()),
     "script-limit": ["CONFIG GET busy-reply-threshold"],
 }

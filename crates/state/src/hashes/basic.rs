@@ -3,7 +3,7 @@
 use super::reader::Reader;
 use super::writer::{Writer, check_field};
 use crate::ctx::Ctx;
-use crate::members::{self, Members, Names};
+use crate::members;
 use crate::notifications::Event;
 use crate::parse::ReplyMeter;
 use crate::reply::{Outcome, REPLY_TOO_LARGE, fail, wrong_arity};
@@ -101,7 +101,7 @@ pub(super) fn hlen(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 
 fn all(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<Vec<(Bytes, Bytes)>> {
     match Reader::open(ctx, &cmd.args[1])? {
-        Some(hash) => hash.all(ctx),
+        Some(hash) => hash.pairs(ctx),
         None => Ok(Vec::new()),
     }
 }
@@ -113,7 +113,7 @@ pub(super) fn hgetall(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 
 pub(super) fn hkeys(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let Some(hash) = Reader::open(ctx, &cmd.args[1])? else { return Ok(Reply::Array(Vec::new())) };
-    Ok(Reply::Array(Names(&hash).all(ctx)?.into_iter().map(|(f, _)| Reply::Bulk(f)).collect()))
+    Ok(Reply::Array(hash.names(ctx)?.into_iter().map(Reply::Bulk).collect()))
 }
 
 pub(super) fn hvals(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

@@ -1,10 +1,11 @@
 //! Hashes. A small one is kept whole in its META record, in the order its fields came; a larger one has a sub-record for
-//! each field, in the order of the fields' hashes.
+//! each field, in the order of the fields' hashes. Up to the size of a listpack, `order` restores the order in which they came.
 
 mod basic;
 mod counter;
 mod expire;
 mod inline;
+mod order;
 mod reader;
 mod schedule;
 mod stored;
@@ -12,7 +13,7 @@ mod writer;
 
 use crate::ctx::Ctx;
 use crate::dispatch::{Row, reads, writes};
-use crate::members::{Members, Spilled};
+use crate::members::Spilled;
 use crate::notifications::Event;
 use crate::rdb::{HashField, Value};
 use crate::records::{Name, Record};
@@ -77,7 +78,7 @@ pub(crate) fn field(ctx: &Ctx<'_>, name: &Name, record: Record, field: &[u8]) ->
 pub(crate) fn value(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Value> {
     let expires = record.head.fields.is_some();
     let hash = reader::Reader::of(ctx, name, record)?;
-    let pairs = hash.all(ctx)?;
+    let pairs = hash.pairs(ctx)?;
     if !expires {
         return Ok(Value::Hash(pairs));
     }
@@ -99,6 +100,10 @@ pub(crate) fn each_field(
         inline::decode(&record.body)?.iter().for_each(|(field, value)| visit(field, value, None));
         return Ok(());
     };
+    if order::next_ordinal(record)?.is_some() {
+        order::fields(ctx, &spilled)?.iter().for_each(|(field, stored)| visit(field, &stored.value, stored.expire_ms));
+        return Ok(());
+    }
     spilled.each(ctx, 0, |_, field, stored| {
         if let Some(stored) = stored::Stored::decode(stored)?.living(ctx) {
             visit(&field, &stored.value, stored.expire_ms);

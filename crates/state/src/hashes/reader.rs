@@ -1,10 +1,10 @@
 //! Reading a hash in either form.
 
-use super::inline;
 use super::schedule::{OVERDUE_COUNTED_MAX, Schedule};
 use super::stored::Stored;
+use super::{inline, order};
 use crate::ctx::{Ctx, typed};
-use crate::members::{Members, Spilled};
+use crate::members::{Members, Names, Pair, Spilled};
 use crate::records::{Name, Record, Type};
 use crate::reply::Outcome;
 use bytes::Bytes;
@@ -13,8 +13,12 @@ use std::ops::ControlFlow;
 /// A hash as a reader sees it: fields whose time is past are hidden.
 pub(super) enum Reader {
     Inline(Bytes),
-    /// Its records, and how many fields of them are not hidden.
-    Spilled(Spilled, u64),
+    Spilled {
+        records: Spilled,
+        /// The fields that are not hidden.
+        living: u64,
+        keeps_order: bool,
+    },
 }
 
 impl Reader {
@@ -34,7 +38,7 @@ impl Reader {
     pub(super) fn for_fields(name: &Name, record: Record) -> Outcome<Reader> {
         let Some(spilled) = Spilled::decode(name, &record)? else { return Ok(Reader::Inline(record.body)) };
         let count = spilled.count;
-        Ok(Reader::Spilled(spilled, count))
+        Ok(Reader::Spilled { records: spilled, living: count, keeps_order: false })
     }
 
     /// The hash that a record holds.
@@ -44,20 +48,33 @@ impl Reader {
         if record.head.fields.is_some() {
             living = living.saturating_sub(Schedule::of(name, &record, &spilled)?.hidden(ctx)?);
         }
-        Ok(Reader::Spilled(spilled, living))
+        Ok(Reader::Spilled { records: spilled, living, keeps_order: order::next_ordinal(&record)?.is_some() })
     }
 
     pub(super) fn len(&self) -> Outcome<u64> {
         match self {
             Reader::Inline(body) => Ok(inline::count(body)?),
-            Reader::Spilled(_, living) => Ok(*living),
+            Reader::Spilled { living, .. } => Ok(*living),
         }
+    }
+
+    /// All fields with their values, in the order of insertion if the hash keeps it.
+    pub(super) fn pairs(&self, ctx: &Ctx<'_>) -> Outcome<Vec<Pair>> {
+        let Reader::Spilled { records, keeps_order: true, .. } = self else { return self.all(ctx) };
+        Ok(order::fields(ctx, records)?.into_iter().map(|(field, stored)| (field, stored.value)).collect())
+    }
+
+    /// The fields of `pairs`. The values of a large hash need not fit into a reply.
+    pub(super) fn names(&self, ctx: &Ctx<'_>) -> Outcome<Vec<Bytes>> {
+        let keeps_order = matches!(self, Reader::Spilled { keeps_order: true, .. });
+        let pairs = if keeps_order { self.pairs(ctx)? } else { Names(self).all(ctx)? };
+        Ok(pairs.into_iter().map(|(field, _)| field).collect())
     }
 
     pub(super) fn get(&self, ctx: &Ctx<'_>, field: &[u8]) -> Outcome<Option<Bytes>> {
         match self {
             Reader::Inline(body) => Ok(inline::find(body, field)?),
-            Reader::Spilled(s, _) => Ok(stored(ctx, s, field)?.map(|stored| stored.value)),
+            Reader::Spilled { records: s, .. } => Ok(stored(ctx, s, field)?.map(|stored| stored.value)),
         }
     }
 
@@ -65,7 +82,7 @@ impl Reader {
     pub(super) fn expiry(&self, ctx: &Ctx<'_>, field: &[u8]) -> Outcome<Option<Option<u64>>> {
         match self {
             Reader::Inline(body) => Ok(inline::find(body, field)?.map(|_| None)),
-            Reader::Spilled(s, _) => Ok(stored(ctx, s, field)?.map(|stored| stored.expire_ms)),
+            Reader::Spilled { records: s, .. } => Ok(stored(ctx, s, field)?.map(|stored| stored.expire_ms)),
         }
     }
 }
@@ -91,7 +108,7 @@ impl Members for Reader {
     fn is_counted(&self) -> bool {
         match self {
             Reader::Inline(_) => true,
-            Reader::Spilled(s, living) => s.count - living < OVERDUE_COUNTED_MAX as u64,
+            Reader::Spilled { records: s, living, .. } => s.count - living < OVERDUE_COUNTED_MAX as u64,
         }
     }
 
@@ -110,7 +127,7 @@ impl Members for Reader {
                 let _ = inline::decode(body)?.into_iter().try_for_each(|(field, value)| visit(0, field, value));
                 Ok(())
             }
-            Reader::Spilled(s, _) => s.each(ctx, from, |position, field, record| {
+            Reader::Spilled { records: s, .. } => s.each(ctx, from, |position, field, record| {
                 Ok(match Stored::decode(record)?.living(ctx) {
                     Some(stored) => visit(position, field, stored.value),
                     None => ControlFlow::Continue(()),

@@ -1,41 +1,46 @@
-//! The record of a field in a larger hash: `flags u8`, the expiry if the flags say so, and the value.
+//! The record of a field in a larger hash: `flags u8`, the expiry and the ordinal if the flags say so, and the value.
 
+use super::inline::read_varint;
 use crate::ctx::Ctx;
 use crate::records::damaged;
 use bytes::Bytes;
+use stdx::codec::Put;
 use storage::EngineError;
 
-const PLAIN: u8 = 0x00;
 const EXPIRES: u8 = 0x80;
+const NUMBERED: u8 = 0x40;
 
 /// What a field's record says.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Stored {
     /// Milliseconds since the epoch; the field is gone once the time is past it.
     pub(super) expire_ms: Option<u64>,
+    /// Its place in the order of insertion, if the hash kept that when the field was written.
+    pub(super) ordinal: Option<u64>,
     pub(super) value: Bytes,
 }
 
 impl Stored {
     pub(super) fn decode(record: &Bytes) -> Result<Stored, EngineError> {
-        match record.split_first() {
-            Some((&PLAIN, _)) => Ok(Stored { expire_ms: None, value: record.slice(1..) }),
-            Some((&EXPIRES, rest)) => match rest.first_chunk::<8>() {
-                Some(at) => Ok(Stored { expire_ms: Some(u64::from_be_bytes(*at)), value: record.slice(9..) }),
-                None => Err(damaged("a hash field cut inside its expiry")),
-            },
-            _ => Err(damaged("a hash field with flags this version does not know")),
+        let known = record.first().filter(|flags| *flags & !(EXPIRES | NUMBERED) == 0);
+        let flags = *known.ok_or_else(|| damaged("a hash field with flags this version does not know"))?;
+        let (mut at, mut expire_ms) = (1, None);
+        if flags & EXPIRES != 0 {
+            let time = record[1..].first_chunk::<8>().ok_or_else(|| damaged("a hash field cut inside its expiry"))?;
+            (at, expire_ms) = (9, Some(u64::from_be_bytes(*time)));
         }
+        let ordinal = (flags & NUMBERED != 0).then(|| read_varint(record, &mut at)).transpose()?;
+        Ok(Stored { expire_ms, ordinal, value: record.slice(at..) })
     }
 
-    pub(super) fn encode(value: &[u8], expire_ms: Option<u64>) -> Bytes {
-        let mut out = Vec::with_capacity(9 + value.len());
-        match expire_ms {
-            None => out.push(PLAIN),
-            Some(at) => {
-                out.push(EXPIRES);
-                out.extend_from_slice(&at.to_be_bytes());
-            }
+    pub(super) fn encode(value: &[u8], expire_ms: Option<u64>, ordinal: Option<u64>) -> Bytes {
+        let mut out = Vec::with_capacity(12 + value.len());
+        out.push(expire_ms.map_or(0, |_| EXPIRES) | ordinal.map_or(0, |_| NUMBERED));
+        if let Some(at) = expire_ms {
+            out.extend_from_slice(&at.to_be_bytes());
+        }
+        if let Some(ordinal) = ordinal {
+            out.put_varint(ordinal);
         }
         out.extend_from_slice(value);
         out.into()
@@ -54,12 +59,17 @@ mod tests {
 
     #[test]
     fn golden_bytes() {
-        for (expire_ms, bytes) in [(None, &b"\x00v"[..]), (Some(0x0102), b"\x80\0\0\0\0\0\0\x01\x02v")] {
-            assert_eq!(Stored::encode(b"v", expire_ms), bytes);
+        for (expire_ms, ordinal, bytes) in [
+            (None, None, &b"\x00v"[..]),
+            (Some(0x0102), None, b"\x80\0\0\0\0\0\0\x01\x02v"),
+            (None, Some(300), b"\x40\xac\x02v"),
+            (Some(0x0102), Some(3), b"\xc0\0\0\0\0\0\0\x01\x02\x03v"),
+        ] {
+            assert_eq!(Stored::encode(b"v", expire_ms, ordinal), bytes);
             let stored = Stored::decode(&Bytes::copy_from_slice(bytes)).unwrap();
-            assert_eq!(stored, Stored { expire_ms, value: Bytes::from_static(b"v") });
+            assert_eq!(stored, Stored { expire_ms, ordinal, value: Bytes::from_static(b"v") });
         }
-        for bad in [&b""[..], b"\x01v", b"\x80\0\0\0\0\0\0\x01"] {
+        for bad in [&b""[..], b"\x01v", b"\x40", b"\x80\0\0\0\0\0\0\x01"] {
             assert!(Stored::decode(&Bytes::copy_from_slice(bad)).is_err());
         }
     }

@@ -3,7 +3,7 @@
 use super::reader::stored;
 use super::schedule::Schedule;
 use super::stored::Stored;
-use super::{INLINE_BYTES_MAX, LISTPACK_ENTRIES_MAX, LISTPACK_VALUE_MAX, inline};
+use super::{INLINE_BYTES_MAX, LISTPACK_ENTRIES_MAX, LISTPACK_VALUE_MAX, inline, order};
 use crate::ctx::{Ctx, owned, typed};
 use crate::env::Env;
 use crate::members::{Spilled, check_member};
@@ -19,6 +19,8 @@ pub(super) struct Writer {
     name: Name,
     old: Option<Record>,
     grew: bool,
+    /// See `order::next_ordinal`.
+    next_ordinal: Option<u64>,
     body: Body,
     changed: bool,
     /// Whether it takes the place of what was there, of whatever type.
@@ -47,6 +49,7 @@ impl Writer {
     pub(super) fn of(name: Name, old: Option<Record>) -> Outcome<Writer> {
         let grew = old.as_ref().is_some_and(|r| r.head.flags.has(Flags::GREW));
         let spilled = old.as_ref().map(|r| Spilled::decode(&name, r)).transpose()?.flatten();
+        let next_ordinal = old.as_ref().filter(|_| spilled.is_some()).map(order::next_ordinal).transpose()?.flatten();
         let body = match (spilled, &old) {
             (Some(s), Some(r)) => {
                 let schedule = Schedule::of(&name, r, &s)?;
@@ -59,7 +62,7 @@ impl Writer {
             }
             (_, None) => Body::Inline { pairs: Vec::new(), bytes: 0 },
         };
-        Ok(Writer { name, old, grew, body, changed: false, replaces: false })
+        Ok(Writer { name, old, grew, next_ordinal, body, changed: false, replaces: false })
     }
 
     /// An empty hash that will replace whatever is under `user`, its expiry included.
@@ -67,7 +70,7 @@ impl Writer {
         let name = ctx.name(user)?;
         let old = ctx.open(&name)?;
         let body = Body::Inline { pairs: Vec::new(), bytes: 0 };
-        Ok(Writer { name, old, grew: false, body, changed: true, replaces: true })
+        Ok(Writer { name, old, grew: false, next_ordinal: None, body, changed: true, replaces: true })
     }
 
     pub(super) fn get(&self, ctx: &Ctx<'_>, field: &[u8]) -> Outcome<Option<Bytes>> {
@@ -106,6 +109,7 @@ impl Writer {
     ) -> Outcome<bool> {
         check_field(ctx.env, field)?;
         self.changed = true;
+        self.grow_if(field.len().max(value.len()) > LISTPACK_VALUE_MAX);
         if expire_ms.is_some() {
             self.spill(ctx)?;
         }
@@ -124,13 +128,21 @@ impl Writer {
                     }
                 }
             }
-            Body::Spilled(s, schedule) => put_field(ctx, s, schedule, (field, value, expire_ms))?,
+            Body::Spilled(s, schedule) => {
+                put_field(ctx, s, schedule, &mut self.next_ordinal, (field, value, expire_ms))?
+            }
         };
         if matches!(self.body, Body::Inline { bytes, .. } if bytes > INLINE_BYTES_MAX) {
             self.spill(ctx)?;
         }
-        self.grew |= field.len().max(value.len()) > LISTPACK_VALUE_MAX || self.len() > LISTPACK_ENTRIES_MAX;
+        self.grow_if(self.len() > LISTPACK_ENTRIES_MAX);
         Ok(created)
+    }
+
+    fn grow_if(&mut self, exceeds_listpack: bool) {
+        if exceeds_listpack {
+            (self.grew, self.next_ordinal) = (true, None);
+        }
     }
 
     /// Removes a field and says whether it was there.
@@ -182,8 +194,9 @@ impl Writer {
         let Body::Inline { pairs, .. } = &mut self.body else { return Ok(()) };
         let home = Home { slot: self.name.slot(), version: ctx.txn()?.allocate_version()? };
         let (mut spilled, mut schedule) = (Spilled::new(&self.name, home, 0), Schedule::new(&self.name, home));
+        self.next_ordinal = (ctx.env.extended_formats && !self.grew).then_some(0);
         for (field, value) in std::mem::take(pairs) {
-            put_field(ctx, &mut spilled, &mut schedule, (&field, &value, None))?;
+            put_field(ctx, &mut spilled, &mut schedule, &mut self.next_ordinal, (&field, &value, None))?;
         }
         self.body = Body::Spilled(spilled, schedule);
         Ok(())
@@ -217,6 +230,9 @@ impl Writer {
                 if fields.is_some() {
                     body.put_varint(schedule.count);
                 }
+                if let Some(next) = self.next_ordinal {
+                    body.put_varint(next);
+                }
                 body
             }
         };
@@ -244,12 +260,16 @@ fn put_field(
     ctx: &mut Ctx<'_>,
     s: &mut Spilled,
     schedule: &mut Schedule,
+    next_ordinal: &mut Option<u64>,
     (field, value, expire_ms): (&Bytes, &Bytes, Option<u64>),
 ) -> Outcome<bool> {
     let key = s.key(field);
     let old = ctx.get(&key)?.map(|record| Stored::decode(&record)).transpose()?;
     s.count += u64::from(old.is_none());
     schedule.change(ctx, field, old.as_ref().and_then(|old| old.expire_ms), expire_ms)?;
-    ctx.txn()?.put(owned(&key), Stored::encode(value, expire_ms));
-    Ok(old.and_then(|old| old.living(ctx)).is_none())
+    let living = old.and_then(|old| old.living(ctx));
+    let kept = living.as_ref().and_then(|old| old.ordinal);
+    let ordinal = next_ordinal.as_mut().map(|next| kept.unwrap_or_else(|| std::mem::replace(next, *next + 1)));
+    ctx.txn()?.put(owned(&key), Stored::encode(value, expire_ms, ordinal));
+    Ok(living.is_none())
 }

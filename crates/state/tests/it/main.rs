@@ -10,6 +10,7 @@ mod costs;
 mod databases;
 mod etcd;
 mod eviction;
+mod hashes;
 mod large;
 mod limits;
 mod lists;

@@ -128,7 +128,7 @@ fn check_runs(record: &Record, parts: &[Part<'_>]) {
 /// Checks that each field that expires has its Due record, and that the key knows the first and the last.
 fn check_schedule(record: &Record, parts: &[Part<'_>]) {
     let of = |part: Parts| parts.iter().filter(move |(k, _)| k[15] == part as u8);
-    let expiring = of(Parts::Member).filter(|(_, v)| v[0] == 0x80).map(|(k, v)| [&v[1..9], &k[20..]].concat());
+    let expiring = of(Parts::Member).filter(|(_, v)| v[0] & 0x80 != 0).map(|(k, v)| [&v[1..9], &k[20..]].concat());
     let expiring: BTreeSet<Vec<u8>> = expiring.collect();
     let due: BTreeSet<Vec<u8>> = of(Parts::Due).map(|(k, _)| k[16..].to_vec()).collect();
     assert_eq!(due, expiring, "fields that expire are in the order of time");

@@ -1,0 +1,34 @@
+//! The order of insertion in a spilled hash, which Redis keeps for as long as the hash is a listpack.
+//!
+//! Each field's record has an ordinal, and the META body ends with the next one. A hash that outgrows a listpack, or that spilled below
+//! cluster version 25, has no next ordinal, and is listed in the order of its records.
+
+use super::inline::read_varint;
+use super::stored::Stored;
+use crate::ctx::Ctx;
+use crate::members::Spilled;
+use crate::records::{Home, Record};
+use crate::reply::Outcome;
+use bytes::Bytes;
+use std::ops::ControlFlow;
+
+/// The ordinal of the next new field of a spilled hash, if it keeps its order.
+pub(super) fn next_ordinal(record: &Record) -> Outcome<Option<u64>> {
+    let mut at = Home::LEN;
+    // The number of fields, and that of those that expire.
+    for _ in 0..1 + usize::from(record.head.fields.is_some()) {
+        read_varint(&record.body, &mut at)?;
+    }
+    Ok((at < record.body.len()).then(|| read_varint(&record.body, &mut at)).transpose()?)
+}
+
+/// The unexpired fields of a hash that keeps its order. They are few and short.
+pub(super) fn fields(ctx: &Ctx<'_>, spilled: &Spilled) -> Outcome<Vec<(Bytes, Stored)>> {
+    let mut fields = Vec::new();
+    spilled.each(ctx, 0, |_, field, record| {
+        fields.extend(Stored::decode(record)?.living(ctx).map(|stored| (field, stored)));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    fields.sort_unstable_by_key(|(_, stored)| stored.ordinal);
+    Ok(fields)
+}

@@ -1,0 +1,56 @@
+//! The order of fields in hashes that are too large for their META record.
+
+use crate::support::{Pace, Shard, command, integrity};
+use command::Reply;
+use state::Layout;
+use state::records::Kind;
+
+fn run(shard: &mut Shard, line: &str) -> Reply {
+    shard.run(&command(&Vec::from_iter(line.split(' '))).unwrap())
+}
+
+fn names(numbers: impl IntoIterator<Item = usize>) -> Reply {
+    Reply::Array(numbers.into_iter().map(|n| Reply::bulk(format!("field{n}").as_bytes())).collect())
+}
+
+fn filled(extended_formats: bool, fields: usize) -> Shard {
+    let mut shard = Shard::new(Layout::Colocated, Pace { group: 1, lag: 1 }, 1);
+    shard.env.extended_formats = extended_formats;
+    for n in 0..fields {
+        run(&mut shard, &format!("HSET h field{n} twenty-bytes-of-text"));
+    }
+    shard
+}
+
+#[test]
+fn fields_keep_their_order_up_to_the_size_of_a_listpack() {
+    let mut shard = filled(true, 512);
+    run(&mut shard, "HSET h field7 other");
+    assert_eq!(shard.last_batch().unwrap().ops.len(), 1, "a new value rewrites one record");
+    for line in ["HEXPIRE h 100 FIELDS 1 field9", "HDEL h field0", "HSET h field0 again", "COPY h copy"] {
+        run(&mut shard, line);
+    }
+    let Reply::Bulk(payload) = run(&mut shard, "DUMP h") else { panic!("DUMP answers a payload") };
+    shard.run(&command(&[&b"RESTORE"[..], b"restored", b"0", &payload[..]]).unwrap());
+    for key in ["h", "copy", "restored"] {
+        assert_eq!(run(&mut shard, &format!("HKEYS {key}")), names((1..512).chain([0])), "{key}");
+    }
+    run(&mut shard, "HSET h field512 v field7 last");
+    assert_eq!(
+        run(&mut shard, "HMGET h field7 field0"),
+        Reply::Array(vec![Reply::bulk(b"last"), Reply::bulk(b"again")])
+    );
+    shard.settle();
+    integrity::check(&shard.base, Layout::Colocated);
+}
+
+#[test]
+fn a_hash_from_before_cluster_version_25_gets_no_ordinals() {
+    let mut shard = filled(false, 60);
+    shard.env.extended_formats = true;
+    run(&mut shard, "HSET h field60 v");
+    shard.settle();
+    let flags = shard.base.0.iter().filter(|(key, _)| key[0] == Kind::Sub as u8).map(|(_, value)| value[0]);
+    assert_eq!(Vec::from_iter(flags), [0; 61]);
+    assert!(matches!(run(&mut shard, "HKEYS h"), Reply::Array(fields) if fields.len() == 61));
+}
