@@ -24,7 +24,7 @@ pub use disk::{Disk, DiskFile};
 pub use disk_real::{RealDisk, RealFile};
 pub use engine::{
     Change, DamagedTable, Engine, EngineFormat, EngineStats, Fault, FjallEngine, FjallOptions, MAX_ENGINE_KEY_BYTES,
-    MIGRATION_EXTENSIONS, MemEngine, Migration, MigrationStep, Purpose, TableEngine, TableOptions,
+    MIGRATION_EXTENSIONS, MemEngine, Migration, MigrationStep, Purpose, SteppedCompactor, TableEngine, TableOptions,
 };
 pub use lookups::Lookups;
 pub use memdisk::{DiskStats, MemDisk, MemFile, SECTOR_BYTES};

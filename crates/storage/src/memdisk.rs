@@ -3,7 +3,7 @@
 
 use crate::disk::{Disk, DiskFile};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -34,6 +34,8 @@ struct State {
     capacity: Option<u64>,
     faults: Vec<Fault>,
     failing_syncs: u32,
+    /// Every nth sync of the directory fails, and so many have been tried.
+    failing_directory_syncs: Option<(u32, u32)>,
     halt_after: Option<u64>,
     /// Handles of an earlier generation died in a crash.
     generation: u64,
@@ -170,11 +172,17 @@ impl MemDisk {
         self.shared.lock().failing_syncs = n;
     }
 
+    /// Every `nth` sync of the directory fails. The changes stay unsynced.
+    pub fn fail_directory_syncs(&self, nth: u32) {
+        self.shared.lock().failing_directory_syncs = Some((nth, 0));
+    }
+
     /// Ends failing reads, writes and syncs.
     pub fn heal(&self) {
         let mut state = self.shared.lock();
         state.faults.clear();
         state.failing_syncs = 0;
+        state.failing_directory_syncs = None;
     }
 
     /// Limits the bytes of all files together; `None` lifts the limit.
@@ -417,11 +425,19 @@ impl Disk for MemDisk {
         let state = &mut *self.shared.lock();
         state.change()?;
         state.stalled += state.sync_delay;
+        if let Some((nth, tried)) = &mut state.failing_directory_syncs {
+            *tried += 1;
+            if tried.is_multiple_of(*nth) {
+                state.stats.faults += 1;
+                return Err(io::Error::other("injected sync error"));
+            }
+        }
         let before = std::mem::replace(&mut state.durable_names, state.names.clone());
         let changed = std::mem::take(&mut state.directory_changes).into_iter().map(|change| match change {
             DirectoryChange::Link(_, id) | DirectoryChange::Unlink(_, id) | DirectoryChange::Rename(_, _, id) => id,
         });
-        for id in before.into_values().chain(changed) {
+        let named: BTreeSet<u64> = state.names.values().copied().collect();
+        for id in before.into_values().chain(changed).filter(|id| !named.contains(id)) {
             state.collect(id);
         }
         Ok(())

@@ -12,9 +12,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// Runs in the first level beyond which an ingestion waits for compaction: each one costs every read a filter probe.
-const FREE_RUNS: usize = 10;
+pub(super) const FREE_RUNS: usize = 10;
 /// From so many runs on, an ingestion fails when compaction does.
-const FAILING_RUNS: usize = 16;
+pub(super) const FAILING_RUNS: usize = 16;
 /// The wait for the first run beyond those that are free, and the longest.
 const DELAY_MIN: Duration = Duration::from_millis(10);
 const DELAY_MAX: Duration = Duration::from_secs(10);
@@ -41,6 +41,24 @@ pub(super) enum Round {
     Paced,
     /// Nothing is left to do.
     Idle,
+}
+
+/// Decides when the rounds of compaction run.
+pub(super) trait Scheduler: Send + Sync {
+    /// Says that there may be work.
+    fn signal(&self);
+
+    /// Delays an ingestion while compaction is behind. `backlog` gives the runs in the first level, and whether they need the longest delay.
+    ///
+    /// # Errors
+    /// That of compaction, if it fails while many runs wait.
+    fn throttle(&self, backlog: &dyn Fn() -> Result<(usize, bool), EngineError>) -> Result<(), EngineError>;
+
+    /// The error of the last round, if it failed.
+    fn error(&self) -> Option<EngineError>;
+
+    /// Waits for the round in progress, and runs no other.
+    fn stop(&self);
 }
 
 /// Rounds of `Progress` in a row at most, so that a strategy that never settles cannot keep a core busy.
@@ -81,17 +99,21 @@ impl Compactor {
         Ok(Compactor { shared, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Tells the thread that there may be work.
-    pub(super) fn signal(&self) {
+    /// Waits until a round ends or `limit` passes, then returns the error of the last round, if it failed.
+    fn wait_for_round(&self, limit: Duration) -> Option<EngineError> {
+        let mut signals = self.shared.signals.lock();
+        self.shared.rounds_done.wait_for(&mut signals, limit);
+        signals.error.clone()
+    }
+}
+
+impl Scheduler for Compactor {
+    fn signal(&self) {
         self.shared.signals.lock().pending = true;
         self.shared.wake.notify_one();
     }
 
-    /// Delays an ingestion while compaction is behind. `backlog` gives the runs in the first level, and whether they need the longest delay.
-    ///
-    /// # Errors
-    /// That of compaction, if it fails while many runs wait.
-    pub(super) fn throttle(&self, backlog: impl Fn() -> Result<(usize, bool), EngineError>) -> Result<(), EngineError> {
+    fn throttle(&self, backlog: &dyn Fn() -> Result<(usize, bool), EngineError>) -> Result<(), EngineError> {
         let began = Instant::now();
         loop {
             let (runs, is_heavy) = backlog()?;
@@ -106,20 +128,11 @@ impl Compactor {
         }
     }
 
-    /// Waits until a round ends or `limit` passes, then returns the error of the last round, if it failed.
-    fn wait_for_round(&self, limit: Duration) -> Option<EngineError> {
-        let mut signals = self.shared.signals.lock();
-        self.shared.rounds_done.wait_for(&mut signals, limit);
-        signals.error.clone()
-    }
-
-    /// The error of the last round, if it failed.
-    pub(super) fn error(&self) -> Option<EngineError> {
+    fn error(&self) -> Option<EngineError> {
         self.shared.signals.lock().error.clone()
     }
 
-    /// Stops the thread and waits for it.
-    pub(super) fn stop(&self) {
+    fn stop(&self) {
         self.shared.signals.lock().stop = true;
         self.shared.wake.notify_one();
         if let Some(thread) = self.thread.lock().take() {

@@ -38,7 +38,7 @@ mod merger;
 
 pub(super) use files::is_fjall_entry;
 
-use super::compactor::Compactor;
+use super::compactor::{Compactor, Scheduler};
 use super::value::copied;
 use super::{Change, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
 use crate::{EngineError, View};
@@ -226,7 +226,7 @@ impl FjallEngine {
     /// Waits while too many runs lie in the first level, or runs with too large values, so that reads stay cheap and
     /// the memory of compaction stays bounded.
     fn wait_for_compaction(&self) -> Result<(), EngineError> {
-        self.compactor.throttle(|| {
+        self.compactor.throttle(&|| {
             let is_heavy = self.tree.compaction_bytes()? >= self.table_bytes.saturating_mul(WAIT_AT_TABLES);
             Ok((self.tree.first_level()?.runs, is_heavy))
         })

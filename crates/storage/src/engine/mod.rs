@@ -17,6 +17,7 @@ mod fjall;
 mod long_keys;
 mod mem;
 mod migration;
+mod stepped;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ pub use fjall::{FjallEngine, FjallOptions};
 pub(crate) use long_keys::{LongKeys, long_key_regions, remove_long_keys};
 pub use mem::{Fault, MemEngine};
 pub use migration::{MIGRATION_EXTENSIONS, Migration, MigrationStep};
+pub use stepped::SteppedCompactor;
 pub use table::{TableEngine, TableOptions};
 
 use crate::{EngineError, Lookups, View};

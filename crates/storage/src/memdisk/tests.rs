@@ -72,3 +72,18 @@ fn faults_fire_and_heal() {
     assert!(file.write_at(0, &[1]).is_err());
     assert_eq!(disk.stats().faults, 3);
 }
+
+#[test]
+fn a_failed_sync_of_the_directory_leaves_its_changes_unsynced() {
+    let survivors = (0..20).map(|seed| {
+        let disk = MemDisk::new();
+        disk.fail_directory_syncs(2);
+        for name in ["a", "b"] {
+            drop(disk.open(name, true).unwrap());
+            assert_eq!(disk.sync_directory().is_ok(), name == "a");
+        }
+        disk.crash(&mut Rng::new(seed));
+        disk.list().unwrap().concat()
+    });
+    assert_eq!(std::collections::BTreeSet::from_iter(survivors), ["a".to_owned(), "ab".to_owned()].into());
+}

@@ -35,8 +35,8 @@ mod writer;
 pub(super) use files::table_number;
 pub(super) use manifest::MANIFEST;
 
-use super::compactor::{Compactor, Pace};
-use super::{Change, DamagedTable, Engine, EngineStats, Purpose};
+use super::compactor::{Compactor, Pace, Scheduler};
+use super::{Change, DamagedTable, Engine, EngineStats, Purpose, SteppedCompactor};
 use crate::{Disk, EngineError, Lookups, View};
 use bytes::Bytes;
 use compaction::Compaction;
@@ -108,7 +108,7 @@ impl TableOptions {
 
 /// See the module.
 pub struct TableEngine {
-    compactor: Compactor,
+    compactor: Arc<dyn Scheduler>,
     tree: Arc<Tree>,
 }
 
@@ -123,21 +123,31 @@ impl TableEngine {
         options: TableOptions,
         keys: Arc<dyn Keys>,
     ) -> Result<TableEngine, EngineError> {
-        TableEngine::start(Box::new(disk), path, options, keys)
+        let tree = open_tree(Box::new(disk), path, options, keys)?;
+        let mut compaction = Compaction::new(tree.clone());
+        let compactor = Compactor::start(tree.options.calm_after, move |pace| compaction.round(pace))?;
+        Ok(TableEngine::new(tree, Arc::new(compactor)))
     }
 
-    fn start(
-        directory: Box<dyn Directory>,
+    /// As [`TableEngine::open_on`], but starts no thread and reads no clock: the caller runs the compactions.
+    ///
+    /// # Errors
+    /// As [`TableEngine::open_on`].
+    pub fn open_stepped<D: Disk + 'static>(
+        disk: D,
         path: &Path,
         options: TableOptions,
         keys: Arc<dyn Keys>,
-    ) -> Result<TableEngine, EngineError> {
-        let files = Files::new(directory, path.to_owned(), keys, options.block_cache_bytes);
-        let tree = Arc::new(Tree::open(files, options)?);
+    ) -> Result<(TableEngine, Arc<SteppedCompactor>), EngineError> {
+        let tree = open_tree(Box::new(disk), path, options, keys)?;
         let mut compaction = Compaction::new(tree.clone());
-        let compactor = Compactor::start(tree.options.calm_after, move |pace| compaction.round(pace))?;
+        let compactor = Arc::new(SteppedCompactor::new(move |pace| compaction.round(pace)));
+        Ok((TableEngine::new(tree, compactor.clone()), compactor))
+    }
+
+    fn new(tree: Arc<Tree>, compactor: Arc<dyn Scheduler>) -> TableEngine {
         compactor.signal();
-        Ok(TableEngine { compactor, tree })
+        TableEngine { compactor, tree }
     }
 
     /// Runs in the first level.
@@ -153,13 +163,23 @@ impl TableEngine {
     }
 }
 
+fn open_tree(
+    directory: Box<dyn Directory>,
+    path: &Path,
+    options: TableOptions,
+    keys: Arc<dyn Keys>,
+) -> Result<Arc<Tree>, EngineError> {
+    let files = Files::new(directory, path.to_owned(), keys, options.block_cache_bytes);
+    Tree::open(files, options).map(Arc::new)
+}
+
 impl Engine for TableEngine {
     fn check_room(&self, purpose: Purpose) -> Result<(), EngineError> {
         self.tree.check_room(purpose)
     }
 
     fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), EngineError> {
-        match self.compactor.throttle(|| Ok((self.first_level_runs(), false))) {
+        match self.compactor.throttle(&|| Ok((self.first_level_runs(), false))) {
             // Removals are what lets a compaction fit again.
             Err(EngineError::Full(_)) if purpose == Purpose::Removal => {}
             // Intact replicas go on, and a repair needs ingestions itself.

@@ -279,3 +279,17 @@ fn the_block_cache_is_bounded() {
     let cached = fixture.tree.files.blocks.weight();
     assert!(cached > 0 && cached <= fixture.options.block_cache_bytes, "{cached}");
 }
+
+#[test]
+fn a_stepped_engine_compacts_when_it_is_stepped_or_an_ingestion_has_to_wait() {
+    let opened = TableEngine::open_stepped(MemDisk::new(), Path::new("engine"), options(), Arc::new(MemKeys::new(1)));
+    let (engine, compactor) = opened.unwrap();
+    let flush = |_| {
+        engine.ingest(Purpose::State, &mut std::iter::once(Change::put(b"key", b"value"))).unwrap();
+        engine.first_level_runs()
+    };
+    assert_eq!(Vec::from_iter((0..15).map(flush)), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 1, 2, 3, 4]);
+    assert!(compactor.is_awake() && !compactor.step() && !compactor.is_awake(), "four runs are not due during writes");
+    compactor.wake_calmly();
+    assert!(compactor.step() && engine.first_level_runs() == 0);
+}
