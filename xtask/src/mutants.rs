@@ -64,7 +64,19 @@ struct Mutant {
     breaks: String,
     /// The layer whose plans catch it, as for `polder sim --layer`. Without one, ordinary seeds do.
     layer: Option<String>,
+    /// Added to its seeds, for code that only a range of seeds runs.
+    #[serde(default)]
+    seed_offset: u64,
     edits: Vec<Edit>,
+}
+
+/// The histories that a mutant is hunted in: its layer, and its seed offset.
+type Histories<'a> = (Option<&'a str>, u64);
+
+impl Mutant {
+    fn histories(&self) -> Histories<'_> {
+        (self.layer.as_deref(), self.seed_offset)
+    }
 }
 
 #[derive(Deserialize)]
@@ -141,8 +153,9 @@ pub fn run(options: &Options) -> Outcome {
     let program = build(&chosen)?;
     let mut rows = BTreeMap::new();
     let mut failed = Vec::new();
-    let mut most_seeds: BTreeMap<Option<&str>, u64> = chosen.iter().map(|m| (m.layer.as_deref(), 1)).collect();
-    let hunt_mutant = |m: &&Mutant| hunt(&program, &m.name, options.first, options.seeds, m.layer.as_deref());
+    let mut most_seeds: BTreeMap<Histories<'_>, u64> = chosen.iter().map(|m| (m.histories(), 1)).collect();
+    let hunt_mutant =
+        |m: &&Mutant| hunt(&program, &m.name, m.seed_offset + options.first, options.seeds, m.layer.as_deref());
     on_all_cores(&chosen, hunt_mutant, |mutant, verdict| {
         let verdict = match verdict {
             Ok(verdict) => verdict,
@@ -153,7 +166,7 @@ pub fn run(options: &Options) -> Outcome {
         };
         match &verdict {
             Verdict::Caught { seed, seeds, milliseconds, what } => {
-                most_seeds.entry(mutant.layer.as_deref()).and_modify(|most| *most = (*most).max(*seeds));
+                most_seeds.entry(mutant.histories()).and_modify(|most| *most = (*most).max(*seeds));
                 println!("{:<28} caught by seed {seed} after {milliseconds} ms: {what}", mutant.name);
             }
             Verdict::Survived { seeds } => {
@@ -173,11 +186,11 @@ pub fn run(options: &Options) -> Outcome {
 }
 
 /// The unmutated core passes so many seeds of each layer. Otherwise the catches would prove nothing.
-fn check_unmutated(program: &Path, first: u64, seeds: &BTreeMap<Option<&str>, u64>) -> Outcome {
+fn check_unmutated(program: &Path, first: u64, seeds: &BTreeMap<Histories<'_>, u64>) -> Outcome {
     let mut jobs = Vec::new();
-    for (layer, count) in seeds {
+    for ((layer, base), count) in seeds {
         let offsets = (0..*count).step_by(CONTROL_SEEDS as usize);
-        jobs.extend(offsets.map(|offset| (*layer, first + offset, CONTROL_SEEDS.min(count - offset))));
+        jobs.extend(offsets.map(|offset| (*layer, base + first + offset, CONTROL_SEEDS.min(count - offset))));
     }
     let mut failures = Vec::new();
     on_all_cores(
@@ -331,7 +344,13 @@ mod tests {
 
     #[test]
     fn rows_that_were_not_run_again_stay() {
-        let mutant = |name: &str| Mutant { name: name.into(), breaks: "it".into(), layer: None, edits: Vec::new() };
+        let mutant = |name: &str| Mutant {
+            name: name.into(),
+            breaks: "it".into(),
+            layer: None,
+            seed_offset: 0,
+            edits: Vec::new(),
+        };
         let all = [mutant("a"), mutant("a-b"), mutant("c")];
         let table = "\n| `gone` | x |\n| `a-b` | older |\n| `c` | older |\n";
         let rows = BTreeMap::from([("a", row(&all[0], &Verdict::Survived { seeds: 3 })), ("c", "newer".into())]);

@@ -5,7 +5,7 @@ mod costs;
 use crate::cli::{EXIT_FAILED, EXIT_USAGE, SimArgs, print_json};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
-use sim::{Outcome, Plan, RUNS_MAX, Story, Summary, regressions, run, shrink};
+use sim::{FIRST_TABLE_SEED, Outcome, Plan, RUNS_MAX, Story, Summary, regressions, run, shrink};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -228,7 +228,8 @@ fn speed(args: &SimArgs) -> ExitCode {
     ExitCode::SUCCESS
 }
 
+/// It lies in the range in which most seeds run the table engine.
 fn fresh_seed() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    (u64::from(since.subsec_nanos()) ^ since.as_secs().rotate_left(20)) >> 1
+    FIRST_TABLE_SEED + ((u64::from(since.subsec_nanos()) ^ since.as_secs().rotate_left(20)) >> 1)
 }

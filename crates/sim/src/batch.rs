@@ -124,6 +124,9 @@ impl fmt::Display for Summary {
         for kind in Kind::ALL.into_iter().filter(|kind| self.cases.is_empty() || self.counts.of(*kind) > 0) {
             writeln!(f, "  {:<32}{:>12}", kind.name(), self.counts.of(kind))?;
         }
+        for kind in Kind::OF_TABLES.into_iter().filter(|_| self.counts.of(Kind::Tables) > 0) {
+            writeln!(f, "  {:<32}{:>12}", kind.name(), self.counts.of(kind))?;
+        }
         writeln!(f, "  {:<32}{:>12}", "(snapshots installed)", self.snapshots)?;
         writeln!(f, "  {:<32}{:>12}", "(replicas rebuilt)", self.rebuilt)?;
         writeln!(f, "  {:<32}{:>12}", "(given up, or deleted)", self.given_up)

@@ -6,6 +6,9 @@ use std::time::Duration;
 use stdx::NodeId;
 use workload::Coverage;
 
+/// Among so many histories on the table engine, each of [`Kind::OF_TABLES`] must occur.
+const SEEDS_FOR_TABLE_KINDS: u64 = 150;
+
 /// Every kind of fault, and the cases that checkers depend on. A batch in which one of them never occurred is an error.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
@@ -151,10 +154,34 @@ pub enum Kind {
     StaleEtcdRead,
     /// A request was resent because its answer was lost.
     Resend,
+    /// A cluster ran the table engine.
+    Tables,
+    /// That engine committed a step of a compaction.
+    Compaction,
+    /// The same under a data key.
+    EncryptedCompaction,
+    /// It stored or removed a key that is too long for its tables.
+    LongKey,
+    /// The power failed within an ingestion. As a fault of a plan: within any of the engine's next writes.
+    PowerCut,
+    /// The power failed within a round of compaction.
+    CutInCompaction,
+    /// The power failed while the engine was being opened.
+    CutInStart,
+    /// A crash took back sectors of one of its files.
+    TornEngineFile,
+    /// A crash took back the creation, renaming or removal of one.
+    LostName,
+    /// An ingestion that had failed was in place after a restart.
+    FailedIngestionFound,
+    /// An ingestion found no space.
+    IngestionRefused,
+    /// A damaged table was rewritten without its bad blocks.
+    Salvage,
 }
 
 impl Kind {
-    /// All of them, in the order of reports.
+    /// Those of every batch, in the order of reports.
     pub const ALL: [Kind; 71] = [
         Kind::Loss,
         Kind::Delay,
@@ -227,6 +254,22 @@ impl Kind {
         Kind::StaleEventualRead,
         Kind::StaleEtcdRead,
         Kind::Resend,
+    ];
+
+    /// Those that only the table engine has.
+    pub const OF_TABLES: [Kind; 12] = [
+        Kind::Tables,
+        Kind::Compaction,
+        Kind::EncryptedCompaction,
+        Kind::LongKey,
+        Kind::PowerCut,
+        Kind::CutInCompaction,
+        Kind::CutInStart,
+        Kind::TornEngineFile,
+        Kind::LostName,
+        Kind::FailedIngestionFound,
+        Kind::IngestionRefused,
+        Kind::Salvage,
     ];
 
     /// Its name in reports.
@@ -304,6 +347,18 @@ impl Kind {
             Kind::StaleEventualRead => "stale eventual read",
             Kind::StaleEtcdRead => "stale etcd read",
             Kind::Resend => "resend",
+            Kind::Tables => "cluster on the table engine",
+            Kind::Compaction => "compaction step",
+            Kind::EncryptedCompaction => "encrypted compaction step",
+            Kind::LongKey => "long key ingested",
+            Kind::PowerCut => "power cut in an ingestion",
+            Kind::CutInCompaction => "power cut in a compaction",
+            Kind::CutInStart => "power cut in an engine's start",
+            Kind::TornEngineFile => "table or manifest torn",
+            Kind::LostName => "unsynced file name lost",
+            Kind::FailedIngestionFound => "failed ingestion found later",
+            Kind::IngestionRefused => "ingestion without space",
+            Kind::Salvage => "damaged table salvaged",
         }
     }
 
@@ -419,9 +474,10 @@ impl Counts {
         other.0.iter().for_each(|(kind, n)| self.add(*kind, *n));
     }
 
-    /// Kinds that never happened.
+    /// Kinds that never happened. Those of the table engine count once enough clusters have run it.
     #[must_use]
     pub fn silent(&self) -> Vec<Kind> {
-        Kind::ALL.into_iter().filter(|kind| self.of(*kind) == 0).collect()
+        let of_tables = Kind::OF_TABLES.into_iter().filter(|_| self.of(Kind::Tables) >= SEEDS_FOR_TABLE_KINDS);
+        Kind::ALL.into_iter().chain(of_tables).filter(|kind| self.of(*kind) == 0).collect()
     }
 }

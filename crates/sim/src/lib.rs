@@ -23,6 +23,7 @@ pub mod alerting;
 mod atlas;
 mod batch;
 mod costs;
+mod engine;
 mod fault;
 mod invariants;
 mod layers;
@@ -39,6 +40,7 @@ mod world;
 
 pub use batch::{SEEDS_FOR_ALL_KINDS, Summary};
 pub use costs::{Cost, Costs, CpuClock, MapSpread, Scenario};
+pub use engine::{FIRST_TABLE_SEED, TableShape};
 pub use fault::{Counts, Fault, Kind};
 pub use layers::{Cases, Layer};
 pub use plan::{Load, LoadKind, Plan, Rates, Shape};

@@ -1,6 +1,7 @@
 //! What one seed draws: the shape of the cluster, rates of chance, a list of faults, the workloads. A plan is explicit, so
 //! that shrinking can leave something out and everything else stays as it was.
 
+use crate::engine::TableShape;
 use crate::fault::{Fault, Kind};
 use crate::layers::Layer;
 use crate::upkeep::{REPLICAS, Upkeep};
@@ -98,6 +99,8 @@ pub enum LoadKind {
     Expiry,
     /// The same keys in several namespaces.
     Namespaces,
+    /// A register whose key is too long for the engine's tables.
+    LongKeys,
 }
 
 /// The cluster and its limits.
@@ -145,6 +148,8 @@ pub struct Shape {
     pub proxies: bool,
     /// A node makes a new data key after so many rounds of a log, and the first one turns encryption on; 0: nothing is encrypted.
     pub key_rounds: u64,
+    /// The settings of the table engine; `None`: the engine is a map in memory.
+    pub tables: Option<TableShape>,
 }
 
 /// Chance.
@@ -170,6 +175,13 @@ impl Plan {
     /// The plan of a seed.
     #[must_use]
     pub fn draw(seed: u64) -> Plan {
+        let mut plan = Plan::draw_in_memory(seed);
+        plan.draw_engine(seed);
+        plan
+    }
+
+    /// All of it but the choice of the engine.
+    pub(crate) fn draw_in_memory(seed: u64) -> Plan {
         let mut rng = Rng::new(seed);
         let mut shape = Shape::draw(&mut rng.fork());
         let rates = Rates::draw(&mut rng.fork());
@@ -315,7 +327,7 @@ impl Plan {
     }
 
     /// Orders of these kinds throughout the faulty phase.
-    fn draw_series(&mut self, kinds: &[Kind], rng: &mut Rng) {
+    pub(crate) fn draw_series(&mut self, kinds: &[Kind], rng: &mut Rng) {
         let mut at = CALM;
         while at < self.faulty {
             let (kind, node) = (kinds[rng.below(kinds.len() as u64) as usize], NodeId(1 + rng.below(self.shape.nodes)));
@@ -385,6 +397,7 @@ impl Shape {
             zones: 0,
             proxies: false,
             key_rounds: 0,
+            tables: None,
         }
     }
 
@@ -413,6 +426,7 @@ impl Shape {
             zones: 0,
             proxies: false,
             key_rounds: pick(rng, &[0, 0, 0, 0, 50, 400]),
+            tables: None,
         }
     }
 }

@@ -66,6 +66,7 @@ impl Shrinker {
         self.attempt(|plan| (plan.shape.skew_ms_max, plan.shape.drift_ppm_max) = (0, 0));
         self.attempt(|plan| plan.shape.frame_bytes_max = 0);
         self.attempt(|plan| plan.shape.append_bytes = 1 << 20);
+        self.attempt(|plan| plan.shape.tables = None);
         self.attempt(|plan| plan.shape.workers = 1);
         self.attempt(|plan| plan.shape.zones = 0);
         self.attempt(|plan| plan.shape.proxies = false);

@@ -61,7 +61,13 @@ mod tests {
 
     fn mutant(name: &str, edits: &[(&str, &str)]) -> Mutant {
         let edit = |&(find, to): &(&str, &str)| Edit { file: "a.rs".into(), find: find.into(), replace: to.into() };
-        Mutant { name: name.into(), breaks: String::new(), layer: None, edits: edits.iter().map(edit).collect() }
+        Mutant {
+            name: name.into(),
+            breaks: String::new(),
+            layer: None,
+            seed_offset: 0,
+            edits: edits.iter().map(edit).collect(),
+        }
     }
 
     #[test]

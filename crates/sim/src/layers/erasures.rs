@@ -1,7 +1,7 @@
 //! Clients on every node write keys and values that name a subject, and ask for most subjects to be erased. The system shard's leader
 //! runs the job. Subjects live in the coordination namespace, under a rule and a tag, and have no backups.
 //!
-//! - When a certificate is issued, no log file and no engine of any node names its subject, whether the node runs or not.
+//! - When a certificate is issued, no log file, no engine and no engine's file of any node names its subject, whether the node runs or not.
 //! - Every acknowledged request ends with a certificate, and the other subjects keep their keys.
 
 use super::executor::until;

@@ -98,9 +98,9 @@ impl Layer {
     #[must_use]
     pub fn plan(self, seed: u64) -> Plan {
         let mut rng = Rng::new(seed ^ STREAM);
-        let mut plan = Plan::draw(rng.next_u64());
+        let mut plan = Plan::draw_in_memory(rng.next_u64());
         while !NODES.contains(&plan.shape.nodes) {
-            plan = Plan::draw(rng.next_u64());
+            plan = Plan::draw_in_memory(rng.next_u64());
         }
         plan.layer = Some(self);
         plan.workloads.clear();
@@ -111,9 +111,11 @@ impl Layer {
         // The filler is a workload of its own, and some checkers read the engines.
         plan.faults.retain(|fault| !matches!(fault.kind, Kind::FullCluster | Kind::DoubleDamage));
         plan.upkeep.chores.retain(|chore| matches!(chore.work, Work::Join(_) | Work::Leave(_) | Work::Gateway));
+        plan.draw_engine(seed);
         if self == Layer::Erasure {
-            // Its checker searches the logs' files.
+            // Its checker searches the files.
             plan.shape.key_rounds = 0;
+            plan.shape.tables.iter_mut().for_each(|tables| tables.compression = false);
         }
         plan.upkeep.fit(plan.shape.nodes);
         for _ in 0..LAG_FAULTS {

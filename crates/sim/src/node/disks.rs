@@ -1,44 +1,64 @@
 //! What survives a process: the disks of its logs and of its engine, and what was done to them.
 
 use super::Identity;
+use crate::engine::{DiskFault, EngineDisk, TableDisk, TableShape};
 use encryption::MemKeys;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use stdx::{Rng, ShardId};
-use storage::{Disk, Engine, EngineError, Fault, MemDisk, MemEngine, SECTOR_BYTES, View};
+use storage::{Disk, Engine, EngineError, Fault, MemDisk, SECTOR_BYTES, Store, StoreOptions};
 
 /// A disk that nobody filled up reports more.
 const FREE_ALWAYS: u64 = 1 << 40;
+/// The table engine gets this part (1/n) of a log's free space when the disks fill up, because it writes less.
+const ENGINE_ROOM_PART: u64 = 4;
 
 /// The disks of a node.
 pub struct Disks {
     /// One log per worker.
     pub logs: Vec<MemDisk>,
     /// The engine.
-    pub engine: MemEngine,
-    /// The data keys of the logs.
+    pub engine: EngineDisk,
+    /// The data keys of the logs and the tables.
     pub keys: Arc<MemKeys>,
     /// Whose they are; `None` as long as they are empty.
     pub identity: Option<Identity>,
     /// What is wrong with the engine, by the number of the fault that did it.
-    wrong: BTreeMap<usize, Fault>,
+    wrong: BTreeMap<usize, EngineFault>,
+}
+
+/// A fault that ends, for either kind of engine.
+enum EngineFault {
+    Memory(Fault),
+    Tables(DiskFault),
 }
 
 impl Disks {
-    /// Empty disks for so many workers.
-    pub fn new(workers: usize) -> Disks {
+    /// Empty disks for so many workers, and for the table engine if there is a shape.
+    pub fn new(workers: usize, tables: Option<TableShape>) -> Disks {
         Disks {
             logs: (0..workers).map(|_| MemDisk::new()).collect(),
-            engine: MemEngine::new(),
+            engine: EngineDisk::new(tables),
             keys: Arc::new(MemKeys::new(0)),
             identity: None,
             wrong: BTreeMap::new(),
         }
     }
 
-    /// The power fails.
-    pub fn crash(&self, rng: &mut Rng) -> u64 {
+    /// Opens the engine, and the store above it.
+    ///
+    /// # Errors
+    /// When the engine refuses, in words.
+    pub fn open_store(&mut self, options: StoreOptions) -> Result<Store, String> {
+        self.engine.open(&self.keys).and_then(|engine| Store::open(engine, options)).map_err(|e| e.to_string())
+    }
+
+    /// The power fails. Returns how many sectors the logs have lost.
+    pub fn crash(&mut self, rng: &mut Rng) -> u64 {
+        if let Some(tables) = self.engine.tables_mut() {
+            tables.crash(rng);
+        }
         let lost = |disk: &MemDisk| disk.stats().lost_sectors;
         let before: u64 = self.logs.iter().map(lost).sum();
         self.logs.iter().for_each(|disk| disk.crash(rng));
@@ -50,7 +70,10 @@ impl Disks {
         self.end_log_errors();
         self.give_room();
         self.wrong.clear();
-        self.engine.heal();
+        self.apply_engine_faults();
+        if let Some(tables) = self.engine.tables_mut() {
+            tables.keep_power();
+        }
     }
 
     /// Ends errors of the logs.
@@ -66,14 +89,28 @@ impl Disks {
     /// Ends what a fault did to the engine.
     pub fn end_engine(&mut self, number: usize) {
         if self.wrong.remove(&number).is_some() {
-            self.engine.heal();
-            self.wrong.values().for_each(|fault| self.engine.inject(fault.clone()));
+            self.apply_engine_faults();
         }
     }
 
-    fn break_engine(&mut self, number: usize, fault: Fault) {
-        self.engine.inject(fault.clone());
+    fn break_engine(&mut self, number: usize, fault: EngineFault) {
         self.wrong.insert(number, fault);
+        self.apply_engine_faults();
+    }
+
+    /// Gives the engine the faults that are going on, and no others.
+    fn apply_engine_faults(&self) {
+        match &self.engine {
+            EngineDisk::Memory(engine) => engine.heal(),
+            EngineDisk::Tables(tables) => tables.heal(),
+        }
+        for fault in self.wrong.values() {
+            match (&self.engine, fault) {
+                (EngineDisk::Memory(engine), EngineFault::Memory(fault)) => engine.inject(fault.clone()),
+                (EngineDisk::Tables(tables), EngineFault::Tables(fault)) => tables.inject(*fault),
+                _ => unreachable!("a fault is made for the engine that it hits"),
+            }
+        }
     }
 
     /// Changes a byte of a log segment. Whether there was one.
@@ -122,18 +159,32 @@ impl Disks {
         for disk in &self.logs {
             disk.set_capacity(Some(disk.used_bytes() + room));
         }
-        self.break_engine(number, Fault::Ingests(EngineError::Full("no room (injected)".into())));
+        let fault = match self.engine.tables() {
+            Some(tables) => {
+                EngineFault::Tables(DiskFault::Capacity(tables.disk.used_bytes() + room / ENGINE_ROOM_PART))
+            }
+            None => EngineFault::Memory(Fault::Ingests(EngineError::Full("no room (injected)".into()))),
+        };
+        self.break_engine(number, fault);
     }
 
     /// The engine cannot write until healed.
-    pub fn fail_engine(&mut self, number: usize) {
-        self.break_engine(number, Fault::Ingests(EngineError::Io("write failed (injected)".into())));
+    pub fn fail_engine(&mut self, number: usize, rng: &mut Rng) {
+        let fault = match self.engine.tables() {
+            Some(_) => EngineFault::Tables(DiskFault::error(rng)),
+            None => EngineFault::Memory(Fault::Ingests(EngineError::Io("write failed (injected)".into()))),
+        };
+        self.break_engine(number, fault);
     }
 
-    /// Damages one pair of a replica's data. Whether there was one.
+    /// Damages one pair of a replica's data until healed, or one table for good. Whether there was one.
     pub fn damage_engine(&mut self, number: usize, whole_replica: bool, rng: &mut Rng) -> bool {
+        let engine: &dyn Engine = match &mut self.engine {
+            EngineDisk::Memory(engine) => engine,
+            EngineDisk::Tables(tables) => return tables.rot(whole_replica, rng),
+        };
         let mut keys: Vec<Vec<u8>> = Vec::new();
-        let all = self.engine.scan(&[0], &[u8::MAX; 4], &mut |key, _| {
+        let all = engine.scan(&[0], &[u8::MAX; 4], &mut |key, _| {
             // Records of a replica and of the node itself are not what this fault is about.
             if key.get(4..8).is_some_and(|incarnation| incarnation != [0; 4]) {
                 keys.push(key.to_vec());
@@ -150,28 +201,35 @@ impl Disks {
             }
             _ => (key.clone(), [key.as_slice(), &[0]].concat()),
         };
-        self.break_engine(number, Fault::Damage(start.into(), end.into()));
+        self.break_engine(number, EngineFault::Memory(Fault::Damage(start.into(), end.into())));
         true
     }
 
     /// One of the keys that the engine holds for a shard's data.
     pub fn key_of(&self, shard: ShardId, rng: &mut Rng) -> Option<Vec<u8>> {
         let (start, mut keys) = (u64::from(shard.0) << 32 | 1, Vec::new());
-        let scanned = self.engine.scan(&start.to_be_bytes(), &(shard.0 + 1).to_be_bytes(), &mut |key, _| {
-            keys.push(key.to_vec());
-            ControlFlow::Continue(())
-        });
+        let scanned =
+            self.engine.readable()?.scan(&start.to_be_bytes(), &(shard.0 + 1).to_be_bytes(), &mut |key, _| {
+                keys.push(key.to_vec());
+                ControlFlow::Continue(())
+            });
         (scanned.is_ok() && !keys.is_empty()).then(|| keys.swap_remove(rng.below(keys.len() as u64) as usize))
     }
 
     /// Whether the engine has corruption that healing does not end.
     pub fn is_corrupt(&self) -> bool {
-        self.engine.damage().is_some()
+        self.engine.readable().is_some_and(|engine| engine.damage().is_some())
+            || self.engine.tables().is_some_and(TableDisk::is_rotten)
     }
 
-    /// Whether a log's disk stands still because of a fault.
+    /// Whether the power has failed within a write of the engine.
+    pub fn is_engine_halted(&self) -> bool {
+        self.engine.tables().is_some_and(|tables| tables.disk.is_halted())
+    }
+
+    /// Whether a disk stands still because of a fault.
     pub fn is_halted(&self) -> bool {
-        self.logs.iter().any(MemDisk::is_halted)
+        self.logs.iter().any(MemDisk::is_halted) || self.is_engine_halted()
     }
 
     /// Whether a fault of the engine is going on.

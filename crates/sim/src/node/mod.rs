@@ -27,7 +27,7 @@ pub use watching::Wake;
 
 use crate::invariants::{Broken, Seen};
 
-use cluster::{ClusterMap, Fitness, ForwardedReply, NodeRecord, Order, PeerMessage, Request};
+use cluster::{ClusterMap, Feature, Fitness, ForwardedReply, NodeRecord, Order, PeerMessage, Request};
 use command::{Fault, Reply};
 use connection::Connection;
 use gateway::Gateway;
@@ -170,6 +170,8 @@ pub struct SimNode {
     is_at_reserve: bool,
     /// See `Shape::proxies`.
     proxies: bool,
+    /// Whether its engine has files, whose format depends on the cluster version.
+    has_tables: bool,
     keys: Arc<encryption::MemKeys>,
     /// See `Shape::key_rounds`.
     key_rounds: u64,
@@ -367,7 +369,9 @@ impl SimNode {
                 }
             }
         }
-        out.extend(self.store.confine_damage().err().map(|error| NodeEffect::Broken(error.to_string())));
+        if !self.has_tables || self.table().map.level.allows(Feature::Resilience) {
+            out.extend(self.store.confine_damage().err().map(|error| NodeEffect::Broken(error.to_string())));
+        }
         if round.is_multiple_of(GARBAGE_TICKS) {
             for worker in &self.workers {
                 // Without room there is nothing to prepare.

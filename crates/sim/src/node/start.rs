@@ -85,7 +85,7 @@ impl Start {
     pub fn run(
         id: NodeId,
         shape: &Shape,
-        disks: &Disks,
+        disks: &mut Disks,
         origin: Origin,
         now: Mono,
         rng: &mut Rng,
@@ -106,7 +106,7 @@ impl Start {
         }
         let hash_seed = rng.next_u64();
         let options = StoreOptions { cache_bytes: CACHE_BYTES, flush_bytes: shape.flush_bytes, hash_seed };
-        let store = Store::open(Arc::new(disks.engine.clone()), options).map_err(|e| e.to_string())?;
+        let store = disks.open_store(options)?;
         let identity = disks.identity.as_ref().ok_or("this node has not been admitted")?;
         let map = match store.get_local(MAP_RECORD).map_err(|e| e.to_string())? {
             Some(json) => Arc::new(ClusterMap::from_json(&json)?),
@@ -159,6 +159,7 @@ impl Start {
             condition: Fitness::Fit,
             is_at_reserve: false,
             proxies: shape.proxies,
+            has_tables: disks.engine.tables().is_some(),
             keys: disks.keys.clone(),
             key_rounds: shape.key_rounds,
             purger: Default::default(),
@@ -172,8 +173,8 @@ impl Start {
     ///
     /// # Errors
     /// When the engine refuses, in words.
-    pub fn create_engine(disks: &Disks, rng: &mut Rng) -> Result<u64, String> {
-        let store = Store::open(Arc::new(disks.engine.clone()), StoreOptions::default()).map_err(|e| e.to_string())?;
+    pub fn create_engine(disks: &mut Disks, rng: &mut Rng) -> Result<u64, String> {
+        let store = disks.open_store(StoreOptions::default())?;
         engine_number(&store, rng).map_err(|e| e.to_string())
     }
 }

@@ -26,6 +26,8 @@ const REQUEST_US_MAX: u64 = 200;
 const CONCLUDER: u64 = 999;
 /// One group in so many uses a coordination keyspace.
 const COORDINATION_ONE_IN: u64 = 8;
+/// The client with long keys pauses for so long on average, because each request moves 64 KiB for each command.
+const LONG_KEYS_THINK: Duration = Duration::from_secs(1);
 /// Numbers of clients of two groups are so far apart.
 const GROUP_STRIDE: u64 = 1_000;
 
@@ -427,6 +429,11 @@ fn draw(Load { kind, seed, .. }: Load, group: usize, plan: &Plan) -> Box<dyn Wor
         }
         LoadKind::Expiry => Box::new(workload::Expiry::new(&options, rng.next_u64())),
         LoadKind::Namespaces => Box::new(workload::Isolation::new(&options)),
+        LoadKind::LongKeys => {
+            let prefix = format!("{group}:{}", "k".repeat(storage::MAX_ENGINE_KEY_BYTES));
+            let options = Options { prefix, keys: 1, clients: 1, think: LONG_KEYS_THINK, ..options };
+            workload::by_name("register", &options, rng.next_u64()).expect("there is a workload of registers")
+        }
         LoadKind::Linearizable if seed.is_multiple_of(COORDINATION_ONE_IN) => {
             Box::new(workload::Coordination::new(&options, rng.next_u64()))
         }

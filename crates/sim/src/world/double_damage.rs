@@ -4,11 +4,12 @@
 //! The workloads and the comparison of replicas show that the repair has lost nothing.
 
 use super::World;
+use crate::engine::EngineDisk;
 use cluster::Feature;
 use stdx::{NodeId, Rng, ShardId};
 
 impl World {
-    /// Returns whether the atlas has allowed it. With `dice` 0, their disks have no space for a second copy.
+    /// Returns whether the atlas has allowed it. With `dice` 0, engines in memory have no space for a second copy.
     pub(super) fn damage_two_replicas(&mut self, dice: u64) -> bool {
         let (map, rng) = (self.map(), &mut Rng::new(dice));
         let mut choices = Vec::new();
@@ -31,11 +32,22 @@ impl World {
             return false;
         }
         for (node, key) in victims {
-            self.nodes[node].disks.engine.corrupt(key);
-            if dice == 0 {
-                self.nodes[node].disks.engine.crowd();
+            match self.nodes.get_mut(node).map(|slot| &mut slot.disks.engine) {
+                Some(EngineDisk::Memory(engine)) => {
+                    engine.corrupt(key);
+                    if dice == 0 {
+                        engine.crowd();
+                    }
+                    self.note(format!("a key of {shard} is corrupted on {node}"));
+                }
+                Some(EngineDisk::Tables(tables)) => {
+                    if !tables.rot(true, rng) {
+                        return false;
+                    }
+                    self.note(format!("a table is corrupted on {node}, which has a replica of {shard}"));
+                }
+                None => return false,
             }
-            self.note(format!("a key of {shard} is corrupted on {node}"));
         }
         true
     }

@@ -48,11 +48,16 @@ impl World {
             Some(meter) => meter.step(|| f(process, now, wall, &mut effects)),
             None => f(process, now, wall, &mut effects),
         }
+        let is_cut = slot.disks.is_engine_halted();
         if let Some((before, after)) = process.take_news() {
             self.adopted(id, &before, &after);
         }
-        self.carry_out(id, life, effects.drain(..));
+        // Nothing leaves a machine that has lost power within the step.
+        self.carry_out(id, life, effects.drain(..).filter(|effect| !is_cut || matches!(effect, NodeEffect::Seen(_))));
         self.spare.push(effects);
+        if is_cut {
+            self.end_if_cut(id);
+        }
     }
 
     pub(super) fn carry_out(&mut self, id: NodeId, life: u64, effects: impl IntoIterator<Item = NodeEffect>) {
@@ -328,7 +333,7 @@ impl World {
         (slot.doom, slot.down) = (None, Duration::ZERO);
         let (life, now) = (slot.life, slot.mono(self.now));
         let origin = if slot.founded { Origin::Existing } else { Origin::Founding };
-        match Start::run(id, &self.plan.shape, &slot.disks, origin, now, &mut self.disks) {
+        match Start::run(id, &self.plan.shape, &mut slot.disks, origin, now, &mut self.disks) {
             Ok(Start { mut process, recovered }) => {
                 process.compare_clocks(now, slot.machine_clock(self.now));
                 (slot.process, slot.founded) = (Some(process), true);
@@ -338,11 +343,12 @@ impl World {
                 self.takes_part(id);
             }
             Err(why) => {
-                let faults = slot.disks.faults();
+                let (faults, is_cut) = (slot.disks.faults(), slot.disks.is_engine_halted());
                 // As everywhere here, the end of a process is one of its machine, too.
                 slot.disks.crash(&mut self.disks);
                 let injected = faults > std::mem::replace(&mut slot.faults_seen, faults) || slot.disks.refuses();
-                if injected && !self.healed {
+                self.check_engine(id);
+                if is_cut || (injected && !self.healed) {
                     self.note(format!("{id} does not start: {why}"));
                     self.after(RESTART, Event::Start(id));
                 } else {
@@ -351,6 +357,7 @@ impl World {
                 return;
             }
         }
+        self.check_engine(id);
         self.note(format!("{id} starts"));
         self.mix(id.0 << 32 | life);
         self.after(TICK, Event::Tick(id, life, 0));
@@ -385,6 +392,7 @@ impl World {
         let lost = slot.disks.crash(&mut self.disks);
         slot.faults_seen = slot.disks.faults();
         self.counts.add(Kind::LostSector, lost);
+        self.check_engine(id);
         self.note(format!("{id} is dead for {:.3} s", down.as_secs_f64()));
         self.mix(id.0 << 40);
         for peer in self.living() {

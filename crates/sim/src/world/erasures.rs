@@ -8,7 +8,7 @@ use erasure::PurgeRequest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use stdx::NodeId;
-use storage::{Disk, View};
+use storage::Disk;
 
 impl World {
     /// What a running process knows of the cluster.
@@ -46,13 +46,15 @@ impl World {
 /// The subjects that a node's disks name, and where.
 fn subjects_on(disks: &Disks) -> BTreeSet<(u64, &'static str)> {
     let mut found = BTreeSet::new();
-    for disk in &disks.logs {
+    let tables = disks.engine.tables().map(|tables| (&tables.disk, "a file of the engine"));
+    for (disk, place) in disks.logs.iter().map(|disk| (disk, "a log")).chain(tables) {
         for bytes in disk.list().unwrap_or_default().iter().filter_map(|name| disk.contents(name)) {
-            found.extend(subjects_in(&bytes).map(|subject| (subject, "a log")));
+            found.extend(subjects_in(&bytes).map(|subject| (subject, place)));
         }
     }
     // What an injected fault makes unreadable is searched again at the end.
-    let _ = disks.engine.scan(&[], &[u8::MAX; 9], &mut |key, value| {
+    let Some(engine) = disks.engine.readable() else { return found };
+    let _ = engine.scan(&[], &[u8::MAX; 9], &mut |key, value| {
         found.extend(subjects_in(key).chain(subjects_in(value)).map(|subject| (subject, "the engine")));
         ControlFlow::Continue(())
     });

@@ -25,6 +25,8 @@ const ROOM_BYTES_MAX: u64 = 100_000;
 const EFFECTS_MAX: u64 = 200;
 /// A process that is to die between two writes does so after up to so many of them.
 const WRITES_MAX: u64 = 12;
+/// A node that loses power in a write of its engine is down for up to so long, in milliseconds.
+const CUT_DOWN_MS_MAX: u64 = 1_000;
 /// Between two restarts of a rolling restart.
 const ROLL_PAUSE: Duration = Duration::from_millis(1_500);
 
@@ -45,6 +47,7 @@ impl World {
             Kind::Kill
             | Kind::KillAtEffect
             | Kind::KillInWrite
+            | Kind::PowerCut
             | Kind::KillInRebuild
             | Kind::RollingRestart
             | Kind::Pause
@@ -179,6 +182,12 @@ impl World {
                 let log = (dice >> 32) as usize % slot.disks.logs.len();
                 slot.disks.logs[log].halt_after(1 + dice % WRITES_MAX);
             }
+            Kind::PowerCut => {
+                if let Some(tables) = slot.disks.engine.tables() {
+                    slot.down = Duration::from_millis(dice % CUT_DOWN_MS_MAX);
+                    tables.cut_power_soon(&mut Rng::new(dice));
+                }
+            }
             Kind::KillInRebuild if allowed => {
                 // All that the replica holds, so that it is noticed soon.
                 slot.being_destroyed |= slot.disks.damage_engine(number, true, &mut Rng::new(dice));
@@ -232,7 +241,7 @@ impl World {
             Kind::SlowDisk => slot.slow_disk = Duration::from_millis(1 + dice % SLOW_DISK_MS_MAX),
             Kind::HungDisk => slot.hung_until = slot.hung_until.max(now + lasts),
             Kind::SlowEngine => slot.slow_engine = Duration::from_millis(1 + dice % SLOW_ENGINE_MS_MAX),
-            Kind::EngineError => slot.disks.fail_engine(number),
+            Kind::EngineError => slot.disks.fail_engine(number, &mut rng),
             _ => slot.wall_offset_ms += (dice % (2 * CLOCK_STEP_MS_MAX)) as i64 - CLOCK_STEP_MS_MAX as i64,
         }
         true
@@ -287,7 +296,7 @@ impl World {
             Kind::Rot => slot.disks.rot(&mut rng),
             Kind::Misdirected => slot.disks.misdirect(&mut rng),
             _ => {
-                slot.disks = Disks::new(slot.disks.logs.len());
+                slot.disks = Disks::new(slot.disks.logs.len(), self.plan.shape.tables);
                 // The new disks count their failures from nothing.
                 slot.faults_seen = 0;
                 true

@@ -24,7 +24,7 @@ impl World {
         let Some(slot) = self.nodes.get_mut(&id) else { return false };
         if id == GATEWAY {
             // Nothing survives its process, and without logs it gets no workers.
-            slot.disks = Disks::new(0);
+            slot.disks = Disks::new(0, None);
         }
         let program = slot.program;
         let mut identity = match slot.disks.identity.clone() {

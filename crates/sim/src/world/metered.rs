@@ -27,7 +27,8 @@ impl World {
         let mut world = World::with_map(plan, map.clone());
         // Otherwise each node would change the map to announce its engine.
         for (id, record) in &mut map.nodes {
-            record.engine = Start::create_engine(&world.nodes[&NodeId(*id)].disks, &mut world.disks)?;
+            let slot = world.nodes.get_mut(&NodeId(*id)).ok_or("the map has a node that the plan lacks")?;
+            record.engine = Start::create_engine(&mut slot.disks, &mut world.disks)?;
         }
         world.founded = Arc::new(map);
         world.latest = world.founded.clone();

@@ -7,6 +7,7 @@ mod clients;
 mod clocks;
 mod double_damage;
 mod effects;
+mod engines;
 mod erasures;
 mod faults;
 mod filler;
@@ -191,6 +192,7 @@ impl World {
             map.shards.iter().map(|(id, s)| (ShardId(*id), s.replicas.iter().map(|n| NodeId(*n)).collect())).collect();
         let mut counts = Counts::default();
         counts.add(Kind::Zones, u64::from(plan.shape.zones > 0));
+        counts.add(Kind::Tables, u64::from(plan.shape.tables.is_some()));
         let mut clocks = rng.fork();
         let founder = |i| (NodeId(i), Slot::draw(&plan.shape, map.level, &mut clocks, &mut counts));
         let nodes = (1..=plan.shape.nodes).map(founder).collect();
@@ -395,6 +397,7 @@ impl World {
         self.after(TICK, Event::Tick(id, life, round + 1));
         let machine = self.nodes[&id].machine_clock(self.now);
         self.with(id, Some(life), |node, now, _, out| node.tick(round, now, machine, out));
+        self.compact(id, round);
         if self.filler.is_some() {
             self.with(id, Some(life), |node, _, _, out| node.weigh_ballast(round, out));
         }
@@ -409,6 +412,7 @@ impl World {
 
     /// Compares logs and replicas.
     pub fn checkpoint(&mut self) {
+        self.compare_engines();
         let nodes = self.nodes.iter().filter_map(|(id, s)| Some((*id, s.process.as_ref()?.checksums())));
         if let Err(why) = self.invariants.checkpoint(nodes.collect::<Vec<_>>()) {
             self.break_rule(why);

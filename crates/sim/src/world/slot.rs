@@ -98,7 +98,7 @@ impl Slot {
         counts.add(Kind::Drift, u64::from(drift_ppm != 0));
         counts.add(Kind::Skew, u64::from(wall_offset_ms != 0));
         Slot {
-            disks: Disks::new(shape.workers),
+            disks: Disks::new(shape.workers, shape.tables),
             founded: false,
             program,
             process: None,
