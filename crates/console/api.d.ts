@@ -391,6 +391,7 @@ declare namespace Api {
     id: number;
   }
   interface DataNamespace {
+    databases: number;
     layout: Layout;
     name: string;
     writable: boolean;
@@ -689,6 +690,7 @@ declare namespace Api {
   interface NamespacePrivacy {
     allowed_regions: string[];
     backups: BackupPrivacy[];
+    databases: number;
     has_sessions: boolean;
     has_tags: boolean;
     indexed: boolean;

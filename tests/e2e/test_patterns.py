@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import json
 import subprocess
 
 import pytest
@@ -137,6 +138,12 @@ def test_databases_is_a_setting(three_nodes):
         assert in_database(node, 63, "GETDEL k") == [b"v"]
         with pytest.raises(ReplyError, match="DB index is out of range"):
             in_database(node, 64)
+
+
+def test_the_console_is_told_the_number_of_databases(three_nodes):
+    namespaces = json.loads(three_nodes.get(0, "/api/v1/data/namespaces")[1])["namespaces"]
+    databases = {each["layout"]: each["databases"] for each in namespaces}
+    assert databases == {"single": 64, "sharded": 1, "coordination": 1}
 
 
 def test_high_databases_return_from_exports_and_backups(three_nodes, tmp_path):

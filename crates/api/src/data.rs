@@ -55,6 +55,9 @@ pub struct DataNamespace {
     pub layout: Layout,
     /// Whether the caller may write some keys.
     pub writable: bool,
+    /// How many databases it has: the setting `databases` for the layout `single`, and else one.
+    #[serde(default)]
+    pub databases: u16,
 }
 
 /// Redis commands, which run in order as on a new connection.

@@ -183,6 +183,9 @@ pub struct NamespacePrivacy {
     pub name: String,
     /// Its layout.
     pub layout: Layout,
+    /// How many databases it has: the setting `databases` for the layout `single`, and else one.
+    #[serde(default)]
+    pub databases: u16,
     /// Whether all its shards have indexed their keys by the present rules.
     pub indexed: bool,
     /// Whether it has tags.

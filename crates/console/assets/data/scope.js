@@ -9,7 +9,6 @@ import { badge, empty, notice } from "../ui/parts.js";
 /** @import { Child } from "../lib/dom.js" */
 /** @typedef {Api.DataNamespace & { db: number }} Scope */
 
-export const DATABASES = 16;
 const LAST_ITEM = "polder.namespace";
 
 /**
@@ -44,7 +43,7 @@ export async function chooseScope(view, isSupported, render, preferred, source =
   const go = (params) => location.assign(href(currentRoute().path, params));
   const choices = [...(isRefused ? [named] : []), ...namespaces.map(({ name }) => name)];
   const names = select(choices, isRefused ? named : chosen.name, { onchange: () => go({ namespace: names.value }) });
-  const numbers = Array.from({ length: DATABASES }, (_, number) => String(number));
+  const numbers = Array.from({ length: chosen.databases }, (_, number) => String(number));
   const databases = select(numbers, String(db), {
     onchange: () => go({ namespace: chosen.name, db: databases.value }),
   });

@@ -3,7 +3,7 @@
 import { formatReply, splitWords } from "../data/cli-syntax.js";
 import { CommandHelp } from "../data/command-help.js";
 import { Redis } from "../data/redis.js";
-import { DATABASES, chooseScope } from "../data/scope.js";
+import { chooseScope } from "../data/scope.js";
 import { messageOf } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { h, newId, update } from "../lib/dom.js";
@@ -136,11 +136,9 @@ function interpreter(scope, help) {
  * @param {Redis} redis
  */
 async function confirmFlush(command, redis) {
-  const { name, layout } = redis.scope;
+  const { name, databases } = redis.scope;
   const scopes =
-    command === "FLUSHDB" || layout !== "single"
-      ? [redis.scope]
-      : Array.from({ length: DATABASES }, (_, db) => ({ ...redis.scope, db }));
+    command === "FLUSHDB" ? [redis.scope] : Array.from({ length: databases }, (_, db) => ({ ...redis.scope, db }));
   // A user may be allowed to flush and not to count.
   const reach = await Promise.all(scopes.map((scope) => new Redis(scope).call("DBSIZE"))).then(
     (sizes) =>

@@ -1,7 +1,6 @@
 // Searches a namespace for the keys that a rule would cover, before the rule is added.
 
 import { Redis } from "../data/redis.js";
-import { DATABASES } from "../data/scope.js";
 import { messageOf, post } from "../lib/api.js";
 import { abbreviate, toBytes } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
@@ -69,13 +68,12 @@ async function etcdKeys({ name }, prefix) {
 }
 
 /** @type {(namespace: Api.NamespacePrivacy, prefix: string) => Promise<Candidates>} */
-async function redisKeys({ name, layout }, prefix) {
+async function redisKeys({ name, layout, databases }, prefix) {
   const filter = ["MATCH", `${prefix.replace(/[\\*?[]/g, "\\$&")}*`];
   const pages = [];
-  for (let db = 0; db < (layout === "single" ? DATABASES : 1); db++) {
-    pages.push(
-      await new Redis({ name, layout, db, writable: false }).scan(["SCAN"], filter, undefined, CANDIDATES_MAX),
-    );
+  for (let db = 0; db < databases; db++) {
+    const redis = new Redis({ name, layout, databases, db, writable: false });
+    pages.push(await redis.scan(["SCAN"], filter, undefined, CANDIDATES_MAX));
   }
   return { keys: pages.flatMap((page) => page.rows), more: pages.some((page) => page.next) };
 }

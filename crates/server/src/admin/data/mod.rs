@@ -26,7 +26,7 @@ use axum::http::Request;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use cluster::Layout;
+use cluster::{ClusterMap, Feature, Layout};
 use std::net::IpAddr;
 
 /// A proxy on this machine makes its clients look local. These headers give it away.
@@ -99,9 +99,19 @@ pub fn namespaces(node: &Node, caller: &Caller, head: &Request<()>) -> DataNames
             Layout::Coordination if etcd.is_ok() => true,
             _ => return None,
         };
-        Some(DataNamespace { name: name.clone(), layout: record.layout.into(), writable })
+        let databases = databases(node, &table.map, record.layout);
+        Some(DataNamespace { name: name.clone(), layout: record.layout.into(), writable, databases })
     });
     DataNamespaceList { namespaces: namespaces.collect(), refusal: redis.and(etcd).err().map(|error| error.message) }
+}
+
+/// How many databases a namespace with this layout has.
+pub fn databases(node: &Node, map: &ClusterMap, layout: Layout) -> u16 {
+    match layout {
+        Layout::Colocated if map.level.allows(Feature::Resilience) => node.config.databases,
+        Layout::Colocated => state::DATABASES,
+        Layout::Sharded | Layout::Coordination | Layout::System => 1,
+    }
 }
 
 /// `None` if the user may use no key of the namespace, and else whether it may write some.

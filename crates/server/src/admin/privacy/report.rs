@@ -1,6 +1,7 @@
 //! The report of where personal data is, and for how long.
 
 use super::{current_map, erasures, policy};
+use crate::admin::data;
 use crate::node::Node;
 use crate::privacy::LiveCluster;
 use api::{BackupPrivacy, Error, NamespacePrivacy, PrivacyReport};
@@ -23,7 +24,7 @@ pub async fn report(node: &Arc<Node>) -> Result<PrivacyReport, Error> {
     let (mut namespaces, mut warnings) = (Vec::new(), Vec::new());
     for (name, answers) in answers {
         let Some((id, _)) = map.namespace(name) else { continue };
-        let namespace = describe(&map, id, &answers);
+        let namespace = describe(node, &map, id, &answers);
         warnings.extend(
             answers.into_iter().find_map(Result::err).map(|why| format!("Exports and erasures wait for {why}.")),
         );
@@ -41,7 +42,7 @@ pub async fn report(node: &Arc<Node>) -> Result<PrivacyReport, Error> {
     Ok(PrivacyReport { namespaces, policy: policy::describe(&map), audited, open_erasures, warnings })
 }
 
-fn describe(map: &ClusterMap, id: NamespaceId, answers: &[Result<Answer, String>]) -> NamespacePrivacy {
+fn describe(node: &Node, map: &ClusterMap, id: NamespaceId, answers: &[Result<Answer, String>]) -> NamespacePrivacy {
     let record = &map.namespaces[&id];
     let nodes: BTreeSet<u64> =
         map.shards_of(id).flat_map(|(_, shard)| shard.replicas.iter().chain(&shard.from)).copied().collect();
@@ -61,6 +62,7 @@ fn describe(map: &ClusterMap, id: NamespaceId, answers: &[Result<Answer, String>
     NamespacePrivacy {
         name: record.name.clone(),
         layout: record.layout.into(),
+        databases: data::databases(node, map, record.layout),
         indexed: answers.iter().all(Result::is_ok),
         has_tags: answers.iter().flatten().any(|answer| answer.has_tags),
         has_sessions: answers.iter().flatten().any(|answer| answer.has_sessions),

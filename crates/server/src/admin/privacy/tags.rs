@@ -1,6 +1,7 @@
 //! Assigning single keys to subjects.
 
 use super::{ask_shard, audit_start, current_map, identify, invalid};
+use crate::admin::data;
 use crate::node::Node;
 use api::{Blob, Error, ErrorCode, TagKey, TagResult};
 use base64::Engine as _;
@@ -18,9 +19,7 @@ pub async fn tag(node: &Arc<Node>, request: TagKey) -> Result<TagResult, Error> 
     };
     let map = current_map(node).await?;
     let (_, record) = map.namespace(&namespace).ok_or_else(|| Error::from(&Refusal::NoNamespace(namespace.clone())))?;
-    let databases =
-        if map.level.allows(cluster::Feature::Resilience) { node.config.databases } else { state::DATABASES };
-    if db >= if record.layout == Layout::Colocated { databases } else { 1 } {
+    if db >= data::databases(node, &map, record.layout) {
         return Err(invalid(format!("namespace {namespace:?} has no database {db}")));
     }
     if record.layout == Layout::Coordination && key.first().is_none_or(|first| *first == 0) {

@@ -69,7 +69,7 @@ impl<'a> Context<'a> {
         let describe = |name: &String| {
             let permissions = self.permissions(name);
             let (layout, writable) = (Layout::Coordination, permissions.may_write_any());
-            (!permissions.is_empty()).then(|| DataNamespace { name: name.clone(), layout, writable })
+            (!permissions.is_empty()).then(|| DataNamespace { name: name.clone(), layout, writable, databases: 1 })
         };
         let namespaces = self.node.config.registry.namespaces.iter().filter_map(describe).collect();
         DataNamespaceList { namespaces, refusal: None }
