@@ -3,7 +3,7 @@
 use crate::package::require;
 use crate::setup::builds::Profile;
 use crate::setup::{conda, target};
-use crate::shell::{Outcome, cargo, command, execute_quoting, output};
+use crate::shell::{Outcome, cargo, command, execute_quoting, output, root};
 use std::path::Path;
 use std::process::Command;
 
@@ -15,7 +15,8 @@ const GLIBC_MAX: [u32; 2] = [2, 34];
 pub fn macos() -> Outcome {
     let mut check = check_with_oldest_rust();
     // Compiling the dependencies' C would take Apple's SDK. Type checking reads no object file, so none is made.
-    check.env("TARGET_CC", "true").env("TARGET_AR", "true");
+    // It does require that Lua's archive exists.
+    check.env("TARGET_CC", "true").env("TARGET_AR", root().join("xtask/empty-archive.sh"));
     execute_quoting(check.args(["--target", APPLE]), &["error", "-->"])
 }
 
