@@ -43,8 +43,7 @@ class Shell:
         return dict(json.loads(done.stdout))
 
 
-@pytest.fixture(scope="module")
-def shell() -> Iterator[Shell]:
+def start_shell() -> Iterator[Shell]:
     with DevCluster(nodes=1, arguments=["--secure", "--shards", "2"]).start(ready=False) as system:
         (system.data / "polder").symlink_to(BINARY.resolve())
         (system.data / "polder-data").symlink_to("data")
@@ -52,6 +51,17 @@ def shell() -> Iterator[Shell]:
         proc.wait_for("the profile", (system.data / "data/certs/profile.toml").exists, 120)
         proc.wait_for("the node", lambda: shell.run("polder health --config data/n1/polder.toml").returncode == 0, 120)
         yield shell
+
+
+@pytest.fixture(scope="module")
+def shell() -> Iterator[Shell]:
+    yield from start_shell()
+
+
+@pytest.fixture
+def own_shell() -> Iterator[Shell]:
+    """For a case that reads events: the admin commands of other cases can exhaust the log's rate limit."""
+    yield from start_shell()
 
 
 def test_only_a_running_local_cluster_lends_its_profile(shell: Shell, tmp_path: Path) -> None:
@@ -262,7 +272,8 @@ def test_version_doctor_and_the_log_agree_on_the_build(shell: Shell) -> None:
     assert mentions == {shell.json("polder version")["quick_build"]}
 
 
-def test_records_and_events_name_their_namespaces(shell: Shell) -> None:
+def test_records_and_events_name_their_namespaces(own_shell: Shell) -> None:
+    shell = own_shell
     shell.text("polder audit enable && polder quota set namespace default --storage 1GiB --rate none")
     shell.text("polder backup create --to audited --no-encryption")
     shell.text("polder backup restore --from audited --namespace default --as one --namespace cluster --as two")
