@@ -62,7 +62,7 @@ impl Bench {
         self.tell(StateInput::Returned(returned))
     }
 
-    /// The shard that is lent comes back from one script that takes so long. Time passes meanwhile.
+    /// Finishes an offloaded script that runs for this long, and advances the clock meanwhile.
     fn run_script_for(&mut self, time: Duration) -> String {
         let mut times = [self.now, self.now + time].into_iter();
         let returned = self.loans.pop().unwrap().run(|| (times.next().unwrap(), WALL));
