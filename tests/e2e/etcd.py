@@ -235,7 +235,8 @@ class Side:
             text = pattern.sub(instead, text)
         # etcd names the keys of a lease in any order.
         text = re.sub(r"keys\(\[(.*)\]\)", lambda keys: f"keys {sorted(keys[1].split())}", text)
-        return re.sub(r"[0-9a-f]{15,16}", "<id>", text)
+        # The key of a lock or a candidate ends with its lease ID, unpadded. etcd begins an ID with 16 bits of its member ID, which may be zeros.
+        return re.sub(r"[0-9a-f]{15,16}|(?<=/)[0-9a-f]{12,14}\b", "<id>", text)
 
 
 def same_answers(report, sides, stories):
