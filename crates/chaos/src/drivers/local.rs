@@ -292,13 +292,13 @@ impl FreePorts {
 mod tests {
     use super::*;
 
+    /// It binds no port twice: a child that another test is spawning keeps a closed listener open until its `exec`.
     #[test]
-    fn a_listener_on_localhost_does_not_take_the_port_of_a_node_that_is_down() {
+    fn each_process_has_its_own_loopback_address_where_the_system_has_several() {
+        let has_several = TcpListener::bind(("127.0.0.2", 0)).is_ok();
         let address = FreePorts::of_process(std::process::id()).take().unwrap();
-        // If this fails, another program is that listener.
-        let _other = TcpListener::bind((Ipv4Addr::LOCALHOST, address.port()));
         assert!(address.ip().is_loopback());
-        TcpListener::bind(address).unwrap();
-        assert_ne!(FreePorts::of_process(300).host, FreePorts::of_process(301).host);
+        assert_eq!(address.ip() != Ipv4Addr::LOCALHOST, has_several);
+        assert_eq!(FreePorts::of_process(300).host != FreePorts::of_process(301).host, has_several);
     }
 }
