@@ -63,6 +63,8 @@ struct Round {
     /// The shard of the empty namespace that is taken over.
     replaced: Option<ShardId>,
     next_part: u64,
+    /// The highest part that was sent.
+    furthest_part: u64,
     /// The parts before this one are durable.
     confirmed: u64,
     finished_at: u64,
@@ -140,6 +142,7 @@ impl Round {
             hidden: None,
             replaced: None,
             next_part: 0,
+            furthest_part: 0,
             confirmed: 0,
             finished_at: 0,
             claims: false,
@@ -220,8 +223,9 @@ impl Round {
         match (self.stage, reply) {
             (Stage::Load, Reply::Integer(next)) => {
                 let (next, sent) = (next.unsigned_abs(), self.next_part);
-                // An earlier attempt may have got one part further before a new leader was asked.
-                if next < self.confirmed || next > (self.confirmed + 2).min(PARTS) {
+                self.furthest_part = self.furthest_part.max(sent);
+                // A shard loses no confirmed part, and has none that was never sent.
+                if next < self.confirmed || next > (self.furthest_part + 1).min(PARTS) {
                     return Err(format!(
                         "after part {sent} the shard asks for {next}; {} were confirmed",
                         self.confirmed
