@@ -7,7 +7,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import audit, backups, coordination, discovery, encryption, generators, hot, patterns, privacy, reads, sessions, structures, telemetry, tenant_cost, tenants, tls
+from . import audit, backups, cold, coordination, discovery, encryption, generators, hot, large, patterns, privacy, reads, sessions, structures, telemetry, tenant_cost, tenants, tls
 from .generators import redis_benchmark
 from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
@@ -187,6 +187,9 @@ ROWS = {
     "sharded": sharded,
     "structures": structures.work,
     "patterns": patterns.rows,
+    "cold": cold.rows,
+    "large-values": large.writes,
+    "reclaim": large.reclaim,
     "depth": structures.depth,
     "bitmap": structures.bitmap,
     "delete": structures.delete,

@@ -181,6 +181,7 @@ const TEST_EDGES: &[(&str, &str, &str)] = &[
     ("state", "workload", "the evaluator is compared with the reference model that judges real clusters"),
     ("polder", "etcd", "its tests are an etcd client"),
     ("polder", "tonic", "its tests are an etcd client"),
+    ("node", "encryption", "its tests of misses open the table engine"),
     ("node", "gateway", "some scenarios read through a connection"),
 ];
 

@@ -59,6 +59,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("crates/storage/src/disk", "the real disk behind the Disk trait"),
     ("crates/storage/src/engine/fjall", "a real engine behind the Engine trait"),
     ("crates/storage/src/engine/compactor", "the background thread of both real engines"),
+    ("crates/storage/src/engine/table/parallel", "the further threads of a real engine; the simulator asks for none"),
     ("crates/storage/src/engine/directory", "finds and opens a real engine"),
     ("crates/storage/src/engine/migration", "converts one real engine's directory into the other's"),
 ];

@@ -17,6 +17,8 @@ pub enum Action {
     Reply(Reply),
     /// Send the request to one shard. `Finish` turns its answer into the reply.
     Dispatch(Request, Finish),
+    /// Send this read to the worker of the local replica, which need not lead. Its data is not in memory.
+    Fetch(Request),
     /// Send requests to several shards. `Finish` combines their answers, in this order.
     FanOut(Vec<Request>, Finish),
     /// Clients are paused. Submit the command again later, and no other command before it.

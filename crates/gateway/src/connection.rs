@@ -408,7 +408,11 @@ impl ConnectionState {
                 let index = read.index;
                 (Action::Long(read), index)
             }
-            Some(Read::Pass) | None => {
+            Some(Read::Miss(_)) if request.is_replica_read() => {
+                self.keep_args_for_slow_log(&request.work, cx);
+                return Action::Fetch(request);
+            }
+            Some(Read::Miss(_) | Read::Pass) | None => {
                 self.keep_args_for_slow_log(&request.work, cx);
                 if let Work::Blocking { command, .. } = &request.work {
                     self.blocked = Some(Box::new(BlockedCommand { command: command.clone(), denial: None }));

@@ -49,6 +49,7 @@ pub fn route(shard: ShardId, work: Coordinate, freshness: Freshness, cx: Context
     Ok(match node::read(handle, &request, &gateway.memory, now, wall) {
         Read::Done(reply, index) => Route::Done(reply, index),
         Read::Long(read) => Route::Long(read),
+        Read::Miss(_) => Route::Send(RequestPath::Local(handle.worker), request),
         Read::Pass if handle.local.is_some() && (is_tail || handle.leader() == Some(gateway.node)) => {
             Route::Send(RequestPath::Local(handle.worker), request)
         }

@@ -243,9 +243,33 @@ impl<M> Pipeline<M> {
         connection: &mut ConnectionState,
         table: &RouteTable,
     ) -> (RequestPath, u64) {
-        let (path, sent) = self.send(request, connection, table);
+        let path = self.path(request, table, request.session.node);
+        (path, self.send_along(path, request, finish, options, connection))
+    }
+
+    /// Registers the read of an `Action::Fetch`. Returns its path and its slot.
+    pub fn send_to_replica(
+        &mut self,
+        request: &Request,
+        options: M,
+        connection: &mut ConnectionState,
+        table: &RouteTable,
+    ) -> (RequestPath, u64) {
+        let path = RequestPath::Local(table.shards[&request.shard].worker);
+        (path, self.send_along(path, request, Finish::Plain, options, connection))
+    }
+
+    fn send_along(
+        &mut self,
+        path: RequestPath,
+        request: &Request,
+        finish: Finish,
+        options: M,
+        connection: &mut ConnectionState,
+    ) -> u64 {
+        let sent = self.send(path, request, connection);
         self.reads += usize::from(sent.is_read);
-        (path, self.push(State::Single { sent, finish }, options, sent.is_read))
+        self.push(State::Single { sent, finish }, options, sent.is_read)
     }
 
     /// Registers a long read. Returns its slot.
@@ -294,20 +318,17 @@ impl<M> Pipeline<M> {
         connection: &mut ConnectionState,
         table: &RouteTable,
     ) -> (Vec<RequestPath>, u64) {
-        let (paths, parts): (Vec<RequestPath>, Vec<SentRequest>) =
-            requests.iter().map(|request| self.send(request, connection, table)).unzip();
+        let send = |request: &Request| {
+            let path = self.path(request, table, request.session.node);
+            (path, self.send(path, request, connection))
+        };
+        let (paths, parts): (Vec<RequestPath>, Vec<SentRequest>) = requests.iter().map(send).unzip();
         let (answers, missing) = (parts.iter().map(|_| None).collect(), parts.len());
         self.reads += 1;
         (paths, self.push(State::FannedOut { parts, answers, missing, finish }, options, true))
     }
 
-    fn send(
-        &mut self,
-        request: &Request,
-        connection: &mut ConnectionState,
-        table: &RouteTable,
-    ) -> (RequestPath, SentRequest) {
-        let path = self.path(request, table, request.session.node);
+    fn send(&mut self, path: RequestPath, request: &Request, connection: &mut ConnectionState) -> SentRequest {
         let at_replica = path == RequestPath::Dispatched && request.is_replica_read();
         if at_replica {
             assert_eq!(connection.in_flight(request.shard), 0, "a read at a replica overtakes no request");
@@ -317,7 +338,7 @@ impl<M> Pipeline<M> {
             self.sent(request.shard, path);
         }
         let ticket = connection.reads.position.ticket(request.shard, request.freshness);
-        (path, SentRequest { ticket, is_read: request.work.is_read(), at_replica })
+        SentRequest { ticket, is_read: request.work.is_read(), at_replica }
     }
 
     fn sent(&mut self, shard: ShardId, path: RequestPath) {

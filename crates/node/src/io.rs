@@ -4,7 +4,7 @@ use crate::patience::{Ended, Patience};
 use crate::read::SnapshotRead;
 use crate::shared::ShardHandle;
 use crate::space::{Claim, Space};
-use crate::worker::{Copied, CopyTask, Loan, Placement, ReplicaBoot, Returned};
+use crate::worker::{Copied, CopyTask, Fetch, Fetched, Loan, Placement, ReplicaBoot, Returned};
 use access::Users;
 use bytes::Bytes;
 use cluster::Work;
@@ -29,6 +29,12 @@ pub struct Task<R> {
     pub patience: Option<Patience>,
     /// Later requests of its session may reach a leader without passing the worker that holds it.
     pub may_be_overtaken: bool,
+    /// Its evaluations that have stopped at a miss.
+    pub(crate) misses: u8,
+    /// Whether its keys were fetched while it was parked behind another task.
+    pub(crate) is_fetched_ahead: bool,
+    /// The seed of its random numbers after a miss.
+    pub(crate) seed: u32,
 }
 
 impl<R> Task<R> {
@@ -42,7 +48,16 @@ impl<R> Task<R> {
             }
             _ => None,
         };
-        let mut task = Task { request, deadline: now, to, patience, may_be_overtaken: false };
+        let mut task = Task {
+            request,
+            deadline: now,
+            to,
+            patience,
+            may_be_overtaken: false,
+            misses: 0,
+            is_fetched_ahead: false,
+            seed: 0,
+        };
         task.renew(now);
         task
     }
@@ -326,6 +341,8 @@ pub enum StateInput<R> {
     Copied(Copied),
     /// What became of a `StateOutput::Lend`.
     Returned(Returned<R>),
+    /// A `StateOutput::Fetch` has ended.
+    Fetched(Fetched),
     /// Stop accepting work: what is pending is finished.
     Drain,
 }
@@ -359,6 +376,8 @@ pub enum StateOutput<R> {
     Copy(CopyTask),
     /// Let a shard do what may take long where no other shard waits for it, then answer `Returned`.
     Lend(Loan<R>),
+    /// Read from the disk where no shard waits for it, then answer `Fetched`.
+    Fetch(Fetch),
     /// By the rules of placement the leader of the system shard changes the map, for this reason: for whoever reads the log.
     Planned(String),
     /// The system shard applied a new map.

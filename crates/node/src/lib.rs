@@ -66,6 +66,6 @@ pub use time::{ClockState, ClockStatus, REWIND_ABOVE_MS, ShardTime};
 pub use users::KnownUsers;
 
 pub use worker::{
-    CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, Execution, FollowerLag, Loan, Placement,
-    ReplicaBoot, Returned, SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,
+    CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, Execution, Fetch, Fetched, FollowerLag, Loan,
+    LoanReason, Placement, ReplicaBoot, Returned, SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,
 };

@@ -3,10 +3,11 @@
 //! ```text
 //!   read ─ fresh enough? ─ no ─▶ Pass: to another replica, or the leader's worker
 //!              └ under the replica's read lock, for a few milliseconds ─▶ Done
+//!                      ├ not in memory ─▶ Miss: to the local worker, which has it fetched
 //!                      └ too long, or a large reply without memory ─▶ Long: from a snapshot, on a thread of its own
 //! ```
 //!
-//! Invariant: nothing reads for long under the lock, because applying waits for it. The snapshot is taken before `read` returns, so a long
+//! Invariant: nothing reads for long or waits for the disk under the lock, because applying waits for it. The snapshot is taken before `read` returns, so a long
 //! read keeps its place among the commands of its connection.
 
 use crate::known_long::KnownLong;
@@ -21,7 +22,7 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use stdx::{Mono, Rng, ShardId, WallMs};
-use storage::{EngineError, ReplicaSnapshot, View};
+use storage::{EngineError, Miss, ReplicaSnapshot, View, without_waiting};
 
 /// What may be read under the lock: about 10,000 small records, which take some milliseconds.
 pub(crate) const BRIEF_BYTES: usize = 10_000 * RECORD_BYTES;
@@ -37,6 +38,8 @@ pub enum Read {
     Done(Reply, u64),
     /// It has to run from this snapshot.
     Long(Box<SnapshotRead>),
+    /// This replica can answer it once its data is in memory.
+    Miss(Miss),
     /// This replica cannot answer it.
     Pass,
 }
@@ -59,11 +62,15 @@ pub fn read(handle: &ShardHandle, request: &Request, memory: &MemoryBudget, now:
         Attempt::Done(reply, _, true) if memory.is_exhausted() && reply.size_bytes() >= LARGE_BYTES => {}
         Attempt::Done(reply, applied, _) => return Read::Done(reply, handle.reply_index(request.freshness, applied)),
         Attempt::TooLong => {}
+        Attempt::Miss(miss) => return Read::Miss(miss),
         Attempt::Pass => return Read::Pass,
     }
-    // The worker meets the same failure of the engine, and quarantines the replica.
-    let snapshot = SnapshotRead::take(handle, request, wall, now.0).ok().flatten();
-    snapshot.map_or(Read::Pass, Read::Long)
+    match without_waiting(|| SnapshotRead::take(handle, request, wall, now.0)) {
+        Ok(Ok(Some(read))) => Read::Long(read),
+        // The worker meets the same failure of the engine, and quarantines the replica.
+        Ok(Ok(None) | Err(_)) => Read::Pass,
+        Err(miss) => Read::Miss(miss),
+    }
 }
 
 /// Whether a weak read is for a slot that a merge has brought to the shard, while neither this node's map nor its replica knows of that merge.
@@ -100,6 +107,7 @@ pub(crate) enum Attempt {
     /// The reply, the applied index, and whether enough was read for the reply to be large.
     Done(Reply, u64, bool),
     TooLong,
+    Miss(Miss),
     Pass,
 }
 
@@ -117,7 +125,10 @@ pub(crate) fn attempt(handle: &ShardHandle, local: &Local, request: &Request, wa
     let applied = view.applied();
     let metered = Metered::new(&view, BRIEF_BYTES, &|| false);
     let env = env(handle, request, wall, applied.stamp_ms);
-    let reply = evaluate(&request.work, &metered, &local.directory, env, seed);
+    let reply = match without_waiting(|| evaluate(&request.work, &metered, &local.directory, env, seed)) {
+        Ok(reply) => reply,
+        Err(miss) => return Attempt::Miss(miss),
+    };
     if metered.is_long() {
         handle.known_long.insert(&request.work);
     }

@@ -7,6 +7,7 @@
 //! | [`set_tcp_user_timeout`] | `TCP_USER_TIMEOUT` | keepalive probes, which cover idle connections only |
 //! | [`close_when_stalled`], [`limit_unsent`] | `TCP_USER_TIMEOUT`, `TCP_NOTSENT_LOWAT` | nothing |
 //! | [`preallocate`] | `fallocate` | nothing |
+//! | [`read_resident`] | `preadv2` with `RWF_NOWAIT` | unknown |
 //! | [`lower_thread_priority`] | `nice` | nothing: `nice` would slow the whole process |
 //! | [`process_usage`], [`memory_total`], [`os_release`] | `/proc` | the process's CPU clock, `sysctl` |
 //! | [`memory_limit`], [`cpu_limit`] | the machine, cgroups v1 and v2, the CPU affinity | the machine |
@@ -33,7 +34,8 @@ use portable as os;
 
 pub use os::{
     close_when_stalled, cpu_limit, die_with_parent, limit_unsent, lower_thread_priority, memory_limit, memory_total,
-    os_release, port_owner, preallocate, process_resources, process_usage, resident_bytes, set_tcp_user_timeout,
+    os_release, port_owner, preallocate, process_resources, process_usage, read_resident, resident_bytes,
+    set_tcp_user_timeout,
 };
 
 use rustix::process::{Resource, Rlimit};

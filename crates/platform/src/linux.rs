@@ -45,6 +45,17 @@ pub fn limit_unsent(socket: impl AsFd, bytes: u32) {
     let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(bytes);
 }
 
+/// Fills `buf` from the page cache without waiting for the disk. Returns whether all of it was there, or `None` if the file system
+/// cannot tell. Errors count as absent: an ordinary read reports them.
+pub fn read_resident(file: &File, offset: u64, buf: &mut [u8]) -> Option<bool> {
+    let len = buf.len();
+    match rustix::io::preadv2(file, &mut [io::IoSliceMut::new(buf)], offset, rustix::io::ReadWriteFlags::NOWAIT) {
+        // Container sandboxes refuse unknown system calls with `EPERM`.
+        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => None,
+        read => Some(read == Ok(len)),
+    }
+}
+
 /// Reserves disk space for the first `len` bytes of a file without changing its length, so that a full disk is known before
 /// anything is written. Does nothing on file systems that cannot.
 ///

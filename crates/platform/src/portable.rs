@@ -54,6 +54,11 @@ pub fn close_when_stalled(_socket: impl AsFd, _timeout: Duration) {}
 /// Does nothing on this system.
 pub fn limit_unsent(_socket: impl AsFd, _bytes: u32) {}
 
+/// Always `None`: this system cannot tell whether a read would wait for the disk.
+pub fn read_resident(_file: &File, _offset: u64, _buf: &mut [u8]) -> Option<bool> {
+    None
+}
+
 /// Does nothing: the writes that follow find out whether the disk is full.
 ///
 /// # Errors

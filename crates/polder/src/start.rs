@@ -14,6 +14,8 @@ const FILES_BESIDES_CLIENTS: u64 = 2_000;
 const ETCD_PART: u64 = 8;
 /// The HTTP port gets at most one in this many of the files that Redis clients leave.
 const HTTP_PART: u64 = 4;
+/// Files that no client needs go to the engine, up to the tables of about 2 TB.
+const EXTRA_TABLES_MAX: u64 = 16_384;
 
 /// Runs one node until it is told to stop.
 pub fn run(args: &StartArgs) -> ExitCode {
@@ -146,9 +148,10 @@ fn keep_files_free(config: &mut Config, open_max: u64) {
     let rest = room - clients - http;
     let consul = config.listen.consul.map_or(0, |_| config.limits.max_consul_clients as u64);
     let consul = consul.min(rest - wanted.min(rest / 2));
+    let etcd = wanted.min(rest - consul);
     config.limits.max_consul_clients = consul as usize;
-    (config.limits.max_clients, config.limits.max_etcd_clients) =
-        (clients as usize, wanted.min(rest - consul) as usize);
+    (config.limits.max_clients, config.limits.max_etcd_clients) = (clients as usize, etcd as usize);
+    config.limits.open_tables += (rest - consul - etcd).min(EXTRA_TABLES_MAX) as usize;
 }
 
 #[cfg(test)]

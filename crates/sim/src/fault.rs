@@ -162,6 +162,8 @@ pub enum Kind {
     EncryptedCompaction,
     /// It stored or removed a key that is too long for its tables.
     LongKey,
+    /// A request was parked until its data was read from the tables.
+    Fetch,
     /// The power failed within an ingestion. As a fault of a plan: within any of the engine's next writes.
     PowerCut,
     /// The power failed within a round of compaction.
@@ -257,11 +259,12 @@ impl Kind {
     ];
 
     /// Those that only the table engine has.
-    pub const OF_TABLES: [Kind; 12] = [
+    pub const OF_TABLES: [Kind; 13] = [
         Kind::Tables,
         Kind::Compaction,
         Kind::EncryptedCompaction,
         Kind::LongKey,
+        Kind::Fetch,
         Kind::PowerCut,
         Kind::CutInCompaction,
         Kind::CutInStart,
@@ -351,6 +354,7 @@ impl Kind {
             Kind::Compaction => "compaction step",
             Kind::EncryptedCompaction => "encrypted compaction step",
             Kind::LongKey => "long key ingested",
+            Kind::Fetch => "request parked for a fetch",
             Kind::PowerCut => "power cut in an ingestion",
             Kind::CutInCompaction => "power cut in a compaction",
             Kind::CutInStart => "power cut in an engine's start",

@@ -3,6 +3,7 @@
 use sim::{FIRST_TABLE_SEED, Fault, Kind, Layer, Load, LoadKind, Plan, Summary, TableShape, run, run_seed};
 use std::time::Duration;
 use stdx::{NodeId, Rng};
+use workload::Protocol;
 
 /// Far more seeds than any test needs to meet its faults.
 const SEEDS_MAX: u64 = 20;
@@ -76,6 +77,18 @@ fn full_and_failing_disks_with_long_keys_give_one_history() {
     check(plan, &[Kind::Compaction, Kind::LongKey, Kind::IngestionRefused]);
     let [first, second] = [(); 2].map(|()| run(&plan(1)));
     assert_eq!((first.trace, first.counts), (second.trace, second.counts));
+}
+
+#[test]
+fn requests_that_wait_for_the_disk_give_one_history_while_leaders_change() {
+    let weak = [Protocol::Redis, Protocol::Etcd].map(LoadKind::WeakReads);
+    let plan = |seed| {
+        let mut plan = cluster(seed, 8, &[LoadKind::Linearizable, weak[0], weak[1]]);
+        repeat(&mut plan, Kind::Pause, 2_500, Rng::next_u64);
+        plan
+    };
+    let sum = check(plan, &[Kind::Fetch, Kind::StaleEventualRead]);
+    assert!(sum.counts.of(Kind::Fetch) > 100, "{sum}");
 }
 
 #[test]

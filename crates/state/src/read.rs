@@ -4,13 +4,13 @@ use crate::ctx::{Access, Ctx};
 use crate::directory::Directory;
 use crate::dispatch;
 use crate::env::{Env, Layout};
-use crate::records::{Name, meta_position};
+use crate::records::{Name, Type, meta_position};
 use crate::reply::Stop;
 use crate::scripting;
 use command::{Command, Reply};
 use std::cell::Cell;
 use stdx::Rng;
-use storage::{EngineError, View};
+use storage::{EngineError, Miss, View, without_waiting};
 
 /// Answers a command that writes nothing, from `view` alone. `directory` is the replica's, at the same applied index.
 /// The caller has made sure that the view is recent enough for the level of consistency asked for.
@@ -44,6 +44,25 @@ pub fn prefetch(keys: &[(u16, &[u8])], view: &dyn View, directory: &Directory) {
     let names = Vec::from_iter(keys.iter().map(|(db, key)| Name::new(*db, directory.keyspace(*db), key)));
     view.prefetch(&Vec::from_iter(names.iter().map(Name::record)));
     directory.accesses().prefetch(names.iter().map(|name| (name.keyspace(), meta_position(name.record()) as u32)));
+}
+
+/// The misses of looking up the keys that a command names.
+pub fn misses<'a>(
+    cmd: &'a Command,
+    db: u16,
+    view: &'a dyn View,
+    directory: &'a Directory,
+) -> impl Iterator<Item = Miss> + 'a {
+    let keyspace = directory.keyspace(db);
+    // Overwriting a string does not read it.
+    let overwrites = matches!(cmd.spec.name, "set" | "setex" | "psetex" | "mset");
+    cmd.keys().filter_map(move |key| {
+        let name = Name::new(db, keyspace, key);
+        let look_up = || {
+            if overwrites { view.get_abridged(name.record(), &(Type::String as u8)) } else { view.get(name.record()) }
+        };
+        without_waiting(look_up).err()
+    })
 }
 
 /// What a command that only reads works on.

@@ -1,4 +1,6 @@
 //! Reading and writing on a leader: the applied base, the overlay above it, and the batch that is being built.
+//!
+//! Invariant: every change calls `allow_waiting` first. An evaluation that ends with a miss has changed nothing, and can start again.
 
 use crate::awaited::Awaited;
 use crate::directory::{DATABASES, Keyspaces, read_directory};
@@ -12,7 +14,7 @@ use bytes::Bytes;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use storage::{Batch, EngineError, Op, View};
+use storage::{Batch, EngineError, Op, View, allow_waiting};
 
 /// The entry under construction.
 #[derive(Debug, Default)]
@@ -77,6 +79,7 @@ impl Draft {
 
     /// Adds what is to be told. It counts as if it were logged, so that the messages of an entry are bounded as its changes are.
     fn tell(&mut self, notice: Notice) {
+        allow_waiting();
         self.size += OP_OVERHEAD + notice.channel.len() + notice.payload.len();
         self.notices.push(notice);
     }
@@ -113,6 +116,7 @@ pub(crate) struct Txn<'a> {
 impl Txn<'_> {
     /// A key was changed: those who watch it and those who wait for it are concerned.
     pub(crate) fn touch(&mut self, db: u16, key: &[u8]) {
+        allow_waiting();
         self.watches.touch(db, key);
         self.awaited.touch(db, key);
         self.note(key);
@@ -120,6 +124,7 @@ impl Txn<'_> {
 
     /// The remains of an expired key were removed.
     pub(crate) fn touch_expired(&mut self, db: u16, key: &[u8]) {
+        allow_waiting();
         self.watches.touch_expired(db, key);
         self.awaited.touch(db, key);
         self.note(key);
@@ -127,6 +132,7 @@ impl Txn<'_> {
 
     /// Any key of a database may change: those who wait for some and those who keep copies are concerned.
     pub(crate) fn touch_all(&mut self, db: u16) {
+        allow_waiting();
         self.awaited.touch_all(db);
         if let Some(touched) = &mut self.draft.touched {
             touched.note_all();
@@ -278,6 +284,7 @@ impl Txn<'_> {
     }
 
     fn write(&mut self, key: Bytes, value: Option<Bytes>, op: Op) {
+        allow_waiting();
         self.weigh(&key, value.as_ref());
         let draft = &mut *self.draft;
         draft.writes += 1;
@@ -295,6 +302,7 @@ impl Txn<'_> {
 
     /// Deletes `start..end`; the caller has made sure that it holds a bounded number of keys.
     pub(crate) fn delete_range(&mut self, start: Bytes, end: Bytes) {
+        allow_waiting();
         self.draft.writes += 1;
         self.overlay.insert_range(self.draft.sequence, start.clone(), end.clone());
         self.draft.push(Op::DeleteRange(start, end));
@@ -338,6 +346,7 @@ impl Txn<'_> {
             Some(n) => n,
             None => self.number(System::NextKeyspace)?.map_or(FIRST_FLUSH_KEYSPACE, |n| n as u32),
         };
+        allow_waiting();
         self.overlay.numbers.next_keyspace = Some(next + 1);
         self.draft.keyspace = true;
         self.set_keyspace(db, next)?;
@@ -380,6 +389,7 @@ impl Txn<'_> {
             Some(v) => v,
             None => self.number(System::NextVersion)?.unwrap_or(1),
         };
+        allow_waiting();
         self.overlay.numbers.next_version = Some(version + 1);
         self.draft.version = true;
         Ok(version)
@@ -414,6 +424,7 @@ impl Txn<'_> {
             None => self.count(keyspace, slot)?,
         };
         let n = n.checked_add_signed(by).ok_or_else(|| records::damaged("fewer keys are counted than exist"))?;
+        allow_waiting();
         self.overlay.set_count((keyspace, slot), n);
         self.draft.counts.insert((keyspace, slot));
         Ok(())

@@ -54,6 +54,11 @@ pub trait DiskFile: Send + Sync {
     /// `UnexpectedEof` beyond the end; otherwise as the operating system.
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()>;
 
+    /// Like `read_at`, if that needs no wait for the device. Returns whether `buf` was filled.
+    fn read_resident(&self, _offset: u64, _buf: &mut [u8]) -> bool {
+        false
+    }
+
     /// Writes all of `buf` at `offset`, extending the file when needed. Not durable before `sync`.
     ///
     /// # Errors

@@ -5,12 +5,19 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 /// The file whose lock says that a process has the directory open.
 const LOCK_NAME: &str = "LOCK";
 /// Zeros written at once when a file is allocated. Linux keeps what is written at once as one piece of its page cache, and goes through all of that
 /// piece for each later write and sync: behind pieces of 1 MiB, a round of 9 KB took 75 µs of processor time on ext4, behind these 53.
 const ZERO_CHUNK_BYTES: usize = 16 << 10;
+/// A read that takes longer has waited for the device. Copying from the page cache may take a further nanosecond for each byte.
+const SLOW_READ: Duration = Duration::from_micros(100);
+/// Where the file system cannot tell what is cached, every read counts as a miss for so long after a slow one.
+const SLOW_PERIOD: Duration = Duration::from_secs(1);
 
 /// A directory, locked for this process as long as the value lives.
 #[derive(Debug)]
@@ -20,6 +27,30 @@ pub struct RealDisk {
     handle: File,
     /// Holds the lock; the system drops it with the process, however that ends.
     _lock: File,
+    read_speed: Arc<ReadSpeed>,
+}
+
+/// Whether a directory's reads have been slow lately.
+#[derive(Debug, Default)]
+struct ReadSpeed {
+    /// Nanoseconds since boot.
+    slow_until: AtomicU64,
+}
+
+impl ReadSpeed {
+    fn is_slow(&self) -> bool {
+        platform::since_boot().as_nanos() < u128::from(self.slow_until.load(Relaxed))
+    }
+
+    fn time<T>(&self, bytes: usize, read: impl FnOnce() -> T) -> T {
+        let began = platform::since_boot();
+        let result = read();
+        let ended = platform::since_boot();
+        if ended.saturating_sub(began) > SLOW_READ + Duration::from_nanos(bytes as u64) {
+            self.slow_until.store((ended + SLOW_PERIOD).as_nanos() as u64, Relaxed);
+        }
+        result
+    }
 }
 
 impl RealDisk {
@@ -43,7 +74,7 @@ impl RealDisk {
         if let Some(parent) = directory.parent().filter(|p| !p.as_os_str().is_empty()) {
             File::open(parent)?.sync_all()?;
         }
-        Ok(RealDisk { directory: directory.to_path_buf(), handle, _lock: lock })
+        Ok(RealDisk { directory: directory.to_path_buf(), handle, _lock: lock, read_speed: Arc::default() })
     }
 }
 
@@ -52,7 +83,8 @@ impl Disk for RealDisk {
 
     fn open(&self, name: &str, create: bool) -> io::Result<RealFile> {
         let path = self.directory.join(name);
-        OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path).map(RealFile)
+        let file = OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)?;
+        Ok(RealFile { file, read_speed: self.read_speed.clone() })
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -89,40 +121,48 @@ impl Disk for RealDisk {
 
 /// A file of the operating system.
 #[derive(Debug)]
-pub struct RealFile(File);
+pub struct RealFile {
+    file: File,
+    read_speed: Arc<ReadSpeed>,
+}
 
 impl DiskFile for RealFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(buf, offset)
+        self.read_speed.time(buf.len(), || self.file.read_exact_at(buf, offset))
+    }
+
+    fn read_resident(&self, offset: u64, buf: &mut [u8]) -> bool {
+        platform::read_resident(&self.file, offset, buf)
+            .unwrap_or_else(|| !self.read_speed.is_slow() && self.read_at(offset, buf).is_ok())
     }
 
     fn write_at(&self, offset: u64, buf: &[u8]) -> io::Result<()> {
-        self.0.write_all_at(buf, offset)
+        self.file.write_all_at(buf, offset)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        let old = self.0.metadata()?.len();
+        let old = self.file.metadata()?.len();
         if len <= old {
             return Ok(());
         }
-        platform::preallocate(&self.0, len)?;
+        platform::preallocate(&self.file, len)?;
         // Reserved extents are still marked as unwritten; writing zeros once spares every later fdatasync the metadata update.
         let zeros = vec![0; ZERO_CHUNK_BYTES];
         let mut at = old;
         while at < len {
             let n = (len - at).min(ZERO_CHUNK_BYTES as u64);
-            self.0.write_all_at(&zeros[..n as usize], at)?;
+            self.file.write_all_at(&zeros[..n as usize], at)?;
             at += n;
         }
         Ok(())
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 }
 
@@ -159,6 +199,15 @@ mod tests {
         disk.remove("b").unwrap();
         assert_eq!(disk.open("b", false).unwrap_err().kind(), io::ErrorKind::NotFound);
         std::fs::remove_dir_all(&path).unwrap();
+    }
+
+    #[test]
+    fn a_slow_read_marks_the_directory() {
+        let speed = super::ReadSpeed::default();
+        assert!(!speed.is_slow());
+        let before = platform::since_boot() + super::SLOW_PERIOD;
+        speed.time(4096, || std::thread::sleep(2 * super::SLOW_READ));
+        assert!(u128::from(speed.slow_until.into_inner()) > before.as_nanos());
     }
 
     #[test]

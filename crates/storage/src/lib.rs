@@ -18,6 +18,7 @@ mod lookups;
 mod memdisk;
 mod replica;
 mod view;
+mod waiting;
 
 pub use batch::{Batch, Op};
 pub use disk::{Disk, DiskFile};
@@ -33,3 +34,4 @@ pub use replica::{
     ReadGuard, Replica, ReplicaSnapshot, Store, StoreOptions, Summed,
 };
 pub use view::{EngineError, View};
+pub use waiting::{Miss, allow_waiting, before_waiting, counted_waits, counting_waits, without_waiting};

@@ -18,6 +18,9 @@ pub enum EngineError {
     /// A file is intact, but the key that sealed it is missing or wrong. This never starts a rebuild.
     #[error("engine data cannot be decrypted: {0}")]
     Key(#[from] encryption::KeyError),
+    /// The data is on the disk, and this thread may not wait for it. It is no failure, and never leaves [`crate::without_waiting`].
+    #[error("engine data is not in memory")]
+    Miss,
 }
 
 /// What [`View::get_abridged`] makes of a value.

@@ -123,6 +123,7 @@ pub const PARTS: &[Part] = &[
     gate("failover", Py("failover quick"), &[Binary], "clients of other nodes do not notice a leader's crash"),
     gate("isolation", Cases("test_isolation.py"), &[Binary], "readiness by scope; a gateway without the system shard; a deposed leader's clients"),
     gate("slow-clients", Cases("test_slow_clients.py"), &[Etcd, Binary], "clients that do not read; large pipelines; connection limits"),
+    gate("cold-reads", Cases("test_cold_reads.py"), &[Binary], "on a stalled disk, only the clients that need it wait"),
     gate("etcd", Py("etcd"), &[Etcd, Binary], "etcdctl beside a real etcd, watchers, fencing"),
     gate("etcd-protocol", Py("etcd_protocol"), &[Etcd, EtcdClients, Binary], "HTTP/2, JSON, WebSockets and health, beside etcd"),
     gate("etcd-identity", Py("etcd_identity"), &[Etcd, EtcdClients, Binary], "cluster users on the etcd port; every method's refusals"),

@@ -12,12 +12,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, ShardId};
+use storage::{counting_waits, without_waiting};
 
 /// A count of up to this many keys is never reused after a write.
 const ALWAYS_FRESH_MAX: u64 = 1_000;
 /// How long a larger count is reused, for each key in it.
 const REUSE_PER_KEY: Duration = Duration::from_micros(20);
-/// The most keys that `INFO` waits for. A larger count is renewed in the background.
+/// The most keys that `INFO` waits for. A larger count, or one that needs the disk, is renewed in the background.
 const FOREGROUND_MAX: u64 = 200_000;
 
 /// The latest count of each local replica that `INFO` has asked about.
@@ -49,16 +50,25 @@ impl ExpiryCounts {
         self.renew(shard, FOREGROUND_MAX, cx)
     }
 
-    /// Counts up to `limit` keys. The replica is locked for one step at a time.
+    /// Counts up to `limit` keys. The replica is locked for one read at a time.
     fn renew(&self, shard: &ShardHandle, limit: u64, cx: Context<'_>) -> Arc<ExpiryCount> {
         let applied = shard.local.as_ref().map_or(0, |local| local.replica.applied().index);
         let mut count = ExpiryCount::default();
         let mut is_complete = false;
         while let Some(local) = shard.local.as_ref().filter(|_| !is_complete && count.entries() < limit) {
-            let view = local.replica.read();
-            let now_ms = shard.time.read_ms(cx.wall, view.applied().stamp_ms);
+            let now_ms = shard.time.read_ms(cx.wall, local.replica.applied().stamp_ms);
             // The worker meets the same failure of the engine, and quarantines the replica.
-            is_complete = count.step(&view, shard.held(), now_ms).unwrap_or(true);
+            let mut step = || count.step(&local.replica.piecemeal(), shard.held(), now_ms).unwrap_or(true);
+            if limit > FOREGROUND_MAX {
+                is_complete = counting_waits(step).0;
+            } else if let Ok(has_ended) = without_waiting(&mut step) {
+                is_complete = has_ended;
+            } else if let Some(previous) = self.0.lock().get_mut(&shard.id) {
+                previous.is_wanted = true;
+                return previous.count.clone();
+            } else {
+                break;
+            }
         }
         let count = Arc::new(count);
         self.0.lock().insert(shard.id, Cached { count: count.clone(), at: cx.now, applied, is_wanted: !is_complete });

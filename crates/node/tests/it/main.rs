@@ -13,6 +13,7 @@ mod copies;
 mod engine;
 mod installed;
 mod later_version;
+mod misses;
 mod order;
 mod proof;
 mod room;

@@ -8,8 +8,9 @@ use cluster::Request;
 use cluster::{PeerMessage, Work};
 use command::{Fault, Reply, SessionId};
 use consensus::{Entry, EntryKind, Role};
-use node::{CheckConfig, ConsensusInput, Loan, StateEvent, StateInput, StateOutput, StateSide, Task};
+use node::{CheckConfig, ConsensusInput, Loan, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
 use storage::MemEngine;
@@ -20,6 +21,7 @@ const COUNT: &str = "EVAL return(redis.call('INCR','k')) 0";
 
 struct Bench {
     side: StateSide<char>,
+    handle: Arc<ShardHandle>,
     /// The last index of each log.
     last: BTreeMap<ShardId, u64>,
     loans: Vec<Loan<char>>,
@@ -30,7 +32,8 @@ impl Bench {
     fn new() -> Bench {
         let check = CheckConfig { interval: Duration::ZERO, ..CheckConfig::default() };
         let (side, table, _) = founded_whole(NodeId(1), check, MemEngine::new());
-        let mut bench = Bench { side, last: BTreeMap::new(), loans: Vec::new(), now: BEGIN };
+        let handle = table.shards[&SHARD].clone();
+        let mut bench = Bench { side, handle, last: BTreeMap::new(), loans: Vec::new(), now: BEGIN };
         for shard in [SHARD, OTHER] {
             table.shards[&shard].set_lease(Mono(u64::MAX));
             bench.last.insert(shard, table.shards[&shard].applied());
@@ -143,6 +146,17 @@ fn behind_several_long_scripts_requests_are_refused_and_no_outcome_is_unknown() 
     assert_eq!(bench.run_script_for(LONG), "2 hears 3 hears ");
     let told = bench.run_script_for(LONG);
     assert!(["a=1", "b=2", "c refused"].iter().all(|answer| told.contains(answer)), "{told}");
+}
+
+#[test]
+fn a_request_behind_long_scripts_is_refused_as_overload_although_its_group_has_hibernated() {
+    let mut bench = Bench::new();
+    for (client, line) in [('a', COUNT), ('b', COUNT), ('c', "INCR k")] {
+        bench.ask(client, SHARD, line);
+    }
+    bench.handle.set_lease(Mono(0));
+    let told = bench.run_script_for(LONG) + &bench.run_script_for(LONG);
+    assert!(told.contains("c refused"), "{told}");
 }
 
 #[test]

@@ -266,6 +266,8 @@ pub struct Limits {
     pub max_consul_clients: usize,
     /// Connections to the HTTP port besides its reserve: as many up to 4,096, unless the process may not open a file for each.
     pub max_http_clients: usize,
+    /// Table files that the engine keeps open: 768, and more where the process may open more files than its clients need.
+    pub open_tables: usize,
     /// Bytes of replies a client may leave unread; then it is disconnected.
     pub client_output_buffer_bytes: usize,
     /// Commands of one connection in progress; then it is not read until one finishes.

@@ -93,7 +93,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     row("join.inherit", Kind::Bool, "true",
         "A joining node inherits the cluster's shared settings that it does not set itself, and is refused if it cannot use them or would store an encrypted cluster's data in plain text. false: it runs with its own settings only."),
     row("listen.redis", Kind::Address, "127.0.0.1:6379",
-        "Redis protocol: namespace `default`, with multi-key commands on any keys and SELECT 0 to 15."),
+        "Redis protocol: namespace `default`, with multi-key commands on any keys, and SELECT."),
     row("listen.redis_cluster", Kind::Address, "127.0.0.1:7379",
         "Redis Cluster protocol: namespace `cluster`, 16,384 slots over many shards."),
     row("listen.peer", Kind::Address, "127.0.0.1:8379",

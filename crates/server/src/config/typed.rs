@@ -17,6 +17,8 @@ use stdx::NodeId;
 
 /// Bounds the buffers of the HTTP port, which the memory budget does not count.
 const HTTP_CLIENTS_MAX: usize = 4096;
+/// Part of the files that a node always keeps free of clients.
+const OPEN_TABLES_MIN: usize = 768;
 /// A client of the Consul port opens a connection for each thing that it watches.
 const CONSUL_CLIENTS_FACTOR: usize = 5;
 
@@ -276,6 +278,7 @@ impl<'a> Typed<'a> {
             max_clients: self.count("limits.max_clients"),
             max_etcd_clients: self.count("limits.max_clients"),
             max_consul_clients: CONSUL_CLIENTS_FACTOR * self.count("limits.max_clients"),
+            open_tables: OPEN_TABLES_MIN,
             max_http_clients: self.count("limits.max_clients").min(HTTP_CLIENTS_MAX),
             client_output_buffer_bytes: self.count("limits.client_output_buffer"),
             connection_queue: self.count("limits.connection_queue"),

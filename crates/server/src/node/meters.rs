@@ -29,6 +29,10 @@ pub struct Meters {
     pub commits: Durations,
     /// The time to apply one batch of committed entries.
     pub applies: Durations,
+    /// Misses that were handed to the disk pool.
+    pub fetches: AtomicU64,
+    /// Table reads that a state thread waited for.
+    pub worker_disk_waits: AtomicU64,
     /// Terms in which a local replica was a candidate.
     pub elections_started: AtomicU64,
     /// Terms in which it became the leader.

@@ -164,7 +164,7 @@ impl Router {
         let read = readable.map_or(Read::Pass, |handle| node::read(handle, &request, budget, now, clock::wall()));
         match read {
             Read::Done(..) => self.recorder.read_directly(self.from, id, request.shard, now),
-            Read::Long(_) | Read::Pass => self.recorder.end_step(now),
+            Read::Long(_) | Read::Miss(_) | Read::Pass => self.recorder.end_step(now),
         }
         match read {
             Read::Done(reply, index) => {
@@ -183,7 +183,7 @@ impl Router {
             Read::Pass if is_unordered && leader != Some(self.node.id) => {
                 self.reply(id, ForwardedReply::Failed(Fault::NotLeader { leader }))
             }
-            Read::Pass => {
+            Read::Miss(_) | Read::Pass => {
                 let to = self.node.forward_began(self.from, id, &request);
                 self.batch(request.shard).tasks.push(Task::new(request, now, to));
             }

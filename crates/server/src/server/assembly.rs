@@ -22,8 +22,8 @@ use crate::peer;
 use crate::redundancy;
 use crate::resp;
 use crate::worker::{
-    Aides, ConsensusMachine, ConsensusStage, CopyThread, LOAN_THREADS_PER_WORKER, LoanQueue, LoanThread, LogThread,
-    StateThread, spawn,
+    Aides, ConsensusMachine, ConsensusStage, CopyThread, DiskPool, LOAN_THREADS_PER_WORKER, LoanQueue, LoanThread,
+    LogThread, StateThread, spawn,
 };
 use ::node::{
     Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, Origin, RouteTable, SWEEP_INTERVAL,
@@ -408,8 +408,8 @@ fn start_aides(node: &Arc<Node>, runtime: &Runtime) -> io::Result<(Aides, Vec<Jo
         }
         Ok(loans)
     };
-    let aides =
-        Aides { copies, scripts: borrowers("script")?, walks: borrowers("walk")?, runtime: runtime.handle().clone() };
+    let (disk, runtime) = (DiskPool::new(node.clone(), runtime.handle().clone()), runtime.handle().clone());
+    let aides = Aides { copies, scripts: borrowers("script")?, walks: borrowers("walk")?, disk, runtime };
     Ok((aides, threads))
 }
 

@@ -18,11 +18,19 @@ use tokio::sync::oneshot;
 
 /// How often a migration logs its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// Compaction gets one thread for each so many cores, and at most `COMPACTORS_MAX`.
+const CORES_PER_COMPACTOR: f64 = 4.0;
+const COMPACTORS_MAX: usize = 8;
+/// Opening a table takes three small reads, so these threads mostly wait.
+const OPENING_THREADS: usize = 32;
 
 fn table_options(config: &Config) -> TableOptions {
     let reserve = config.limits.log.reserve_bytes;
     TableOptions {
         block_cache_bytes: config.limits.memory.block_cache_bytes as u64,
+        open_files: config.limits.open_tables,
+        compaction_threads: ((platform::cpu_limit() / CORES_PER_COMPACTOR) as usize).clamp(1, COMPACTORS_MAX),
+        opening_threads: OPENING_THREADS,
         compression: config.compression,
         group_bytes: TableOptions::STORE_GROUP_BYTES,
         reserve_bytes: reserve / 2,

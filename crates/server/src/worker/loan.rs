@@ -32,18 +32,24 @@ impl LoanThread {
         let mut recorder = Recorder::default();
         loop {
             let Ok((worker, loan)) = self.queue.lock().recv() else { return };
-            // Nobody would hear of it, and the process is waited for.
-            if !self.node.is_stopping() {
-                let mut returned = loan.run(|| {
-                    let now = clock::now();
-                    recorder.begin_evaluation(now);
-                    (now, clock::wall())
-                });
-                recorder.flush(&self.node.tracer.journal, worker, clock::now());
-                // Before the replies, so that a client's next request meets the charge.
-                returned.executions.drain(..).for_each(|execution| self.node.charge_execution(execution));
-                self.node.workers[worker].state.send(StateInput::Returned(returned));
-            }
+            run_loan(&self.node, worker, loan, &mut recorder);
         }
     }
+}
+
+/// Runs an offloaded shard's turn, and returns the shard to its worker.
+pub(super) fn run_loan(node: &Node, worker: usize, loan: Loan<Waiter>, recorder: &mut Recorder) {
+    // No worker would take it back, and the shutdown waits for this thread.
+    if node.is_stopping() {
+        return;
+    }
+    let mut returned = loan.run(|| {
+        let now = clock::now();
+        recorder.begin_evaluation(now);
+        (now, clock::wall())
+    });
+    recorder.flush(&node.tracer.journal, worker, clock::now());
+    // Before the replies, so that a client's next request meets the charge.
+    returned.executions.drain(..).for_each(|execution| node.charge_execution(execution));
+    node.workers[worker].state.send(StateInput::Returned(returned));
 }

@@ -206,7 +206,8 @@ impl<D: Disk> LogThread<D> {
     fn watch_room(&mut self, full: &mut bool) {
         let (reserve, disk_free) = (self.node.config.limits.log.reserve_bytes, self.writer.disk_free_bytes());
         // What waits for a flush is as good as written.
-        let free = disk_free.saturating_sub(self.node.store.memory_bytes());
+        let store = &self.node.store;
+        let free = disk_free.saturating_sub(store.memory_bytes() + store.engine().compaction_reserve_bytes());
         let above_reserve = free.saturating_add(self.writer.preallocated_bytes()).saturating_sub(reserve);
         let mut space = Space { headroom_bytes: above_reserve, free_bytes: Some(free), reserve_bytes: reserve };
         if free < reserve.saturating_add(2 * HEADROOM_MIN_BYTES) {

@@ -14,6 +14,7 @@
 
 mod consensus;
 mod copy;
+mod disk;
 mod flush;
 mod loan;
 mod log;
@@ -26,6 +27,7 @@ mod tenant;
 
 pub use consensus::{ConsensusMachine, ConsensusStage};
 pub use copy::{CopyQueue, CopyThread};
+pub use disk::DiskPool;
 pub use flush::FlushThread;
 pub use loan::{LOAN_THREADS_PER_WORKER, LoanQueue, LoanThread};
 pub use log::LogThread;

@@ -7,8 +7,8 @@ use crate::node::Node;
 use crate::trace::Recorder;
 use crate::worker::pace::Pace;
 use crate::worker::tenant::BatchTimer;
-use crate::worker::{CopyQueue, LoanQueue};
-use node::{ConsensusInput, StateEvent, StateInput, StateOutput, StateSide, Task};
+use crate::worker::{CopyQueue, DiskPool, LoanQueue};
+use node::{ConsensusInput, LoanReason, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -41,13 +41,20 @@ pub struct Aides {
     pub scripts: LoanQueue,
     /// For walks of coordination keyspaces, which are not to wait for anybody's scripts.
     pub walks: LoanQueue,
+    /// For waiting for the disk.
+    pub disk: DiskPool,
     /// For waking connections.
     pub runtime: Handle,
 }
 
 impl StateThread {
     /// Runs until told to stop.
-    pub fn run(mut self) {
+    pub fn run(self) {
+        storage::counting_waits(|| self.serve());
+    }
+
+    fn serve(mut self) {
+        let mut reported_waits = 0;
         let mut inputs = Vec::new();
         let mut out = Vec::new();
         let mut effects = Effects::default();
@@ -96,6 +103,10 @@ impl StateThread {
             }
             side.advance(now, wall, &mut out);
             inbox.unanswered.store(side.unanswered(), Relaxed);
+            let waits = storage::counted_waits();
+            if waits > reported_waits {
+                node.meters.worker_disk_waits.fetch_add(waits - std::mem::replace(&mut reported_waits, waits), Relaxed);
+            }
             if let Some(shard) = effects.carry_out(&mut out, node, self.worker, &self.aides) {
                 pace.proposed(shard, now);
             }
@@ -161,8 +172,12 @@ impl Effects {
                 StateOutput::Send(to, message) => self.wakes.send(to, message),
                 // Should those threads have panicked, the process ends.
                 StateOutput::Copy(task) => drop(aides.copies.send((worker, task))),
-                StateOutput::Lend(loan) if loan.runs_scripts() => drop(aides.scripts.send((worker, loan))),
-                StateOutput::Lend(loan) => drop(aides.walks.send((worker, loan))),
+                StateOutput::Lend(loan) => match loan.reason() {
+                    LoanReason::Scripts => drop(aides.scripts.send((worker, loan))),
+                    LoanReason::Walks => drop(aides.walks.send((worker, loan))),
+                    LoanReason::Disk => aides.disk.lend(worker, loan),
+                },
+                StateOutput::Fetch(fetch) => aides.disk.fetch(worker, fetch),
                 StateOutput::Planned(reason) => {
                     tracing::info!(event = "placement-step", %reason, "placement changes the cluster map")
                 }

@@ -37,6 +37,8 @@ impl TableShape {
         TableOptions {
             block_cache_bytes: self.block_cache_bytes,
             table_bytes: self.table_bytes,
+            // So that the tables of the last level grow.
+            level_tables: 8,
             compression: self.compression,
             group_bytes: TableOptions::STORE_GROUP_BYTES,
             reserve_bytes: RESERVE_BYTES,

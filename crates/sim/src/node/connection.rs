@@ -171,6 +171,10 @@ impl Connection {
                 self.pipeline.may_block(slot, &task);
                 out.push((path, task));
             }
+            Action::Fetch(request) => {
+                let (path, slot) = self.pipeline.send_to_replica(&request, mute, &mut self.state, cx.table);
+                out.push((path, self.task(request, slot, 0, cx.now)));
+            }
             Action::FanOut(requests, finish) => {
                 let (paths, slot) = self.pipeline.fan_out(&requests, finish, mute, &mut self.state, cx.table);
                 for ((part, request), path) in (0..).zip(requests).zip(paths) {

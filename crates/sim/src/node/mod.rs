@@ -118,6 +118,8 @@ pub enum NodeEffect {
     BackupWarning(String),
     /// A replica moved away, and is gone.
     Released(ShardId),
+    /// A request waits for a read from the disk.
+    Fetch,
     /// A replica installed a snapshot.
     SnapshotInstalled(ShardId),
     /// Replicas that were compared differ, and how.
@@ -268,7 +270,7 @@ impl SimNode {
             Read::Pass if request.is_replica_read() && leader != Some(self.id) => {
                 self.answer(to, Err(Fault::NotLeader { leader }), out)
             }
-            Read::Pass => {
+            Read::Miss(_) | Read::Pass => {
                 self.state_input(self.worker_of(shard), StateInput::Tasks(vec![Task::new(request, now, to)]), out)
             }
         }

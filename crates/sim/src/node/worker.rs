@@ -6,7 +6,8 @@ use crate::invariants::{Barriers, Hibernation, Retries, Seen, Waits};
 use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
 use node::{
-    ConsensusInput, ConsensusOutput, ConsensusSide, Loan, LogTimes, StateEvent, StateInput, StateOutput, StateSide,
+    ConsensusInput, ConsensusOutput, ConsensusSide, Fetch, Loan, LogTimes, StateEvent, StateInput, StateOutput,
+    StateSide,
 };
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,6 +19,10 @@ use storage::log::{Damage, LogError, LogWriter, Preparer, Reclaimed, WriteSet};
 const STALL_LIMIT: Duration = Duration::from_secs(2);
 /// A disk that did not stall for so long is trusted again.
 const STALL_RECOVERY: Duration = Duration::from_secs(5);
+
+/// One fetch in so many is slow, and takes up to `SLOW_FETCH_MS_MAX`. Others end with the next step.
+const SLOW_FETCH_ONE_IN: u64 = 4;
+const SLOW_FETCH_MS_MAX: u64 = 100;
 
 /// Segments to free are looked for after so many syncs: in the server after more, but segments are larger there.
 const RECLAIM_ROUNDS: u64 = 64;
@@ -36,6 +41,8 @@ pub struct Worker {
     pub to_state: VecDeque<StateInput<Waiter>>,
     /// Shards that are away to run scripts.
     loans: Vec<Loan<Waiter>>,
+    /// Reads from the disk, each with the time from which it is done.
+    fetches: Vec<(Mono, Fetch)>,
     /// Write sets in order of their tickets.
     pub to_log: VecDeque<(u64, WriteSet)>,
     /// Since when a write set waits for the disk.
@@ -69,6 +76,7 @@ impl Worker {
             to_consensus: VecDeque::new(),
             to_state: VecDeque::new(),
             loans: Vec::new(),
+            fetches: Vec::new(),
             to_log: VecDeque::new(),
             waiting_since: None,
             synced: (0, Duration::ZERO),
@@ -158,6 +166,10 @@ impl SimNode {
             w.retries.input(self.id, &input, |to| matches!(to, Waiter::Client { .. }));
             w.state.handle(input, now, wall, &mut effects);
         }
+        for (_, fetch) in w.fetches.extract_if(.., |(due, _)| *due <= now) {
+            (0..fetch.count()).for_each(|index| fetch.run(index));
+            w.state.handle(StateInput::Fetched(fetch.fetched), now, wall, &mut effects);
+        }
         // They come back behind whatever has arrived since they left.
         for loan in w.loans.drain(..) {
             w.state.handle(StateInput::Returned(loan.run(|| (now, wall))), now, wall, &mut effects);
@@ -211,6 +223,13 @@ impl SimNode {
                 StateOutput::Lend(loan) => {
                     self.workers[worker].loans.push(loan);
                     out.push(NodeEffect::StepState(worker));
+                }
+                StateOutput::Fetch(fetch) => {
+                    let fetches = &mut self.workers[worker].fetches;
+                    let mut rng = Rng::new(now.0 ^ fetches.len() as u64);
+                    let ms = if rng.one_in(SLOW_FETCH_ONE_IN) { rng.below(SLOW_FETCH_MS_MAX) } else { 0 };
+                    fetches.push((now + Duration::from_millis(ms), fetch));
+                    out.extend([NodeEffect::Fetch, NodeEffect::StepState(worker)]);
                 }
                 // Simulated clients neither subscribe nor keep copies.
                 StateOutput::Publish(_) | StateOutput::PublishHere(_) | StateOutput::Changed(_) => {}

@@ -216,6 +216,7 @@ impl World {
             NodeEffect::Ordered(number, outcome) => self.ordered(number, outcome),
             NodeEffect::FillerAnswered(number, answer) => self.fill_answered(number, &answer),
             NodeEffect::RestorerAnswered(number, answer) => self.restore_answered(number, answer),
+            NodeEffect::Fetch => self.counts.hit(Kind::Fetch),
             NodeEffect::SnapshotInstalled(shard) => {
                 self.transfers.0 += 1;
                 self.note(format!("{id} installed a snapshot of {shard}"));

@@ -97,6 +97,7 @@ impl Txn<'_> {
 
     /// The budget, to be changed and logged.
     pub(crate) fn change_budget(&mut self) -> Result<&mut Budget, EngineError> {
+        storage::allow_waiting();
         self.draft.budget = true;
         self.budget()
     }

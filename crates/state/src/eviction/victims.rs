@@ -31,6 +31,8 @@ pub(crate) struct Victims {
 /// The key that goes next. `None` when the policy lets none go, or when `left` keys that do not expire were passed by and none that does was
 /// found: then `left` is 0.
 pub(super) fn choose(ctx: &mut Ctx<'_>, budget: &Budget, left: &mut usize) -> Outcome<Option<(Name, Record)>> {
+    // Another attempt would draw other keys.
+    storage::allow_waiting();
     let mut victims = ctx.txn()?.overlay.numbers.victims.take().unwrap_or_default();
     let chosen = match budget.policy {
         Policy::NoEviction => None,

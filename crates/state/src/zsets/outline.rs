@@ -76,6 +76,8 @@ impl Outline {
     /// is wrong.
     pub(super) fn open(ctx: &mut Ctx<'_>, order: &Order) -> Outcome<Outline> {
         if let Some(known) = ctx.txn()?.overlay.numbers.outlines.take(order) {
+            // A miss would lose it.
+            storage::allow_waiting();
             return Ok(known);
         }
         let mut sections = read(ctx, order, SECTIONS, &Span::all())?;

@@ -137,7 +137,9 @@ impl Draw {
 
 fn shards(seed: u64) -> Vec<Shard> {
     let paces = [Pace { group: 1, lag: 0 }, Pace { group: 5, lag: 2 }];
-    paces.into_iter().map(|pace| Shard::new(Layout::Colocated, pace, seed)).collect()
+    let mut shards = paces.map(|pace| Shard::new(Layout::Colocated, pace, seed));
+    shards[1].is_cold = true;
+    shards.into()
 }
 
 #[test]

@@ -428,6 +428,7 @@ proptest! {
         seed in any::<u64>(),
     ) {
         let mut shard = Shard::new(Layout::Colocated, Pace { group, lag }, seed);
+        shard.is_cold = seed % 3 == 0;
         if seed % 2 == 1 {
             // A limit that is never reached: the size of the data is counted with every change.
             shard.run(&command(&["CONFIG", "SET", "maxmemory", "1000000000000"]).unwrap());

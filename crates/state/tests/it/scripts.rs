@@ -5,11 +5,11 @@
 //! Each file runs at several paces of the log, which may not change any answer. `POLDER_BLESS=1` writes what happened at the first
 //! pace into the files.
 
-use crate::support::{Pace, START_MS, Shard, command, integrity, text};
+use crate::support::{MISSES, Pace, START_MS, Shard, command, integrity, text};
 use bytes::Bytes;
 use command::Reply;
 use state::{Layout, Origin};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use stdx::Rng;
 
 const PACES: [Pace; 4] = [
@@ -19,13 +19,28 @@ const PACES: [Pace; 4] = [
     Pace { group: usize::MAX, lag: usize::MAX },
 ];
 
-#[test]
-fn scripts() {
+fn files() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let mut files: Vec<_> = std::fs::read_dir(folder).unwrap().map(|f| f.unwrap().path()).collect();
     files.sort();
     assert!(!files.is_empty());
-    for file in files {
+    files
+}
+
+#[test]
+fn a_command_that_starts_again_after_a_miss_has_the_same_effects() {
+    for (file, pace) in files().iter().flat_map(|file| [(file, PACES[0]), (file, PACES[2])]) {
+        let ((warm_text, warm), (cold_text, cold)) = (play_on(file, pace, false), play_on(file, pace, true));
+        assert!(warm_text == cold_text, "the replies of {} at {pace:?}", file.display());
+        assert!(warm.applied == cold.applied, "the log of {} at {pace:?}", file.display());
+        assert_eq!(warm.notices.len(), cold.notices.len(), "the notifications of {}", file.display());
+    }
+    assert!(MISSES.get() > 1_000, "{} misses", MISSES.get());
+}
+
+#[test]
+fn scripts() {
+    for file in files() {
         if std::env::var_os("POLDER_BLESS").is_some() {
             let happened = play(&file, PACES[0]);
             std::fs::write(&file, happened).unwrap();
@@ -42,9 +57,14 @@ fn scripts() {
 
 /// The file as it would be if what happened were right.
 fn play(file: &Path, pace: Pace) -> String {
+    play_on(file, pace, false).0
+}
+
+fn play_on(file: &Path, pace: Pace, is_cold: bool) -> (String, Shard) {
     let script = std::fs::read_to_string(file).unwrap();
     let layout = if script.starts_with("!sharded") { Layout::Sharded } else { Layout::Colocated };
     let mut shard = Shard::new(layout, pace, 1);
+    (shard.is_cold, shard.applied) = (is_cold, Some(Vec::new()));
     let mut queue: Option<Vec<command::Command>> = None;
     let mut happened = String::new();
     let mut lines = script.lines().peekable();
@@ -76,7 +96,7 @@ fn play(file: &Path, pace: Pace) -> String {
     shard.settle();
     integrity::check(&shard.base, layout);
     integrity::check_clean(&shard.base);
-    happened
+    (happened, shard)
 }
 
 fn steer(shard: &mut Shard, order: &str, queue: &mut Option<Vec<command::Command>>) -> Option<String> {

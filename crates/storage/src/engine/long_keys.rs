@@ -200,6 +200,10 @@ impl Engine for LongKeys<Arc<dyn Engine>> {
         self.inner.check_room(purpose)
     }
 
+    fn compaction_reserve_bytes(&self) -> u64 {
+        self.inner.compaction_reserve_bytes()
+    }
+
     fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), EngineError> {
         // The records of long keys sort last, so they are collected while the others stream through.
         let (long, sorted) = (std::cell::RefCell::new(Vec::new()), std::cell::OnceCell::new());

@@ -136,6 +136,12 @@ pub trait Engine: View + Send + Sync + 'static {
     /// `Full` when there is not, `Io` when that cannot be found out.
     fn check_room(&self, purpose: Purpose) -> Result<(), EngineError>;
 
+    /// Free bytes that compaction needs beyond the configured reserve. Writers must treat them as used, or deletions on a full disk
+    /// could free nothing.
+    fn compaction_reserve_bytes(&self) -> u64 {
+        0
+    }
+
     /// Applies `changes`, which ascend strictly by key, all or none. When it returns they survive a crash.
     ///
     /// # Errors

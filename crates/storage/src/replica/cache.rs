@@ -3,7 +3,8 @@
 //! Coherence. The cache holds what the engine holds, so a table above always hides it. A reader fills it only while it holds
 //! its replica's read lock, and only for a key that no table has. Flushing freezes tables under the write lock: from then on no
 //! reader can fill a key that is being flushed, and the flush sets or removes those keys here before it takes the frozen
-//! table away. So no lock covers the cache and a table together.
+//! table away. So no lock covers the cache and a table together. A fetch reads the engine without the lock, and fills only if no flush
+//! has ended meanwhile.
 
 use super::prefetch::{Group, load};
 use super::sharded::{Sharded, allocated_bytes, slot_bytes};

@@ -8,13 +8,16 @@ use super::scan::scan_merged;
 use super::table::Probe;
 use super::{Replica, State};
 use crate::view::{abridged, only};
-use crate::{EngineError, View};
+use crate::waiting::{self, counting_waits, without_waiting};
+use crate::{EngineError, Miss, View};
 use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::ops::ControlFlow;
 
 /// Pairs of a scan that a reader which takes long passes under one lock: some milliseconds.
 const PIECE_PAIRS: usize = if cfg!(test) { 7 } else { 16_384 };
+/// Bytes of a range that such a reader fetches at its first miss, and at most. They double in between.
+const FETCH_BYTES: (usize, usize) = (4 << 10, 1 << 20);
 
 /// A replica at one applied state, which does not change while the guard lives. Applying waits for it, so hold it
 /// for one command, and never take a second one of the same replica meanwhile: a waiting writer goes first, and both would wait
@@ -33,9 +36,29 @@ impl Replica {
 
     /// The same for a reader that takes long, and is itself the only one who applies: it holds the lock for single reads and
     /// pieces of scans, between which flushes have their turn. What it sees does not change by those.
+    ///
+    /// Inside [`counting_waits`] it releases the lock while it waits for the disk.
     #[must_use]
     pub fn piecemeal(&self) -> impl View + '_ {
         Piecemeal(self)
+    }
+
+    /// Brings what a read has missed into the caches: a record, or the first `range_bytes` of a range. It waits for the disk, and
+    /// holds no lock.
+    pub fn fetch(&self, miss: &Miss, range_bytes: usize) {
+        self.fetch_with(|engine| miss.fetch(engine, range_bytes));
+    }
+
+    /// Caches the record that `read` finds, unless a write or a flush may have replaced it meanwhile.
+    pub(super) fn fetch_with<'k>(&self, read: impl FnOnce(&dyn View) -> Option<(&'k [u8], Bytes)>) {
+        let stage = |state: &State| (state.owner, state.flushed.index);
+        let before = stage(&self.state.read_recursive());
+        let Some((key, value)) = read(self.shared.raw_engine.as_ref()) else { return };
+        let state = self.state.read_recursive();
+        let Some(probe) = key.strip_prefix(&self.prefix(&state)).map(|key| self.shared.probe(key)) else { return };
+        if stage(&state) == before && state.check().is_ok() && state.tables().all(|table| table.get(probe).is_none()) {
+            state.cache.fill(state.owner, probe, &value);
+        }
     }
 }
 
@@ -125,42 +148,95 @@ impl Piecemeal<'_> {
         ReadGuard { replica: self.0, state: self.0.state.read_recursive() }
     }
 
+    /// Waits for the disk without the lock.
+    fn fetch(&self, miss: &Miss, range_bytes: usize) -> Result<(), EngineError> {
+        waiting::before_waiting().map(|()| self.0.fetch(miss, range_bytes))
+    }
+
+    fn look_up<T>(&self, read: impl Fn(ReadGuard<'_>) -> Result<T, EngineError>) -> Result<T, EngineError> {
+        if waiting::is_counted() {
+            match without_waiting(|| read(self.read())) {
+                Ok(found) => return found,
+                Err(miss) => self.fetch(&miss, 0)?,
+            }
+        }
+        read(self.read())
+    }
+
     fn scan_in(&self, start: &[u8], end: &[u8], direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
-        let mut last: Option<Vec<u8>> = None;
+        let mut scan = PieceScan { view: self, start, end, direction, last: None };
+        if !waiting::is_counted() {
+            while scan.piece(PIECE_PAIRS, visit)?.is_continue() {}
+            return Ok(());
+        }
+        // The visitor's own reads may wait.
+        let visit: Visit<'_> = &mut |key, value| counting_waits(|| visit(key, value)).0;
+        let mut fetch_bytes = FETCH_BYTES.0;
         loop {
-            let (mut left, mut reached) = (PIECE_PAIRS, None);
-            let piece: Visit<'_> = &mut |key, value| {
-                // Upwards a piece begins with the pair that the one before ended with.
-                if last.as_deref() == Some(key) {
-                    return ControlFlow::Continue(());
+            let flow = match without_waiting(|| scan.piece(PIECE_PAIRS, visit)) {
+                Ok(flow) => flow?,
+                Err(miss) => {
+                    self.fetch(&scan.rest_of(miss), fetch_bytes)?;
+                    fetch_bytes = FETCH_BYTES.1.min(2 * fetch_bytes);
+                    // One pair may wait under the lock, so the scan advances even if no cache keeps what was fetched.
+                    scan.piece(1, visit)?
                 }
-                visit(key, value)?;
-                left -= 1;
-                reached = (left == 0).then(|| key.to_vec());
-                if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             };
-            match (last.as_deref(), direction) {
-                (None, _) => self.read().scan_in(Span { start, end: Some(end) }, direction, piece),
-                (Some(start), Direction::Ascending) => {
-                    self.read().go_on(Span { start, end: Some(end) }, direction, piece)
-                }
-                (end, Direction::Descending) => self.read().go_on(Span { start, end }, direction, piece),
-            }?;
-            last = reached;
-            if last.is_none() {
+            if flow.is_break() {
                 return Ok(());
             }
         }
     }
 }
 
+/// A scan that takes the lock anew for each piece.
+struct PieceScan<'a> {
+    view: &'a Piecemeal<'a>,
+    start: &'a [u8],
+    end: &'a [u8],
+    direction: Direction,
+    /// The last key that was visited.
+    last: Option<Vec<u8>>,
+}
+
+impl PieceScan<'_> {
+    /// Visits up to `pairs` further pairs. Breaks when the scan is over. After an error it can go on behind what it has visited.
+    fn piece(&mut self, pairs: usize, visit: Visit<'_>) -> Result<ControlFlow<()>, EngineError> {
+        let PieceScan { view, start, end, direction, .. } = *self;
+        let (before, mut left) = (self.last.clone(), pairs);
+        let piece: Visit<'_> = &mut |key, value| {
+            // Upwards a piece begins with the pair that the one before ended with.
+            if before.as_deref() == Some(key) {
+                return ControlFlow::Continue(());
+            }
+            visit(key, value)?;
+            key.clone_into(self.last.get_or_insert_default());
+            left -= 1;
+            if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        let view = view.read();
+        match (before.as_deref(), direction) {
+            (None, _) => view.scan_in(Span { start, end: Some(end) }, direction, piece),
+            (Some(start), Direction::Ascending) => view.go_on(Span { start, end: Some(end) }, direction, piece),
+            (end, Direction::Descending) => view.go_on(Span { start, end }, direction, piece),
+        }?;
+        Ok(if left == 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    }
+
+    /// A miss names the whole range of its piece. The next piece misses only what is still to come.
+    fn rest_of(&self, miss: Miss) -> Miss {
+        let mut ahead = PieceScan { last: self.last.clone(), ..*self };
+        without_waiting(|| ahead.piece(2, &mut |_, _| ControlFlow::Continue(()))).err().unwrap_or(miss)
+    }
+}
+
 impl View for Piecemeal<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.read().get(key)
+        self.look_up(|view| view.get(key))
     }
 
     fn get_abridged(&self, key: &[u8], tag: &'static u8) -> Result<Option<Bytes>, EngineError> {
-        self.read().get_abridged(key, tag)
+        self.look_up(|view| view.get_abridged(key, tag))
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {

@@ -1,5 +1,6 @@
 mod caches;
 mod faults;
+mod misses;
 mod model;
 mod threads;
 

@@ -1,5 +1,5 @@
 //! Shards that are lent to another thread for what may take long: a script that loops, or a transaction that counts a million keys, keeps its own
-//! shard waiting, and no other.
+//! shard waiting, and no other. The same goes for work that waits for the disk (`shard::misses`).
 //!
 //! ```text
 //!   state side ── Lend(Loan) ──▶ another thread: evaluates what waits at the shard, for a turn
@@ -27,6 +27,17 @@ pub struct Loan<R> {
     rng: Rng,
 }
 
+/// Why a shard is offloaded. Each reason has threads of its own, so that none delays the others.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LoanReason {
+    /// Scripts and other long Redis commands.
+    Scripts,
+    /// Walks of a coordination keyspace.
+    Walks,
+    /// Work that may wait for the disk.
+    Disk,
+}
+
 /// The shard of a `Loan`, and what came of it.
 pub struct Returned<R> {
     pub(super) shard: Box<Shard<R>>,
@@ -48,10 +59,20 @@ pub struct Execution {
 }
 
 impl<R: Clone> Loan<R> {
-    /// Whether it is for scripts. Otherwise it is for walks of a coordination keyspace.
+    /// What it is for.
     #[must_use]
-    pub fn runs_scripts(&self) -> bool {
-        matches!(self.shard.handle.layout, Layout::Colocated | Layout::Sharded)
+    pub fn reason(&self) -> LoanReason {
+        match self.shard.handle.layout {
+            _ if !self.shard.has_long_task() => LoanReason::Disk,
+            Layout::Colocated | Layout::Sharded => LoanReason::Scripts,
+            Layout::Coordination | Layout::System => LoanReason::Walks,
+        }
+    }
+
+    /// The shard that is offloaded.
+    #[must_use]
+    pub fn shard(&self) -> ShardId {
+        self.shard.handle.id
     }
 
     /// Carries it out, however long that takes. `clock` is read before each task.
@@ -94,6 +115,15 @@ struct Away<R> {
     announcement: Option<(Arc<ShardHandle>, Mono)>,
 }
 
+impl<R> Away<R> {
+    fn keep(&mut self, news: News) {
+        match news {
+            News::Tick => self.missed_tick = true,
+            _ => self.inputs.push(Missed::News(news)),
+        }
+    }
+}
+
 /// The shards of a worker that are lent.
 pub(super) struct Loans<R>(BTreeMap<ShardId, Away<R>>);
 
@@ -105,7 +135,7 @@ impl<R: Clone> Loans<R> {
     pub(super) fn lend(&mut self, shard: Box<Shard<R>>, rng: Rng, now: Mono) -> Loan<R> {
         let loan = Loan { shard, rng };
         let (handle, unanswered) = (&loan.shard.handle, loan.shard.unanswered());
-        let announcement = loan.runs_scripts().then(|| (handle.clone(), now + LONG_SCRIPT));
+        let announcement = (loan.reason() == LoanReason::Scripts).then(|| (handle.clone(), now + LONG_SCRIPT));
         let away = Away { unanswered, inputs: Vec::new(), tasks: 0, missed_tick: false, announcement };
         let earlier = self.0.insert(handle.id, away);
         assert!(earlier.is_none(), "a shard is in one place");
@@ -137,6 +167,7 @@ impl<R: Clone> Loans<R> {
             }
             StateInput::Event(ref event) => Some(event.shard()),
             StateInput::Copied(ref copied) => Some(copied.shard()),
+            StateInput::Fetched(fetched) => Some(fetched.shard),
             StateInput::Host(ref handle) => Some(handle.id),
             StateInput::Unblock { shard, .. }
             | StateInput::Snapshot(
@@ -178,12 +209,12 @@ impl<R: Clone> Loans<R> {
 
     /// Keeps news for all that are lent.
     pub(super) fn tell(&mut self, news: News) {
-        for away in self.0.values_mut() {
-            match news {
-                News::Tick => away.missed_tick = true,
-                _ => away.inputs.push(Missed::News(news)),
-            }
-        }
+        self.0.values_mut().for_each(|away| away.keep(news));
+    }
+
+    /// Keeps news for one shard, if it is lent.
+    pub(super) fn tell_one(&mut self, shard: ShardId, news: News) {
+        self.0.get_mut(&shard).into_iter().for_each(|away| away.keep(news));
     }
 
     /// A shard is back: what it has missed.

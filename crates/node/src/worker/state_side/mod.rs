@@ -1,6 +1,7 @@
 //! The state side of a worker: evaluates commands where it leads, applies what is committed everywhere, and answers.
 
 mod cuts;
+mod fetch;
 mod loads;
 mod loan;
 mod pending;
@@ -13,7 +14,8 @@ mod stored_replies;
 mod system;
 mod transfer;
 
-pub use loan::{Execution, Loan, Returned};
+pub use fetch::{Fetch, Fetched};
+pub use loan::{Execution, Loan, LoanReason, Returned};
 pub use shard::{CheckConfig, SplitConfig, is_repairable};
 pub use transfer::{Copied, CopyTask, TransferConfig};
 
@@ -158,6 +160,12 @@ impl<R: Clone> StateSide<R> {
             StateInput::Snapshot(from, message) => self.snapshot(from, message, now, out),
             StateInput::Copied(copied) => self.copied(copied, now, wall, out),
             StateInput::Returned(returned) => self.returned(returned, now, wall, out),
+            StateInput::Fetched(Fetched { shard: id, session }) => {
+                if let Some(shard) = self.shards.get_mut(&id) {
+                    shard.fetched(session, now, wall, &mut self.rng, out);
+                    self.touched.insert(id);
+                }
+            }
             StateInput::Unblock { shard, session, number, how } => {
                 if let Some(shard) = self.shards.get_mut(&shard) {
                     shard.unblock(session, number, how, out);
@@ -192,18 +200,23 @@ impl<R: Clone> StateSide<R> {
         for id in std::mem::take(&mut self.touched) {
             let Some(shard) = self.shards.get_mut(&id).filter(|_| !self.transfers.is_installing(id)) else { continue };
             let settled = shard.settle(now, wall, &mut self.rng, out);
-            if let Err(error) = settled.and_then(|()| shard.advance(now, wall, &mut self.rng, out)) {
+            let advance = |shard: &mut Shard<R>| shard.advance(now, wall, &mut self.rng, out);
+            if let Err(error) = settled.and_then(|()| shard.noting_waits(now, advance)) {
                 self.failed |= fence(shard, &error, now, out);
                 continue;
             }
             if let Some(progress) = shard.progress() {
                 out.push(StateOutput::Consensus(progress));
             }
-            if shard.wants_turn()
-                && let Some(shard) = self.shards.remove(&id)
-            {
-                out.push(StateOutput::Lend(self.loans.lend(shard, self.rng.fork(), now)));
+            if shard.wants_turn() {
+                self.lend(id, now, out);
             }
+        }
+    }
+
+    fn lend(&mut self, id: ShardId, now: Mono, out: &mut Vec<StateOutput<R>>) {
+        if let Some(shard) = self.shards.remove(&id) {
+            out.push(StateOutput::Lend(self.loans.lend(shard, self.rng.fork(), now)));
         }
     }
 
@@ -260,14 +273,11 @@ impl<R: Clone> StateSide<R> {
                 shard.pending.placed(sequence, count, term, index)
             }
             StateEvent::Refused { sequence, fault, .. } => shard.refused(sequence, &fault, now, out),
-            StateEvent::Committed(_, entries) if !shard.fenced => {
-                let watch_map = shard.handle.layout == Layout::System;
-                step = shard.commit(entries, out);
-                if watch_map && step.is_ok() {
-                    step = self.system.observe(shard, out);
-                }
+            StateEvent::Committed(..) if shard.fenced => {}
+            StateEvent::Committed(_, entries) if shard.handle.layout == Layout::System => {
+                step = shard.commit(&entries, out).and_then(|()| self.system.observe(shard, out));
             }
-            StateEvent::Committed(..) => {}
+            StateEvent::Committed(_, entries) => step = shard.commit_or_defer(entries, now, out),
             StateEvent::Replayed(_, index, entries) => {
                 step = shard.replay(index, entries, out);
                 if shard.handle.layout == Layout::System && !shard.fenced && step.is_ok() {
@@ -301,6 +311,9 @@ impl<R: Clone> StateSide<R> {
         }
         if let Err(error) = step {
             self.failed |= fence(shard, &error, now, out);
+        }
+        if !shard.deferred.entries.is_empty() {
+            self.lend(id, now, out);
         }
     }
 
@@ -354,19 +367,18 @@ impl<R: Clone> StateSide<R> {
             return;
         }
         shard.sweep_at = now + self.config.sweep_interval;
-        let swept = match shard.handle.layout {
-            Layout::System => self.system.lead(shard, &mut self.presence, now, wall, &mut self.rng, out),
-            Layout::Colocated | Layout::Sharded => shard.sweep(wall, &mut self.rng),
-            Layout::Coordination => shard.tend(now, wall, &mut self.rng, out),
+        self.touched.insert(id);
+        let swept = if shard.handle.layout == Layout::System {
+            let led = self.system.lead(shard, &mut self.presence, now, wall, &mut self.rng, out);
+            led.map(|has_more| shard.sweep_at = if has_more { now } else { shard.sweep_at })
+        } else if shard.defers_background() {
+            shard.deferred.sweep = true;
+            Ok(())
+        } else {
+            shard.noting_waits(now, |shard| shard.sweep_data(now, wall, &mut self.rng, out))
         };
-        match swept {
-            Ok(more) => {
-                if more {
-                    shard.sweep_at = now;
-                }
-                self.touched.insert(id);
-            }
-            Err(error) => self.failed |= fence(shard, &error, now, out),
+        if let Err(error) = swept {
+            self.failed |= fence(shard, &error, now, out);
         }
     }
 
@@ -375,10 +387,11 @@ impl<R: Clone> StateSide<R> {
         let config = self.config.check;
         let mut is_busy = false;
         for shard in self.shards.values_mut() {
-            match shard.sum_up(&config, !is_busy, now, out) {
+            match shard.noting_waits(now, |shard| shard.sum_up(&config, !is_busy, now, out)) {
                 Ok(has_more) => is_busy |= has_more,
                 Err(error) => self.failed |= fence(shard, &error, now, out),
             }
+            self.touched.extend(shard.deferred.checksum.map(|_| shard.handle.id));
         }
         if is_busy || self.draining || now < self.span_at || !self.config.level.allows(Feature::Comparing) {
             return;
@@ -446,7 +459,11 @@ impl<R: Clone> StateSide<R> {
             match input {
                 Missed::Own(input) => self.handle(input, now, wall, out),
                 Missed::News(news) => {
-                    let Some(mut shard) = self.shards.remove(&id) else { continue };
+                    // An earlier input may have offloaded it again.
+                    let Some(mut shard) = self.shards.remove(&id) else {
+                        self.loans.tell_one(id, news);
+                        continue;
+                    };
                     self.tell_shard(&mut shard, news, now, wall, out);
                     self.shards.insert(id, shard);
                 }
@@ -535,6 +552,7 @@ fn transfer_step<R: Clone>(
 /// error may pass, and may come to all nodes at once, as when no more files can be opened: if each forgot what it held,
 /// it would be gone. So the process ends, and the next one goes on from the disk. Returns whether it does.
 fn fence<R: Clone>(shard: &mut Shard<R>, error: &EngineError, now: Mono, out: &mut Vec<StateOutput<R>>) -> bool {
+    assert_ne!(*error, EngineError::Miss, "a miss is fetched, and never fails a replica");
     let id = shard.handle.id;
     if !matches!(error, EngineError::Damaged(_)) {
         shard.fence(now, out);

@@ -10,6 +10,7 @@ mod erasing;
 mod evaluate;
 mod exactly_once;
 mod long_read;
+mod misses;
 mod propose;
 mod queue;
 mod rationing;
@@ -47,6 +48,7 @@ use cluster::Work;
 use command::{Coordinate, Fault, Reply, SessionId};
 use coordination::Tail;
 use long_read::HeldRead;
+use misses::Coldness;
 use queue::Queue;
 use rewind::Rewind;
 use state::coordination::Limits;
@@ -56,6 +58,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, WallMs};
 use storage::{Applied, EngineError, Replica};
+use turn::Deferred;
 
 /// Entries of one shard on their way at once. A builder stays open while so many are, so that a busy shard makes larger
 /// entries instead of more.
@@ -107,6 +110,8 @@ pub struct Shard<R> {
     databases: u16,
     /// It is on a thread that nobody else waits for.
     is_lent: bool,
+    coldness: Coldness,
+    pub deferred: Deferred,
     /// What the shard may hold according to the configuration.
     budget: Option<Budget>,
     builder: Option<(ProposalBuilder, Vec<Waiter<R>>)>,
@@ -197,6 +202,8 @@ impl<R: Clone> Shard<R> {
             script_delay: ScriptDelay::NONE,
             databases: config.databases,
             is_lent: false,
+            coldness: Coldness::default(),
+            deferred: Deferred::default(),
             budget,
             builder: None,
             overdue: false,
@@ -303,12 +310,13 @@ impl<R: Clone> Shard<R> {
         }
         let Some(task) = self.bounce_if_restoring(task, out) else { return Ok(()) };
         if matches!(task.request.work, Work::Coordinate(Coordinate::Events { .. })) {
-            return self.tail(task, now, out);
+            return self.tail(task, now, wall, out);
         }
         if self.hears_of_copy(&task, now) {
             out.push(StateOutput::Reply(task.to, Ok(Reply::OK)));
             return Ok(());
         }
+        let Some(task) = self.read_at_replica(task, now, wall, rng, out) else { return Ok(()) };
         if self.waiting.lets_pass(&task) && self.takes(&task) {
             return self.evaluate(task, now, wall, rng, out);
         }
@@ -349,7 +357,7 @@ impl<R: Clone> Shard<R> {
         if self.wants_rewind(now, wall) {
             self.rewind(now, wall, rng, out)?;
         }
-        while self.evaluates() && !self.wants_turn() {
+        while self.evaluates() && !self.has_task_for_turn() {
             let Some(task) = self.waiting.pop_front() else { break };
             self.evaluate(task, now, wall, rng, out)?;
         }
@@ -363,7 +371,9 @@ impl<R: Clone> Shard<R> {
     }
 
     fn time_ms(&self, wall: WallMs) -> u64 {
-        self.handle.time.advance_ms(wall, self.applied.stamp_ms)
+        let time_ms = self.handle.time.advance_ms(wall, self.applied.stamp_ms);
+        assert!(time_ms >= self.applied.stamp_ms, "a shard's time is never behind its log");
+        time_ms
     }
 
     /// Ends a round: proposes what was built, and asks for the proofs that are wanted.
@@ -416,6 +426,7 @@ impl<R: Clone> Shard<R> {
 
     /// Gives up on tasks whose deadline passed.
     pub fn expire(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
+        self.coldness.tick(now);
         let delay = self.script_delay;
         if !delay.is_active(now) {
             self.pending.expire(now, |to, outcome| out.push(StateOutput::Reply(to, outcome)));
@@ -436,8 +447,13 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Why a task waited for its whole time before it was evaluated. Under a lease the cluster is well, and this shard has too much to do.
+    /// Behind long scripts a lease says nothing, because a group without proposals hibernates.
     fn lateness(&self, now: Mono) -> Fault {
-        if self.handle.lease_valid(now) { Fault::Overloaded } else { Fault::Deadline }
+        if self.handle.lease_valid(now) || self.script_delay.is_active(now) {
+            Fault::Overloaded
+        } else {
+            Fault::Deadline
+        }
     }
 
     /// A session ended.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, ShardId, WallMs};
 use storage::log::{Log, LogOptions};
-use storage::{MemDisk, MemEngine, Store, StoreOptions};
+use storage::{Engine, MemDisk, MemEngine, Store, StoreOptions};
 
 /// The coordination keyspace.
 pub const COORDINATION: ShardId = ShardId(3);
@@ -82,7 +82,7 @@ pub fn founded_as<R: Clone>(
 pub fn founded_whole<R: Clone>(
     node: NodeId,
     check: CheckConfig,
-    engine: MemEngine,
+    engine: impl Engine,
 ) -> (StateSide<R>, RouteTable, Store) {
     let nodes = records();
     let options = StoreOptions { cache_bytes: 1 << 20, flush_bytes: FLUSH_BYTES, hash_seed: 1 };
@@ -141,7 +141,7 @@ pub fn read_locally(handle: &ShardHandle, line: &str, now: Mono) -> Option<comma
     let request = Request::new(handle.id, SessionId::default(), cluster::Principal::Client, work, 1_000);
     match node::read(handle, &request, &node::MemoryBudget::default(), now, WALL) {
         node::Read::Done(reply, _) => Some(reply),
-        node::Read::Long(_) | node::Read::Pass => None,
+        node::Read::Long(_) | node::Read::Miss(_) | node::Read::Pass => None,
     }
 }
 

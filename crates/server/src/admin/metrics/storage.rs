@@ -3,6 +3,7 @@
 use super::requests::largest;
 use crate::node::Node;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use telemetry::Registry;
 
 pub(super) fn collect(node: &Node, metrics: &mut Registry) {
@@ -20,6 +21,10 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
             .counters("polder_cache_misses_total", "Lookups that a cache did not answer.")
             .set(&labels, lookups.misses);
     }
+    let help = "Lookups and ranges that were not in memory, and were fetched from the disk in the background.";
+    metrics.counter("polder_disk_fetches_total", help, node.meters.fetches.load(Relaxed));
+    let help = "Table reads that a worker waited for, which delayed its other shards.";
+    metrics.counter("polder_worker_disk_waits_total", help, node.meters.worker_disk_waits.load(Relaxed));
     metrics.histogram("polder_flush_duration_seconds", "Flushes of memtables to the engine.", &node.flush_times);
     if let Some(engine) = engine {
         metrics.gauge("polder_engine_bytes", "Size of the engine's tables.", engine.table_bytes);

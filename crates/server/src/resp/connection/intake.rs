@@ -136,7 +136,8 @@ impl Connection {
                 return self.export = Some(Box::new(PendingExport { request, call: options.call }));
             }
             Action::Long(read) => self.read_long(read, options),
-            Action::Dispatch(request, finish) => self.dispatch(request, finish, options, now, wall),
+            Action::Dispatch(request, finish) => self.dispatch(request, Some(finish), options, now, wall),
+            Action::Fetch(request) => self.dispatch(request, None, options, now, wall),
             Action::FanOut(requests, finish) => self.fan_out(requests, finish, options, now, wall),
         }
         self.pipeline.attach_deferred(deferred);

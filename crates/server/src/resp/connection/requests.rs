@@ -11,10 +11,11 @@ use node::{SnapshotRead, StateInput, Task};
 use stdx::{Mono, ShardId, WallMs};
 
 impl Connection {
+    /// Without `finish`, the request is a read for the local replica.
     pub(super) fn dispatch(
         &mut self,
         request: Request,
-        finish: Finish,
+        finish: Option<Finish>,
         mut options: ReplyOptions,
         now: Mono,
         wall: WallMs,
@@ -25,7 +26,10 @@ impl Connection {
         let is_small = tenant::count_request(&mut self.state, &request, options.request_bytes, cx);
         // A request behind others of its connection would measure the client's own pipeline.
         options.is_sampled = is_small && self.pipeline.is_empty();
-        let (path, slot) = self.pipeline.send_one(&request, finish, options, &mut self.state, &self.table);
+        let (path, slot) = match finish {
+            Some(finish) => self.pipeline.send_one(&request, finish, options, &mut self.state, &self.table),
+            None => self.pipeline.send_to_replica(&request, options, &mut self.state, &self.table),
+        };
         if self.client.is_subscribed() && request.work.has_script() {
             self.script_order.script_sent(self.pipeline.len());
         }

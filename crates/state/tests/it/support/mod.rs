@@ -33,6 +33,40 @@ pub struct MapView(pub BTreeMap<Bytes, Bytes>);
 thread_local! {
     /// Records that this thread looked at in views.
     pub static LOOKED_AT: Cell<u64> = const { Cell::new(0) };
+    /// From this value of `LOOKED_AT` on, records are not in memory.
+    static COLD_FROM: Cell<u64> = const { Cell::new(u64::MAX) };
+    /// Evaluations that a miss has stopped.
+    pub static MISSES: Cell<u64> = const { Cell::new(0) };
+}
+
+fn wait_if_cold() -> Result<(), EngineError> {
+    if LOOKED_AT.get() >= COLD_FROM.get() { storage::before_waiting() } else { Ok(()) }
+}
+
+fn visit_all<'a>(pairs: impl Iterator<Item = (&'a Bytes, &'a Bytes)>, visit: Visit<'_>) -> Result<(), EngineError> {
+    for (key, value) in pairs {
+        wait_if_cold()?;
+        LOOKED_AT.set(LOOKED_AT.get() + 1);
+        if visit(key, value).is_break() {
+            return Ok(());
+        }
+    }
+    wait_if_cold()
+}
+
+/// Starts the work again and again, each time with a miss at a later record, until it ends.
+fn with_misses<T>(on: &mut Leading<'_>, mut work: impl FnMut(&mut Leading<'_>) -> T) -> T {
+    let (rng, mut warm) = (on.rng.clone(), 0);
+    loop {
+        COLD_FROM.set(LOOKED_AT.get() + warm);
+        let attempt = storage::without_waiting(|| work(on));
+        COLD_FROM.set(u64::MAX);
+        if let Ok(done) = attempt {
+            return done;
+        }
+        MISSES.set(MISSES.get() + 1);
+        (*on.rng, warm) = (rng.clone(), warm + 1 + warm / 8);
+    }
 }
 
 type Visit<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
@@ -55,20 +89,17 @@ impl MapView {
 
 impl View for MapView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        wait_if_cold()?;
         LOOKED_AT.set(LOOKED_AT.get() + 1);
         Ok(self.0.get(key).cloned())
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
-        let _ =
-            self.range(start, end).inspect(|_| LOOKED_AT.set(LOOKED_AT.get() + 1)).try_for_each(|(k, v)| visit(k, v));
-        Ok(())
+        visit_all(self.range(start, end), visit)
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
-        let backwards = self.range(start, end).rev();
-        let _ = backwards.inspect(|_| LOOKED_AT.set(LOOKED_AT.get() + 1)).try_for_each(|(k, v)| visit(k, v));
-        Ok(())
+        visit_all(self.range(start, end).rev(), visit)
     }
 }
 
@@ -84,6 +115,8 @@ pub struct Pace {
 pub struct Shard {
     pub env: Env,
     pub pace: Pace,
+    /// Whether commands meet a miss at each of their reads in turn.
+    pub is_cold: bool,
     /// What a coordination keyspace accepts.
     pub limits: Limits,
     pub base: MapView,
@@ -123,6 +156,7 @@ impl Shard {
                 storage_limit: None,
             },
             pace,
+            is_cold: false,
             limits: Limits::default(),
             base: MapView::default(),
             follower: MapView::default(),
@@ -261,6 +295,9 @@ impl Shard {
     }
 
     pub fn evaluate(&mut self, cmd: &Command) -> Evaluated {
+        if self.is_cold && cmd.spec.group != command::Group::Scripting {
+            return self.lead(|b, on, env| with_misses(on, |on| b.evaluate(on, env, cmd))).unwrap();
+        }
         self.lead(|b, on, env| b.evaluate(on, env, cmd)).unwrap()
     }
 
@@ -299,6 +336,9 @@ impl Shard {
             }
         }
         let limits = self.limits;
+        if self.is_cold && matches!(work, Coordinate::Put(_) | Coordinate::DeleteRange(_) | Coordinate::Txn(_)) {
+            return self.lead(|b, on, env| with_misses(on, |on| b.coordinate(on, env, &limits, work))).unwrap().reply;
+        }
         self.lead(|b, on, env| b.coordinate(on, env, &limits, work)).unwrap().reply
     }
 

@@ -1,11 +1,13 @@
 //! Runs compactions in steps.
 //!
 //! Each step merges up to some key and commits: its outputs enter the version, and the inputs are trimmed to begin at that key. So a
-//! compaction of any size needs only a few tables' worth of free space, and keeps its progress across a crash.
+//! compaction of any size needs only a few tables' worth of free space, and keeps its progress across a crash. Several threads
+//! can share a step, each with a key range of its own.
 
 use super::block::Kind;
 use super::cursor::{Cursor, Direction, Merge};
 use super::filter_scan::FilterScan;
+use super::parallel;
 use super::policy::{BUSY_RUNS, Plan, Policy, Reason};
 use super::reader::Caching;
 use super::tree::Tree;
@@ -34,6 +36,8 @@ struct Job {
     layout: Layout,
     /// A step ends at the first table boundary beyond this size.
     step_bytes: u64,
+    /// The parts of that size that one step merges side by side.
+    threads: usize,
     /// The last key that its steps have written.
     written_key: Option<Bytes>,
     /// The last key of its newest input.
@@ -89,7 +93,7 @@ impl Compaction {
             let may_hide_more = pace == Pace::Calm || changes >= RETRY_INGESTIONS || tombstones > 2 * then.tombstones;
             (changes == 0 || !may_hide_more) && free_bytes <= then.free_bytes / 4 * 5 + 4
         });
-        let is_scarce = free_bytes < self.tree.options.scarce_bytes;
+        let is_scarce = self.is_scarce(free_bytes);
         let is_crowded = self.tree.current().ingested.len() >= BUSY_RUNS;
         let resumed = self.job.take().filter(|job| job.reason != Reason::Space || is_scarce || !is_crowded);
         let resumed = resumed.filter(|job| job.reason != Reason::Space || !self.is_pinned());
@@ -128,6 +132,10 @@ impl Compaction {
         self.failures.values().next().map_or(Ok(Round::Idle), |failure| Err(failure.error.clone()))
     }
 
+    fn is_scarce(&self, free_bytes: u64) -> bool {
+        free_bytes < self.tree.options.scarce_bytes.saturating_add(self.tree.compaction_reserve_bytes())
+    }
+
     /// Whether snapshots hold more than a step's worth of replaced tables. Compaction then only uses space up.
     fn is_pinned(&self) -> bool {
         let current: u64 = self.tree.current().tables().map(Table::bytes).sum();
@@ -145,7 +153,7 @@ impl Compaction {
     fn start(&mut self, pace: Pace, free_bytes: u64) -> Option<Job> {
         let (version, options) = (self.tree.current(), &self.tree.options);
         let policy = Policy { version: &version, options, pace, active_key: self.tree.files.active_key() };
-        let is_scarce = free_bytes < options.scarce_bytes;
+        let is_scarce = self.is_scarce(free_bytes);
         let reasons = [
             (Reason::Space, is_scarce && !self.is_pinned()),
             (Reason::Rewrite, self.jobs_started.is_multiple_of(REWRITE_TURN)),
@@ -165,6 +173,11 @@ impl Compaction {
 
         let mut layout = options.layout();
         layout.compress &= is_scarce || policy.is_worth_compressing(&plan);
+        let spare_bytes = self.spare_bytes(free_bytes);
+        let level_table_bytes = options.level_table_bytes(&version.levels[plan.level]);
+        if !is_scarce {
+            layout.table_bytes = level_table_bytes.min(spare_bytes / (4 * STEP_TABLES)).max(layout.table_bytes);
+        }
         let mut step_bytes = STEP_TABLES * layout.table_bytes;
         if is_scarce {
             layout.table_bytes /= 2;
@@ -172,10 +185,9 @@ impl Compaction {
         }
         if !plan.may_keep_tables {
             // One table becomes one table, although sealing makes it larger.
-            layout.table_bytes = 2 * options.table_bytes;
+            layout.table_bytes = 2 * level_table_bytes;
         }
         // Trimmed tables keep their space until they are used up. If that may not fit, the job runs as one step, which is undone if it fails.
-        let spare_bytes = self.spare_bytes(free_bytes);
         let fits = |first: &usize| {
             let trimmed: u64 = plan.inputs[*first..].iter().filter_map(|run| run.iter().map(Table::bytes).max()).sum();
             trimmed + step_bytes + layout.table_bytes <= spare_bytes
@@ -192,13 +204,23 @@ impl Compaction {
             None => step_bytes = u64::MAX,
         }
         let last_key = plan.inputs.first().and_then(|run| run.last()).map(|table| table.summary().last_key.clone());
-        Some(Job { reason, plan, layout, step_bytes, written_key: None, last_key })
+        // A part reads its share and up to one further table of each run.
+        let part_bytes = step_bytes.saturating_add(plan.inputs.len() as u64 * level_table_bytes);
+        let threads = (spare_bytes / part_bytes / 4).clamp(1, options.compaction_threads as u64) as usize;
+        Some(Job { reason, plan, layout, step_bytes, threads, written_key: None, last_key })
     }
 }
 
 /// Merges and commits the next part of a job, writing at most about `spare_bytes`. Returns whether the job is done.
 fn step(tree: &Tree, job: &mut Job, spare_bytes: u64) -> Result<bool, EngineError> {
-    let (outputs, resume) = merge(tree, job, spare_bytes)?;
+    let (outputs, resume) = match &parts(job)[..] {
+        [] | [_] => merge(tree, job, &Part::default(), job.step_bytes, spare_bytes)?,
+        parts => {
+            let merge = |part: &Part| merge(tree, job, part, u64::MAX, spare_bytes / parts.len() as u64);
+            let merged = parallel::map(parts, parts.len(), merge).into_iter().collect::<Result<Vec<_>, _>>()?;
+            (merged.into_iter().flat_map(|(run, _)| run).collect(), parts[parts.len() - 1].end.clone())
+        }
+    };
     job.written_key = outputs.last().map(|table| Bytes::copy_from_slice(table.last_key()));
     let Plan { inputs, level, .. } = &mut job.plan;
     let numbers: BTreeSet<u64> = inputs.iter().flatten().map(Table::number).collect();
@@ -209,23 +231,62 @@ fn step(tree: &Tree, job: &mut Job, spare_bytes: u64) -> Result<bool, EngineErro
     Ok(resume.is_none())
 }
 
-/// Returns the output of a step, and the first key that it has left.
-fn merge(tree: &Tree, job: &Job, spare_bytes: u64) -> Result<(Run, Option<Bytes>), EngineError> {
+/// The keys that one thread merges. `None` is unbounded.
+#[derive(Default)]
+struct Part {
+    start: Option<Bytes>,
+    end: Option<Bytes>,
+}
+
+/// Divides the beginning of a job's inputs among its threads. Each part ends where a table begins.
+fn parts(job: &Job) -> Vec<Part> {
+    if job.threads == 1 {
+        return Vec::new();
+    }
+    let mut tables = Vec::from_iter(job.plan.inputs.iter().flatten());
+    tables.sort_by(|a, b| a.first_key.cmp(&b.first_key));
+    let (mut parts, mut start, mut bytes) = (Vec::new(), None, 0);
+    for pair in tables.windows(2) {
+        bytes += pair[0].bytes();
+        if bytes >= job.step_bytes && pair[0].first_key < pair[1].first_key {
+            let end = Some(pair[1].first_key.clone());
+            parts.push(Part { start: std::mem::replace(&mut start, end.clone()), end });
+            bytes = 0;
+        }
+    }
+    parts.push(Part { start, end: None });
+    parts.truncate(job.threads);
+    parts
+}
+
+/// Merges a part, or about `step_bytes` of it. Returns the output, and the first key that it has left.
+fn merge(
+    tree: &Tree,
+    job: &Job,
+    part: &Part,
+    step_bytes: u64,
+    spare_bytes: u64,
+) -> Result<(Run, Option<Bytes>), EngineError> {
+    let is_inside = |key: &[u8]| part.end.as_ref().is_none_or(|end| key < &end[..]);
+    let start = part.start.clone().unwrap_or_default();
+    let trimmed = |run: &Run| Run::from_iter(run.iter().filter_map(|table| table.trimmed_to(Some(&start))));
+    let inputs = Vec::from_iter(job.plan.inputs.iter().map(trimmed));
+    let small_bytes = tree.options.small_bytes(job.layout.table_bytes);
     let version = tree.current();
     let mut deeper = FilterScan::new(&version.levels[job.plan.level + 1..]);
     let may_keep = |table: &&Table| {
         let summary = table.summary();
         let is_final = (summary.is_compressed || !job.layout.compress) && !table.is_trimmed;
         let may_stay = summary.tombstones == 0 || job.plan.level + 1 < LEVELS;
-        job.plan.may_keep_tables && is_final && may_stay && !tree.options.is_small(table)
+        job.plan.may_keep_tables && is_final && may_stay && table.bytes() >= small_bytes && is_inside(table.last_key())
     };
-    let mut merge = Merge::new(job.plan.inputs.iter().map(Vec::as_slice), &[], Direction::Forward, Caching::Uncached)?;
+    let mut merge = Merge::new(inputs.iter().map(Vec::as_slice), &[], Direction::Forward, Caching::Uncached)?;
     let mut writer = RunWriter::new(&tree.files, job.layout);
-    writer.previous_key.clone_from(&job.written_key);
+    writer.previous_key = job.written_key.clone().filter(|_| part.start.is_none());
     let mut dropped_bytes = 0;
-    while let Some(top) = merge.top() {
+    while let Some(top) = merge.top().filter(|top| is_inside(top.key())) {
         writer.cut_before(top.key())?;
-        if writer.finished_bytes() >= job.step_bytes || dropped_bytes / DROPPED_FACTOR >= job.step_bytes {
+        if writer.finished_bytes() >= step_bytes || dropped_bytes / DROPPED_FACTOR >= step_bytes {
             break;
         }
         if let Some(table) = merge.undisturbed_table().filter(may_keep) {

@@ -1,9 +1,10 @@
 //! The engine's directory: file names and lifetimes, the caches of blocks and open files, and errors that name their file.
 
+use super::TableOptions;
 use super::block::Block;
 use super::format::{Codec, Flaw, HEADER_BYTES};
 use crate::lookups::LookupCounter;
-use crate::{Disk, DiskFile, EngineError};
+use crate::{Disk, DiskFile, EngineError, waiting};
 use encryption::{KeyError, KeyId, Keys};
 use parking_lot::Mutex;
 use quick_cache::Weighter;
@@ -16,8 +17,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
-/// Table files that are kept open.
-const OPEN_FILES_MAX: usize = 256;
 /// The block size by which the cache's bookkeeping is sized.
 const TYPICAL_BLOCK_BYTES: u64 = 4096;
 /// Bytes that a cached block takes beside its own: slot, reference count, and rounding by the allocator.
@@ -124,7 +123,13 @@ pub(super) struct Files {
 }
 
 impl Files {
-    pub(super) fn new(directory: Box<dyn Directory>, path: PathBuf, keys: Arc<dyn Keys>, cache_bytes: u64) -> Files {
+    pub(super) fn new(
+        directory: Box<dyn Directory>,
+        path: PathBuf,
+        keys: Arc<dyn Keys>,
+        options: &TableOptions,
+    ) -> Files {
+        let TableOptions { block_cache_bytes: cache_bytes, open_files, .. } = *options;
         let blocks = (cache_bytes / TYPICAL_BLOCK_BYTES).max(1) as usize;
         let (hasher, unit) = (BuildHasherDefault::default, quick_cache::UnitWeighter);
         Files {
@@ -132,7 +137,7 @@ impl Files {
             keys,
             blocks: Cache::with(blocks, cache_bytes, BlockWeight, hasher(), DefaultLifecycle::default()),
             block_lookups: LookupCounter::default(),
-            open: Cache::with(OPEN_FILES_MAX, OPEN_FILES_MAX as u64, unit, hasher(), DefaultLifecycle::default()),
+            open: Cache::with(open_files, open_files as u64, unit, hasher(), DefaultLifecycle::default()),
             path,
             next_number: AtomicU64::new(1),
             usage: Mutex::default(),
@@ -198,9 +203,16 @@ impl Files {
         self.directory.free_bytes().map_err(|error| EngineError::Io(format!("{}: {error}", self.path.display())))
     }
 
-    /// Reads `len` bytes of a table.
+    /// Reads `len` bytes of a table. Every table read comes through here, and obeys the thread's rule on [`waiting`].
     pub(super) fn read(&self, number: u64, offset: u64, len: usize) -> Result<Vec<u8>, EngineError> {
         let mut bytes = vec![0; len];
+        if waiting::is_watched() {
+            // Opening a file may wait, too.
+            if self.open.get(&number).is_some_and(|file| file.read_resident(offset, &mut bytes)) {
+                return Ok(bytes);
+            }
+            waiting::before_waiting()?;
+        }
         let read = self.open_table(number).and_then(|file| file.read_at(offset, &mut bytes));
         read.map(|()| bytes).map_err(|error| self.read_error(&table_name(number), &error))
     }
@@ -212,6 +224,11 @@ impl Files {
         let file = self.directory.open(&table_name(number), false)?;
         self.open.insert(number, file.clone());
         Ok(file)
+    }
+
+    /// Keeps a new table open, so that its first read is no miss.
+    pub(super) fn keep_open(&self, number: u64, file: Arc<dyn DiskFile>) {
+        self.open.insert(number, file);
     }
 
     /// Deletes the tables that nobody reads any more. After a failure the next call tries again.

@@ -14,6 +14,7 @@ use super::format::{Codec, Compressor, FORMAT_VERSION, Flaw, HEADER_BYTES, MANIF
 use super::reader::{Summary, TableFile};
 use super::records::Records;
 use super::version::{LEVELS, Run, Table, Version};
+use super::{TableOptions, parallel};
 use crate::{DiskFile, EngineError};
 use bytes::Bytes;
 use encryption::KeyId;
@@ -43,7 +44,7 @@ pub(super) struct Manifest {
 
 impl Manifest {
     /// Reads the manifest and opens its tables.
-    pub(super) fn load(files: &Arc<Files>, is_replicated: bool) -> Result<(Manifest, Version), EngineError> {
+    pub(super) fn load(files: &Arc<Files>, options: &TableOptions) -> Result<(Manifest, Version), EngineError> {
         let failed = |error| files.read_error(MANIFEST, &error);
         let file = files.directory.open(MANIFEST, false).map_err(failed)?;
         let len = file.len().map_err(failed)?;
@@ -52,16 +53,17 @@ impl Manifest {
         let Contents { number, runs, records } = decode(block.into()).map_err(|_| flawed(Flaw::Damaged))?;
         files.skip_number(number);
         files.record_usage(number, key, len);
-        files.set_repairable(is_replicated && records.is_some());
-        let open = |(summary, first_key, is_trimmed): Listed| -> Result<Table, EngineError> {
+        files.set_repairable(options.is_replicated && records.is_some());
+        let open = |(summary, first_key, is_trimmed): &Listed| -> Result<Table, EngineError> {
             files.skip_number(summary.number);
             let file = match TableFile::open(files, summary.clone()) {
-                Err(EngineError::Damaged(_)) if files.is_repairable() => TableFile::lost(files, summary, key),
+                Err(EngineError::Damaged(_)) if files.is_repairable() => TableFile::lost(files, summary.clone(), key),
                 opened => opened?,
             };
-            Ok(Table { file: Arc::new(file), first_key, is_trimmed })
+            Ok(Table { file: Arc::new(file), first_key: first_key.clone(), is_trimmed: *is_trimmed })
         };
-        let runs = runs.into_iter().map(|run| run.into_iter().map(open).collect::<Result<Run, EngineError>>());
+        let mut tables = parallel::map(&runs.concat(), options.opening_threads, open).into_iter();
+        let runs = runs.iter().map(|run| tables.by_ref().take(run.len()).collect::<Result<Run, EngineError>>());
         let mut ingested = runs.collect::<Result<Vec<Run>, _>>()?;
         let levels = ingested.split_off(ingested.len().saturating_sub(LEVELS));
         let levels = levels.try_into().map_err(|_| flawed(Flaw::Damaged))?;

@@ -19,6 +19,7 @@ mod filter;
 mod filter_scan;
 mod format;
 mod manifest;
+mod parallel;
 mod policy;
 mod purge;
 mod readahead;
@@ -49,11 +50,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tree::Tree;
-use version::{Table, Version};
+use version::{Table, Version, bytes_of};
 use writer::Layout;
 
 /// A table is small below this part (1/n) of the full size. Compaction merges it with its neighbours.
 const SMALL_PART: u64 = 32;
+/// The tables of a large level are at most this many times the basic size.
+const TABLE_GROWTH_MAX: u64 = 16;
 
 /// Settings of [`TableEngine`].
 #[derive(Clone, Debug)]
@@ -62,6 +65,14 @@ pub struct TableOptions {
     pub block_cache_bytes: u64,
     /// Bytes of one table file.
     pub table_bytes: u64,
+    /// A level with more tables than this gets larger ones.
+    pub level_tables: u64,
+    /// Table files that are kept open.
+    pub open_files: usize,
+    /// Threads that share a large compaction.
+    pub compaction_threads: usize,
+    /// Threads that open and check the tables at a start.
+    pub opening_threads: usize,
     /// Whether new tables may be compressed.
     pub compression: bool,
     /// Keys that share this many leading bytes form a group. Compaction gives large groups tables of their own. 0 turns that off.
@@ -82,6 +93,10 @@ impl Default for TableOptions {
         TableOptions {
             block_cache_bytes: 16 << 20,
             table_bytes: 8 << 20,
+            level_tables: 512,
+            open_files: 256,
+            compaction_threads: 1,
+            opening_threads: 1,
             compression: true,
             group_bytes: 0,
             reserve_bytes: 64 << 20,
@@ -101,8 +116,14 @@ impl TableOptions {
         Layout { compress: compression, table_bytes, group_bytes, small_bytes: table_bytes / SMALL_PART }
     }
 
-    fn is_small(&self, table: &Table) -> bool {
-        table.bytes() < self.table_bytes / SMALL_PART
+    /// The size of new tables in a level. It grows with the level, which bounds the files, the manifest and the time of a start.
+    fn level_table_bytes(&self, level: &[Table]) -> u64 {
+        (bytes_of(level) / self.level_tables).clamp(self.table_bytes, TABLE_GROWTH_MAX * self.table_bytes)
+    }
+
+    /// The size below which a table is small, among tables of `table_bytes`.
+    fn small_bytes(&self, table_bytes: u64) -> u64 {
+        (self.table_bytes / SMALL_PART).max(table_bytes.saturating_sub(self.table_bytes) / 2)
     }
 }
 
@@ -169,13 +190,17 @@ fn open_tree(
     options: TableOptions,
     keys: Arc<dyn Keys>,
 ) -> Result<Arc<Tree>, EngineError> {
-    let files = Files::new(directory, path.to_owned(), keys, options.block_cache_bytes);
+    let files = Files::new(directory, path.to_owned(), keys, &options);
     Tree::open(files, options).map(Arc::new)
 }
 
 impl Engine for TableEngine {
     fn check_room(&self, purpose: Purpose) -> Result<(), EngineError> {
         self.tree.check_room(purpose)
+    }
+
+    fn compaction_reserve_bytes(&self) -> u64 {
+        self.tree.compaction_reserve_bytes()
     }
 
     fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), EngineError> {

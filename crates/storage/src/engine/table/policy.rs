@@ -125,8 +125,9 @@ impl Policy<'_> {
         let lower = (0..LAST).map(|level| (excess(level), level)).max_by(|a, b| a.0.total_cmp(&b.0));
         match (self.first_level_excess(), lower) {
             (first, Some((lower, level))) if lower > first.max(1.0) => {
-                let cost = |table: &&Table| bytes_of(self.below(level, table)) * 1024 / table.bytes();
-                Some(self.push_down(level, self.version.levels[level].iter().min_by_key(cost)?))
+                let run = &self.version.levels[level];
+                let cost = |at: &usize| bytes_of(self.below(level, &run[*at])) * 1024 / run[*at].bytes();
+                Some(self.push_down_enough(level, &run[(0..run.len()).min_by_key(cost)?..]))
             }
             (first, _) if first >= 1.0 => self.first_level(),
             _ => None,
@@ -136,7 +137,8 @@ impl Policy<'_> {
     fn first_level_excess(&self) -> f64 {
         let ingested = &self.version.ingested;
         let runs = ingested.len() as f64 / if self.pace == Pace::Busy { BUSY_RUNS } else { CALM_RUNS } as f64;
-        let small = ingested.iter().flatten().filter(|table| self.options.is_small(table)).count();
+        let small_bytes = self.options.small_bytes(self.options.table_bytes);
+        let small = ingested.iter().flatten().filter(|table| table.bytes() < small_bytes).count();
         let bytes: u64 = ingested.iter().map(|run| bytes_of(run)).sum();
         let bytes_max = bytes_of(&self.version.levels[self.top_level()]).max(2 * self.base_bytes());
         runs.max(small as f64 / SMALL_TABLES as f64).max(bytes as f64 / bytes_max as f64)
@@ -185,6 +187,13 @@ impl Policy<'_> {
         self.merge_into(level + 1, vec![vec![table.clone()]], &table.first_key, table.last_key())
     }
 
+    /// Pushes down the first of `tables`, and as many more as fill a table of the next level.
+    fn push_down_enough(&self, level: usize, tables: &[Table]) -> Plan {
+        let wanted = self.options.level_table_bytes(&self.version.levels[level + 1]) - self.options.table_bytes;
+        let count = (1..tables.len()).find(|count| bytes_of(&tables[..*count]) >= wanted).unwrap_or(tables.len());
+        self.merge_into(level + 1, vec![tables[..count].to_vec()], &tables[0].first_key, tables[count - 1].last_key())
+    }
+
     pub(super) fn first_level(&self) -> Option<Plan> {
         let tables = || self.version.ingested.iter().flatten();
         let (first, last) = (tables().map(|table| &table.first_key).min()?, tables().map(Table::last_key).max()?);
@@ -195,7 +204,8 @@ impl Policy<'_> {
         let run = &self.version.levels[level];
         let range = overlapping(run, first, last);
         // Small neighbours are absorbed, or ascending keys would leave one small table for each compaction.
-        let is_small = |table: Option<&Table>| usize::from(table.is_some_and(|table| self.options.is_small(table)));
+        let small_bytes = self.options.small_bytes(self.options.level_table_bytes(run));
+        let is_small = |table: Option<&Table>| usize::from(table.is_some_and(|table| table.bytes() < small_bytes));
         let range = range.start - is_small(run[..range.start].last())..range.end + is_small(run.get(range.end));
         inputs.push(run[range].to_vec());
         Plan { inputs, level, may_keep_tables: true }

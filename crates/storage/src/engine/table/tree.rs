@@ -26,6 +26,8 @@ pub(super) struct Tree {
     /// Held during an ingestion.
     pub(super) ingesting: Mutex<()>,
     ingestions: AtomicU64,
+    /// Of the current version.
+    compaction_reserve_bytes: AtomicU64,
     pub(super) purge: Mutex<Option<Purge>>,
     pub(super) salvage: Salvage,
 }
@@ -42,7 +44,7 @@ impl Tree {
             manifest.store(&files, &empty, &empty)?;
             (manifest, empty)
         } else {
-            Manifest::load(&files, options.is_replicated)?
+            Manifest::load(&files, &options)?
         };
         // A process that was killed may have renamed the manifest without a sync. The previous one may name what is deleted next.
         files.directory.sync().map_err(failed)?;
@@ -54,9 +56,16 @@ impl Tree {
             leftovers.iter().try_for_each(|name| files.directory.remove(name)).map_err(failed)?;
             files.directory.sync().map_err(failed)?;
         }
+        let compaction_reserve_bytes = AtomicU64::new(compaction_reserve(&version, &options));
         let (current, manifest) = (RwLock::new(Arc::new(version)), Mutex::new(manifest));
         let (ingesting, ingestions, purge) = (Mutex::new(()), AtomicU64::new(0), Mutex::new(None));
-        Ok(Tree { files, options, current, manifest, ingesting, ingestions, purge, salvage: Salvage::default() })
+        let salvage = Salvage::default();
+        Ok(Tree { files, options, current, manifest, ingesting, ingestions, compaction_reserve_bytes, purge, salvage })
+    }
+
+    /// See [`crate::Engine::compaction_reserve_bytes`].
+    pub(super) fn compaction_reserve_bytes(&self) -> u64 {
+        self.compaction_reserve_bytes.load(Relaxed)
     }
 
     pub(super) fn current(&self) -> Arc<Version> {
@@ -85,6 +94,7 @@ impl Tree {
         let mut new = Version::clone(&old);
         edit(&mut new);
         manifest.store(&self.files, &old, &new)?;
+        self.compaction_reserve_bytes.store(compaction_reserve(&new, &self.options), Relaxed);
         *self.current.write() = Arc::new(new);
         Ok(())
     }
@@ -159,4 +169,9 @@ impl Tree {
         }
         Ok((writer.finish()?, records))
     }
+}
+
+/// An input table keeps its space until all of it is merged, so each level needs space for what its tables exceed the basic size by.
+fn compaction_reserve(version: &Version, options: &TableOptions) -> u64 {
+    version.levels.iter().map(|level| 2 * (options.level_table_bytes(level) - options.table_bytes)).sum()
 }

@@ -4,6 +4,7 @@ use super::cursor::{Direction, Merge};
 use super::filter::KeyHash;
 use super::reader::{Caching, Summary, TableFile};
 use super::records::{Records, is_record};
+use crate::waiting::{Wanted, note_miss};
 use crate::{EngineError, View};
 use bytes::Bytes;
 use std::ops::{ControlFlow, Range};
@@ -146,6 +147,18 @@ impl Version {
         direction: Direction,
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), EngineError> {
+        let is_reverse = direction == Direction::Reverse;
+        let wanted = || Wanted::Range { start: start.to_vec(), end: end.to_vec(), is_reverse };
+        self.merge(start, end, direction, visit).inspect_err(|error| note_miss(error, wanted))
+    }
+
+    fn merge(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        direction: Direction,
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), EngineError> {
         let is_forward = direction == Direction::Forward;
         let from = if is_forward { start } else { end };
         let mut merge = Merge::new(self.runs_between(start, end), from, direction, Caching::Cached)?;
@@ -174,7 +187,8 @@ impl View for Version {
         }
         let hash = KeyHash::of(key);
         for table in self.runs().filter_map(|run| covering(run, key)) {
-            if let Some(value) = table.file.get(key, hash)? {
+            let found = table.file.get(key, hash).inspect_err(|error| note_miss(error, || Wanted::Key(key.to_vec())));
+            if let Some(value) = found? {
                 return Ok(value);
             }
         }

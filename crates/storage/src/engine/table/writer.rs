@@ -26,6 +26,8 @@ const INLINE_BYTES_MAX: usize = 16 << 10;
 const PIECE_BYTES: usize = 256 << 10;
 /// Bytes that are collected for one write.
 const BUFFER_BYTES: usize = 256 << 10;
+/// A large table is synced in parts of this size, because the log's syncs wait behind each.
+const SYNC_BYTES: u64 = 16 << 20;
 
 /// Appends blocks to a file.
 struct Sink {
@@ -61,6 +63,9 @@ impl Sink {
 
     fn flush(&mut self) -> io::Result<()> {
         self.file.write_at(self.flushed_bytes, &self.buffer)?;
+        if self.len() / SYNC_BYTES > self.flushed_bytes / SYNC_BYTES {
+            self.file.sync()?;
+        }
         self.flushed_bytes = self.len();
         self.buffer.clear();
         Ok(())
@@ -193,6 +198,7 @@ impl TableWriter {
         };
         self.owner.files.record_usage(summary.number, self.sink.codec.key, summary.bytes);
         let (owner, codec) = (self.owner, self.sink.codec);
+        owner.files.keep_open(owner.number, self.sink.file);
         let file = TableFile { summary, owner, codec, root: footer.root, pinned_root: Default::default() };
         Ok(Table { file: Arc::new(file), first_key: self.first_key, is_trimmed: false })
     }

@@ -6,6 +6,9 @@ use crate::io::{ConsensusInput, StateOutput};
 use crate::worker::entry::{Payload, Stamp};
 use bytes::Bytes;
 use consensus::{Entry, EntryKind};
+use std::ops::ControlFlow;
+use stdx::Mono;
+use storage::{Batch, Op, View, counting_waits, without_waiting};
 
 impl<R: Clone> Shard<R> {
     /// Raft accepted a snapshot whose data is the state here: a fence from before ends.
@@ -24,25 +27,39 @@ impl<R: Clone> Shard<R> {
         self.membership.push_back((index, encoded));
     }
 
+    /// Like `commit`, but defers the entries from the first one whose range deletion would wait for the disk.
+    ///
+    /// # Errors
+    /// As `commit`.
+    pub fn commit_or_defer(&mut self, mut entries: Vec<Entry>, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
+        without_waiting(|| self.commit(&entries, out)).unwrap_or_else(|_| {
+            self.note_miss(false, now);
+            entries.retain(|entry| entry.index > self.applied.index);
+            self.deferred.entries = entries;
+            Ok(())
+        })
+    }
+
     /// Applies committed entries and answers who waited for them.
     ///
     /// # Errors
     /// When the engine fails or an entry does not decode: the replica must be fenced.
-    pub fn commit(&mut self, mut entries: Vec<Entry>, out: &mut Vec<StateOutput<R>>) -> Step {
+    pub fn commit(&mut self, mut entries: &[Entry], out: &mut Vec<StateOutput<R>>) -> Step {
         while let Some((at, message)) = entries.iter().enumerate().find_map(|(at, entry)| Some((at, step_of(entry)?))) {
             // Replicas are compared as they stand behind this very entry.
-            let rest = entries.split_off(at + 1);
-            let index = entries[at].index;
-            self.apply(entries, out)?;
+            let (first, rest) = entries.split_at(at + 1);
+            let index = first[at].index;
+            self.apply(first, out)?;
             if self.applied.index == index {
-                self.learn(index, message, out)?;
+                counting_waits(|| self.learn(index, message, out)).0?;
             }
             entries = rest;
         }
         self.apply(entries, out)
     }
 
-    fn apply(&mut self, entries: Vec<Entry>, out: &mut Vec<StateOutput<R>>) -> Step {
+    /// After a miss nothing has changed.
+    fn apply(&mut self, entries: &[Entry], out: &mut Vec<StateOutput<R>>) -> Step {
         let mut batches = Vec::with_capacity(entries.len());
         let mut done = Vec::with_capacity(entries.len());
         let mut applied = self.applied.clone();
@@ -63,8 +80,8 @@ impl<R: Clone> Shard<R> {
             (applied.index, applied.term) = (entry.index, entry.term);
             let mut payload = None;
             if entry.kind == EntryKind::Normal && !entry.data.is_empty() {
-                let mut p =
-                    Payload::decode(entry.data).map_err(|e| self.diverged(format!("entry {}: {e}", entry.index)))?;
+                let mut p = Payload::decode(entry.data.clone())
+                    .map_err(|e| self.diverged(format!("entry {}: {e}", entry.index)))?;
                 applied.stamp_ms = applied.stamp_ms.max(p.stamp.ms());
                 if let Stamp::Rewind(time) = p.stamp {
                     // Readers of the earlier state still go by its stamp.
@@ -74,15 +91,17 @@ impl<R: Clone> Shard<R> {
                 batches.push(std::mem::take(&mut p.batch));
                 payload = Some(p);
             }
-            while self.membership.front().is_some_and(|(at, _)| *at <= entry.index) {
-                if let Some((_, encoded)) = self.membership.pop_front() {
-                    applied.membership = encoded;
-                }
-            }
             done.push((entry.index, entry.term, payload));
         }
         if done.is_empty() {
             return Ok(());
+        }
+        let memberships = self.membership.iter().take_while(|(at, _)| *at <= applied.index).count();
+        if let Some((_, encoded)) = self.membership.range(..memberships).next_back() {
+            applied.membership = encoded.clone();
+        }
+        if self.is_lent {
+            self.read_deleted_ranges(&batches)?;
         }
         match &self.handle.local {
             Some(local) => {
@@ -92,6 +111,7 @@ impl<R: Clone> Shard<R> {
             }
             None => self.replica.apply(&batches, applied.clone())?,
         }
+        self.membership.drain(..memberships);
         self.applied = applied;
         self.handle.set_applied(self.applied.index);
         self.split.note(&batches, self.handle.held());
@@ -116,7 +136,17 @@ impl<R: Clone> Shard<R> {
             // Behind the replies: a client that changes its own copy is told after its answer.
             out.extend(changes.map(StateOutput::Changed));
         }
-        self.serve_tails(out)
+        counting_waits(|| self.serve_tails(out)).0
+    }
+
+    /// Brings the keys of range deletions into memory, because applying reads them under the replica's lock.
+    fn read_deleted_ranges(&self, batches: &[Batch]) -> Step {
+        batches.iter().flat_map(|batch| &batch.ops).try_for_each(|op| match op {
+            Op::DeleteRange(start, end) => {
+                self.replica.piecemeal().scan(start, end, &mut |_, _| ControlFlow::Continue(()))
+            }
+            Op::Put(..) | Op::Delete(_) => Ok(()),
+        })
     }
 
     /// The replica was replaced by a snapshot, and its directory with it. One that is fenced stays so until Raft has accepted it,

@@ -241,6 +241,7 @@ impl<R: Clone> Shard<R> {
         now: Mono,
         out: &mut Vec<StateOutput<R>>,
     ) -> Result<bool, EngineError> {
+        let is_deferred = self.defers_background();
         let Some(round) = &mut self.check.round else { return Ok(false) };
         let Some(making) = &mut round.making else {
             if now >= round.until {
@@ -249,7 +250,8 @@ impl<R: Clone> Shard<R> {
             }
             return Ok(false);
         };
-        if !may_step {
+        if !may_step || is_deferred {
+            self.deferred.checksum = self.deferred.checksum.or(may_step.then_some(*config));
             return Ok(true);
         }
         // The engine remembers damage that is met here, and the store finds out which replicas it touches.

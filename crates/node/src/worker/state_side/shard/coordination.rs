@@ -5,13 +5,14 @@
 
 use super::{IN_FLIGHT_MAX, Shard, Step};
 use crate::io::{ConsensusInput, StateOutput, Task};
+use crate::read::SnapshotRead;
 use cluster::Work;
 use cluster::{Layout, Retention};
 use command::{Coordinate, Fault};
 use state::coordination::{Limits, Watched, read, revision};
 use std::time::Duration;
 use stdx::{Mono, Rng, WallMs};
-use storage::EngineError;
+use storage::{EngineError, without_waiting};
 
 /// Requests that wait for events of one keyspace on one node; one more is refused as overload. Each node needs one.
 const TAILS_MAX: usize = 1_024;
@@ -25,6 +26,7 @@ pub(super) struct Tail<R> {
     task: Task<R>,
     after: i64,
     until: Mono,
+    arrived: WallMs,
 }
 
 impl<R: Clone> Shard<R> {
@@ -45,10 +47,10 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Answers a request for events, or lets it wait for the next one.
-    pub(super) fn tail(&mut self, task: Task<R>, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
+    pub(super) fn tail(&mut self, task: Task<R>, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) -> Step {
         let Work::Coordinate(Coordinate::Events { after, wait_ms, .. }) = task.request.work else { return Ok(()) };
         let until = now + Duration::from_millis(u64::from(wait_ms));
-        let tail = Tail { task, after, until };
+        let tail = Tail { task, after, until, arrived: wall };
         self.handle.tail_until(until);
         let reached = revision(&self.replica.read());
         match reached {
@@ -66,7 +68,18 @@ impl<R: Clone> Shard<R> {
         let mut tails = tails.into_iter();
         while let Some(tail) = tails.next() {
             let Work::Coordinate(request) = &tail.task.request.work else { continue };
-            let answer = read(&self.replica.read(), request);
+            let answer = match without_waiting(|| read(&self.replica.read(), request)) {
+                Ok(answer) => answer,
+                // A watcher that catches up reads old revisions, each with many lookups.
+                Err(_) => match SnapshotRead::take(&self.handle, &tail.task.request, tail.arrived, 0) {
+                    Ok(Some(read)) => {
+                        out.push(StateOutput::Read(tail.task.to, read));
+                        continue;
+                    }
+                    Ok(None) => read(&self.replica.read(), request),
+                    Err(error) => Err(error),
+                },
+            };
             match answer {
                 Ok(reply) => out.extend(reply.map(|reply| StateOutput::Reply(tail.task.to, Ok(reply)))),
                 Err(error) => {

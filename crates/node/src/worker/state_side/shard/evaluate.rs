@@ -10,7 +10,7 @@ use cluster::{Control, Freshness, Layout, Principal, RestoreStep, Work};
 use command::{Fault, Reply};
 use state::{Env, Evaluated, Leading, ProposalBuilder, Transaction, WatchOutcome, evaluate_read};
 use stdx::{Mono, Rng, WallMs};
-use storage::{EngineError, View};
+use storage::{EngineError, View, counting_waits, without_waiting};
 
 /// What a task leads to.
 pub(super) enum Outcome {
@@ -23,6 +23,26 @@ pub(super) enum Outcome {
 impl<R: Clone> Shard<R> {
     /// Evaluates a task, and answers it or leaves it with the entry or the wait that its answer depends on.
     pub(super) fn evaluate(
+        &mut self,
+        task: Task<R>,
+        now: Mono,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Step {
+        if self.waiting.is_parked(task.request.session) {
+            self.park_behind(task, out);
+            return Ok(());
+        }
+        let (step, has_waited) = counting_waits(|| self.evaluate_in_turn(task, now, wall, rng, out));
+        if has_waited {
+            self.note_miss(true, now);
+        }
+        step
+    }
+
+    /// The same for a task that no earlier one of its session waits before.
+    fn evaluate_in_turn(
         &mut self,
         mut task: Task<R>,
         now: Mono,
@@ -50,12 +70,27 @@ impl<R: Clone> Shard<R> {
             self.hear(&step.clone(), task, wall, rng, out);
             return Ok(());
         }
+        let Some(task) = self.fetch_ahead(task, now, out) else { return Ok(()) };
         let brief = match self.probe(&task, wall) {
-            Attempt::TooLong => return self.hold_read(task, now, wall, rng, out),
+            Attempt::Miss(miss) if !task.must_wait() => {
+                self.park(task, miss, now, rng, out);
+                return Ok(());
+            }
+            Attempt::TooLong | Attempt::Miss(_) => return self.hold_read(task, now, wall, rng, out),
             Attempt::Done(reply, ..) => Some(reply),
             Attempt::Pass => None,
         };
-        match self.outcome(&task, brief, now, wall, rng, out) {
+        let mut repeated_rng = task.repeated_rng();
+        let outcome = || self.outcome(&task, brief, now, wall, repeated_rng.as_mut().unwrap_or(rng), out);
+        let outcome = match if task.stops_at_miss() { without_waiting(outcome) } else { Ok(outcome()) } {
+            Ok(outcome) => outcome,
+            Err(miss) => {
+                self.drop_empty_builder();
+                self.park(task, miss, now, rng, out);
+                return Ok(());
+            }
+        };
+        match outcome {
             // The engine failed, so this replica will be fenced, which gives back whoever waits.
             Err(error) => {
                 self.waiting.push_front(task);
@@ -91,7 +126,7 @@ impl<R: Clone> Shard<R> {
     ) -> Result<(u64, Outcome), EngineError> {
         if self.wake_due(wall) {
             // Whoever waited gets what is due, not who comes now.
-            self.serve(now, wall, rng, out)?;
+            counting_waits(|| self.serve(now, wall, rng, out)).0?;
         }
         self.evaluations += 1;
         let order = self.evaluations;
@@ -122,7 +157,8 @@ impl<R: Clone> Shard<R> {
             let reply = if brief.is_some() {
                 brief
             } else {
-                evaluate_read(command, &self.replica.read(), directory, env, rng)?
+                let base: &dyn View = if self.is_lent { &self.replica.piecemeal() } else { &self.replica.read() };
+                evaluate_read(command, base, directory, env, rng)?
             };
             if let Some(reply) = reply {
                 return Ok((order, Outcome::Read(reply)));

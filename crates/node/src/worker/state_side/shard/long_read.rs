@@ -37,6 +37,7 @@ impl<R: Clone> Shard<R> {
         let may_be_long = match &task.request.work {
             Work::Single(command) | Work::Everywhere { command, .. } => {
                 !command.spec.flags.has(Flag::Fast)
+                    || task.must_wait()
                     || command.args.len() > FAST_WORDS_MAX
                     || self.handle.known_long.contains(&task.request.work)
             }
@@ -44,7 +45,8 @@ impl<R: Clone> Shard<R> {
         };
         match &self.handle.local {
             Some(local) if may_be_long && is_read_only(&task.request.work) => {
-                attempt(&self.handle, local, &task.request, wall, self.evaluations)
+                let seed = task.repeated_rng().map_or(self.evaluations, |mut rng| rng.next_u64());
+                attempt(&self.handle, local, &task.request, wall, seed)
             }
             _ => Attempt::Pass,
         }

@@ -2,18 +2,29 @@
 
 use crate::io::Task;
 use cluster::Work;
-use std::collections::VecDeque;
+use command::SessionId;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// First come, first served, but for walks of a coordination keyspace: those go last. Its requests come in no order, and a lease must
-/// not end while its renewal stands behind walks.
+/// First come, first served, with two exceptions. Walks of a coordination keyspace go last: its requests come in no order, and a lease
+/// must not end while its renewal stands behind walks. And a session that waits for the disk is parked.
+///
+/// Invariant: a session's parked tasks are older than its other tasks here.
 pub(super) struct Queue<R> {
     ordered: VecDeque<Task<R>>,
     walks: VecDeque<Task<R>>,
+    parked: BTreeMap<SessionId, Parked<R>>,
+    parked_tasks: usize,
+}
+
+/// The tasks of a session, in order, and how many of their fetches have not ended.
+struct Parked<R> {
+    tasks: VecDeque<Task<R>>,
+    fetches: usize,
 }
 
 impl<R> Default for Queue<R> {
     fn default() -> Queue<R> {
-        Queue { ordered: VecDeque::new(), walks: VecDeque::new() }
+        Queue { ordered: VecDeque::new(), walks: VecDeque::new(), parked: BTreeMap::new(), parked_tasks: 0 }
     }
 }
 
@@ -23,7 +34,7 @@ fn is_walk<R>(task: &Task<R>) -> bool {
 
 impl<R> Queue<R> {
     pub fn len(&self) -> usize {
-        self.ordered.len() + self.walks.len()
+        self.ordered.len() + self.walks.len() + self.parked_tasks
     }
 
     pub fn is_empty(&self) -> bool {
@@ -31,7 +42,7 @@ impl<R> Queue<R> {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Task<R>> {
-        self.ordered.iter().chain(&self.walks)
+        self.parked.values().flat_map(|parked| &parked.tasks).chain(&self.ordered).chain(&self.walks)
     }
 
     /// Whether a task that arrives has nobody to wait for.
@@ -43,7 +54,10 @@ impl<R> Queue<R> {
         self.lane(&task).push_back(task);
     }
 
+    /// Adds a task that is older than all others of its session, which therefore cannot stay parked.
     pub fn push_front(&mut self, task: Task<R>) {
+        let later = self.unpark(task.request.session);
+        self.resume(later);
         self.lane(&task).push_front(task);
     }
 
@@ -51,20 +65,66 @@ impl<R> Queue<R> {
         if is_walk(task) { &mut self.walks } else { &mut self.ordered }
     }
 
+    pub fn front(&self) -> Option<&Task<R>> {
+        self.ordered.front().or_else(|| self.walks.front())
+    }
+
     pub fn pop_front(&mut self) -> Option<Task<R>> {
         self.ordered.pop_front().or_else(|| self.walks.pop_front())
     }
 
-    /// Takes out those that `which` names, in order.
+    pub fn is_parked(&self, session: SessionId) -> bool {
+        !self.parked.is_empty() && self.parked.contains_key(&session)
+    }
+
+    pub fn parked_sessions(&self) -> BTreeSet<SessionId> {
+        self.parked.keys().copied().collect()
+    }
+
+    /// Parks a task behind the parked ones of its session.
+    pub fn park(&mut self, task: Task<R>, has_fetch: bool) {
+        let parked = self.parked.entry(task.request.session).or_insert(Parked { tasks: VecDeque::new(), fetches: 0 });
+        parked.tasks.push_back(task);
+        parked.fetches += usize::from(has_fetch);
+        assert!(parked.fetches > 0, "a parked session has a fetch whose end resumes it");
+        self.parked_tasks += 1;
+    }
+
+    /// Takes a session's tasks out once all its fetches have ended. A fetch from before it was last parked only resumes it early.
+    pub fn end_fetch(&mut self, session: SessionId) -> Vec<Task<R>> {
+        let Some(parked) = self.parked.get_mut(&session) else { return Vec::new() };
+        parked.fetches -= 1;
+        if parked.fetches == 0 { self.unpark(session) } else { Vec::new() }
+    }
+
+    fn unpark(&mut self, session: SessionId) -> Vec<Task<R>> {
+        let tasks = self.parked.remove(&session).map_or_else(Vec::new, |parked| parked.tasks.into());
+        self.parked_tasks -= tasks.len();
+        tasks
+    }
+
+    /// Puts tasks that were parked at the front, in their order.
+    pub fn resume(&mut self, tasks: Vec<Task<R>>) {
+        tasks.into_iter().rev().for_each(|task| self.lane(&task).push_front(task));
+    }
+
+    /// Takes out those that `which` names, each session's in order.
     pub fn take(&mut self, which: impl Fn(&Task<R>) -> bool) -> Vec<Task<R>> {
         let mut taken = Vec::new();
-        for lane in [&mut self.ordered, &mut self.walks] {
+        let take_from = |lane: &mut VecDeque<Task<R>>, taken: &mut Vec<Task<R>>| {
             if lane.iter().any(&which) {
                 let (named, rest): (VecDeque<_>, _) = std::mem::take(lane).into_iter().partition(&which);
                 taken.extend(named);
                 *lane = rest;
             }
-        }
+        };
+        self.parked.retain(|_, parked| {
+            take_from(&mut parked.tasks, &mut taken);
+            !parked.tasks.is_empty()
+        });
+        self.parked_tasks -= taken.len();
+        take_from(&mut self.ordered, &mut taken);
+        take_from(&mut self.walks, &mut taken);
         taken
     }
 }

@@ -81,7 +81,7 @@ impl<R: Clone> Shard<R> {
     /// As `commit`.
     pub fn replay(&mut self, index: u64, entries: Vec<Entry>, out: &mut Vec<StateOutput<R>>) -> Step {
         if self.fenced && self.trusts_log && self.rebuilt && index <= self.applied.index {
-            self.commit(entries, out)?;
+            self.commit(&entries, out)?;
             self.accepted(index, out);
         }
         Ok(())

@@ -42,7 +42,9 @@ impl<R: Clone> Shard<R> {
             return;
         }
         let retried = self.pending.iter().filter(|waiter| waiter.task.is_retried_by(self.node));
-        let open: BTreeSet<SessionId> = retried.map(|waiter| waiter.task.request.session).collect();
+        let mut open: BTreeSet<SessionId> = retried.map(|waiter| waiter.task.request.session).collect();
+        // A parked read may not need a leader.
+        open.append(&mut self.waiting.parked_sessions());
         let free = self.waiting.take(|task| !open.contains(&task.request.session));
         out.extend(free.into_iter().map(|task| StateOutput::Bounce(task, self.leader)));
     }

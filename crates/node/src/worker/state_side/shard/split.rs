@@ -415,7 +415,11 @@ impl<R: Clone> Shard<R> {
                 return Ok(());
             }
         }
-        let batch = giving.copying.part(&self.replica.read(), part_bytes)?;
+        if self.defers_background() {
+            self.deferred.split = true;
+            return Ok(());
+        }
+        let batch = giving.copying.part(&self.replica.piecemeal(), part_bytes)?;
         let is_paused = matches!(giving.pace, Pace::Paused { .. });
         let is_last = is_paused && giving.copying.is_through() && giving.copying.changed_bytes() == 0;
         giving.mark.part += 1;

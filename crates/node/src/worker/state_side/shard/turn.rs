@@ -1,54 +1,146 @@
-//! What may take long is evaluated only while its shard is lent (`state_side::loan`). Until then it waits, and so does what has to come after it.
+//! Work that may take long or wait for the disk runs only while its shard is offloaded (`state_side::loan`). Until then it waits, and so
+//! does what has to come after it.
 
-use super::{Shard, Step};
+use super::{CheckConfig, Shard, Step};
 use crate::io::{StateOutput, Task};
 use crate::worker::state_side::Execution;
+use cluster::Layout;
+use consensus::Entry;
 use std::time::Duration;
 use stdx::{Mono, Rng, WallMs};
 
 /// No further task is begun after so long: what was evaluated is to be proposed, and what was committed to be applied.
 const TURN: Duration = Duration::from_millis(2);
 
+/// Background work that is due, and may wait for the disk.
+#[derive(Default)]
+pub struct Deferred {
+    /// Committed entries that delete ranges. The shard must be offloaded before it handles another input.
+    pub entries: Vec<Entry>,
+    pub sweep: bool,
+    pub checksum: Option<CheckConfig>,
+    /// The next part of a split.
+    pub(super) split: bool,
+}
+
+impl Deferred {
+    fn is_empty(&self) -> bool {
+        self.entries.is_empty() && !self.sweep && self.checksum.is_none() && !self.split
+    }
+}
+
 impl<R: Clone> Shard<R> {
     /// Whether it evaluates this task where it is at the moment.
     pub(super) fn takes(&self, task: &Task<R>) -> bool {
-        self.evaluates() && (self.is_lent || !task.request.work.may_take_long())
+        self.evaluates() && (self.is_lent || !self.needs_turn(task))
+    }
+
+    fn needs_turn(&self, task: &Task<R>) -> bool {
+        let work = &task.request.work;
+        (work.may_take_long() || task.must_wait() || self.coldness.expects_waits(work))
+            && !self.waiting.is_parked(task.request.session)
+    }
+
+    /// Whether background work has to wait for a turn.
+    pub fn defers_background(&self) -> bool {
+        self.coldness.has_cold_data() && !self.is_lent
     }
 
     /// Whether all that its next task waits for is another thread.
-    pub fn wants_turn(&self) -> bool {
-        self.waiting.iter().next().is_some_and(|task| self.evaluates() && !self.takes(task))
+    pub(super) fn has_task_for_turn(&self) -> bool {
+        self.waiting.front().is_some_and(|task| self.evaluates() && !self.takes(task))
     }
 
-    /// Evaluates what waits, whatever it is, and adds the times of long tasks to `timed`.
+    /// Whether it has work for another thread.
+    pub fn wants_turn(&self) -> bool {
+        self.has_task_for_turn() || !self.deferred.is_empty()
+    }
+
+    /// Whether its next task is long by nature. Otherwise a turn is only for waiting for the disk.
+    pub fn has_long_task(&self) -> bool {
+        self.has_task_for_turn() && self.waiting.front().is_some_and(|task| task.request.work.may_take_long())
+    }
+
+    /// Does the background work that was deferred, evaluates what waits, and adds the times of long tasks to `timed`.
     ///
     /// # Errors
     /// When the engine fails.
     pub fn take_turn(
         &mut self,
+        clock: impl FnMut() -> (Mono, WallMs),
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+        timed: &mut Vec<Execution>,
+    ) -> Step {
+        let takes_long_tasks = self.has_long_task();
+        self.is_lent = true;
+        let step = self.run_turn(takes_long_tasks, clock, rng, out, timed);
+        self.is_lent = false;
+        step
+    }
+
+    fn run_turn(
+        &mut self,
+        takes_long_tasks: bool,
         mut clock: impl FnMut() -> (Mono, WallMs),
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
         timed: &mut Vec<Execution>,
     ) -> Step {
-        self.is_lent = true;
         let (mut now, mut wall) = clock();
-        let (end, mut step) = (now + TURN, Ok(()));
-        while step.is_ok()
-            && now < end
+        if !self.deferred.is_empty() {
+            let has_entries = !self.deferred.entries.is_empty();
+            self.noting_waits(now, |shard| shard.run_deferred(now, wall, rng, out))?;
+            // Applying may have changed the shard's slots or its leadership, which the worker settles first.
+            if has_entries {
+                return Ok(());
+            }
+            (now, wall) = clock();
+        }
+        let end = now + TURN;
+        while now < end
             && self.evaluates()
+            && self.waiting.front().is_some_and(|task| takes_long_tasks || !task.request.work.may_take_long())
             && let Some(task) = self.waiting.pop_front()
         {
             let (session, work, began) = (task.request.session, &task.request.work, now);
             let is_script = work.may_take_long().then(|| work.has_script());
-            step = self.evaluate(task, now, wall, rng, out);
+            let step = self.evaluate(task, now, wall, rng, out);
             (now, wall) = clock();
             if is_script == Some(true) {
                 self.script_delay.note(began, now);
             }
             timed.extend(is_script.map(|is_script| Execution { session, is_script, time: now.since(began) }));
+            step?;
         }
-        self.is_lent = false;
-        step
+        Ok(())
+    }
+
+    fn run_deferred(&mut self, now: Mono, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
+        if !self.deferred.entries.is_empty() {
+            let entries = std::mem::take(&mut self.deferred.entries);
+            return self.commit(&entries, out);
+        }
+        let Deferred { sweep, checksum, split, .. } = std::mem::take(&mut self.deferred);
+        if split {
+            self.pursue_split(now, wall, rng, out)?;
+        }
+        if sweep && self.leads() && self.may_sweep(wall) {
+            self.sweep_data(now, wall, rng, out)?;
+        }
+        checksum.map_or(Ok(()), |config| self.sum_up(&config, true, now, out).map(drop))
+    }
+
+    /// One step of expiry and background deletion. If more is due, the next step need not wait for its interval.
+    ///
+    /// # Errors
+    /// When the engine fails.
+    pub fn sweep_data(&mut self, now: Mono, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
+        let is_coordination = self.handle.layout == Layout::Coordination;
+        let has_more = if is_coordination { self.tend(now, wall, rng, out)? } else { self.sweep(wall, rng)? };
+        if has_more {
+            self.sweep_at = now;
+        }
+        Ok(())
     }
 }

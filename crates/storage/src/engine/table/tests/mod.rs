@@ -6,6 +6,7 @@ mod encryption;
 mod model;
 mod purge;
 mod repair;
+mod scale;
 mod scans;
 
 use super::*;
@@ -29,7 +30,7 @@ fn options() -> TableOptions {
 }
 
 fn open(disk: &MemDisk, keys: Arc<dyn Keys>, options: &TableOptions) -> Result<Arc<Tree>, EngineError> {
-    let files = Files::new(Box::new(disk.clone()), "engine".into(), keys, options.block_cache_bytes);
+    let files = Files::new(Box::new(disk.clone()), "engine".into(), keys, options);
     Tree::open(files, options.clone()).map(Arc::new)
 }
 

@@ -1,0 +1,46 @@
+//! Reads from the disk that a parked session waits for.
+
+use command::SessionId;
+use std::fmt;
+use std::sync::Arc;
+use stdx::{Mono, ShardId};
+use storage::{Miss, Replica};
+
+/// The misses of one task. They may be fetched at any time, in any order, on any threads.
+pub struct Fetch {
+    /// What the state side is told when all of them are done.
+    pub fetched: Fetched,
+    /// From then on nobody waits for the data, and the remaining misses may be skipped.
+    pub deadline: Mono,
+    pub(super) replica: Arc<Replica>,
+    pub(super) misses: Vec<Miss>,
+    /// How much of a range is read.
+    pub(super) range_bytes: usize,
+}
+
+/// The end of a [`Fetch`].
+#[derive(Clone, Copy, Debug)]
+pub struct Fetched {
+    /// The shard that was read.
+    pub shard: ShardId,
+    pub(super) session: SessionId,
+}
+
+impl Fetch {
+    /// The number of misses, at least one.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.misses.len()
+    }
+
+    /// Reads the miss with this index into the caches, and waits for the disk.
+    pub fn run(&self, index: usize) {
+        self.replica.fetch(&self.misses[index], self.range_bytes);
+    }
+}
+
+impl fmt::Debug for Fetch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Fetch({}, {} misses)", self.fetched.shard, self.misses.len())
+    }
+}
