@@ -20,6 +20,7 @@ CLIENTS = 16
 SMALL_KEYS = 200_000
 LARGE_KEYS = 2_000
 LARGE_BYTES = 300_000
+EXPIRY_SECONDS = 30
 IDLE_SECONDS = 120
 SPACE_RATIO_MAX = 1.3
 
@@ -43,7 +44,7 @@ def table_bytes(system: Nodes) -> int:
 
 def reclaim(_: Bench) -> Iterator[Result]:
     """The engine's size after two idle minutes, beside its size before the large values were written."""
-    for how, removal in (("deleted", ("DEL",)), ("expired", ("PEXPIRE", 1))):
+    for how, options in (("deleted", ()), ("expired", ("EX", EXPIRY_SECONDS))):
         with Nodes({}, nodes=1).start() as system:
             generators.fill(system.nodes[0].redis, "redis-fill", SMALL_KEYS)
             # A stop flushes the memtable.
@@ -52,9 +53,12 @@ def reclaim(_: Bench) -> Iterator[Result]:
             names = [f"key:{number * SMALL_KEYS // LARGE_KEYS:012}+" for number in range(LARGE_KEYS)]
             with Connection(system.nodes[0].redis) as client:
                 for name in names:
-                    client.call("SET", name, os.urandom(LARGE_BYTES))
+                    client.call("SET", name, os.urandom(LARGE_BYTES), *options)
                 quiet(system.pids)
-                client.pipeline([(removal[0], name, *removal[1:]) for name in names])
+                if options:
+                    proc.wait_for("the expiry", lambda: client.call("DBSIZE") == SMALL_KEYS, 2 * EXPIRY_SECONDS)
+                else:
+                    client.call("DEL", *names)
             began = time.monotonic()
             while table_bytes(system) > SPACE_RATIO_MAX * live and time.monotonic() - began < IDLE_SECONDS:
                 time.sleep(1)
