@@ -15,6 +15,8 @@ use stdx::Rng;
 const CURSOR_ATTEMPTS: usize = 4;
 /// Such hashes that one cursor passes by.
 const CURSOR_PASSES_MAX: usize = 16;
+/// A round of `volatile-ttl` evicts this percentage of the keys. New keys then last about as long as under Redis' sampling.
+const ROUND_PERCENT: u64 = 60;
 
 /// The leader's state between draws.
 #[derive(Debug, Default)]
@@ -23,6 +25,8 @@ pub(super) struct Samples {
     volatile: Sampler,
     /// Where to search when the cursors fail: at a key that was found, or where the last search gave up.
     resume: Option<KeyBuf>,
+    /// Of `volatile-ttl`: where in the index its round goes on, and the evictions that are left of it.
+    round: Option<(KeyBuf, u64)>,
 }
 
 impl Samples {
@@ -35,17 +39,32 @@ impl Samples {
     ) -> Outcome<Vec<(Name, Record)>> {
         let count = usize::from(budget.samples);
         if budget.policy == Policy::VolatileTtl {
-            // The next keys to expire, unless too many others stand before them.
-            let (mut from, end) = expiry_index();
+            // Unless too many others stand before them.
             let mut half = *left / 2;
             *left -= half;
-            let next = expiring(ctx, &mut from, &end, count, &mut half)?;
+            let next = self.next_to_expire(ctx, &mut half)?;
             *left += half;
             if half > 0 || !next.is_empty() {
                 return Ok(next);
             }
         }
         if budget.policy.is_volatile() { self.volatile(ctx, count, left) } else { any(ctx, count) }
+    }
+
+    /// The next key of a round through the expiry index. A key that is written behind the round's position waits for the next round.
+    /// In strict order, a full cache would evict each new key with a short TTL at once.
+    fn next_to_expire(&mut self, ctx: &mut Ctx<'_>, left: &mut usize) -> Outcome<Vec<(Name, Record)>> {
+        let (start, end) = expiry_index();
+        let (mut next, mut evictions) = (Vec::new(), 0);
+        if let Some((mut from, rest @ 1..)) = self.round.take() {
+            (next, evictions) = (expiring(ctx, &mut from, &end, 1, left)?, rest);
+        }
+        if next.is_empty() {
+            next = expiring(ctx, &mut start.clone(), &end, 1, left)?;
+            evictions = sizes(ctx)?.iter().sum::<u64>() * ROUND_PERCENT / 100;
+        }
+        self.round = next.first().map(|key| (index_key(key), evictions.saturating_sub(1)));
+        Ok(next)
     }
 
     fn volatile(&mut self, ctx: &mut Ctx<'_>, count: usize, left: &mut usize) -> Outcome<Vec<(Name, Record)>> {

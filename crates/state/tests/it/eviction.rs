@@ -100,6 +100,22 @@ fn what_is_used_stays() {
 }
 
 #[test]
+fn volatile_ttl_gives_a_new_key_time_to_be_read_but_prefers_short_ttls() {
+    let mut shard = limited(Layout::Colocated, 60_000, "volatile-ttl");
+    let mut hits = 0;
+    for n in 0..6_000 {
+        shard.env.now_ms += 1;
+        run(&mut shard, &format!("SET k{n} \"v\"*30 EX {}", [3_600, 86_400, 1_209_600][n % 3]));
+        hits += usize::from(n >= 3_000 && n % 3 == 0 && run(&mut shard, &format!("EXISTS k{}", n - 30)) == "1");
+    }
+    assert!(hits > 600, "{hits} of 1,000 keys with the shortest TTL lasted for 30 writes");
+    let mut kept =
+        |class| (class..6_000).step_by(3).filter(|n| run(&mut shard, &format!("EXISTS k{n}")) == "1").count();
+    let (short, long) = (kept(0), kept(2));
+    assert!(long > 2 * short, "{short} and {long} keys with the shortest and the longest TTL");
+}
+
+#[test]
 fn keys_that_expire_are_found_behind_hashes_whose_fields_do() {
     const LIMIT: u64 = 60_000;
     for hashes in [5, 300] {
