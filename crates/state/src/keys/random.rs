@@ -11,6 +11,9 @@ use stdx::Rng;
 
 /// Live keys in a row among which one is chosen.
 const CANDIDATES: u64 = 32;
+/// In a database with more keys than this, each cursor yields a few, and the draws are even without many candidates.
+const LARGE_KEYS: u64 = 4096;
+const LARGE_CANDIDATES: u64 = 4;
 /// Keys to look at, expired ones included, before fewer candidates do.
 const EXAMINED_MAX: usize = 4096;
 
@@ -20,6 +23,10 @@ pub(super) fn randomkey(ctx: &mut Ctx<'_>, _: &Command) -> Outcome {
     let anywhere = records::meta_range(keyspace, rng.below(u64::from(SLOT_COUNT) << 32)).0;
     let population = Population { range: ctx.keys_from(keyspace, 0)?, size, includes: &|_| true };
     let (mut live, mut examined, mut chosen, mut bad) = (0, 0, None, None);
+    let mut samplers = ctx.accesses().samplers();
+    let cursor = samplers.entry(ctx.env.db).or_default().draw(ctx, &population, &mut survey_rng)?;
+    let cursor = cursor.filter(|cursor| cursor.is_even);
+    let candidates = if cursor.is_some() && size > LARGE_KEYS { LARGE_CANDIDATES } else { CANDIDATES };
     let visit = |key: &[u8], value: &Bytes| {
         examined += 1;
         match Record::decode(value) {
@@ -32,13 +39,12 @@ pub(super) fn randomkey(ctx: &mut Ctx<'_>, _: &Command) -> Outcome {
             }
             Err(error) => bad = Some(error),
         }
-        let is_enough = live >= CANDIDATES || (examined >= EXAMINED_MAX && live > 0) || bad.is_some();
+        let is_enough = live >= candidates || (examined >= EXAMINED_MAX && live > 0) || bad.is_some();
         if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
-    let mut samplers = ctx.accesses().samplers();
-    match samplers.entry(ctx.env.db).or_default().draw(ctx, &population, &mut survey_rng)? {
-        Some(cursor) if cursor.is_even => cursor.advance(ctx, visit)?,
-        _ => scan_around(ctx, &population.range, &anywhere, visit)?,
+    match cursor {
+        Some(cursor) => cursor.advance(ctx, visit)?,
+        None => scan_around(ctx, &population.range, &anywhere, visit)?,
     }
     bad.map_or(Ok(chosen.unwrap_or(Reply::Null)), |error| Err(Stop::Engine(error)))
 }

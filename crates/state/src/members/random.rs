@@ -18,7 +18,10 @@ const WINDOW: u64 = 32;
 /// Members that are read in the time in which one is sought: half a window, and the way to it.
 const SEEK_COST: u64 = WINDOW;
 
-const _: () = assert!(WINDOW <= READ_ALL_MAX, "a window wraps around at most once");
+/// Neighbours that one seek yields at most, when many members are wanted. Their order is that of a hash, so they are unrelated.
+const RUN_MAX: usize = 8;
+
+const _: () = assert!(WINDOW + RUN_MAX as u64 <= READ_ALL_MAX, "a window wraps around at most once");
 
 /// HRANDFIELD and ZRANDMEMBER: a name, or `count` of them and, if the word `with` says so, what `show` makes of what is
 /// kept with each.
@@ -104,10 +107,14 @@ fn pick(ctx: &mut Ctx<'_>, members: &impl Members, len: u64, count: u64, repeat:
     if !fits {
         return fail(REPLY_TOO_LARGE);
     }
-    for last in (1..out.len()).rev() {
-        out.swap(last, ctx.rng.below(last as u64 + 1) as usize);
+    Ok(shuffled(ctx, out))
+}
+
+fn shuffled(ctx: &mut Ctx<'_>, mut pairs: Vec<Pair>) -> Vec<Pair> {
+    for last in (1..pairs.len()).rev() {
+        pairs.swap(last, ctx.rng.below(last as u64 + 1) as usize);
     }
-    Ok(out)
+    pairs
 }
 
 /// `count` different numbers below `len`, each choice equally likely: every number is taken with the chance that is left to it.
@@ -128,34 +135,37 @@ fn seek(ctx: &mut Ctx<'_>, members: &impl Members, count: usize, repeat: bool) -
     let mut meter = ReplyMeter::default();
     let mut out = Vec::new();
     let mut seen: BTreeSet<Bytes> = BTreeSet::new();
+    let run = (count / WINDOW as usize).clamp(1, RUN_MAX);
     for _ in 0..count * ATTEMPTS {
         if out.len() == count {
             break;
         }
-        let Some(pair) = seek_one(ctx, members)? else { break };
-        if repeat || seen.insert(pair.0.clone()) {
+        let found = seek_run(ctx, members, run.min(count - out.len()))?;
+        if found.is_empty() {
+            break;
+        }
+        for pair in found.into_iter().filter(|pair| repeat || seen.insert(pair.0.clone())) {
             if !meter.fits(pair.0.len() + pair.1.len()) {
                 return fail(REPLY_TOO_LARGE);
             }
             out.push(pair);
         }
     }
-    Ok(out)
+    Ok(if run > 1 { shuffled(ctx, out) } else { out })
 }
 
-/// One member of the window that follows a random position. The first members follow the last.
-fn seek_one(ctx: &mut Ctx<'_>, members: &impl Members) -> Outcome<Option<Pair>> {
-    let (mut skip, mut found) = (ctx.rng.below(WINDOW), None);
+/// `len` neighbours, from a member of the window that follows a random position. The first members follow the last.
+fn seek_run(ctx: &mut Ctx<'_>, members: &impl Members, len: usize) -> Outcome<Vec<Pair>> {
+    let (mut skip, mut found) = (ctx.rng.below(WINDOW), Vec::with_capacity(len));
     for from in [ctx.rng.next_u64() as u32, 0] {
         members.each(ctx, from, &mut |_, name, value| {
-            if skip == 0 {
-                found = Some((name, value));
-                return ControlFlow::Break(());
+            match skip.checked_sub(1) {
+                Some(rest) => skip = rest,
+                None => found.push((name, value)),
             }
-            skip -= 1;
-            ControlFlow::Continue(())
+            if found.len() == len { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        if found.is_some() {
+        if found.len() == len {
             break;
         }
     }
@@ -258,7 +268,7 @@ mod tests {
             (5_000_000, 500, true, 500 * 40),
             (5_000_000, 100_000, false, 5_000_000),
             (5_000_000, 100_000, true, 5_000_000),
-            (100_000, 600, true, 600 * 20),
+            (100_000, 600, true, 600 * 4),
             (4_000, 1, false, 32),
             (5_000, 4_000, false, 5_000),
             (100, 1_000, true, 100),
