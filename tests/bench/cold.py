@@ -1,11 +1,10 @@
 """Data that is ten times a node's memory, on a disk with 1 ms a read and no page cache."""
 
 import statistics
-import threading
+import subprocess
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from random import Random
+from contextlib import contextmanager
 from types import SimpleNamespace
 
 from e2e.harness import proc
@@ -65,59 +64,49 @@ def tenant_p99_ms(system: SlowNodes) -> float:
     return statistics.quantiles(times, n=100)[-1] * 1000
 
 
-def read_cold(port: int, keys: int, seed: int, stop: threading.Event) -> None:
-    rng = Random(seed)
-    with Connection(port) as client:
-        while not stop.is_set():
-            if None in client.call("MGET", *(f"key:{rng.randrange(keys):012}" for _ in range(MGET_KEYS))):
-                raise RuntimeError("a key is missing")
+@contextmanager
+def cold_mgets(port: int, keys: int) -> Iterator[None]:
+    """Sends them without pause, from another process."""
+    mget = ("MGET", *["key:__rand_int__"] * MGET_KEYS)
+    words = generators.redis_benchmark_words(mget, MGET_CLIENTS, requests=10**9, keys=keys)
+    with subprocess.Popen(["redis-benchmark", "-p", str(port), *words], stdout=subprocess.DEVNULL) as readers:
+        try:
+            yield
+            if readers.poll() is not None:
+                raise RuntimeError("the MGETs have failed")
+        finally:
+            readers.kill()
+
+
+def traffic(system: SlowNodes, keys: int) -> Iterator[Result]:
+    """Reads and writes of cold keys, and what they cost another tenant."""
+    disk, target = system.disk, SimpleNamespace(port=system.nodes[0].redis, pids=system.pids)
+    elections = metric(system, 0, "polder_elections_started_total")
+    alone = tenant_p99_ms(system)
+    # These bring the tables' indexes and filters into the block cache.
+    generators.redis_benchmark(target, "get", 64, 3 * GETS, keys=keys)
+    reads, disk["most_in_flight"] = disk["reads"], 0
+    gets = generators.redis_benchmark(target, "get", 64, GETS, keys=keys)
+    each, most = (disk["reads"] - reads) / GETS, disk["most_in_flight"]
+    ours = f"{gets.rate:,.0f}/s · p50 {gets.p50:.1f} ms · {each:.2f} reads each · {most} in flight"
+    yield Result("GET, 64 clients", ours, "", "", "≤ 1.5 reads, ≥ 32 in flight", each <= 1.5 and most >= 32)
+    with cold_mgets(target.port, keys):
+        beside = tenant_p99_ms(system)
+    work, ratio = "A cached tenant's p99 beside cold MGETs, and alone", beside / alone
+    yield Result(work, f"{beside:.1f} ms", f"{alone:.1f} ms", f"{ratio:.1f} ×", "≤ 3 ×", ratio <= 3)
+    appends = generators.redis_benchmark(target, ("APPEND", "key:__rand_int__", "!"), 64, GETS // 2, keys=keys)
+    yield Result("APPEND, 64 clients", f"{appends.rate:,.0f}/s · p50 {appends.p50:.1f} ms", "", "", "", None)
+    elections = metric(system, 0, "polder_elections_started_total") - elections
+    peak = proc.peak_rss_bytes(system.pids()[0]) >> 20
+    is_reached = peak <= LIMIT_MIB and not elections
+    yield Result("Peak memory; elections", f"{peak} MiB; {elections:.0f}", "", "", "≤ 1 GiB; 0", is_reached)
 
 
 def rows(bench: Bench) -> Iterator[Result]:
-    """One node, measured once."""
+    """One node, measured once. Loading it takes about ten minutes."""
     keys = bench.size(KEYS)
     with slow_cluster(SETTINGS, nodes=1) as system:
-        disk, target = system.disk, SimpleNamespace(port=system.nodes[0].redis, pids=system.pids)
-        small = load(system, keys // 10)
-        large = load(system, keys)
-        ratio = large / small
-        yield Result(
-            "Start, beside a tenth of the data",
-            f"{large:.2f} s",
-            f"{small:.2f} s",
-            f"{ratio:.1f} ×",
-            "≤ 2 ×",
-            ratio <= 2,
-        )
-        elections = metric(system, 0, "polder_elections_started_total")
-        alone = tenant_p99_ms(system)
-        # These bring the tables' indexes and filters into the block cache.
-        generators.redis_benchmark(target, "get", 64, 3 * GETS, keys=keys)
-        reads, disk["most_in_flight"] = disk["reads"], 0
-        gets = generators.redis_benchmark(target, "get", 64, GETS, keys=keys)
-        each, most = (disk["reads"] - reads) / GETS, disk["most_in_flight"]
-        ours = f"{gets.rate:,.0f}/s · p50 {gets.p50:.1f} ms · {each:.2f} reads each · {most} in flight"
-        yield Result("GET, 64 clients", ours, "", "", "≤ 1.5 reads, ≥ 32 in flight", each <= 1.5 and most >= 32)
-        appends = generators.redis_benchmark(target, ("APPEND", "key:__rand_int__", "!"), 64, GETS // 2, keys=keys)
-        yield Result("APPEND, 64 clients", f"{appends.rate:,.0f}/s · p50 {appends.p50:.1f} ms", "", "", "", None)
-        stop = threading.Event()
-        with ThreadPoolExecutor(MGET_CLIENTS) as pool:
-            readers = [pool.submit(read_cold, target.port, keys, seed, stop) for seed in range(MGET_CLIENTS)]
-            try:
-                beside = tenant_p99_ms(system)
-            finally:
-                stop.set()
-            for reader in readers:
-                reader.result()
-        work, ratio = "A cached tenant's p99 beside cold MGETs, and alone", beside / alone
-        yield Result(work, f"{beside:.1f} ms", f"{alone:.1f} ms", f"{ratio:.1f} ×", "≤ 3 ×", ratio <= 3)
-        elections = metric(system, 0, "polder_elections_started_total") - elections
-        peak = proc.peak_rss_bytes(system.pids()[0]) >> 20
-        yield Result(
-            "Peak memory; elections",
-            f"{peak} MiB; {elections:.0f}",
-            "",
-            "",
-            "≤ 1 GiB; 0",
-            peak <= LIMIT_MIB and not elections,
-        )
+        small, large = load(system, keys // 10), load(system, keys)
+        cells = f"{large:.2f} s", f"{small:.2f} s", f"{large / small:.1f} ×"
+        yield Result("Start, beside a tenth of the data", *cells, "≤ 2 ×", large <= 2 * small)
+        yield from traffic(system, keys)

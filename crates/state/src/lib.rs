@@ -75,7 +75,7 @@ pub use notifications::{Notice, Notified, Origin};
 pub use overlay::{Merged, Overlay};
 pub use parse::REPLY_LIMIT_BYTES;
 pub use proposal::{Evaluated, Leading, ProposalBuilder, Transaction};
-pub use read::{declares_no_writes, evaluate_read, misses, prefetch, serves};
+pub use read::{declares_no_writes, evaluate_read, possible_misses, prefetch, serves};
 pub use scripting::{ScriptLimits, ScriptServer, Scripts};
 pub use stats::{DataStats, DatabaseStats, ExpiryCount, KeyCounters};
 pub use streams::{Backlog, backlogs, stream_written};

@@ -10,7 +10,7 @@ use crate::scripting;
 use command::{Command, Reply};
 use std::cell::Cell;
 use stdx::Rng;
-use storage::{EngineError, Miss, View, without_waiting};
+use storage::{EngineError, Miss, ReadGuard, View};
 
 /// Answers a command that writes nothing, from `view` alone. `directory` is the replica's, at the same applied index.
 /// The caller has made sure that the view is recent enough for the level of consistency asked for.
@@ -46,23 +46,17 @@ pub fn prefetch(keys: &[(u16, &[u8])], view: &dyn View, directory: &Directory) {
     directory.accesses().prefetch(names.iter().map(|name| (name.keyspace(), meta_position(name.record()) as u32)));
 }
 
-/// The misses of looking up the keys that a command names.
-pub fn misses<'a>(
+/// The misses that looking up the keys of a command may meet.
+pub fn possible_misses<'a>(
     cmd: &'a Command,
     db: u16,
-    view: &'a dyn View,
-    directory: &'a Directory,
-) -> impl Iterator<Item = Miss> + 'a {
+    view: &'a ReadGuard<'a>,
+    directory: &Directory,
+) -> impl Iterator<Item = Miss> + use<'a> {
     let keyspace = directory.keyspace(db);
     // Overwriting a string does not read it.
-    let overwrites = matches!(cmd.spec.name, "set" | "setex" | "psetex" | "mset");
-    cmd.keys().filter_map(move |key| {
-        let name = Name::new(db, keyspace, key);
-        let look_up = || {
-            if overwrites { view.get_abridged(name.record(), &(Type::String as u8)) } else { view.get(name.record()) }
-        };
-        without_waiting(look_up).err()
-    })
+    let tag = matches!(cmd.spec.name, "set" | "setex" | "psetex" | "mset").then_some(Type::String as u8);
+    cmd.keys().filter_map(move |key| view.possible_miss(Name::new(db, keyspace, key).record(), tag))
 }
 
 /// What a command that only reads works on.

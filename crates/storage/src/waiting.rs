@@ -47,6 +47,16 @@ pub(crate) enum Wanted {
 }
 
 impl Miss {
+    pub(crate) fn of_key(key: &[u8]) -> Miss {
+        Miss(Some(Box::new(Wanted::Key(key.to_vec()))))
+    }
+
+    /// Whether the lookup would really wait. For a range it is assumed.
+    pub(crate) fn needs_disk(&self, engine: &dyn View) -> bool {
+        let Some(Wanted::Key(key)) = self.0.as_deref() else { return true };
+        without_waiting(|| engine.get(key)).is_err()
+    }
+
     /// Repeats the read, and of a range the first `range_bytes`. Returns the record of a lookup. The reader that tries again meets
     /// any error itself.
     pub(crate) fn fetch(&self, engine: &dyn View, range_bytes: usize) -> Option<(&[u8], Bytes)> {

@@ -408,7 +408,7 @@ fn start_aides(node: &Arc<Node>, runtime: &Runtime) -> io::Result<(Aides, Vec<Jo
         }
         Ok(loans)
     };
-    let (disk, runtime) = (DiskPool::new(node.clone(), runtime.handle().clone()), runtime.handle().clone());
+    let (disk, runtime) = (DiskPool::new(node.clone()), runtime.handle().clone());
     let aides = Aides { copies, scripts: borrowers("script")?, walks: borrowers("walk")?, disk, runtime };
     Ok((aides, threads))
 }

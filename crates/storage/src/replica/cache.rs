@@ -168,6 +168,11 @@ impl Cache {
         self.map.get(&Lookup::new(owner, probe))
     }
 
+    /// It counts neither as a lookup nor as a use.
+    pub(crate) fn contains(&self, owner: Owner, probe: Probe<'_>) -> bool {
+        self.map.contains(&Lookup::new(owner, probe))
+    }
+
     /// Prefetches the entries of the keys with these hashes.
     pub(crate) fn prefetch(&self, owner: Owner, hashes: &[u64]) {
         let keys = Group::from_iter(hashes.iter().map(|hash| ByHash(mix(owner, *hash))));

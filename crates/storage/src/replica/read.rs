@@ -49,6 +49,12 @@ impl Replica {
         self.fetch_with(|engine| miss.fetch(engine, range_bytes));
     }
 
+    /// Whether a miss from [`ReadGuard::possible_miss`] is one.
+    #[must_use]
+    pub fn needs_disk(&self, miss: &Miss) -> bool {
+        miss.needs_disk(self.shared.raw_engine.as_ref())
+    }
+
     /// Caches the record that `read` finds, unless a write or a flush may have replaced it meanwhile.
     pub(super) fn fetch_with<'k>(&self, read: impl FnOnce(&dyn View) -> Option<(&'k [u8], Bytes)>) {
         let stage = |state: &State| (state.owner, state.flushed.index);
@@ -72,6 +78,16 @@ impl<'a> ReadGuard<'a> {
     #[must_use]
     pub fn applied(&self) -> &Applied {
         &self.state.applied
+    }
+
+    /// The miss that `get`, or `get_abridged` with `tag`, may meet. It does not ask the engine, which costs far more.
+    #[must_use]
+    pub fn possible_miss(&self, key: &[u8], tag: Option<u8>) -> Option<Miss> {
+        let (probe, State { cache, owner, .. }) = (self.replica.shared.probe(key), &*self.state);
+        let is_in_memory = self.state.tables().any(|table| table.get(probe).is_some())
+            || tag.is_some_and(|tag| cache.tags.has(*owner, probe, tag))
+            || cache.contains(*owner, probe);
+        (!is_in_memory).then(|| Miss::of_key(&join(self.replica.prefix(&self.state), key)))
     }
 
     /// The value in the engine, read through the cache. See `cache` for why this is coherent.

@@ -21,7 +21,7 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
             .counters("polder_cache_misses_total", "Lookups that a cache did not answer.")
             .set(&labels, lookups.misses);
     }
-    let help = "Lookups and ranges that were not in memory, and were fetched from the disk in the background.";
+    let help = "Keys and ranges that were fetched in the background because a request had to wait for the disk.";
     metrics.counter("polder_disk_fetches_total", help, node.meters.fetches.load(Relaxed));
     let help = "Table reads that a worker waited for, which delayed its other shards.";
     metrics.counter("polder_worker_disk_waits_total", help, node.meters.worker_disk_waits.load(Relaxed));

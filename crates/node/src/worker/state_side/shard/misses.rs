@@ -148,11 +148,16 @@ impl<R: Clone> Shard<R> {
         if !self.coldness.has_cold_data() || task.misses > 0 || can_start_again(&task.request.work) {
             return Some(task);
         }
-        let misses = self.misses_of_keys(&task);
+        let mut misses = self.misses_of_keys(&task);
+        // A few keys are checked here, because new keys need no disk and are common.
+        let is_checked = misses.len() <= SMALL_WORDS_MAX;
+        misses.retain(|miss| !is_checked || self.replica.needs_disk(miss));
         if misses.is_empty() {
             return Some(task);
         }
-        self.note_miss(true, now);
+        if is_checked {
+            self.note_miss(true, now);
+        }
         task.misses = 1;
         self.park_with(task, misses, out);
         None
@@ -185,10 +190,11 @@ impl<R: Clone> Shard<R> {
         self.park_with(task, misses, out);
     }
 
+    /// Some may be none. The pool finds that out, so that a large command does not hold the worker.
     fn misses_of_keys(&self, task: &Task<R>) -> Vec<Miss> {
         let Some(local) = &self.handle.local else { return Vec::new() };
-        let view = self.replica.piecemeal();
-        let misses = |command| state::misses(command, task.request.db, &view, &local.directory);
+        let view = self.replica.read();
+        let misses = |command| state::possible_misses(command, task.request.db, &view, &local.directory);
         commands(&task.request.work).iter().flat_map(misses).take(KEYS_AHEAD_MAX).collect()
     }
 
