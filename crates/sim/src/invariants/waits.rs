@@ -2,13 +2,14 @@
 //! waits on. No client can tell which of two came first, so this looks at what goes into a state side and what comes out.
 //!
 //! It is about the workload `queue`, whose commands fill one list at a time. Where a transaction fills two, whoever is asked for the one
-//! may take from the other, as in Redis.
+//! may take from the other, as in Redis. A command that is pipelined behind one that waits for the disk has not begun to wait, so it has no
+//! place yet.
 
 use super::Broken;
 use bytes::Bytes;
 use cluster::Work;
-use command::Reply;
-use node::{StateEvent, StateInput, StateOutput, Task};
+use command::{Reply, SessionId};
+use node::{Fetched, StateEvent, StateInput, StateOutput, Task};
 use std::time::Duration;
 use stdx::{Mono, ShardId};
 use workload::Queue;
@@ -17,11 +18,16 @@ use workload::Queue;
 const ROUNDING: Duration = Duration::from_millis(1);
 
 /// The commands that may wait at one state side and are not answered, in the order in which they came. `R` says who waits.
-pub struct Waits<R>(Vec<Wait<R>>);
+pub struct Waits<R> {
+    waits: Vec<Wait<R>>,
+    /// The fetches that have not ended.
+    fetches: Vec<Fetched>,
+}
 
 struct Wait<R> {
     to: R,
     shard: ShardId,
+    session: SessionId,
     lists: Vec<Bytes>,
     since: Mono,
     timeout: Duration,
@@ -29,7 +35,7 @@ struct Wait<R> {
 
 impl<R> Default for Waits<R> {
     fn default() -> Waits<R> {
-        Waits(Vec::new())
+        Waits { waits: Vec::new(), fetches: Vec::new() }
     }
 }
 
@@ -37,9 +43,17 @@ impl<R: Clone + PartialEq> Waits<R> {
     /// The state side is given something.
     pub fn input(&mut self, input: &StateInput<R>) {
         match input {
-            StateInput::Tasks(tasks) => self.0.extend(tasks.iter().filter_map(Wait::of)),
+            StateInput::Tasks(tasks) => {
+                let is_parked = |wait: &Wait<R>| self.fetches.iter().any(|fetch| wait.is_behind(fetch));
+                self.waits.extend(tasks.iter().filter_map(Wait::of).filter(|wait| !is_parked(wait)));
+            }
+            StateInput::Fetched(ended) => {
+                if let Some(place) = self.fetches.iter().position(|fetch| fetch == ended) {
+                    self.fetches.swap_remove(place);
+                }
+            }
             // Places count under one leader.
-            StateInput::Event(StateEvent::Role { shard, .. }) => self.0.retain(|wait| wait.shard != *shard),
+            StateInput::Event(StateEvent::Role { shard, .. }) => self.waits.retain(|wait| wait.shard != *shard),
             _ => {}
         }
     }
@@ -49,10 +63,15 @@ impl<R: Clone + PartialEq> Waits<R> {
         let (to, reply) = match output {
             StateOutput::Reply(to, outcome) => (to, outcome.as_ref().ok()),
             StateOutput::Bounce(task, _) => (&task.to, None),
+            StateOutput::Fetch(fetch) => {
+                self.waits.retain(|wait| !wait.is_behind(&fetch.fetched));
+                self.fetches.push(fetch.fetched);
+                return Ok(());
+            }
             _ => return Ok(()),
         };
-        let Some(place) = self.0.iter().position(|wait| wait.to == *to) else { return Ok(()) };
-        let Wait { shard, lists, .. } = self.0.remove(place);
+        let Some(place) = self.waits.iter().position(|wait| wait.to == *to) else { return Ok(()) };
+        let Wait { shard, lists, .. } = self.waits.remove(place);
         let list = match reply {
             Some(Reply::Array(pair)) => lists.iter().find(|list| pair.first() == Some(&Reply::Bulk((*list).clone()))),
             Some(Reply::Bulk(_)) => lists.first(),
@@ -65,7 +84,7 @@ impl<R: Clone + PartialEq> Waits<R> {
                 && earlier.lists.contains(list)
                 && now.since(earlier.since) + ROUNDING < earlier.timeout
         };
-        if self.0[..place].iter().any(is_passed_over) {
+        if self.waits[..place].iter().any(is_passed_over) {
             return Err(format!("{shard} gave an element of {list:?} to a client while an earlier one waits for it"));
         }
         Ok(())
@@ -81,7 +100,12 @@ impl<R: Clone> Wait<R> {
         }
         let (lists, timeout) = Queue::wait(&command.args)?;
         let since = task.patience.as_ref()?.since;
-        Some(Wait { to: task.to.clone(), shard: task.request.shard, lists: lists.to_vec(), since, timeout })
+        let (shard, session) = (task.request.shard, task.request.session);
+        Some(Wait { to: task.to.clone(), shard, session, lists: lists.to_vec(), since, timeout })
+    }
+
+    fn is_behind(&self, fetch: &Fetched) -> bool {
+        (self.shard, self.session) == (fetch.shard, fetch.session)
     }
 }
 
@@ -89,7 +113,7 @@ impl<R: Clone> Wait<R> {
 mod tests {
     use super::*;
     use cluster::Request;
-    use command::{Command, Fault, SessionId};
+    use command::{Command, Fault};
     use stdx::NodeId;
 
     fn task(client: usize, line: &str) -> Task<usize> {

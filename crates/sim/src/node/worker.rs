@@ -168,7 +168,9 @@ impl SimNode {
         }
         for (_, fetch) in w.fetches.extract_if(.., |(due, _)| *due <= now) {
             (0..fetch.count()).for_each(|index| fetch.run(index));
-            w.state.handle(StateInput::Fetched(fetch.fetched), now, wall, &mut effects);
+            let input = StateInput::Fetched(fetch.fetched);
+            w.waits.input(&input);
+            w.state.handle(input, now, wall, &mut effects);
         }
         // They come back behind whatever has arrived since they left.
         for loan in w.loans.drain(..) {

@@ -19,11 +19,12 @@ pub struct Fetch {
 }
 
 /// The end of a [`Fetch`].
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fetched {
     /// The shard that was read.
     pub shard: ShardId,
-    pub(super) session: SessionId,
+    /// The session that is parked for it.
+    pub session: SessionId,
 }
 
 impl Fetch {
