@@ -11,7 +11,7 @@ use state::Directory;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId};
-use storage::log::{LogReader, Record, Recovered, RecoveredGroup, WriteSet};
+use storage::log::{Damage, LogReader, Record, Recovered, RecoveredGroup, WriteSet};
 use storage::{Applied, Disk, EngineError, Replica, Store};
 
 /// Why a replica that the map places here may be missing.
@@ -142,7 +142,9 @@ fn restore<D: Disk>(
     let Ok(membership) = Membership::decode(applied.membership.clone()) else {
         return rebuild("the membership stored with its state does not decode".into());
     };
-    if let Some(damage) = recovered.damaged.iter().find(|d| d.shard.is_none_or(|s| s == shard)) {
+    // Damage of unknown ownership stays until its segment is freed. The log reports a group as healthy if it began anew after that.
+    let concerns = |damage: &&Damage| damage.shard.map_or(!recovered.groups.contains_key(&shard), |hurt| hurt == shard);
+    if let Some(damage) = recovered.damaged.iter().find(concerns) {
         return rebuild(format!("damaged {damage}"));
     }
     if applied.index == 0 {
@@ -237,6 +239,24 @@ mod tests {
         let (log, engine) = (MemDisk::new(), MemEngine::new());
         assert_eq!(rebuilt(&log, &engine, Origin::Existing), 19, "everything is gone");
         assert_eq!(rebuilt(&log, &engine, Origin::Existing), 19, "and it ended before it was rebuilt");
+    }
+
+    #[test]
+    fn a_rebuilt_replica_outlasts_a_restart_beside_the_old_damage() {
+        let (log, engine) = (MemDisk::new(), MemEngine::new());
+        assert_eq!(rebuilt(&log, &engine, Origin::Founding), 0);
+        log.set_contents("00000001.log", Vec::new());
+        assert_eq!(rebuilt(&log, &engine, Origin::Existing), 19);
+        let options = LogOptions { identity: 1, ..LogOptions::default() };
+        let (mut writer, _, recovered) = Log::open(log.clone(), options).unwrap();
+        assert!(recovered.damaged.iter().any(|damage| damage.shard.is_none()), "the damage is still there");
+        let (shard, state) = (ShardId(1), storage::log::HardState { term: 1, vote: 0, commit: 1 });
+        let records = vec![Record::Start { shard, index: 1, term: 1 }, Record::HardState { shard, state }];
+        writer.append(&WriteSet { records }).and_then(|()| writer.sync()).unwrap();
+        drop(writer);
+        let booted = booted(&log, &engine, Origin::Existing);
+        assert_eq!(booted.rebuilt.len(), 18);
+        assert!(booted.rebuilt.iter().all(|(rebuilt, _)| *rebuilt != shard));
     }
 
     #[test]
