@@ -10,6 +10,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from .harness import proc
+from .harness.contents import listing
 from .harness.gateway import EVERY, GATEWAY, etcdctl, etcdctl_command, own_ports
 from .harness.resp import ask
 
@@ -63,7 +64,7 @@ class RedisTenant:
 
     def contents(self):
         """Every key that a scan finds, with its value."""
-        return {key: self.client.get(key) for key in self.client.scan_iter()}
+        return {key: self.client.get(key) for key in listing(self.client)[0]}
 
     def is_intact(self):
         """Whether it holds exactly what `fill` wrote."""

@@ -77,18 +77,52 @@ def _stream(client, key):
     return client.xrange(key), client.xinfo_stream(key)["last-generated-id"], groups, pending
 
 
+def _leaders(nodes):
+    """For each node, the address of every slot range's leader as that node sees it."""
+    return [sorted((slots[0], *slots[2][:2]) for slots in _slots(node)) for node in nodes]
+
+
+def _slots(node):
+    # Two words, so that the client does not parse the reply.
+    return node.execute_command("CLUSTER", "SLOTS")
+
+
+def _listing(nodes):
+    return {key for node in nodes for key in node.scan_iter(count=1000)}, sum(node.dbsize() for node in nodes)
+
+
+def listing(client):
+    """All key names, and the number of keys that the server reports.
+
+    A node of a sharded namespace lists the shards that it leads. So a pass over the nodes counts only if they agree on the leaders
+    before and after it.
+    """
+    if not isinstance(client, redis.RedisCluster):
+        return _listing([client])
+
+    def undisturbed_pass():
+        client.nodes_manager.initialize()
+        asked = {(node.host.encode(), node.port) for node in client.get_primaries()}
+        nodes = [client.get_redis_connection(node) for node in client.get_primaries()]
+        try:
+            before, found, after = _leaders(nodes), _listing(nodes), _leaders(nodes)
+        except redis.ConnectionError:
+            # The leader has ended.
+            return None
+        is_stable = all(view == before[0] for view in before + after)
+        return is_stable and {leader[1:] for leader in before[0]} == asked and found
+
+    return proc.wait_for("a pass over all shards without a change of leaders", undisturbed_pass)
+
+
 def dump(client):
     """Every key with its type, expiry time and value; and under `None` the number of keys and the functions."""
-    found = {}
-    for key in set(client.scan_iter(count=1000)):
+    found, (keys, count) = {}, listing(client)
+    for key in keys:
         kind = client.type(key)
         found[key] = (kind, client.pexpiretime(key), READ[kind](client, key))
-    if isinstance(client, redis.RedisCluster):
-        count = client.dbsize(target_nodes=redis.RedisCluster.PRIMARIES)
-        functions = client.get_default_node().redis_connection.function_list(withcode=True)
-    else:
-        count, functions = client.dbsize(), client.function_list(withcode=True)
-    return found | {None: (count, functions)}
+    server = client.get_default_node().redis_connection if isinstance(client, redis.RedisCluster) else client
+    return found | {None: (count, server.function_list(withcode=True))}
 
 
 def differing(expected, actual):
