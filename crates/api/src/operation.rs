@@ -298,6 +298,11 @@ impl Operation {
     /// The number of operations. `operation as usize` is below it.
     pub const COUNT: usize = OPERATIONS.len();
 
+    /// Every operation.
+    pub fn all() -> impl Iterator<Item = Operation> {
+        OPERATIONS.iter().map(|spec| spec.operation)
+    }
+
     /// Finds the operation of a request, and the decoded name in its path, which is empty if it takes none.
     ///
     /// # Errors

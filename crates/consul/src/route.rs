@@ -111,6 +111,11 @@ impl Endpoint {
     /// The number of endpoints. `endpoint as usize` is below it.
     pub const COUNT: usize = ROWS.len();
 
+    /// Every endpoint, in the order of their numbers.
+    pub fn all() -> impl Iterator<Item = Endpoint> {
+        ROWS.iter().map(|row| row.endpoint)
+    }
+
     /// Its name in metrics, traces and the audit log, such as `kv.put`.
     #[must_use]
     pub fn name(self) -> &'static str {

@@ -16,6 +16,7 @@
 //! Not here: what a command means, who leads, what is durable (`node` and below).
 
 mod admin;
+mod admission;
 mod backlog;
 mod bootstrap;
 mod clock;
@@ -40,7 +41,6 @@ mod mailbox;
 mod metering;
 mod net;
 mod node;
-mod payer;
 mod peer;
 mod privacy;
 mod probe;
@@ -53,8 +53,9 @@ mod standby;
 mod trace;
 mod worker;
 
-/// What `GET /cluster/map` answers, and what is decided from it, for programs that steer a cluster from outside.
 pub use ::node::CoordinationLimits as EtcdLimits;
+pub use admission::exemptions;
+/// What `GET /cluster/map` answers, and what is decided from it, for programs that steer a cluster from outside.
 pub use cluster::{
     BackupKey, BackupSpec, ClusterMap, Consistency, Level, Order, Role, SLOT_COUNT, placement::MERGE_BYTES_MAX,
     recovery, scaling, upgrade,

@@ -88,10 +88,17 @@ impl ErrorKind {
 pub struct RequestLabels {
     /// The protocol.
     pub protocol: Protocol,
-    /// Empty for the admin port, and before a connection has entered a namespace.
+    /// Empty for admin operations, and before a connection has entered a namespace.
     pub namespace: String,
     /// The command, gRPC method or admin operation.
     pub command: String,
+}
+
+impl RequestLabels {
+    /// Whether its requests are admin operations, and not a tenant's.
+    fn is_administration(&self) -> bool {
+        self.protocol == Protocol::Admin && self.namespace.is_empty()
+    }
 }
 
 /// The values of one series, or the sum of several.
@@ -167,7 +174,7 @@ struct Table {
     /// Those of the namespace `OTHER`.
     shared: BTreeMap<RequestLabels, Arc<Series>>,
     by_namespace: BTreeMap<String, Arc<Counter>>,
-    /// The sum of the ended series, except those of the admin port.
+    /// The sum of the ended series, except those of admin operations.
     ended: RequestCounts,
 }
 
@@ -189,7 +196,7 @@ impl Table {
         self.by_namespace.retain(|_, requests| Arc::strong_count(requests) > 1);
         self.named.retain(|labels, series| {
             let is_used = Arc::strong_count(series) > 1;
-            if !is_used && labels.protocol != Protocol::Admin {
+            if !is_used && !labels.is_administration() {
                 self.ended = series.add_to(self.ended);
             }
             is_used
@@ -247,11 +254,11 @@ impl RequestMetrics {
         })
     }
 
-    /// All requests since the start, except those to the admin port. `CONFIG RESETSTAT` does not affect them.
+    /// All requests since the start, except admin operations. `CONFIG RESETSTAT` does not affect them.
     #[must_use]
     pub fn totals(&self) -> RequestCounts {
         self.read(|table| {
-            let all = table.named.iter().chain(&table.shared).filter(|(labels, _)| labels.protocol != Protocol::Admin);
+            let all = table.named.iter().chain(&table.shared).filter(|(labels, _)| !labels.is_administration());
             all.fold(table.ended, |sum, (_, series)| series.add_to(sum))
         })
     }

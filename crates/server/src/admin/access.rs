@@ -4,6 +4,7 @@
 //! row of the table. Any other path needs that of the operation it stands for, and the right `admin` if it stands for none.
 
 use super::cookies;
+use crate::admission::Client;
 use crate::clock;
 use crate::login::{self, Credentials, LoginError, Port};
 use crate::net::wait_until_set;
@@ -22,7 +23,7 @@ use tokio::time::timeout;
 /// The other end of a connection. Every request has it as an extension.
 #[derive(Clone)]
 pub struct Remote {
-    pub address: SocketAddr,
+    pub client: Arc<Client>,
     pub certificate: Option<Arc<ClientCertificate>>,
 }
 
@@ -182,7 +183,7 @@ async fn admit(
             .inspect_err(|error| log_denial(node, &caller, operation, error))
             .map(|()| caller);
     }
-    let anonymous = Caller::new(node, None, remote.address);
+    let anonymous = Caller::new(node, None, remote.client.address);
     // Where none are needed, credentials may be meant for a proxy in front of this port, and wrong ones do no harm.
     let is_optional = access == Access::Public || (anonymous.is_open && matches!(access, Access::Cluster(_)));
     let identity = match identify(node, remote, headers, is_optional).await {
@@ -194,7 +195,7 @@ async fn admit(
     if !knows_users && is_unverified && needs_users {
         return Err(Error::new(ErrorCode::Unavailable, "this node does not know the cluster's users yet"));
     }
-    let caller = identity.map_or(anonymous, |identity| Caller::new(node, Some(identity), remote.address));
+    let caller = identity.map_or(anonymous, |identity| Caller::new(node, Some(identity), remote.client.address));
     caller.require(access).inspect_err(|error| log_denial(node, &caller, operation, error)).map(|()| caller)
 }
 
@@ -207,7 +208,7 @@ fn resume_session(node: &Node, remote: &Remote, headers: &HeaderMap) -> Result<O
     cookies::require_same_origin(headers)?;
     let is_revoked = remote.certificate.as_ref().is_some_and(|own| node.gateway.users.get().is_revoked(&own.serial));
     let (identity, user, is_open) = (Some(session.identity), Some(session.user), !node.config.auth.required);
-    let caller = Caller { identity, address: remote.address, user, is_open }.refreshed(node);
+    let caller = Caller { identity, address: remote.client.address, user, is_open }.refreshed(node);
     if caller.identity.is_none() || is_revoked {
         sessions.remove(id);
         return Ok(None);
@@ -235,7 +236,7 @@ async fn identify(
     let in_header = parse_authorization(headers)?.filter(|given| !is_revoked && (!is_optional || is_ours(given)));
     let Some(credentials) = in_header.or(certificate.map(Credentials::Certificate)) else { return Ok(None) };
     let is_certificate = matches!(credentials, Credentials::Certificate(_));
-    match login::authenticate(node, credentials, remote.address, Port::Http).await {
+    match login::authenticate(node, credentials, remote.client.address, Port::Http).await {
         Ok(identity) => Ok(Some(identity)),
         // As on the Redis ports, a certificate that names no user is only a certificate.
         Err(LoginError::Refused(_)) if is_certificate && !is_revoked && !node.config.auth.required => Ok(None),
@@ -277,7 +278,7 @@ fn parse_authorization(headers: &HeaderMap) -> Result<Option<Credentials>, Error
 fn admit_while_waiting(required: bool, remote: &Remote, headers: &HeaderMap, access: Access) -> Result<Caller, Error> {
     let is_root =
         remote.certificate.as_ref().is_some_and(|certificate| certificate.common_name.as_bytes() == ROOT_USER);
-    let caller = Caller { identity: None, address: remote.address, user: None, is_open: !required || is_root };
+    let caller = Caller { identity: None, address: remote.client.address, user: None, is_open: !required || is_root };
     if caller.is_open || access == Access::Public {
         return Ok(caller);
     }

@@ -9,6 +9,7 @@
 
 use super::access::Remote;
 use super::v1;
+use crate::admission::Client;
 use crate::backlog::{Backlog, Charged, Kind};
 use crate::net::{Listener, Stream};
 use crate::node::Node;
@@ -77,11 +78,12 @@ async fn connection(
     let mut builder = Builder::new();
     builder.timer(TokioTimer::new()).max_buf_size(BUFFER_BYTES).keep_alive(is_regular);
     builder.header_read_timeout(if is_regular { HEAD_TIMEOUT } else { RESERVE_HEAD_TIMEOUT });
-    let remote = Remote { address: stream.remote_addr(), certificate: stream.client_certificate().cloned() };
+    let client = Client::new(stream.remote_addr(), audit::Port::Http);
+    let remote = Remote { client, certificate: stream.client_certificate().cloned() };
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(remote.clone());
         // Boxed, so that an idle connection does not hold the space of a request.
-        Box::pin(port.clone().respond(request, is_regular, remote.address, backlog.clone()))
+        Box::pin(port.clone().respond(request, is_regular, remote.client.address, backlog.clone()))
     });
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {

@@ -10,6 +10,7 @@
 //! The operations and their bodies are defined in crate `api`.
 
 mod access;
+mod admission;
 mod alerts;
 mod audit;
 mod backup_pause;
@@ -60,7 +61,7 @@ use crate::registry::Registries;
 use access::Caller;
 use api::{Access, Right};
 use axum::routing::get;
-use axum::{Extension, Router};
+use axum::{Extension, Router, middleware};
 use std::sync::Arc;
 
 /// Polder's version.
@@ -84,7 +85,8 @@ pub async fn serve(node: Arc<Node>, etcd: Etcd, layers: Layers, registries: Arc<
     let app = app.layer(Extension(restore_jobs::RestoreJobs::new(node.clone())));
     let app = app.layer(Extension(data::Capacity::default()));
     let limit = node.config.limits.max_http_clients;
-    connections::accept(metrics::measure_requests(app, &node), listener, limit, Some(node)).await;
+    let app = app.layer(middleware::from_fn_with_state(node.clone(), admission::observe));
+    connections::accept(app, listener, limit, Some(node)).await;
 }
 
 /// Serves while a node waits for others before it takes part.

@@ -137,11 +137,12 @@ pub fn event(caller: &Caller, operation: Option<Operation>) -> Event {
 
 /// The outcome of an operation of the API.
 pub fn outcome_of<T>(result: &Result<T, Error>) -> Outcome {
-    match result {
-        Ok(_) => Outcome::Success,
-        Err(error) if error.code == ErrorCode::OutcomeUnknown => Outcome::Unknown,
-        Err(error) => outcome_of_status(error.code.status()),
-    }
+    result.as_ref().map_or_else(outcome_of_error, |_| Outcome::Success)
+}
+
+/// The outcome of an operation that has failed.
+pub fn outcome_of_error(error: &Error) -> Outcome {
+    if error.code == ErrorCode::OutcomeUnknown { Outcome::Unknown } else { outcome_of_status(error.code.status()) }
 }
 
 /// The outcome that an HTTP status stands for.

@@ -186,8 +186,11 @@ async fn respond(guard: &Guard, backend: &Backend, remote: &Remote, request: Req
             if operation == Operation::IssueCertificate {
                 super::certificates::check_token(node, &caller, &body).await?;
             }
-            let work =
-                super::traces::traced(node, operation, parent, execute(node, &caller, &head, operation, &name, &body));
+            let work = async {
+                node.trace_change(parent.map(|parent| u128::from_be_bytes(parent.trace_id)));
+                // Boxed, because each enclosing future would hold a copy of it.
+                Box::pin(execute(node, &caller, &head, operation, &name, &body)).await
+            };
             recording::recorded(node, &caller, (operation, &name), &body, work, recording::outcome_of).await?
         }
         (Backend::Waiting { .. }, Operation::Describe) => json(&api::openapi()),
@@ -296,7 +299,7 @@ async fn execute(
         | Operation::RegisterInstance
         | Operation::DeregisterInstance
         | Operation::SetMaintenance => {
-            let cx = super::services::Context { node, caller, head, operation };
+            let cx = super::services::Context { node, caller, head, operation, body_bytes: body.len() };
             Ok(json(&super::services::execute(cx, name, body).await?))
         }
         Operation::PreviewCommand => Ok(json(&preview::preview(node, parse_body::<Command>(body)?.into()).await?)),

@@ -1,28 +1,30 @@
 //! One request: routing, admission, and the HTTP form of its answer.
 
+use super::admission::{ERRORS, completion, operation};
 use super::caller::{self, Client, Login};
-use super::observe::Observation;
-use super::{Port, cluster, read, tenant, write};
-use crate::registry::{Hosted, OpenError};
-use crate::trace::Scope;
-use ::consul::{Cluster, Endpoint, Error, Query, Response, Route};
+use super::{Port, cluster, read, write};
+use crate::admission::exemptions::Check;
+use crate::admission::{self, Caller, Cost, Operation, Permit};
+use crate::registry::OpenError;
+use crate::trace::{Scope, TraceContext};
+use ::consul::{Cluster, Error, Query, Response, Route};
 use ::registry::{Origin, Permissions};
 use bytes::Bytes;
+use gateway::Protocol;
 use http_body_util::Full;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::{HeaderMap, Request, StatusCode};
 use std::sync::Arc;
 use std::time::Duration;
-use tenancy::Usage;
 
-/// A request whose credentials have been checked.
+/// An admitted request.
 pub struct Call<'a> {
     pub port: &'a Port,
     pub client: &'a Client,
     pub route: Route,
     pub query: Query,
-    pub namespace: &'a str,
+    pub permit: Permit,
     pub origin: Origin,
     pub login: Option<Arc<Login>>,
 }
@@ -57,7 +59,7 @@ fn open_error(error: OpenError) -> Error {
 impl Call<'_> {
     /// What the caller may do now.
     pub fn permissions(&self) -> Result<Permissions, Error> {
-        self.client.permissions(&self.port.node, self.login.as_deref(), self.namespace)
+        self.client.permissions(&self.port.node, self.login.as_deref(), self.permit.namespace())
     }
 
     pub fn datacenter(&self) -> &str {
@@ -66,13 +68,20 @@ impl Call<'_> {
 }
 
 /// Serves a request.
-pub async fn answer(port: &Port, client: &Client, request: Request<Incoming>) -> hyper::Response<Full<Bytes>> {
+pub async fn answer(port: &Port, client: &Client, http: Request<Incoming>) -> hyper::Response<Full<Bytes>> {
     Scope::run(async move {
-        let mut observation = Observation::begin(port, request.headers());
-        let answer = dispatch(port, client, request, &mut observation).await;
-        observation.end(&answer);
+        let guarded = port.guard.check(&http).map_err(|refusal| Error::denied(refusal.to_string()));
+        let route = guarded.and_then(|()| Route::of(http.method().as_str(), http.uri().path()));
+        let operation =
+            route.as_ref().map_or_else(|_| Operation::unknown(Protocol::Consul), |to| operation(to.endpoint));
+        let request = admission::Request::begin(&port.node, operation, TraceContext::from_headers(http.headers()));
+        let answer = match route {
+            Ok(route) => dispatch(port, client, route, http, &request).await,
+            Err(error) => Err(error),
+        };
+        let cause = answer.as_ref().err().map(|error| error.cause);
         let answer = answer.unwrap_or_else(|error| Response::from(error).into());
-        client.payer.add(Usage { bytes_out: answer.response.body.len() as u64, ..Usage::default() });
+        request.finish(completion(&answer, cause));
         encode(answer)
     })
     .await
@@ -81,44 +90,41 @@ pub async fn answer(port: &Port, client: &Client, request: Request<Incoming>) ->
 async fn dispatch(
     port: &Port,
     client: &Client,
-    request: Request<Incoming>,
-    observation: &mut Observation<'_>,
+    route: Route,
+    http: Request<Incoming>,
+    request: &admission::Request,
 ) -> Result<Answer, Error> {
-    port.guard.check(&request).map_err(|refusal| Error::denied(refusal.to_string()))?;
-    let (head, body) = request.into_parts();
-    let route = Route::of(head.method.as_str(), head.uri.path())?;
+    let (head, body) = http.into_parts();
     let (endpoint, query) = (route.endpoint, Query::parse(head.uri.query().unwrap_or_default())?);
-    observation.endpoint = Some(endpoint);
     let namespace = port.registries.name(named_namespace(&head.headers, &query)).map_err(open_error)?;
-    observation.hosted = port.registries.find(Some(namespace)).map_err(open_error)?;
-    let origin = port.registries.origin(client.address.ip(), query.text("node").map(str::to_owned));
-    let mut call = Call { port, client, route, query, namespace, origin, login: None };
-    // Health indicators of clients ask for the leader without a token.
-    if endpoint != Endpoint::StatusLeader {
-        call.login = caller::log_in(&port.node, client, &head.headers, &call.query).await?;
-        call.permissions().inspect_err(|error| call.audit_refusal(error, &[]))?;
-    }
+    request.enter(namespace);
+    let needs_login = request.operation().has(Check::Rights);
+    let login = if needs_login { caller::log_in(&port.node, client, &head.headers, &query).await? } else { None };
     drop(head);
+    let caller = client.caller(&port.node, login.as_deref(), namespace);
+    let caller = caller.map_err(|error| request.refuse(&client.connection, Caller::Anonymous, error, &ERRORS))?;
+    // A claimed length above the limit is refused without being read.
+    let cost = Cost::Body((body.size_hint().lower() as usize).min(write::JSON_BYTES_MAX));
+    let permit = request.admit(&client.connection, caller, cost, &ERRORS).await?;
+    let origin = port.registries.origin(client.connection.address.ip(), query.text("node").map(str::to_owned));
+    let call = Call { port, client, route, query, permit, origin, login };
     if call.query.text("dc").is_some_and(|named| !named.eq_ignore_ascii_case(call.datacenter())) {
         return Err(Error::no_datacenter());
     }
     if Cluster::serves(endpoint) {
         return Ok(cluster::describe(&call).into());
     }
-    // A claimed length above the limit is refused without being read.
-    tenant::admit(&call, (body.size_hint().lower() as usize).min(write::JSON_BYTES_MAX)).await?;
-    let hosted: Arc<Hosted> = match &observation.hosted {
-        Some(hosted) => hosted.clone(),
-        None => observation
-            .hosted
-            .insert(Box::pin(port.registries.open(Some(namespace))).await.map_err(open_error)?)
-            .clone(),
+    let hosted = match port.registries.find(&call.permit).map_err(open_error)? {
+        Some(hosted) => hosted,
+        None => Box::pin(port.registries.open(&call.permit)).await.map_err(open_error)?,
     };
     if endpoint.is_write() {
         // Boxed, so that blocking queries hold no room for it.
         return Box::pin(write::serve(&call, &hosted, body)).await.map(Answer::from);
     }
-    observation.may_wait = call.query.text("index").is_some_and(|index| index != "0") || call.query.has("hash");
+    if call.query.text("index").is_some_and(|index| index != "0") || call.query.has("hash") {
+        request.allow_waiting();
+    }
     read::serve(&call, &hosted).await
 }
 

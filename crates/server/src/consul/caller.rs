@@ -1,9 +1,10 @@
 //! Who calls the Consul port. As on the etcd port, credentials count only with `auth.required`.
 
+use super::admission::of_refusal;
+use crate::admission::{self, Caller, ClusterUser, Refusal};
 use crate::login::{self, Credentials, LoginError};
 use crate::net::Stream;
 use crate::node::Node;
-use crate::payer::Payer;
 use crate::{clock, layers};
 use ::consul::{Error, Query};
 use ::registry::Permissions;
@@ -14,7 +15,6 @@ use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use parking_lot::Mutex;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// Consul's text for a token that is wrong, expired or revoked. Clients match it.
@@ -22,8 +22,7 @@ const UNKNOWN_TOKEN: &str = "ACL not found";
 
 /// The other end of a connection.
 pub struct Client {
-    pub address: SocketAddr,
-    pub payer: Payer,
+    pub connection: Arc<admission::Client>,
     certificate: Option<Arc<ClientCertificate>>,
     /// Its last login, so that a password is hashed and a login is recorded once for each connection.
     login: Mutex<Option<Arc<Login>>>,
@@ -33,7 +32,7 @@ pub struct Client {
 pub struct Login {
     /// `None` for the connection's certificate.
     secret: Option<Secret>,
-    pub identity: Identity,
+    identity: Identity,
     /// The user as it was then.
     user: Arc<User>,
 }
@@ -47,8 +46,7 @@ enum Secret {
 impl Client {
     pub fn new(stream: &Stream) -> Client {
         Client {
-            address: stream.remote_addr(),
-            payer: Payer::of_connection(),
+            connection: admission::Client::new(stream.remote_addr(), audit::Port::Consul),
             certificate: stream.client_certificate().cloned(),
             login: Mutex::default(),
         }
@@ -63,16 +61,18 @@ impl Client {
         (!is_revoked && has_same_password && user.created == login.user.created).then_some(user)
     }
 
-    /// What a login may do in a namespace now. Fails if that is nothing.
+    /// The caller of a login, with its current grants in a namespace.
+    pub fn caller(&self, node: &Node, login: Option<&Login>, namespace: &str) -> Result<Caller, Error> {
+        let Some(login) = login else { return Ok(Caller::Anonymous) };
+        let user = self.user(node, login).ok_or_else(|| Error::denied(UNKNOWN_TOKEN))?;
+        Ok(Caller::Cluster(Arc::new(ClusterUser::new(login.identity.clone(), &user, namespace))))
+    }
+
+    /// What an admitted login may do in a namespace now. Fails if that is nothing.
     pub fn permissions(&self, node: &Node, login: Option<&Login>, namespace: &str) -> Result<Permissions, Error> {
         let user = login.map(|login| self.user(node, login).ok_or_else(|| Error::denied(UNKNOWN_TOKEN))).transpose()?;
-        match (layers::permissions(node, user.as_deref(), namespace), user) {
-            (permissions, _) if !permissions.is_empty() => Ok(permissions),
-            (_, None) => Err(Error::denied("Permission denied: send an API token as X-Consul-Token")),
-            (_, Some(_)) => {
-                Err(Error::denied(format!("Permission denied: the user has no access to namespace {namespace:?}")))
-            }
-        }
+        let permissions = layers::permissions(node, user.as_deref(), namespace);
+        if permissions.is_empty() { Err(of_refusal(Refusal::Denied(namespace))) } else { Ok(permissions) }
     }
 }
 
@@ -102,7 +102,8 @@ pub async fn log_in(
     }
     // Taken first: a password that changes during the check must not stay valid.
     let users = node.gateway.users.get();
-    let checked = Box::pin(login::authenticate(node, credentials, client.address, login::Port::Consul)).await;
+    let checked =
+        Box::pin(login::authenticate(node, credentials, client.connection.address, login::Port::Consul)).await;
     let identity = checked.map_err(|error| match error {
         LoginError::Refused(_) => Error::denied(UNKNOWN_TOKEN),
         LoginError::Throttled => Error::new(429, error.to_string()),

@@ -9,7 +9,7 @@ pub fn describe(call: &Call<'_>) -> Response {
     let node = &call.port.node;
     let table = node.shared.table();
     // Until the namespace's first use, the system shard stands in for it.
-    let own = table.map.namespace(call.namespace).and_then(|(id, _)| table.shards_of(id).next());
+    let own = table.map.namespace(call.permit.namespace()).and_then(|(id, _)| table.shards_of(id).next());
     let shard = own.or_else(|| table.shards.get(&ShardId::SYSTEM));
     let replicas = shard.and_then(|shard| table.map.shards.get(&shard.id.0)).map(|record| &record.replicas);
     let servers = table.map.nodes.iter().filter_map(|(id, record)| {

@@ -1,9 +1,9 @@
 //! The Consul port.
 //!
 //! ```text
-//!   connection ─▶ guard ─▶ route ─▶ caller ─┬─▶ write: body, resolve, audit, apply
-//!                                           ├─▶ read: audit, block, render or cache, caller again
-//!                                           └─▶ cluster
+//!   connection ─▶ guard ─▶ route ─▶ caller ─▶ admit ─┬─▶ write: body, resolve, audit, apply
+//!                                                    ├─▶ read: audit, block, render or cache, caller again
+//!                                                    └─▶ cluster
 //! ```
 //!
 //! Invariants: every endpoint but `/v1/status/leader` is admitted by its credentials before anything is read or created. Credentials are
@@ -11,14 +11,12 @@
 //!
 //! Not here: the wire format (crate `consul`) and the registry's rules (crate `registry`).
 
-mod audit;
+mod admission;
 mod cache;
 mod call;
 mod caller;
 mod cluster;
-mod observe;
 mod read;
-mod tenant;
 mod write;
 
 use crate::backlog::{Backlog, Charged, Kind};
@@ -28,7 +26,6 @@ use crate::node::Node;
 use crate::registry::Registries;
 use cache::Cache;
 use caller::Client;
-use gateway::{Protocol, RequestScope};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -53,8 +50,6 @@ struct Port {
     guard: Guard,
     cache: Cache,
     listings: Semaphore,
-    /// The metrics of requests that reach no namespace.
-    requests: Option<RequestScope>,
 }
 
 /// Serves until `stop` is set, and then answers what is under way.
@@ -63,7 +58,6 @@ pub async fn serve(node: Arc<Node>, registries: Arc<Registries>, listener: Liste
         guard: Guard::new(&node.config),
         cache: Cache::new(node.memory.budget.limit()),
         listings: Semaphore::new(LISTINGS_MAX),
-        requests: node.gateway.requests.scope(Protocol::Consul, "", observe::COMMANDS),
         registries,
         node,
     });
@@ -97,6 +91,6 @@ async fn connection(stream: Stream, backlog: Arc<Backlog>, port: Arc<Port>, mut 
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(client = %client.address, %error, "a connection of the Consul port ended");
+        tracing::debug!(client = %client.connection.address, %error, "a connection of the Consul port ended");
     }
 }

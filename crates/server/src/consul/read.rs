@@ -1,5 +1,6 @@
 //! Reads, and blocking queries.
 
+use super::admission::ERRORS;
 use super::cache::Rendered;
 use super::call::{Answer, Call, Recency};
 use crate::clock;
@@ -57,16 +58,17 @@ pub async fn serve(call: &Call<'_>, hosted: &Arc<Hosted>) -> Result<Answer, Erro
         Some(selection) => (selection.topic(), Source::View(selection)),
         None => KvRead::parse(&call.route, &call.query).map(|read| (read.topic(), Source::Kv(read)))?,
     };
-    let resources = call.resources(|| match &source {
+    let accesses = call.accesses(|| match &source {
         Source::View(selection) => selection.resources(),
         Source::Kv(read) => vec![read.resource()],
     });
     let is_local = matches!(&source, Source::View(selection) if selection.is_local());
     let read = Read { call, hosted, source, topic };
     if is_local {
-        return call.audited(&resources, Box::pin(read.local(blocking))).await.map(Answer::from);
+        return call.permit.audited(&accesses, &ERRORS, Box::pin(read.local(blocking))).await.map(Answer::from);
     }
-    let Indexed { value: response, index, .. } = call.audited(&resources, read.indexed(blocking)).await?;
+    let Indexed { value: response, index, .. } =
+        call.permit.audited(&accesses, &ERRORS, read.indexed(blocking)).await?;
     let (has_leader, last_contact) = (hosted.namespace.leader().is_some(), hosted.last_contact());
     Ok(Answer { response, recency: Some(Recency { index, has_leader, last_contact }) })
 }

@@ -1,5 +1,6 @@
 //! Requests with a body, or that change something.
 
+use super::admission::ERRORS;
 use super::call::Call;
 use crate::etcd::counted;
 use crate::node::Node;
@@ -33,7 +34,7 @@ pub async fn serve(call: &Call<'_>, hosted: &Hosted, body: Incoming) -> Result<R
         body: received.map_err(|_| Error::new(408, "The request body did not arrive in time"))??,
         origin: &call.origin,
         permissions: &permissions,
-        namespace: call.namespace,
+        namespace: call.permit.namespace(),
         datacenter: call.datacenter(),
         registry: &hosted.registry,
     };
@@ -41,8 +42,9 @@ pub async fn serve(call: &Call<'_>, hosted: &Hosted, body: Incoming) -> Result<R
     for probe in change.probes() {
         call.port.registries.probes.admit(probe).map_err(|why| Error::bad_request(format!("Invalid check: {why}")))?;
     }
-    let resources = call.resources(|| change.resources());
-    let mut response = call.audited(&resources, async { change.apply(&call.permissions()?).await }).await?;
+    let accesses = call.accesses(|| change.resources());
+    let mut response =
+        call.permit.audited(&accesses, &ERRORS, async { change.apply(&call.permissions()?).await }).await?;
     if response.body.len() >= LARGE_BYTES {
         response.body = counted(response.body.into(), &call.port.node.memory.budget);
     }

@@ -34,8 +34,8 @@ async fn exchange(stream: &mut Stream, responder: &Responder, rng: &mut Rng) -> 
     let (mut request, mut response) = (vec![0; length], Vec::new());
     stream.read_exact(&mut request).await?;
     let mut question = responder.read(&request).ok_or(io::ErrorKind::InvalidData)?;
-    if let Some(permit) = responder.should_wait(&question) {
-        responder.wait(&mut question, permit).await;
+    if let Some(place) = responder.should_wait(&question) {
+        responder.wait(&mut question, place).await;
     }
     responder.respond(&question, Transport::Tcp, rng, &mut response);
     let length = u16::try_from(response.len()).expect("a response over TCP is limited to 65,535 bytes");

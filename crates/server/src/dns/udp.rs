@@ -42,11 +42,11 @@ async fn answer(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
         // An error concerns a single datagram, and its client asks again.
         let Ok((length, client)) = socket.recv_from(&mut request).await else { continue };
         let Some(mut question) = responder.read(&request[..length]) else { continue };
-        if let Some(permit) = responder.should_wait(&question) {
+        if let Some(place) = responder.should_wait(&question) {
             let (socket, responder, mut rng) = (socket.clone(), responder.clone(), rng.fork());
             tokio::spawn(async move {
                 let mut response = Vec::new();
-                responder.wait(&mut question, permit).await;
+                responder.wait(&mut question, place).await;
                 responder.respond(&question, Transport::Udp, &mut rng, &mut response);
                 let _ = socket.send_to(&response, client).await;
             });

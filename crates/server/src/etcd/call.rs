@@ -1,33 +1,32 @@
 //! One request of a client, and its way to the keyspace and back.
 
+use super::audit::accesses;
 use super::auth::unexpired;
 use super::consistency::{Choice, Client};
+use super::cost::Pending;
 use super::header::Headed;
-use super::meter::METHODS_MAX;
-use super::permit::{Need, User};
 use super::port::{Port, addressed};
-use super::status::{internal, is_refusal, no_keyspace, of, of_fault, of_text};
-use super::tenant::Pending;
+use super::status::{ERRORS, internal, is_refusal, no_keyspace, of, of_fault, of_text};
 use super::watch::Watching;
+use crate::admission::{self, Permit};
 use crate::mailbox::{Delivery, Mailbox, Waiter, Wakes};
 use crate::node::Node;
-use crate::trace::TraceContext;
+use crate::trace::{TraceContext, note_key};
 use crate::{clock, login};
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use gateway::consistency::read_fault;
-use gateway::etcd::Route;
-use gateway::{Context, Protocol, RequestScope, SampledKey};
-
 use cluster::{Consistency, DEFAULT_KEYSPACE, Freshness, ShardRecord};
 use command::{Auth, Caller, Coordinate, Fault, Reply, Right};
 use etcd::Error;
 use etcd::etcdserverpb::{
     AuthStatusResponse, RangeRequest, ResponseHeader, TxnRequest, range_request::SortTarget, request_op::Request,
 };
+use gateway::consistency::read_fault;
+use gateway::etcd::Route;
+use gateway::{Context, SampledKey};
 use node::{LARGE_BYTES, Reservation, RouteTable, ShardHandle, WRITE_COPIES};
 use prost::Message;
-
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -54,15 +53,28 @@ pub struct Api {
     term: AtomicU64,
     /// Writes that the cluster could not carry out, or not in time.
     pub failed_writes: AtomicU64,
-    /// Its request metrics, unless they are off.
-    pub requests: Option<RequestScope>,
     /// Notified repeatedly while there is no leader.
     pub leaderless: Notify,
 }
 
-/// One request of a client.
+/// An admitted call.
 #[derive(Clone)]
 pub struct Call {
+    pub(super) head: Head,
+    pub(super) permit: Permit,
+}
+
+impl Deref for Call {
+    type Target = Head;
+
+    fn deref(&self) -> &Head {
+        &self.head
+    }
+}
+
+/// What a call's metadata says. It reaches no data until [`Head::admit`] has made it a [`Call`].
+#[derive(Clone)]
+pub struct Head {
     /// What it shares with all others.
     pub api: Arc<Api>,
     /// The client wants to be told when there is no leader, instead of waiting.
@@ -70,12 +82,6 @@ pub struct Call {
     /// What it shows as the answer to its login.
     pub(super) token: Option<Bytes>,
     pub(super) client: Arc<Client>,
-    /// The gRPC method, what it needs, and who calls it. `admit` sets them.
-    pub(super) method: &'static str,
-    pub(super) need: Need,
-    pub(super) user: User,
-    /// Who pays for it, if it is a call on data.
-    pub(super) account: Option<Arc<tenancy::Account>>,
     choice: Option<Arc<Choice>>,
     /// The caller's span.
     pub(super) trace_parent: Option<TraceContext>,
@@ -89,10 +95,7 @@ impl Api {
             _ if record.created => u64::from(shard.0),
             _ => 0,
         };
-        let map = port.node.shared.table().map.clone();
-        let namespace = map.namespaces.get(&record.namespace).map_or(name, |namespace| &namespace.name);
         Api {
-            requests: port.node.gateway.requests.scope(Protocol::Etcd, namespace, METHODS_MAX),
             cluster_id: xxh3_64_with_seed(port.node.config.cluster.as_bytes(), seed).max(1),
             node: port.node.clone(),
             watching: Watching::default(),
@@ -171,8 +174,10 @@ impl Api {
 
     async fn try_answer(&self, work: Coordinate, freshness: Freshness) -> Result<(Reply, u64), Fault> {
         let node = &*self.node;
-        if node.config.telemetry.records_keys {
-            super::trace::record_key(&work);
+        if node.config.telemetry.records_keys
+            && let Some(key) = first_key(work.asked().1)
+        {
+            note_key(key);
         }
         let bytes = work.size_bytes();
         let _memory = if bytes >= LARGE_BYTES { Some(self.admit(bytes)?) } else { None };
@@ -255,12 +260,12 @@ pub fn decode<T: Message + Default>(reply: Reply) -> Result<T, Status> {
     }
 }
 
-impl Call {
+impl Head {
     /// A request that came with these headers.
     ///
     /// # Errors
     /// When they name a keyspace that this port does not serve, or an invalid consistency level or token.
-    pub fn new(port: &Arc<Port>, client: &Arc<Client>, headers: &HeaderMap) -> Result<Call, Status> {
+    pub fn new(port: &Arc<Port>, client: &Arc<Client>, headers: &HeaderMap) -> Result<Head, Status> {
         let needs_leader = headers.get("hasleader").is_some_and(|v| v.as_bytes() == b"true");
         let (keyspace, token) = addressed(headers)?;
         let token = token.map(str::as_bytes).map(|token| {
@@ -275,23 +280,8 @@ impl Call {
         let api = port.keyspace_for(client, keyspace)?;
         let choice =
             Choice::read(headers, client, &port.node.shared.table(), api.shard, &port.node.gateway.process.token_key)?;
-        Ok(Call {
-            api,
-            needs_leader,
-            token,
-            client: client.clone(),
-            choice,
-            trace_parent: TraceContext::from_headers(headers),
-            method: "",
-            need: Need::Root,
-            user: User::Unverified,
-            account: None,
-        })
-    }
-
-    /// Refuses the call if its client asked for a leader and there is none.
-    pub fn with_leader(self) -> Result<Call, Status> {
-        if self.needs_leader && !self.api.has_leader() { Err(of(Error::NoLeader)) } else { Ok(self) }
+        let trace_parent = TraceContext::from_headers(headers);
+        Ok(Head { api, needs_leader, token, client: client.clone(), choice, trace_parent })
     }
 
     /// Whether the client came by a namespace's own port.
@@ -300,7 +290,7 @@ impl Call {
     }
 
     /// A copy for `report`, if the client has asked how it is served.
-    pub fn reporter(&self) -> Option<Call> {
+    pub fn reporter(&self) -> Option<Head> {
         self.choice.as_ref().map(|_| self.clone())
     }
 
@@ -336,41 +326,51 @@ impl Call {
         level
     }
 
-    /// The same client as a stranger to another keyspace.
+    /// The keyspace that knows this one's users. The cluster's own has none: it is shown to the root of the default one.
+    pub(super) fn home(&self) -> Result<Arc<Api>, Status> {
+        if self.api.shard == ShardId::SYSTEM { self.api.port.keyspace(DEFAULT_KEYSPACE) } else { Ok(self.api.clone()) }
+    }
+
+    /// A request with the call's auth token, if it has one.
+    pub(super) fn with_token(&self, work: Coordinate) -> Coordinate {
+        let Some(token) = &self.token else { return work };
+        Coordinate::As { caller: Caller::Token(token.clone()), work: Box::new(work) }
+    }
+}
+
+impl Call {
+    /// The same client in another keyspace, without its token. For logins.
     ///
     /// # Errors
     /// When there is none of this name.
     pub fn in_keyspace(&self, name: &str) -> Result<Call, Status> {
-        Ok(Call { api: self.api.port.keyspace_for(&self.client, Some(name))?, token: None, ..self.clone() })
+        let head =
+            Head { api: self.api.port.keyspace_for(&self.client, Some(name))?, token: None, ..self.head.clone() };
+        Ok(Call { head, permit: self.permit.clone() })
     }
 
     /// A request as the client's own.
     pub fn on_behalf(&self, work: Coordinate) -> Coordinate {
-        let caller = match (&self.user, &self.token) {
-            (User::Cluster(user), _) => Caller::Granted(user.grants.clone()),
-            (_, Some(token)) => Caller::Token(token.clone()),
-            (_, None) => return work,
-        };
-        Coordinate::As { caller, work: Box::new(work) }
+        match self.permit.caller() {
+            admission::Caller::Cluster(user) => {
+                Coordinate::As { caller: Caller::Granted(user.grants.clone()), work: Box::new(work) }
+            }
+            _ => self.with_token(work),
+        }
     }
 
-    /// The same client before the keyspace that knows its users. The cluster's own has none: it is shown to the root of the default one.
+    /// The same client in the keyspace that knows its users.
     ///
     /// # Errors
     /// When there is no such keyspace.
     pub fn at_home(&self) -> Result<Call, Status> {
-        let api = if self.api.shard == ShardId::SYSTEM {
-            self.api.port.keyspace(DEFAULT_KEYSPACE)?
-        } else {
-            self.api.clone()
-        };
-        Ok(Call { api, ..self.clone() })
+        Ok(Call { head: Head { api: self.home()?, ..self.head.clone() }, permit: self.permit.clone() })
     }
 
     /// Refuses what the client may not ask of the cluster's own keyspace.
     async fn look_on(&self, work: &Coordinate) -> Result<(), Status> {
         // The grants of a cluster user are checked by the keyspace.
-        if !matches!(self.user, User::Cluster(_)) {
+        if self.permit.caller().cluster_user().is_none() {
             self.at_home()?.check(Right::Root).await?;
         }
         if state::coordination::is_for_onlookers(work) { Ok(()) } else { Err(of(Error::PermissionDenied)) }
@@ -423,7 +423,8 @@ impl Call {
     pub async fn reply(&self, work: Coordinate, level: Consistency) -> Result<Reply, Status> {
         if self.api.node.gateway.audit.is_enabled() {
             // Boxed, so that it takes no room while the log is off.
-            return Box::pin(self.audit_access(&work, self.confirmed(work.clone(), level))).await;
+            let accesses = accesses(&work);
+            return Box::pin(self.permit.audited(&accesses, &ERRORS, self.confirmed(work, level))).await;
         }
         // Every level of a future holds a copy of `work`, so the common case skips one.
         match level {

@@ -1,7 +1,6 @@
 //! The members of the cluster, as etcd's clients look for them.
 
 use super::call::Call;
-use super::permit::User;
 use super::status::{self, not_here};
 use crate::config::TlsMode;
 use crate::node::AdminOutcome;
@@ -65,13 +64,13 @@ pub async fn member_remove(call: Call, request: MemberRemoveRequest) -> Result<M
     // The root of another keyspace is a tenant, and the nodes are everybody's.
     // With `auth.required`, that holds for every keyspace.
     let is_tenant = call.api.name != DEFAULT_KEYSPACE || node.config.auth.required;
-    if is_tenant && !matches!(call.user, User::Cluster(_)) {
+    if is_tenant && call.permit.caller().cluster_user().is_none() {
         return Err(status::of(Error::PermissionDenied));
     }
     if !node.shared.table().map.nodes.contains_key(&request.id) {
         return Err(status::of(Error::MemberNotFound));
     }
-    let event = call.event(Category::Admin, vec![request.id.to_string().into()]);
+    let event = call.permit.event(Category::Admin, vec![request.id.to_string().into()]);
     let outcome =
         |result: &AdminOutcome| if matches!(result, Ok(Ok(()))) { Outcome::Success } else { Outcome::Failure };
     match node.audit_change(event, node.run_admin_command(&Order::Forget { node: request.id }), outcome).await {

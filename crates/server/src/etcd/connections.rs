@@ -44,7 +44,8 @@ pub async fn serve(
     let limit = node.config.limits.max_etcd_clients;
     let accepting = http_clients::serve(&listener, &node, "etcd", limit, |stream, backlog| {
         let client = Client::new(&stream, keyspace.clone(), backlog.clone());
-        let (address, stream) = (client.address, Metered::new(stream, node.clone(), client.payer.clone()));
+        let (address, stream) =
+            (client.connection.address, Metered::new(stream, node.clone(), client.connection.clone()));
         connection(stream, address, Service::new(routes.clone(), client, backlog), stop.clone())
     });
     until(stop.clone(), accepting).await;

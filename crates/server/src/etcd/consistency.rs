@@ -6,10 +6,10 @@
 //! | `polder-consistency-token` | a session to continue | the session's token |
 //! | `polder-index` | | a log index that the response is no newer than |
 
-use super::permit::ClusterUser;
+use super::caller::CachedUser;
+use crate::admission;
 use crate::backlog::Backlog;
 use crate::net::Stream;
-use crate::payer::Payer;
 use access::{ClientCertificate, Identity};
 use axum::http::{Extensions, HeaderMap, HeaderValue};
 use cluster::Consistency;
@@ -18,7 +18,6 @@ use gateway::consistency::{LastRead, check_level};
 use gateway::etcd::Session;
 use node::RouteTable;
 use parking_lot::Mutex;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use stdx::ShardId;
 use tonic::Status;
@@ -29,20 +28,16 @@ const INDEX: &str = "polder-index";
 
 /// What the calls of one connection share.
 pub struct Client {
-    /// Where it connects from.
-    pub address: SocketAddr,
+    /// Its address and its tenant.
+    pub connection: Arc<admission::Client>,
     /// The certificate that it presented.
     pub certificate: Option<Arc<ClientCertificate>>,
-    /// The kind of port that it came to.
-    pub port: audit::Port,
     /// Who it is, if the admin port has authenticated it.
     pub identity: Option<Identity>,
     /// The cluster user of its latest call that had one.
-    pub user: Mutex<Option<Arc<ClusterUser>>>,
+    pub user: Mutex<Option<CachedUser>>,
     /// The only keyspace of the port that it came by, if that is a namespace's own.
     pub keyspace: Option<String>,
-    /// Who pays for it.
-    pub payer: Arc<Payer>,
     /// Its unread output, if it has a connection to an etcd port.
     pub backlog: Option<Arc<Backlog>>,
     /// What it has written and read.
@@ -55,13 +50,11 @@ impl Client {
     /// The client of a new connection. On a namespace's own port it is served only that keyspace.
     pub fn new(stream: &Stream, keyspace: Option<String>, backlog: Arc<Backlog>) -> Client {
         Client {
-            address: stream.remote_addr(),
+            connection: admission::Client::new(stream.remote_addr(), audit::Port::Etcd),
             certificate: stream.client_certificate().cloned(),
-            port: audit::Port::Etcd,
             identity: None,
             user: Mutex::default(),
             keyspace,
-            payer: Arc::new(Payer::of_connection()),
             backlog: Some(backlog),
             session: Mutex::default(),
             upgraded: Mutex::default(),
@@ -69,15 +62,13 @@ impl Client {
     }
 
     /// A client of the admin API, which is served only `keyspace`.
-    pub fn over_http(address: SocketAddr, identity: Option<Identity>, keyspace: &str) -> Client {
+    pub fn over_http(connection: Arc<admission::Client>, identity: Option<Identity>, keyspace: &str) -> Client {
         Client {
-            address,
+            connection,
             certificate: None,
-            port: audit::Port::Http,
             identity,
             user: Mutex::default(),
             keyspace: Some(keyspace.to_owned()),
-            payer: Arc::default(),
             backlog: None,
             session: Mutex::default(),
             upgraded: Mutex::default(),

@@ -9,7 +9,7 @@
 
 use super::auth::ask;
 use super::call::Call;
-use super::permit::{check_cluster_users, login_status};
+use super::caller::{check_cluster_users, login_status};
 use super::port::qualified;
 use super::status::{internal, of};
 use crate::clock;
@@ -74,7 +74,7 @@ async fn cluster_login(call: &Call, name: &str, password: &str, is_token: bool) 
     let node = &call.api.node;
     let credentials = Credentials::Password { user: name.to_owned().into(), secret: password.to_owned().into() };
     let before = node.gateway.users.get();
-    let identity = login::authenticate(node, credentials, call.client.address, Port::Etcd).await;
+    let identity = login::authenticate(node, credentials, call.client.connection.address, Port::Etcd).await;
     let identity = identity.map_err(|error| login_status(error, Error::AuthFailed))?;
     check_cluster_users(node)?;
     if is_token {
@@ -103,7 +103,7 @@ async fn keyspace_login(
     password: &str,
     mut known: User,
 ) -> Result<AuthenticateResponse, Status> {
-    let (throttle, source) = (&call.api.node.login_limits.throttle, call.client.address.ip());
+    let (throttle, source) = (&call.api.node.login_limits.throttle, call.client.connection.address.ip());
     let account = format!("{} {name}", call.api.namespace());
     loop {
         let lane = throttle.lane(source, Some(account.as_bytes()));
@@ -132,7 +132,7 @@ async fn keyspace_login(
 
 async fn refuse_unknown(call: &Call) -> Status {
     record_refusal(call, "");
-    let delay = call.api.node.login_limits.throttle.lane(call.client.address.ip(), None).fail();
+    let delay = call.api.node.login_limits.throttle.lane(call.client.connection.address.ip(), None).fail();
     tokio::time::sleep(delay).await;
     of(Error::AuthFailed)
 }
@@ -141,7 +141,7 @@ async fn refuse_unknown(call: &Call) -> Status {
 fn record_refusal(call: &Call, name: &str) {
     call.audit_login(name, Outcome::Denied);
     if let Some(suppressed) = call.api.node.login_limits.log.admit(clock::now()) {
-        let (source, keyspace) = (call.client.address, &call.api.name);
+        let (source, keyspace) = (call.client.connection.address, &call.api.name);
         tracing::warn!(%source, port = Port::Etcd.name(), keyspace, user = %stdx::escape(name), suppressed, "login refused");
     }
 }

@@ -1,53 +1,49 @@
-//! Counts and durations of calls, by method and outcome.
+//! The metrics of calls that etcd's dashboards use, and how a call ends for admission.
 
-use super::call::{Api, Call};
+use super::call::Head;
+use crate::admission::exemptions::Check;
+use crate::admission::{Completion, Form, Need, Operation, Request};
 use crate::clock;
 use crate::login::LoginError;
-use gateway::ErrorKind;
+use crate::node::Node;
+use crate::trace::CANCELLED;
+use gateway::{ErrorKind, Protocol};
 use parking_lot::Mutex;
 use std::array;
 use std::error::Error as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
 use stdx::Mono;
 use telemetry::{Histogram, Registry};
 use tonic::{Code, Status};
 
-/// The number of methods that may be registered.
-pub const METHODS_MAX: usize = 64;
-
-/// A unary call that is cancelled after this long has failed: its client's deadline has passed.
-const CANCELLED_AS_FAILURE: Duration = Duration::from_secs(1);
-
-/// gRPC status codes, by number.
-const CODES: [&str; 17] = [
-    "OK",
-    "Canceled",
-    "Unknown",
-    "InvalidArgument",
-    "DeadlineExceeded",
-    "NotFound",
-    "AlreadyExists",
-    "PermissionDenied",
-    "ResourceExhausted",
-    "FailedPrecondition",
-    "Aborted",
-    "OutOfRange",
-    "Unimplemented",
-    "Internal",
-    "Unavailable",
-    "DataLoss",
-    "Unauthenticated",
+/// gRPC's status codes by number, as metrics and as traces spell them.
+const CODES: [(&str, &str); 17] = [
+    ("OK", "OK"),
+    ("Canceled", CANCELLED),
+    ("Unknown", "UNKNOWN"),
+    ("InvalidArgument", "INVALID_ARGUMENT"),
+    ("DeadlineExceeded", "DEADLINE_EXCEEDED"),
+    ("NotFound", "NOT_FOUND"),
+    ("AlreadyExists", "ALREADY_EXISTS"),
+    ("PermissionDenied", "PERMISSION_DENIED"),
+    ("ResourceExhausted", "RESOURCE_EXHAUSTED"),
+    ("FailedPrecondition", "FAILED_PRECONDITION"),
+    ("Aborted", "ABORTED"),
+    ("OutOfRange", "OUT_OF_RANGE"),
+    ("Unimplemented", "UNIMPLEMENTED"),
+    ("Internal", "INTERNAL"),
+    ("Unavailable", "UNAVAILABLE"),
+    ("DataLoss", "DATA_LOSS"),
+    ("Unauthenticated", "UNAUTHENTICATED"),
 ];
 
-/// One method's counters.
+/// One method, with its counters.
 #[derive(Debug)]
 pub struct Counted {
+    pub operation: Operation,
     labels: [(&'static str, &'static str); 3],
-    /// Its place among the methods.
-    number: usize,
-    /// Whether its calls last as long as the client wants. Their duration says nothing about the node.
+    /// Whether its calls last as long as the client wants.
     waits: bool,
     started: AtomicU64,
     codes: [AtomicU64; CODES.len()],
@@ -56,42 +52,27 @@ pub struct Counted {
 
 /// A call in progress. It is counted when dropped, as `Canceled` unless it has ended.
 pub struct Handling {
+    pub request: Request,
     counted: Arc<Counted>,
-    /// The keyspace, unless the call names none that exists.
-    api: Option<Arc<Api>>,
     began: Mono,
     code: Code,
-    /// Whether the client was throttled for its failed logins or by a quota.
-    is_throttled: bool,
 }
 
 impl Handling {
-    /// Starts timing a call.
-    pub fn begin(counted: &Arc<Counted>, call: &Result<Call, Status>) -> Handling {
+    /// Starts a call. Its head is an error if it names no keyspace that exists.
+    pub fn begin(node: &Arc<Node>, counted: &Arc<Counted>, head: &Result<Head, Status>) -> Handling {
         counted.started.fetch_add(1, Relaxed);
-        let api = call.as_ref().ok().map(|call| call.api.clone());
-        Handling { counted: counted.clone(), api, began: clock::now(), code: Code::Cancelled, is_throttled: false }
+        let request = Request::begin(node, counted.operation, head.as_ref().ok().and_then(|head| head.trace_parent));
+        if counted.waits {
+            request.allow_waiting();
+        }
+        Handling { request, counted: counted.clone(), began: clock::now(), code: Code::Cancelled }
     }
 
     /// Ends the call, with an error or without.
     pub fn end(mut self, error: Option<&Status>) {
         self.code = error.map_or(Code::Ok, Status::code);
-        self.is_throttled = error
-            .and_then(Status::source)
-            .is_some_and(|source| source.is::<LoginError>() || source.is::<tenancy::Refusal>());
-    }
-
-    fn error_kind(&self, took: Duration) -> Option<ErrorKind> {
-        match self.code {
-            Code::Cancelled if !self.counted.waits && took >= CANCELLED_AS_FAILURE => Some(ErrorKind::Server),
-            // A client ends a stream by cancelling it.
-            Code::Ok | Code::Cancelled => None,
-            _ if self.is_throttled => Some(ErrorKind::Client),
-            Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Internal | Code::DataLoss => {
-                Some(ErrorKind::Server)
-            }
-            _ => Some(ErrorKind::Client),
-        }
+        self.request.finish(completion(error));
     }
 }
 
@@ -100,23 +81,25 @@ impl Drop for Handling {
         if let Some(counter) = self.counted.codes.get(self.code as usize) {
             counter.fetch_add(1, Relaxed);
         }
-        let took = clock::now().since(self.began);
-        self.counted.times.add(took);
-        let Some(scope) = self.api.as_ref().and_then(|api| api.requests.as_ref()) else { return };
-        let command = (self.counted.number, || self.counted.command());
-        scope.record(command, if self.counted.waits { 0 } else { took.as_nanos() as u64 }, 1);
-        if let Some(kind) = self.error_kind(took) {
-            scope.record_error(command, kind);
-        }
+        self.counted.times.add(clock::now().since(self.began));
     }
 }
 
-impl Counted {
-    /// The label `command`, such as `KV/Range`.
-    fn command(&self) -> String {
-        let [(_, method), (_, service), _] = self.labels;
-        format!("{}/{method}", service.rsplit('.').next().unwrap_or(service))
-    }
+/// How a call has ended.
+pub fn completion(error: Option<&Status>) -> Completion {
+    let Some(status) = error else { return Completion::default() };
+    let is_throttled =
+        status.source().is_some_and(|source| source.is::<LoginError>() || source.is::<tenancy::Refusal>());
+    let error = match status.code() {
+        // A client ends a stream by cancelling it.
+        Code::Ok | Code::Cancelled => None,
+        _ if is_throttled => Some(ErrorKind::Client),
+        Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Internal | Code::DataLoss => {
+            Some(ErrorKind::Server)
+        }
+        _ => Some(ErrorKind::Client),
+    };
+    Completion { error, code: CODES.get(status.code() as usize).map(|(_, traced)| *traced), ..Completion::default() }
 }
 
 /// The counters of all methods.
@@ -124,23 +107,25 @@ impl Counted {
 pub struct Meter(Mutex<Vec<Arc<Counted>>>);
 
 impl Meter {
-    /// The counters of a new method, `package.Service/Method`.
-    pub fn method(&self, name: &'static str, kind: &'static str) -> Arc<Counted> {
-        let (service, method) = name.split_once('/').unwrap_or((name, ""));
+    /// Adds a method, `package.Service/Method`.
+    pub fn add(&self, path: &'static str, need: Need, kind: &'static str) -> Arc<Counted> {
+        let (service, method) = path.split_once('/').unwrap_or((path, ""));
         let labels = [("grpc_method", method), ("grpc_service", service), ("grpc_type", kind)];
-        let codes = array::from_fn(|_| AtomicU64::new(0));
+        let (name, mut methods) = (path.rsplit('.').next().unwrap_or(path), self.0.lock());
+        let operation = Operation::new(Protocol::Etcd, methods.len(), name, Form::Grpc(path));
+        let operation = operation.needing(need).writing(need == Need::Write);
+        assert!(kind == "unary" || !operation.has(Check::Trace), "a stream has no scope in which to trace it");
         let waits = kind != "unary" || matches!(method, "Lock" | "Campaign");
-        let mut methods = self.0.lock();
-        let (number, started) = (methods.len(), AtomicU64::new(0));
-        assert!(number < METHODS_MAX, "every method has a place in a keyspace's request metrics");
-        let counted = Arc::new(Counted { labels, number, waits, started, codes, times: Histogram::default() });
+        let (started, codes) = (AtomicU64::new(0), array::from_fn(|_| AtomicU64::new(0)));
+        let counted = Arc::new(Counted { operation, labels, waits, started, codes, times: Histogram::default() });
         methods.push(counted.clone());
         counted
     }
 
-    /// Finished calls of all methods.
-    pub fn calls(&self) -> u64 {
-        self.0.lock().iter().flat_map(|method| &method.codes).map(|count| count.load(Relaxed)).sum()
+    /// The operation of a method that was added, such as `KV/Range`.
+    pub fn operation(&self, name: &str) -> Operation {
+        let found = self.0.lock().iter().map(|method| method.operation).find(|operation| operation.name == name);
+        found.expect("the port adds all its methods before it serves")
     }
 
     /// Adds the series of the methods and outcomes that have occurred.
@@ -151,8 +136,8 @@ impl Meter {
         let mut handled = metrics.counters("grpc_server_handled_total", "Finished calls, by method and outcome.");
         for method in methods.iter() {
             // `OK` is always there, so that etcd's dashboard can subtract finished streams from started ones.
-            let has_series = |(code, count): &(&&str, &AtomicU64)| **code == "OK" || count.load(Relaxed) > 0;
-            for (code, count) in CODES.iter().zip(&method.codes).filter(has_series) {
+            let has_series = |(code, count): &(&str, &AtomicU64)| *code == "OK" || count.load(Relaxed) > 0;
+            for (code, count) in CODES.iter().map(|(code, _)| *code).zip(&method.codes).filter(has_series) {
                 let [name, service, kind] = method.labels;
                 handled.set(&[("grpc_code", code), name, service, kind], count.load(Relaxed));
             }

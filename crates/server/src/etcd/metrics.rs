@@ -3,13 +3,13 @@
 //! The admin port shows them for the default keyspace. `GET /metrics` on this port shows only these: its clients belong to one
 //! namespace, and the node's other metrics name the streams of all.
 
-use super::call::{Api, Call};
+use super::call::{Api, Head};
 use super::consistency::Client;
 use super::http::About;
 use super::json;
-use super::permit::Need;
 use super::port::Port;
 use super::status::of;
+use crate::admission::{Form, Need, Operation, Request};
 use crate::clock;
 use crate::node::Node;
 use axum::http::header;
@@ -19,6 +19,7 @@ use cluster::Consistency;
 use cluster::DEFAULT_KEYSPACE;
 use command::Coordinate;
 use etcd::etcdserverpb::StatusResponse;
+use gateway::Protocol;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -44,8 +45,11 @@ pub async fn metrics(About(api): About, extensions: Extensions, headers: HeaderM
 }
 
 async fn admit(api: &Api, extensions: &Extensions, headers: &HeaderMap) -> Result<(), Status> {
-    let call = Call::new(&api.port, &Client::of(extensions), headers)?.admit("metrics", Need::Login).await?;
-    if call.may_view() { Ok(()) } else { Err(of(etcd::Error::PermissionDenied)) }
+    let operation = Operation::new(Protocol::Etcd, 0, "metrics", Form::Untraced).needing(Need::Login);
+    let request = Request::begin(&api.node, operation, None);
+    let call = Head::new(&api.port, &Client::of(extensions), headers)?.admit(&request).await?;
+    let may_view = call.permit.caller().cluster_user().is_some_and(|user| user.may_view);
+    if may_view { Ok(()) } else { Err(of(etcd::Error::PermissionDenied)) }
 }
 
 /// The etcd port's part of the admin port's page.
@@ -62,9 +66,6 @@ impl Collector for Port {
             }
             node(&self.node, metrics);
             self.meter.collect(metrics);
-            let mut requests =
-                metrics.counters("polder_requests_total", "Redis commands that ran, and finished etcd calls.");
-            requests.set(&[("protocol", "etcd")], self.meter.calls());
         })
     }
 }

@@ -18,10 +18,12 @@ mod audit;
 mod auth;
 mod authority;
 mod call;
+mod caller;
 mod cluster;
 mod codec;
 mod connections;
 mod consistency;
+mod cost;
 mod election;
 mod header;
 mod health;
@@ -39,15 +41,12 @@ mod login;
 mod maintenance;
 mod meter;
 mod metrics;
-mod permit;
 mod port;
 mod rpc;
 mod snapshot;
 mod splice;
 mod status;
 mod streams;
-mod tenant;
-mod trace;
 mod traffic;
 mod unary;
 mod watch;
@@ -57,12 +56,12 @@ pub use call::Api;
 pub use codec::counted;
 pub use http_caller::HttpCaller;
 
+use crate::admission::Need::{Data, Login, Root, Write};
 use crate::net::Listener;
 use crate::node::Node;
 use auth::{root, user};
 use axum::Router;
 use axum::routing::get;
-use permit::Need::{Data, Login, Nothing, Root, Write};
 use port::Port;
 use rpc::{Methods, Routes};
 use std::sync::Arc;
@@ -112,7 +111,7 @@ fn routes(port: &Arc<Port>) -> Routes {
     methods(Methods::new(port.clone())).into_routes(plain)
 }
 
-/// Every method with its name in gRPC, its paths in JSON, and what a caller needs.
+/// Every method with its name in gRPC, its paths in JSON, and what a caller needs unless admission exempts the method.
 fn methods(methods: Methods) -> Methods {
     methods
         .unary("etcdserverpb.KV/Range", &["kv/range"], Data, kv::range)
@@ -160,7 +159,7 @@ fn methods(methods: Methods) -> Methods {
         .unary("etcdserverpb.Auth/AuthEnable", &["auth/enable"], Root, auth::enable)
         .unary("etcdserverpb.Auth/AuthDisable", &["auth/disable"], Root, auth::disable)
         .unary("etcdserverpb.Auth/AuthStatus", &["auth/status"], Login, auth::status)
-        .unary("etcdserverpb.Auth/Authenticate", &["auth/authenticate"], Nothing, login::authenticate)
+        .unary("etcdserverpb.Auth/Authenticate", &["auth/authenticate"], Login, login::authenticate)
         .unary("etcdserverpb.Auth/UserAdd", &["auth/user/add"], Root, auth::user_add)
         .unary("etcdserverpb.Auth/UserGet", &["auth/user/get"], Login, auth::user_get)
         .unary("etcdserverpb.Auth/UserList", &["auth/user/list"], Root, auth::user_list)
@@ -174,7 +173,7 @@ fn methods(methods: Methods) -> Methods {
         .unary("etcdserverpb.Auth/RoleDelete", &["auth/role/delete"], Root, auth::role_delete)
         .unary("etcdserverpb.Auth/RoleGrantPermission", &["auth/role/grant"], Root, auth::role_grant_permission)
         .unary("etcdserverpb.Auth/RoleRevokePermission", &["auth/role/revoke"], Root, auth::role_revoke_permission)
-        .unary("grpc.health.v1.Health/Check", &[], Nothing, health::check)
-        .unary("grpc.health.v1.Health/List", &[], Nothing, health::list)
-        .stream("grpc.health.v1.Health/Watch", &[], Nothing, health::watch)
+        .unary("grpc.health.v1.Health/Check", &[], Login, health::check)
+        .unary("grpc.health.v1.Health/List", &[], Login, health::list)
+        .stream("grpc.health.v1.Health/Watch", &[], Login, health::watch)
 }

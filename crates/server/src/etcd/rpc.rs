@@ -6,21 +6,21 @@
 //! Most calls are for unary methods over gRPC, and small. They are found by name and served by `unary`; everything else
 //! goes through a router, which costs more than such a call.
 
-use super::call::Call;
+use super::call::{Call, Head};
 use super::codec::{self, Chunks, Tells};
 use super::consistency::Client;
 
 use super::intake::{Intake, Room};
 use super::json;
 use super::meter::Handling;
-use super::permit::Need;
 use super::port::Port;
 use super::status::{internal, of};
-use super::trace::traced;
 use super::unary::{self, Outgoing};
 use super::websocket;
+use crate::admission::Need;
 use crate::backlog::{Backlog, Charged};
 use crate::net::Guard;
+use crate::trace::Scope;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
@@ -155,7 +155,7 @@ type Unary = Box<dyn Fn(Request<Incoming>, &Arc<Client>) -> Answering + Send + S
 /// A JSON response that is being made, or the error to send instead.
 type JsonAnswering = Pin<Box<dyn Future<Output = Result<Response, Status>> + Send>>;
 /// A method in its JSON form.
-type JsonMethod = Arc<dyn Fn(Result<Call, Status>, JsonBody) -> JsonAnswering + Send + Sync>;
+type JsonMethod = Arc<dyn Fn(Result<Head, Status>, JsonBody) -> JsonAnswering + Send + Sync>;
 
 /// Where the JSON of a call's requests comes from.
 enum JsonBody {
@@ -212,44 +212,40 @@ impl Methods {
     where
         Fut: Future<Output = Result<A, Status>> + Send + 'static,
     {
-        let counted = self.port.meter.method(name, "unary");
+        let (counted, node) = (self.port.meter.add(name, need, "unary"), self.port.node.clone());
         // Both forms run this.
-        let run = move |call: Result<Call, Status>, request: Q| {
-            let (handling, method) = (Handling::begin(&counted, &call), method.clone());
-            async move {
-                let origin = call.as_ref().ok().map(|call| (call.api.clone(), call.trace_parent));
-                let run = pin!(async move {
-                    let call = call?.with_leader()?.admit(name, need).await?;
+        let run = move |head: Result<Head, Status>, request: Q| {
+            let (handling, method) = (Handling::begin(&node, &counted, &head), method.clone());
+            Scope::run(async move {
+                let run = async {
+                    let call = head?.admit(&handling.request).await?;
                     let mut answer = unless_revoked(&call, false, pin!(method(call.clone(), request))).await?;
                     call.api.complete(&mut answer);
                     Ok(answer)
-                });
-                let answer: Result<A, Status> = match &origin {
-                    Some((api, parent)) => traced(api, name, *parent, run).await,
-                    None => run.await,
                 };
+                let answer: Result<A, Status> = run.await;
                 handling.end(answer.as_ref().err());
                 answer
-            }
+            })
         };
         let (of_grpc, port) = (run.clone(), self.port.clone());
         let grpc = move |http: Request<Incoming>, client: &Arc<Client>| -> Answering {
-            let (run, call, room) = (of_grpc.clone(), Call::new(&port, client, http.headers()), port.room.clone());
-            let reporter = call.as_ref().ok().and_then(Call::reporter);
+            let (run, head, room) = (of_grpc.clone(), Head::new(&port, client, http.headers()), port.room.clone());
+            let reporter = head.as_ref().ok().and_then(Head::reporter);
             Box::pin(async move {
-                Ok(reported(unary::serve(http, room, move |request| run(call, request)).await, reporter))
+                Ok(reported(unary::serve(http, room, move |request| run(head, request)).await, reporter))
             })
         };
         self.unary.insert(name, Box::new(grpc));
         let room = self.port.room.clone();
         self.json(
             paths,
-            Arc::new(move |call, body| {
+            Arc::new(move |head, body| {
                 let (run, room) = (run.clone(), room.clone());
                 Box::pin(async move {
-                    let reporter = call.as_ref().ok().and_then(Call::reporter);
+                    let reporter = head.as_ref().ok().and_then(Head::reporter);
                     let request = json::request::<Q>(&body.first().await?, &room)?;
-                    Ok(reported(json::answer(run(call, request).await?, &room), reporter))
+                    Ok(reported(json::answer(run(head, request).await?, &room), reporter))
                 })
             }),
         )
@@ -266,13 +262,13 @@ impl Methods {
     where
         Fut: Future<Output = Result<Answers<A>, Status>> + Send + 'static,
     {
-        let counted = self.port.meter.method(name, "bidi_stream");
-        let run = move |call: Result<Call, Status>, requests: Requests<Q>| {
-            let (handling, broken) = (Handling::begin(&counted, &call), Broken::default());
+        let (counted, node) = (self.port.meter.add(name, need, "bidi_stream"), self.port.node.clone());
+        let run = move |head: Result<Head, Status>, requests: Requests<Q>| {
+            let (handling, broken) = (Handling::begin(&node, &counted, &head), Broken::default());
             let (requests, method) = (until_broken(requests, broken.clone()), method.clone());
             async move {
-                let begin = async move {
-                    let call = call?.with_leader()?.admit(name, need).await?;
+                let begin = async {
+                    let call = head?.admit(&handling.request).await?;
                     let answers = unless_revoked(&call, true, pin!(method(call.clone(), requests))).await?;
                     Ok((answers, call))
                 };
@@ -287,8 +283,8 @@ impl Methods {
         };
         let (of_grpc, port) = (run.clone(), self.port.clone());
         let grpc = move |http: Request| {
-            let call = Call::new(&port, &Client::of(http.extensions()), http.headers());
-            let answers = Intake::of_grpc(http, port.room.clone()).map(|intake| of_grpc(call, grpc_requests(intake)));
+            let head = Head::new(&port, &Client::of(http.extensions()), http.headers());
+            let answers = Intake::of_grpc(http, port.room.clone()).map(|intake| of_grpc(head, grpc_requests(intake)));
             async move {
                 let body = async { Ok(Outgoing::Chunks(codec::frames(answers?.await?))) };
                 unary::respond(body.await).map(Body::new)
@@ -298,7 +294,7 @@ impl Methods {
         let room = self.port.room.clone();
         self.json(
             paths,
-            Arc::new(move |call, body| {
+            Arc::new(move |head, body| {
                 let (run, room) = (run.clone(), room.clone());
                 Box::pin(async move {
                     let requests: Requests<Q> = match body {
@@ -308,7 +304,7 @@ impl Methods {
                         }
                         JsonBody::Socket(messages) => socket_requests(messages, room),
                     };
-                    Ok(json::streamed(json::lines(run(call, requests).await?)))
+                    Ok(json::streamed(json::lines(run(head, requests).await?)))
                 })
             }),
         )
@@ -318,15 +314,15 @@ impl Methods {
     fn json(mut self, paths: &[&str], method: JsonMethod) -> Methods {
         let (port, of_post) = (self.port.clone(), method.clone());
         let by_post = move |http: Request| {
-            let call = Call::new(&port, &Client::of(http.extensions()), http.headers());
-            let response = of_post(call, JsonBody::Posted(Intake::new(http.into_body(), port.room.clone())));
+            let head = Head::new(&port, &Client::of(http.extensions()), http.headers());
+            let response = of_post(head, JsonBody::Posted(Intake::new(http.into_body(), port.room.clone())));
             async move { response.await.unwrap_or_else(|status| json::refusal(&status)) }
         };
         let port = self.port.clone();
         let by_socket = move |http: Request| {
             std::future::ready(websocket::upgrade(http, port.room.json_bytes_max(), |http, messages| {
-                let call = Call::new(&port, &Client::of(http.extensions()), http.headers());
-                body_lines(method(call, JsonBody::Socket(messages)))
+                let head = Head::new(&port, &Client::of(http.extensions()), http.headers());
+                body_lines(method(head, JsonBody::Socket(messages)))
             }))
         };
         let route = post(by_post).get(by_socket);
@@ -372,8 +368,8 @@ impl Service {
 }
 
 /// Says in a response what served the call, if the client has asked.
-fn reported<B>(mut response: Response<B>, reporter: Option<Call>) -> Response<B> {
-    reporter.iter().for_each(|call| call.report(response.headers_mut()));
+fn reported<B>(mut response: Response<B>, reporter: Option<Head>) -> Response<B> {
+    reporter.iter().for_each(|head| head.report(response.headers_mut()));
     response
 }
 

@@ -1,5 +1,7 @@
 //! Errors of the keyspace and faults of the cluster, as etcd's clients know them.
 
+use crate::admission::{Errors, Refusal};
+use audit::Outcome;
 use command::Fault;
 use etcd::Error;
 use std::fmt::Display;
@@ -75,6 +77,32 @@ pub fn no_keyspace(name: &str) -> Status {
 /// A method that this cluster has no use for; `why` says what to do instead.
 pub fn not_here(why: &str) -> Status {
     Status::unimplemented(format!("Polder: {why}"))
+}
+
+/// The port's errors, for admission.
+pub const ERRORS: Errors<Status> = Errors { of_refusal, outcome, message: Status::message };
+
+fn of_refusal(refusal: Refusal<'_>) -> Status {
+    match refusal {
+        Refusal::Unauthenticated => of(Error::UserEmpty),
+        Refusal::Denied(_) => of(Error::PermissionDenied),
+        Refusal::Unaudited(error) => Status::unavailable(format!("Polder: {error}")),
+        Refusal::Throttled(refusal) => {
+            let mut status = Status::resource_exhausted(format!("Polder: {refusal}"));
+            status.metadata_mut().insert("grpc-retry-pushback-ms", refusal.retry_after_ms().into());
+            // The source keeps it out of the server's error rate.
+            status.set_source(std::sync::Arc::new(refusal));
+            status
+        }
+    }
+}
+
+fn outcome(status: &Status) -> Outcome {
+    match status.code() {
+        _ if is_refusal(status) => Outcome::Denied,
+        Code::Unavailable | Code::DeadlineExceeded => Outcome::Unknown,
+        _ => Outcome::Failure,
+    }
 }
 
 #[cfg(test)]

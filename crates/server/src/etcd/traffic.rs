@@ -1,8 +1,8 @@
 //! Counts the connections of the etcd port, and their bytes for the node and for the tenant.
 
+use crate::admission::Client;
 use crate::net::Stream;
 use crate::node::Node;
-use crate::payer::Payer;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 pub struct Metered {
     stream: Stream,
     node: Arc<Node>,
-    payer: Arc<Payer>,
+    client: Arc<Client>,
 }
 
 impl Metered {
-    pub fn new(stream: Stream, node: Arc<Node>, payer: Arc<Payer>) -> Metered {
+    pub fn new(stream: Stream, node: Arc<Node>, client: Arc<Client>) -> Metered {
         node.meters.etcd_clients.fetch_add(1, Relaxed);
-        Metered { stream, node, payer }
+        Metered { stream, node, client }
     }
 
     fn count_sent(&self, written: io::Result<usize>) -> Poll<io::Result<usize>> {
         Poll::Ready(written.inspect(|bytes| {
             self.node.meters.etcd_sent_bytes.add(*bytes as u64);
-            self.payer.add(Usage { bytes_out: *bytes as u64, ..Usage::default() });
+            self.client.charge(Usage { bytes_out: *bytes as u64, ..Usage::default() });
         }))
     }
 }
@@ -44,7 +44,7 @@ impl AsyncRead for Metered {
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         let bytes_in = (buffer.filled().len() - before) as u64;
         self.node.meters.etcd_received_bytes.add(bytes_in);
-        self.payer.add(Usage { bytes_in, ..Usage::default() });
+        self.client.charge(Usage { bytes_in, ..Usage::default() });
         Poll::Ready(Ok(()))
     }
 }

@@ -3,7 +3,7 @@
 //! | to record | call |
 //! |---|---|
 //! | A login or a refusal | [`Node::audit`] |
-//! | A read or write | [`Node::audits_range`], then [`Node::audit_access`] |
+//! | A read or write | `Permit::audited` |
 //! | An admin command that commits in the system shard | [`Node::audit_change`] around the code that submits it |
 //! | Any other admin command | [`Node::audit_command`] before it runs, or [`Node::audit_start`] within `audit_change` |
 
@@ -224,6 +224,12 @@ impl Node {
         let ticket = self.gateway.audit.record(event.with_outcome(Outcome::Started), clock::wall());
         self.await_audit(ticket).await;
         self.gateway.audit.admit_written(ticket)
+    }
+
+    /// Whether the current task runs within [`Node::audit_change`].
+    #[must_use]
+    pub fn is_auditing_change(&self) -> bool {
+        CHANGE.try_with(|_| ()).is_ok()
     }
 
     /// Names the trace of the enclosing [`Node::audit_change`], if there is one, for its log line.

@@ -131,6 +131,7 @@ impl Node {
         self.gateway.tenants.adopt_map(&table.map, clock::now());
         self.shared.replace(table);
         self.gateway.adopt_map(&self.shared.table().map);
+        self.namespaces.adopt_map(&self.shared.table().map);
         self.map_version.send_replace(version);
         // Slots may have moved to a shard that another node leads.
         self.gateway.unsubscribe_moved_channels(&self.shared.table(), clock::now());

@@ -135,16 +135,16 @@ impl Node {
 
     /// The bytes that cross between zones when this node writes `bytes` to a coordination namespace.
     #[must_use]
-    pub fn write_bytes_between_zones(&self, namespace: &str, bytes: usize) -> u64 {
+    pub fn write_bytes_between_zones(&self, namespace: NamespaceId, bytes: usize) -> u64 {
         if bytes == 0 || !self.gateway.tenants.has_zones() {
             return 0;
         }
         let table = self.shared.table();
-        let shard = table.map.namespace(namespace).and_then(|(id, _)| table.shards_of(id).next());
+        let shard = table.shards_of(namespace).next();
         shard.map_or(0, |shard| bytes as u64 * gateway::zone_crossings(&table, self.id, shard.id, true))
     }
 
-    /// The Redis and etcd requests that this node has finished since it started, and how many of them failed through a fault of the
+    /// The requests for data that this node has finished since it started, and how many of them failed through a fault of the
     /// cluster. Both stay 0 without `metrics.requests`.
     #[must_use]
     pub fn request_counts(&self) -> (u64, u64) {

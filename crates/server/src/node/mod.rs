@@ -56,6 +56,7 @@ pub use traces::{TIMELINES_TOPIC, assemble_traces};
 pub use users::{USERS_TOPIC, learn_users, users_in};
 pub use version::acknowledge_versions;
 
+use crate::admission::Namespaces;
 use crate::clock;
 use crate::config::Config;
 use crate::datadir::SideFile;
@@ -117,6 +118,8 @@ pub struct Node {
     pub(crate) reporter: std::sync::OnceLock<reports::Reporter>,
     /// The memory budget.
     pub memory: Memory,
+    /// The request counters of admission.
+    pub namespaces: Namespaces,
     /// Traces and slow requests.
     pub tracer: Tracer,
     /// Reads that run from snapshots.
@@ -214,6 +217,7 @@ impl Node {
             saved_diagnostics: diagnostics::Saved::default(),
             logged_suspects: Mutex::default(),
             id: config.node,
+            namespaces: Namespaces::new(&gateway),
             memory,
             transport,
             keys,

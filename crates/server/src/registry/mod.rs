@@ -5,13 +5,13 @@
 mod member;
 mod member_ports;
 
+use crate::admission::Permit;
 use crate::clock;
 use crate::layers::{LayerNamespace, Layers};
 use crate::net::wait_until_set;
 use crate::node::Node;
 use crate::probe::Probes;
 use ::registry::{Origin, Registry};
-use gateway::{Protocol, RequestScope};
 use parking_lot::RwLock;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -25,8 +25,6 @@ use tokio::sync::watch;
 const MEMORY_DIVISOR: usize = 4;
 /// How often the cluster map is checked for the namespaces, and each for its leader.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// The most that a protocol may count under different names in the request metrics.
-pub const OPERATIONS_MAX: usize = 96;
 
 /// The registry of one incarnation of a namespace.
 pub struct Hosted {
@@ -34,13 +32,7 @@ pub struct Hosted {
     pub name: String,
     pub namespace: LayerNamespace,
     pub registry: Registry,
-    /// The request metrics of the Consul port, unless they are off.
-    pub consul_requests: Option<RequestScope>,
-    /// The same for the DNS port.
-    pub dns_requests: Option<RequestScope>,
     pub dns_cache: dns::Cache,
-    /// DNS has no login, so the default user pays for it. `None` if the namespace is gone already.
-    pub dns_account: Option<Arc<tenancy::Account>>,
     /// Set when the namespace is gone or the node drains. Blocking queries must then return.
     closed: watch::Sender<bool>,
     /// When the namespace last had a leader, as [`Mono`].
@@ -105,28 +97,31 @@ impl Registries {
         position.or((named == "default").then_some(0)).ok_or_else(|| OpenError::UnknownNamespace(named.to_owned()))
     }
 
-    /// A namespace's registry, or `None` if the namespace does not exist yet. Its view may still be loading.
-    pub fn find(self: &Arc<Self>, named: Option<&str>) -> Result<Option<Arc<Hosted>>, OpenError> {
-        let position = self.position(named)?;
+    /// The registry of a request's namespace, or `None` if that does not exist yet. Its view may still be loading.
+    pub fn find(self: &Arc<Self>, permit: &Permit) -> Result<Option<Arc<Hosted>>, OpenError> {
+        Ok(self.find_at(self.position(Some(permit.namespace()))?))
+    }
+
+    fn find_at(self: &Arc<Self>, position: usize) -> Option<Arc<Hosted>> {
         let current = |slot: &Option<Arc<Hosted>>| slot.clone().filter(|hosted| hosted.namespace.exists());
         if let Some(hosted) = current(&self.slots[position].read()) {
-            return Ok(Some(hosted));
+            return Some(hosted);
         }
         let mut slot = self.slots[position].write();
         if current(&slot).is_none() {
             let name = &self.node.config.registry.namespaces[position];
             *slot = self.layers.find(name).map(|namespace| self.host(name, namespace));
         }
-        Ok(slot.clone())
+        slot.clone()
     }
 
     /// The same, and the namespace is created if need be.
-    pub async fn open(self: &Arc<Self>, named: Option<&str>) -> Result<Arc<Hosted>, OpenError> {
-        if let Some(hosted) = self.find(named)? {
+    pub async fn open(self: &Arc<Self>, permit: &Permit) -> Result<Arc<Hosted>, OpenError> {
+        if let Some(hosted) = self.find(permit)? {
             return Ok(hosted);
         }
-        self.layers.open(self.name(named)?).await?;
-        self.find(named)?.ok_or_else(|| layer::Error::Unavailable("the namespace was deleted".to_owned()).into())
+        self.layers.open(permit.namespace()).await?;
+        self.find(permit)?.ok_or_else(|| layer::Error::Unavailable("the namespace was deleted".to_owned()).into())
     }
 
     /// The registries that run.
@@ -145,16 +140,11 @@ impl Registries {
 
     fn host(self: &Arc<Self>, name: &str, namespace: LayerNamespace) -> Arc<Hosted> {
         let bytes_max = self.node.config.limits.memory.total_bytes / MEMORY_DIVISOR / self.slots.len();
-        let scope = |protocol| self.node.gateway.requests.scope(protocol, name, OPERATIONS_MAX);
-        let id = self.node.shared.table().map.namespace(name).map(|(id, _)| id);
         let hosted = Arc::new(Hosted {
             name: name.to_owned(),
             registry: Registry::new(namespace.keyspace(), bytes_max),
             namespace,
-            consul_requests: scope(Protocol::Consul),
-            dns_requests: scope(Protocol::Dns),
             dns_cache: dns::Cache::default(),
-            dns_account: id.map(|id| self.node.gateway.tenants.account(id, access::DEFAULT_USER)),
             closed: watch::Sender::new(self.node.draining()),
             last_contact: AtomicU64::new(clock::now().0),
         });
@@ -197,7 +187,7 @@ impl Registries {
         self.node.collectors.lock().push(Arc::<Self>::downgrade(&self));
         let look = async {
             while !self.slots.is_empty() {
-                self.node.config.registry.namespaces.iter().for_each(|name| drop(self.find(Some(name))));
+                (0..self.slots.len()).for_each(|position| drop(self.find_at(position)));
                 tokio::time::sleep(LOOK_INTERVAL).await;
             }
         };

@@ -209,20 +209,11 @@ fn describe_request(trace: &Trace, span: &mut Span) {
             attributes.push(text("rpc.status_code", details.error.unwrap_or("OK")));
             method.to_owned()
         }
-        Operation::Consul { endpoint, status } => {
-            let (method, route) = endpoint.method_and_route();
+        Operation::Http { method, route, status, .. } => {
             attributes.push(text("http.request.method", method));
             attributes.push(text("http.route", route));
             attributes.extend(status.map(|status| number("http.response.status_code", status.into())));
             format!("{method} {route}")
-        }
-        Operation::Admin { operation, status } => {
-            let (method, route) = operation.method_and_route();
-            let name = format!("{method} {route}");
-            attributes.push(text("http.request.method", method));
-            attributes.push(text("http.route", route));
-            attributes.push(number("http.response.status_code", status.into()));
-            name
         }
     };
     if !details.namespace.is_empty() {

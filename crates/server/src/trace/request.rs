@@ -34,12 +34,13 @@ pub enum Operation {
     },
     /// `package.Service/Method`.
     Etcd(&'static str),
-    Admin {
-        operation: api::Operation,
-        status: u16,
-    },
-    Consul {
-        endpoint: consul::Endpoint,
+    Http {
+        /// `http` for the admin port.
+        protocol: &'static str,
+        name: &'static str,
+        method: &'static str,
+        /// The pattern of the path.
+        route: &'static str,
         /// `None` if the client gave up.
         status: Option<u16>,
     },
@@ -50,8 +51,7 @@ impl Operation {
         match self {
             Operation::Redis { .. } => "redis",
             Operation::Etcd(_) => "etcd",
-            Operation::Admin { .. } => "http",
-            Operation::Consul { .. } => "consul",
+            Operation::Http { protocol, .. } => protocol,
         }
     }
 
@@ -60,8 +60,7 @@ impl Operation {
         match self {
             Operation::Redis { command, .. } => command.display_name(),
             Operation::Etcd(method) => method.rsplit('/').next().unwrap_or(method).to_owned(),
-            Operation::Admin { operation, .. } => operation.action(),
-            Operation::Consul { endpoint, .. } => endpoint.name().to_owned(),
+            Operation::Http { name, .. } => name.to_owned(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Protocol, check_audience, decode, encode};
 use crate::admin::access::Caller;
+use crate::admin::admission;
 use crate::etcd::{Etcd, HttpCaller};
 use crate::node::Node;
 use api::{ETCD_PAGE_MAX, Error, ErrorCode, EtcdDelete, EtcdEntry, EtcdPage, EtcdPut, EtcdRange, EtcdRevision};
@@ -105,7 +106,8 @@ fn connect(node: &Node, caller: &Caller, head: &Request<()>, namespace: &str) ->
         return Err((&Refusal::NoKeyspace(namespace.to_owned())).into());
     }
     let etcd = head.extensions().get::<Etcd>().expect("a running node adds its etcd API to every request");
-    etcd.caller(namespace, caller.identity.clone(), caller.address).map_err(|status| failure(&status, false))
+    etcd.caller(namespace, caller.identity.clone(), admission::client(head).clone())
+        .map_err(|status| failure(&status, false))
 }
 
 fn failure(status: &Status, writes: bool) -> Error {

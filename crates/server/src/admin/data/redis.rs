@@ -4,6 +4,8 @@ use super::commands::Commands;
 use super::consistency::Choice;
 use super::{Protocol, answer, check_audience, encode, idempotency, invalid};
 use crate::admin::access::Caller;
+use crate::admin::admission;
+use crate::admission::Refusal;
 use crate::layers::Layers;
 use crate::node::Node;
 use crate::resp::{Batch, Replies, run_batch};
@@ -77,6 +79,7 @@ pub async fn run(
         commands: Commands::parse(request.commands, request.transaction)?,
         choice: Choice::parse(head.headers())?,
     };
+    take_seat(node, user, &job.namespace, head)?;
     let key = idempotency::key_of(head.headers())?.filter(|_| job.commands.may_have_effect());
     if key.is_none() && job.commands.blocking().any(|command| !command.spec.is_readonly()) {
         return Err(invalid(
@@ -94,6 +97,13 @@ pub async fn run(
         respond(outcome, permit)
     });
     served.await.map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?
+}
+
+/// Counts the HTTP connection against the quotas on connections. A user who may not enter the namespace is refused later.
+fn take_seat(node: &Node, user: &User, namespace: &str, head: &Request<()>) -> Result<(), Error> {
+    let id = node.shared.table().map.namespace(namespace).map(|(id, _)| id).filter(|_| user.may_use(namespace));
+    let seated = id.map_or(Ok(()), |id| admission::client(head).take_seat_as(node, id, &user.name));
+    seated.map_err(|refusal| admission::of_refusal(Refusal::Throttled(*refusal)))
 }
 
 fn extension<T: Send + Sync + 'static>(head: &Request<()>) -> &T {

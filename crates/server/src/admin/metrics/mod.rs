@@ -12,8 +12,6 @@ mod standby;
 mod storage;
 mod tls;
 
-pub(super) use requests::measure_requests;
-
 use super::reasons;
 use crate::node::Node;
 use axum::extract::State;
@@ -65,9 +63,6 @@ fn clients(node: &Node, metrics: &mut Registry) {
     let help = "Connections refused at the limit of a Redis, etcd, Consul or HTTP port.";
     metrics.counter("polder_connections_refused_total", help, node.meters.refused_connections.load(Relaxed));
     metrics.counter("polder_commands_total", "Redis commands that ran, also in transactions.", commands);
-    metrics
-        .counters("polder_requests_total", "Redis commands that ran, and finished etcd calls.")
-        .set(&[("protocol", "redis")], commands);
     metrics.counter(
         "polder_local_reads_total",
         "Redis reads served from the local replica.",

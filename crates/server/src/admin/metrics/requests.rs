@@ -1,16 +1,9 @@
-//! Durations and errors of requests, and the measuring of the admin port's own.
+//! Counts, durations and errors of requests.
 
-use crate::admin::access::operation_of;
-use crate::clock;
 use crate::node::Node;
-use api::Operation;
-use axum::Router;
-use axum::extract::{Request, State};
-use axum::middleware::{self, Next};
-use axum::response::Response;
-use gateway::{ErrorKind, Protocol, RequestLabels, RequestScope, UNKNOWN_COMMAND};
+use gateway::RequestLabels;
 use std::cmp::Reverse;
-use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use telemetry::Registry;
 
 /// The namespaces that a metric with only the label `namespace` shows.
@@ -18,6 +11,10 @@ const NAMESPACES_MAX: usize = 200;
 
 /// Adds the series of the requests that have occurred.
 pub(super) fn collect(node: &Node, metrics: &mut Registry) {
+    let help = "Redis commands that ran, and the other protocols' finished requests. Admin operations are left out.";
+    let mut finished = metrics.counters("polder_requests_total", help);
+    finished.set(&[("protocol", "redis")], node.gateway.stats.commands.load(Relaxed));
+    node.namespaces.finished().for_each(|(protocol, count)| finished.set(&[("protocol", protocol.name())], count));
     let series = node.gateway.requests.series();
     let mut durations = metrics.durations("polder_request_duration_seconds", "Durations of finished requests.");
     series.iter().for_each(|(of, counts)| durations.set(&labels(of), &counts.durations));
@@ -45,28 +42,4 @@ pub(super) fn largest<N>(mut by_namespace: Vec<(N, u64)>) -> Vec<(N, u64)> {
     by_namespace.sort_by_key(|(_, value)| Reverse(*value));
     by_namespace.truncate(NAMESPACES_MAX);
     by_namespace
-}
-
-/// Counts every request of the admin port under its operation.
-pub fn measure_requests(app: Router, node: &Node) -> Router {
-    match node.gateway.requests.scope(Protocol::Admin, "", Operation::COUNT + 1) {
-        Some(scope) => app.layer(middleware::from_fn_with_state(Arc::new(scope), measure)),
-        None => app,
-    }
-}
-
-async fn measure(State(scope): State<Arc<RequestScope>>, request: Request, next: Next) -> Response {
-    let (began, path) = (clock::now(), request.uri().path());
-    let routed = || Some(Operation::route(request.method().as_str(), path).ok()?.0);
-    let operation = operation_of(path).or_else(routed);
-    let response = next.run(request).await;
-    let name = || operation.map_or_else(|| UNKNOWN_COMMAND.to_owned(), Operation::action);
-    let command = (operation.map_or(Operation::COUNT, |operation| operation as usize), name);
-    scope.record(command, clock::now().since(began).as_nanos() as u64, 1);
-    if response.status().is_server_error() {
-        scope.record_error(command, ErrorKind::Server);
-    } else if response.status().is_client_error() {
-        scope.record_error(command, ErrorKind::Client);
-    }
-    response
 }

@@ -15,7 +15,7 @@ const INTERVAL_MS_DEFAULT: u64 = 10_000;
 const NODES_SHOWN_MAX: usize = 5;
 
 pub async fn register(cx: Context<'_>, request: RegisterInstance) -> Result<ChangedInstance, Error> {
-    let scope = cx.admit(request.namespace.as_deref())?;
+    let scope = cx.admit(request.namespace.as_deref()).await?;
     let origin = cx.registries().origin(cx.caller.address.ip(), request.node.clone());
     let mut registration = to_registration(request)?;
     // Checked before the namespace is created.
@@ -26,12 +26,12 @@ pub async fn register(cx: Context<'_>, request: RegisterInstance) -> Result<Chan
     for probe in registration.checks.iter().filter_map(|check| check.probe.as_deref()) {
         cx.registries().probes.admit(probe).map_err(invalid)?;
     }
-    let hosted = cx.registries().open(Some(scope.namespace)).await.map_err(of_open)?;
+    let hosted = cx.registries().open(&scope.permit).await.map_err(of_open)?;
     hosted.registry.register(&scope.permissions, &origin, registration).await.map(changed).map_err(of_registry)
 }
 
 pub async fn deregister(cx: Context<'_>, request: DeregisterInstance) -> Result<ChangedInstance, Error> {
-    let scope = cx.admit(request.namespace.as_deref())?;
+    let scope = cx.admit(request.namespace.as_deref()).await?;
     let hosted = scope.existing().await?;
     let (key, resource) = scope.find(&hosted.registry.view(), request.node, request.id)?;
     scope.authorize(resource, &json!({ "node": key.node, "id": key.id }))?;
@@ -41,7 +41,7 @@ pub async fn deregister(cx: Context<'_>, request: DeregisterInstance) -> Result<
 
 pub async fn set_maintenance(cx: Context<'_>, request: SetMaintenance) -> Result<ChangedInstance, Error> {
     let SetMaintenance { namespace, node, id, enabled, reason } = request;
-    let scope = cx.admit(namespace.as_deref())?;
+    let scope = cx.admit(namespace.as_deref()).await?;
     let hosted = scope.existing().await?;
     let (key, resource) = match (node, id) {
         (node, Some(id)) => scope.find(&hosted.registry.view(), node, id)?,
@@ -66,7 +66,7 @@ impl Scope<'_> {
 
     async fn existing(&self) -> Result<Arc<Hosted>, Error> {
         let hosted = self.synced(Consistency::Linearizable).await?;
-        hosted.ok_or_else(|| not_found(format!("nothing is registered in the namespace {:?}", self.namespace)))
+        hosted.ok_or_else(|| not_found(format!("nothing is registered in the namespace {:?}", self.permit.namespace())))
     }
 
     /// The instance with an ID, and its service's resource name. Instances that the caller can neither read nor write do not count.

@@ -7,7 +7,8 @@ mod changes;
 mod reads;
 
 use super::access::Caller;
-use super::{data, recording};
+use super::{admission, data};
+use crate::admission::Permit;
 use crate::control::namespaces;
 use crate::layers;
 use crate::node::Node;
@@ -25,12 +26,13 @@ pub struct Context<'a> {
     pub caller: &'a Caller,
     pub head: &'a Request<()>,
     pub operation: Operation,
+    pub body_bytes: usize,
 }
 
 /// A request that is admitted to the registry of one namespace.
 struct Scope<'a> {
     cx: Context<'a>,
-    namespace: &'a str,
+    permit: Permit,
     permissions: Permissions,
 }
 
@@ -57,17 +59,13 @@ impl<'a> Context<'a> {
         self.head.extensions().get().expect("a running node adds its registries to every request")
     }
 
-    fn permissions(self, namespace: &str) -> Permissions {
-        layers::permissions(self.node, self.caller.user.as_deref(), namespace)
-    }
-
     fn namespaces(self) -> DataNamespaceList {
         let is_on = self.registries().name(None).map_err(of_open);
         if let Err(error) = is_on.and_then(|_| data::check_etcd_audience(self.node, self.caller, self.head)) {
             return DataNamespaceList { namespaces: Vec::new(), refusal: Some(error.message) };
         }
         let describe = |name: &String| {
-            let permissions = self.permissions(name);
+            let permissions = layers::permissions(self.node, self.caller.user.as_deref(), name);
             let (layout, writable) = (Layout::Coordination, permissions.may_write_any());
             (!permissions.is_empty()).then(|| DataNamespace { name: name.clone(), layout, writable, databases: 1 })
         };
@@ -75,26 +73,18 @@ impl<'a> Context<'a> {
         DataNamespaceList { namespaces, refusal: None }
     }
 
-    fn admit(self, named: Option<&str>) -> Result<Scope<'a>, Error> {
+    async fn admit(self, named: Option<&str>) -> Result<Scope<'a>, Error> {
         let namespace = self.registries().name(named).map_err(of_open)?;
         self.node.describe_change(|event| event.in_namespace(namespace));
-        let permissions = self.permissions(namespace);
-        let admitted = data::check_etcd_audience(self.node, self.caller, self.head).and_then(|()| {
-            let why = format!("the user is granted no keys of the namespace {namespace:?}");
-            if permissions.is_empty() { Err(Error::new(ErrorCode::PermissionDenied, why)) } else { Ok(()) }
-        });
-        // A refused change is recorded like any other change.
-        if admitted.is_err() && self.operation.is_read() {
-            recording::denied(self.node, self.caller, Some(self.operation));
-        }
-        admitted.map(|()| Scope { cx: self, namespace, permissions })
+        let permit = admission::admit(self.node, self.caller, self.head, namespace, self.body_bytes).await?;
+        Ok(Scope { cx: self, permissions: permit.permissions(), permit })
     }
 }
 
 impl Scope<'_> {
     /// The registry with a view that is recent enough; `None` while its namespace does not exist.
     async fn synced(&self, consistency: Consistency) -> Result<Option<Arc<Hosted>>, Error> {
-        let find = || self.cx.registries().find(Some(self.namespace)).map_err(of_open);
+        let find = || self.cx.registries().find(&self.permit).map_err(of_open);
         if consistency != Consistency::Eventual && find()?.is_none() {
             namespaces::catch_up_with_leader(self.cx.node).await?;
         }

@@ -1,37 +1,37 @@
 //! Pages of services and of instances.
 
 use super::{Context, Scope, denied, not_found};
-use crate::admin::recording;
+use crate::admin::admission::ERRORS;
+use crate::admission::KeyAccess;
 use api::{
-    Error, ErrorCode, HealthCounts, InstanceQuery, SERVICE_PAGE_BYTES, SERVICE_PAGE_MAX, SERVICE_TAGS_SHOWN_MAX,
-    ServiceCheck, ServiceConsistency, ServiceDetail, ServiceHealth, ServiceInstance, ServiceList, ServiceQuery,
-    ServiceSummary,
+    Error, HealthCounts, InstanceQuery, SERVICE_PAGE_BYTES, SERVICE_PAGE_MAX, SERVICE_TAGS_SHOWN_MAX, ServiceCheck,
+    ServiceConsistency, ServiceDetail, ServiceHealth, ServiceInstance, ServiceList, ServiceQuery, ServiceSummary,
 };
-use audit::{Category, Event, Outcome};
-use layer::Span;
 use registry::keys::{SERVICE_RESOURCES, service_resource};
 use registry::{Check, Consistency, InstanceRef, Status, View};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub async fn list(cx: Context<'_>, query: ServiceQuery) -> Result<ServiceList, Error> {
-    let scope = cx.admit(query.namespace.as_deref())?;
+    let scope = cx.admit(query.namespace.as_deref()).await?;
     let after = query.after.unwrap_or_default().to_ascii_lowercase();
     let read = |view: &View| {
         let names = spellings(view).into_iter().filter(|(lower, _)| *lower > after);
         let readable = names.filter(|(lower, _)| scope.permissions.may_read(&service_resource(lower)));
         Ok(page(readable.map(|(_, name)| summarise(view, name))))
     };
-    let (all, shown) = (Span::prefix(SERVICE_RESOURCES), format!("{SERVICE_RESOURCES}*"));
-    let (services, more) = scope.read(all, shown, query.consistency, read).await?;
-    Ok(ServiceList { namespace: scope.namespace.to_owned(), services, more })
+    let all = KeyAccess::named(false, SERVICE_RESOURCES, true);
+    let (services, more) = scope.read(all, query.consistency, read).await?;
+    Ok(ServiceList { namespace: scope.permit.namespace().to_owned(), services, more })
 }
 
 pub async fn show(cx: Context<'_>, name: &str, query: InstanceQuery) -> Result<ServiceDetail, Error> {
-    let (scope, resource) = (cx.admit(query.namespace.as_deref())?, service_resource(name));
+    let (scope, resource) = (cx.admit(query.namespace.as_deref()).await?, service_resource(name));
+    let access = KeyAccess::named(false, &resource, false);
     if !scope.permissions.may_read(&resource) {
-        cx.node.audit(scope.read_event(resource.clone()).with_outcome(Outcome::Denied));
-        return Err(denied(&resource));
+        let error = denied(&resource);
+        scope.permit.audit_denial(&error, &ERRORS, &[access]);
+        return Err(error);
     }
     let after = (query.after_node.as_deref().unwrap_or_default(), query.after_id.as_deref().unwrap_or_default());
     let read = |view: &View| {
@@ -40,7 +40,7 @@ pub async fn show(cx: Context<'_>, name: &str, query: InstanceQuery) -> Result<S
         let wanted = later.filter(|found| query.health.is_none_or(|health| health == health_of(*found)));
         let (instances, more) = page(wanted.map(describe));
         Ok(ServiceDetail {
-            namespace: scope.namespace.to_owned(),
+            namespace: scope.permit.namespace().to_owned(),
             name: first.service().name.clone(),
             counts: count(view, name),
             writable: first.node.node.member == 0 && scope.permissions.may_write(&resource),
@@ -48,36 +48,26 @@ pub async fn show(cx: Context<'_>, name: &str, query: InstanceQuery) -> Result<S
             more,
         })
     };
-    scope.read(Span::key(resource.clone()), resource.clone(), query.consistency, read).await
+    scope.read(access, query.consistency, read).await
 }
 
 impl Scope<'_> {
-    /// Reads the view, and records that under the key `shown` if an audit rule selects the resources.
+    /// Reads the view, and records that if an audit rule selects the access.
     async fn read<T>(
         &self,
-        resources: Span,
-        shown: String,
+        access: KeyAccess,
         consistency: Option<ServiceConsistency>,
         read: impl FnOnce(&View) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let is_eventual = consistency == Some(ServiceConsistency::Eventual);
         let hosted = self.synced(if is_eventual { Consistency::Eventual } else { Consistency::Linearizable }).await?;
-        let is_selected = self.cx.node.audits_range(self.namespace, false, &resources.start, &resources.end);
-        let pending = is_selected.then(|| self.cx.node.audit_access(self.read_event(shown))).transpose();
-        let pending = pending.map_err(|error| Error::new(ErrorCode::Unavailable, error.to_string()))?;
-        let result = match hosted {
-            Some(hosted) => read(&hosted.registry.view()),
-            None => read(&View::default()),
+        let read = async {
+            match hosted {
+                Some(hosted) => read(&hosted.registry.view()),
+                None => read(&View::default()),
+            }
         };
-        if let Some(pending) = pending {
-            pending.finish(recording::outcome_of(&result));
-        }
-        result
-    }
-
-    fn read_event(&self, key: String) -> Event {
-        let event = Event { category: Category::Read, ..recording::event(self.cx.caller, Some(self.cx.operation)) };
-        event.in_namespace(self.namespace).with_key(key)
+        self.permit.audited(&[access], &ERRORS, read).await
     }
 }
 

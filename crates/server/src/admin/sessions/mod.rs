@@ -9,17 +9,14 @@ mod stores;
 pub use stores::Stores;
 
 use super::access::Caller;
-use super::recording::outcome_of;
+use super::admission::{ERRORS, admit};
 use crate::node::Node;
-use crate::payer::{Charge, Payer};
 use api::{Error, ErrorCode, Operation, SESSIONS_NAMESPACE, parse_body};
-use axum::body::HttpBody as _;
 use axum::http::Request;
 use axum::response::{IntoResponse as _, Response};
 use guard::Guard;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tenancy::{Class, Usage, shard_cost_ns};
 
 /// What a request brings besides its body.
 #[derive(Clone, Copy)]
@@ -36,7 +33,7 @@ trait Call: DeserializeOwned {
 
     fn namespace(&self) -> Option<&str>;
 
-    fn run(self, stores: &Stores, guard: &Guard<'_>) -> impl Future<Output = Result<Self::Answer, Error>> + Send;
+    fn run(self, stores: &Stores, guard: &Guard) -> impl Future<Output = Result<Self::Answer, Error>> + Send;
 }
 
 pub async fn execute(cx: Context<'_>, body: &[u8]) -> Result<Response, Error> {
@@ -56,33 +53,12 @@ pub async fn execute(cx: Context<'_>, body: &[u8]) -> Result<Response, Error> {
 
 async fn serve<C: Call>(cx: Context<'_>, body: &[u8]) -> Result<Response, Error> {
     let call: C = parse_body(body)?;
-    let guard = Guard::admit(cx, call.namespace().unwrap_or(SESSIONS_NAMESPACE))?;
+    let namespace = call.namespace().unwrap_or(SESSIONS_NAMESPACE);
+    let guard = Guard::new(admit(cx.node, cx.caller, cx.head, namespace, body.len()).await?);
     let stores = cx.head.extensions().get::<Stores>().expect("a running node adds its session stores to every request");
-    let payer = admit_tenant(cx, &guard.namespace, body.len()).await?;
-    let written = if cx.operation.is_read() { 0 } else { body.len() };
-    let bytes_between_zones = cx.node.write_bytes_between_zones(&guard.namespace, written);
-    payer.add(Usage { bytes_in: body.len() as u64, bytes_between_zones, ..Usage::default() });
     let answer = call.run(stores, &guard).await;
-    guard.finish(outcome_of(&answer));
-    let response = axum::Json(answer?).into_response();
-    let cpu_ns = shard_cost_ns(!cx.operation.is_read(), body.len());
-    let bytes_out = response.body().size_hint().lower();
-    payer.add(Usage { cpu_ns, bytes_out, ..Usage::default() });
-    Ok(response)
-}
-
-/// Counts a request, and waits for its quotas and its fair share. A revocation is never refused.
-async fn admit_tenant(cx: Context<'_>, namespace: &str, bytes: usize) -> Result<Payer, Error> {
-    let payer = Payer::default();
-    let Some(namespace) = cx.node.shared.table().map.namespace(namespace).map(|(id, _)| id) else { return Ok(payer) };
-    let class = match cx.operation {
-        Operation::RevokeUserSession | Operation::RevokeAllUserSessions => None,
-        operation if operation.is_read() => Some(Class::Read),
-        _ => Some(Class::Write(bytes)),
-    };
-    let user = cx.caller.identity.as_ref().map(|identity| &identity.name[..]);
-    let admitted = payer.admit(cx.node, Charge { namespace, user, class }).await;
-    admitted.map(|_| payer).map_err(|refusal| Error::new(ErrorCode::Throttled, refusal.to_string()))
+    guard.finish(ERRORS.outcome_of(&answer));
+    Ok(axum::Json(answer?).into_response())
 }
 
 fn failure(error: sessions::Error) -> Error {

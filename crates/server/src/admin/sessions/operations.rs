@@ -25,7 +25,7 @@ impl Call for CreateUserSession {
         self.namespace.as_deref()
     }
 
-    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<IssuedUserSession, Error> {
+    async fn run(self, stores: &Stores, guard: &Guard) -> Result<IssuedUserSession, Error> {
         let idle_timeout = self.idle_timeout_seconds.map_or(IDLE_TIMEOUT_DEFAULT, Duration::from_secs);
         let absolute_timeout = self.absolute_timeout_seconds.map(Duration::from_secs);
         let new = NewSession {
@@ -39,7 +39,7 @@ impl Call for CreateUserSession {
         // A request that is refused must not create the namespace.
         new.check().map_err(failure)?;
         guard.authorize(Scope::User(new.user.as_deref().unwrap_or_default()), Access::Write).map_err(failure)?;
-        let store = stores.find_or_create(&guard.namespace).await?;
+        let store = stores.find_or_create(&guard.permit).await?;
         let _turn = stores.turn(new.cap.is_some()).await;
         store.create(guard, new).await.map(issued).map_err(failure)
     }
@@ -52,7 +52,7 @@ impl Call for ReadUserSession {
         self.namespace.as_deref()
     }
 
-    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<UserSessionWithData, Error> {
+    async fn run(self, stores: &Stores, guard: &Guard) -> Result<UserSessionWithData, Error> {
         let (store, id) = locate(stores, guard, &self.id).await?;
         let found =
             if self.touch == Some(false) { store.read(guard, &id).await } else { store.touch(guard, &id).await };
@@ -67,7 +67,7 @@ impl Call for TouchUserSession {
         self.namespace.as_deref()
     }
 
-    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<ChangedUserSession, Error> {
+    async fn run(self, stores: &Stores, guard: &Guard) -> Result<ChangedUserSession, Error> {
         let (store, id) = locate(stores, guard, &self.id).await?;
         let (session, _) = store.touch(guard, &id).await.map_err(failure)?;
         Ok(ChangedUserSession { session: describe(session) })
@@ -81,7 +81,7 @@ impl Call for UpdateUserSession {
         self.namespace.as_deref()
     }
 
-    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<ChangedUserSession, Error> {
+    async fn run(self, stores: &Stores, guard: &Guard) -> Result<ChangedUserSession, Error> {
         let (store, id) = locate(stores, guard, &self.id).await?;
         let session = store.update(guard, &id, encode(self.data), self.if_version).await.map_err(failure)?;
         Ok(ChangedUserSession { session: describe(session) })
@@ -95,7 +95,7 @@ impl Call for RotateUserSession {
         self.namespace.as_deref()
     }
 
-    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<IssuedUserSession, Error> {
+    async fn run(self, stores: &Stores, guard: &Guard) -> Result<IssuedUserSession, Error> {
         if self.user.is_none() && self.max_sessions.is_some() {
             return Err(Error::new(ErrorCode::InvalidArgument, "`max_sessions` needs `user`"));
         }
@@ -116,9 +116,9 @@ impl Call for InspectUserSession {
         self.namespace.as_deref()
     }
 
-    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<UserSessionWithData, Error> {
+    async fn run(self, stores: &Stores, guard: &Guard) -> Result<UserSessionWithData, Error> {
         let handle = parse_handle("handle", &self.handle)?;
-        let store = stores.find(&guard.namespace).await?.ok_or_else(not_found)?;
+        let store = stores.find(&guard.permit).await?.ok_or_else(not_found)?;
         with_data(store.inspect(guard, handle).await.map_err(failure)?)
     }
 }
@@ -130,12 +130,12 @@ impl Call for UserSessionQuery {
         self.namespace.as_deref()
     }
 
-    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<UserSessionPage, Error> {
+    async fn run(self, stores: &Stores, guard: &Guard) -> Result<UserSessionPage, Error> {
         let (user, limit) = (self.user.as_deref(), self.limit.unwrap_or(PAGE_DEFAULT));
         let after = self.after.map(|after| parse_handle("after", &after)).transpose()?;
         sessions::check_listing(user, limit).map_err(failure)?;
         guard.authorize(user.map_or(Scope::All, Scope::User), Access::Read).map_err(failure)?;
-        let Some(store) = stores.find(&guard.namespace).await? else { return Ok(UserSessionPage::default()) };
+        let Some(store) = stores.find(&guard.permit).await? else { return Ok(UserSessionPage::default()) };
         let listing = store.list(guard, user, after, limit).await.map_err(failure)?;
         let sessions = listing.sessions.into_iter().map(describe).collect();
         Ok(UserSessionPage { sessions, next: listing.next.map(|next| next.to_string()) })
@@ -149,13 +149,13 @@ impl Call for RevokeUserSession {
         self.namespace.as_deref()
     }
 
-    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<RevokedUserSessions, Error> {
+    async fn run(self, stores: &Stores, guard: &Guard) -> Result<RevokedUserSessions, Error> {
         let existed = match (self.id.map(|id| SessionId::parse(&id.0)), self.handle) {
             (Some(None), None) => Ok(false),
-            (Some(Some(id)), None) => stores.find_or_create(&guard.namespace).await?.revoke(guard, &id).await,
+            (Some(Some(id)), None) => stores.find_or_create(&guard.permit).await?.revoke(guard, &id).await,
             (None, Some(handle)) => {
                 let handle = parse_handle("handle", &handle)?;
-                stores.find_or_create(&guard.namespace).await?.revoke_handle(guard, handle).await
+                stores.find_or_create(&guard.permit).await?.revoke_handle(guard, handle).await
             }
             _ => return Err(Error::new(ErrorCode::InvalidArgument, "give either `id` or `handle`")),
         };
@@ -170,18 +170,18 @@ impl Call for RevokeAllUserSessions {
         self.namespace.as_deref()
     }
 
-    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<RevokedUserSessions, Error> {
+    async fn run(self, stores: &Stores, guard: &Guard) -> Result<RevokedUserSessions, Error> {
         let except = self.except.map(|except| parse_handle("except", &except)).transpose()?;
         sessions::check_user(&self.user).map_err(failure)?;
         guard.authorize(Scope::User(&self.user), Access::Write).map_err(failure)?;
-        let store = stores.find_or_create(&guard.namespace).await?;
+        let store = stores.find_or_create(&guard.permit).await?;
         Ok(RevokedUserSessions { revoked: store.revoke_all(guard, &self.user, except).await.map_err(failure)? })
     }
 }
 
 /// Ids come from cookies, so a malformed one is treated like an unknown one.
-async fn locate(stores: &Stores, guard: &Guard<'_>, id: &Secret) -> Result<(Sessions, SessionId), Error> {
-    stores.find(&guard.namespace).await?.zip(SessionId::parse(&id.0)).ok_or_else(not_found)
+async fn locate(stores: &Stores, guard: &Guard, id: &Secret) -> Result<(Sessions, SessionId), Error> {
+    stores.find(&guard.permit).await?.zip(SessionId::parse(&id.0)).ok_or_else(not_found)
 }
 
 fn not_found() -> Error {

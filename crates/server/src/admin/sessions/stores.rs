@@ -1,6 +1,7 @@
 //! This node's session store for each namespace, and the sweeper of the namespaces that it leads.
 
 use super::failure;
+use crate::admission::Permit;
 use crate::control::{commands::poll, namespaces};
 use crate::layers::{LayerNamespace, Layers};
 use crate::node::Node;
@@ -40,8 +41,9 @@ impl Stores {
         if is_capped { self.capped_logins.acquire().await.ok() } else { None }
     }
 
-    /// The store of a namespace. `None` if that is the default one, and does not exist yet.
-    pub(super) async fn find(&self, name: &str) -> Result<Option<Sessions>, Error> {
+    /// The store of a request's namespace. `None` if that is the default one, and does not exist yet.
+    pub(super) async fn find(&self, permit: &Permit) -> Result<Option<Sessions>, Error> {
+        let name = permit.namespace();
         if let Some(store) = self.ready(name) {
             return Ok(Some(store));
         }
@@ -61,12 +63,12 @@ impl Stores {
 
     /// The same, but the default namespace is created. Revocations use it too: a node with a stale cluster map must not
     /// acknowledge one because it knows no namespace.
-    pub(super) async fn find_or_create(&self, name: &str) -> Result<Sessions, Error> {
-        match self.find(name).await? {
+    pub(super) async fn find_or_create(&self, permit: &Permit) -> Result<Sessions, Error> {
+        match self.find(permit).await? {
             Some(store) => Ok(store),
             None => {
                 let namespace = self.layers.open(SESSIONS_NAMESPACE).await.map_err(|error| failure(error.into()))?;
-                Ok(self.ready(name).unwrap_or_else(|| Sessions::new(namespace.keyspace())))
+                Ok(self.ready(SESSIONS_NAMESPACE).unwrap_or_else(|| Sessions::new(namespace.keyspace())))
             }
         }
     }
