@@ -341,6 +341,22 @@ tests:
               summary: "Node a closes clients that do not read."
               runbook_url: docs/runbooks.md#slow-clients
 
+  - name: task-failed
+    interval: 1m
+    input_series:
+      - series: 'polder_task_panics_total{job="polder", instance="a"}'
+        values: '0x9 1x20'
+    alert_rule_test:
+      - {alertname: PolderTaskFailed, eval_time: 9m, exp_alerts: []}
+      - alertname: PolderTaskFailed
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: "polder", instance: "a", severity: "warning"}
+            exp_annotations:
+              summary: "A task of node a has panicked."
+              runbook_url: docs/runbooks.md#task-failed
+      - {alertname: PolderTaskFailed, eval_time: 28m, exp_alerts: []}
+
   - name: connection-limit
     interval: 1m
     input_series:

@@ -22,7 +22,7 @@ ENTRY_POINTS = re.compile(
     r"(?:gateway::.*::(admit_tenant_at_once|admit_tenant)"
     r"|server::resp::connection::tenant::(begin_wake|count_wake|count_request|count_reply)"
     r"|server::worker::tenant::BatchTimer>?::(begin_batch|end_batch)"
-    r"|server::node::tenants::Ticker>?::(tick))(?:'\d+)?$"
+    r"|server::host::tenants::Ticker>?::(tick))(?:'\d+)?$"
 )
 EXPECTED = {
     "GET": {"admit_tenant_at_once", "begin_wake", "count_wake"},

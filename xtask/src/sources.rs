@@ -1,5 +1,6 @@
 //! What the sources of the deterministic core may not name: clocks, threads, sockets, files. Such things are inputs and
-//! effects there, so that the simulator can own them.
+//! effects there, so that the simulator can own them. And what the modules of the server may not name: unsupervised tasks, and the
+//! layers above or beside them.
 
 use crate::shell::{Outcome, root};
 use std::fs;
@@ -64,24 +65,59 @@ const EXEMPT: &[(&str, &str)] = &[
     ("crates/storage/src/engine/migration", "converts one real engine's directory into the other's"),
 ];
 
-/// Reads every source file of the core.
+const START_BY_HOST: &str = "start it through server::tasks, which names it and has a policy for its panic";
+/// What starts a task or a thread without supervision.
+const UNSUPERVISED: &[(&str, &str)] = &[
+    ("tokio::spawn", START_BY_HOST),
+    ("task::spawn", START_BY_HOST),
+    ("spawn_blocking", START_BY_HOST),
+    ("runtime.spawn", START_BY_HOST),
+    ("thread::spawn", START_BY_HOST),
+    (".into()).spawn(", START_BY_HOST),
+];
+
+/// The modules of the server that the host may not name, and the crates of features.
+const FEATURES: &[&str] =
+    &["crate::features", "crate::admin::", "crate::layers", "backup::", "erasure::", "alerts::", "restore::"];
+/// The ports. The admin port runs Redis commands and etcd calls for its clients, through those ports' code.
+const PORTS: &[&str] = &["resp", "etcd", "consul", "dns"];
+
+/// Reads every source file of the core and of the server.
 pub fn check() -> Outcome {
     let mut wrong = Vec::new();
     for name in CORE {
-        let folder = root().join("crates").join(name).join("src");
-        for file in rust_files(&folder)? {
-            let text = fs::read_to_string(&file).map_err(|e| format!("{}: {e}", file.display()))?;
-            let shown = file.strip_prefix(root()).unwrap_or(&file).display().to_string();
-            if !EXEMPT.iter().any(|(start, _)| shown.starts_with(start)) && !is_test_file(&file) {
-                wrong.extend(findings(&text).into_iter().map(|(line, what)| format!("{shown}:{line}: {what}")));
-            }
-        }
+        wrong.extend(scan(&format!("crates/{name}/src"), FORBIDDEN, EXEMPT)?);
+    }
+    wrong.extend(scan("crates/server/src", UNSUPERVISED, &[("crates/server/src/tasks.rs", "the supervisor")])?);
+    let ports: Vec<String> = PORTS.iter().map(|port| format!("crate::{port}")).collect();
+    let above_host = FEATURES.iter().copied().chain(ports.iter().map(String::as_str));
+    let above_host: Vec<_> = above_host.map(|name| (name, "ports and features register with the host")).collect();
+    for folder in ["host", "admission", "worker", "peer", "link", "trace"] {
+        wrong.extend(scan(&format!("crates/server/src/{folder}"), &above_host, &[])?);
+    }
+    for port in PORTS {
+        let others = ports.iter().map(String::as_str).filter(|other| !other.ends_with(port)).chain(["crate::admin::"]);
+        let others: Vec<_> = others.map(|name| (name, "no port uses another")).collect();
+        wrong.extend(scan(&format!("crates/server/src/{port}"), &others, &[])?);
     }
     if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n       ")) }
 }
 
+/// The forbidden names in a folder's sources, except in the files whose paths begin like an exempt one.
+fn scan(folder: &str, forbidden: &[(&str, &str)], exempt: &[(&str, &str)]) -> Outcome<Vec<String>> {
+    let mut wrong = Vec::new();
+    for file in rust_files(&root().join(folder))? {
+        let text = fs::read_to_string(&file).map_err(|e| format!("{}: {e}", file.display()))?;
+        let shown = file.strip_prefix(root()).unwrap_or(&file).display().to_string();
+        if !exempt.iter().any(|(start, _)| shown.starts_with(start)) && !is_test_file(&file) {
+            wrong.extend(findings(&text, forbidden).into_iter().map(|(line, what)| format!("{shown}:{line}: {what}")));
+        }
+    }
+    Ok(wrong)
+}
+
 /// Forbidden names with their line, comments and the tests at a file's end left out.
-fn findings(text: &str) -> Vec<(usize, String)> {
+fn findings(text: &str, forbidden: &[(&str, &str)]) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut lines = text.lines().enumerate().peekable();
     while let Some((number, line)) = lines.next() {
@@ -93,7 +129,7 @@ fn findings(text: &str) -> Vec<(usize, String)> {
             }
         }
         let code = line.split("//").next().unwrap_or_default();
-        for (word, instead) in FORBIDDEN {
+        for (word, instead) in forbidden {
             if code.contains(word) {
                 found.push((number + 1, format!("names {word}; {instead}")));
             }
@@ -129,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_clock_in_the_code_is_found() {
-        assert_eq!(findings("let x = 1;\nlet t = Instant::now();").len(), 1);
+        assert_eq!(findings("let x = 1;\nlet t = Instant::now();", FORBIDDEN).len(), 1);
     }
 
     #[test]
@@ -143,7 +179,9 @@ mod tests {
 
     #[test]
     fn comments_and_tests_may_speak_of_clocks() {
-        assert!(findings("// SystemTime is not for us\n#[cfg(test)]\nmod tests { use std::thread; }").is_empty());
-        assert_eq!(findings("#[cfg(test)]\nmod tests;\nuse std::thread;").len(), 1);
+        assert!(
+            findings("// SystemTime is not for us\n#[cfg(test)]\nmod tests { use std::thread; }", FORBIDDEN).is_empty()
+        );
+        assert_eq!(findings("#[cfg(test)]\nmod tests;\nuse std::thread;", FORBIDDEN).len(), 1);
     }
 }

@@ -89,6 +89,7 @@ impl<'a> Cluster<'a> {
             Rule::ErrorRate => of_cluster(self.error_rate(threshold)),
             Rule::SlowClients => of_nodes(slow_clients),
             Rule::ConnectionLimit => of_nodes(connection_limit),
+            Rule::TaskFailed => of_nodes(task_failed),
             Rule::QuotaNearlyReached => of_cluster(self.quotas(threshold)),
             Rule::BudgetSpent => of_cluster(self.budget_spent(threshold)),
         }
@@ -264,6 +265,12 @@ fn slow_clients(node: u64, facts: &Facts, threshold: f64) -> Verdict {
     let count = facts.slow_clients;
     verdict(count as f64 >= threshold.max(1.0), || {
         format!("Slow clients that node {node} closed in the last minute: {count}.")
+    })
+}
+
+fn task_failed(node: u64, facts: &Facts, _: f64) -> Verdict {
+    verdict(!facts.failed_tasks.is_empty(), || {
+        format!("Tasks that have panicked on node {node}: {}.", facts.failed_tasks.join(", "))
     })
 }
 

@@ -45,6 +45,9 @@ pub struct Facts {
     pub slow_clients: u64,
     /// Those that it refused at a port's limit.
     pub refused_connections: u64,
+    /// Its tasks that have panicked lately.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failed_tasks: Vec<String>,
     /// The limits that are used most, with their use on all nodes, the fullest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub quotas: Vec<QuotaUse>,

@@ -46,6 +46,8 @@ pub enum Rule {
     SlowClients,
     /// A node refuses connections.
     ConnectionLimit,
+    /// A task of a node has panicked.
+    TaskFailed,
     /// A namespace or a user has nearly reached a quota.
     QuotaNearlyReached,
     /// Namespaces have spent most of their monthly budget.
@@ -286,6 +288,16 @@ const ROWS: &[Row] = &[
         is_per_node: true,
         description: "In the last minute, a node refused connections at a port's limit.",
         remedy: "`polder events --kind connection-limit` names the port. Stop clients that leak connections, or raise `limits.max_clients`.",
+    },
+    Row {
+        rule: Rule::TaskFailed,
+        name: "task-failed",
+        severity: Severity::Warning,
+        threshold: None,
+        for_seconds: 0,
+        is_per_node: true,
+        description: "In the last 15 minutes, a bug ended one of a node's requests or restarted one of its jobs.",
+        remedy: "Report the panic's message from the node's standard error. If it repeats, restart the node.",
     },
     Row {
         rule: Rule::QuotaNearlyReached,

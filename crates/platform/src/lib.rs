@@ -26,6 +26,7 @@ mod linux;
 #[cfg(any(test, not(target_os = "linux")))]
 #[cfg_attr(target_os = "linux", expect(dead_code))]
 mod portable;
+mod threads;
 
 #[cfg(target_os = "linux")]
 use linux as os;
@@ -37,6 +38,7 @@ pub use os::{
     os_release, port_owner, preallocate, process_resources, process_usage, read_resident, resident_bytes,
     set_tcp_user_timeout,
 };
+pub use threads::{AbortOnPanic, spawn_essential};
 
 use rustix::process::{Resource, Rlimit};
 use rustix::time::{ClockId, clock_gettime};

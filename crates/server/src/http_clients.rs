@@ -3,8 +3,8 @@
 //! A client beyond the limit gets status 429, or `RESOURCE_EXHAUSTED` over gRPC, and is then disconnected.
 
 use crate::backlog::Backlog;
+use crate::host::Node;
 use crate::net::{Listener, Stream};
-use crate::node::Node;
 use axum::http::{Request, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use http_body_util::BodyExt as _;

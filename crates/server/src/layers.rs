@@ -3,12 +3,14 @@
 use crate::clock;
 use crate::control::{commands, namespaces};
 use crate::etcd::{Api, Etcd};
-use crate::node::Node;
+use crate::host::Node;
+use crate::tasks;
 use access::User;
 use api::{CreateNamespace, ErrorCode};
 use bytes::Bytes;
 use cluster::{Feature, Freshness, Layout};
 use command::{Caller, Coordinate, Grants, Reply};
+use futures_util::future::{FutureExt as _, OptionFuture};
 use layer::{BoxFuture, Consistency, Error, Keyspace, Permissions, Transport};
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +60,12 @@ impl Layers {
         table.map.level.allows(REQUIRED).then_some(LayerNamespace { api, caller })
     }
 
+    /// Runs a job whenever this node leads a namespace. See [`Node::while_leader`].
+    pub async fn while_leader<F: Future<Output = ()>>(&self, name: &str, job: impl Fn(LayerNamespace) -> F) {
+        let run = || OptionFuture::from(self.find(name).map(&job)).map(drop);
+        self.node.while_leader(|map| Some(map.served_keyspace(name)?.0), run).await;
+    }
+
     /// The namespace of this name. It is created if it does not exist, so the name must come from the configuration or the code.
     ///
     /// # Errors
@@ -68,8 +76,8 @@ impl Layers {
         }
         // A task of its own: a creation goes on if its client leaves, and is not audited as that client's command.
         let (layers, name) = (self.clone(), name.to_owned());
-        let created = tokio::spawn(async move { layers.create(&name).await }).await;
-        created.unwrap_or_else(|error| Err(Error::Unavailable(error.to_string())))
+        let created = tasks::spawn("create-namespace", async move { layers.create(&name).await }).await;
+        created.unwrap_or_else(|| Err(Error::Unavailable("the creation of the namespace has failed".to_owned())))
     }
 
     async fn create(&self, name: &str) -> Result<LayerNamespace, Error> {
@@ -88,7 +96,7 @@ impl Layers {
             Some(_) => {}
             None => match namespaces::create(&self.node, request(name)).await {
                 Ok(_) => {
-                    self.node.audit(crate::node::system_event("create-namespace").in_namespace(name));
+                    self.node.audit(crate::host::system_event("create-namespace").in_namespace(name));
                     tracing::info!(
                         event = "namespace-created",
                         namespace = name,

@@ -28,32 +28,28 @@ mod datadir;
 mod dns;
 mod error;
 mod etcd;
+mod features;
+mod host;
 mod http_clients;
 mod inbox;
 mod keys;
 mod layers;
-mod legal_holds;
 mod link;
 mod logging;
 mod login;
 mod login_limits;
 mod mailbox;
-mod metering;
 mod net;
-mod node;
 mod peer;
-mod privacy;
 mod probe;
 mod redundancy;
-mod registry;
 mod resp;
 mod server;
 mod spelling;
-mod standby;
+mod tasks;
 mod trace;
 mod worker;
 
-pub use ::node::CoordinationLimits as EtcdLimits;
 pub use admission::exemptions;
 /// What `GET /cluster/map` answers, and what is decided from it, for programs that steer a cluster from outside.
 pub use cluster::{
@@ -64,7 +60,11 @@ pub use cluster::{Feature, PausedSchedule};
 pub use datadir::{KEY_RING, allows_encryption, create_private_dir, make_private};
 pub use error::StartError;
 pub use net::{ConnectError, HANDSHAKES_MAX, connect_blocking};
+pub use node::CoordinationLimits as EtcdLimits;
 pub use server::{Server, run};
+
+/// Polder's version.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Set in a build without `--release`, whose speed says nothing about Polder's.
 pub const QUICK_BUILD_NOTICE: Option<&str> = if cfg!(debug_assertions) {

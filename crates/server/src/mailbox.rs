@@ -5,6 +5,7 @@
 
 use crate::backlog::Queue;
 use crate::link::Peers;
+use crate::tasks;
 use crate::trace::{Hop, Milestones, Recorder, note_leg};
 use cluster::{PeerMessage, Unblock};
 use command::Reply;
@@ -342,7 +343,7 @@ impl Wakes {
     pub fn wake_together(&mut self, runtime: &Handle) {
         if self.mailboxes.len() > 1 {
             let mailboxes = std::mem::take(&mut self.mailboxes);
-            runtime.spawn(async move { mailboxes.iter().for_each(|mailbox| mailbox.wake()) });
+            tasks::spawn_on(runtime, "wake", async move { mailboxes.iter().for_each(|mailbox| mailbox.wake()) });
         }
     }
 

@@ -3,7 +3,7 @@
 //! A cluster keeps the replication factor that it was bootstrapped with. One that began as a single node and grew to three therefore
 //! has one copy of its data until an operator asks for more.
 
-use crate::node::Node;
+use crate::host::Node;
 use cluster::ClusterMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -6,9 +6,8 @@
 use super::cookies;
 use crate::admission::Client;
 use crate::clock;
+use crate::host::Node;
 use crate::login::{self, Credentials, LoginError, Port};
-use crate::net::wait_until_set;
-use crate::node::Node;
 use access::{ClientCertificate, DEFAULT_USER, Identity, Proof, ROOT_USER, User};
 use api::{Access, Error, ErrorCode, Operation, Right};
 use axum::http::{HeaderMap, header};
@@ -131,7 +130,7 @@ impl Caller {
     fn new(node: &Node, identity: Option<Identity>, address: SocketAddr) -> Caller {
         let is_open = !node.config.auth.required;
         // Read first: the users are installed before this is set.
-        let anonymous = (is_open && *node.knows_users.borrow()).then(Identity::anonymous);
+        let anonymous = (is_open && node.knows_users()).then(Identity::anonymous);
         let acting = identity.as_ref().or(anonymous.as_ref());
         let user = acting.and_then(|identity| node.gateway.users.get().resolve(identity, clock::wall()));
         Caller { identity: identity.filter(|_| user.is_some()), address, user, is_open }
@@ -174,9 +173,9 @@ async fn admit(
         Access::Login | Access::Guarded(_) => true,
     };
     if needs_users {
-        let _ = timeout(node.config.timeouts.leader_wait, wait_until_set(&mut node.knows_users.subscribe())).await;
+        let _ = timeout(node.config.timeouts.leader_wait, node.await_users()).await;
     }
-    let knows_users = *node.knows_users.borrow();
+    let knows_users = node.knows_users();
     if let Some(caller) = resume_session(node, remote, headers)? {
         return caller
             .require(access)
@@ -201,7 +200,7 @@ async fn admit(
 
 /// The caller of a valid browser session. A revoked certificate fails with a session too.
 fn resume_session(node: &Node, remote: &Remote, headers: &HeaderMap) -> Result<Option<Caller>, Error> {
-    let sessions = &node.login_limits.sessions;
+    let sessions = &node.admission.login_limits.sessions;
     let Some((id, session)) = cookies::session_id(node, headers).and_then(|id| Some((id, sessions.get(id)?))) else {
         return Ok(None);
     };
@@ -291,7 +290,7 @@ fn admit_while_waiting(required: bool, remote: &Remote, headers: &HeaderMap, acc
 
 fn log_denial(node: &Node, caller: &Caller, operation: Option<Operation>, error: &Error) {
     super::recording::denied(node, caller, operation);
-    if let Some(suppressed) = node.login_limits.log.admit(clock::now()) {
+    if let Some(suppressed) = node.admission.login_limits.log.admit(clock::now()) {
         tracing::warn!(source = %caller.address, reason = %error, suppressed, "admin request refused");
     }
 }

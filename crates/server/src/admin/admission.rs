@@ -6,7 +6,7 @@ use super::access::{Caller, Remote, operation_of};
 use super::data::check_etcd_audience;
 use super::recording::outcome_of_error;
 use crate::admission::{self, Client, ClusterUser, Completion, Cost, Errors, Form, Permit, Refusal};
-use crate::node::Node;
+use crate::host::Node;
 use crate::trace::{Scope, TraceContext};
 use api::{Error, ErrorCode, Operation};
 use axum::body::HttpBody as _;
@@ -82,6 +82,21 @@ pub fn client(head: &Request<()>) -> &Arc<Client> {
     &head.extensions().get::<Remote>().expect("the connection adds itself to every request").client
 }
 
+fn request(head: &Request<()>) -> &admission::Request {
+    head.extensions().get::<Arc<admission::Request>>().expect("a running node observes every request")
+}
+
+fn caller_in(caller: &Caller, namespace: &str) -> admission::Caller {
+    let user = caller.identity.clone().zip(caller.user.as_deref());
+    let user = user.map(|(identity, user)| Arc::new(ClusterUser::new(identity, user, namespace)));
+    user.map_or(admission::Caller::Anonymous, admission::Caller::Cluster)
+}
+
+/// Records an error that a handler has found before admission, if it is a denial. Returns the error.
+pub fn refuse(caller: &Caller, head: &Request<()>, error: Error) -> Error {
+    request(head).refuse(client(head), caller_in(caller, ""), error, &ERRORS)
+}
+
 /// Admits a request with a body of `bytes` to a layer's namespace.
 pub async fn admit(
     node: &Node,
@@ -90,13 +105,7 @@ pub async fn admit(
     namespace: &str,
     bytes: usize,
 ) -> Result<Permit, Error> {
-    let request: &Arc<admission::Request> = head.extensions().get().expect("a running node observes every request");
-    request.enter(namespace);
-    let user = caller.identity.clone().zip(caller.user.as_deref());
-    let user = user.map(|(identity, user)| Arc::new(ClusterUser::new(identity, user, namespace)));
-    let admitted = user.map_or(admission::Caller::Anonymous, admission::Caller::Cluster);
-    if let Err(error) = check_etcd_audience(node, caller, head) {
-        return Err(request.refuse(client(head), admitted, error, &ERRORS));
-    }
-    request.admit(client(head), admitted, Cost::Body(bytes), &ERRORS).await
+    request(head).enter(namespace);
+    check_etcd_audience(node, caller, head).map_err(|error| refuse(caller, head, error))?;
+    request(head).admit(client(head), caller_in(caller, namespace), Cost::Body(bytes), &ERRORS).await
 }

@@ -4,8 +4,8 @@ use super::access::Caller;
 use super::commands::{self, MAP_LAG_MAX};
 use super::namespaces::{await_map, catch_up};
 use crate::clock;
-use crate::node::Node;
-use crate::node::alerting::{PolicyAt, Sender};
+use crate::features::alerts::{Alerts, PolicyAt, Sender};
+use crate::host::Node;
 use alerts::{Alerter, Delivery, Notification, Policy as _, Receiver, Rule};
 use api::{
     ALERT_SECONDS_MAX, Alert, AlertList, AlertReceiver, AlertRule, AlertState, AlertTest, CreateSilence, Error,
@@ -19,13 +19,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use telemetry::Registry;
 use tokio::time::Instant;
 
-pub fn list(node: &Node) -> AlertList {
+pub fn list(alerts: &Alerts) -> AlertList {
+    let node = &alerts.node;
     let (map, wall) = (node.shared.table().map.clone(), clock::wall());
     let policy = PolicyAt(&map.alerts, wall);
-    let alerter = node.alerting.alerter.lock();
+    let alerter = alerts.alerter.lock();
     let view = alerter.view();
     // Until an evaluator is heard, this node's own receivers stand for the cluster's.
-    let own = node.alerting.senders.iter().map(|sender| (sender.kind, None));
+    let own = alerts.senders.iter().map(|sender| (sender.kind, None));
     let receivers = if view.node == 0 { own.collect() } else { view.receivers.clone() };
     let describe = |(kind, error)| describe_receiver(kind, alerter.ledger().queue(kind).len(), error);
     AlertList {
@@ -184,8 +185,9 @@ async fn commit(node: &Node, change: AlertChange) -> Result<(), Error> {
     await_map(node, "the alert policy", &shows_change).await
 }
 
-pub async fn test(node: &Node) -> Result<AlertTest, Error> {
-    if node.alerting.senders.is_empty() {
+pub async fn test(alerts: &Alerts) -> Result<AlertTest, Error> {
+    let node = &alerts.node;
+    if alerts.senders.is_empty() {
         let why = "this node has no receiver; set alerts.webhook.url, alerts.slack.url or alerts.alertmanager.url";
         return Err(Error::new(ErrorCode::Conflict, why));
     }
@@ -193,12 +195,12 @@ pub async fn test(node: &Node) -> Result<AlertTest, Error> {
     let send = |sender: Arc<Sender>| async move {
         describe_receiver(sender.kind, 0, sender.send(notification).await.err().map(|error| error.why))
     };
-    Ok(AlertTest { node: node.id.0, receivers: join_all(node.alerting.senders.iter().cloned().map(send)).await })
+    Ok(AlertTest { node: node.id.0, receivers: join_all(alerts.senders.iter().cloned().map(send)).await })
 }
 
 /// Adds the metrics of alerts and their notifications.
-pub fn collect(node: &Node, metrics: &mut Registry) {
-    let (alerting, list) = (&node.alerting, list(node));
+pub fn collect(alerts: &Alerts, metrics: &mut Registry) {
+    let (node, list) = (&alerts.node, list(alerts));
     metrics.gauge(
         "polder_alert_evaluator",
         "Whether this node evaluates the rules.",
@@ -210,14 +212,14 @@ pub fn collect(node: &Node, metrics: &mut Registry) {
         firing.set(&[("rule", rule)], list.alerts.iter().filter(is_firing).count());
     }
     let help = "Notifications that left a full queue unsent.";
-    metrics.counter("polder_alert_notifications_dropped_total", help, alerting.overflowed.load(Relaxed));
+    metrics.counter("polder_alert_notifications_dropped_total", help, alerts.overflowed.load(Relaxed));
     let mut queued = metrics.gauges("polder_alert_notifications_queued", "Notifications that wait for a receiver.");
     for receiver in &list.receivers {
         queued.set(&[("receiver", receiver.name.as_str())], receiver.queued);
     }
     let help = "Requests to receivers: sent, failed and tried again, or rejected for good.";
     let mut requests = metrics.counters("polder_alert_notifications_total", help);
-    for sender in &alerting.senders {
+    for sender in &alerts.senders {
         for (outcome, count) in [("sent", &sender.sent), ("failed", &sender.failed), ("rejected", &sender.rejected)] {
             requests.set(&[("receiver", sender.kind.name()), ("outcome", outcome)], count.load(Relaxed));
         }

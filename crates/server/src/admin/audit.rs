@@ -2,7 +2,7 @@
 
 use super::commands::{self, MAP_LAG_MAX};
 use super::namespaces::{await_map, catch_up};
-use crate::node::Node;
+use crate::host::Node;
 use api::{
     AUDIT_PAGE_MAX, AuditKey, AuditPage, AuditPolicy, AuditQuery, AuditRule, CreateAuditRule, Error, ErrorCode,
     UpdateAuditPolicy,

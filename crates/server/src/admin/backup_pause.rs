@@ -2,7 +2,7 @@
 
 use super::commands;
 use super::namespaces::{await_map, catch_up};
-use crate::node::Node;
+use crate::host::Node;
 use api::Error;
 use cluster::Order;
 

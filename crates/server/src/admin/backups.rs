@@ -2,7 +2,9 @@
 
 use super::commands;
 use super::namespaces::{await_map, catch_up};
-use crate::node::Node;
+use crate::features::backup::Backups;
+use crate::host::Node;
+use crate::tasks;
 use api::{BackupDamage, BackupGrace, BackupProof};
 use api::{BackupJob, BackupList, BackupState, Error, ErrorCode, StartBackup};
 use backup::ProofStatus;
@@ -18,18 +20,18 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// A running job reports twice a second.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-pub fn list(node: &Node) -> BackupList {
-    let map = node.shared.table().map.clone();
+pub fn list(backups: &Backups) -> BackupList {
+    let map = backups.node.shared.table().map.clone();
     let paused = map
         .paused_schedule
         .as_ref()
         .map(|paused| api::PausedBackups { destination: paused.spec.destination.clone(), inherited: paused.inherited });
-    BackupList { jobs: map.backups.jobs.iter().map(|(id, job)| describe(node, *id, job)).collect(), paused }
+    BackupList { jobs: map.backups.jobs.iter().map(|(id, job)| describe(backups, *id, job)).collect(), paused }
 }
 
-fn describe(node: &Node, id: u32, job: &cluster::BackupJob) -> BackupJob {
-    let spec = &job.spec;
-    let report = node.backups.report(id).filter(|_| job.end.is_none());
+fn describe(backups: &Backups, id: u32, job: &cluster::BackupJob) -> BackupJob {
+    let (node, spec) = (&backups.node, &job.spec);
+    let report = backups.report(id).filter(|_| job.end.is_none());
     let is_silent = report.as_ref().is_some_and(|(_, age)| *age > SILENCE_MAX);
     let progress = report.map(|(progress, _)| progress).unwrap_or_default();
     let map = node.shared.table().map.clone();
@@ -97,7 +99,8 @@ fn describe_proofs(settings: ArchiveSettings, status: ProofStatus) -> BackupProo
     }
 }
 
-pub async fn start(node: &Arc<Node>, request: StartBackup) -> Result<BackupJob, Error> {
+pub async fn start(backups: &Arc<Backups>, request: StartBackup) -> Result<BackupJob, Error> {
+    let node = &backups.node;
     let before = catch_up(node).await;
     if node.config.is_gateway() {
         let holder = before.shards.get(&ShardId::SYSTEM.0).and_then(|shard| before.nodes.get(shard.replicas.first()?));
@@ -110,7 +113,7 @@ pub async fn start(node: &Arc<Node>, request: StartBackup) -> Result<BackupJob, 
     let order = Order::Backup { change: BackupChange::Start(spec.clone()) };
     commands::local_refusal(node, &order).map_or(Ok(()), |refusal| Err(Error::from(&refusal)))?;
     identify(node).await?;
-    check_destination(node, &spec).await?;
+    check_destination(backups, &spec).await?;
     commands::run(node, &order).await?;
     if skips_grace {
         commands::run(node, &Order::Backup { change: BackupChange::EndGrace }).await?;
@@ -120,7 +123,7 @@ pub async fn start(node: &Arc<Node>, request: StartBackup) -> Result<BackupJob, 
         let is_new =
             |id: u32, job: &cluster::BackupJob| id > before.backups.last_job || (is_schedule && job.end.is_none());
         let mut jobs = map.backups.jobs.iter().rev();
-        jobs.find(|(id, job)| job.spec == spec && is_new(**id, job)).map(|(id, job)| describe(node, *id, job))
+        jobs.find(|(id, job)| job.spec == spec && is_new(**id, job)).map(|(id, job)| describe(backups, *id, job))
     };
     await_map(node, "the backup jobs", &|map| find(map).is_some_and(|job| !skips_grace || job.grace.is_none())).await?;
     find(&node.shared.table().map).ok_or_else(|| Error::new(ErrorCode::Conflict, "the job was replaced meanwhile"))
@@ -145,7 +148,7 @@ fn spec_of(node: &Node, mut request: StartBackup) -> Result<BackupSpec, String> 
     let key = match (key, encrypt) {
         (Some(_), Some(false)) => return Err("`key` contradicts `encrypt: false`".into()),
         (Some(url), _) => remote::master_key::check(&url).map(|()| BackupKey::Url(url))?,
-        (None, encrypt) if encrypt.unwrap_or(!node.master_keys().is_empty()) => BackupKey::Node,
+        (None, encrypt) if encrypt.unwrap_or(!node.keys.master_keys().is_empty()) => BackupKey::Node,
         (None, _) => BackupKey::None,
     };
     Ok(BackupSpec {
@@ -185,29 +188,27 @@ async fn identify(node: &Node) -> Result<(), Error> {
 }
 
 /// Finds a wrong URL, key or permission before the job exists.
-async fn check_destination(node: &Arc<Node>, spec: &BackupSpec) -> Result<(), Error> {
-    let (checker, spec, (sender, receiver)) = (node.clone(), spec.clone(), tokio::sync::oneshot::channel());
-    let check = move || sender.send(claim_destination(&checker, &spec));
-    let started = std::thread::Builder::new().name("backup".into()).spawn(check);
-    started.map_err(|error| Error::new(ErrorCode::Unavailable, format!("no thread can be started: {error}")))?;
-    let Ok(Ok(checked)) = tokio::time::timeout(CHECK_TIMEOUT, receiver).await else {
+async fn check_destination(backups: &Arc<Backups>, spec: &BackupSpec) -> Result<(), Error> {
+    let (node, checker, spec) = (&backups.node, backups.clone(), spec.clone());
+    let check = tasks::on_thread("backup", move || claim_destination(&checker, &spec));
+    let Ok(checked) = tokio::time::timeout(CHECK_TIMEOUT, check).await else {
         let why = format!("the store or the key service did not answer node {} within {CHECK_TIMEOUT:?}", node.id.0);
         return Err(Error::new(ErrorCode::Unavailable, why));
     };
-    checked.map_err(|error| {
+    checked.map_err(|error| Error::new(ErrorCode::Unavailable, error.to_string()))?.map_err(|error| {
         let code = if error.is_transient() { ErrorCode::Unavailable } else { ErrorCode::InvalidArgument };
         Error::new(code, format!("on node {}: {error}", node.id.0))
     })
 }
 
 /// Blocks on the store and the key service.
-fn claim_destination(node: &Node, spec: &BackupSpec) -> Result<(), backup::Error> {
+fn claim_destination(backups: &Backups, spec: &BackupSpec) -> Result<(), backup::Error> {
     if let BackupKey::Url(url) = &spec.key {
         // Opening contacts no service, so a retry would fail too.
         remote::master_key::open(url).map_err(|error| KeyError::Wrong(error.to_string()))?;
     }
-    node.open_writer(0, spec, true)?;
-    node.create_subject_keys(spec)
+    backups.open_writer(0, spec, true)?;
+    backups.create_subject_keys(spec)
 }
 
 pub async fn stop(node: &Node, id: &str) -> Result<(), Error> {
@@ -219,6 +220,6 @@ pub async fn stop(node: &Node, id: &str) -> Result<(), Error> {
 }
 
 /// The running schedule.
-pub fn schedule(node: &Node) -> Option<BackupJob> {
-    list(node).jobs.into_iter().find(|job| job.schedule.is_some() && job.state == BackupState::Running)
+pub fn schedule(backups: &Backups) -> Option<BackupJob> {
+    list(backups).jobs.into_iter().find(|job| job.schedule.is_some() && job.state == BackupState::Running)
 }

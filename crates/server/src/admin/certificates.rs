@@ -3,7 +3,8 @@
 use super::access::Caller;
 use super::{commands, reasons, recording};
 use crate::config::{TlsSettings, parse_token};
-use crate::node::Node;
+use crate::host::Node;
+use crate::tasks::blocking;
 use api::{CaBundle, CertificateRequest, Error, ErrorCode, NodeCertificate, Operation, parse_body};
 use cluster::{Order, Refusal};
 use serde_json::json;
@@ -123,8 +124,4 @@ fn explain(error: IssueError) -> Error {
 fn unusable(error: impl std::fmt::Display) -> Error {
     tracing::error!(%error, "the CA cannot be used for joining nodes");
     Error::new(ErrorCode::Internal, "this node cannot use its CA; its log says why")
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(unusable)?
 }

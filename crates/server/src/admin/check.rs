@@ -1,18 +1,19 @@
 //! Comparing the replicas of all shards, on demand.
 
-use crate::node::Node;
+use crate::host::Json;
+use crate::host::Node;
 use api::ComparisonState::{Differed, Equal, Incomplete, Running, SingleReplica, Unknown};
 use api::{Comparison, ComparisonState, Error, ErrorCode, ShardComparison};
 use cluster::Feature;
 use command::Reply;
+use futures_util::future::join_all;
 use node::{CheckResult, ShardHandle};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::task::JoinSet;
 
-/// The topic of [`report`].
-pub const TOPIC: &str = "check";
+/// Asks a node for its [`report`].
+pub static CALL: Json<(), BTreeMap<u32, Report>> = Json::new("check");
 
 /// One replica's progress.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -30,23 +31,15 @@ pub async fn begin(node: &Arc<Node>) -> Result<(), Error> {
         return Err(Error::new(ErrorCode::UpgradeRequired, why));
     }
     node.audit_start().await.map_err(|why| Error::new(ErrorCode::Unavailable, why.to_string()))?;
-    let mut asked = JoinSet::new();
-    for shard in node.shared.table().serving().map(|shard| shard.id) {
-        let node = node.clone();
-        asked.spawn(
-            async move { (shard, node.ask_leader(shard, cluster::Control::Check(cluster::Check::Begin)).await) },
-        );
-    }
-    let mut refused = Vec::new();
-    while let Some(answered) = asked.join_next().await {
-        match answered {
-            Ok((shard, Ok(Reply::Error(why)))) => {
-                refused.push(format!("{shard}: {}", why.trim_start_matches("ERR ")));
-            }
-            Ok((shard, Err(fault))) => refused.push(format!("{shard}: {fault}")),
-            Ok((_, Ok(_))) | Err(_) => {}
+    let shards: Vec<_> = node.shared.table().serving().map(|shard| shard.id).collect();
+    let ask = |shard| async move {
+        match node.ask_leader(shard, cluster::Control::Check(cluster::Check::Begin)).await {
+            Ok(Reply::Error(why)) => Some(format!("{shard}: {}", why.trim_start_matches("ERR "))),
+            Ok(_) => None,
+            Err(fault) => Some(format!("{shard}: {fault}")),
         }
-    }
+    };
+    let mut refused: Vec<_> = join_all(shards.into_iter().map(ask)).await.into_iter().flatten().collect();
     if refused.is_empty() {
         return Ok(());
     }
@@ -73,7 +66,7 @@ pub fn report(node: &Node) -> BTreeMap<u32, Report> {
 
 /// Asks all reachable nodes.
 pub async fn progress(node: &Arc<Node>) -> Comparison {
-    let reports = node.gather::<BTreeMap<u32, Report>>(TOPIC, &()).await.reports;
+    let reports = node.gather(&CALL, &()).await.reports;
     let table = node.shared.table();
     let shards = table.serving().filter_map(|shard| {
         let (id, namespace) = (shard.id.0, table.map.namespaces.get(&shard.namespace)?.name.clone());

@@ -4,8 +4,8 @@
 //! key is stored by the console's origin and sent in a header, which no other origin can set. Neither is of use without the other.
 
 use crate::config::TlsMode;
+use crate::host::Node;
 use crate::login_limits::SessionId;
-use crate::node::Node;
 use api::{Error, ErrorCode, SESSION_HEADER};
 use axum::http::{HeaderMap, HeaderName, header};
 use std::time::Duration;

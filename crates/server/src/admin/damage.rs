@@ -1,14 +1,15 @@
 //! The shards with damaged replicas and the way out for each, for the plan and the doctor.
 
-use crate::node::Node;
+use crate::host::Json;
+use crate::host::Node;
 use cluster::ClusterMap;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use stdx::{NodeId, ShardId};
 
-/// The topic of [`report`].
-pub const TOPIC: &str = "damage";
+/// Asks a node for its [`report`].
+pub static CALL: Json<(), Report> = Json::new("damage");
 
 /// One node's replicas, by shard.
 #[derive(Default, Serialize, Deserialize)]
@@ -54,7 +55,7 @@ pub fn report(node: &Node) -> Report {
 
 /// Asks all reachable nodes.
 pub async fn damaged_shards(node: &Arc<Node>) -> Vec<DamagedShard> {
-    let reports = node.gather(TOPIC, &()).await.reports;
+    let reports = node.gather(&CALL, &()).await.reports;
     let map = node.shared.table().map.clone();
     map.shards.keys().filter_map(|shard| assess(&map, *shard, &reports)).collect()
 }

@@ -1,7 +1,8 @@
 //! Encryption at rest on the admin port: status, rotation, metrics and findings.
 
+use crate::host::Node;
 use crate::keys::RotationError;
-use crate::node::Node;
+use crate::tasks;
 use api::{DataKeyStatus, EncryptionStatus, Error, ErrorCode, Finding, RotateKeys, Severity};
 use encryption::{KeyError, KeyId, StoredRing};
 use std::sync::Arc;
@@ -34,8 +35,8 @@ pub async fn rotate(node: &Arc<Node>, RotateKeys { master, data }: RotateKeys) -
         return Err(Error::new(ErrorCode::InvalidArgument, "set `master`, `data` or both to true"));
     }
     let keys = node.keys.clone();
-    let rotated = tokio::task::spawn_blocking(move || keys.rotate(master, data)).await;
-    rotated.map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?.map_err(|error| {
+    let rotated = tasks::blocking(move || keys.rotate(master, data)).await;
+    rotated.map_err(|error| {
         let code = match error {
             RotationError::NotEncrypted | RotationError::Configuration(_) => ErrorCode::Conflict,
             RotationError::Busy | RotationError::TooManyKeys => ErrorCode::ChangeInProgress,
@@ -94,7 +95,7 @@ pub async fn findings(node: &Node) -> Vec<Finding> {
             "do not restart the node; restore the key or its credentials (docs/runbooks.md#master-key-failing)";
         Finding::of_node(Severity::Critical, "master-key-failing", problem, remedy)
     }));
-    if let Ok(Some(problem)) = tokio::task::spawn_blocking(move || keys.restart_problem()).await {
+    if let Some(problem) = tasks::blocking(move || keys.restart_problem()).await {
         let message = format!("after a restart the node would not unlock its data: {problem}");
         let remedy = "before it stops, correct its configuration and run `polder encryption rotate --master`";
         findings.push(Finding::of_node(Severity::Critical, "encryption-key-lost", message, remedy));

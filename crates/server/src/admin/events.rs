@@ -2,8 +2,9 @@
 
 use super::VERSION;
 use crate::clock;
+use crate::host::Json;
+use crate::host::{Gathered, Node};
 use crate::logging::{journal, level};
-use crate::node::{Gathered, Node};
 use api::{
     DebugInfo, EVENTS_MAX, Error, ErrorCode, Event, EventPage, EventQuery, LogLevels, NodeLogLevel, SetLogLevel,
 };
@@ -11,10 +12,10 @@ use cluster::Refusal;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The topic of an [`EventQuery`].
-pub const EVENTS_TOPIC: &str = "events";
-/// The topic that reads the log level, after changing it if there is a [`SetLogLevel`].
-pub const LOG_LEVEL_TOPIC: &str = "log-level";
+/// Asks a node for its events.
+pub static EVENTS: Json<EventQuery, Vec<Event>> = Json::new("events");
+/// Reads the log level, after changing it if there is a [`SetLogLevel`].
+pub static LOG_LEVEL: Json<Option<SetLogLevel>, NodeLogLevel> = Json::new("log-level");
 
 const DEFAULT_LIMIT: u32 = 200;
 /// Each event is compared with every kind of a query.
@@ -25,7 +26,7 @@ pub async fn query(node: &Arc<Node>, query: &EventQuery) -> Result<EventPage, Er
         let why = format!("`limit` is at most {EVENTS_MAX}, and `kinds` has at most {KINDS_MAX} items");
         return Err(Error::new(ErrorCode::InvalidArgument, why));
     }
-    let Gathered { reports, missing } = node.gather::<Vec<Event>>(EVENTS_TOPIC, query).await;
+    let Gathered { reports, missing } = node.gather(&EVENTS, query).await;
     let mut events: Vec<Event> = reports.into_values().flatten().collect();
     events.sort_by_key(|event| std::cmp::Reverse((event.time_ms, event.node, event.seq)));
     events.truncate(limit(query));
@@ -53,7 +54,7 @@ pub async fn log_levels(node: &Arc<Node>, change: Option<SetLogLevel>) -> Result
     if change.is_some() {
         node.audit_start().await.map_err(|why| Error::new(ErrorCode::Unavailable, why.to_string()))?;
     }
-    let Gathered { reports, missing } = node.gather(LOG_LEVEL_TOPIC, &change).await;
+    let Gathered { reports, missing } = node.gather(&LOG_LEVEL, &change).await;
     if let Some(id) = only.filter(|id| missing.contains(id)) {
         return Err(Error::new(ErrorCode::Unavailable, format!("node {id} does not answer")));
     }

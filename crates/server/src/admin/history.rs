@@ -1,7 +1,8 @@
 //! `POST /history/query`: the history of every node, on one time axis.
 
 use crate::clock;
-use crate::node::{Gathered, HistoryRange, Node};
+use crate::features::history::{HistoryRange, SERIES};
+use crate::host::{Gathered, Node};
 use api::{Error, ErrorCode, HISTORY_SECONDS_MAX, History, HistoryQuery, NodeHistory};
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ pub async fn query(node: &Arc<Node>, HistoryQuery { range_seconds, until_ms }: H
     }
     let now = clock::wall();
     let range = HistoryRange::ending(range_seconds, until_ms, now);
-    let Gathered { reports, missing } = node.gather("history", &range).await;
+    let Gathered { reports, missing } = node.gather(&SERIES, &range).await;
     let nodes = reports.into_iter().map(|(id, series)| NodeHistory { node: id.0, series }).collect();
     Ok(History { now_ms: now.0, start_ms: range.start_ms, step_ms: range.step_ms, nodes, missing })
 }

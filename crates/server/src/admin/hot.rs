@@ -3,7 +3,7 @@
 use super::access::Caller;
 use super::data::is_served;
 use crate::clock;
-use crate::node::{Gathered, Node};
+use crate::host::{Gathered, Json, Node};
 use access::User;
 use api::{Hot, HotKey, HotShard};
 use axum::http::Request;
@@ -15,6 +15,9 @@ use stdx::ShardId;
 
 /// The shards, and the keys, of a report and of the answer.
 const LISTED_MAX: usize = 100;
+
+/// Asks a node for its [`report`].
+pub static CALL: Json<(), Report> = Json::new("hot");
 
 /// One node's requests per second.
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,7 +54,7 @@ pub fn report(node: &Node) -> Report {
 
 /// The hot spots of the cluster, as `caller` may see them.
 pub async fn list(node: &Arc<Node>, caller: &Caller, head: &Request<()>) -> Hot {
-    let Gathered { reports, missing } = node.gather::<Report>("hot", &()).await;
+    let Gathered { reports, missing } = node.gather(&CALL, &()).await;
     let (shards, keys): (Vec<_>, Vec<_>) = reports.into_values().map(|report| (report.shards, report.keys)).unzip();
     let map = node.shared.table().map.clone();
     let mut hot = Hot { shards: Vec::new(), keys: Vec::new(), keys_hidden: false, missing };

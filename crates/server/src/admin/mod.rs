@@ -51,29 +51,29 @@ mod users;
 mod v1;
 mod waiting;
 
+use crate::VERSION;
 use crate::bootstrap::WaitReason;
 use crate::control::{commands, namespaces};
 use crate::etcd::Etcd;
+use crate::features::Features;
+use crate::host::Node;
 use crate::layers::Layers;
 use crate::net::{Guard, Listener};
-use crate::node::Node;
-use crate::registry::Registries;
+use crate::tasks;
 use access::Caller;
 use api::{Access, Right};
+use axum::http::Request;
 use axum::routing::get;
 use axum::{Extension, Router, middleware};
 use std::sync::Arc;
 
-/// Polder's version.
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-/// Serves until the task is dropped.
-pub async fn serve(node: Arc<Node>, etcd: Etcd, layers: Layers, registries: Arc<Registries>, listener: Listener) {
-    node.reporter.get_or_init(|| reports::report);
+/// Starts the port with its jobs, and answers the calls of other nodes' admin ports. Needs the runtime's context.
+pub fn start(node: &Arc<Node>, features: &Arc<Features>, etcd: Etcd, layers: Layers, listener: Listener) {
+    reports::serve(node);
     let session_stores = sessions::Stores::new(node.clone(), layers.clone());
-    tokio::spawn(session_stores.clone().sweep());
+    tasks::spawn_job("sessions", &session_stores, sessions::Stores::sweep);
+    tasks::spawn_job("idempotency-keys", &layers, data::sweep_idempotency_keys);
     let guard = Guard::new(&node.config);
-    let _sweeper = data::start_sweeper(node.clone(), layers.clone());
     let app = Router::new()
         .route("/livez", get(|| async { "alive\n" }))
         .route("/readyz", get(readiness::probe))
@@ -81,12 +81,17 @@ pub async fn serve(node: Arc<Node>, etcd: Etcd, layers: Layers, registries: Arc<
         .merge(unversioned::routes())
         .with_state(node.clone());
     let app = v1::mount(app, guard, v1::Backend::Running(node.clone())).layer(Extension(etcd));
-    let app = app.layer(Extension(layers)).layer(Extension(registries)).layer(Extension(session_stores));
+    let app = app.layer(Extension(layers)).layer(Extension(features.clone())).layer(Extension(session_stores));
     let app = app.layer(Extension(restore_jobs::RestoreJobs::new(node.clone())));
     let app = app.layer(Extension(data::Capacity::default()));
     let limit = node.config.limits.max_http_clients;
     let app = app.layer(middleware::from_fn_with_state(node.clone(), admission::observe));
-    connections::accept(app, listener, limit, Some(node)).await;
+    node.spawn_essential("admin-port", connections::accept(app, listener, limit, Some(node.clone())));
+}
+
+/// The features of the node that serves a request.
+fn features(head: &Request<()>) -> &Features {
+    head.extensions().get::<Arc<Features>>().expect("a running node adds its features to every request")
 }
 
 /// Serves while a node waits for others before it takes part.

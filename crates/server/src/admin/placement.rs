@@ -1,6 +1,6 @@
 //! The placement plan: what moves, what moved lately, what would move next, and why.
 
-use crate::node::Node;
+use crate::host::Node;
 use crate::{clock, redundancy};
 use api::{PastStep, Plan, PlannedStep, StuckShards};
 

@@ -1,7 +1,8 @@
 //! A dry run of an admin command: placement runs on a copy of the cluster map until no replica moves any more.
 
 use super::{commands, placement};
-use crate::node::Node;
+use crate::host::Node;
+use crate::tasks;
 use crate::{clock, redundancy};
 use api::{Error, ErrorCode, Preview, PreviewMove, PreviewNode};
 use cluster::placement::{Rules, Step, Survey, foresee, shortage};
@@ -27,7 +28,7 @@ pub async fn preview(node: &Node, mut order: Order) -> Result<Preview, Error> {
         let (moves, nodes) = (moves(&map, &after, &reasons), nodes(&map, &after));
         Ok(Preview { changes_map, moves, nodes, warnings: warnings(&after, &survey, rules) })
     };
-    tokio::task::spawn_blocking(work).await.map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?
+    tasks::blocking(work).await
 }
 
 /// Applies the planner's moves as if each finished at once. Returns the reason for each shard's first one.

@@ -2,7 +2,7 @@
 
 use super::commands::{self, MAP_LAG_MAX};
 use super::namespaces::{await_map, catch_up};
-use crate::node::Node;
+use crate::host::Node;
 use access::{OIDC_PREFIX, ROOT_USER};
 use api::{Error, ErrorCode, QuotaLimit, QuotaList, SetFairShares, UpdateQuota};
 use cluster::{ClusterMap, Order, QuotaChange, QuotaHolder};

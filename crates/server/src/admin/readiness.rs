@@ -4,7 +4,7 @@
 
 use super::access::Caller;
 use super::{lines, reasons, visible};
-use crate::node::Node;
+use crate::host::Node;
 use crate::spelling::resembles;
 use axum::Extension;
 use axum::extract::State;
@@ -44,7 +44,7 @@ pub(super) fn of_process(node: &Node) -> Vec<String> {
     let conditions = [
         (node.draining(), "the node is shutting down"),
         (!is_member, "the cluster map with this node has not arrived yet"),
-        (!*node.knows_users.borrow(), "the cluster's users are not known yet"),
+        (!node.knows_users(), "the cluster's users are not known yet"),
     ];
     conditions.into_iter().filter(|(holds, _)| *holds).map(|(_, reason)| reason.to_owned()).collect()
 }

@@ -4,7 +4,7 @@
 
 use super::access::Caller;
 use crate::clock;
-use crate::node::Node;
+use crate::host::Node;
 use api::{Error, ErrorCode, Operation};
 use audit::{Actor, Category, Event, Outcome, Port};
 use cluster::{ClusterMap, Order};

@@ -1,6 +1,6 @@
 //! A node's part in `polder cluster recover`.
 
-use crate::node::Node;
+use crate::host::Node;
 
 use cluster::recovery::Logs;
 use command::Fault;

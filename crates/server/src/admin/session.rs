@@ -4,9 +4,9 @@ use super::access::{Caller, login_error};
 use super::cookies::{Cookie, require_same_origin, session_id};
 use super::users;
 use crate::clock;
+use crate::host::Node;
 use crate::login::{self, Credentials, Port, code_flow};
 use crate::login_limits::{Session, SessionId};
-use crate::node::Node;
 use access::{Identity, Proof};
 use api::{BeginOidcLogin, CreateSession, Error, ErrorCode, NewSession, OidcCallback, OidcRedirect, Secret};
 use axum::Json;
@@ -54,15 +54,15 @@ pub async fn create(
     let expires = identity.expires.map_or(latest, |own| own.min(latest));
     let (cookie, key) = (random_text()?, random_text()?);
     let session = Session { identity: Identity { expires: Some(expires), ..identity }, user };
-    session_id(node, headers).into_iter().for_each(|replaced| node.login_limits.sessions.remove(replaced));
-    node.login_limits.sessions.insert(SessionId::new(&cookie, &key), session, now);
+    session_id(node, headers).into_iter().for_each(|replaced| node.admission.login_limits.sessions.remove(replaced));
+    node.admission.login_limits.sessions.insert(SessionId::new(&cookie, &key), session, now);
     let cookie = Cookie::Session.set(node, headers, &cookie, SESSION_LIFE);
     Ok((cookie, Json(NewSession { key: Secret(key), expires_ms: expires.0 })).into_response())
 }
 
 pub fn delete(node: &Node, headers: &HeaderMap) -> Response {
     let Some(id) = session_id(node, headers) else { return Response::default() };
-    node.login_limits.sessions.remove(id);
+    node.admission.login_limits.sessions.remove(id);
     Cookie::Session.set(node, headers, "", Duration::ZERO).into_response()
 }
 

@@ -2,7 +2,8 @@
 
 use super::status::status;
 use crate::clock;
-use crate::node::{Gathered, Node};
+use crate::host::Json;
+use crate::host::{Gathered, Node};
 use api::{ClusterStats, NodeStats, ReplicaStats, ShardStats};
 use node::ShardHandle;
 use serde::{Deserialize, Serialize};
@@ -11,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use stdx::WallMs;
 
-/// The topic of a [`Report`].
-pub const TOPIC: &str = "stats";
+/// Asks a node for its part.
+pub static CALL: Json<(), Report> = Json::new("stats");
 
 /// One node's part of the answer.
 #[derive(Debug, Serialize, Deserialize)]
@@ -24,12 +25,8 @@ pub struct Report {
     rates: BTreeMap<u32, f64>,
 }
 
-/// This node's report; `None` while the runtime shuts down.
-pub async fn report(node: Arc<Node>) -> Option<Report> {
-    tokio::task::spawn_blocking(move || measure(&node)).await.ok()
-}
-
-fn measure(node: &Node) -> Report {
+/// This node's report. Blocks on the disk.
+pub fn measure(node: &Node) -> Report {
     let (table, status) = (node.shared.table(), status(node));
     let intact = || table.serving().filter(|shard| !shard.fenced());
     let replicas = intact().filter_map(|shard| {
@@ -58,7 +55,7 @@ fn count_keys(shard: &ShardHandle) -> Option<u64> {
 
 /// Combines the reports of all nodes.
 pub async fn gather(node: &Arc<Node>) -> ClusterStats {
-    let Gathered { reports, missing } = node.gather::<Report>(TOPIC, &()).await;
+    let Gathered { reports, missing } = node.gather(&CALL, &()).await;
     let mut replicas: Vec<_> = reports.values().flat_map(|report| &report.node.replicas).collect();
     replicas.sort_by_key(|replica| replica.applied);
     // The last entry of a shard wins, which is that of its most up-to-date replica.

@@ -1,7 +1,7 @@
 //! The cluster as this node sees it.
 
 use super::{VERSION, reasons};
-use crate::node::{Evidence, Node, NodeState};
+use crate::host::{Evidence, Node, NodeState};
 use crate::{clock, redundancy};
 use api::{CertificateStatus, NodeStatus, ShardStatus, Status, TlsStatus};
 use stdx::NodeId;
@@ -56,7 +56,11 @@ pub fn status(node: &Node) -> Status {
         ready: unready.is_empty(),
         unready,
         differences: node.differences().into_iter().map(|(shard, how)| format!("{shard}: {how}")).collect(),
-        warnings: redundancy::warning(map).into_iter().chain(standby).chain(node.port_errors.lock().clone()).collect(),
+        warnings: redundancy::warning(map)
+            .into_iter()
+            .chain(standby)
+            .chain(node.meters.port_errors.lock().clone())
+            .collect(),
         nodes: nodes.collect(),
         shards: shards.collect(),
         tls: Some(tls_status(node)),

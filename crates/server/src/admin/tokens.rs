@@ -3,7 +3,7 @@
 use super::certificates;
 use crate::clock;
 use crate::config::{TlsMode, show_token};
-use crate::node::Node;
+use crate::host::Node;
 use api::{CreateToken, Error, ErrorCode, JoinToken};
 use cluster::{Order, TOKEN_SECRET_BYTES, Token};
 use command::Fault;

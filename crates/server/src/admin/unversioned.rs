@@ -3,7 +3,7 @@
 use super::access::{Caller, access_of};
 use super::tokens::TokenError;
 use super::{check, commands, placement, recording, recovery, status, tokens};
-use crate::node::Node;
+use crate::host::Node;
 use api::{CreateToken, ErrorCode, JoinToken, Plan, Status};
 use axum::extract::State;
 use axum::http::{StatusCode, header};

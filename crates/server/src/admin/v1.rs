@@ -9,8 +9,8 @@ use super::{
 };
 use super::{data, preview, privacy, session, ui};
 use crate::bootstrap::WaitReason;
+use crate::host::Node;
 use crate::net::{Guard, GuardRefusal};
-use crate::node::Node;
 use crate::trace::TraceContext;
 use api::{
     Access, BODY_BYTES_MAX, Command, CreateToken, Error, ErrorBody, ErrorCode, ForceLeaders, LeaderProbe, Operation,
@@ -210,6 +210,7 @@ async fn execute(
     name: &str,
     body: &[u8],
 ) -> Result<Response, Error> {
+    let features = super::features(head);
     match operation {
         Operation::Describe => Ok(json(&api::openapi())),
         Operation::Live => Ok(empty()),
@@ -218,7 +219,7 @@ async fn execute(
             reasons => Err(Error::new(ErrorCode::Unavailable, reasons.join("\n"))),
         },
         Operation::GetStatus => Ok(json(&status::status(node))),
-        Operation::GetMetrics => Ok(metrics::page(State(node.clone())).await),
+        Operation::GetMetrics => Ok(metrics::render(node, features).await),
         Operation::QueryHistory => Ok(json(&super::history::query(node, parse_body(body)?).await?)),
         Operation::GetHot => Ok(json(&super::hot::list(node, caller, head).await)),
         Operation::GetClusterStats => Ok(json(&super::stats::gather(node).await)),
@@ -316,7 +317,7 @@ async fn execute(
         Operation::ListSlowRequests => Ok(json(&super::traces::slow_requests(node).await)),
         Operation::GetEncryption => Ok(json(&super::encryption::status(node))),
         Operation::RotateKeys => Ok(json(&super::encryption::rotate(node, parse_body(body)?).await?)),
-        Operation::GetFindings => Ok(json(&super::doctor::findings(node).await)),
+        Operation::GetFindings => Ok(json(&super::doctor::findings(node, features).await)),
         Operation::GetCheck => Ok(json(&check::progress(node).await)),
         Operation::StartCheck => check::begin(node).await.map(|()| empty()),
         Operation::GetPrivacyPolicy => Ok(json(&privacy::policy::get(node))),
@@ -339,11 +340,11 @@ async fn execute(
         Operation::QueryAudit => Ok(json(&audit::query(node, &parse_body(body)?).await?)),
         Operation::GetAuditCheckpoint => Ok(json(&audit::checkpoint(node).await?)),
         Operation::GetAuditKey => Ok(json(&audit::key(node).await?)),
-        Operation::ListAlerts => Ok(json(&super::alerts::list(node))),
+        Operation::ListAlerts => Ok(json(&super::alerts::list(&features.alerts))),
         Operation::UpdateAlertRule => Ok(json(&super::alerts::update_rule(node, name, parse_body(body)?).await?)),
         Operation::CreateSilence => Ok(json(&super::alerts::silence(node, caller, parse_body(body)?).await?)),
         Operation::DeleteSilence => super::alerts::unsilence(node, name).await.map(|()| empty()),
-        Operation::TestAlerts => Ok(json(&super::alerts::test(node).await?)),
+        Operation::TestAlerts => Ok(json(&super::alerts::test(&features.alerts).await?)),
         Operation::GetCostSettings
         | Operation::UpdateMetering
         | Operation::SetPrices
@@ -361,8 +362,8 @@ async fn execute(
         Operation::GetLogLevels => Ok(json(&super::events::log_levels(node, None).await?)),
         Operation::SetLogLevel => Ok(json(&super::events::log_levels(node, Some(parse_body(body)?)).await?)),
         Operation::GetDebugInfo => Ok(json(&super::events::debug_info(node))),
-        Operation::ListBackups => Ok(json(&super::backups::list(node))),
-        Operation::StartBackup => Ok(json(&super::backups::start(node, parse_body(body)?).await?)),
+        Operation::ListBackups => Ok(json(&super::backups::list(&features.backups))),
+        Operation::StartBackup => Ok(json(&super::backups::start(&features.backups, parse_body(body)?).await?)),
         Operation::PauseBackups => super::backup_pause::pause(node).await.map(|()| empty()),
         Operation::StopBackup => super::backups::stop(node, name).await.map(|()| empty()),
         Operation::GetLogs => Ok(json(&ReplicaLogs::from(recovery::logs(node)))),

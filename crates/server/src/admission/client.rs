@@ -1,7 +1,7 @@
 //! A client's connection: its address, and the tenant that pays for it.
 
 use crate::clock;
-use crate::node::Node;
+use crate::host::Node;
 use cluster::NamespaceId;
 use parking_lot::Mutex;
 use std::net::SocketAddr;

@@ -20,7 +20,6 @@
 mod caller;
 mod client;
 pub mod exemptions;
-mod namespaces;
 mod operation;
 mod permit;
 mod refusal;
@@ -28,7 +27,6 @@ mod request;
 
 pub use caller::{Caller, ClusterUser};
 pub use client::Client;
-pub use namespaces::Namespaces;
 pub use operation::{Form, Need, Operation};
 pub use permit::{AuditRecords, KeyAccess, Permit};
 pub use refusal::{Errors, Refusal};

@@ -1,11 +1,9 @@
 //! What a request asks for, in the terms that all ports share.
 
 use super::exemptions::{self, Check};
+use crate::host::namespaces::OPERATIONS_MAX;
 use crate::trace;
 use gateway::{Protocol, UNKNOWN_COMMAND};
-
-/// The operations that one protocol may have.
-pub(super) const OPERATIONS_MAX: usize = 160;
 
 /// What a cluster user needs in the namespace. Single keys are checked later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

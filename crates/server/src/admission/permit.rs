@@ -1,8 +1,8 @@
 //! The proof that a request was admitted, and the audit records of what it reads and writes.
 
-use super::namespaces::Namespace;
 use super::{Caller, Client, Errors, Need, Operation, Refusal};
-use crate::node::{Node, PendingEvent};
+use crate::host::namespaces::Namespace;
+use crate::host::{Node, PendingEvent};
 use audit::{Actor, Category, Event, KEYS_MAX, Method, Outcome};
 use bytes::Bytes;
 use gateway::audit::AuditUnavailable;

@@ -1,11 +1,11 @@
 //! One request, from its first byte to its response.
 
 use super::exemptions::Check;
-use super::namespaces::Namespace;
 use super::permit::{Admitted, Permit};
 use super::{Caller, Client, Errors, Form, Operation, Refusal};
 use crate::clock;
-use crate::node::Node;
+use crate::host::Node;
+use crate::host::namespaces::Namespace;
 use crate::trace::{CANCELLED, Details, Sampling, Scope, TraceContext};
 use access::DEFAULT_USER;
 use cluster::NamespaceId;
@@ -94,7 +94,7 @@ impl Request {
 
     fn find_id(&self, id: NamespaceId) -> Option<Arc<Namespace>> {
         let node = &self.node;
-        node.namespaces.get(&node.gateway, &node.shared.table().map, self.operation.protocol, id)
+        node.admission.namespaces.get(&node.gateway, &node.shared.table().map, self.operation.protocol, id)
     }
 
     /// Notes that it waits at its client's wish, so that its duration says nothing about the node.
@@ -113,6 +113,7 @@ impl Request {
         cost: Cost,
         errors: &Errors<E>,
     ) -> Result<Permit, E> {
+        assert!(self.namespace.get().is_some(), "a request enters its namespace before it is admitted");
         let mut admitted = self.describe(Some(client), caller);
         if let Err(refusal) = self.authorize(&admitted) {
             let error = (errors.of_refusal)(refusal);
@@ -155,7 +156,7 @@ impl Request {
     }
 
     fn describe(&self, client: Option<&Arc<Client>>, caller: Caller) -> Admitted {
-        let namespace = self.namespace.get().expect("a request enters its namespace before it is admitted").clone();
+        let namespace = self.namespace.get().cloned().unwrap_or_else(|| Namespace::missing(""));
         let (node, operation, client) = (self.node.clone(), self.operation, client.cloned());
         Admitted { node, operation, namespace, client, caller, account: None }
     }
@@ -249,7 +250,7 @@ impl Request {
 
     fn measure(&self, namespace: Option<&Namespace>, took: Duration, error: Option<ErrorKind>) {
         let Operation { protocol, number, name, .. } = self.operation;
-        let totals = self.node.namespaces.totals(protocol);
+        let totals = self.node.admission.namespaces.totals(protocol);
         if protocol != Protocol::Admin || self.namespace.get().is_some() {
             totals.finished.add(1);
         }

@@ -12,9 +12,11 @@
 //! Invariant: a connection is examined only while it has unwritten output.
 
 mod body;
+mod counted;
 mod eviction;
 
 pub use body::Charged;
+pub use counted::counted;
 pub use eviction::{Pressure, SWEEP_INTERVAL};
 
 use eviction::{Sample, Stall};

@@ -9,6 +9,7 @@ use crate::config::{Config, Inherited, Join, Sources};
 use crate::datadir::Decision;
 use crate::error::StartError;
 use crate::net::{Listener, Transport};
+use crate::tasks;
 use backup::{Archive, StoreError};
 use cluster::{BackupKey, BackupSpec, Feature};
 use protocol::peer::{Hello, Standing};
@@ -35,10 +36,9 @@ pub async fn inherit(
     let offer =
         run_rounds(&own, &standing, listener, reason, || find_offer(&own, listener.transport(), &standing)).await?;
     let Some(offer) = offer else { return Ok(Vec::new()) };
-    let accepted = tokio::task::spawn_blocking(move || accept(&offer, &own, &sources)).await;
-    let (extended, inherited) = accepted
-        .map_err(|error| StartError::Failed(error.to_string()))?
-        .map_err(|why| StartError::Refused(format!("{}\n    {REMEDY}", escape(&why))))?;
+    let accepted = tasks::blocking(move || accept(&offer, &own, &sources)).await;
+    let (extended, inherited) =
+        accepted.map_err(|why| StartError::Refused(format!("{}\n    {REMEDY}", escape(&why))))?;
     if !inherited.is_empty() {
         let settings = inherited.iter().map(|(key, _)| *key).collect::<Vec<_>>().join(", ");
         tracing::info!(event = "settings-inherited", settings, "inherited settings from the cluster");

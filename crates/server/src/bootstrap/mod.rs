@@ -26,7 +26,7 @@ mod roles;
 mod tests;
 
 pub use inheritance::inherit;
-pub use offer::{Offer, SETTINGS_TOPIC, answer_request, may_request};
+pub use offer::{Offer, SHARED_SETTINGS, answer_request, cluster_offer, may_request};
 pub use roles::join_as_gateway;
 
 use crate::clock;
@@ -444,7 +444,7 @@ async fn answer_handshakes(config: &Config, standing: Standing, listener: &Liste
                 let _ = stream.write_all(&out).await;
             }
             if hello.agree(&theirs).is_ok() && may_request(&theirs) {
-                answer_request(&mut stream, &mut buffer, std::future::ready(offer)).await;
+                answer_request(&mut stream, &mut buffer, std::future::ready(Some(offer))).await;
             }
         }
     };

@@ -4,6 +4,7 @@
 
 use super::{QUERY_TIMEOUT, read_message};
 use crate::config::{Config, SharedSettings, TlsMode};
+use crate::host::{Call as _, Json, Node};
 use crate::link::{HELLO_TIMEOUT, LinkError, handshake};
 use crate::net::{Stream, Transport, connect};
 use bytes::{Bytes, BytesMut};
@@ -11,12 +12,13 @@ use cluster::{BackupSpec, ClientMessage, PeerMessage, Query};
 use command::Reply;
 use protocol::peer::{Hello, encode_into};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-/// The topic on which a node reports its [`Offer`].
-pub const SETTINGS_TOPIC: &str = "shared-settings";
+/// Asks a member for its offer.
+pub static SHARED_SETTINGS: Json<(), Offer> = Json::new("shared-settings");
 
 /// The member first asks the other nodes, some of which may hang.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,15 +69,22 @@ pub fn may_request(theirs: &Hello) -> bool {
     theirs.asks_only && !theirs.standing.founded && theirs.applies.is_none()
 }
 
+/// The offer for a node that joins here. It is another node's if this one is a gateway, or is not encrypted yet.
+pub async fn cluster_offer(node: &Arc<Node>) -> Option<Offer> {
+    let mut others = node.gather(&SHARED_SETTINGS, &()).await.reports;
+    let own = others.remove(&node.id)?;
+    Some(Offer::best([own].into_iter().chain(others.into_values()))?.fit_to_send(&node.config))
+}
+
 /// Answers the request, if one comes.
-pub async fn answer_request(stream: &mut Stream, buffer: &mut BytesMut, offer: impl Future<Output = Offer>) {
+pub async fn answer_request(stream: &mut Stream, buffer: &mut BytesMut, offer: impl Future<Output = Option<Offer>>) {
     let request = timeout(HELLO_TIMEOUT, read_message(&mut (&mut *stream).take(REQUEST_BYTES_MAX), buffer)).await;
     if let Ok(Some(PeerMessage::Clients(ClientMessage::Query { id, query: Query::Report { topic, .. } }))) = request
-        && topic == SETTINGS_TOPIC
+        && topic == SHARED_SETTINGS.0
+        && let Some(offer) = offer.await
     {
-        let json = serde_json::to_vec(&offer.await).expect("numbers, strings and lists have a JSON form");
         // The other node asks again if this is lost.
-        let _ = send(stream, ClientMessage::Answer { id, reply: Reply::Bulk(json.into()) }).await;
+        let _ = send(stream, ClientMessage::Answer { id, reply: SHARED_SETTINGS.encode_answer(offer) }).await;
     }
 }
 
@@ -84,7 +93,7 @@ pub(super) async fn request(transport: &Transport, address: &str, hello: &Hello)
     let ask = |socket| async {
         let (mut stream, mut buffer) = (transport.dial(socket, address, QUERY_TIMEOUT).await?, BytesMut::new());
         handshake(&mut stream, &mut buffer, hello, None).await?;
-        let query = Query::Report { topic: SETTINGS_TOPIC.to_owned(), request: Bytes::new() };
+        let query = Query::Report { topic: SHARED_SETTINGS.0.to_owned(), request: Bytes::new() };
         send(&mut stream, ClientMessage::Query { id: 0, query }).await?;
         Ok::<_, LinkError>(read_message(&mut stream, &mut buffer).await)
     };

@@ -1,10 +1,10 @@
 //! The latest rendering of each popular result. A change that wakes a thousand queries is rendered once.
 
-use crate::etcd::counted;
-use crate::node::Node;
-use crate::registry::Hosted;
+use crate::backlog::counted;
+use crate::features::registry::Hosted;
+use crate::host::Node;
 use ::consul::{Endpoint, Error, Query, Response, Route};
-use ::node::LARGE_BYTES;
+use node::LARGE_BYTES;
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter, sync};
 use std::sync::{Arc, Weak};
 

@@ -5,7 +5,7 @@ use super::caller::{self, Client, Login};
 use super::{Port, cluster, read, write};
 use crate::admission::exemptions::Check;
 use crate::admission::{self, Caller, Cost, Operation, Permit};
-use crate::registry::OpenError;
+use crate::features::registry::OpenError;
 use crate::trace::{Scope, TraceContext};
 use ::consul::{Cluster, Error, Query, Response, Route};
 use ::registry::{Origin, Permissions};

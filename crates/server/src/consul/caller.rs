@@ -2,9 +2,9 @@
 
 use super::admission::of_refusal;
 use crate::admission::{self, Caller, ClusterUser, Refusal};
+use crate::host::Node;
 use crate::login::{self, Credentials, LoginError};
 use crate::net::Stream;
-use crate::node::Node;
 use crate::{clock, layers};
 use ::consul::{Error, Query};
 use ::registry::Permissions;
@@ -97,7 +97,7 @@ pub async fn log_in(
         (None, Some(certificate)) => Credentials::Certificate(certificate.clone()),
         (None, None) => return Ok(None),
     };
-    if !*node.knows_users.borrow() {
+    if !node.knows_users() {
         return Err(Error::unavailable("This node does not know the cluster's users yet"));
     }
     // Taken first: a password that changes during the check must not stay valid.

@@ -20,10 +20,10 @@ mod read;
 mod write;
 
 use crate::backlog::{Backlog, Charged, Kind};
+use crate::features::registry::Registries;
+use crate::host::Node;
 use crate::http_clients;
 use crate::net::{Guard, Listener, Stream, until, wait_until_set};
-use crate::node::Node;
-use crate::registry::Registries;
 use cache::Cache;
 use caller::Client;
 use hyper::server::conn::http1::Builder;

@@ -4,7 +4,7 @@ use super::admission::ERRORS;
 use super::cache::Rendered;
 use super::call::{Answer, Call, Recency};
 use crate::clock;
-use crate::registry::Hosted;
+use crate::features::registry::Hosted;
 use ::consul::{Blocking, CONTENT_HASH, Endpoint, Error, KvRead, Mode, Reader, Response, Selection};
 use ::registry::{Consistency, Indexed, Permissions, Topic, View};
 use parking_lot::Mutex;

@@ -2,15 +2,15 @@
 
 use super::admission::ERRORS;
 use super::call::Call;
-use crate::etcd::counted;
-use crate::node::Node;
-use crate::registry::Hosted;
+use crate::backlog::counted;
+use crate::features::registry::Hosted;
+use crate::host::Node;
 use ::consul::{Endpoint, Error, Response, WriteRequest};
-use ::node::LARGE_BYTES;
 use ::registry::kv::VALUE_BYTES_MAX;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use node::LARGE_BYTES;
 use std::time::Duration;
 
 /// The size of a JSON body. A transaction can hold the largest value in base64.

@@ -2,7 +2,7 @@
 
 use crate::clock;
 use crate::config::{check_name, check_record};
-use crate::node::{AdminOutcome, Node, admin_outcome};
+use crate::host::{AdminOutcome, Node, admin_outcome};
 use api::{Error, ErrorCode};
 
 use cluster::{Feature, Order, Refusal};

@@ -3,7 +3,7 @@
 
 use super::commands::{self, MAP_LAG_MAX, poll};
 use crate::clock;
-use crate::node::Node;
+use crate::host::Node;
 use api::{
     CreateNamespace, Endpoint, Error, ErrorCode, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceShard,
     UpdateNamespace,

@@ -5,8 +5,8 @@
 
 use super::DataDir;
 use crate::error::StartError;
-use ::node::{Boot, worker_of};
 use cluster::{Feature, ShardRecord};
+use node::{Boot, worker_of};
 use stdx::NodeId;
 use storage::log::Recovered;
 use storage::{EngineError, EngineFormat, Store};

@@ -6,9 +6,10 @@ mod udp;
 
 use crate::admission::{Completion, Cost, Form, Operation, Permit, Request};
 use crate::clock;
+use crate::features::registry::{Hosted, Registries};
+use crate::host::Node;
 use crate::net::DnsSockets;
-use crate::node::Node;
-use crate::registry::{Hosted, Registries};
+use crate::tasks;
 use dns::{Catalog, Missing, Query, Transport, Verdict, Zone};
 use gateway::{ErrorKind, Protocol};
 use std::hash::{BuildHasher as _, RandomState};
@@ -87,7 +88,7 @@ impl Responder {
         let began = clock::now();
         if let (Ok(turn), Some(permit)) = (self.creating.clone().try_acquire_owned(), question.permit.clone()) {
             let registries = self.registries.clone();
-            tokio::spawn(async move {
+            tasks::spawn("create-namespace", async move {
                 if let Err(error) = registries.open(&permit).await {
                     tracing::debug!(%error, "a DNS question could not open its namespace");
                 }

@@ -4,6 +4,7 @@
 //! route prefers. So beside a wildcard socket there is one for each local address, to which the kernel gives that address's packets.
 
 use super::{Responder, local_addresses};
+use crate::tasks;
 use dns::{REQUEST_BYTES_MAX, Transport};
 use rustix::net::sockopt;
 use socket2::{Domain, Socket, Type};
@@ -13,7 +14,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UdpSocket;
-use tokio::task::{AbortHandle, JoinSet};
 
 /// Holds a burst of some thousand questions. The kernel caps it at `net.core.rmem_max`, and drops what does not fit.
 const RECEIVE_BUFFER_BYTES: usize = 2 << 20;
@@ -24,12 +24,16 @@ const RESCAN_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn serve(socket: UdpSocket, responder: Arc<Responder>) {
     let socket = Arc::new(socket);
-    let follow = async {
-        if let Some(address) = socket.local_addr().ok().filter(|address| address.ip().is_unspecified()) {
-            follow_addresses(&socket, address, &responder).await;
-        }
-    };
-    tokio::join!(answer(socket.clone(), responder.clone()), follow);
+    let _answering = spawn_answering(socket.clone(), &responder);
+    if let Some(address) = socket.local_addr().ok().filter(|address| address.ip().is_unspecified()) {
+        follow_addresses(&socket, address, &responder).await;
+    }
+    std::future::pending().await
+}
+
+/// A packet that causes a panic must not stop the node.
+fn spawn_answering(socket: Arc<UdpSocket>, responder: &Arc<Responder>) -> tasks::OwnedTask {
+    tasks::spawn_job("dns", &(socket, responder.clone()), |(socket, responder)| answer(socket, responder)).owned()
 }
 
 /// One task answers a socket, so a flood takes at most one thread from the other ports.
@@ -44,7 +48,7 @@ async fn answer(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
         let Some(mut question) = responder.read(&request[..length]) else { continue };
         if let Some(place) = responder.should_wait(&question) {
             let (socket, responder, mut rng) = (socket.clone(), responder.clone(), rng.fork());
-            tokio::spawn(async move {
+            tasks::spawn("dns-question", async move {
                 let mut response = Vec::new();
                 responder.wait(&mut question, place).await;
                 responder.respond(&question, Transport::Udp, &mut rng, &mut response);
@@ -60,17 +64,16 @@ async fn answer(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
 /// Keeps a socket for each local address that `wildcard` covers.
 async fn follow_addresses(wildcard: &UdpSocket, bound: SocketAddr, responder: &Arc<Responder>) {
     let covers_ipv4 = bound.is_ipv4() || sockopt::ipv6_v6only(wildcard) == Ok(false);
-    let (mut tasks, mut served) = (JoinSet::new(), BTreeMap::<IpAddr, AbortHandle>::new());
-    while let Ok(mut addresses) = tokio::task::spawn_blocking(local_addresses::read).await {
+    let mut served = BTreeMap::<IpAddr, tasks::OwnedTask>::new();
+    loop {
+        let mut addresses = tasks::blocking(local_addresses::read).await;
         addresses.retain(|address| if address.is_ipv4() { covers_ipv4 } else { bound.is_ipv6() });
-        served.iter().filter(|(address, _)| !addresses.contains(address)).for_each(|(_, task)| task.abort());
         served.retain(|address, _| addresses.contains(address));
-        while tasks.try_join_next().is_some() {}
         for address in addresses {
             if served.len() < ADDRESSES_MAX && !served.contains_key(&address) {
                 // An IPv6 address cannot be bound until its duplicate detection is over; the next scan tries again.
                 let Ok(socket) = bind_beside(wildcard, SocketAddr::new(address, bound.port())) else { continue };
-                served.insert(address, tasks.spawn(answer(Arc::new(socket), responder.clone())));
+                served.insert(address, spawn_answering(Arc::new(socket), responder));
             }
         }
         tokio::time::sleep(RESCAN_INTERVAL).await;

@@ -7,6 +7,7 @@ use super::audit::subjects;
 use super::call::Call;
 use super::status::{internal, of};
 use crate::clock;
+use crate::tasks;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -55,7 +56,7 @@ impl Hashing {
             drop(turn);
             done
         };
-        tokio::task::spawn_blocking(work).await.map_err(|e| internal(&e))
+        Ok(tasks::blocking(work).await)
     }
 }
 

@@ -15,8 +15,8 @@ use super::status::{ERRORS, is_refusal, of};
 use crate::admission::exemptions::Check;
 use crate::admission::{Caller, ClusterUser, Cost, Need, Request};
 use crate::clock;
+use crate::host::Node;
 use crate::login::{self, Credentials, LoginError, Port};
-use crate::node::Node;
 use access::{Identity, Users};
 use bytes::Bytes;
 use cluster::{Consistency, Feature};
@@ -58,7 +58,7 @@ pub fn login_status(error: LoginError, refusal: Error) -> Status {
 
 /// Checks that this node can serve cluster users.
 pub fn check_cluster_users(node: &Node) -> Result<(), Status> {
-    if !*node.knows_users.borrow() {
+    if !node.knows_users() {
         return Err(Status::unavailable("Polder: this node does not know the cluster's users yet"));
     }
     let too_early = "Polder: cluster users need cluster version 17 on the etcd port; see `polder cluster upgrade`";

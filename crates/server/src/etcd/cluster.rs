@@ -3,7 +3,7 @@
 use super::call::Call;
 use super::status::{self, not_here};
 use crate::config::TlsMode;
-use crate::node::AdminOutcome;
+use crate::host::AdminOutcome;
 use audit::{Category, Outcome};
 use cluster::{ClusterMap, Consistency, DEFAULT_KEYSPACE, NodeRecord, Order};
 use command::{Coordinate, Right};

@@ -8,12 +8,10 @@ use super::large::Answer;
 use super::splice;
 use bytes::{BufMut as _, Bytes};
 use futures_util::stream;
-use node::{LARGE_BYTES, MemoryBudget, Reservation};
 use prost::Message;
 use serde::Serialize;
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Poll, ready};
 use tokio_stream::Stream;
 use tonic::Status;
@@ -104,23 +102,4 @@ pub fn frames<A: Tells>(answers: impl Stream<Item = Result<A, Status>> + Send + 
             }
         }
     }))
-}
-
-/// Bytes that count against the memory budget until they are dropped, if they are large.
-pub fn counted(bytes: Vec<u8>, budget: &Arc<MemoryBudget>) -> Bytes {
-    if bytes.len() < LARGE_BYTES {
-        return bytes.into();
-    }
-    Bytes::from_owner(Counted { _memory: budget.reserve(bytes.len()), bytes })
-}
-
-struct Counted {
-    bytes: Vec<u8>,
-    _memory: Reservation,
-}
-
-impl AsRef<[u8]> for Counted {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
 }

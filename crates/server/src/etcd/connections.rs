@@ -6,9 +6,9 @@ use super::intake::PATIENCE;
 use super::rpc::{Routes, Service};
 use super::streams::Streams;
 use super::traffic::Metered;
+use crate::host::Node;
 use crate::http_clients;
 use crate::net::{Listener, until, wait_until_set};
-use crate::node::Node;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 

@@ -3,6 +3,7 @@
 use super::call::Call;
 use super::rpc::{Answers, Requests, from_task};
 use super::{line, watch};
+use crate::tasks;
 use etcd::etcdserverpb::PutRequest;
 use etcd::etcdserverpb::request_op::Request;
 use etcd::etcdserverpb::watch_create_request::FilterType;
@@ -56,7 +57,7 @@ pub async fn leader(call: Call, request: LeaderRequest) -> Result<LeaderResponse
 pub async fn observe(call: Call, mut requests: Requests<LeaderRequest>) -> Result<Answers<LeaderResponse>, Status> {
     let name = requests.next().await.unwrap_or_else(|| Ok(LeaderRequest::default()))?.name;
     let (send, answers) = mpsc::channel(UNREAD_MAX);
-    tokio::spawn(async move {
+    tasks::spawn("election-observer", async move {
         let observing = async {
             loop {
                 if let Err(status) = reign(&call, &name, &send).await {

@@ -2,8 +2,8 @@
 //!
 //! A message that is there when it is first looked for, as nearly all are, takes nothing from it and sets no timer.
 
-use super::codec::counted;
 use super::status::{of, too_large};
+use crate::backlog::counted;
 use axum::BoxError;
 use axum::http::{HeaderValue, Request};
 use bytes::{Buf as _, Bytes, BytesMut};

@@ -1,11 +1,12 @@
 //! The JSON form, as etcd's gateway has it: one object for an answer, a line for each answer of a stream.
 
-use super::codec::{Chunks, Tells, counted};
+use super::codec::{Chunks, Tells};
 use super::intake::Room;
 use super::large::Answer;
 use super::lenient::Lenient;
 use super::splice;
 use super::status::internal;
+use crate::backlog::counted;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};

@@ -3,6 +3,7 @@
 use super::call::Call;
 use super::large::{self, Answer};
 use super::rpc::{Answers, Requests, from_task};
+use crate::tasks;
 use cluster::Consistency;
 use command::Coordinate;
 use etcd::etcdserverpb::response_op::Response;
@@ -45,7 +46,7 @@ pub async fn range_stream(
 ) -> Result<Answers<RangeStreamResponse>, Status> {
     let request = requests.next().await.unwrap_or_else(|| Ok(RangeRequest::default()))?;
     let (parts, answers) = mpsc::channel(1);
-    tokio::spawn(async move {
+    tasks::spawn("range-stream", async move {
         let streaming = async {
             if is_plain_range(&request) {
                 stream_plain(&call, request, &parts).await

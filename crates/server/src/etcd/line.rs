@@ -5,6 +5,7 @@
 
 use super::call::Call;
 use super::{kv, watch};
+use crate::tasks;
 use bytes::Bytes;
 use cluster::Consistency;
 use command::Coordinate;
@@ -86,7 +87,7 @@ impl Drop for Leaving {
     fn drop(&mut self) {
         let Some(place) = self.place.take() else { return };
         let call = self.call.clone();
-        tokio::spawn(async move {
+        tasks::spawn("lock-release", async move {
             // What fails here ends with the lease.
             let _ = leave(&call, place.key, place.created).await;
         });

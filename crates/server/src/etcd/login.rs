@@ -103,7 +103,7 @@ async fn keyspace_login(
     password: &str,
     mut known: User,
 ) -> Result<AuthenticateResponse, Status> {
-    let (throttle, source) = (&call.api.node.login_limits.throttle, call.client.connection.address.ip());
+    let (throttle, source) = (&call.api.node.admission.login_limits.throttle, call.client.connection.address.ip());
     let account = format!("{} {name}", call.api.namespace());
     loop {
         let lane = throttle.lane(source, Some(account.as_bytes()));
@@ -132,7 +132,7 @@ async fn keyspace_login(
 
 async fn refuse_unknown(call: &Call) -> Status {
     record_refusal(call, "");
-    let delay = call.api.node.login_limits.throttle.lane(call.client.connection.address.ip(), None).fail();
+    let delay = call.api.node.admission.login_limits.throttle.lane(call.client.connection.address.ip(), None).fail();
     tokio::time::sleep(delay).await;
     of(Error::AuthFailed)
 }
@@ -140,7 +140,7 @@ async fn refuse_unknown(call: &Call) -> Status {
 /// `name` is empty unless it is a user's, since people mistype passwords as names.
 fn record_refusal(call: &Call, name: &str) {
     call.audit_login(name, Outcome::Denied);
-    if let Some(suppressed) = call.api.node.login_limits.log.admit(clock::now()) {
+    if let Some(suppressed) = call.api.node.admission.login_limits.log.admit(clock::now()) {
         let (source, keyspace) = (call.client.connection.address, &call.api.name);
         tracing::warn!(%source, port = Port::Etcd.name(), keyspace, user = %stdx::escape(name), suppressed, "login refused");
     }

@@ -5,6 +5,7 @@ use super::call::{Call, decode};
 use super::kv;
 use super::status::{internal, not_here, of};
 use crate::clock;
+use crate::tasks;
 use cluster::{Consistency, Fitness};
 use command::{Coordinate, Right};
 use etcd::Error;
@@ -95,7 +96,7 @@ pub async fn hash_kv(call: Call, request: HashKvRequest) -> Result<HashKvRespons
         drop(turn);
         reply
     };
-    match tokio::task::spawn_blocking(hash).await.map_err(|e| internal(&e))? {
+    match tasks::blocking(hash).await {
         Ok(Some(reply)) => decode(reply),
         // If this node leads, its worker meets the same failure of the engine, and fences the replica.
         _ => hash_parts(&call, revision).await,

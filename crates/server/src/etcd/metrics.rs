@@ -11,7 +11,7 @@ use super::port::Port;
 use super::status::of;
 use crate::admission::{Form, Need, Operation, Request};
 use crate::clock;
-use crate::node::Node;
+use crate::host::Node;
 use axum::http::header;
 use axum::http::{Extensions, HeaderMap};
 use axum::response::{IntoResponse, Response};
@@ -99,12 +99,12 @@ fn keyspace(api: &Api, metrics: &mut Registry) {
 /// Metrics that all keyspaces of the node share.
 fn node(node: &Node, metrics: &mut Registry) {
     metrics.gauge("process_resident_memory_bytes", "Resident memory.", node.gateway.usage().resident);
-    metrics.histogram("etcd_disk_wal_fsync_duration_seconds", "Fsyncs of the logs.", &node.sync_times);
-    metrics.histogram("etcd_disk_backend_commit_duration_seconds", "Flushes to the engine.", &node.flush_times);
+    metrics.histogram("etcd_disk_wal_fsync_duration_seconds", "Fsyncs of the logs.", &node.meters.sync_times);
+    metrics.histogram("etcd_disk_backend_commit_duration_seconds", "Flushes to the engine.", &node.meters.flush_times);
     metrics.histogram(
         "polder_long_range_duration_seconds",
         "Long reads, which run from a snapshot.",
-        &node.long_reads.times,
+        &node.routing.long_reads.times,
     );
     let peers = node.peers.outboxes();
     // etcd writes member IDs in hexadecimal.

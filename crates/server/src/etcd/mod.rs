@@ -53,12 +53,11 @@ mod watch;
 mod websocket;
 
 pub use call::Api;
-pub use codec::counted;
 pub use http_caller::HttpCaller;
 
 use crate::admission::Need::{Data, Login, Root, Write};
+use crate::host::Node;
 use crate::net::Listener;
-use crate::node::Node;
 use auth::{root, user};
 use axum::Router;
 use axum::routing::get;
@@ -83,7 +82,7 @@ impl Etcd {
     /// Builds the API.
     pub fn new(node: Arc<Node>) -> Etcd {
         let port = Arc::new(Port::new(node));
-        port.node.collectors.lock().push(Arc::<Port>::downgrade(&port));
+        port.node.meters.collectors.lock().push(Arc::<Port>::downgrade(&port));
         Etcd { routes: routes(&port), port }
     }
 

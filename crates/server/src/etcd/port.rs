@@ -11,7 +11,8 @@ use super::meter::Meter;
 use super::snapshot;
 use super::status::no_keyspace;
 use super::watch;
-use crate::node::Node;
+use crate::host::Node;
+use crate::tasks;
 use axum::http::HeaderMap;
 use cluster::DEFAULT_KEYSPACE;
 use parking_lot::RwLock;
@@ -85,7 +86,7 @@ impl Port {
         let api = Arc::new(Api::new(self.clone(), name, shard, record));
         all.retain(|_, api| api.strong_count() > 0);
         all.insert(name.to_owned(), Arc::downgrade(&api));
-        tokio::spawn(watch::serve(api.clone()));
+        tasks::spawn_job("watchers", &api, watch::serve);
         Ok(api)
     }
 }

@@ -1,8 +1,9 @@
 //! Encodes a large answer as a stream of chunks: fixed bytes, with the pages of its lists spliced in.
 
-use super::codec::{Chunks, counted};
+use super::codec::Chunks;
 use super::large::{Large, List, MESSAGE_BYTES_MAX, Outlined, too_large};
 use super::status::internal;
+use crate::backlog::counted;
 use bytes::{BufMut as _, Bytes};
 use etcd::etcdserverpb::WatchResponse;
 use etcd::etcdserverpb::response_op::Response;

@@ -1,8 +1,8 @@
 //! Counts the connections of the etcd port, and their bytes for the node and for the tenant.
 
 use crate::admission::Client;
+use crate::host::Node;
 use crate::net::Stream;
-use crate::node::Node;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;

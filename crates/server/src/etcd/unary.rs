@@ -9,12 +9,13 @@
 //! tonic would serve them as streams of one, with buffers and boxes that cost more than most requests do. Clients see
 //! no difference: answers and refusals are tonic's to the letter, but those about size and compression are etcd's.
 
-use super::codec::{Chunks, Tells, counted, frame};
+use super::codec::{Chunks, Tells, frame};
 use super::intake::{Intake, Room};
 use super::large::Answer;
 use super::splice;
 use super::status::internal;
 use crate::backlog::Kind;
+use crate::backlog::counted;
 use axum::BoxError;
 use axum::http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use axum::http::{Request, Response};

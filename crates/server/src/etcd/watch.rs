@@ -8,6 +8,7 @@ use super::rpc::{Answers, Requests};
 use super::status::{is_refusal, no_keyspace, of, of_reason, reason};
 use crate::backlog::{Queue, SWEEP_INTERVAL};
 use crate::clock;
+use crate::tasks;
 use bytes::Bytes;
 use cluster::Consistency;
 use command::{Coordinate, Right};
@@ -86,9 +87,8 @@ fn wake(all: &[Arc<Notify>]) {
 
 /// Serves the watchers of a keyspace for as long as it exists and the node runs.
 pub async fn serve(api: Arc<Api>) {
-    let tail = tokio::spawn(tail(api.clone()));
+    let _tail = tasks::spawn_job("watch-events", &api, tail).owned();
     mind(&api).await;
-    tail.abort();
 }
 
 /// Brings the keyspace's events to the watchers for as long as the node serves. Without watchers nothing is read.
@@ -334,7 +334,7 @@ impl Session {
         // For the events as they are read, and as they are queued.
         let memory = api.node.memory.backlogs.streams.reserve(2 * READ_BYTES as usize);
         // The task queues them itself, because the stream of a stalled client is not polled.
-        let reading = tokio::spawn(async move {
+        let reading = tasks::spawn("watch-history", async move {
             let _memory = memory;
             let news = api.ask::<WatchResponse>(events_after(&api, after, 0), Consistency::Eventual).await;
             news.inspect(|news| hub.lock().caught_up(id, after, news)).is_ok_and(|news| goes_beyond(&news, after))

@@ -5,7 +5,8 @@
 use super::LoginError;
 use crate::clock;
 use crate::config::{OidcClient, OidcSettings};
-use crate::node::Node;
+use crate::host::Node;
+use crate::tasks;
 use axum::http::{Request, header, request::Builder};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -86,15 +87,15 @@ pub async fn redeem(
         }
         None => format!("the provider's `{field}` is not a JWT"),
     };
-    if let Some(suppressed) = node.login_limits.log.admit(clock::now()) {
+    if let Some(suppressed) = node.admission.login_limits.log.admit(clock::now()) {
         tracing::warn!(%source, port = "http", method = "oidc", reason, suppressed, "login refused");
     }
-    tokio::time::sleep(node.login_limits.throttle.lane(source.ip(), None).fail()).await;
+    tokio::time::sleep(node.admission.login_limits.throttle.lane(source.ip(), None).fail()).await;
     Err(LoginError::Refused(reason))
 }
 
 async fn endpoints(node: &Node, settings: &OidcSettings) -> Result<Endpoints, LoginError> {
-    let (provider, issuer) = (&node.login_limits.provider_calls, &settings.policy.issuer);
+    let (provider, issuer) = (&node.admission.login_limits.provider_calls, &settings.policy.issuer);
     if let Some(known) = provider.endpoints() {
         return Ok(known);
     }
@@ -107,19 +108,19 @@ async fn endpoints(node: &Node, settings: &OidcSettings) -> Result<Endpoints, Lo
 /// The body of the provider's response, whatever its status.
 async fn send(node: &Node, settings: &OidcSettings, request: Builder, body: String) -> Result<String, LoginError> {
     let busy = || LoginError::Unavailable("too many logins are waiting for the OIDC provider".to_owned());
-    let (permit, ca) = (node.login_limits.provider_calls.permit().ok_or_else(busy)?, settings.ca.clone());
+    let (permit, ca) = (node.admission.login_limits.provider_calls.permit().ok_or_else(busy)?, settings.ca.clone());
     let work = move || -> Result<String, String> {
         let _permit = permit;
         let request = request.body(Bytes::from(body)).map_err(|error| error.to_string())?;
         let response = Http::new(ca.as_deref(), REQUEST_TIMEOUT)?.send(request).map_err(|error| error.to_string())?;
         Ok(String::from_utf8_lossy(response.body()).into_owned())
     };
-    let sent = tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(error.to_string()));
+    let sent: Result<String, String> = tasks::blocking(work).await;
     sent.map_err(|why| unavailable(node, &why))
 }
 
 fn unavailable(node: &Node, error: &str) -> LoginError {
-    if let Some(suppressed) = node.login_limits.log.admit(clock::now()) {
+    if let Some(suppressed) = node.admission.login_limits.log.admit(clock::now()) {
         tracing::warn!(error, suppressed, "the OIDC provider cannot be used for a browser's login");
     }
     LoginError::Unavailable("the OIDC provider cannot be used now; the node's log has the reason".to_owned())

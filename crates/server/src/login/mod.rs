@@ -14,7 +14,7 @@ pub mod code_flow;
 pub mod oidc;
 
 use crate::clock;
-use crate::node::Node;
+use crate::host::Node;
 use access::{
     ApiToken, ClientCertificate, Digest, Identity, Proof, ROOT_USER, Rejection, SlowHash, Users, looks_like_jwt,
 };
@@ -170,13 +170,13 @@ async fn check_token(node: &Node, token: &[u8], source: SocketAddr) -> Result<Id
         _ => node.gateway.users.get().check_token(token, clock::wall()).map_err(|why| refusal(node, why)),
     };
     checked.map_err(|error| match error {
-        LoginError::Refused(_) => Failure(error, node.login_limits.throttle.lane(source.ip(), None).fail()),
+        LoginError::Refused(_) => Failure(error, node.admission.login_limits.throttle.lane(source.ip(), None).fail()),
         _ => Failure(error, Duration::ZERO),
     })
 }
 
 async fn check_password(node: &Node, user: &[u8], password: &Bytes, source: SocketAddr) -> Result<Identity, Failure> {
-    let throttle = &node.login_limits.throttle;
+    let throttle = &node.admission.login_limits.throttle;
     let lane = throttle.lane(source.ip(), Some(user));
     let turn = lane.turn().await.ok_or(Failure(LoginError::Throttled, Duration::ZERO))?;
     match verify_password(node, user, password).await {
@@ -198,7 +198,7 @@ async fn verify_password(node: &Node, name: &[u8], password: &Bytes) -> Result<I
     let users = node.gateway.users.get();
     let rejection = match users.check_password(name, password) {
         // `nopass` accepts anything, which is no proof. Nor is the default user of a node that has no users yet.
-        Ok(identity) if identity.proof == Proof::Anonymous && (auth.required || !*node.knows_users.borrow()) => {
+        Ok(identity) if identity.proof == Proof::Anonymous && (auth.required || !node.knows_users()) => {
             Rejection::WrongPassword
         }
         Ok(identity) => return Ok(identity),
@@ -209,7 +209,7 @@ async fn verify_password(node: &Node, name: &[u8], password: &Bytes) -> Result<I
 }
 
 async fn verify_slow_hashes(node: &Node, users: &Users, name: &[u8], password: &Bytes) -> Option<Identity> {
-    let hasher = &node.login_limits.hasher;
+    let hasher = &node.admission.login_limits.hasher;
     let Some(user) = users.get(name).filter(|user| user.is_enabled() && !user.slow_hashes().is_empty()) else {
         if users.has_slow_hashes() {
             // Takes the time of a real check, which would otherwise tell which users exist.
@@ -225,7 +225,7 @@ async fn verify_slow_hashes(node: &Node, users: &Users, name: &[u8], password: &
 
 /// A node that has no user list yet cannot tell that credentials are wrong.
 fn refusal(node: &Node, rejection: Rejection) -> LoginError {
-    if *node.knows_users.borrow() {
+    if node.knows_users() {
         rejection.into()
     } else {
         LoginError::Unavailable("this node does not know the cluster's users yet".to_owned())
@@ -269,7 +269,7 @@ fn audit_failure(node: &Node, credentials: &Credentials, source: SocketAddr, por
 }
 
 fn log_failure(node: &Node, credentials: &Credentials, source: SocketAddr, port: Port, error: &LoginError) {
-    let (limits, port) = (&node.login_limits, port.name());
+    let (limits, port) = (&node.admission.login_limits, port.name());
     let (method, user) = credentials.claim(&node.gateway.users.get());
     if matches!(credentials, Credentials::Certificate(_)) && *error == Rejection::UnknownUser.into() {
         if let Some(suppressed) = limits.certificate_log.admit(clock::now()) {

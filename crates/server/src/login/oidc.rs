@@ -2,7 +2,7 @@
 
 use super::LoginError;
 use crate::clock;
-use crate::node::Node;
+use crate::host::Node;
 use access::{Identity, OIDC_PREFIX, Proof};
 use oidc::{Refusal, Verified};
 
@@ -16,7 +16,7 @@ pub async fn verify(node: &Node, jwt: &str) -> Result<Identity, LoginError> {
     let Some(settings) = &node.config.oidc else {
         return Err(LoginError::Refused("no OIDC provider is configured".to_owned()));
     };
-    let provider = &node.login_limits.provider_keys;
+    let provider = &node.admission.login_limits.provider_keys;
     let mut verified = settings.policy.verify(jwt, &*provider.get(settings).await, clock::wall());
     if verified == Err(Refusal::UnknownKey) {
         let unavailable = || LoginError::Unavailable("the OIDC provider's keys cannot be fetched".to_owned());

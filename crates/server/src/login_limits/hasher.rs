@@ -1,5 +1,6 @@
 //! Runs Argon2id off the async runtime, a few at a time, and remembers the passwords that were right.
 
+use crate::tasks;
 use access::{SALT_BYTES, SlowHash};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -73,7 +74,7 @@ impl Hasher {
             let _permit = permit;
             work()
         };
-        tokio::task::spawn_blocking(work).await.ok()
+        Some(tasks::blocking(work).await)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::clock;
 use crate::config::OidcSettings;
+use crate::tasks;
 use api::http::Transport;
 use oidc::KeySet;
 use parking_lot::Mutex;
@@ -60,7 +61,7 @@ impl ProviderKeys {
             *attempt = Some((clock::now(), fetched.is_ok()));
             fetched.is_ok()
         };
-        tokio::task::spawn_blocking(work).await.unwrap_or(false)
+        tasks::blocking(work).await
     }
 }
 

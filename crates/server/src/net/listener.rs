@@ -3,6 +3,7 @@
 use super::transport::Acceptor;
 use super::{Stream, Transport};
 use crate::error::StartError;
+use crate::tasks;
 use futures_util::FutureExt as _;
 use std::io;
 use std::net::SocketAddr;
@@ -85,7 +86,7 @@ impl Listener {
                 );
             }
             // An async block would hold the connection's future twice.
-            tokio::spawn(connection(stream).map(move |()| drop(permit)));
+            tasks::spawn("connection", connection(stream).map(move |()| drop(permit)));
         };
         let Some(acceptor) = self.transport.acceptor(self.service) else {
             while let Ok(permit) = permits.clone().acquire_owned().await {
@@ -115,7 +116,7 @@ impl Listener {
             let (socket, remote) = self.accept().await;
             let mut slot = acceptor.slot().await;
             let (acceptor, permits, established) = (acceptor.clone(), permits.clone(), established.clone());
-            tokio::spawn(async move {
+            tasks::spawn("tls-handshake", async move {
                 let Some(stream) = acceptor.accept(socket, remote, &mut slot).await else { return };
                 tokio::select! {
                     biased;

@@ -3,8 +3,8 @@
 
 use crate::bootstrap::QUERY_TIMEOUT;
 use crate::clock;
+use crate::host::{AdminOutcome, Node};
 use crate::mailbox::Wakes;
-use crate::node::{AdminOutcome, Node};
 use audit::Outcome;
 use cluster::{Applicant, Doubt, Feature, Life, NodeRecord, Order, Refused, Role, Skew, believe};
 use command::Fault;

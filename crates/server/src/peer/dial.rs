@@ -2,11 +2,11 @@
 
 use crate::bootstrap::identity_grace;
 use crate::clock;
+use crate::host::{End, Node};
 use crate::link::Outbox;
 use crate::link::{HELLO_TIMEOUT, LinkError, RetryLog, handshake};
 use crate::link::{WRITE_TIMEOUT, Wire};
 use crate::net::{ConnectError, SharedStream, Stream, connect};
-use crate::node::{End, Node};
 use bytes::BytesMut;
 use cluster::NodeRecord;
 use cluster::{Feature, Level};
@@ -31,7 +31,7 @@ pub async fn keep_links(node: Arc<Node>, hello: Hello, mut rng: Rng) {
         for (peer, outbox) in &outboxes {
             if !dialled.get(peer).is_some_and(|known| Arc::ptr_eq(known, outbox)) {
                 let rng = Rng::new(rng.next_u64());
-                tokio::spawn(dial(node.clone(), *peer, outbox.clone(), hello.clone(), rng));
+                node.spawn_essential("peer-dialer", dial(node.clone(), *peer, outbox.clone(), hello.clone(), rng));
             }
         }
         dialled = outboxes;

@@ -2,12 +2,12 @@
 
 use super::admit::{Verdict, judge};
 use super::route::Router;
-use crate::bootstrap::{answer_request, may_request};
+use crate::bootstrap::{answer_request, cluster_offer, may_request};
 use crate::clock;
+use crate::host::Node;
 use crate::link::health::{PeerEvent, dead_host_timeout, detect_dead_host, is_dead_host};
 use crate::link::{LinkError, read_hello, warn_on_clock_skew};
 use crate::net::{Listener, Stream};
-use crate::node::Node;
 use bytes::BytesMut;
 use cluster::{Life, PeerMessage};
 use parking_lot::Mutex;
@@ -99,7 +99,7 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
     stream.flush().await?;
     hello.agree(&theirs)?;
     if may_request(&theirs) {
-        answer_request(&mut stream, &mut buffer, node.cluster_offer()).await;
+        answer_request(&mut stream, &mut buffer, cluster_offer(node)).await;
         return Ok(());
     }
     if let Some(why) = why {

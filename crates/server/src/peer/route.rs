@@ -1,9 +1,9 @@
 //! Where the messages of a peer go. A batch of them costs each worker one send.
 
 use crate::clock;
+use crate::host::Node;
 use crate::inbox::Hurry;
 use crate::mailbox::{Waiter, Wakes};
-use crate::node::Node;
 use crate::trace::Recorder;
 
 use cluster::Work;
@@ -86,7 +86,7 @@ impl Router {
             PeerMessage::Publish(publication) => {
                 self.node.gateway.publish(&publication, clock::now());
             }
-            PeerMessage::Backup(message) => self.node.backup_message(self.from, &message),
+            notice @ PeerMessage::Backup(_) => self.node.take_notice(self.from, &notice),
             PeerMessage::Clients(message) => self.node.client_message(self.from, message),
             PeerMessage::Pause(pause) => self.node.adopt_pause(pause),
             PeerMessage::Listen => self.node.set_tracking_peer(self.from, true),

@@ -4,7 +4,7 @@ use super::endpoint::Endpoint;
 use super::error::Error;
 use super::policy;
 use super::resolver::Resolver;
-use crate::node::Node;
+use crate::host::Node;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

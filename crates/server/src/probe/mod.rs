@@ -21,7 +21,7 @@ mod tls_client;
 
 pub use guard::MemberPorts;
 
-use crate::node::Node;
+use crate::host::Node;
 use dialer::Dialer;
 use endpoint::Endpoint;
 use error::Error;

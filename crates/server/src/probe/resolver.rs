@@ -3,6 +3,7 @@
 //! The system's resolver blocks a thread and cannot be cancelled. So each name has at most one lookup at a time, and lookups share a
 //! fixed number of threads. Names that were slow last time have threads of their own, so they do not delay the others.
 
+use crate::tasks;
 use parking_lot::Mutex;
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs as _};
@@ -90,7 +91,7 @@ impl Resolver {
         let mut state = name.state.lock();
         let threads = if state.was_slow { &self.slow_threads } else { &self.fast_threads };
         *state.pending_since.get_or_insert_with(|| {
-            tokio::spawn(look_up(text.to_owned(), name.clone(), self.lookup.clone(), threads.clone()));
+            tasks::spawn("name-lookup", look_up(text.to_owned(), name.clone(), self.lookup.clone(), threads.clone()));
             Instant::now()
         })
     }
@@ -105,7 +106,7 @@ async fn look_up(text: String, name: Arc<Name>, lookup: Lookup, threads: Arc<Sem
         });
     };
     let started = Instant::now();
-    let found = tokio::task::spawn_blocking(move || lookup(&text)).await.unwrap_or_else(|error| Err(error.into()));
+    let found = tasks::blocking(move || lookup(&text)).await;
     let answer: Answer = match found {
         Ok(ips) if ips.is_empty() => Err("it has no address".into()),
         Ok(ips) => Ok(ips.into_iter().take(ADDRESSES_MAX).collect()),

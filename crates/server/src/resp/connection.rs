@@ -31,8 +31,9 @@ pub use batch::{Batch, Replies, run_batch};
 pub use channel::Channel;
 
 use crate::clock;
+use crate::features::export::Exports;
+use crate::host::Node;
 use crate::mailbox::{Delivery, Mailbox, Waiter};
-use crate::node::Node;
 use bytes::BytesMut;
 use cluster::Unblock;
 use command::{Args, SessionId};
@@ -156,6 +157,8 @@ pub struct Connection {
     gathering: Option<Box<Gathering>>,
     hold: Option<Box<Hold>>,
     export: Option<Box<PendingExport>>,
+    /// `None` for a batch of the admin API.
+    exports: Option<Arc<Exports>>,
     memory: Reservation,
     admission: Admission,
     tracing: trace::Tracing,
@@ -198,6 +201,7 @@ impl Connection {
             gathering: None,
             hold: None,
             export: None,
+            exports: None,
             admission: Admission::Small,
             tracing: trace::Tracing::new(&node),
             in_flight_bytes: 0,

@@ -5,15 +5,16 @@ mod connection;
 pub use connection::{Batch, Replies, run_batch};
 
 use crate::clock;
+use crate::features::export::Exports;
+use crate::host::Node;
 use crate::login::{self, Credentials};
 use crate::mailbox::{Mailbox, MailboxHandle};
-use crate::node::Node;
 use command::Reply;
 use connection::{Channel, Connection};
 use gateway::Port;
 use protocol::resp::{Version, encode};
 
-use crate::net::{Listener, Stream, wait_until_set};
+use crate::net::{Listener, Stream};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -33,13 +34,13 @@ const PROTECTED: Reply = Reply::error(
 const REVOKED: Reply = Reply::error("DENIED the client certificate is revoked");
 
 /// Accepts the connections of one port until the task is dropped.
-pub async fn listen(node: Arc<Node>, listener: Listener, port: Port) {
+pub async fn listen(node: Arc<Node>, exports: Arc<Exports>, listener: Listener, port: Port) {
     // Until the users are known, nothing can be authorised: clients wait in the backlog.
-    wait_until_set(&mut node.knows_users.subscribe()).await;
-    listener.serve(Listener::UNLIMITED, |stream| accept(node.clone(), stream, port)).await;
+    node.await_users().await;
+    listener.serve(Listener::UNLIMITED, |stream| accept(node.clone(), exports.clone(), stream, port)).await;
 }
 
-async fn accept(node: Arc<Node>, stream: Stream, port: Port) {
+async fn accept(node: Arc<Node>, exports: Arc<Exports>, stream: Stream, port: Port) {
     let (stats, from) = (&node.gateway.stats, stream.remote_addr());
     stats.connections.fetch_add(1, Relaxed);
     if !from.ip().to_canonical().is_loopback() && refuses_remote_clients(&node) {
@@ -61,7 +62,7 @@ async fn accept(node: Arc<Node>, stream: Stream, port: Port) {
     match node.gateway.clients.connect(from.to_string(), here, clock::now(), handle) {
         Ok(client) => {
             client.set_namespace(port.namespace());
-            Connection::new(node, Channel::Socket(stream), client, mailbox, port).serve().await;
+            Connection::new(node, Channel::Socket(stream), client, mailbox, port).with_exports(exports).serve().await;
         }
         Err(reply) => {
             stats.rejected_connections.fetch_add(1, Relaxed);

@@ -11,27 +11,28 @@ use crate::datadir::SharedDisk;
 use crate::datadir::{DataDir, Stage, engine_number, load_map, load_users, save_map_copy};
 use crate::error::StartError;
 use crate::etcd;
+use crate::features::Features;
+use crate::host::{Memory, Node, Step, WorkerInbox};
 use crate::inbox::{Inbox, Outlet};
 use crate::keys::{NodeKeys, Unlocked};
+use crate::layers::Layers;
 use crate::mailbox::Waiter;
-use crate::metering::Meter;
 use crate::net::{Transport, until};
-use crate::node::acknowledge_versions;
-use crate::node::{Memory, Node, Step, WorkerInbox, count_expiring_keys, learn_users, manage_memory, serve_long_reads};
 use crate::peer;
 use crate::redundancy;
 use crate::resp;
+use crate::tasks;
 use crate::worker::{
     Aides, ConsensusMachine, ConsensusStage, CopyThread, DiskPool, LOAN_THREADS_PER_WORKER, LoanQueue, LoanThread,
     LogThread, StateThread, spawn,
 };
-use ::node::{
-    Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, Origin, RouteTable, SWEEP_INTERVAL,
-    ScriptLimits, Shared, SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, WorkerBoot, boot,
-};
 use access::Users;
 use encryption::Keys;
 use gateway::{Gateway, HotSpots, Port, ProcessInfo, RequestMetrics, Settings};
+use node::{
+    Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, Origin, RouteTable, SWEEP_INTERVAL,
+    ScriptLimits, Shared, SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, WorkerBoot, boot,
+};
 use platform::fill_secret;
 use protocol::peer::{Hello, Standing};
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -128,7 +129,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     let (inboxes, queues): (Vec<_>, Vec<_>) = (0..config.workers).map(|_| queues(config.limits.worker_queue)).unzip();
     let node = new_node(config, table, inboxes, &store, standing(&data), listeners.peer.transport(), node_keys)?;
     rebuilt.into_iter().for_each(|(shard, why)| node.quarantine(shard, why));
-    node.backups.logs.get_or_init(|| logs.iter().map(|log| log.reader.clone()).collect());
+    node.replicas.logs.get_or_init(|| logs.iter().map(|log| log.reader.clone()).collect());
     let mut preparers = Vec::new();
     let mut workers = Vec::new();
     let (to_aides, aides) = start_aides(&node, &runtime)?;
@@ -138,7 +139,10 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     }
     drop(to_aides);
     let flush = start_flusher(&node, &store, preparers)?;
-    runtime.spawn(watch_engine(node.clone(), data.engine_mark()));
+    {
+        let _runtime = runtime.enter();
+        tasks::spawn_job("engine-watch", &(node.clone(), data.engine_mark()), watch_engine);
+    }
     Ok(Server { workers, aides, flush: Some(flush), data: Some(data), ..serve(runtime, node, store, hello, listeners) })
 }
 
@@ -181,10 +185,10 @@ pub(super) fn new_node(
     gateway.users.doubt(gateway.started);
     let node =
         Arc::new(Node::new(config, shared, gateway, inboxes, store.clone(), standing, memory, transport.clone(), keys));
-    node.knows_users.send_replace(knows_users);
+    node.admission.knows_users.send_replace(knows_users);
     node.connect_gateway();
     audit_refused_certificates(&node);
-    node.audit(crate::node::system_event("start").with_detail(env!("CARGO_PKG_VERSION")));
+    node.audit(crate::host::system_event("start").with_detail(env!("CARGO_PKG_VERSION")));
     Ok(node)
 }
 
@@ -208,8 +212,7 @@ fn audit_refused_certificates(node: &Node) {
 pub(super) fn serve(runtime: Runtime, node: Arc<Node>, store: Store, hello: Hello, listeners: Listeners) -> Server {
     let (stop_clients, clients_stopped) = watch::channel(false);
     let (stop_peers, peers_stopped) = watch::channel(false);
-    runtime.spawn(learn_users(node.clone()));
-    let meter = start_tasks(&runtime, &node, hello, listeners, clients_stopped, peers_stopped);
+    let features = start_tasks(&runtime, &node, hello, listeners, clients_stopped, peers_stopped);
     tracing::info!(
         event = "started",
         node = node.id.0,
@@ -232,7 +235,7 @@ pub(super) fn serve(runtime: Runtime, node: Arc<Node>, store: Store, hello: Hell
         workers: Vec::new(),
         aides: Vec::new(),
         flush: None,
-        meter,
+        features,
         stop_clients,
         stop_peers,
         data: None,
@@ -339,7 +342,7 @@ fn gateway(config: &Config, users: Users, standing: &Standing) -> Gateway {
     // The numbers of the initial members' data directories are random, and known to all nodes and to no client.
     let identity = standing.founders.values().flat_map(|directory| directory.to_le_bytes());
     let process = ProcessInfo {
-        version: admin::VERSION,
+        version: crate::VERSION,
         os: platform::os_release().unwrap_or_default(),
         pid: std::process::id(),
         run_id: format!("{:016x}{:016x}{:08x}", entropy(), entropy(), entropy() as u32),
@@ -482,59 +485,46 @@ fn transfer_config(config: &Config) -> TransferConfig {
     TransferConfig { bytes_per_second, ..TransferConfig::default() }
 }
 
-/// Returns the meter, which a stopping node flushes.
+/// Starts the host's tasks, the features and the ports. Peers are served last, when every call has its handler.
 fn start_tasks(
     runtime: &Runtime,
     node: &Arc<Node>,
     hello: Hello,
     listeners: Listeners,
-    clients_stopped: watch::Receiver<bool>,
+    drain: watch::Receiver<bool>,
     peers_stopped: watch::Receiver<bool>,
-) -> Arc<Meter> {
-    runtime.spawn(peer::loop_back(node.clone()));
-    runtime.spawn(peer::keep_links(node.clone(), hello.clone(), Rng::new(entropy())));
-    runtime.spawn(until(peers_stopped, peer::listen(node.clone(), listeners.peer, hello)));
-    for (listener, port) in [(listeners.redis, Port::Plain), (listeners.redis_cluster, Port::Cluster)] {
-        runtime.spawn(until(clients_stopped.clone(), resp::listen(node.clone(), listener, port)));
-    }
+) -> Arc<Features> {
+    let _runtime = runtime.enter();
     let etcd = etcd::Etcd::new(node.clone());
-    runtime.spawn(until(
-        clients_stopped.clone(),
-        super::namespace_ports::serve(node.clone(), etcd.clone(), clients_stopped.clone()),
-    ));
-    let layers = crate::layers::Layers::new(node.clone(), etcd.clone());
-    let meter = Meter::new(node.clone(), layers.clone());
-    runtime.spawn(meter.clone().run());
-    let registries = crate::registry::Registries::new(node.clone(), layers.clone());
-    runtime.spawn(registries.clone().run(clients_stopped.clone()));
+    let layers = Layers::new(node.clone(), etcd.clone());
+    let features = Arc::new(Features::start(node, &layers, &drain));
+    let (exports, registries) = (&features.exports, &features.registries);
+    node.start_tasks();
+    node.spawn_essential("clock", keep_time(node.clone()));
+    tasks::spawn_job("redundancy", node, redundancy::log_warnings);
+
+    admin::start(node, &features, etcd.clone(), layers, listeners.http);
+    for (listener, port) in [(listeners.redis, Port::Plain), (listeners.redis_cluster, Port::Cluster)] {
+        let listen = resp::listen(node.clone(), exports.clone(), listener, port);
+        node.spawn_essential("redis-port", until(drain.clone(), listen));
+    }
+    tasks::spawn_job("idle-clients", node, resp::sweep);
+    let own_ports = super::namespace_ports::serve(node.clone(), etcd.clone(), exports.clone(), drain.clone());
+    node.spawn_essential("namespace-ports", until(drain.clone(), own_ports));
     if let Some(listener) = listeners.consul {
-        runtime.spawn(crate::consul::serve(node.clone(), registries.clone(), listener, clients_stopped.clone()));
+        let serve = crate::consul::serve(node.clone(), registries.clone(), listener, drain.clone());
+        node.spawn_essential("consul-port", serve);
     }
     if let Some(sockets) = listeners.dns {
-        runtime.spawn(until(clients_stopped.clone(), crate::dns::serve(node.clone(), registries.clone(), sockets)));
+        node.spawn_essential(
+            "dns-port",
+            until(drain.clone(), crate::dns::serve(node.clone(), registries.clone(), sockets)),
+        );
     }
-    runtime.spawn(etcd.clone().serve(listeners.etcd, None, clients_stopped));
-    runtime.spawn(serve_long_reads(node.clone()));
-    runtime.spawn(crate::node::assemble_traces(node.clone()));
-    runtime.spawn(crate::node::write_audit_log(node.clone()));
-    runtime.spawn(crate::node::require_audit_log(node.clone()));
-    runtime.spawn(crate::node::log_checkpoints(node.clone()));
-    runtime.spawn(crate::node::run_backups(node.clone()));
-    runtime.spawn(crate::privacy::run_erasures(node.clone()));
-    runtime.spawn(crate::standby::tend(node.clone()));
-    runtime.spawn(crate::node::alerting::run_alerts(node.clone()));
-    runtime.spawn(crate::node::keep_diagnostics(node.clone()));
-    runtime.spawn(crate::node::finish_rewrites(node.clone()));
-    runtime.spawn(crate::node::try_master_keys(node.clone()));
-    runtime.spawn(crate::node::renew_certificate(node.clone()));
-    runtime.spawn(crate::node::govern_tenants(node.clone()));
-    runtime.spawn(manage_memory(node.clone()));
-    runtime.spawn(crate::node::keep_history(node.clone()));
-    runtime.spawn(resp::sweep(node.clone()));
-    runtime.spawn(count_expiring_keys(node.clone()));
-    runtime.spawn(admin::serve(node.clone(), etcd, layers, registries, listeners.http));
-    runtime.spawn(keep_time(node.clone()));
-    runtime.spawn(acknowledge_versions(node.clone()));
-    runtime.spawn(redundancy::log_warnings(node.clone()));
-    meter
+    node.spawn_essential("etcd-port", etcd.serve(listeners.etcd, None, drain));
+
+    node.spawn_essential("loopback", peer::loop_back(node.clone()));
+    node.spawn_essential("peer-links", peer::keep_links(node.clone(), hello.clone(), Rng::new(entropy())));
+    node.spawn_essential("peer-port", until(peers_stopped, peer::listen(node.clone(), listeners.peer, hello)));
+    features
 }

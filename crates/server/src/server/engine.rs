@@ -5,7 +5,7 @@ use crate::bootstrap::WaitReason;
 use crate::config::Config;
 use crate::datadir::{DataDir, create_private_dir};
 use crate::error::StartError;
-use crate::node::{HEADROOM_MIN_BYTES, cache_bytes, large_write_bytes};
+use crate::host::{HEADROOM_MIN_BYTES, cache_bytes, large_write_bytes};
 use encryption::Keys;
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -7,6 +7,7 @@ use crate::bootstrap::WaitReason;
 use crate::config::Config;
 use crate::error::StartError;
 use crate::net::{BoundDns, BoundPort, DnsSockets, Listener, Transport};
+use crate::tasks;
 use std::future::Future;
 use tls::Service;
 use tokio::runtime::Runtime;
@@ -64,16 +65,13 @@ impl<'a> Entrance<'a> {
     /// Runs a wait, which puts into `reason` for what it waits.
     pub fn wait<T>(&self, reason: &WaitReason, work: impl Future<Output = T>) -> Result<T, StartError> {
         self.runtime.block_on(async {
-            let serving = tokio::spawn(admin::serve_waiting(
-                reason.clone(),
-                self.guard.clone(),
-                self.auth_required,
-                self.http.clone(),
-            ));
+            let serving = tasks::spawn(
+                "admin-port",
+                admin::serve_waiting(reason.clone(), self.guard.clone(), self.auth_required, self.http.clone()),
+            )
+            .owned();
             let done = self.signals.unless_stopped(work).await.ok_or(StartError::Stopped);
-            serving.abort();
-            // It ends by that.
-            let _ = serving.await;
+            serving.stop().await;
             done
         })
     }

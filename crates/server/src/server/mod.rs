@@ -6,19 +6,21 @@ mod listeners;
 mod namespace_ports;
 mod signals;
 mod stateless;
+#[cfg(test)]
+mod tests;
 
 use crate::bootstrap;
 use crate::clock;
 use crate::config::Config;
 use crate::datadir::{DataDir, write_whole};
 use crate::error::StartError;
+use crate::features::Features;
+use crate::host::{End, LogSampler, Node};
 use crate::logging;
 use crate::mailbox::Wakes;
-use crate::metering::Meter;
-use crate::node::{End, LogSampler, Node};
 use crate::worker::FlushThread;
 use ::cluster::Fitness;
-use ::node::{ConsensusInput, StateInput};
+use node::{ConsensusInput, StateInput};
 use signals::Signals;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -44,7 +46,7 @@ const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 pub fn run(mut config: Config) -> Result<(), StartError> {
     logging::init(&config.log);
     let data_dir = (!config.is_gateway()).then(|| tracing::field::display(config.data_dir.display()));
-    let (version, pid, node, cluster) = (crate::admin::VERSION, std::process::id(), config.node.0, &config.cluster);
+    let (version, pid, node, cluster) = (crate::VERSION, std::process::id(), config.node.0, &config.cluster);
     tracing::info!(event = "starting", version, pid, node, %cluster, data_dir, "Polder is starting");
     if let Some(notice) = crate::QUICK_BUILD_NOTICE {
         tracing::info!("{notice}");
@@ -77,7 +79,7 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
                     server.node.engine_damaged(damage);
                     server.runtime.block_on(mark_engine(&server.node, &data.engine_mark()));
                 }
-                server.node.save_diagnostics();
+                server.features.diagnostics.save();
                 return Err(StartError::Failed(why));
             }
             Some(End::Removed) if config.is_gateway() => {
@@ -112,7 +114,7 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
 const ENGINE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Ends the node for a new beginning when its engine is damaged and enough others are whole.
-async fn watch_engine(node: Arc<Node>, mark: PathBuf) {
+async fn watch_engine((node, mark): (Arc<Node>, PathBuf)) {
     loop {
         tokio::time::sleep(ENGINE_INTERVAL).await;
         if mark_engine(&node, &mark).await {
@@ -147,7 +149,7 @@ pub struct Server {
     aides: Vec<JoinHandle<()>>,
     /// `None` on a gateway.
     flush: Option<Flusher>,
-    meter: Arc<Meter>,
+    features: Arc<Features>,
     /// Ends the listeners for clients.
     stop_clients: watch::Sender<bool>,
     /// Ends the listener for peers.
@@ -192,9 +194,9 @@ impl Server {
     pub fn stop(self) {
         let deadline = Instant::now() + self.node.config.timeouts.drain;
         // While the system shard still has a leader: all nodes may be stopping.
-        self.node.audit(crate::node::system_event("stop"));
+        self.node.audit(crate::host::system_event("stop"));
         self.runtime.block_on(self.node.flush_audit());
-        self.runtime.block_on(self.meter.flush_before_stop());
+        self.runtime.block_on(self.features.meter.flush_before_stop());
         self.node.begin_drain();
         self.stop_clients.send_replace(true);
         if self.node.shared.table().map.stateful_nodes().any(|id| id != self.node.id.0) {
@@ -207,13 +209,13 @@ impl Server {
         self.node.gateway.clients.close_all();
         wait(Instant::now() + CLOSE_LIMIT, || self.node.gateway.clients.is_empty());
         self.runtime.block_on(self.node.flush_audit());
-        self.runtime.block_on(self.meter.flush_before_stop());
+        self.runtime.block_on(self.features.meter.flush_before_stop());
         if self.node.config.is_gateway() {
             self.runtime.block_on(stateless::leave(&self.node));
         }
-        self.node.save_history();
+        self.features.history.save();
         self.node.begin_stop();
-        self.node.save_diagnostics();
+        self.features.diagnostics.save();
         self.node.keys.close();
         for (worker, threads) in self.node.workers.iter().zip(self.workers) {
             worker.state.stop();

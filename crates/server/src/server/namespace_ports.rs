@@ -3,9 +3,11 @@
 
 use crate::error::StartError;
 use crate::etcd::Etcd;
+use crate::features::export::Exports;
+use crate::host::Node;
 use crate::net::BoundPort;
-use crate::node::Node;
 use crate::resp;
+use crate::tasks::OwnedTask;
 use cluster::{ClusterMap, DEFAULT_KEYSPACE, Layout, NamespaceId};
 use gateway::Port;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -14,45 +16,34 @@ use std::sync::Arc;
 use std::time::Duration;
 use tls::Service;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 /// How often a port that could not be opened is tried again.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// An accept loop, which ends when this is dropped. Its connections stay.
-struct Accepting(JoinHandle<()>);
-
-impl Drop for Accepting {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
-/// Keeps the ports in line with the map, until the task is dropped.
-pub(super) async fn serve(node: Arc<Node>, etcd: Etcd, stop: watch::Receiver<bool>) {
-    let mut open: BTreeMap<(NamespaceId, u16), Accepting> = BTreeMap::new();
-    let mut versions = node.map_version.subscribe();
+/// Keeps the ports in line with the map, until the task is dropped. Connections outlast their port.
+pub(super) async fn serve(node: Arc<Node>, etcd: Etcd, exports: Arc<Exports>, stop: watch::Receiver<bool>) {
+    let mut open: BTreeMap<(NamespaceId, u16), OwnedTask> = BTreeMap::new();
+    let mut versions = node.membership.map_version.subscribe();
     loop {
         let map = node.shared.table().map.clone();
         let wanted: Vec<_> =
             map.namespaces.keys().filter_map(|id| Some((*id, map.namespace_port(*id, node.id.0)?.1))).collect();
         let unwanted: Vec<_> = open.keys().filter(|port| wanted.binary_search(port).is_err()).copied().collect();
-        for mut closed in unwanted.iter().filter_map(|port| open.remove(port)) {
-            closed.0.abort();
+        for closed in unwanted.iter().filter_map(|port| open.remove(port)) {
             // Another namespace may take the same port at once.
-            let _ = (&mut closed.0).await;
+            closed.stop().await;
         }
         let mut errors = Vec::new();
         for (id, port) in wanted {
             if let Entry::Vacant(entry) = open.entry((id, port)) {
-                match listen(&node, &etcd, &map, (id, port), &stop) {
+                match listen(&node, (&etcd, &exports), &map, (id, port), &stop) {
                     Ok(accepting) => drop(entry.insert(accepting)),
                     Err(error) => errors.push(describe(&map, id, &error)),
                 }
             }
         }
         let is_complete = errors.is_empty();
-        let before = std::mem::replace(&mut *node.port_errors.lock(), errors.clone());
+        let before = std::mem::replace(&mut *node.meters.port_errors.lock(), errors.clone());
         errors.iter().filter(|error| !before.contains(error)).for_each(|error| tracing::warn!("{error}"));
         tokio::select! {
             _ = versions.changed() => {}
@@ -63,25 +54,26 @@ pub(super) async fn serve(node: Arc<Node>, etcd: Etcd, stop: watch::Receiver<boo
 
 fn listen(
     node: &Arc<Node>,
-    etcd: &Etcd,
+    (etcd, exports): (&Etcd, &Arc<Exports>),
     map: &ClusterMap,
     (id, port): (NamespaceId, u16),
     stop: &watch::Receiver<bool>,
-) -> Result<Accepting, StartError> {
+) -> Result<OwnedTask, StartError> {
     let is_etcd = map.namespaces.get(&id).is_some_and(|namespace| namespace.layout == Layout::Coordination);
     let (standard, service) =
         if is_etcd { (node.config.listen.etcd, Service::Etcd) } else { (node.config.listen.redis, Service::Redis) };
     let listener =
         BoundPort::new(SocketAddr::new(standard.ip(), port), "a namespace")?.listen(&node.transport, service)?;
-    Ok(Accepting(if is_etcd {
+    let accepting = if is_etcd {
         let keyspace = map
             .shards_of(id)
             .find_map(|(_, shard)| shard.keyspace.clone())
             .unwrap_or_else(|| DEFAULT_KEYSPACE.to_owned());
-        tokio::spawn(etcd.clone().serve(listener, Some(keyspace), stop.clone()))
+        node.spawn_essential("etcd-port", etcd.clone().serve(listener, Some(keyspace), stop.clone()))
     } else {
-        tokio::spawn(resp::listen(node.clone(), listener, Port::Namespace(id)))
-    }))
+        node.spawn_essential("redis-port", resp::listen(node.clone(), exports.clone(), listener, Port::Namespace(id)))
+    };
+    Ok(accepting.owned())
 }
 
 fn describe(map: &ClusterMap, id: NamespaceId, error: &StartError) -> String {

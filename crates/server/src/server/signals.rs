@@ -21,7 +21,7 @@ impl Signals {
             (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
         };
         let (tell, told) = watch::channel(false);
-        std::thread::Builder::new().name("signals".into()).spawn(move || {
+        platform::spawn_essential(std::thread::Builder::new().name("signals".into()), move || {
             runtime.block_on(async {
                 tokio::select! {
                     _ = term.recv() => {}

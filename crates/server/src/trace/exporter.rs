@@ -4,6 +4,7 @@ use super::otlp;
 use super::stages::Trace;
 use super::tracer::Tracer;
 use crate::config::Collector;
+use crate::tasks;
 use axum::http::{Method, Request, StatusCode, header};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
@@ -54,7 +55,7 @@ impl Exporter {
     pub fn start(collector: &Collector, cluster: &str, tracer: &Tracer) -> Result<Exporter, String> {
         let shared =
             Arc::new(Shared { queue: Mutex::default(), changed: Condvar::new(), counts: tracer.exports.clone() });
-        let sender = Sender {
+        let mut sender = Sender {
             http: Http::new(collector.ca.as_deref(), REQUEST_TIMEOUT)?,
             collector: collector.clone(),
             cluster: cluster.to_owned(),
@@ -62,7 +63,9 @@ impl Exporter {
             logged_at: None,
             has_logged_failure: false,
         };
-        std::thread::Builder::new().name("otlp".into()).spawn(|| sender.run()).map_err(|error| error.to_string())?;
+        // A panic loses one batch.
+        let run = move || while tasks::catching("otlp", || sender.run()).is_none() {};
+        tasks::spawn_thread("otlp", run).map(drop).map_err(|error| error.to_string())?;
         Ok(Exporter(shared))
     }
 
@@ -102,7 +105,7 @@ struct Sender {
 }
 
 impl Sender {
-    fn run(mut self) {
+    fn run(&mut self) {
         while let Some(traces) = self.next_export() {
             let (count, body) = (traces.len() as u64, Bytes::from(otlp::encode(&self.cluster, &traces)));
             drop(traces);

@@ -3,7 +3,7 @@
 //! ```text
 //!   workers ─ once a round ─▶ Journal ◀── queries ──┐
 //!                                                   │                ┌─▶ SlowList, log line
-//!   request ends: sampled or slow? ─▶ Tracer ─▶ node::traces ─▶ Trace ┤
+//!   request ends: sampled or slow? ─▶ Tracer ─▶ host::traces ─▶ Trace ┤
 //!                                                                    └─▶ Exporter ─▶ OTLP collector
 //! ```
 //!
@@ -13,7 +13,7 @@
 //! Invariants: a request that is neither sampled nor slow takes no lock and allocates nothing here. Every queue is bounded, and drops
 //! and counts when it is full. No value is ever recorded, and keys only with `telemetry.record_keys`.
 //!
-//! Not here: asking other nodes (`node::traces`).
+//! Not here: asking other nodes (`host::traces`).
 
 mod context;
 mod exporter;

@@ -1,10 +1,10 @@
 //! A worker's consensus side.
 
 use crate::clock;
+use crate::host::Node;
+use crate::host::STALL_LIMIT;
 use crate::inbox::{Hurry, Inbox};
 use crate::mailbox::Wakes;
-use crate::node::Node;
-use crate::node::STALL_LIMIT;
 use crate::trace::Recorder;
 use crate::worker::observer::RaftObserver;
 use crate::worker::raft_meter::RaftMeter;

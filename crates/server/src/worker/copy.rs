@@ -1,7 +1,7 @@
 //! The thread that reads, writes and takes over snapshots: what replicas on other nodes are made of. Clients wait for the
 //! workers, and the workers do not wait for this.
 
-use crate::node::Node;
+use crate::host::Node;
 use node::{CopyTask, StateInput};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};

@@ -4,8 +4,8 @@
 use super::loan::run_loan;
 use super::spawn;
 use crate::clock;
+use crate::host::Node;
 use crate::mailbox::Waiter;
-use crate::node::Node;
 use crate::trace::Recorder;
 use node::{Fetch, Loan, StateInput};
 use parking_lot::{Condvar, Mutex, MutexGuard};

@@ -1,7 +1,7 @@
 //! The thread that keeps memory and log bounded: writes applied state to the engine, makes log segments ahead of need,
 //! and removes what nobody reads any more.
 
-use crate::node::Node;
+use crate::host::Node;
 use node::StateInput;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -42,7 +42,7 @@ impl<D: Disk> FlushThread<D> {
             let stop = !matches!(self.stop.recv_timeout(INTERVAL), Err(RecvTimeoutError::Timeout));
             let bytes = self.store.memory_bytes();
             let age_max = if self.is_pressed() { FLUSH_AGE_PRESSED } else { FLUSH_AGE_MAX };
-            let is_wanted = self.node.purging.take_flush_request();
+            let is_wanted = self.node.replicas.wants_flush.swap(false, Relaxed);
             if stop || is_wanted || self.store.needs_flush() || (bytes > 0 && flushed.elapsed() > age_max) {
                 self.flush();
                 flushed = Instant::now();
@@ -70,8 +70,8 @@ impl<D: Disk> FlushThread<D> {
         let begun = Instant::now();
         match self.store.flush() {
             Ok(report) if report.replicas > 0 => {
-                self.node.flush_times.add(begun.elapsed());
-                self.node.long_reads.note_flush(report.bytes);
+                self.node.meters.flush_times.add(begun.elapsed());
+                self.node.routing.long_reads.note_flush(report.bytes);
                 tracing::debug!(
                     keys = report.keys,
                     bytes = report.bytes,

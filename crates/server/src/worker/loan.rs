@@ -1,8 +1,8 @@
 //! The threads that shards are lent to for what may take long, as scripts do: their worker goes on with the others.
 
 use crate::clock;
+use crate::host::Node;
 use crate::mailbox::Waiter;
-use crate::node::Node;
 use crate::trace::Recorder;
 use node::{Loan, StateInput};
 use parking_lot::Mutex;

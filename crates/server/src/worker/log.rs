@@ -1,9 +1,9 @@
 //! The thread that writes a worker's log: everything queued becomes one round, one write and one fsync.
 
 use crate::clock;
+use crate::host::HEADROOM_MIN_BYTES;
+use crate::host::Node;
 use crate::inbox::{Hurry, Outlet, Round};
-use crate::node::HEADROOM_MIN_BYTES;
-use crate::node::Node;
 use crate::trace::Recorder;
 use node::{ConsensusInput, Space};
 use std::collections::VecDeque;
@@ -96,7 +96,7 @@ impl<D: Disk> LogThread<D> {
         }
     }
 
-    fn inbox(&self) -> &crate::node::WorkerInbox {
+    fn inbox(&self) -> &crate::host::WorkerInbox {
         &self.node.workers[self.worker]
     }
 
@@ -139,7 +139,7 @@ impl<D: Disk> LogThread<D> {
         let began = clock::now();
         let done = self.timed(bytes, LogWriter::sync);
         let took = clock::now().since(began);
-        self.node.sync_times.add(took);
+        self.node.meters.sync_times.add(took);
         self.node.meters.fsyncs.add(took);
         if bytes <= LATENCY_SAMPLE_BYTES_MAX {
             self.inbox().syncs_us.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Relaxed);

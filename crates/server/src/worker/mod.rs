@@ -46,20 +46,5 @@ const STACK_BYTES: usize = 16 << 20;
 /// # Errors
 /// When the system gives no thread.
 pub fn spawn(name: String, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(move || {
-        let guard = AbortOnPanic;
-        run();
-        drop(guard);
-    })
-}
-
-/// The panic's message is on the log by the time this is dropped.
-struct AbortOnPanic;
-
-impl Drop for AbortOnPanic {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            std::process::abort();
-        }
-    }
+    platform::spawn_essential(std::thread::Builder::new().name(name).stack_size(STACK_BYTES), run)
 }

@@ -1,6 +1,6 @@
 //! Measures a worker's Raft groups from their outputs: commit latency, elections and replication lag.
 
-use crate::node::{Node, ReplicationLag};
+use crate::host::{Node, ReplicationLag};
 use consensus::Role;
 use node::{ConsensusOutput, ConsensusSide, FollowerLag, StateEvent};
 use std::collections::{BTreeMap, VecDeque};

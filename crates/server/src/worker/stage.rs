@@ -8,12 +8,12 @@
 //! A sender must hold no lock that a step may want. Whatever is taken from the queue is taken by the one who holds the
 //! machine, so it is handled in order.
 
-use super::AbortOnPanic;
 use crate::clock;
+use crate::host::Step;
 use crate::inbox::{Outlet, Round};
-use crate::node::Step;
 use crate::worker::pace::Crowd;
 use parking_lot::Mutex;
+use platform::AbortOnPanic;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! The thread of a worker's state side.
 
 use crate::clock;
+use crate::host::Node;
 use crate::inbox::{Hurry, Outlet, Round};
 use crate::mailbox::{Waiter, Wakes};
-use crate::node::Node;
 use crate::trace::Recorder;
 use crate::worker::pace::Pace;
 use crate::worker::tenant::BatchTimer;

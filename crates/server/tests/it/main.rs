@@ -6,6 +6,7 @@
 mod harness;
 
 mod admin_api;
+mod admission;
 mod browsers;
 mod calls;
 mod escaping;

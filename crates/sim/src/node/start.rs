@@ -190,7 +190,7 @@ fn engine_number(store: &Store, rng: &mut Rng) -> Result<u64, EngineError> {
 }
 
 impl SimNode {
-    /// Takes over a newer cluster map, as crates/server/src/node/hosting.rs does.
+    /// Takes over a newer cluster map, as crates/server/src/host/hosting.rs does.
     pub(super) fn adopt(&mut self, map: &Arc<ClusterMap>, now: Mono, out: &mut Vec<NodeEffect>) {
         let before = self.table().map.clone();
         // One that cannot be kept will be learned again.

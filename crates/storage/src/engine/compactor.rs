@@ -92,9 +92,8 @@ impl Compactor {
     ) -> Result<Compactor, EngineError> {
         let shared = Arc::new(Shared::default());
         let for_thread = Arc::clone(&shared);
-        let thread = std::thread::Builder::new()
-            .name("engine-compact".into())
-            .spawn(move || run(&for_thread, calm_after, round))
+        let thread = std::thread::Builder::new().name("engine-compact".into());
+        let thread = platform::spawn_essential(thread, move || run(&for_thread, calm_after, round))
             .map_err(|e| EngineError::Io(format!("cannot start the compaction thread: {e}")))?;
         Ok(Compactor { shared, thread: Mutex::new(Some(thread)) })
     }
@@ -136,7 +135,7 @@ impl Scheduler for Compactor {
         self.shared.signals.lock().stop = true;
         self.shared.wake.notify_one();
         if let Some(thread) = self.thread.lock().take() {
-            // The thread contains panics of the engine, so a failed join has nothing to tell.
+            // A panic would have ended the process.
             let _ = thread.join();
         }
     }

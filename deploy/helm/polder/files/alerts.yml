@@ -174,6 +174,14 @@ groups:
           summary: "Node {{ $labels.instance }} refuses connections at a port's limit."
           runbook_url: docs/runbooks.md#connection-limit
 
+      - alert: PolderTaskFailed
+        expr: increase(polder_task_panics_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A task of node {{ $labels.instance }} has panicked."
+          runbook_url: docs/runbooks.md#task-failed
+
       - alert: PolderQuotaNearlyReached
         expr: max by (job, kind, name, resource) (polder_quota_used / polder_quota_limit) >= 0.8
         for: 1m

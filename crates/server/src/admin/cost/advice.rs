@@ -5,7 +5,7 @@ use super::{Context, failure, invalid};
 use crate::admin::data::is_served;
 use crate::admin::history;
 use crate::clock;
-use crate::node::Gathered;
+use crate::host::Gathered;
 use api::{ADVICE_SECONDS_MAX, AdviceList, AdviceQuery, Error, HISTORY_SECONDS_MAX, History, HistoryQuery};
 use cluster::{ClusterMap, NamespaceId, NamespaceRecord};
 use metering::{Activity, Evidence, Month, NamespaceFacts, NodeFacts, Period, PrefixFacts};
@@ -29,7 +29,7 @@ pub(super) async fn list(cx: Context<'_>, query: AdviceQuery) -> Result<AdviceLi
     store.read(Period::Hour, hours_ms, |record| activity.add(record)).await.map_err(failure)?;
     let range_seconds = window_seconds.min(HISTORY_SECONDS_MAX);
     let history = history::query(cx.node, HistoryQuery { range_seconds, until_ms: None }).await?;
-    let Gathered { reports: surveys, missing } = cx.node.gather::<Survey>(survey::TOPIC, &()).await;
+    let Gathered { reports: surveys, missing } = cx.node.gather(&survey::CALL, &()).await;
 
     let map = cx.node.shared.table().map.clone();
     let visible = map.namespaces.iter().filter(|(_, record)| !record.hidden);

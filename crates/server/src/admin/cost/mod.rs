@@ -6,9 +6,9 @@ pub mod survey;
 use super::access::Caller;
 use crate::clock;
 use crate::control::{commands, namespaces};
+use crate::features::metering::find_namespace;
+use crate::host::Node;
 use crate::layers::Layers;
-use crate::metering::find_namespace;
-use crate::node::Node;
 use api::{
     CostQuery, Error, ErrorCode, Operation, SetAmount, SetPrices, USAGE_RECORDS_MAX, UpdateMetering, UsageList,
     UsageQuery, parse_body,

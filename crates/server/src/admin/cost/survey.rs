@@ -3,7 +3,8 @@
 //! The sample reads the local replicas directly, so it is no request, and does not make an idle namespace look used.
 
 use crate::clock;
-use crate::node::Node;
+use crate::host::Json;
+use crate::host::Node;
 use bytes::Bytes;
 use cluster::NamespaceId;
 use command::{Command, Reply};
@@ -12,11 +13,10 @@ use serde::{Deserialize, Serialize};
 use state::Env;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use stdx::Rng;
 
-/// The topic of a [`Survey`].
-pub const TOPIC: &str = "cost-survey";
+/// Asks a node for its [`Survey`].
+pub static CALL: Json<(), Survey> = Json::new("cost-survey");
 /// A node samples its largest shards only. With the next limit, that keeps a survey within the timeout of a report.
 const SAMPLED_SHARDS_MAX: usize = 16;
 const SAMPLES_PER_SHARD: usize = 100;
@@ -46,13 +46,8 @@ pub struct Sample {
     pub expires: bool,
 }
 
-/// This node's report.
-pub async fn report(node: Arc<Node>) -> Survey {
-    // It fails only when the runtime shuts down.
-    tokio::task::spawn_blocking(move || survey(&node)).await.unwrap_or_default()
-}
-
-fn survey(node: &Node) -> Survey {
+/// This node's report. Blocks on the disk.
+pub fn survey(node: &Node) -> Survey {
     let (table, mut rng) = (node.shared.table(), Rng::new(clock::now().0));
     let led = table.serving().filter(|shard| shard.layout.is_redis() && shard.leader() == Some(node.id));
     let mut sized: Vec<_> =

@@ -4,7 +4,7 @@ use super::{Protocol, check_audience, decode, encode};
 use crate::admin::access::Caller;
 use crate::admin::admission;
 use crate::etcd::{Etcd, HttpCaller};
-use crate::node::Node;
+use crate::host::Node;
 use api::{ETCD_PAGE_MAX, Error, ErrorCode, EtcdDelete, EtcdEntry, EtcdPage, EtcdPut, EtcdRange, EtcdRevision};
 use axum::http::Request;
 use bytes::Bytes;
@@ -95,12 +95,13 @@ async fn change(client: &HttpCaller, key: Bytes, expected: Option<i64>, op: Op) 
 }
 
 fn connect(node: &Node, caller: &Caller, head: &Request<()>, namespace: &str) -> Result<HttpCaller, Error> {
-    check_audience(node, caller, head, Protocol::Etcd)?;
+    let refuse = |error| admission::refuse(caller, head, error);
+    check_audience(node, caller, head, Protocol::Etcd).map_err(refuse)?;
     let table = node.shared.table();
     let is_etcd = table.map.namespace(namespace).is_some_and(|(_, record)| record.layout == Layout::Coordination);
     // Whether a namespace exists is revealed only to a user who is granted it.
     if node.config.auth.required && !caller.user.as_ref().is_some_and(|user| user.may_use(namespace)) {
-        return Err(Error::new(ErrorCode::PermissionDenied, "the user is not granted this namespace"));
+        return Err(refuse(Error::new(ErrorCode::PermissionDenied, "the user is not granted this namespace")));
     }
     if !is_etcd {
         return Err((&Refusal::NoKeyspace(namespace.to_owned())).into());

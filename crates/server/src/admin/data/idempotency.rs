@@ -1,14 +1,11 @@
 //! The header `Idempotency-Key`, and the task that removes expired records. The protocol is [`layer::idempotency`].
 
 use super::invalid;
-use crate::layers::Layers;
-use crate::node::Node;
+use crate::layers::{LayerNamespace, Layers};
 use api::{Error, ErrorCode, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_KEY_HEADER};
 use axum::http::HeaderMap;
 use layer::idempotency::{self, NAMESPACE, Refusal};
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
 
 /// How often the leader of the namespace looks for expired records.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -37,20 +34,13 @@ pub fn to_error(refusal: Refusal) -> Error {
     Error::new(code, refusal.to_string())
 }
 
-/// Starts removing expired records whenever this node leads their namespace. Dropping the result ends that.
-pub fn start_sweeper(node: Arc<Node>, layers: Layers) -> JoinSet<()> {
-    let mut task = JoinSet::new();
-    task.spawn(async move {
-        loop {
-            tokio::time::sleep(SWEEP_INTERVAL).await;
-            let Some(namespace) = layers.find(NAMESPACE).filter(|found| found.leader() == Some(node.id)) else {
-                continue;
-            };
-            let keyspace = namespace.keyspace();
-            let log =
-                |error: &layer::Error| tracing::debug!(%error, "expired idempotency keys stay until the next sweep");
-            while idempotency::sweep(&keyspace).await.inspect_err(log).is_ok_and(|removed| removed > 0) {}
-        }
-    });
-    task
+/// Removes expired records whenever this node leads their namespace.
+pub async fn sweep(layers: Layers) {
+    let job = |namespace: LayerNamespace| async move {
+        tokio::time::sleep(SWEEP_INTERVAL).await;
+        let keyspace = namespace.keyspace();
+        let log = |error: &layer::Error| tracing::debug!(%error, "expired idempotency keys stay until the next sweep");
+        while idempotency::sweep(&keyspace).await.inspect_err(log).is_ok_and(|removed| removed > 0) {}
+    };
+    layers.while_leader(NAMESPACE, job).await;
 }

@@ -11,13 +11,13 @@ mod idempotency;
 mod redis;
 
 pub use self::etcd::{delete as delete_etcd_key, put as put_etcd_key, range as read_etcd_keys};
-pub use idempotency::start_sweeper;
+pub use idempotency::sweep as sweep_idempotency_keys;
 pub use redis::{Capacity, run as run_redis};
 
 use super::access::Caller;
 use super::cookies::require_same_origin;
+use crate::host::Node;
 use crate::net::Guard;
-use crate::node::Node;
 use crate::resp;
 use ::etcd::authpb::permission::Type;
 use access::{Proof, User};

@@ -6,9 +6,10 @@ use super::{Protocol, answer, check_audience, encode, idempotency, invalid};
 use crate::admin::access::Caller;
 use crate::admin::admission;
 use crate::admission::Refusal;
+use crate::host::Node;
 use crate::layers::Layers;
-use crate::node::Node;
 use crate::resp::{Batch, Replies, run_batch};
+use crate::tasks;
 use access::{Identity, User};
 use api::{Error, ErrorCode, REPLAYED_HEADER, REPLY_BYTES_MAX, RedisReply, RedisRequest, RedisResponse};
 use axum::http::{HeaderValue, Request};
@@ -69,7 +70,7 @@ pub async fn run(
     head: &Request<()>,
     request: RedisRequest,
 ) -> Result<Response, Error> {
-    check_audience(node, caller, head, Protocol::Redis)?;
+    check_audience(node, caller, head, Protocol::Redis).map_err(|error| admission::refuse(caller, head, error))?;
     let user = caller.user.as_deref().ok_or_else(|| Error::new(ErrorCode::Unauthenticated, "a login is required"))?;
     let job = Job {
         node: node.clone(),
@@ -89,14 +90,14 @@ pub async fn run(
     let keyed = key.map(|key| (extension::<Layers>(head).clone(), job.identify(user, key)));
     let permit = extension::<Capacity>(head).acquire(job.commands.blocking().next().is_some()).await?;
     // A task of its own, because this future is dropped if the client leaves.
-    let served = tokio::spawn(async move {
+    let served = tasks::spawn("data-request", async move {
         let outcome = match keyed {
             Some((layers, request)) => Box::pin(job.run_once(&layers, &request)).await?,
             None => Outcome::Fresh(job.execute().await),
         };
         respond(outcome, permit)
     });
-    served.await.map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?
+    served.await.ok_or_else(|| Error::new(ErrorCode::Internal, "the request has failed; see the node's log"))?
 }
 
 /// Counts the HTTP connection against the quotas on connections. A user who may not enter the namespace is refused later.

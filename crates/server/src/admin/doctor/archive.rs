@@ -1,7 +1,7 @@
 //! Whether there are backups, and what reading them back has shown.
 
 use crate::clock;
-use crate::node::Node;
+use crate::host::Node;
 use api::Severity::{Critical, Info, Warning};
 use api::{BackupProof, Finding};
 use backup::show_time;

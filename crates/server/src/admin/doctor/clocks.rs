@@ -1,6 +1,6 @@
 //! Checks of this node's clock and of the time of its shards.
 
-use crate::node::Node;
+use crate::host::Node;
 use api::Finding;
 use api::Severity::Warning;
 

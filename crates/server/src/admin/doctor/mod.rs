@@ -9,16 +9,19 @@ mod standby;
 mod topology;
 
 use super::{VERSION, reasons};
-use crate::node::Node;
+use crate::features::Features;
+use crate::features::backup::Backups;
+use crate::host::Node;
+use crate::tasks;
 use api::Severity::{Critical, Info, Warning};
 use api::{Finding, Findings};
 use std::sync::Arc;
 
 /// Runs every check.
-pub async fn findings(node: &Arc<Node>) -> Findings {
+pub async fn findings(node: &Arc<Node>, features: &Features) -> Findings {
     let (config, map) = (node.config.clone(), node.shared.table().map.clone());
     // It waits for other nodes, so it runs beside the other checks.
-    let differences = tokio::spawn(shared_settings::differences(node.clone()));
+    let differences = tasks::spawn("doctor", shared_settings::differences(node.clone()));
     let mut findings = security::of_settings(&config);
     findings.extend(quick_build());
     findings.extend(security::of_users(node));
@@ -32,8 +35,8 @@ pub async fn findings(node: &Arc<Node>) -> Findings {
         let severity = if shard.is_repairing { Warning } else { Critical };
         Finding::of_cluster(severity, "shard-damaged", shard.what, shard.remedy)
     }));
-    findings.extend(backups(node));
-    findings.extend(tokio::task::spawn_blocking(move || machine::of_machine(&config)).await.unwrap_or_default());
+    findings.extend(backups(&features.backups));
+    findings.extend(tasks::blocking(move || machine::of_machine(&config)).await);
     findings.extend(differences.await.unwrap_or_default());
     Findings { node: node.id.0, version: VERSION.to_owned(), cluster_version_max: node.config.knows.0, findings }
 }
@@ -48,15 +51,20 @@ fn health(node: &Node) -> Vec<Finding> {
         let remedy = "check the disks and the memory of the node that differed; `polder cluster check` compares again";
         findings.push(Finding::of_cluster(Warning, "replicas-differed", format!("{shard}: {how}"), remedy));
     }
-    for error in node.port_errors.lock().iter() {
+    for task in tasks::recently_failed() {
+        let remedy = "this is a bug in Polder; report it with the panic's message from the node's standard error";
+        findings.push(Finding::of_node(Warning, "task-failed", format!("the task '{task}' has panicked"), remedy));
+    }
+    for error in node.meters.port_errors.lock().iter() {
         let remedy = "free the port, or choose another with `polder namespace set --port`";
         findings.push(Finding::of_node(Warning, "port-in-use", error, remedy));
     }
     findings
 }
 
-fn backups(node: &Node) -> Vec<Finding> {
-    let Some(job) = super::backups::schedule(node) else {
+fn backups(backups: &Backups) -> Vec<Finding> {
+    let node = &backups.node;
+    let Some(job) = super::backups::schedule(backups) else {
         return vec![standby::finding(node).unwrap_or_else(|| archive::no_schedule(node))];
     };
     let mut findings = job.proof.as_ref().map(archive::of_proofs).unwrap_or_default();
@@ -71,7 +79,7 @@ fn backups(node: &Node) -> Vec<Finding> {
             remedy,
         ));
     }
-    if !job.encrypted && !node.master_keys().is_empty() {
+    if !job.encrypted && !node.keys.master_keys().is_empty() {
         let (what, remedy) =
             ("the node is encrypted, but its backups are not", "run `polder backup schedule --encryption`");
         findings.push(Finding::of_node(Warning, "backup-not-encrypted", what, remedy));

@@ -3,7 +3,7 @@
 use super::listed;
 use crate::clock;
 use crate::config::{Config, Listen, TlsMode};
-use crate::node::Node;
+use crate::host::Node;
 use access::DEFAULT_USER;
 use api::Finding;
 use api::Severity::{self, Critical, Info, Warning};

@@ -1,7 +1,7 @@
 //! Compares the settings that should be alike on all nodes.
 
-use crate::bootstrap::{Offer, SETTINGS_TOPIC};
-use crate::node::Node;
+use crate::bootstrap::SHARED_SETTINGS;
+use crate::host::Node;
 use api::{Finding, Severity};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ const CRITICAL: [&str; 2] = ["encryption.key", "auth.required"];
 /// One finding for each setting that differs among the reachable nodes.
 pub async fn differences(node: Arc<Node>) -> Vec<Finding> {
     let mut settings: BTreeMap<&str, BTreeMap<String, Vec<String>>> = BTreeMap::new();
-    for (id, offer) in node.gather::<Offer>(SETTINGS_TOPIC, &()).await.reports {
+    for (id, offer) in node.gather(&SHARED_SETTINGS, &()).await.reports {
         for (key, value) in offer.settings.comparable(offer.is_gateway) {
             settings.entry(key).or_default().entry(value).or_default().push(id.to_string());
         }

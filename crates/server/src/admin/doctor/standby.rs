@@ -1,6 +1,6 @@
 //! Whether the cluster is a standby, and keeps up with its source.
 
-use crate::node::Node;
+use crate::host::Node;
 use api::Finding;
 use api::Severity::{Info, Warning};
 use std::time::Duration;
@@ -10,7 +10,7 @@ const LAG_MAX: Duration = Duration::from_secs(60);
 /// `None` unless the cluster is a standby.
 pub fn finding(node: &Node) -> Option<Finding> {
     node.shared.table().map.standby()?;
-    Some(if node.standby_lag().is_some_and(|lag| lag > LAG_MAX) {
+    Some(if crate::features::standby::lag(node).is_some_and(|lag| lag > LAG_MAX) {
         let remedy = "check that `polder backup restore --follow` runs, and `polder backup status` at the source";
         Finding::of_cluster(Warning, "standby-late", "the standby's data is over a minute old", remedy)
     } else {

@@ -1,12 +1,12 @@
 //! Backups: what the schedule can restore, and whether it is failing.
 
 use crate::admin::backups;
-use crate::node::Node;
+use crate::features::backup::Backups;
 use telemetry::Registry;
 
 /// Adds the figures of the running schedule, if there is one.
-pub(super) fn collect(node: &Node, metrics: &mut Registry) {
-    let schedule = backups::schedule(node);
+pub(super) fn collect(backups: &Backups, metrics: &mut Registry) {
+    let schedule = backups::schedule(backups);
     metrics.gauge("polder_backup_scheduled", "Whether a backup schedule runs.", schedule.is_some());
     let Some(job) = schedule else { return };
     metrics.gauge("polder_backup_failing", "Whether something holds the schedule up.", job.problem.is_some());

@@ -1,7 +1,7 @@
 //! Backlogs of consumer groups. The number of series is bounded: those furthest behind are shown.
 
 use crate::clock;
-use crate::node::Node;
+use crate::host::Node;
 use node::Backlog;
 use sha2::{Digest as _, Sha256};
 use std::cmp::Reverse;

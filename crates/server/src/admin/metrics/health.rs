@@ -1,7 +1,7 @@
 //! Node states, and the latencies by which slow nodes are detected.
 
 use crate::clock;
-use crate::node::{Node, NodeState};
+use crate::host::{Node, NodeState};
 use stdx::NodeId;
 use telemetry::Registry;
 

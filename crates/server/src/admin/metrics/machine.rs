@@ -1,6 +1,7 @@
 //! The node's use of its machine, and its limits. The autoscaler reads the `polder_` metrics among these.
 
-use crate::node::{DiskUse, Node};
+use crate::host::{DiskUse, Node};
+use crate::tasks;
 use platform::{ProcessResources, ProcessUsage};
 use rustix::process::{Resource, getrlimit};
 use std::path::Path;
@@ -18,7 +19,7 @@ struct Machine {
 
 pub(super) async fn collect(node: &Node, metrics: &mut Registry) {
     let data = node.config.data_dir.clone();
-    let machine = tokio::task::spawn_blocking(move || measure(&data)).await.unwrap_or_default();
+    let machine = tasks::blocking(move || measure(&data)).await;
     let cpu = machine.usage.cpu_user + machine.usage.cpu_system;
     metrics.gauge("polder_resident_bytes", "Resident memory.", node.gateway.usage().resident);
     metrics.gauge("polder_memory_bytes", "Memory of the machine, or the cgroup limit if lower.", machine.memory);

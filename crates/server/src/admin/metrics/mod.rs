@@ -13,7 +13,10 @@ mod storage;
 mod tls;
 
 use super::reasons;
-use crate::node::Node;
+use crate::features::Features;
+use crate::host::Node;
+use crate::tasks;
+use axum::Extension;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
@@ -24,33 +27,37 @@ use telemetry::Registry;
 /// The collectors that do not wait.
 const COLLECTORS: &[fn(&Node, &mut Registry)] = &[
     clients,
-    memory,
     cluster,
     audit,
     requests::collect,
     replication::collect,
     storage::collect,
     health::collect,
-    backups::collect,
     standby::collect,
     groups::collect,
     tls::collect,
-    super::alerts::collect,
     super::quotas::collect,
     super::encryption::collect,
     |node, metrics| node.tracer.collect(metrics),
     |node, metrics| node.meters.probes.collect(metrics),
 ];
 
-pub(super) async fn page(State(node): State<Arc<Node>>) -> Response {
+pub(super) async fn page(State(node): State<Arc<Node>>, Extension(features): Extension<Arc<Features>>) -> Response {
+    render(&node, &features).await
+}
+
+pub(super) async fn render(node: &Arc<Node>, features: &Features) -> Response {
     let mut metrics = Registry::default();
-    COLLECTORS.iter().for_each(|collect| collect(&node, &mut metrics));
-    let registered: Vec<_> = node.collectors.lock().iter().filter_map(Weak::upgrade).collect();
+    COLLECTORS.iter().for_each(|collect| collect(node, &mut metrics));
+    memory(node, features, &mut metrics);
+    backups::collect(&features.backups, &mut metrics);
+    super::alerts::collect(&features.alerts, &mut metrics);
+    let registered: Vec<_> = node.meters.collectors.lock().iter().filter_map(Weak::upgrade).collect();
     for collector in registered {
         collector.collect(&mut metrics).await;
     }
-    storage::namespace_sizes(&node, &mut metrics).await;
-    machine::collect(&node, &mut metrics).await;
+    storage::namespace_sizes(node, &mut metrics).await;
+    machine::collect(node, &mut metrics).await;
     ([(header::CONTENT_TYPE, telemetry::CONTENT_TYPE)], metrics.render()).into_response()
 }
 
@@ -71,7 +78,7 @@ fn clients(node: &Node, metrics: &mut Registry) {
     metrics.counter(
         "polder_logins_refused_total",
         "Refused logins on all ports.",
-        node.login_limits.refused.load(Relaxed),
+        node.admission.login_limits.refused.load(Relaxed),
     );
     metrics.counter("polder_errors_total", "Redis error replies.", stats.errors.load(Relaxed));
     metrics.counter("polder_received_bytes_total", "Bytes read from Redis clients.", stats.bytes_in.load(Relaxed));
@@ -79,7 +86,7 @@ fn clients(node: &Node, metrics: &mut Registry) {
     metrics.gauge("polder_requests_pending", "Requests that wait for a leader, a peer or a worker.", node.pending());
 }
 
-fn memory(node: &Node, metrics: &mut Registry) {
+fn memory(node: &Node, features: &Features, metrics: &mut Registry) {
     let (memory, budget) = (&node.memory, &node.memory.budget);
     metrics.gauge(
         "polder_memory_budget_bytes",
@@ -111,13 +118,17 @@ fn memory(node: &Node, metrics: &mut Registry) {
         ("value_cache", store.cache),
         ("block_cache", node.store.engine().stats().map_or(0, |engine| engine.block_cache_bytes)),
         ("tls", node.transport.memory_bytes() as u64),
-        ("history", node.history.memory_bytes() as u64),
+        ("history", features.history.memory_bytes() as u64),
     ] {
         used.set(&[("consumer", consumer)], bytes);
     }
     let help = "Connections that were closed to free memory, because their clients did not read.";
     metrics.counter("polder_slow_clients_closed_total", help, memory.backlogs.evictions.load(Relaxed));
-    metrics.gauge("polder_long_reads", "Long reads that run or wait for their turn.", node.long_reads.under_way());
+    metrics.gauge(
+        "polder_long_reads",
+        "Long reads that run or wait for their turn.",
+        node.routing.long_reads.under_way(),
+    );
 }
 
 fn audit(node: &Node, metrics: &mut Registry) {
@@ -145,6 +156,11 @@ fn cluster(node: &Node, metrics: &mut Registry) {
     ];
     metrics.gauges("polder_node_info", "The identity and release of this node; always 1.").set(&labels, true);
     metrics.gauge("polder_ready", "Whether the node can serve, as /readyz says.", reasons(node).is_empty());
+    metrics.counter(
+        "polder_task_panics_total",
+        "Tasks that have ended or restarted because of a bug.",
+        tasks::panics(),
+    );
     metrics.gauge("polder_shards_led", "Shards that this node leads.", node.leading());
     metrics.counter(
         "polder_peer_messages_dropped_total",
@@ -157,7 +173,7 @@ fn cluster(node: &Node, metrics: &mut Registry) {
         node.resends(),
     );
     let (help, closes) =
-        ("Redis connections closed because the cluster was unavailable.", &node.unavailable_closes.count);
+        ("Redis connections closed because the cluster was unavailable.", &node.meters.unavailable_closes.count);
     metrics.counter("polder_unavailable_closes_total", help, closes.load(std::sync::atomic::Ordering::Relaxed));
     metrics.gauge("polder_replicas_fenced", "Quarantined replicas on this node.", node.quarantined().len());
     let help = "Whether this node has damaged data, or has found some in the last 15 minutes.";

@@ -1,6 +1,6 @@
 //! Raft and the peer links. Shards are counted or summed, and never a label.
 
-use crate::node::{Node, ReplicationLag};
+use crate::host::{Node, ReplicationLag};
 use crate::redundancy;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;

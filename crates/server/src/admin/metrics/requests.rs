@@ -1,6 +1,6 @@
 //! Counts, durations and errors of requests.
 
-use crate::node::Node;
+use crate::host::Node;
 use gateway::RequestLabels;
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,7 +14,10 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
     let help = "Redis commands that ran, and the other protocols' finished requests. Admin operations are left out.";
     let mut finished = metrics.counters("polder_requests_total", help);
     finished.set(&[("protocol", "redis")], node.gateway.stats.commands.load(Relaxed));
-    node.namespaces.finished().for_each(|(protocol, count)| finished.set(&[("protocol", protocol.name())], count));
+    node.admission
+        .namespaces
+        .finished()
+        .for_each(|(protocol, count)| finished.set(&[("protocol", protocol.name())], count));
     let series = node.gateway.requests.series();
     let mut durations = metrics.durations("polder_request_duration_seconds", "Durations of finished requests.");
     series.iter().for_each(|(of, counts)| durations.set(&labels(of), &counts.durations));

@@ -1,7 +1,8 @@
 //! The engine and its caches.
 
 use super::requests::largest;
-use crate::node::Node;
+use crate::host::Node;
+use crate::tasks;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use telemetry::Registry;
@@ -25,7 +26,7 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
     metrics.counter("polder_disk_fetches_total", help, node.meters.fetches.load(Relaxed));
     let help = "Table reads that a worker waited for, which delayed its other shards.";
     metrics.counter("polder_worker_disk_waits_total", help, node.meters.worker_disk_waits.load(Relaxed));
-    metrics.histogram("polder_flush_duration_seconds", "Flushes of memtables to the engine.", &node.flush_times);
+    metrics.histogram("polder_flush_duration_seconds", "Flushes of memtables to the engine.", &node.meters.flush_times);
     if let Some(engine) = engine {
         metrics.gauge("polder_engine_bytes", "Size of the engine's tables.", engine.table_bytes);
         metrics.gauge("polder_engine_runs", "Sorted runs, each of which a read may have to probe.", engine.runs);
@@ -40,7 +41,7 @@ pub(super) async fn namespace_sizes(node: &Arc<Node>, metrics: &mut Registry) {
         return;
     }
     let measured = node.clone();
-    let sizes = tokio::task::spawn_blocking(move || measured.replica_bytes_by_namespace()).await.unwrap_or_default();
+    let sizes = tasks::blocking(move || measured.replica_bytes_by_namespace()).await;
     let map = node.shared.table().map.clone();
     let sizes = sizes.into_iter().filter_map(|(id, bytes)| Some((map.namespaces.get(&id)?.name.as_str(), bytes)));
     let help = "Approximate size of this node's replicas of the largest namespaces.";

@@ -1,6 +1,6 @@
 //! Transport security: modes, certificate expiry, reloads and refusals.
 
-use crate::node::Node;
+use crate::host::Node;
 use telemetry::Registry;
 
 /// Adds the modes, and the rest if the node uses TLS.

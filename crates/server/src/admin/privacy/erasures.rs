@@ -1,7 +1,7 @@
 //! Beginning and listing erasures.
 
 use super::{current_map, from_ledger, identify, invalid, ledger, pseudonym_key, to_ledger};
-use crate::node::Node;
+use crate::host::Node;
 use api::{ERASURES_MAX, EraseSubjects, Erasure, ErasureList, ErasureQuery, Error, ErrorCode};
 use cluster::ClusterMap;
 use erasure::{Command, Stage, Subject};
@@ -26,7 +26,7 @@ pub async fn erase(node: &Node, EraseSubjects { subjects: mut names }: EraseSubj
     // The job checks again, on the leader, whose users are never behind.
     let users = node.gateway.users.get();
     for subject in &subjects {
-        if let Some((id, hold)) = crate::legal_holds::find(&map, &users, subject) {
+        if let Some((id, hold)) = crate::features::privacy::legal_holds::find(&map, &users, subject) {
             let why = format!("{:?} is under legal hold {id}, {:?}", subject.name, hold.reason);
             return Err(Error::new(ErrorCode::LegalHold, why));
         }

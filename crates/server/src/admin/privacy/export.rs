@@ -2,7 +2,7 @@
 
 use super::values::{self, Values};
 use super::{ask_shard, audit_start, current_map, identify, invalid, policy};
-use crate::node::Node;
+use crate::host::Node;
 use api::{Error, ErrorCode, ExportSubject, SubjectListing, SubjectPage};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;

@@ -10,9 +10,9 @@ pub mod tags;
 mod values;
 
 use super::{commands, namespaces};
+use crate::features::privacy::LiveCluster;
+use crate::host::Node;
 use crate::mailbox::Answer;
-use crate::node::Node;
-use crate::privacy::LiveCluster;
 use api::{Error, ErrorCode};
 use cluster::{ClusterMap, Control, ErasureMessage, Feature, Refusal};
 use command::Reply;

@@ -2,7 +2,7 @@
 
 use super::{current_map, erasures, identify};
 use crate::control::{commands, namespaces};
-use crate::node::Node;
+use crate::host::Node;
 use api::{
     AddLegalHold, AddPrivacyRule, Error, ErrorCode, LegalHold, PrivacyPolicy, PrivacyRule, RetentionRule, SetRetention,
 };
@@ -53,7 +53,7 @@ pub async fn add_hold(node: &Node, AddLegalHold { subject, reason }: AddLegalHol
     let pseudonym = identify(node, &subject).await?;
     if current_map(node).await?.level.allows(cluster::Feature::Resilience) {
         let unavailable = || Error::new(ErrorCode::Unavailable, "the system shard did not store the hold's key");
-        crate::legal_holds::store_key(node).await.ok_or_else(unavailable)?;
+        crate::features::privacy::legal_holds::store_key(node).await.ok_or_else(unavailable)?;
     }
     commit(node, PrivacyChange::AddHold(cluster::LegalHold { pseudonym, reason })).await
 }

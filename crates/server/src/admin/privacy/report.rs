@@ -2,8 +2,8 @@
 
 use super::{current_map, erasures, policy};
 use crate::admin::data;
-use crate::node::Node;
-use crate::privacy::LiveCluster;
+use crate::features::privacy::LiveCluster;
+use crate::host::Node;
 use api::{BackupPrivacy, Error, NamespacePrivacy, PrivacyReport};
 use cluster::{ClusterMap, NamespaceId};
 use erasure::{Stage, shards};

@@ -2,7 +2,7 @@
 
 use super::{ask_shard, audit_start, current_map, identify, invalid};
 use crate::admin::data;
-use crate::node::Node;
+use crate::host::Node;
 use api::{Blob, Error, ErrorCode, TagKey, TagResult};
 use base64::Engine as _;
 use cluster::{Layout, Refusal};

@@ -1,7 +1,7 @@
 //! Reads a subject's keys, and turns them into JSON that a person can read.
 
 use crate::control::commands;
-use crate::node::Node;
+use crate::host::Node;
 use api::{Blob, Error, ErrorCode, SubjectItem};
 use audit::Time;
 use base64::Engine as _;

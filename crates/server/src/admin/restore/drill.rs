@@ -2,7 +2,7 @@
 
 use super::{ask, invalid, running};
 use crate::control::namespaces::catch_up;
-use crate::node::Node;
+use crate::host::Node;
 use api::{CompareDrill, ComparedPage, Error, ErrorCode, Opaque};
 use bytes::Bytes;
 use cluster::{Refusal, RestoreMessage, RestorePurpose, RestoreStep};

@@ -2,7 +2,7 @@
 
 use super::invalid;
 use crate::admin::privacy::{ledger, pseudonym_key};
-use crate::node::Node;
+use crate::host::Node;
 use api::{ERASURES_MAX, Error, FindErased, FoundErased};
 use erasure::Command;
 

@@ -12,7 +12,7 @@ use super::access::Caller;
 use super::commands::{self, unavailable};
 use super::namespaces::{self, await_map, catch_up};
 use crate::clock;
-use crate::node::Node;
+use crate::host::Node;
 use access::{Imported, Users};
 use api::{
     AccessChanges, BeginRestore, BegunRestore, Error, ErrorCode, NameChanges, Operation, RESTORE_TIMEOUT_MS, Restore,

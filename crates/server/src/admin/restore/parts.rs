@@ -2,7 +2,7 @@
 
 use super::{ask, invalid, number};
 use crate::control::namespaces::catch_up;
-use crate::node::Node;
+use crate::host::Node;
 use api::{Error, ErrorCode, LoadedPart, PART_BYTES_MAX};
 use axum::extract::Request;
 use axum::http::{HeaderMap, header};

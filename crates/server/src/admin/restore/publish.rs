@@ -6,7 +6,7 @@ use super::{UsersToImport, ask, for_each_shard, invalid, names_of, namespace_of,
 use crate::admin::access::Caller;
 use crate::control::commands::{self, unavailable};
 use crate::control::namespaces::{await_map, catch_up};
-use crate::node::{Node, admin_outcome};
+use crate::host::{Node, admin_outcome};
 use api::{AccessChanges, Error, ErrorCode, PublishRestore};
 use bytes::Bytes;
 use cluster::{

@@ -5,7 +5,7 @@ use crate::admin::access::Caller;
 use crate::clock;
 use crate::control::commands::{self, unavailable};
 use crate::control::namespaces::{await_map, catch_up};
-use crate::node::Node;
+use crate::host::Node;
 use api::{
     ArrangeStandby, BegunRestore, ClaimStandbyShard, Error, ErrorCode, LoadedPart, Opaque, RestoreList, SaveStandby,
     StandbyCheckpoint, StandbyStatus, TakeOverStandby,

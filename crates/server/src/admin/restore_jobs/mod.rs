@@ -11,7 +11,8 @@ mod source;
 mod target;
 
 use super::access::Caller;
-use crate::node::Node;
+use crate::host::Node;
+use crate::tasks;
 use api::{
     BackupContents, ClientError, Error, ErrorCode, InspectBackup, RestoreEffect, RestoreJob, RestoreJobList,
     RestoreJobState, StartRestoreJob,
@@ -24,7 +25,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use target::LocalTarget;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 
 /// The jobs that a node remembers. A further one replaces the oldest.
 const JOBS_MAX: usize = 16;
@@ -90,12 +91,16 @@ impl RestoreJobs {
             return Err(Error::new(ErrorCode::ChangeInProgress, why));
         }
         let running = job.clone();
-        spawn(move || {
-            running.result.get_or_init(|| {
+        let run = move || {
+            let restore = || {
                 let options = source.options(running.id, request)?;
                 restore::run(&source.open()?, &target, &options, &running.control).map(effect_of)
-            });
-        })?;
+            };
+            let bug = || ClientError::Api(Error::new(ErrorCode::Internal, "the job has failed; see the node's log"));
+            let failed = || Err(restore::Error::OutcomeUnknown(Box::new(restore::Error::Cluster(bug()))));
+            running.result.get_or_init(|| tasks::catching("restore", restore).unwrap_or_else(failed));
+        };
+        tasks::spawn_thread("restore", run).map(drop).map_err(no_thread)?;
         if jobs.len() == JOBS_MAX {
             jobs.pop_front();
         }
@@ -123,13 +128,12 @@ impl RestoreJobs {
         let no_answer = || Error::new(ErrorCode::Unavailable, "the store or the key service did not answer in time");
         let read = async {
             let permit = self.readers.clone().acquire_owned().await;
-            let (sender, receiver) = oneshot::channel();
-            spawn(move || {
-                // The request may have timed out.
-                let _ = sender.send(work());
-                drop(permit);
-            })?;
-            receiver.await.map_err(|_| no_answer())?.map_err(api_error)
+            // Stores block on a runtime of their own, so they cannot be used on this one's threads.
+            let read = tasks::on_thread("restore", move || {
+                let _permit = permit;
+                work()
+            });
+            read.await.map_err(no_thread)?.map_err(api_error)
         };
         tokio::time::timeout(READ_TIMEOUT, read).await.map_err(|_| no_answer())?
     }
@@ -167,10 +171,8 @@ fn api_error(error: restore::Error) -> Error {
     Error::new(code, error.to_string())
 }
 
-/// Stores block on a runtime of their own, so they cannot be used on this one's threads.
-fn spawn(work: impl FnOnce() + Send + 'static) -> Result<(), Error> {
-    let started = std::thread::Builder::new().name("restore".into()).spawn(work);
-    started.map(drop).map_err(|error| Error::new(ErrorCode::Unavailable, format!("cannot start a thread: {error}")))
+fn no_thread(error: std::io::Error) -> Error {
+    Error::new(ErrorCode::Unavailable, error.to_string())
 }
 
 /// 48 bits, which every JSON parser keeps exactly.

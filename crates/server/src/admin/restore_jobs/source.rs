@@ -1,6 +1,6 @@
 //! Opens the destination of one of the cluster's backup jobs for reading.
 
-use crate::node::Node;
+use crate::host::Node;
 use api::{BackupContents, Error, ErrorCode, RestoreSelection, RestoreWindow, StartRestoreJob};
 use backup::{Archive, Plan, Store, StoreError};
 use cluster::{BackupKey, BackupSpec, Layout};
@@ -33,7 +33,7 @@ impl Source {
         let mut spec = map.backups.jobs.get(&job).ok_or_else(unknown)?.spec.clone();
         // Once a later job has sealed a backup at the same destination, this job's backups need the subject keys too.
         spec.subject_keys = spec.subject_keys.or_else(|| map.backups.subject_keys.clone());
-        Ok(Source { spec, node_keys: node.master_keys(), owner: map.backups.source })
+        Ok(Source { spec, node_keys: node.keys.master_keys(), owner: map.backups.source })
     }
 
     pub fn open(&self) -> Result<Archive, backup::Error> {

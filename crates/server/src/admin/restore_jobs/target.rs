@@ -3,7 +3,8 @@
 use crate::admin::access::Caller;
 use crate::admin::recording::{outcome_of, recorded};
 use crate::admin::restore::{Part, execute, load_part};
-use crate::node::Node;
+use crate::host::Node;
+use crate::tasks;
 use api::{
     AccessChanges, BeginRestore, BegunRestore, ClientError, Error, ErrorCode, FindErased, FoundErased, LoadedPart,
     Operation, PublishRestore, Restore,
@@ -48,7 +49,7 @@ impl LocalTarget {
         work: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
         let (sender, receiver) = mpsc::channel();
-        self.runtime.spawn(async move { sender.send(work.await) });
+        tasks::spawn_on(&self.runtime, "restore", async move { drop(sender.send(work.await)) });
         receiver.recv().map_err(|_| stopped())?
     }
 

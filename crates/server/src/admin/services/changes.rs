@@ -1,7 +1,7 @@
 //! Registration, deregistration and maintenance. Each is audited as an admin operation, under the key that its permission names.
 
 use super::{Context, Scope, denied, invalid, not_found, of_open, of_registry};
-use crate::registry::Hosted;
+use crate::features::registry::Hosted;
 use api::{
     ChangedInstance, CheckKind, DeregisterInstance, Error, ErrorCode, RegisterCheck, RegisterInstance, SetMaintenance,
 };

@@ -10,9 +10,9 @@ use super::access::Caller;
 use super::{admission, data};
 use crate::admission::Permit;
 use crate::control::namespaces;
+use crate::features::registry::{Hosted, OpenError, Registries};
+use crate::host::Node;
 use crate::layers;
-use crate::node::Node;
-use crate::registry::{Hosted, OpenError, Registries};
 use api::{DataNamespace, DataNamespaceList, Error, ErrorCode, Layout, Operation, parse_body, parse_query};
 use axum::http::Request;
 use registry::{Consistency, Permissions};
@@ -56,7 +56,7 @@ pub async fn execute(cx: Context<'_>, name: &str, body: &[u8]) -> Result<Value, 
 
 impl<'a> Context<'a> {
     fn registries(self) -> &'a Arc<Registries> {
-        self.head.extensions().get().expect("a running node adds its registries to every request")
+        &super::features(self.head).registries
     }
 
     fn namespaces(self) -> DataNamespaceList {

@@ -10,7 +10,7 @@ pub use stores::Stores;
 
 use super::access::Caller;
 use super::admission::{ERRORS, admit};
-use crate::node::Node;
+use crate::host::Node;
 use api::{Error, ErrorCode, Operation, SESSIONS_NAMESPACE, parse_body};
 use axum::http::Request;
 use axum::response::{IntoResponse as _, Response};

@@ -3,8 +3,8 @@
 use super::failure;
 use crate::admission::Permit;
 use crate::control::{commands::poll, namespaces};
+use crate::host::Node;
 use crate::layers::{LayerNamespace, Layers};
-use crate::node::Node;
 use api::{Error, ErrorCode, SESSIONS_NAMESPACE};
 use cluster::{Layout, Refusal};
 use parking_lot::RwLock;

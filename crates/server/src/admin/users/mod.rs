@@ -9,7 +9,7 @@ mod views;
 use super::access::Caller;
 use super::commands::unavailable;
 use crate::clock;
-use crate::node::Node;
+use crate::host::Node;
 use access::{API_TOKEN_RANDOM_BYTES, ApiToken, Change, Proof, ROOT_USER, Refused, Users};
 use api::{
     Access, ChangePassword, CreateApiToken, CreateRole, CreateUser, Error, ErrorCode, NewApiToken, Operation,
@@ -141,7 +141,7 @@ async fn commit_as(node: &Arc<Node>, change: Change, subject: Bytes, rules: Vec<
     let request = node.gateway.own_request(ShardId::SYSTEM, Work::Single(command));
     let users = match node.call_system(request).await.map_err(unavailable)? {
         Reply::Error(line) => return Err(refusal(&line)),
-        reply => crate::node::users_in(&reply).map(Arc::new),
+        reply => crate::host::users_in(&reply).map(Arc::new),
     };
     let users = users.ok_or_else(|| Error::new(ErrorCode::OutcomeUnknown, "the leader's answer cannot be read"))?;
     node.spread_users(&users).await;

@@ -2,7 +2,7 @@
 
 use super::invalid;
 use crate::admin::access::to_model;
-use crate::node::Node;
+use crate::host::Node;
 use access::ROOT_USER;
 use api::{ALL_NAMESPACES, Error, ErrorCode, PASSWORD_CHARS_MAX, PASSWORD_CHARS_MIN, Secret, UpdateRole, UpdateUser};
 
@@ -41,7 +41,7 @@ async fn hash(node: &Node, Secret(password): Secret) -> Result<String, Error> {
     if access::looks_like_token(password.as_bytes()) {
         return Err(invalid("`password`: it has the form of an API token or a JWT, and would be taken for one"));
     }
-    let hash = node.login_limits.hasher.hash(password.into()).await;
+    let hash = node.admission.login_limits.hasher.hash(password.into()).await;
     hash.map(|hash| hash.to_string())
         .ok_or_else(|| Error::new(ErrorCode::Internal, "the system's random number generator failed"))
 }

@@ -15,6 +15,7 @@ mod users;
 use super::call::Call;
 use super::rpc::{Answers, Requests, from_task};
 use super::status::{internal, of};
+use crate::tasks;
 use bytes::Bytes;
 use etcd::Error;
 use etcd::etcdserverpb::{SnapshotRequest, SnapshotResponse};
@@ -65,9 +66,9 @@ pub async fn snapshot(call: Call, _: Requests<SnapshotRequest>) -> Result<Answer
         // The turn is over when the file is gone.
         built.map(|built| (built, turn))
     };
-    let ((file, bytes), turn) = tokio::task::spawn_blocking(build).await.map_err(|e| internal(&e))??;
+    let ((file, bytes), turn) = tasks::blocking(build).await?;
     let (send, answers) = mpsc::channel(READ_BYTES / BLOB_BYTES);
-    tokio::spawn(async move {
+    tasks::spawn("snapshot-stream", async move {
         if let Err(status) = send_all(file, bytes, &send).await {
             // Who is gone hears nothing of it.
             let _ = send.try_send(Err(status));
@@ -86,8 +87,8 @@ async fn send_all(
     let mut digest = Sha256::new();
     while left > 0 {
         let mut read = vec![0; usize::try_from(left).map_or(READ_BYTES, |left| left.min(READ_BYTES))];
-        let filled = tokio::task::spawn_blocking(move || file.read_exact(&mut read).map(|()| (file, read))).await;
-        (file, read) = filled.map_err(|e| internal(&e))?.map_err(|e| internal(&e))?;
+        let filled = tasks::blocking(move || file.read_exact(&mut read).map(|()| (file, read))).await;
+        (file, read) = filled.map_err(|e| internal(&e))?;
         digest.update(&read);
         let mut read = Bytes::from(read);
         while !read.is_empty() {

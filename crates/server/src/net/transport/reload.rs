@@ -6,12 +6,13 @@
 use super::refusals::LOG_INTERVAL;
 use super::{Loaded, Secure};
 use crate::clock;
+use crate::tasks;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tls::{Contents, show_time};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::task::spawn_blocking;
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 /// How often the files are read, and open connections checked.
@@ -23,34 +24,34 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Starts the tasks. They end with the runtime. `contents` are those of the credentials in use.
 pub fn start(secure: &Arc<Secure>, contents: Contents) -> io::Result<()> {
-    tokio::spawn(follow_files(secure.clone(), contents, signal(SignalKind::hangup())?));
-    tokio::spawn(every(POLL_INTERVAL, secure.clone(), |secure| {
-        secure.watchlist.sweep(&secure.loaded(), secure.settings.ca_grace);
-    }));
-    tokio::spawn(every(LOG_INTERVAL, secure.clone(), |secure| secure.refusals.end_interval()));
-    tokio::spawn(every(WARNING_INTERVAL, secure.clone(), log_warnings));
+    let hangup = Arc::new(Mutex::new(signal(SignalKind::hangup())?));
+    tasks::spawn_job("tls-reload", &(secure.clone(), contents, hangup), follow_files);
+    spawn_periodic(secure, POLL_INTERVAL, |secure| secure.watchlist.sweep(&secure.loaded(), secure.settings.ca_grace));
+    spawn_periodic(secure, LOG_INTERVAL, |secure| secure.refusals.end_interval());
+    spawn_periodic(secure, WARNING_INTERVAL, log_warnings);
     Ok(())
 }
 
 /// Runs `work` off the runtime's threads.
-async fn every(interval: Duration, secure: Arc<Secure>, work: fn(&Secure)) {
-    loop {
-        sleep(interval).await;
-        let secure = secure.clone();
-        // It fails only when the runtime ends.
-        let _ = spawn_blocking(move || work(&secure)).await;
-    }
+fn spawn_periodic(secure: &Arc<Secure>, interval: Duration, work: fn(&Secure)) {
+    tasks::spawn_job("tls-upkeep", secure, move |secure| async move {
+        loop {
+            sleep(interval).await;
+            let secure = secure.clone();
+            tasks::blocking(move || work(&secure)).await;
+        }
+    });
 }
 
-async fn follow_files(secure: Arc<Secure>, contents: Contents, mut hangup: Signal) {
+async fn follow_files((secure, contents, hangup): (Arc<Secure>, Contents, Arc<Mutex<Signal>>)) {
+    let mut hangup = hangup.lock().await;
     let mut follower = Follower { secure, tried: contents, candidate: None, polls: 0 };
     loop {
         let is_signalled = tokio::select! {
             () = sleep(POLL_INTERVAL) => false,
             Some(()) = hangup.recv() => true,
         };
-        let Ok(polled) = spawn_blocking(move || follower.poll(is_signalled)).await else { return };
-        follower = polled;
+        follower = tasks::blocking(move || follower.poll(is_signalled)).await;
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::{Channel, Connection};
 use crate::clock;
+use crate::host::Node;
 use crate::mailbox::{Mailbox, MailboxHandle};
-use crate::node::Node;
 use access::Identity;
 use bytes::{Bytes, BytesMut};
 use command::{Args, Reply};

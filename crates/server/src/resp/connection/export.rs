@@ -9,13 +9,14 @@
 
 use super::Connection;
 use crate::clock;
-use crate::node::{Export, ExportError, ExportEvent};
+use crate::features::export::{Export, ExportError, ExportEvent, Exports};
 use bytes::Bytes;
 use command::Reply;
 use gateway::{Call, Context, ExportRequest};
 use protocol::resp::{Version, encode};
 use std::future::poll_fn;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -40,6 +41,12 @@ enum Position {
 }
 
 impl Connection {
+    /// Lets the client ask for exports.
+    pub(in crate::resp) fn with_exports(mut self, exports: Arc<Exports>) -> Connection {
+        self.exports = Some(exports);
+        self
+    }
+
     pub(super) async fn send_export(&mut self, PendingExport { request, call }: PendingExport) {
         let (client, began) = (self.client.id, clock::now());
         tracing::info!(event = "export-started", client, namespace = request.namespace, format = %request.options.target, "export started");
@@ -67,7 +74,9 @@ impl Connection {
 
     async fn stream_export(&mut self, request: ExportRequest, position: &mut Position) -> Result<(), ExportError> {
         let mark = end_mark()?;
-        let mut export = self.while_allowed(Export::open(self.node.clone(), request)).await??;
+        let needs_socket = || ExportError::Failed("an export needs a connection to a Redis port".to_owned());
+        let exports = self.exports.clone().ok_or_else(needs_socket)?;
+        let mut export = self.while_allowed(Export::open(exports, request)).await??;
         let mut has_begun = false;
         loop {
             let event = self.while_allowed(export.next()).await??;

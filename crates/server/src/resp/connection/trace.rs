@@ -2,7 +2,7 @@
 
 use super::Connection;
 use crate::clock;
-use crate::node::Node;
+use crate::host::Node;
 use crate::trace::{Details, Leg, Operation, Sampler, Sampling, TraceContext, redis_error_code, shown_key};
 use command::{Args, Command, Reply, Spec};
 use gateway::{Action, Call, ConnectionState, Context};

@@ -26,7 +26,7 @@ impl Connection {
     /// Emits nothing from here on.
     pub(super) fn hang_up(&mut self, reply: &Reply) {
         (self.has_hung_up, self.closing) = (true, true);
-        let (closes, now) = (&self.node.unavailable_closes, clock::now().0);
+        let (closes, now) = (&self.node.meters.unavailable_closes, clock::now().0);
         let total = closes.count.fetch_add(1, Relaxed) + 1;
         let is_due = |at| (at <= now).then_some(now + LOG_INTERVAL_NS);
         if let Reply::Error(error) = reply
