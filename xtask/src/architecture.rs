@@ -41,9 +41,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ("backup", &["cluster", "command", "encryption", "storage", "stdx"]),
     // It seals and rebuilds the records of a backup, so it knows their layout.
     ("shredding", &["backup", "cluster", "encryption", "privacy", "sessions", "state", "storage", "stdx"]),
-    ("remote", &["backup", "encryption", "tls", "stdx"]),
+    ("client", &["command", "protocol", "tls"]),
+    ("remote", &["backup", "client", "encryption", "tls", "stdx"]),
     // It translates its admin commands into those of the cluster map, for the server and for nodes of an earlier release.
-    ("api", &["audit", "cluster", "erasure", "metering", "tls"]),
+    ("api", &["audit", "client", "cluster", "erasure", "metering", "tls"]),
     (
         "node",
         &[
@@ -136,7 +137,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     // A client of Polder: it speaks the protocol and reads Redis' encodings, and knows nothing of a node. It replays an
     // append-only file with the evaluator, over a temporary engine.
-    ("import", &["bolt", "encryption", "protocol", "state", "storage", "tls", "command", "etcd", "stdx"]),
+    ("import", &["bolt", "client", "encryption", "protocol", "state", "storage", "tls", "command", "etcd", "stdx"]),
     (
         "polder",
         &[
@@ -161,7 +162,7 @@ const EDGES: &[(&str, &[&str])] = &[
     // A client of the admin API. It reads the users out of a backup's system shard as a node would.
     ("restore", &["api", "backup", "cluster", "encryption", "platform", "shredding", "state", "storage", "stdx"]),
     // A client of the data ports and of the admin API, like any other.
-    ("chaos", &["api", "workload", "protocol", "command", "etcd", "tls", "stdx"]),
+    ("chaos", &["api", "client", "workload", "protocol", "command", "etcd", "tls", "stdx"]),
     // A client of the data ports, like any other. It records latencies in telemetry's histogram.
     ("bench", &["protocol", "command", "etcd", "telemetry", "tls", "stdx"]),
     // A client of the admin API and of Kubernetes.

@@ -4,6 +4,7 @@ use crate::Episode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use stdx::show_time_ms;
 
 /// Alertmanager resolves an alert at its `endsAt`. A firing one is posted again long before that.
 const ALERTMANAGER_LIFETIME_MS: u64 = 3_600_000;
@@ -181,17 +182,12 @@ impl Notification {
                     "description": notification.remedy(),
                     "episode": notification.episode,
                 },
-                "startsAt": rfc3339(since_ms),
-                "endsAt": rfc3339(ended_ms.unwrap_or(now_ms.max(since_ms).saturating_add(lifetime_ms))),
+                "startsAt": show_time_ms(since_ms),
+                "endsAt": show_time_ms(ended_ms.unwrap_or(now_ms.max(since_ms).saturating_add(lifetime_ms))),
             })
         };
         notifications.iter().map(describe).collect()
     }
-}
-
-fn rfc3339(time_ms: u64) -> String {
-    let time = i64::try_from(time_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    time.unwrap_or(jiff::Timestamp::MAX).to_string()
 }
 
 #[cfg(test)]
@@ -211,7 +207,10 @@ mod tests {
             [Status::Firing, Status::Resolved].map(|s| notification(s).body(Receiver::Alertmanager, "prod", 120_000));
         let labels = json!({ "alertname": "PolderNodeDown", "cluster": "prod", "node": "3", "severity": "critical" });
         assert_eq!([&firing[0]["labels"], &resolved[0]["labels"]], [&labels; 2]);
-        assert_eq!([&firing[0]["endsAt"], &resolved[0]["endsAt"]], ["1970-01-01T01:02:00Z", "1970-01-01T00:01:01Z"]);
+        assert_eq!(
+            [&firing[0]["endsAt"], &resolved[0]["endsAt"]],
+            ["1970-01-01T01:02:00.000Z", "1970-01-01T00:01:01.000Z"]
+        );
     }
 
     #[test]

@@ -59,8 +59,7 @@ pub struct Time(pub WallMs);
 
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = i64::try_from(self.0.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-        write!(f, "{:.3}", time.unwrap_or(Timestamp::MAX))
+        f.write_str(&stdx::show_time_ms(self.0.0))
     }
 }
 

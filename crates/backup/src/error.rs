@@ -51,10 +51,3 @@ impl Error {
         matches!(self, Error::Store(StoreError::Unavailable(_)) | Error::Key(KeyError::Unavailable(_)))
     }
 }
-
-/// A time in RFC 3339, in UTC and with milliseconds.
-#[must_use]
-pub fn show_time(ms: u64) -> String {
-    let time = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    time.map_or_else(|| format!("{ms} ms after 1970"), |time| format!("{time:.3}"))
-}

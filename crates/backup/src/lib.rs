@@ -48,7 +48,7 @@ pub use archive::{Archive, Timeline};
 pub use barrier::Question;
 pub use catalog::{Full, Loss, LostSpan, Position, Proof, SealedRules, Summary};
 pub use envelope::FORMAT;
-pub use error::{Error, show_time};
+pub use error::Error;
 pub use follow::{Cursor, Step};
 pub use key_label::{KeyUse, key_label, key_names, oldest_key};
 pub use plan::{Plan, ShardPlan};

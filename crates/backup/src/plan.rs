@@ -1,11 +1,12 @@
 //! Chooses what a restore reads: a timeline, a full backup and a cut.
 
 use crate::catalog::{Chunk, Cut, CutShard, EMPTY_INDEX, GAP_MS, LogObject, Regional};
-use crate::{Archive, Error, Timeline, layout, show_time};
+use crate::{Archive, Error, Timeline, layout};
 use cluster::{ClusterMap, Layout, NamespaceId, SlotRange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use stdx::show_time_ms;
 use stdx::{ShardId, WallMs, escape};
 
 /// What a restore will hold.
@@ -114,7 +115,7 @@ impl Archive {
         if let (Some(damage), None) = (&timeline.damage, at) {
             return refuse(format!(
                 "{damage}; times up to {} can still be restored",
-                show_time(timeline.summary.until_ms)
+                show_time_ms(timeline.summary.until_ms)
             ));
         }
         // Anybody who can write to the store can add a backup that needs no key.
@@ -124,7 +125,7 @@ impl Archive {
         let plan = self.plan_in(timeline, at, namespaces)?;
         match at.filter(|at| at.0 - plan.time.0 > GAP_MS) {
             Some(at) => {
-                let (at, last) = (show_time(at.0), show_time(plan.time.0));
+                let (at, last) = (show_time_ms(at.0), show_time_ms(plan.time.0));
                 refuse(format!("{at} falls into a gap: the last restore point before it is {last}"))
             }
             None => Ok(plan),
@@ -136,8 +137,8 @@ impl Archive {
         let Walk { chunks, logs, map_then, before, after, .. } = self.walk(timeline, at_ms, names)?;
         if let Some(name) = names.iter().find(|name| map_then.as_ref().is_none_or(|map| map.namespace(name).is_none()))
         {
-            let hint = before.map(|point| format!("; it can be restored as of {}", show_time(point.time_ms)));
-            let when = at.map_or_else(|| "at its end".to_owned(), |at| format!("at {}", show_time(at.0)));
+            let hint = before.map(|point| format!("; it can be restored as of {}", show_time_ms(point.time_ms)));
+            let when = at.map_or_else(|| "at its end".to_owned(), |at| format!("at {}", show_time_ms(at.0)));
             let why = format!("the backup has no namespace {} {when}{}", escape(name), hint.unwrap_or_default());
             return Err(Error::NotRestorable(why));
         }
@@ -296,10 +297,10 @@ fn outside(timelines: &[Timeline], at: Option<WallMs>) -> Error {
     };
     let earlier = windows.iter().map(|(_, until)| *until).filter(|until| *until < at.0).max();
     let later = windows.iter().map(|(from, _)| *from).filter(|from| *from > at.0).min();
-    let nearest = match (earlier.map(show_time), later.map(show_time)) {
+    let nearest = match (earlier.map(show_time_ms), later.map(show_time_ms)) {
         (Some(earlier), Some(later)) => format!("it falls into a gap between {earlier} and {later}"),
         (Some(earlier), None) => format!("the newest restorable time is {earlier}"),
         (None, later) => format!("the oldest restorable time is {}", later.unwrap_or_default()),
     };
-    Error::NotRestorable(format!("{} is outside the restorable window: {nearest}", show_time(at.0)))
+    Error::NotRestorable(format!("{} is outside the restorable window: {nearest}", show_time_ms(at.0)))
 }

@@ -9,9 +9,10 @@ use command::Reply;
 use std::fmt::Display;
 use std::thread;
 use std::time::{Duration, Instant};
+use stdx::Backoff;
 
 /// How long a server may serve nothing before the import ends: longer than a node takes to start again.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The first pause before another attempt; each is twice the one before, up to the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -61,17 +62,17 @@ struct Servers {
     routes: Routes,
 }
 
-/// How long there has been no progress.
-pub struct Patience<'a> {
+/// Paces the attempts of one operation, and ends them after `RETRY_TIMEOUT`.
+pub struct Retries<'a> {
     control: &'a Control,
     since: Instant,
-    pause: Duration,
+    backoff: Backoff,
 }
 
-impl<'a> Patience<'a> {
-    /// The beginning of something that is tried until it is done.
-    pub fn new(control: &'a Control) -> Patience<'a> {
-        Patience { control, since: Instant::now(), pause: PAUSE_MIN }
+impl<'a> Retries<'a> {
+    /// Starts the timeout of one operation.
+    pub fn new(control: &'a Control) -> Retries<'a> {
+        Retries { control, since: Instant::now(), backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX) }
     }
 
     /// Waits before another attempt.
@@ -82,11 +83,10 @@ impl<'a> Patience<'a> {
         if self.control.is_stopped() {
             return Err(Error::Interrupted);
         }
-        if self.since.elapsed() > PATIENCE {
+        if self.since.elapsed() > RETRY_TIMEOUT {
             return Err(Error::Server(server.to_string(), reason.to_owned()));
         }
-        thread::sleep(self.pause);
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+        thread::sleep(self.backoff.next_pause());
         Ok(())
     }
 }
@@ -168,9 +168,9 @@ impl<'a> Client<'a> {
         self.transport.name()
     }
 
-    /// The beginning of something that is tried until it is done.
-    pub fn patience(&self) -> Patience<'a> {
-        Patience::new(self.control)
+    /// Starts the timeout of one operation.
+    pub fn retries(&self) -> Retries<'a> {
+        Retries::new(self.control)
     }
 
     /// One attempt: replies to all commands, or how the connection failed.
@@ -186,7 +186,7 @@ impl<'a> Client<'a> {
     /// # Errors
     /// The server does not serve for too long, or refuses us.
     pub fn exchange(&mut self, db: u32, commands: &[Words]) -> Result<Option<Vec<Reply>>, Error> {
-        let mut patience = self.patience();
+        let mut retries = self.retries();
         loop {
             let reason = match self.attempt(db, commands) {
                 Ok(replies) => match replies.iter().find(|reply| is_retryable(reply)) {
@@ -199,7 +199,7 @@ impl<'a> Client<'a> {
                 }
                 Err(error) => error.to_string(),
             };
-            patience.wait(self.address(), &reason)?;
+            retries.wait(self.address(), &reason)?;
         }
     }
 

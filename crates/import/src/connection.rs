@@ -1,21 +1,15 @@
 //! One connection to a server: commands go out together, and their replies come back in order.
 
 use crate::address::Address;
-use crate::socket::{Socket, tls_error};
-use bytes::{Bytes, BytesMut};
+use crate::socket::{self, tls_error};
+use bytes::Bytes;
+use client::{Resp, RespError, Timeout};
 use command::Reply;
-use protocol::resp::{ReplyDecoder, ReplyError, encode_request};
-use std::io::{self, Read, Write};
+use std::io;
 use std::time::Duration;
 
 /// How long a server may take to go on with an answer: a busy Redis serves nobody else while it writes out a large value.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
-
-/// Bytes read at once.
-const READ_BYTES: usize = 64 * 1024;
-
-/// Bytes of the replies to one exchange: a value as large as one may be, and as much again beside it.
-pub const REPLIES_BYTES_MAX: usize = 2 * command::MAX_VALUE_BYTES;
+const TIMEOUT: Timeout = Timeout::Idle(Duration::from_secs(60));
 
 /// Words of a command.
 pub type Words = Vec<Bytes>;
@@ -47,12 +41,19 @@ impl From<io::Error> for ConnectionError {
     }
 }
 
+impl From<RespError> for ConnectionError {
+    fn from(error: RespError) -> ConnectionError {
+        match error {
+            RespError::Io(error) => error.into(),
+            RespError::TooLarge => ConnectionError::TooLarge,
+            RespError::Foreign => ConnectionError::Foreign,
+        }
+    }
+}
+
 /// An open connection.
 pub struct Connection {
-    stream: Socket,
-    decoder: ReplyDecoder,
-    buffer: BytesMut,
-    out: Vec<u8>,
+    resp: Resp,
     db: u32,
 }
 
@@ -77,11 +78,7 @@ impl Connection {
     /// # Errors
     /// Nobody listens, or the user is refused.
     pub fn open(address: &Address) -> Result<Connection, ConnectionError> {
-        let stream = Socket::open(address)?;
-        stream.tcp().set_read_timeout(Some(ANSWER_LIMIT))?;
-        stream.tcp().set_write_timeout(Some(ANSWER_LIMIT))?;
-        let (buffer, out) = (BytesMut::new(), Vec::new());
-        let mut connection = Connection { stream, decoder: ReplyDecoder::new(), buffer, out, db: 0 };
+        let mut connection = Connection { resp: Resp::new(socket::open(address)?), db: 0 };
         if let Some(password) = &address.password {
             let mut auth = words("AUTH");
             auth.extend(address.user.as_ref().map(word));
@@ -108,75 +105,31 @@ impl Connection {
     /// # Errors
     /// The connection's; how the commands ended is unknown then.
     pub fn exchange(&mut self, commands: &[Words]) -> Result<Vec<Reply>, ConnectionError> {
-        self.send(commands)?;
-        let mut taken = 0;
-        commands.iter().map(|_| self.read(&mut taken)).collect()
+        Ok(self.resp.exchange(commands, TIMEOUT)?)
     }
 
     /// Sends commands whose replies are read later.
     pub fn send(&mut self, commands: &[Words]) -> Result<(), ConnectionError> {
-        self.out.clear();
-        for command in commands {
-            encode_request(command, &mut self.out);
-            if self.out.len() > READ_BYTES {
-                self.stream.write_all(&self.out)?;
-                self.out.clear();
-            }
-        }
-        self.stream.write_all(&self.out)?;
-        self.stream.flush()?;
-        self.out.shrink_to(READ_BYTES);
-        Ok(())
+        Ok(self.resp.send(commands, TIMEOUT)?)
     }
 
     /// The next reply to commands that were sent.
     pub fn receive(&mut self) -> Result<Reply, ConnectionError> {
-        self.read(&mut 0)
-    }
-
-    /// The next reply; `taken` counts the bytes of all that belong together.
-    fn read(&mut self, taken: &mut usize) -> Result<Reply, ConnectionError> {
-        loop {
-            match self.decoder.decode(&mut self.buffer) {
-                Ok(Some(reply)) => return Ok(reply),
-                Ok(None) if *taken > REPLIES_BYTES_MAX => return Err(ConnectionError::TooLarge),
-                Ok(None) => *taken += self.fill()?,
-                Err(ReplyError::TooBig(_)) => return Err(ConnectionError::TooLarge),
-                Err(_) => return Err(ConnectionError::Foreign),
-            }
-        }
-    }
-
-    fn fill(&mut self) -> Result<usize, ConnectionError> {
-        let at = self.buffer.len();
-        self.buffer.resize(at + READ_BYTES, 0);
-        let read = self.stream.read(&mut self.buffer[at..]);
-        self.buffer.truncate(at + *read.as_ref().unwrap_or(&0));
-        match read? {
-            0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the server closed the connection").into()),
-            n => Ok(n),
-        }
+        Ok(self.resp.receive(TIMEOUT)?)
     }
 
     /// What the server sends by itself; `None` when nothing has come for as long as `limit`.
     pub fn pushed(&mut self, limit: Duration) -> Result<Option<Reply>, ConnectionError> {
-        if let Some(reply) = self.decoder.decode(&mut self.buffer).map_err(|_| ConnectionError::Foreign)? {
-            return Ok(Some(reply));
-        }
-        self.stream.tcp().set_read_timeout(Some(limit))?;
-        match self.fill() {
-            Err(ConnectionError::Io(e)) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
-                Ok(None)
-            }
-            Err(error) => Err(error),
-            Ok(_) => self.decoder.decode(&mut self.buffer).map_err(|_| ConnectionError::Foreign),
+        match self.resp.receive(Timeout::Idle(limit)) {
+            Err(RespError::Io(error)) if error.kind() == io::ErrorKind::TimedOut => Ok(None),
+            received => Ok(Some(received?)),
         }
     }
 
     /// The reply to one command.
     pub fn ask(&mut self, command: &Words) -> Result<Reply, ConnectionError> {
         self.send(std::slice::from_ref(command))?;
-        self.read(&mut 0)
+        self.receive()
     }
 
     /// Sends a command that has to succeed.

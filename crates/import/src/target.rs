@@ -67,7 +67,7 @@ impl<'a> Target<'a> {
 
     fn put_whole(&mut self, items: &[Item], refused: &mut Vec<(u32, Bytes, Reason)>) -> Result<(), Error> {
         let mut open: Vec<&Item> = items.iter().collect();
-        let mut patience = self.client.patience();
+        let mut retries = self.client.retries();
         while let Some(first) = open.first() {
             let commands: Vec<_> = open.iter().map(|item| whole(item)).collect();
             let reason = match self.client.attempt(first.db, &commands) {
@@ -96,7 +96,7 @@ impl<'a> Target<'a> {
                 }
                 Err(error) => error.to_string(),
             };
-            patience.wait(self.client.address(), &reason)?;
+            retries.wait(self.client.address(), &reason)?;
         }
         Ok(())
     }
@@ -106,7 +106,7 @@ impl<'a> Target<'a> {
     fn put_part(&mut self, item: &Item) -> Result<Option<Reason>, Error> {
         let questions = if self.is_written_whole(item) { Vec::new() } else { look(item) };
         let look = [vec![words("UNWATCH"), on_key("WATCH", &item.key)], questions].concat();
-        let mut patience = self.client.patience();
+        let mut retries = self.client.retries();
         loop {
             let reason = match self.client.attempt(item.db, &look) {
                 Ok(answers) => match answers.iter().find(|answer| is_retryable(answer)) {
@@ -123,7 +123,7 @@ impl<'a> Target<'a> {
                 Err(ConnectionError::TooLarge) => return Ok(Some(Reason::TooLarge)),
                 Err(error) => error.to_string(),
             };
-            patience.wait(self.client.address(), &reason)?;
+            retries.wait(self.client.address(), &reason)?;
         }
     }
 

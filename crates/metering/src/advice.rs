@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
+use stdx::{Size, show_span};
 
 /// The share of its CPU that each remaining node may use at the observed peak.
 const CPU_TARGET: f64 = 0.6;
@@ -169,12 +171,12 @@ impl Evidence<'_> {
             namespace: None,
             evidence: format!(
                 "In the last {}, {} nodes together used at most {:.2} cores and {} of disk. Each has {} cores and {}.",
-                span(nodes.observed_seconds),
+                show_span(Duration::from_secs(nodes.observed_seconds)),
                 nodes.count,
                 nodes.peak_cores,
-                size(nodes.used_bytes),
+                Size(nodes.used_bytes),
                 nodes.cores,
-                size(nodes.disk_bytes),
+                Size(nodes.disk_bytes),
             ),
             action: format!(
                 "Keep {needed} nodes, and remove {spare} with `polder node drain`. Fewer nodes cache less, so watch the latency."
@@ -194,8 +196,8 @@ impl Evidence<'_> {
             namespace: Some(namespace.name.clone()),
             evidence: format!(
                 "No request was metered in the last {}. Its replicas hold {}.",
-                span(self.activity.window_seconds.into()),
-                size(namespace.stored_bytes)
+                show_span(Duration::from_secs(self.activity.window_seconds.into())),
+                Size(namespace.stored_bytes)
             ),
             action: format!("Ask its owner, back it up, and run `polder namespace delete {}`.", namespace.name),
             monthly_saving: self.storage_charge(namespace.stored_bytes),
@@ -219,7 +221,7 @@ impl Evidence<'_> {
             namespace: Some(namespace.name.clone()),
             evidence: format!(
                 "{label} take about {} on all replicas, {:.0}% of the namespace. {persistent} of {sampled} samples have no expiry.",
-                size(bytes),
+                Size(bytes),
                 100.0 * share
             ),
             action: action.to_owned(),
@@ -236,9 +238,9 @@ impl Evidence<'_> {
             namespace: Some(namespace.name.clone()),
             evidence: format!(
                 "{} crossed zones in {} of records, which makes {} a month.",
-                size(bytes),
-                span(hours * 3_600),
-                size(monthly)
+                Size(bytes),
+                show_span(Duration::from_secs(hours * 3_600)),
+                Size(monthly)
             ),
             action:
                 "Connect clients to the leaders' zone, or read at a weaker consistency level, which a local replica \
@@ -254,21 +256,6 @@ impl Evidence<'_> {
 
     fn charge(&self, resource: Resource, quantity: u64) -> Option<Money> {
         self.prices?.charge(resource, quantity)
-    }
-}
-
-fn size(bytes: u64) -> String {
-    let power = (bytes.max(1).ilog2() / 10).min(4);
-    let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
-    format!("{:.1} {unit}", bytes as f64 / (1_u64 << (10 * power)) as f64)
-}
-
-fn span(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..3_600 => format!("{} min", seconds / 60),
-        3_600..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} days", seconds / 86_400),
     }
 }
 

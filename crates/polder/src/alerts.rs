@@ -3,13 +3,14 @@
 use crate::admin::{Failure, Output, call};
 use crate::cert::now;
 use crate::cli::{AlertsArgs, AlertsCommand, EXIT_FAILED};
-use crate::table::{align, row, span};
+use crate::table::{align, row};
 use api::{Alert, AlertList, AlertRule, AlertState, Client, CreateSilence, Silence, UpdateAlertRule};
 use serde_json::json;
 use server::config::parse_duration;
 use std::process::ExitCode;
 use std::time::Duration;
 use stdx::escape;
+use stdx::show_span;
 
 /// Runs the command.
 pub fn run(args: AlertsArgs) -> Result<ExitCode, Failure> {
@@ -106,7 +107,7 @@ fn singular(unit: &str) -> &str {
 
 fn render(list: &AlertList) -> String {
     let mut text: String = list.alerts.iter().map(render_alert).collect();
-    let age = |time_ms: u64| span(Duration::from_millis(now().0.saturating_sub(time_ms)));
+    let age = |time_ms: u64| show_span(Duration::from_millis(now().0.saturating_sub(time_ms)));
     text += &match (list.evaluator, list.evaluated_ms) {
         (Some(node), Some(at)) if list.alerts.is_empty() => format!("No alerts. Node {node} checked {} ago.\n", age(at)),
         (Some(node), Some(at)) => format!("Node {node} checked {} ago.\n", age(at)),
@@ -131,7 +132,7 @@ fn render(list: &AlertList) -> String {
 fn render_alert(alert: &Alert) -> String {
     let state = if alert.state == AlertState::Firing { "FIRING" } else { "PENDING" };
     let about = alert.labels.get("node").map_or_else(String::new, |node| format!(" on n{}", escape(node)));
-    let age = span(Duration::from_millis(now().0.saturating_sub(alert.since_ms)));
+    let age = show_span(Duration::from_millis(now().0.saturating_sub(alert.since_ms)));
     let silenced = if alert.silenced { ", silenced" } else { "" };
     let (rule, summary, remedy) = (escape(&alert.rule), escape(&alert.summary), escape(&alert.remedy));
     format!("{state} {rule}{about} ({}, for {age}{silenced})\n    {summary}\n    Remedy: {remedy}\n\n", alert.severity)
@@ -141,7 +142,8 @@ fn render_rules(rules: &[AlertRule]) -> String {
     let mut rows = vec![row([&"rule", &"severity", &"threshold", &"for", &"state", &"fires when"])];
     rows.extend(rules.iter().map(|rule| {
         let threshold = rule.threshold.map_or_else(|| "-".to_owned(), |value| render_threshold(value, &rule.unit));
-        let (duration, state) = (span(Duration::from_secs(rule.for_seconds)), if rule.enabled { "on" } else { "off" });
+        let (duration, state) =
+            (show_span(Duration::from_secs(rule.for_seconds)), if rule.enabled { "on" } else { "off" });
         row([&rule.name, &rule.severity, &threshold, &duration, &state, &rule.description])
     }));
     align(&rows).join("\n") + "\n"
@@ -150,7 +152,7 @@ fn render_rules(rules: &[AlertRule]) -> String {
 fn render_silences(silences: &[Silence]) -> String {
     let mut rows = vec![row([&"silence", &"rule", &"node", &"ends in", &"by", &"comment"])];
     rows.extend(silences.iter().map(|silence| {
-        let left = span(Duration::from_millis(silence.until_ms.saturating_sub(now().0)));
+        let left = show_span(Duration::from_millis(silence.until_ms.saturating_sub(now().0)));
         let rule = if silence.rule == "*" { "all" } else { &silence.rule };
         let node = silence.labels.get("node").map_or("all", String::as_str);
         let by = if silence.by.is_empty() { "-" } else { &silence.by };

@@ -5,15 +5,17 @@ mod renew;
 use crate::admin::{Failure, Output};
 use crate::cli::{CertArgs, CertCommand, IssueArgs};
 use crate::shell::quote;
-use crate::table::{align, row, span};
+use crate::table::{align, row};
 use serde_json::{Value, json};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use stdx::WallMs;
+use stdx::show_span;
+use stdx::show_time;
 use tls::issue::{self, Authority, Existing, IssueError, Issued, Pin, Validity};
-use tls::{Certificate, pem, show_time};
+use tls::{Certificate, pem};
 
 /// The CA's certificate in a folder of certificates.
 pub const CA_CERT: &str = "ca.crt";
@@ -206,7 +208,7 @@ fn kind(found: &Certificate) -> &'static str {
 fn validity_text(found: &Certificate, now: WallMs) -> String {
     let state = match found.expires.0.checked_sub(now.0) {
         _ if now < found.not_before => "NOT VALID YET".to_owned(),
-        Some(left) => format!("{} left", span(Duration::from_millis(left))),
+        Some(left) => format!("{} left", show_span(Duration::from_millis(left))),
         None => "EXPIRED".to_owned(),
     };
     format!("{} to {} ({state})", show_time(found.not_before), show_time(found.expires))

@@ -2,13 +2,13 @@
 
 use crate::admin::{self, Failure, Output};
 use crate::cli::{AdmissionMode, ClusterArgs, ClusterCommand, NodeCommand};
-use crate::table::span;
 use crate::{check, node, recover, status, upgrade};
 use api::{Client, Command, CreateToken, PastStep, Plan, StuckShards};
 use serde_json::json;
 use server::config::http_beside;
 use std::process::ExitCode;
 use std::time::Duration;
+use stdx::show_span;
 
 /// A merge is over in a moment, or is given up after a minute.
 const MERGE_LIMIT: Duration = Duration::from_secs(90);
@@ -146,7 +146,7 @@ fn render(plan: &Plan) -> String {
         lines.push("Every replica is where it should be.".to_owned());
     }
     for PastStep { seconds_ago, reason } in plan.decided.iter().rev() {
-        lines.push(format!("{} ago: {reason}", span(Duration::from_secs(*seconds_ago))));
+        lines.push(format!("{} ago: {reason}", show_span(Duration::from_secs(*seconds_ago))));
     }
     // Reasons quote zones and regions.
     lines.iter().map(|line| format!("{}\n", stdx::escape(line))).collect()

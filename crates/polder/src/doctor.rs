@@ -80,7 +80,7 @@ fn mixed_versions<'a>(answers: impl Iterator<Item = &'a Findings>) -> Option<Fin
 fn own_expiry(path: &Path) -> Option<Finding> {
     let (own, _) = cert::read_certificates(path).ok()?.swap_remove(0);
     let notice = RENEWAL_MS.min(own.expires.0.saturating_sub(own.not_before.0) / 5);
-    let message = format!("your certificate {} expires at {}", path.display(), tls::show_time(own.expires));
+    let message = format!("your certificate {} expires at {}", path.display(), stdx::show_time(own.expires));
     let remedy = format!("issue a new one: `polder cert client {}`", own.common_name);
     (cert::now().0 + notice > own.expires.0)
         .then(|| Finding::of_cluster(Severity::Warning, "client-certificate-expiry", message, remedy))

@@ -5,13 +5,14 @@ use crate::cli::{EXIT_FAILED, EncryptionArgs, EncryptionCommand, EncryptionScope
 use crate::cluster::names;
 use crate::table::{align, row};
 use api::{Client, ClientError, EncryptionStatus, RotateKeys};
-use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
 use server::ClusterMap;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
+use stdx::Size;
 
 const POLL_PAUSE: Duration = Duration::from_millis(250);
 /// How long `--wait` waits for a node that stopped answering, for instance to restart.
@@ -96,11 +97,7 @@ fn wait(client: &Client, mut map: ClusterMap, answers: &mut Answers) {
         let total: u64 = encrypted().map(total_bytes).sum();
         bar.set_length(total);
         bar.set_position(done);
-        bar.set_message(format!(
-            "{} left on {}",
-            HumanBytes(total - done),
-            names('n', &Vec::from_iter(map.nodes.keys()))
-        ));
+        bar.set_message(format!("{} left on {}", Size(total - done), names('n', &Vec::from_iter(map.nodes.keys()))));
         std::thread::sleep(POLL_PAUSE);
         for (id, answer) in ask(client, &map, Client::encryption) {
             if answer.is_ok() || answered[&id].elapsed() > UNREACHABLE_MAX {
@@ -141,7 +138,7 @@ fn render(answers: &Answers) -> String {
         let shares = keys.chain(plaintext).collect::<Vec<_>>().join(", ");
         let master = status.master_key.as_deref().unwrap_or("-");
         let active = status.active_data_key.map_or_else(|| "-".to_owned(), |id| id.to_string());
-        rows.push(row([&node, &state, &master, &active, &HumanBytes(total), &shares]));
+        rows.push(row([&node, &state, &master, &active, &Size(total), &shares]));
     }
     let is_rewriting = answers.values().flatten().any(|status| status.rewriting);
     let hint =

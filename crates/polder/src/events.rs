@@ -5,13 +5,14 @@ mod sentence;
 use crate::admin::{Failure, Output, call};
 use crate::cli::{EventsArgs, LogLevelArgs, check_time_range};
 use crate::cluster::names;
-use crate::table::{align, row, span};
+use crate::table::{align, row};
 use api::{Client, ClientError, EVENTS_MAX, Event, EventPage, EventQuery, EventSeverity, SetLogLevel};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
+use stdx::show_span;
 use stdx::{escape, escape_json};
 
 const DEFAULT_LIMIT: u32 = 100;
@@ -120,14 +121,13 @@ fn follow(
 
 /// One line, with the time in UTC as in the logs.
 fn render(event: &Event) -> String {
-    let time = i64::try_from(event.time_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     let severity = match event.severity {
         EventSeverity::Info => "INFO ",
         EventSeverity::Warning => "WARN ",
         EventSeverity::Error => "ERROR",
     };
-    let (time, sentence) = (time.unwrap_or_default(), sentence::describe(event));
-    let line = format!("{time:.3} n{} {severity} {:<20} {sentence}", event.node, event.kind);
+    let (time, sentence) = (stdx::show_time_ms(event.time_ms), sentence::describe(event));
+    let line = format!("{time} n{} {severity} {:<20} {sentence}", event.node, event.kind);
     format!("{}\n", escape(&line))
 }
 
@@ -146,7 +146,7 @@ pub fn log_level(args: &LogLevelArgs) -> Result<ExitCode, Failure> {
     }
     let mut rows = vec![row([&"node", &"level"])];
     rows.extend(levels.nodes.iter().map(|level| {
-        let left = level.seconds_left.map(|left| format!("for another {}", span(Duration::from_secs(left))));
+        let left = level.seconds_left.map(|left| format!("for another {}", show_span(Duration::from_secs(left))));
         row([&format!("n{}", level.node), &level.level.name(), &left.unwrap_or_default()])
     }));
     rows.extend(levels.missing.iter().map(|node| row([&format!("n{node}"), &"?", &"no answer"])));

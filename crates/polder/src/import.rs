@@ -8,13 +8,14 @@ use crate::connection::{PROBE_TIMEOUT, chosen_profile, read_secret};
 use crate::profile;
 use ::import::file::FileError;
 use ::import::{Address, Control, Error, Options, Progress, Report, STANDARD_INPUT};
-use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
+use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use stdx::Size;
 use tokio::runtime::{Builder, Runtime};
 
 /// How often the progress is drawn on a terminal, and how often a line tells of it elsewhere.
@@ -226,7 +227,7 @@ impl Screen {
     }
 
     fn draw(&mut self, now: &Progress) {
-        let written = format!("{} keys, {} {}", HumanCount(now.keys), HumanBytes(now.bytes), self.verb);
+        let written = format!("{} keys, {} {}", HumanCount(now.keys), Size(now.bytes), self.verb);
         if let Some(bar) = &self.bar {
             bar.set_length(now.total.max(1));
             bar.set_position(now.done.min(now.total));

@@ -3,13 +3,14 @@
 use crate::admin::{self, Failure, Output};
 use crate::cli::{KeyspaceArgs, KeyspaceCommand, RetentionArgs};
 use crate::cluster::names;
-use crate::table::{align, row, span};
+use crate::table::{align, row};
 use api::{Client, Command};
-use indicatif::HumanBytes;
 use serde_json::{Value, json};
 use server::ClusterMap;
 use std::process::ExitCode;
 use std::time::Duration;
+use stdx::Size;
+use stdx::show_span;
 
 /// A new keyspace has a leader within a second, unless nodes fail.
 const CREATE_LIMIT: Duration = Duration::from_secs(60);
@@ -63,8 +64,8 @@ fn render(map: &ClusterMap) -> String {
     };
     let mut rows = vec![row([&"keyspace", &"shard", &"quota", &"history", &"revisions", &"replicas"])];
     for (name, shard, record) in map.keyspaces() {
-        let quota = told(record.retention.quota_bytes, |bytes| HumanBytes(bytes).to_string());
-        let history = told(record.retention.history_ms, |ms| span(Duration::from_millis(ms)));
+        let quota = told(record.retention.quota_bytes, |bytes| Size(bytes).to_string());
+        let history = told(record.retention.history_ms, |ms| show_span(Duration::from_millis(ms)));
         let revisions = told(record.retention.revisions, |count| count.to_string());
         let forming = if record.forming.is_some() { " (being created)" } else { "" };
         rows.push(row([&name, &shard, &quota, &history, &revisions, &(names('n', &record.replicas) + forming)]));

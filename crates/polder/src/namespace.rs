@@ -4,13 +4,14 @@ use crate::admin::{self, Failure, Output, call};
 use crate::cli::{HistoryArgs, NamespaceArgs, NamespaceCommand, SettingsArgs};
 use crate::cluster::names;
 use crate::shell::quote;
-use crate::table::{align, row, span};
+use crate::table::{align, row};
 use api::{Client, Command, CreateNamespace, Layout, Namespace, UpdateNamespace, UpdateQuota};
 use serde_json::json;
 use server::EtcdLimits;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
+use stdx::show_span;
 
 /// Runs the command.
 pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
@@ -112,7 +113,7 @@ fn with_history(client: &Client, namespace: &Namespace, mut output: Output) -> R
     let history = retention.history_ms.map(Duration::from_millis).or(defaults.keep_history);
     let revisions = retention.revisions.or(defaults.keep_revisions);
     let limits = [
-        ("history", history.filter(|time| !time.is_zero()).map(span)),
+        ("history", history.filter(|time| !time.is_zero()).map(show_span)),
         ("revisions", revisions.filter(|count| *count > 0).map(|count| count.to_string())),
     ];
     let rows = limits.map(|(name, limit)| row([&name, &limit.as_deref().unwrap_or("unlimited")]));

@@ -4,9 +4,9 @@ use crate::admin::{Failure, Output, call};
 use crate::cli::{HolderKind, QuotaArgs, QuotaCommand, Switch};
 use crate::table::{align, row};
 use api::{Client, QuotaLimit, QuotaList, UpdateQuota};
-use indicatif::BinaryBytes;
 use serde_json::json;
 use std::process::ExitCode;
+use stdx::Size;
 use stdx::escape;
 
 /// The resource under which a size limit of `polder keyspace` is listed.
@@ -64,7 +64,7 @@ fn keyspace_limits(client: &Client) -> Vec<QuotaLimit> {
 
 /// Tells of a size limit that `polder keyspace` has set.
 pub fn keyspace_limit_note(bytes: u64) -> String {
-    format!("A size limit of {} also applies; `polder quota set --storage` replaces it.\n", BinaryBytes(bytes))
+    format!("A size limit of {} also applies; `polder quota set --storage` replaces it.\n", Size(bytes))
 }
 
 fn changed(list: QuotaList, name: &str) -> (QuotaList, String) {
@@ -90,9 +90,9 @@ pub fn render(limits: &[QuotaLimit]) -> Option<String> {
 fn amount(limit: &QuotaLimit, value: u64) -> String {
     match limit.resource.as_str() {
         "rate" => format!("{value}/s"),
-        "bandwidth" => format!("{}/s", BinaryBytes(value)),
+        "bandwidth" => format!("{}/s", Size(value)),
         "script-time" => format!("{value} ms/s"),
-        "storage" | KEYSPACE_LIMIT => BinaryBytes(value).to_string(),
+        "storage" | KEYSPACE_LIMIT => Size(value).to_string(),
         "cache" => format!("{value}%"),
         _ => value.to_string(),
     }

@@ -9,8 +9,8 @@ use crate::namespace::layout_name;
 use crate::table::{align, row};
 use ::restore::{Control, Error, Options, Report, UserMode};
 use api::{AccessChanges, Client, NameChanges};
-use backup::{Archive, show_time};
-use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use backup::Archive;
+use indicatif::{ProgressBar, ProgressStyle};
 use remote::{Destination, Patience};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -18,6 +18,8 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use stdx::Size;
+use stdx::show_time_ms;
 use stdx::{WallMs, escape};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -51,7 +53,7 @@ fn list(client: &Client) -> Result<Output, Failure> {
     let mut rows = vec![row([&"restore", &"as of", &"namespaces"])];
     for restore in &list.restores {
         let names: BTreeSet<_> = restore.shards.iter().map(|shard| shard.namespace.as_str()).collect();
-        rows.push(row([&restore.id, &show_time(restore.time_ms), &Vec::from_iter(names).join(",")]));
+        rows.push(row([&restore.id, &show_time_ms(restore.time_ms), &Vec::from_iter(names).join(",")]));
     }
     let mut lines = align(&rows);
     lines.extend(list.restores.iter().filter_map(standby::describe));
@@ -69,8 +71,8 @@ fn restore(args: &RestoreArgs, url: &str, client: &Client) -> Result<Output, Fai
     })?;
     let report = restored.map_err(|error| failure(client, error, "nothing was restored"))?;
     let mut json = json!(report);
-    json["time"] = show_time(report.time_ms).into();
-    json["requested_time"] = at.map(|at| show_time(at.0)).into();
+    json["time"] = show_time_ms(report.time_ms).into();
+    json["requested_time"] = at.map(|at| show_time_ms(at.0)).into();
     Ok(Output { text: render(&report, at), json })
 }
 
@@ -238,8 +240,9 @@ impl Screen {
             self.print(&format!("Waiting: {why}"));
         }
         // The size is known only once the catalog has been read.
-        let amount = (now.total > 0).then(|| format!("{} of {}", HumanBytes(now.done), HumanBytes(now.total)));
-        let lag = now.following.map(|time| format!("data up to {}, lag {}", show_time(time.0), standby::age(time.0)));
+        let amount = (now.total > 0).then(|| format!("{} of {}", Size(now.done), Size(now.total)));
+        let lag =
+            now.following.map(|time| format!("data up to {}, lag {}", show_time_ms(time.0), standby::age(time.0)));
         let amount = lag.or(amount);
         if let Some(bar) = &self.bar {
             bar.set_message(amount.unwrap_or_default());
@@ -265,9 +268,9 @@ impl Screen {
 /// The restored time in UTC, and the one that was asked for if that differs.
 fn moment(time_ms: u64, requested: Option<WallMs>) -> String {
     match requested {
-        Some(at) if at.0 == time_ms => show_time(time_ms),
-        Some(at) => format!("{}, the last restore point by {}", show_time(time_ms), show_time(at.0)),
-        None => format!("{}, the latest in the backup", show_time(time_ms)),
+        Some(at) if at.0 == time_ms => show_time_ms(time_ms),
+        Some(at) => format!("{}, the last restore point by {}", show_time_ms(time_ms), show_time_ms(at.0)),
+        None => format!("{}, the latest in the backup", show_time_ms(time_ms)),
     }
 }
 
@@ -278,14 +281,14 @@ fn render(report: &Report, requested: Option<WallMs>) -> String {
     } else {
         "different times, because the newest backup does not include every namespace".to_owned()
     };
-    let size = HumanBytes(report.bytes);
+    let size = Size(report.bytes);
     format!("{verb} {size} as of {time}.\n{}", render_details(report))
 }
 
 fn render_details(report: &Report) -> String {
     let mut rows = vec![row([&"namespace", &"from", &"layout", &"shards", &"as of", &""])];
     rows.extend(report.namespaces.iter().map(|namespace| {
-        let time = show_time(namespace.time_ms);
+        let time = show_time_ms(namespace.time_ms);
         let fate = if namespace.replaced { "replaces its data" } else { "" };
         row([&namespace.name, &namespace.source, &layout_name(namespace.layout), &namespace.shards, &time, &fate])
     }));

@@ -3,7 +3,7 @@
 use crate::admin::{Failure, Output, call};
 use crate::cert::now;
 use crate::cli::{NewSessionArgs, SessionArgs, SessionCommand};
-use crate::table::{align, row, span};
+use crate::table::{align, row};
 use api::{
     Client, CreateUserSession, InspectUserSession, OnSessionLimit, RevokeAllUserSessions, RevokeUserSession,
     UserSession, UserSessionPage, UserSessionQuery,
@@ -11,6 +11,7 @@ use api::{
 use serde_json::json;
 use std::process::ExitCode;
 use std::time::Duration;
+use stdx::show_span;
 
 /// The API's largest page.
 const PAGE_MAX: u32 = 1000;
@@ -65,7 +66,7 @@ fn show(client: &Client, request: &InspectUserSession) -> Result<Output, Failure
         row([&"label", &session.label]),
         row([&"created", &ago(session.created_ms)]),
         row([&"last used", &ago(session.touched_ms)]),
-        row([&"idle timeout", &span(Duration::from_secs(session.idle_timeout_seconds))]),
+        row([&"idle timeout", &show_span(Duration::from_secs(session.idle_timeout_seconds))]),
         row([&"expires in", &until(session.expires_ms)]),
         row([&"at the latest in", &until(session.absolute_deadline_ms)]),
         row([&"version", &session.version]),
@@ -117,9 +118,9 @@ fn sessions(count: u64) -> String {
 }
 
 fn ago(time_ms: u64) -> String {
-    span(Duration::from_millis(now().0.saturating_sub(time_ms))) + " ago"
+    show_span(Duration::from_millis(now().0.saturating_sub(time_ms))) + " ago"
 }
 
 fn until(time_ms: u64) -> String {
-    span(Duration::from_millis(time_ms.saturating_sub(now().0)))
+    show_span(Duration::from_millis(time_ms.saturating_sub(now().0)))
 }

@@ -48,7 +48,7 @@ fn render(slow: &SlowRequests, kept: usize) -> String {
 
 fn render_request(request: &SlowRequest) -> String {
     let SlowRequest { node, protocol, namespace, command, trace_id, .. } = request;
-    let (time, took) = (tls::show_time(WallMs(request.time_ms)), duration(request.duration_seconds));
+    let (time, took) = (stdx::show_time(WallMs(request.time_ms)), duration(request.duration_seconds));
     let error = request.error.as_ref().map_or_else(String::new, |code| format!(", failed with {code}"));
     let head = format!("{time}  {command} took {took}{error}  ({protocol}, namespace {namespace}, via n{node})");
     let longest = request.longest_stage();

@@ -2,11 +2,12 @@
 
 use crate::admin::{self, Failure};
 use crate::cli::{EXIT_FAILED, EXIT_NO_LEADER, StatusArgs, print};
-use crate::table::{align, row, span};
+use crate::table::{align, row};
 use api::{Client, Evidence, NodeStatus, Status};
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
+use stdx::show_span;
 use stdx::{escape, escape_json};
 
 /// Runs the command.
@@ -115,7 +116,7 @@ fn summary(status: &Status) -> String {
 pub fn explain(node: &NodeStatus) -> impl Iterator<Item = String> + '_ {
     node.evidence.iter().map(move |Evidence { state, why, by, seconds, .. }| {
         let by = if by.is_empty() { "the cluster map".to_owned() } else { crate::cluster::names('n', by) };
-        let time = seconds.map_or_else(String::new, |s| format!(" for {}", span(Duration::from_secs(s))));
+        let time = seconds.map_or_else(String::new, |s| format!(" for {}", show_span(Duration::from_secs(s))));
         format!("n{} is {}: {}, by {by}{time}", node.id, escape(state), escape(why))
     })
 }

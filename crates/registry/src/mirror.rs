@@ -12,6 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::time::Duration;
+use stdx::Backoff;
 
 /// A load starts this many revisions in the past and replays them, so that recent indexes equal those of the other nodes.
 const REPLAYED_REVISIONS: i64 = 10_000;
@@ -168,15 +169,16 @@ impl Registry {
     /// The leader's revision, once it is at least `known`. A leader that stays behind has lost revisions.
     async fn leader_revision(&self, known: i64) -> Result<i64, Error> {
         let transport = self.keyspace.transport();
-        let (mut pause, mut waited) = (LEADER_PAUSE_MIN, Duration::ZERO);
+        let (mut backoff, mut waited) = (Backoff::new(LEADER_PAUSE_MIN, RETRY_PAUSE), Duration::ZERO);
         while waited < CATCH_UP_TIMEOUT {
             let revision = self.keyspace.revision(Consistency::Linearizable).await?;
             if revision >= known {
                 self.mirror.confirmed.fetch_max(revision, SeqCst);
                 return Ok(revision);
             }
+            let pause = backoff.next_pause();
             transport.sleep(pause).await;
-            (pause, waited) = ((pause * 2).min(RETRY_PAUSE), waited + pause);
+            waited += pause;
         }
         self.mirror.confirmed.store(0, SeqCst);
         self.mirror.is_diverged.store(true, SeqCst);

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use ureq::Agent;
 use ureq::http::{Method, Request, Response};
-use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsProvider};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// No object of a backup is larger.
@@ -28,25 +27,13 @@ impl Http {
     /// # Errors
     /// The file cannot be used.
     pub fn new(ca: Option<&Path>, timeout: Duration) -> Result<Http, String> {
-        let authorities = match ca {
-            Some(path) => Some(tls::Authorities::load(path).map_err(|error| error.to_string())?),
+        let config = match (tls::ClientOptions { ca: ca.map(Path::to_owned), ..Default::default() }).config() {
+            Ok(config) => Some(config),
             // Plain HTTP works on a machine without CAs.
-            None => tls::Authorities::system().ok(),
+            Err(_) if ca.is_none() => client::http::trusting_nothing(),
+            Err(error) => return Err(error.to_string()),
         };
-        let roots = authorities.iter().flat_map(tls::Authorities::certificates);
-        let roots = roots.map(|der| Certificate::from_der(der).to_owned()).collect();
-        let tls = TlsConfig::builder()
-            .provider(TlsProvider::Rustls)
-            .unversioned_rustls_crypto_provider(tls::provider())
-            .root_certs(RootCerts::Specific(Arc::new(roots)));
-        let config = Agent::config_builder()
-            .proxy(None)
-            .http_status_as_error(false)
-            .max_redirects(0)
-            .timeout_connect(Some(CONNECT_TIMEOUT))
-            .timeout_global(Some(timeout))
-            .tls_config(tls.build());
-        Ok(Http(config.build().into()))
+        Ok(Http(client::http::agent(config.map(Arc::new), timeout, Some(CONNECT_TIMEOUT))))
     }
 
     /// Sends a request and reads the whole response, whatever its status.

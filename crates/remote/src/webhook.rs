@@ -55,7 +55,6 @@ impl Http {
             Err(ureq::Error::HostNotFound) => return Err(transient("the host name does not resolve")),
             Err(ureq::Error::Protocol(_)) => return Err(transient("the server does not speak HTTP")),
             Err(ureq::Error::Io(error)) => return Err(transient(&error.to_string())),
-            Err(ureq::Error::Rustls(error)) => return Err(transient(&format!("TLS: {error}"))),
             // The other errors may quote the URL.
             Err(_) => return Err(transient("the connection failed")),
         };

@@ -13,9 +13,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
+use stdx::Backoff;
 
 /// The pause before a retry doubles from the first of these to the second.
-const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duration::from_secs(1));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_secs(1));
 /// How soon an interruption is noticed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest time between two renewals, which also refresh the shards' leaders.
@@ -75,7 +76,7 @@ impl<'a> Connection<'a> {
         shard: Option<u32>,
         call: impl Fn(&dyn Target) -> Result<T, ClientError>,
     ) -> Result<T, Error> {
-        let (mut failing_since, mut pause) = (None, RETRY_PAUSE.0);
+        let (mut failing_since, mut backoff) = (None, BACKOFF);
         loop {
             self.control.check()?;
             match self.attempt(shard.filter(|_| failing_since.is_none()), &call) {
@@ -83,8 +84,7 @@ impl<'a> Connection<'a> {
                     if is_transient(&error) && failing_since.get_or_insert_with(Instant::now).elapsed() < limit =>
                 {
                     self.control.set_waiting_for(Some(error.to_string()));
-                    thread::sleep(pause);
-                    pause = (pause * 2).min(RETRY_PAUSE.1);
+                    thread::sleep(backoff.next_pause());
                 }
                 result => {
                     if failing_since.is_some() {

@@ -5,13 +5,14 @@
 use crate::connection::Connection;
 use crate::{Error, Options, Selection, request};
 use api::{FindErased, FoundErased};
-use backup::{Archive, Plan, show_time};
+use backup::{Archive, Plan};
 use bytes::Bytes;
 use cluster::{ClusterMap, Feature};
 use encryption::ThrowawayKey;
 use shredding::{Apply, Erasures, KeyStore, LeftOut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use stdx::show_time_ms;
 use stdx::{WallMs, escape};
 use storage::{EngineError, Store, StoreOptions, TableEngine, TableOptions};
 
@@ -36,7 +37,7 @@ impl SourceErasures {
                 return Err(Error::Usage(format!(
                     "these subject keys are an outdated copy, and would bring erased subjects back: they lack the \
                      erasure of {} that the backups' object erasures/{fingerprint} records",
-                    show_time(noted.0)
+                    show_time_ms(noted.0)
                 )));
             }
         }
@@ -50,7 +51,7 @@ impl SourceErasures {
         match self.unrecorded.filter(|time| *time >= plan.time) {
             _ if request::is_own_backup(plan, target) => None,
             Some(time) => {
-                Some(format!("the backup's cluster has erased subjects, last at {}; {remedy}", show_time(time.0)))
+                Some(format!("the backup's cluster has erased subjects, last at {}; {remedy}", show_time_ms(time.0)))
             }
             None => (self.keys.is_none() && !plan.map.privacy.rules.is_empty())
                 .then(|| format!("the backup has no subject keys; if its cluster has erased subjects since, {remedy}")),

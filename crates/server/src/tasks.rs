@@ -19,6 +19,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use stdx::Backoff;
 use stdx::Mono;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -119,7 +120,7 @@ where
 {
     let state = state.clone();
     spawn(name, async move {
-        let mut pause = RESTART_PAUSE_MIN;
+        let mut backoff = Backoff::new(RESTART_PAUSE_MIN, RESTART_PAUSE_MAX);
         loop {
             let began = tokio::time::Instant::now();
             if let Some(job) = catching(name, || run(state.clone()))
@@ -128,10 +129,9 @@ where
                 return;
             }
             if began.elapsed() >= RESTART_PAUSE_MAX {
-                pause = RESTART_PAUSE_MIN;
+                backoff.reset();
             }
-            tokio::time::sleep(pause).await;
-            pause = RESTART_PAUSE_MAX.min(2 * pause);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     })
 }

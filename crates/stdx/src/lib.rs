@@ -4,16 +4,20 @@
 //!
 //! Not here: anything a single crate could own. A noun lives with its owner.
 
+mod backoff;
 pub mod codec;
 pub mod crc;
 pub mod escape;
 pub mod id;
 pub mod leading;
 pub mod rng;
+mod show;
 pub mod time;
 
+pub use backoff::Backoff;
 pub use escape::{escape, escape_json, escape_lines};
 pub use id::{NodeId, ShardId};
 pub use leading::LeadingBytes;
 pub use rng::Rng;
+pub use show::{Size, show_span, show_time, show_time_ms};
 pub use time::{Mono, WallMs, WallOffset};

@@ -3,7 +3,6 @@
 use crate::Problem;
 use std::net::IpAddr;
 use stdx::WallMs;
-use time::OffsetDateTime;
 use x509_parser::prelude::{ASN1Time, GeneralName, ParsedExtension, X509Extension, parse_x509_certificate};
 
 /// A parsed certificate. Parsing verifies nothing.
@@ -123,12 +122,4 @@ pub(crate) fn show_serial(bytes: &[u8]) -> String {
 
 fn wall(time: ASN1Time) -> WallMs {
     WallMs(u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1000))
-}
-
-/// A time in the form `2030-01-31T12:00:00Z`.
-#[must_use]
-pub fn show_time(time: WallMs) -> String {
-    let seconds = i64::try_from(time.0 / 1000).unwrap_or(i64::MAX);
-    let Ok(time) = OffsetDateTime::from_unix_timestamp(seconds) else { return "the end of time".to_owned() };
-    format!("{}T{:02}:{:02}:{:02}Z", time.date(), time.hour(), time.minute(), time.second())
 }

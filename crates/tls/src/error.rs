@@ -1,11 +1,11 @@
 //! Why a file cannot be used, and why a handshake failed.
 
-use crate::certificate::show_time;
 use crate::verify::NotANode;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError};
 use std::io;
 use std::path::{Path, PathBuf};
+use stdx::show_time;
 use stdx::{WallMs, escape};
 
 /// A file that cannot be used.

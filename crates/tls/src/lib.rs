@@ -23,7 +23,7 @@ mod tests;
 mod verify;
 
 pub use authorities::Authorities;
-pub use certificate::{Certificate, show_time};
+pub use certificate::Certificate;
 pub use client::{ClientOptions, server_name};
 pub use credentials::{Clock, Contents, Credentials, Files, Service, Validity};
 pub use error::{Error, Problem, describe, describe_io};

@@ -5,6 +5,7 @@ use crate::*;
 use cluster::{ArchiveSettings, BackupChange, BackupSchedule, Feature, Level, Order};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use stdx::show_time_ms;
 use stdx::{ShardId, WallMs};
 use storage::Op;
 
@@ -100,7 +101,10 @@ fn a_removed_timeline_is_noticed_without_waiting_for_a_proof() {
     assert_eq!((proofs.losses.len(), proofs.problem), (1, None));
     assert_window_restores(&bench);
     let too_early = bench.archive().plan(Some(WallMs(0)), &[]).unwrap_err().to_string();
-    assert!(too_early.ends_with(&format!("oldest restorable time is {}", show_time(window.unwrap().0))), "{too_early}");
+    assert!(
+        too_early.ends_with(&format!("oldest restorable time is {}", show_time_ms(window.unwrap().0))),
+        "{too_early}"
+    );
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //! the certificate's; etcd clients under faults need all three.
 
 use super::endpoints::Endpoints;
-use super::socket::Socket;
+use super::socket;
+use ::client::{Socket, Timeout};
 use bytes::{Buf, Bytes, BytesMut};
 use std::fmt::Write as _;
 use std::io::{self, ErrorKind};
@@ -30,7 +31,7 @@ pub(crate) struct Http {
 
 impl Http {
     pub(crate) fn open(endpoints: &Endpoints, address: &str, deadline: Instant) -> io::Result<Http> {
-        let socket = Socket::open(endpoints, address, deadline)?;
+        let socket = socket::open(endpoints, address, deadline)?;
         Ok(Http { socket, host: address.to_owned(), buffer: BytesMut::new(), body: Body::Ended })
     }
 
@@ -41,7 +42,7 @@ impl Http {
         for (name, value) in headers {
             let _ = write!(head, "{name}: {value}\r\n");
         }
-        self.socket.send(&[head.as_bytes(), b"\r\n", body].concat(), deadline)?;
+        self.socket.send(&[head.as_bytes(), b"\r\n", body].concat(), Timeout::Until(deadline))?;
         loop {
             if let Some((status, body)) = take_head(&mut self.buffer)? {
                 self.body = body;
@@ -74,7 +75,7 @@ impl Http {
 
     fn receive(&mut self, deadline: Instant) -> io::Result<()> {
         check_size(self.buffer.len())?;
-        self.socket.receive(&mut self.buffer, deadline)
+        self.socket.receive(&mut self.buffer, Timeout::Until(deadline)).map(drop)
     }
 }
 

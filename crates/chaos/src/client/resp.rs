@@ -1,25 +1,20 @@
 //! One connection in the Redis protocol.
 
 use super::endpoints::Endpoints;
-use super::socket::Socket;
+use super::socket;
+use ::client::Timeout;
 use api::Layout;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use command::Reply;
-use protocol::resp::{ReplyDecoder, encode_request};
 use std::io::{self, ErrorKind};
 use std::time::Instant;
 
-pub(crate) struct Resp {
-    socket: Socket,
-    decoder: ReplyDecoder,
-    buffer: BytesMut,
-}
+pub(crate) struct Resp(::client::Resp);
 
 impl Resp {
     /// Connects and logs in. A failed login gives no connection, so no command can reach another namespace.
     pub(crate) fn open(endpoints: &Endpoints, address: &str, layout: Layout, deadline: Instant) -> io::Result<Resp> {
-        let socket = Socket::open(endpoints, address, deadline)?;
-        let mut connection = Resp { socket, decoder: ReplyDecoder::new(), buffer: BytesMut::new() };
+        let mut connection = Resp(::client::Resp::new(socket::open(endpoints, address, deadline)?));
         if let Some((user, password)) = endpoints.login(layout) {
             connection.call(&["AUTH", &user, password], deadline)?;
         }
@@ -49,17 +44,6 @@ impl Resp {
 
     /// Sends a pipeline and waits for all its replies.
     pub(crate) fn exchange(&mut self, commands: &[Vec<Bytes>], deadline: Instant) -> io::Result<Vec<Reply>> {
-        let mut out = Vec::new();
-        commands.iter().for_each(|words| encode_request(words, &mut out));
-        self.socket.send(&out, deadline)?;
-        let mut replies = Vec::with_capacity(commands.len());
-        while replies.len() < commands.len() {
-            let not_resp = |error| io::Error::new(ErrorKind::InvalidData, format!("not the Redis protocol: {error}"));
-            match self.decoder.decode(&mut self.buffer).map_err(not_resp)? {
-                Some(reply) => replies.push(reply),
-                None => self.socket.receive(&mut self.buffer, deadline)?,
-            }
-        }
-        Ok(replies)
+        Ok(self.0.exchange(commands, Timeout::Until(deadline))?)
     }
 }

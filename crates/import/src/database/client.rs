@@ -1,12 +1,13 @@
 //! A node that is asked for its coordination keyspace, in JSON: what fails for the moment is tried again, there or at another one.
 
 use crate::address::Address;
-use crate::client::Patience;
-use crate::socket::{http_config, tls_error};
+use crate::client::Retries;
+use crate::socket::tls_error;
 use crate::{Control, Error};
 use etcd::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::sync::Arc;
 use std::time::Duration;
 use ureq::Agent;
 
@@ -60,12 +61,11 @@ impl Refusal {
 impl<'a> Client<'a> {
     /// A client that asks the node with this number first.
     pub fn new(addresses: &[Address], first: usize, control: &'a Control) -> Client<'a> {
-        let config = Agent::config_builder().timeout_global(Some(ANSWER_TIMEOUT)).http_status_as_error(false);
         let at = first % addresses.len().max(1);
-        let agent = match addresses.iter().find_map(|address| address.tls.as_ref()) {
-            Some(options) => http_config(options).map(|tls| config.tls_config(tls).build().into()).map_err(Refusal),
-            None => Ok(config.build().into()),
-        };
+        let tls = addresses.iter().find_map(|address| address.tls.as_ref()).map(tls::ClientOptions::config).transpose();
+        let agent = tls
+            .map(|tls| client::http::agent(tls.map(Arc::new), ANSWER_TIMEOUT, None))
+            .map_err(|error| Refusal(error.to_string()));
         Client { addresses: addresses.to_vec(), at, agent, token: None, control }
     }
 
@@ -91,7 +91,7 @@ impl<'a> Client<'a> {
         path: &str,
         request: &impl Serialize,
     ) -> Result<Result<A, Refusal>, Error> {
-        let mut patience = Patience::new(self.control);
+        let mut retries = Retries::new(self.control);
         loop {
             let reason = match self.sign_in().and_then(|()| self.attempt(path, request)) {
                 Ok(Attempt::Answered(answer)) => return Ok(Ok(answer)),
@@ -99,7 +99,7 @@ impl<'a> Client<'a> {
                 Ok(Attempt::Failed(reason)) => reason,
                 Err(refusal) => return Err(self.failed(refusal)),
             };
-            patience.wait(&self.addresses[self.at], &reason)?;
+            retries.wait(&self.addresses[self.at], &reason)?;
             self.at = (self.at + 1) % self.addresses.len();
         }
     }

@@ -7,11 +7,12 @@ pub use verify::public_key;
 
 use crate::admin::{Failure, Output, call};
 use crate::cli::{AuditArgs, AuditCommand, RecordFormat, RuleCommand, print};
-use crate::table::{align, row, span};
+use crate::table::{align, row};
 use api::{AuditPolicy, AuditQuery, AuditRule, Client, CreateAuditRule, UpdateAuditPolicy};
 use serde_json::json;
 use std::process::ExitCode;
 use std::time::Duration;
+use stdx::show_span;
 
 /// Runs the command.
 pub fn run(args: AuditArgs) -> Result<ExitCode, Failure> {
@@ -74,7 +75,7 @@ fn status(client: &Client) -> Result<Output, Failure> {
 }
 
 fn policy_rows(policy: &AuditPolicy) -> Vec<Vec<String>> {
-    let age = span(Duration::from_millis(policy.max_age_ms));
+    let age = show_span(Duration::from_millis(policy.max_age_ms));
     vec![
         row([&"audit log", &if policy.enabled { "on" } else { "off" }]),
         row([&"retention", &format!("{age}, up to {}", size(policy.max_bytes))]),
@@ -82,7 +83,7 @@ fn policy_rows(policy: &AuditPolicy) -> Vec<Vec<String>> {
 }
 
 fn size(bytes: u64) -> String {
-    indicatif::BinaryBytes(bytes).to_string()
+    stdx::Size(bytes).to_string()
 }
 
 fn rule(client: &Client, command: RuleCommand) -> Result<Output, Failure> {

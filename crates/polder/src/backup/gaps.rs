@@ -1,8 +1,9 @@
 //! The breaks in what a schedule can restore, for `polder backup list`.
 
-use ::backup::{Timeline, show_time};
+use ::backup::Timeline;
 use std::fmt;
 use stdx::escape;
+use stdx::show_time_ms;
 
 const UNAVAILABLE: &str = "no restore point was taken, because the cluster, a shard or the store was unavailable";
 const CLOCK_STEP: &str = "the cluster's clock stepped over these times; no write is missing";
@@ -39,14 +40,14 @@ pub fn gaps(timelines: &[Timeline]) -> Vec<Gap> {
 
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (from, why) = (show_time(self.from), escape(&self.why));
+        let (from, why) = (show_time_ms(self.from), escape(&self.why));
         match self.until {
             Some(until) if until < self.from => write!(
                 f,
                 "OVERLAP from {} to {from}: {why}; a time in both timelines is restored from the later one, unless that has a gap there",
-                show_time(until)
+                show_time_ms(until)
             ),
-            Some(until) => write!(f, "GAP from {from} to {}: {why}", show_time(until)),
+            Some(until) => write!(f, "GAP from {from} to {}: {why}", show_time_ms(until)),
             None => write!(f, "GAP from {from} to the next full backup: {why}"),
         }
     }

@@ -6,9 +6,10 @@ use crate::admin::{Failure, Output};
 use crate::progress::Progress;
 use crate::table::{align, row};
 use ::backup::{Error, Timeline};
-use indicatif::{BinaryBytes, HumanCount};
+use indicatif::HumanCount;
 use serde_json::{Value, json};
 use std::fmt::Write;
+use stdx::Size;
 
 fn failed(error: Error) -> Failure {
     Failure::failed(error.to_string())
@@ -33,7 +34,7 @@ pub fn list(url: &str) -> Result<(Output, bool), Failure> {
         let nothing = if summary.losses.is_empty() { "nothing: incomplete" } else { "nothing: damaged" };
         let window = summary.intact_window().map_or_else(|| nothing.to_owned(), show_window);
         let fulls = summary.fulls.iter().filter(|full| full.from_ms.is_some()).count();
-        rows.push(row([name, &window, &namespaces, &fulls, &BinaryBytes(summary.stored_bytes()), &keys]));
+        rows.push(row([name, &window, &namespaces, &fulls, &Size(summary.stored_bytes()), &keys]));
     }
     let mut text =
         if timelines.is_empty() { "There are no backups yet.".to_owned() } else { align(&rows).join("\n") } + "\n";
@@ -79,7 +80,7 @@ pub fn verify(url: &str, keys: &[String]) -> Result<(Output, bool), Failure> {
         let Ok(timeline) = timeline.as_ref().inspect_err(|error| problems.push(error.to_string())) else { continue };
         let verified = archive.verify(timeline, &mut |so_far| {
             let bytes = done + so_far.stored_bytes;
-            progress.show(bytes as f64 / total.max(1) as f64, format!("{} read", BinaryBytes(bytes)));
+            progress.show(bytes as f64 / total.max(1) as f64, format!("{} read", Size(bytes)));
         });
         let ::backup::Verified { objects, stored_bytes, records, entries, problems: found } =
             verified.map_err(failed)?;
@@ -97,7 +98,7 @@ pub fn verify(url: &str, keys: &[String]) -> Result<(Output, bool), Failure> {
             "{}: {verdict} ({} objects, {}, {} records, {} log entries)",
             timeline.name,
             counts[0],
-            BinaryBytes(stored_bytes),
+            Size(stored_bytes),
             counts[1],
             counts[2]
         );

@@ -68,7 +68,7 @@ pub fn run(client: &Client, args: &KitArgs) -> Result<(Output, bool), Failure> {
 
     let mut text = kit.table(args.out.is_some());
     if let Some(out) = &args.out {
-        let (cluster, time) = (call(client, Client::status)?.cluster, tls::show_time(cert::now()));
+        let (cluster, time) = (call(client, Client::status)?.cluster, stdx::show_time(cert::now()));
         let title = format!("Recovery kit of cluster {cluster}, {time}. The steps are in docs/operate/recovery.md.");
         kit.files.insert(README.to_owned(), format!("{title}\n\n{text}").into());
         kit.write(out).map_err(|error| Failure::failed(format!("{} is incomplete: {error}", out.display())))?;

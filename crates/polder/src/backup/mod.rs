@@ -10,15 +10,16 @@ mod rewrap;
 use crate::admin::{Failure, Output, call, call_all};
 use crate::cli::{BackupArgs, BackupCommand, EXIT_FAILED};
 use crate::progress::Progress;
-use crate::table::{align, row, span};
-use ::backup::show_time;
+use crate::table::{align, row};
 use api::{BackupJob, BackupProof, BackupSchedule, BackupState, Client, StartBackup};
-use indicatif::BinaryBytes;
 use serde_json::json;
 use server::ClusterMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
+use stdx::Size;
 use stdx::escape;
+use stdx::show_span;
+use stdx::show_time_ms;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a job is watched while no node answers.
@@ -102,7 +103,7 @@ fn watch(client: &Client, mut job: BackupJob) -> Result<BackupJob, Failure> {
             BackupState::Running if well_at.elapsed() < PROBLEM_LIMIT => {}
             BackupState::Running => return Err(Failure::failed(format!("{problem}\n    {goes_on}"))),
         }
-        progress.show(job.progress.unwrap_or(0.0), format!("{} read", BinaryBytes(job.copied_bytes)));
+        progress.show(job.progress.unwrap_or(0.0), format!("{} read", Size(job.copied_bytes)));
         progress.warn(job.problem.as_ref().map(|problem| format!("retrying: {problem}")));
         std::thread::sleep(POLL_INTERVAL);
         match client.backups() {
@@ -148,22 +149,22 @@ fn describe(job: &BackupJob) -> String {
     rows.extend(job.region.iter().map(|region| row([&"  region", region])));
     rows.extend(job.subject_keys.iter().map(|url| row([&"  subject keys", url])));
     rows.extend(job.schedule.map(|BackupSchedule { full_every_ms, keep_ms }| {
-        let [every, keep] = [full_every_ms, keep_ms].map(|ms| span(Duration::from_millis(ms)));
+        let [every, keep] = [full_every_ms, keep_ms].map(|ms| show_span(Duration::from_millis(ms)));
         row([&"  policy", &format!("a full backup every {every}, restorable for {keep}")])
     }));
     if let Some(grace) = job.grace {
-        let [until, before] = [grace.until_ms, grace.expires_before_ms].map(show_time);
+        let [until, before] = [grace.until_ms, grace.expires_before_ms].map(show_time_ms);
         rows.push(row([&"  grace period", &format!("until {until}; then the times before {before} expire")]));
         rows.push(row([&"", &"raise --keep to keep them, or pass --skip-grace to delete old backups at once"]));
     }
     rows.extend(
-        job.interval_ms.map(|ms| row([&"  log uploads", &format!("every {}", span(Duration::from_millis(ms)))])),
+        job.interval_ms.map(|ms| row([&"  log uploads", &format!("every {}", show_span(Duration::from_millis(ms)))])),
     );
-    rows.extend(job.rate.map(|rate| row([&"  rate", &format!("{}/s", BinaryBytes(rate))])));
+    rows.extend(job.rate.map(|rate| row([&"  rate", &format!("{}/s", Size(rate))])));
     let window = job.restorable_from_ms.zip(job.restorable_until_ms);
     rows.extend(window.map(|window| row([&"  restorable", &show_window(window)])));
     let encryption = if job.encrypted { "encrypted" } else { "not encrypted" };
-    let size = if job.stored_bytes > 0 { format!("{}, ", BinaryBytes(job.stored_bytes)) } else { String::new() };
+    let size = if job.stored_bytes > 0 { format!("{}, ", Size(job.stored_bytes)) } else { String::new() };
     rows.push(row([&"  stored", &format!("{size}{encryption}")]));
     rows.extend(job.proof.iter().flat_map(describe_proof));
     rows.extend(job.gap.iter().map(|gap| row([&"  gap before", gap])));
@@ -172,12 +173,12 @@ fn describe(job: &BackupJob) -> String {
 }
 
 fn describe_proof(proof: &BackupProof) -> Vec<Vec<String>> {
-    let [decoded, needed, budget] = [proof.decoded_bytes, proof.needed_bytes, proof.budget_bytes].map(BinaryBytes);
-    let proven = proof.proven_ms.map(|ms| format!("{}, by reading {decoded} of {needed}", show_time(ms)));
+    let [decoded, needed, budget] = [proof.decoded_bytes, proof.needed_bytes, proof.budget_bytes].map(Size);
+    let proven = proof.proven_ms.map(|ms| format!("{}, by reading {decoded} of {needed}", show_time_ms(ms)));
     let mut rows = vec![
         row([
             &"  proofs",
-            &format!("every {}, with a budget of {budget}", span(Duration::from_millis(proof.every_ms))),
+            &format!("every {}, with a budget of {budget}", show_span(Duration::from_millis(proof.every_ms))),
         ]),
         row([&"  last proven", &proven.as_deref().unwrap_or("not yet")]),
     ];
@@ -193,7 +194,7 @@ fn describe_proof(proof: &BackupProof) -> Vec<Vec<String>> {
 }
 
 fn show_window((from, until): (u64, u64)) -> String {
-    if from == until { show_time(from) } else { format!("{} to {}", show_time(from), show_time(until)) }
+    if from == until { show_time_ms(from) } else { format!("{} to {}", show_time_ms(from), show_time_ms(until)) }
 }
 
 fn stop(client: &Client, id: Option<u32>) -> Result<Output, Failure> {

@@ -3,9 +3,9 @@
 use crate::admin::{Failure, Output};
 use crate::progress::Progress;
 use ::backup::{Archive, Error, Rewrapped, Timeline};
-use indicatif::BinaryBytes;
 use serde_json::json;
 use std::time::{Duration, Instant};
+use stdx::Size;
 use stdx::escape;
 
 /// A schedule that writes no round for this long is taken to have stopped.
@@ -24,7 +24,7 @@ pub fn run(url: &str, master_key: &str, previous_keys: &[String]) -> Result<(Out
     let (mut progress, mut read) = (Progress::new("rewrapping"), 0);
     let rewrapped = archive.rewrap(&new, &old, &mut |bytes| {
         read += bytes;
-        progress.show(read.min(total) as f64 / total.max(1) as f64, format!("{} read", BinaryBytes(read)));
+        progress.show(read.min(total) as f64 / total.max(1) as f64, format!("{} read", Size(read)));
     });
     Ok(report(rewrapped.map_err(failed)?, running))
 }

@@ -6,8 +6,9 @@ use crate::table;
 use bench::{
     Cleanup, ConnectError, Error, Operation, Phase, Plan, Progress, Protocol, RateReport, Report, Series, Target,
 };
-use indicatif::{HumanBytes, HumanCount};
+use indicatif::HumanCount;
 use std::io::ErrorKind;
+use stdx::Size;
 use stdx::escape;
 
 /// In a shorter run, one pause near the end looks like a rate that is too high.
@@ -72,7 +73,7 @@ fn settings(target: &Target, plan: &Plan, report: &Report) -> [Vec<String>; 4] {
     let cut = if report.interrupted { ", then interrupted" } else { "" };
     [
         ("target", format!("{port}: {}", report.addresses.join(", "))),
-        ("workload", format!("{mix}; {} of {}", plural(plan.keys, "key"), HumanBytes(plan.value_bytes))),
+        ("workload", format!("{mix}; {} of {}", plural(plan.keys, "key"), Size(plan.value_bytes))),
         ("load", format!("{pace}; {clients}, pipeline {}, {threads}", plan.pipeline)),
         ("measured", format!("{:.1}s{warmup}{cut}", report.seconds)),
     ]

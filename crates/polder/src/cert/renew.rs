@@ -6,8 +6,9 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use stdx::escape;
+use stdx::show_time;
 use tls::issue::{self, Existing, IssueError, Renewable};
-use tls::{pem, show_time};
+use tls::pem;
 
 const NEW_KEY_HINT: &str = "--new-key issues a certificate with the same names for a new key";
 

@@ -2,7 +2,7 @@
 
 use crate::table::{align, row};
 use api::{AdviceList, CostBasis, CostReport, CostSettings, MeteredUsage, Money, UsageList};
-use indicatif::BinaryBytes;
+use stdx::Size;
 
 const USAGE_COLUMNS: [&str; 7] = ["requests", "refused", "cpu", "in", "out", "between zones", "storage"];
 
@@ -88,7 +88,7 @@ pub fn amount(amount: Money, currency: &str) -> String {
 
 /// `2026-03-01T09:00:00Z`.
 pub fn hour(start_ms: u64) -> String {
-    jiff::Timestamp::from_millisecond(start_ms.cast_signed()).map_or_else(|_| start_ms.to_string(), |it| it.to_string())
+    stdx::show_time(stdx::WallMs(start_ms))
 }
 
 fn user(name: &str) -> &str {
@@ -97,8 +97,8 @@ fn user(name: &str) -> &str {
 
 fn quantities(usage: &MeteredUsage) -> Vec<String> {
     let cpu = format!("{:.3} s", usage.cpu_ns as f64 / 1e9);
-    let storage = format!("{}·h", BinaryBytes((usage.storage_kib_seconds as f64 * 1024.0 / 3_600.0) as u64));
-    let [bytes_in, bytes_out, between] = [usage.bytes_in, usage.bytes_out, usage.bytes_between_zones].map(BinaryBytes);
+    let storage = format!("{}·h", Size((usage.storage_kib_seconds as f64 * 1024.0 / 3_600.0) as u64));
+    let [bytes_in, bytes_out, between] = [usage.bytes_in, usage.bytes_out, usage.bytes_between_zones].map(Size);
     row([&usage.requests, &usage.refused, &cpu, &bytes_in, &bytes_out, &between, &storage])
 }
 

@@ -10,6 +10,7 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
+use stdx::Backoff;
 
 /// Wait before the first restart; each further one waits twice as long.
 const RESTART_DELAY_MIN: Duration = Duration::from_millis(250);
@@ -29,22 +30,12 @@ const PER_NODE_VARIABLES: [&str; 7] = [
     "POLDER_PEERS_",
 ];
 
-/// How long to wait before the next try, by how the last ones went.
-#[derive(Debug, Default)]
-pub struct Backoff {
-    failures: u32,
-}
-
-impl Backoff {
-    /// A process died after `lived`: the wait before the next one.
-    pub fn after(&mut self, lived: Duration) -> Duration {
-        if lived >= LIVED_LONG {
-            self.failures = 0;
-        }
-        let delay = RESTART_DELAY_MIN.saturating_mul(1 << self.failures.min(16)).min(RESTART_DELAY_MAX);
-        self.failures = self.failures.saturating_add(1);
-        delay
+/// The delay before a node is started again, after its process has lived for so long.
+fn restart_delay(backoff: &mut Backoff, lived: Duration) -> Duration {
+    if lived >= LIVED_LONG {
+        backoff.reset();
     }
+    backoff.next_pause()
 }
 
 /// What a node's process does.
@@ -101,7 +92,7 @@ impl Node {
             restarts: 0,
             forgotten: false,
             state: State::Stopped,
-            backoff: Backoff::default(),
+            backoff: Backoff::new(RESTART_DELAY_MIN, RESTART_DELAY_MAX),
             executable,
         }
     }
@@ -149,7 +140,7 @@ impl Node {
         self.forgotten = status.code() == Some(EXIT_FORGOTTEN.into());
         // Whoever refuses its configuration refuses it again.
         let restart = restart && !self.forgotten && status.code() != Some(EXIT_USAGE.into());
-        let wait = restart.then(|| self.backoff.after(lived));
+        let wait = restart.then(|| restart_delay(&mut self.backoff, lived));
         self.state = wait.map_or(State::Stopped, |wait| State::Waiting { until: Instant::now() + wait });
         Some(Death { how: describe(status), code: status.code(), lived, wait })
     }
@@ -160,7 +151,7 @@ impl Node {
             State::Waiting { until } if until <= Instant::now() => {
                 self.restarts += 1;
                 // A failure to start waits like a death.
-                self.state = State::Waiting { until: Instant::now() + self.backoff.after(Duration::ZERO) };
+                self.state = State::Waiting { until: Instant::now() + self.backoff.next_pause() };
                 self.start().map(|()| true)
             }
             _ => Ok(false),
@@ -223,10 +214,10 @@ mod tests {
 
     #[test]
     fn waits_double_to_a_limit_and_a_long_life_resets_them() {
-        let mut backoff = Backoff::default();
-        let waits: Vec<u64> = (0..8).map(|_| backoff.after(Duration::ZERO).as_millis() as u64).collect();
+        let mut backoff = Backoff::new(RESTART_DELAY_MIN, RESTART_DELAY_MAX);
+        let waits: Vec<u64> = (0..8).map(|_| restart_delay(&mut backoff, Duration::ZERO).as_millis() as u64).collect();
         assert_eq!(waits, [250, 500, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000]);
-        assert_eq!(backoff.after(LIVED_LONG), RESTART_DELAY_MIN);
+        assert_eq!(restart_delay(&mut backoff, LIVED_LONG), RESTART_DELAY_MIN);
     }
 
     #[test]

@@ -227,7 +227,7 @@ impl Supervisor {
     fn report(&mut self, i: usize, death: &Death) {
         self.show_log(i);
         let node = &self.nodes[i];
-        let lived = crate::table::span(death.lived);
+        let lived = stdx::show_span(death.lived);
         let next = match death.wait {
             Some(wait) => format!("it is started again in {} ms", wait.as_millis()),
             None if node.forgotten => "it was removed from the cluster, so it stays down".to_owned(),

@@ -4,9 +4,10 @@ use super::child::Node;
 use super::layout::{Layout, local};
 use super::probe::{Health, Seen};
 use crate::shell::{ClientFiles, program, quote};
-use crate::table::{align, row, span};
+use crate::table::{align, row};
 use api::Status;
 use std::time::Duration;
+use stdx::show_span;
 
 /// The request that is suggested for the Consul port.
 const CATALOG_PATH: &str = "/v1/catalog/services";
@@ -33,7 +34,7 @@ pub fn block(layout: &Layout, nodes: &[Node], seen: &[Seen], up: Duration) -> Ve
         let dash = || "-".to_owned();
         let plan = &node.plan;
         let pid = node.pid().map_or_else(dash, |pid| pid.to_string());
-        let up = node.uptime().map_or_else(dash, span);
+        let up = node.uptime().map_or_else(dash, show_span);
         let memory = node.resident_bytes().map_or_else(dash, |bytes| format!("{} MiB", bytes >> 20));
         let leads =
             if plan.is_gateway() { "(gateway)".to_owned() } else { status.map_or_else(dash, |s| s.led_by(plan.id)) };
@@ -56,7 +57,7 @@ pub fn block(layout: &Layout, nodes: &[Node], seen: &[Seen], up: Duration) -> Ve
     lines.push(format!(
         "cluster {}, up {}; logs in {}/n*/log.txt; Ctrl-C stops it, the data stays",
         layout.cluster(),
-        span(up),
+        show_span(up),
         layout.shown
     ));
     lines

@@ -8,12 +8,13 @@ use crate::cli::{EXIT_INTERRUPTED, ExportArgs};
 use crate::progress::Progress;
 use import::Address;
 use import::export::{ExportError, ExportOptions, ExportProgress};
-use indicatif::{HumanBytes, HumanCount};
+use indicatif::HumanCount;
 use output::Destination;
 use serde_json::json;
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
+use stdx::Size;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 
@@ -114,7 +115,7 @@ fn summarize(args: &ExportArgs, name: &str, done: ExportProgress) -> Output {
         "exported to {name}: keys {}, function libraries {}, size {}\nit loads in {}\n",
         HumanCount(summary.keys),
         HumanCount(summary.libraries),
-        HumanBytes(done.bytes),
+        Size(done.bytes),
         args.target.servers,
     );
     let omissions = [
@@ -142,6 +143,6 @@ fn summarize(args: &ExportArgs, name: &str, done: ExportProgress) -> Output {
 
 fn show(bar: &mut Progress, now: ExportProgress) {
     let (keys, total) = (now.summary.keys, now.total_keys.max(now.summary.keys));
-    let detail = format!("{} of {} keys, {}", HumanCount(keys), HumanCount(total), HumanBytes(now.bytes));
+    let detail = format!("{} of {} keys, {}", HumanCount(keys), HumanCount(total), Size(now.bytes));
     bar.show(keys as f64 / total.max(1) as f64, detail);
 }

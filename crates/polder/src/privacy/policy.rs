@@ -2,10 +2,11 @@
 
 use crate::admin::{Failure, Output, call};
 use crate::cli::{HoldCommand, PrivacyRuleCommand, RetentionCommand};
-use crate::table::{align, row, span};
+use crate::table::{align, row};
 use api::{AddLegalHold, AddPrivacyRule, Client, SetRetention};
 use serde_json::json;
 use std::time::Duration;
+use stdx::show_span;
 
 pub fn rule(client: &Client, command: Option<PrivacyRuleCommand>) -> Result<Output, Failure> {
     let policy = call(client, |client| match command.unwrap_or(PrivacyRuleCommand::List) {
@@ -48,7 +49,7 @@ pub fn hold(client: &Client, command: Option<HoldCommand>) -> Result<Output, Fai
 
 /// `30d`, or `1d 12h`.
 pub fn age(seconds: u64) -> String {
-    let text = span(Duration::from_secs(seconds));
+    let text = show_span(Duration::from_secs(seconds));
     text.split_once(" 0").map_or(&text[..], |(whole, _)| whole).to_owned()
 }
 

@@ -6,10 +6,10 @@ use crate::cli::DrillArgs;
 use crate::table::{align, row};
 use ::restore::{Comparison, DrillReport, Options, Selection};
 use api::Client;
-use backup::show_time;
-use indicatif::HumanBytes;
 use serde_json::json;
+use stdx::Size;
 use stdx::escape;
+use stdx::show_time_ms;
 
 /// Returns the report, and whether the drill has passed.
 pub fn run(args: &DrillArgs, url: &str, client: &Client) -> Result<(Output, bool), Failure> {
@@ -23,13 +23,13 @@ pub fn run(args: &DrillArgs, url: &str, client: &Client) -> Result<(Output, bool
     let report = drilled.map_err(|error| failure(client, error, "the drill has not passed"))?;
     let has_passed = report.namespaces.values().flatten().all(|counts| counts.wrong == 0);
     let mut json = json!(report);
-    json["time"] = show_time(report.time_ms).into();
+    json["time"] = show_time_ms(report.time_ms).into();
     json["passed"] = has_passed.into();
     Ok((Output { text: render(&report, has_passed), json }, has_passed))
 }
 
 fn render(report: &DrillReport, has_passed: bool) -> String {
-    let (size, time, seconds) = (HumanBytes(report.bytes), show_time(report.time_ms), report.restore_ms as f64 / 1e3);
+    let (size, time, seconds) = (Size(report.bytes), show_time_ms(report.time_ms), report.restore_ms as f64 / 1e3);
     let mut lines = vec![format!("Restored {size} as of {time} in {seconds:.1} s.")];
     let mut rows = vec![row([&"namespace", &"equal records", &"changed since", &"unverified", &"wrong"])];
     rows.extend(report.namespaces.iter().map(|(name, counts)| match counts {

@@ -3,12 +3,12 @@
 use super::{Screen, failure, open, options, render_details, supervise, warn_if_unencrypted};
 use crate::admin::{Failure, Output};
 use crate::cli::RestoreArgs;
-use crate::table::span;
 use ::restore::{Error, FollowEnd};
 use api::{Client, Restore};
-use backup::show_time;
 use serde_json::json;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use stdx::show_span;
+use stdx::show_time_ms;
 
 pub fn follow(args: &RestoreArgs, url: &str, client: &Client) -> Result<Output, Failure> {
     let (options, archive) = (options(args)?, open(url, &args.keys)?);
@@ -43,8 +43,8 @@ pub fn promote(args: &RestoreArgs, client: &Client) -> Result<Output, Failure> {
         failure
     })?;
     let mut json = json!(report);
-    json["time"] = show_time(report.time_ms).into();
-    let (time, age) = (show_time(report.time_ms), age(report.time_ms));
+    json["time"] = show_time_ms(report.time_ms).into();
+    let (time, age) = (show_time_ms(report.time_ms), age(report.time_ms));
     let text = format!("Promoted. The cluster has the source's data up to {time}, {age} ago.\n");
     Ok(Output { text: text + &render_details(&report), json })
 }
@@ -52,7 +52,7 @@ pub fn promote(args: &RestoreArgs, client: &Client) -> Result<Output, Failure> {
 /// How long ago a time was, by this machine's clock.
 pub fn age(time_ms: u64) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    span(now.saturating_sub(Duration::from_millis(time_ms)))
+    show_span(now.saturating_sub(Duration::from_millis(time_ms)))
 }
 
 /// The line below the list of restores, if this one is a standby.
@@ -60,11 +60,11 @@ pub fn describe(restore: &Restore) -> Option<String> {
     let standby = restore.standby?;
     let state = match standby.lag_ms {
         _ if standby.promoting => "It is being promoted".to_owned(),
-        Some(lag_ms) => format!("Its lag is {}", span(Duration::from_millis(lag_ms))),
+        Some(lag_ms) => format!("Its lag is {}", show_span(Duration::from_millis(lag_ms))),
         None => "Its first load is not complete".to_owned(),
     };
     let purge = if standby.purged_ms < standby.erased_ms { "being purged" } else { "purged" };
     let erasures = (standby.erased_ms > 0)
-        .then(|| format!(" Erasures up to {} are applied and {purge}.", show_time(standby.erased_ms)));
+        .then(|| format!(" Erasures up to {} are applied and {purge}.", show_time_ms(standby.erased_ms)));
     Some(format!("Restore {} is a standby. {state}.{}", restore.id, erasures.unwrap_or_default()))
 }

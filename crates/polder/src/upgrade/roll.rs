@@ -14,7 +14,6 @@ use crate::admin::{Failure, Output};
 use crate::cli::{EXIT_NOT_NOW, UpgradeArgs, print, print_json};
 use crate::cluster::names;
 use crate::shell;
-use crate::table::span;
 use api::{Client, ClientError};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -23,6 +22,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
+use stdx::show_span;
 
 /// Shorter waits are part of every restart, and are not reported.
 const QUIET_WAIT: Duration = Duration::from_secs(3);
@@ -88,7 +88,7 @@ impl Roll<'_> {
     }
 
     fn not_safe(&self, why: &str) -> Failure {
-        Failure::failed(format!("no node could be restarted safely for {}: {why}", span(self.args.timeout)))
+        Failure::failed(format!("no node could be restarted safely for {}: {why}", show_span(self.args.timeout)))
             .with_code(EXIT_NOT_NOW)
     }
 
@@ -141,14 +141,18 @@ impl Roll<'_> {
         // Standard output is kept for the result.
         shell::execute(self.command, &variables, std::io::stderr()).map_err(|why| format!("n{id}: {why}{hint}"))?;
 
-        let limit = span(self.args.timeout);
+        let limit = show_span(self.args.timeout);
         let program = self.wait(|roll| roll.returned(turn, &node));
         let program = program.map_err(|why| format!("n{id} did not return within {limit}: {why}{hint}"))?;
         if !self.goal.accepts(&program) {
             let wanted = if let Goal::Upgrade(to) = &self.goal { named(to) } else { "an earlier release".to_owned() };
             return Err(format!("n{id} restarted with {}; the command has to install {wanted}", named(&program)));
         }
-        self.say(&format!("n{id} is back with {} and has caught up, after {}", named(&program), span(began.elapsed())));
+        self.say(&format!(
+            "n{id} is back with {} and has caught up, after {}",
+            named(&program),
+            show_span(began.elapsed())
+        ));
         let seconds = began.elapsed().as_millis() as f64 / 1000.0;
         self.restarted.push(Restarted { id, version: program.version, cluster_version_max: program.knows.0, seconds });
         Ok(())

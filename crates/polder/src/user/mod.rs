@@ -168,7 +168,7 @@ fn show(user: &User) -> Output {
 
 fn render_tokens(tokens: &[ApiToken]) -> String {
     let mut rows = vec![row([&"token", &"user", &"created", &"expires", &"label"])];
-    let created = |token: &ApiToken| tls::show_time(WallMs(token.created_ms));
+    let created = |token: &ApiToken| stdx::show_time(WallMs(token.created_ms));
     rows.extend(tokens.iter().map(|t| row([&t.id, &t.user, &created(t), &expiry(t.expires_ms), &t.label])));
     table(&rows)
 }
@@ -178,7 +178,7 @@ fn state(user: &User) -> &'static str {
 }
 
 fn expiry(at_ms: Option<u64>) -> String {
-    at_ms.map_or_else(|| "never".to_owned(), |ms| tls::show_time(WallMs(ms)))
+    at_ms.map_or_else(|| "never".to_owned(), |ms| stdx::show_time(WallMs(ms)))
 }
 
 fn rights(rights: &[Right]) -> String {

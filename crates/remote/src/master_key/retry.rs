@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use encryption::{KeyError, SECRET_BYTES};
 use serde_json::Value;
 use std::time::{Duration, Instant};
+use stdx::Backoff;
 
 /// Bounds one request.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,8 +26,9 @@ pub(super) enum Failure {
 
 /// Repeats `attempt` while it fails transiently.
 pub(super) fn retry<T>(mut attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, KeyError> {
-    let (started, mut pause) = (Instant::now(), FIRST_PAUSE);
+    let (started, mut backoff) = (Instant::now(), Backoff::new(FIRST_PAUSE, PAUSE_MAX));
     loop {
+        let pause = backoff.next_pause();
         match attempt() {
             Ok(value) => return Ok(value),
             Err(Failure::Final(error)) => return Err(error),
@@ -35,7 +37,6 @@ pub(super) fn retry<T>(mut attempt: impl FnMut() -> Result<T, Failure>) -> Resul
             }
             Err(Failure::Transient(_)) => std::thread::sleep(pause),
         }
-        pause = PAUSE_MAX.min(pause * 2);
     }
 }
 

@@ -8,10 +8,11 @@ use crate::scope::Scope;
 use crate::users::SystemRecords;
 use crate::{Control, Error, Options, Report, Target, erasures, request};
 use api::{Operation, PublishRestore, RestoredNamespace, StandbyCheckpoint, TakeOverStandby};
-use backup::{Archive, show_time};
+use backup::Archive;
 use cluster::ClusterMap;
 use shredding::LeftOut;
 use std::time::Duration;
+use stdx::show_time_ms;
 
 /// Promotes the standby with all that the archive has, or without one as it is. It can be repeated until it succeeds.
 ///
@@ -109,8 +110,9 @@ fn describe(session: &Session<'_>, checkpoint: &Checkpoint, target: &ClusterMap)
 /// `last_erasure_ms` is `None` without the archive.
 fn erasure_warning(Checkpoint { position, map, .. }: &Checkpoint, last_erasure_ms: Option<u64>) -> Option<String> {
     match last_erasure_ms {
-        Some(time_ms) => (time_ms > position.erased_ms.max(position.cursor.time_ms))
-            .then(|| format!("the source has erased subjects since, last at {}; erase them again", show_time(time_ms))),
+        Some(time_ms) => (time_ms > position.erased_ms.max(position.cursor.time_ms)).then(|| {
+            format!("the source has erased subjects since, last at {}; erase them again", show_time_ms(time_ms))
+        }),
         None => (!map.privacy.rules.is_empty())
             .then(|| "if the source has erased subjects since that time, erase them again".to_owned()),
     }

@@ -45,6 +45,7 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use stdx::Backoff;
 use stdx::NodeId;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
@@ -103,7 +104,7 @@ async fn run_rounds<T, E>(
     mut round: impl AsyncFnMut() -> Round<T, E>,
 ) -> Result<T, E> {
     let asking = async {
-        let (mut log, mut pause) = (RetryLog::default(), ROUND_PAUSE);
+        let (mut log, mut backoff) = (RetryLog::default(), Backoff::new(ROUND_PAUSE, ROUND_PAUSE_MAX));
         loop {
             match round().await? {
                 ControlFlow::Break(settled) => return Ok(settled),
@@ -115,8 +116,7 @@ async fn run_rounds<T, E>(
                     *reason.lock() = lines;
                 }
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(ROUND_PAUSE_MAX);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     };
     tokio::select! {

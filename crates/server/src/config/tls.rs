@@ -6,11 +6,12 @@ use super::peers::endpoints;
 use super::typed::Typed;
 use super::{Address, Config};
 use crate::clock;
-use ::tls::{Certificate, Credentials, Files, show_time};
+use ::tls::{Certificate, Credentials, Files};
 use cluster::NodeRecord;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
+use stdx::show_time;
 use stdx::{WallMs, escape};
 
 const FILE_KEYS: [&str; 4] = ["tls.cert", "tls.key", "tls.ca", "tls.crl"];

@@ -10,8 +10,9 @@ use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use stdx::show_time;
 use tls::issue::{Authority, Renewable, Validity, replace_certificate};
-use tls::{Credentials, pem, show_time};
+use tls::{Credentials, pem};
 
 /// Asks a node to renew a certificate, given as its file's content.
 static RENEWAL: Json<Vec<u8>, Signed> = Json::new("renew-certificate");

@@ -14,6 +14,7 @@ use protocol::peer::{FrameError, Hello, Link};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use stdx::Backoff;
 use stdx::{NodeId, Rng};
 use tokio::net::TcpStream;
 
@@ -42,7 +43,7 @@ pub async fn keep_links(node: Arc<Node>, hello: Hello, mut rng: Rng) {
 /// Keeps a link to `peer` as long as it is one.
 async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, mut rng: Rng) {
     let mut log = RetryLog::default();
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
     let mut refused_since = None;
     let mut link = Link::Fast;
     for attempt in 0.. {
@@ -54,7 +55,8 @@ async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, 
         let mut events = outbox.health.events();
         match open(&node, peer, &address, &hello).await {
             Ok(Connection { stream, version, boot, knows }) => {
-                (log, backoff, refused_since) = (RetryLog::default(), BACKOFF_MIN, None);
+                (log, refused_since) = (RetryLog::default(), None);
+                backoff.reset();
                 outbox.health.set_failure(None);
                 outbox.set_up(true);
                 tracing::info!(%peer, %address, "link up");
@@ -86,12 +88,12 @@ async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, 
             }
         }
         // Between half and all of the pause, so that nodes that lost each other do not retry in step.
-        let pause = backoff.as_micros() as u64;
-        backoff = tokio::select! {
-            () = tokio::time::sleep(Duration::from_micros(rng.range(pause / 2, pause))) => (backoff * 2).min(BACKOFF_MAX),
+        let pause = backoff.next_pause().as_micros() as u64;
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_micros(rng.range(pause / 2, pause))) => {}
             // A peer that has returned is dialled at once.
-            Some(_) = events.next() => BACKOFF_MIN,
-        };
+            Some(_) = events.next() => backoff.reset(),
+        }
     }
 }
 

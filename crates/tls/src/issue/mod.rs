@@ -24,7 +24,7 @@ pub use files::{Existing, write_file};
 pub use pin::Pin;
 pub use renewal::{Renewable, replace_certificate};
 
-use crate::{Authorities, Error, NODE_NAME, show_time};
+use crate::{Authorities, Error, NODE_NAME};
 use base64::Engine;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertificateSigningRequestParams,
@@ -37,6 +37,7 @@ use std::fmt;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use stdx::WallMs;
+use stdx::show_time;
 use time::OffsetDateTime;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ParsedExtension;

@@ -4,8 +4,8 @@ use crate::clock;
 use crate::host::Node;
 use api::Severity::{Critical, Info, Warning};
 use api::{BackupProof, Finding};
-use backup::show_time;
 use cluster::ClusterMap;
+use stdx::show_time_ms;
 
 /// A proof may be overdue for so long.
 const OVERDUE_MS: u64 = 3_600_000;
@@ -44,7 +44,7 @@ pub fn of_proofs(proof: &BackupProof) -> Vec<Finding> {
         let what = format!("the newest backup cannot be read: {problem}");
         findings.push(Finding::of_cluster(Critical, "backup-unproven", what, remedy));
     } else if let Some(due_ms) = proof.due_ms.filter(|due_ms| now_ms.saturating_sub(*due_ms) >= OVERDUE_MS) {
-        let what = format!("a proof of restorability has been due since {}", show_time(due_ms));
+        let what = format!("a proof of restorability has been due since {}", show_time_ms(due_ms));
         findings.push(Finding::of_cluster(Warning, "backup-unproven", what, remedy));
     }
     if let Some(damage) = proof.damage.iter().max_by_key(|damage| damage.found_ms) {

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+use stdx::Backoff;
 use tokio::time::Instant;
 
 /// A request that takes longer is repeated, although the receiver may have processed it.
@@ -72,7 +73,7 @@ impl Sender {
 pub(super) async fn deliver((alerts, sender): (Arc<Alerts>, Arc<Sender>)) {
     let interval = alerts.node.config.alerts.interval;
     let mut rounds = alerts.rounds.subscribe();
-    let (mut backoff, mut refresh_at) = (1, Instant::now());
+    let (mut backoff, mut refresh_at) = (Backoff::new(interval, interval * BACKOFF_INTERVALS_MAX), Instant::now());
     while rounds.changed().await.is_ok() {
         let mut result = drain(&alerts, &sender).await;
         if result.is_ok() && sender.kind == Receiver::Alertmanager && Instant::now() >= refresh_at {
@@ -81,10 +82,9 @@ pub(super) async fn deliver((alerts, sender): (Arc<Alerts>, Arc<Sender>)) {
                 Instant::now() + (interval * if result.is_ok() { REFRESH_INTERVALS } else { 0 }).min(REFRESH_MAX);
         }
         if result.is_ok() {
-            backoff = 1;
+            backoff.reset();
         } else {
-            tokio::time::sleep(interval * backoff).await;
-            backoff = (2 * backoff).min(BACKOFF_INTERVALS_MAX);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 }

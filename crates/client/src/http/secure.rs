@@ -38,7 +38,8 @@ pub enum TlsErrorKind {
 
 impl TlsError {
     /// The TLS error that an I/O error wraps.
-    pub(super) fn within(error: &io::Error) -> Option<TlsError> {
+    #[must_use]
+    pub fn within(error: &io::Error) -> Option<TlsError> {
         let inner = error.get_ref()?;
         inner.downcast_ref::<TlsError>().cloned().or_else(|| inner.downcast_ref().map(TlsError::of))
     }
@@ -76,13 +77,14 @@ impl TlsError {
 }
 
 /// A configuration under which every handshake fails at the server's certificate.
-pub(super) fn trusting_nothing() -> Option<ClientConfig> {
+#[must_use]
+pub fn trusting_nothing() -> Option<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(tls::provider());
     let builder = builder.with_safe_default_protocol_versions().ok()?;
     Some(builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
 }
 
-/// Wraps connections in TLS if it has a configuration. `ureq`'s own connector cannot take one.
+/// Wraps the connections of `https` URLs in TLS. `ureq`'s own connector cannot take one.
 #[derive(Debug)]
 pub(super) struct TlsConnector(pub Option<Arc<ClientConfig>>);
 
@@ -91,7 +93,7 @@ impl<In: Transport> Connector<In> for TlsConnector {
 
     fn connect(&self, details: &ConnectionDetails, plain: Option<In>) -> Result<Option<Self::Out>, ureq::Error> {
         let Some(plain) = plain else { return Ok(None) };
-        let Some(config) = &self.0 else { return Ok(Some(Either::A(plain))) };
+        let Some(config) = self.0.as_ref().filter(|_| details.needs_tls()) else { return Ok(Some(Either::A(plain))) };
         let name = tls::server_name(details.uri.host().unwrap_or_default())?;
         let mut connection = ClientConnection::new(config.clone(), name).map_err(io::Error::other)?;
         let mut socket = TransportAdapter::new(Box::new(plain) as Box<dyn Transport>, details.current_time.clone());

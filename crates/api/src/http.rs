@@ -2,9 +2,7 @@
 //!
 //! Proxies from the environment are ignored, redirects are not followed, and no connection is kept.
 
-mod secure;
-
-pub use secure::{TlsError, TlsErrorKind};
+pub use ::client::http::{TlsError, TlsErrorKind};
 
 use crate::{ErrorBody, ErrorCode};
 use base64::Engine;
@@ -13,10 +11,7 @@ use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
-use ureq::Agent;
 use ureq::http::{Request, header};
-use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{Connector, TcpConnector};
 
 /// Enough for the list of namespaces at the limits of a cluster.
 const RESPONSE_BYTES_MAX: u64 = 64 << 20;
@@ -146,10 +141,7 @@ impl Transport {
         body: Option<(&str, &[u8])>,
         timeout: Duration,
     ) -> Result<Response, HttpError> {
-        let config = Agent::config_builder().proxy(None).http_status_as_error(false).max_redirects(0);
-        let connector = ().chain(TcpConnector::default()).chain(secure::TlsConnector(self.tls.clone()));
-        let agent =
-            Agent::with_parts(config.timeout_global(Some(timeout)).build(), connector, DefaultResolver::default());
+        let agent = ::client::http::agent(self.tls.clone(), timeout, None);
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let send = |host: &str| -> Result<Response, ureq::Error> {
             let request = Request::builder().method(method).uri(format!("{scheme}://{address}{path}"));
@@ -178,7 +170,7 @@ impl Transport {
 /// Whether the server at `address` begins a TLS handshake. No request is sent, because no CA is trusted.
 #[must_use]
 pub fn speaks_tls(address: &str, timeout: Duration) -> bool {
-    let Some(tls) = secure::trusting_nothing() else { return false };
+    let Some(tls) = ::client::http::trusting_nothing() else { return false };
     let result = Transport::secure(tls).get(address, "/", timeout);
     matches!(result, Err(HttpError::Tls(error)) if error.kind != TlsErrorKind::NotTls)
 }
