@@ -1,23 +1,24 @@
 //! The Redis ports: accepting connections, one task for each, and closing idle or stalled ones.
 
 mod connection;
+mod task;
 
-pub use connection::{Batch, Replies, run_batch};
+pub use task::{Batch, Replies, run_batch};
 
 use crate::clock;
 use crate::features::export::Exports;
 use crate::host::Node;
 use crate::login::{self, Credentials};
 use crate::mailbox::{Mailbox, MailboxHandle};
+use crate::net::{Listener, Stream};
 use command::Reply;
-use connection::{Channel, Connection};
+use connection::Connection;
 use gateway::Port;
 use protocol::resp::{Version, encode};
-
-use crate::net::{Listener, Stream};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use task::{Channel, Task};
 use tokio::io::AsyncWriteExt;
 
 /// How often connections are checked for being idle or stalled.
@@ -62,7 +63,9 @@ async fn accept(node: Arc<Node>, exports: Arc<Exports>, stream: Stream, port: Po
     match node.gateway.clients.connect(from.to_string(), here, clock::now(), handle) {
         Ok(client) => {
             client.set_namespace(port.namespace());
-            Connection::new(node, Channel::Socket(stream), client, mailbox, port).with_exports(exports).serve().await;
+            let mut task =
+                Task::new(Connection::new(node, client, mailbox, port), Channel::Socket(stream), Some(exports));
+            task.serve().await;
         }
         Err(reply) => {
             stats.rejected_connections.fetch_add(1, Relaxed);

@@ -1,150 +1,160 @@
-//! The events that wake a connection's task, polled in order of priority.
+//! The inputs of a connection, and the effects that its driver carries out.
 
-use super::gather::Answers;
-use super::{Connection, READ_BYTES};
+use super::Connection;
+use super::gather::{Answers, Question};
+use super::wait::Wait;
+use crate::clock;
+use crate::login::Credentials;
 use crate::mailbox::Mail;
+use access::Identity;
+use audit::Ticket;
 use cluster::Unblock;
 use gateway::Verdict;
-use std::cell::RefCell;
-use std::io;
-use std::task::{self, Poll};
-use tokio::io::ReadBuf;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use stdx::Mono;
 
-/// The input that is buffered while a command is blocked or paused. The socket is read only to notice a disconnect.
-const INPUT_AHEAD_BYTES: usize = 64 * 1024;
-/// The most buffer space reserved at once for an incoming argument, so that a claimed length alone takes little memory.
-const RESERVE_BYTES_MAX: usize = 1024 * 1024;
+/// How long commands are refused during a shutdown before the connection is closed.
+const DRAIN_GRACE: Duration = Duration::from_millis(200);
 
-thread_local! {
-    static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
-}
-
-/// Why the task woke up.
-pub(super) enum Event {
-    Bytes(usize),
-    /// Input was read and kept for later.
-    ReadAhead,
-    Answers,
-    /// Other nodes have answered a query.
-    Gathered(Answers),
-    /// Other nodes have the subscriber counts.
-    Released,
-    /// The mailbox has push messages.
-    Pushes,
-    /// The paused command is due to be checked again.
-    Resumed,
-    /// The delayed command is due.
-    DelayOver,
-    /// The wait for an audit record has ended.
-    Audited,
-    /// The credentials of a login were checked.
-    Verdict(Verdict),
-    /// The users changed.
-    UsersChanged,
-    /// `CLIENT UNBLOCK` for the blocking command with this number.
-    Unblock(u64, Unblock),
-    Writable,
-    /// A large incoming request may continue (true), or timed out waiting for memory (false).
-    Admitted(bool),
+/// Something that has happened to a connection.
+pub enum Input {
+    /// Bytes were received or can be written. Only a step is due.
+    Ready,
+    /// The client has closed its sending half.
+    Eof,
+    /// The time that [`Connection::deadline`] named has come.
+    Deadline(Mono),
+    /// The mailbox has something.
+    Mail(Mail),
     /// The node is shutting down.
     Drain,
     /// The client's access was revoked, or it killed itself.
     CloseAfterReplies,
-    /// `DRAIN_GRACE` has passed.
-    GraceOver,
-    Closed,
+    /// The users changed.
+    UsersChanged,
+    /// A `CLIENT PAUSE` was changed or ended.
+    PauseChanged,
+    /// The result of [`Effect::Authenticate`].
+    Verdict(Verdict),
+    /// The end of [`Effect::AwaitAudit`].
+    Audited,
+    /// The result of [`Effect::Ask`].
+    Answers(Answers),
+    /// The end of [`Effect::AwaitSubscriberCounts`].
+    SubscribersCounted,
+    /// The end of [`Effect::AwaitMemory`]: whether the request got its turn.
+    MemoryTurn(bool),
+}
+
+/// Work for the driver. Different kinds may be in progress at once, but only one of each.
+pub enum Effect {
+    /// Check a password or token, unless the client's certificate has already proved the identity.
+    Authenticate { credentials: Credentials, certified: Option<Identity> },
+    /// Wait until an audit record is committed, or the log has space for one.
+    AwaitAudit(Option<Ticket>),
+    /// Ask other nodes, in place of an earlier question. `None` only abandons that.
+    Ask(Option<Question>),
+    /// Wait until the other nodes have this node's subscriber counts.
+    AwaitSubscriberCounts,
+    /// Wait for memory for a large request of a connection that holds so many bytes. `None` abandons the wait.
+    AwaitMemory(Option<usize>),
+    /// The client gets pushes: keep the kernel from buffering many.
+    LimitUnsent,
+}
+
+/// How a connection ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum End {
+    /// The client closed it, or the final reply was written.
+    Orderly,
+    /// `CLIENT KILL`, a limit, or the end of the process.
+    Killed,
+    /// The socket failed.
+    Failed,
 }
 
 impl Connection {
-    pub(super) fn poll_event(&mut self, cx: &mut task::Context<'_>) -> Poll<io::Result<Event>> {
-        if self.stalled.as_mut().is_some_and(|stalled| stalled.poll_evicted(cx).is_ready()) {
-            return Poll::Ready(Ok(Event::Closed));
-        }
+    /// The next input from within the node, which goes before the driver's own. Each such change wakes the mailbox.
+    #[inline]
+    pub fn poll_node(&mut self, cx: &mut Context<'_>) -> Poll<Input> {
         if let Poll::Ready(mail) = self.mailbox.poll(cx, &mut self.deliveries) {
-            return Poll::Ready(Ok(match mail {
-                Mail::Answers => Event::Answers,
-                Mail::Pushes => Event::Pushes,
-                Mail::Unblock(number, how) => Event::Unblock(number, how),
-                Mail::Closed => Event::Closed,
-            }));
+            return Poll::Ready(Input::Mail(mail));
         }
-        if !self.draining && self.mailbox.is_draining() {
-            return Poll::Ready(Ok(Event::Drain));
+        if self.drain_until.is_none() && self.mailbox.is_draining() {
+            return Poll::Ready(Input::Drain);
         }
-        if !self.closing && self.mailbox.closes_after_replies() {
-            return Poll::Ready(Ok(Event::CloseAfterReplies));
+        if !self.is_closing() && self.mailbox.closes_after_replies() {
+            return Poll::Ready(Input::CloseAfterReplies);
         }
-        if let Some(Poll::Ready(answers)) = self.gathering.as_mut().map(|gathering| gathering.poll(cx)) {
-            return Poll::Ready(Ok(Event::Gathered(answers)));
+        if !self.is_closing() && self.state.needs_review(&self.node.gateway) {
+            return Poll::Ready(Input::UsersChanged);
         }
-        if self.hold.as_mut().is_some_and(|hold| hold.poll(cx).is_ready()) {
-            return Poll::Ready(Ok(Event::Released));
+        if matches!(&self.wait, Wait::Pause(command) if command.is_outdated()) {
+            return Poll::Ready(Input::PauseChanged);
         }
-        if self.poll_audit(cx) {
-            return Poll::Ready(Ok(Event::Audited));
-        }
-        if !self.closing && self.state.needs_review(&self.node.gateway) {
-            return Poll::Ready(Ok(Event::UsersChanged));
-        }
-        if let Some(Poll::Ready(verdict)) = self.login.as_mut().map(|login| login.poll(cx)) {
-            return Poll::Ready(Ok(Event::Verdict(verdict)));
-        }
-        if self.poll_paused(cx) {
-            return Poll::Ready(Ok(Event::Resumed));
-        }
-        if self.poll_delayed(cx) {
-            return Poll::Ready(Ok(Event::DelayOver));
-        }
-        if let Poll::Ready(goes_on) = self.admission.poll(cx) {
-            return Poll::Ready(Ok(Event::Admitted(goes_on)));
-        }
-        if self.grace.as_mut().is_some_and(|grace| grace.as_mut().poll(cx).is_ready()) {
-            return Poll::Ready(Ok(Event::GraceOver));
-        }
-        if self.written < self.writable_end()
-            && let Poll::Ready(ready) = self.stream.poll_write_ready(cx)
-        {
-            return Poll::Ready(ready.map(|()| Event::Writable));
-        }
-        if self.may_read() {
-            return self.poll_read(cx).map_ok(Event::Bytes);
-        }
-        if self.needs_read_ahead()
-            && let Some(stalled) = &mut self.stalled
-            && let Poll::Ready(read) =
-                SCRATCH.with_borrow_mut(|scratch| stalled.poll_read_ahead(&mut self.stream, scratch, cx))
-        {
-            return Poll::Ready(read.map(|()| Event::ReadAhead));
-        }
-        self.stream.poll_ended(cx).map(Err)
+        Poll::Pending
     }
 
-    fn poll_read(&mut self, cx: &mut task::Context<'_>) -> Poll<io::Result<usize>> {
-        if let Some(chunk) = self.stalled.as_mut().and_then(|stalled| stalled.take_ahead()) {
-            self.input.extend_from_slice(&chunk);
-            return Poll::Ready(Ok(chunk.len()));
-        }
-        SCRATCH.with_borrow_mut(|scratch| {
-            let mut buf = ReadBuf::new(scratch);
-            match self.stream.poll_read(cx, &mut buf) {
-                Poll::Pending => Poll::Pending,
-                Poll::Ready(Err(e)) => Poll::Ready(Err(e)),
-                Poll::Ready(Ok(())) => {
-                    let reserved_max = if self.admission.is_promised() { usize::MAX } else { RESERVE_BYTES_MAX };
-                    let wanted = self.decoder.bytes_wanted(&self.input).min(reserved_max);
-                    if wanted > buf.filled().len() {
-                        self.input.reserve(wanted);
-                    }
-                    self.input.extend_from_slice(buf.filled());
-                    Poll::Ready(Ok(buf.filled().len()))
+    /// When the connection needs an [`Input::Deadline`].
+    #[inline]
+    pub fn deadline(&self) -> Option<Mono> {
+        let earlier = |a: Option<Mono>, b: Option<Mono>| a.zip(b).map(|(a, b)| a.min(b)).or(a).or(b);
+        let drain = self.drain_until.filter(|_| !self.is_closing());
+        earlier(earlier(self.wait.deadline(), self.admission.deadline()), drain)
+    }
+
+    /// Takes an input. Returns the connection's end if that is immediate.
+    #[inline]
+    pub fn handle(&mut self, input: Input) -> Option<End> {
+        match input {
+            Input::Ready => {}
+            // The client of a blocked or paused command has gone.
+            Input::Eof if self.is_blocked() => return Some(End::Orderly),
+            // The client may have closed only its sending half, so pending replies are still written.
+            Input::Eof => self.begin_closing(),
+            Input::Deadline(time) => self.pass_deadline(time),
+            Input::Mail(Mail::Closed) => return Some(End::Killed),
+            Input::Mail(Mail::Answers) => self.take_answers(),
+            Input::Mail(Mail::Pushes) => self.has_pushes = true,
+            Input::Mail(Mail::Unblock(number, how)) => self.end_blocking(Some(number), how),
+            Input::Drain => {
+                self.drain_until = Some(clock::now() + DRAIN_GRACE);
+                self.end_blocking(None, Unblock::Forced);
+                self.end_timed_wait();
+            }
+            Input::CloseAfterReplies => self.close_after_replies(),
+            Input::UsersChanged => self.review_access(),
+            Input::PauseChanged => self.end_timed_wait(),
+            Input::Verdict(verdict) => self.finish_login(verdict),
+            Input::Audited => self.end_audit_wait(),
+            Input::Answers(answers) => self.gathered(answers),
+            Input::SubscribersCounted => {
+                if self.output.release() {
+                    self.effects.push(Effect::AwaitSubscriberCounts);
                 }
             }
-        })
+            Input::MemoryTurn(is_granted) => self.end_memory_wait(is_granted),
+        }
+        None
     }
 
-    /// A closing connection is never read again. One at its limits is read later.
-    fn may_read(&self) -> bool {
-        (self.is_blocked() && !self.closing && self.input.len() < INPUT_AHEAD_BYTES)
-            || (self.may_take() && !self.admission.is_waiting())
+    /// The effects since the last call, in order.
+    #[inline]
+    pub fn take_effects(&mut self) -> Option<Vec<Effect>> {
+        (!self.effects.is_empty()).then(|| std::mem::take(&mut self.effects))
+    }
+
+    fn pass_deadline(&mut self, time: Mono) {
+        let is_due = |deadline: Option<Mono>| deadline.is_some_and(|deadline| deadline <= time);
+        if is_due(self.wait.deadline()) {
+            self.end_timed_wait();
+        }
+        if is_due(self.admission.deadline()) {
+            self.admission.end_promise();
+        }
+        if is_due(self.drain_until) {
+            self.begin_closing();
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Command intake: decodes a connection's input and runs its commands, as far as flow control allows.
 
 use super::export::PendingExport;
-use super::{BUFFER_KEEP_BYTES, Connection, OUTPUT_PAUSE_BYTES, READ_BYTES, ReplyOptions, trace};
+use super::wait::Wait;
+use super::{BUFFER_KEEP_BYTES, Connection, Effect, OUTPUT_PAUSE_BYTES, READ_BYTES, ReplyOptions, trace};
 use bytes::BytesMut;
 use command::{Args, Fault};
 use gateway::{Action, Context, Outcome};
@@ -16,27 +17,51 @@ const READS_IN_FLIGHT_MAX: usize = 64;
 const PREFETCH_COMMANDS: usize = 32;
 /// Less input cannot hold enough commands for that.
 const PREFETCH_BYTES_MIN: usize = 80;
+/// The input that is buffered while a command is blocked or paused. The socket is read only to notice a disconnect.
+const INPUT_AHEAD_BYTES: usize = 64 * 1024;
+/// The most buffer space reserved at once for an incoming argument, so that a claimed length alone takes little memory.
+const RESERVE_BYTES_MAX: usize = 1024 * 1024;
 
 impl Connection {
-    /// Whether another command may be taken from the input.
-    pub(super) fn may_take(&self) -> bool {
-        self.awaiting_in_flight.is_none() && self.admitted.is_none() && self.can_run()
+    /// Whether the driver should read. A closing connection is never read again, and one at its limits is read later.
+    #[inline]
+    pub fn wants_input(&self) -> bool {
+        (self.is_blocked() && !self.is_closing() && self.input.len() < INPUT_AHEAD_BYTES)
+            || (self.may_take() && !self.admission.is_waiting())
     }
 
-    /// Whether another command may run.
-    fn can_run(&self) -> bool {
-        !self.closing
-            && self.paused.is_none()
-            && self.delayed.is_none()
-            && self.awaiting_audit.is_none()
-            && self.login.is_none()
+    /// Whether commands wait for the client to read, while the client may be waiting to write.
+    pub fn wants_read_ahead(&self) -> bool {
+        !self.is_closing() && !self.may_encode() && !self.state.is_unauthenticated(&self.node.gateway)
+    }
+
+    /// Takes bytes from the client.
+    #[inline]
+    pub fn receive(&mut self, bytes: &[u8]) {
+        let reserved_max = if self.admission.is_promised() { usize::MAX } else { RESERVE_BYTES_MAX };
+        let wanted = self.decoder.bytes_wanted(&self.input).min(reserved_max);
+        if wanted > bytes.len() {
+            self.input.reserve(wanted);
+        }
+        self.input.extend_from_slice(bytes);
+        self.activity.received += bytes.len() as u64;
+    }
+
+    /// Whether another command may be taken from the input.
+    fn may_take(&self) -> bool {
+        self.wait.is_none() && self.can_run()
+    }
+
+    /// Whether flow control lets another command run.
+    pub(super) fn can_run(&self) -> bool {
+        !self.is_closing()
             && self.gathering.is_none()
             && (self.pipeline.is_empty() || !self.state.is_state_change_pending())
             && self.pipeline.blocked().is_none()
             && self.pipeline.len() < self.node.config.limits.connection_queue
-            && self.pipeline.reads() < if self.had_large_reply { 1 } else { READS_IN_FLIGHT_MAX }
+            && self.pipeline.reads() < if self.outbox.had_large_reply { 1 } else { READS_IN_FLIGHT_MAX }
             && !self.pipeline.has_long_read()
-            && (self.in_flight_bytes < LARGE_BYTES || !self.memory.budget().is_exhausted())
+            && (self.outbox.in_flight_bytes < LARGE_BYTES || !self.memory.budget().is_exhausted())
             && self.may_encode()
             && self.pipeline.ready_bytes() < OUTPUT_PAUSE_BYTES
             && !self.pipeline.has_stale_path(&self.table, self.node.id)
@@ -44,17 +69,15 @@ impl Connection {
 
     /// Runs commands from the input. Returns whether there were any.
     pub(super) fn run_commands(&mut self) -> bool {
-        let is_due =
-            self.admitted.is_some() || (self.awaiting_in_flight.is_some() && self.state.has_nothing_in_flight());
-        let resumes = is_due && self.can_run();
-        if !resumes && (self.input.is_empty() || !self.may_take()) {
+        let due = if self.wait.is_none() { None } else { self.take_due_command() };
+        if due.is_none() && (self.input.is_empty() || !self.may_take()) {
             return false;
         }
         let received = self.input.len();
         let (now, wall) = self.refresh();
         self.decoder.limit_words(self.node.gateway.settings.bulk_limit());
-        let mut any = resumes;
-        if let Some(args) = self.admitted.take().or_else(|| self.awaiting_in_flight.take()) {
+        let mut any = due.is_some();
+        if let Some(args) = due {
             self.command(args, now, wall);
         }
         for taken in 0.. {
@@ -74,7 +97,7 @@ impl Connection {
                     self.command(args, now, wall);
                 }
                 Err(error) => {
-                    self.closing = true;
+                    self.begin_closing();
                     tracing::debug!(client = self.client.id, %error, "protocol error");
                     if let Some(reply) = error.reply() {
                         self.node.gateway.stats.reply(&reply);
@@ -94,9 +117,11 @@ impl Connection {
     }
 
     pub(super) fn command(&mut self, args: Args, now: Mono, wall: WallMs) {
-        if self.draining {
+        if self.drain_until.is_some() {
             let hangs_up = self.closes_when_unavailable();
-            self.closing |= hangs_up;
+            if hangs_up {
+                self.begin_closing();
+            }
             return self.reply(
                 Fault::ShuttingDown.into(),
                 Vec::new(),
@@ -112,7 +137,9 @@ impl Connection {
 
     pub(super) fn carry_out(&mut self, outcome: Outcome, mark: Option<Box<trace::Mark>>, now: Mono, wall: WallMs) {
         let Outcome { action, call, clock, deferred, mute, close } = outcome;
-        self.closing |= close;
+        if close {
+            self.begin_closing();
+        }
         if clock {
             self.end_batch(wall);
         }
@@ -127,10 +154,13 @@ impl Connection {
         };
         match action {
             Action::Reply(reply) => return self.reply(reply, deferred, options),
-            Action::Paused(command) => return self.pause(command, now),
-            Action::Delayed(args, until) => return self.delay(args, until, now),
-            Action::AwaitInFlight(args) => return self.awaiting_in_flight = Some(args),
-            Action::AwaitAudit(args, ticket) => return self.await_audit(args, ticket),
+            Action::Paused(command) => return self.begin_wait(Wait::Pause(Box::new(command))),
+            Action::Delayed(args, until) => return self.begin_wait(Wait::Delay(args, until)),
+            Action::AwaitInFlight(args) => return self.begin_wait(Wait::InFlight(args)),
+            Action::AwaitAudit(args, ticket) => {
+                self.effects.push(Effect::AwaitAudit(ticket));
+                return self.begin_wait(Wait::Audit(args));
+            }
             Action::Authenticate(attempt) => return self.begin_login(attempt),
             Action::Export(request) => {
                 return self.export = Some(Box::new(PendingExport { request, call: options.call }));

@@ -1,56 +1,48 @@
 //! A connection's logins, and what a change of the users does to it. No command runs while credentials are being checked.
 
-use super::Connection;
-use crate::login::{self, Credentials, LoginError, Port};
+use super::wait::Wait;
+use super::{Connection, Effect};
+use crate::login::Credentials;
+use access::{ClientCertificate, Identity};
 use cluster::Unblock;
 use command::Reply;
 use gateway::{Context, LoginAttempt, Review, Verdict};
-use std::pin::Pin;
-use std::task::{self, Poll};
-
-/// A login whose credentials are being checked.
-pub(super) struct PendingLogin {
-    attempt: Box<LoginAttempt>,
-    verdict: Pin<Box<dyn Future<Output = Verdict> + Send>>,
-}
-
-impl PendingLogin {
-    pub(super) fn poll(&mut self, cx: &mut task::Context<'_>) -> Poll<Verdict> {
-        self.verdict.as_mut().poll(cx)
-    }
-}
+use std::sync::Arc;
 
 impl Connection {
-    /// Logs in with the client's certificate, if it has one that names a user.
-    pub(super) fn present_certificate(&mut self) {
-        let Some(certificate) = self.stream.client_certificate().cloned() else { return };
+    /// Logs in with the client's certificate, if it names a user.
+    pub fn present_certificate(&mut self, certificate: Arc<ClientCertificate>) {
         let (now, wall) = self.refresh();
         self.state
             .present_certificate(certificate, Context { gateway: &self.node.gateway, table: &self.table, now, wall });
         self.publish_profile();
     }
 
+    /// Acts as a user that has logged in on the HTTP port.
+    ///
+    /// # Errors
+    /// The reply that refuses the namespace.
+    pub fn log_in_over_http(&mut self, identity: Identity, namespace: &str) -> Result<(), Reply> {
+        let (now, wall) = self.refresh();
+        let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
+        self.state.log_in_over_http(identity, namespace, cx)?;
+        self.publish_profile();
+        Ok(())
+    }
+
     pub(super) fn begin_login(&mut self, attempt: Box<LoginAttempt>) {
-        let (node, source) = (self.node.clone(), self.stream.remote_addr());
         let credentials = Credentials::Password { user: attempt.user.clone(), secret: attempt.secret.clone() };
-        let certified = attempt.certified.clone();
-        let verdict = Box::pin(async move {
-            if let Some(identity) = certified {
-                return Verdict::Accepted(identity);
-            }
-            match login::authenticate(&node, credentials, source, Port::Redis).await {
-                Ok(identity) => Verdict::Accepted(identity),
-                Err(LoginError::Refused(_)) => Verdict::Refused,
-                Err(error) => {
-                    Verdict::Failed(Reply::Error(format!("TRYAGAIN {}", stdx::escape(&error.to_string())).into()))
-                }
-            }
-        });
-        self.login = Some(PendingLogin { attempt, verdict });
+        self.effects.push(Effect::Authenticate { credentials, certified: attempt.certified.clone() });
+        self.begin_wait(Wait::Login(attempt));
     }
 
     pub(super) fn finish_login(&mut self, verdict: Verdict) {
-        let Some(PendingLogin { attempt, .. }) = self.login.take().filter(|_| !self.closing) else { return };
+        let Wait::Login(attempt) = std::mem::take(&mut self.wait) else {
+            unreachable!("only its verdict ends a login")
+        };
+        if self.is_closing() {
+            return;
+        }
         let (now, wall) = self.refresh();
         let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
         let outcome = self.state.finish_login(*attempt, verdict, cx);
@@ -63,14 +55,14 @@ impl Connection {
         let (now, wall) = self.refresh();
         match self.state.review_access(Context { gateway: &self.node.gateway, table: &self.table, now, wall }) {
             Review::Keep => {}
-            Review::Unblock => self.end_wait(None, Unblock::Error),
+            Review::Unblock => self.end_blocking(None, Unblock::Error),
             Review::Close => self.close_after_replies(),
         }
     }
 
     pub(super) fn close_after_replies(&mut self) {
-        self.closing = true;
-        self.end_wait(None, Unblock::Forced);
+        self.begin_closing();
+        self.end_blocking(None, Unblock::Forced);
         self.state.close_pushes(&self.node.gateway);
     }
 }

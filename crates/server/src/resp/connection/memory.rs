@@ -4,28 +4,29 @@
 //! socket is not read until the request has its turn. If that takes longer than `timeouts.busy`, the request is answered with `BUSY` and
 //! dropped as it arrives, and the connection goes on.
 
-use super::{Connection, ReplyOptions};
+use super::{Connection, Effect, ReplyOptions};
+use crate::backlog::Backlog;
+use crate::clock;
 use crate::mailbox::Delivery;
 use command::{Fault, Reply};
 use node::{LARGE_BYTES, WRITE_COPIES};
-use std::pin::Pin;
-use std::task::{self, Poll};
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Sleep, sleep, timeout};
+use stdx::Mono;
 
 /// For how long memory is kept for the rest of an admitted word. After that only what has arrived counts, so a slow sender holds up nobody.
 const PROMISE: Duration = Duration::from_secs(2);
 
 /// How far the request that is being received has come.
-#[derive(Default)]
+#[derive(Clone, Copy)]
 pub(super) enum Admission {
     /// It is not large so far.
-    #[default]
     Small,
-    /// It waits for its turn. The future says whether it got one.
-    Waiting(Pin<Box<dyn Future<Output = bool> + Send>>),
-    /// It is being read. Until the timer ends, memory is kept for the rest of its current word.
-    Admitted(Option<Pin<Box<Sleep>>>),
+    /// It waits for its turn.
+    Waiting,
+    /// It is being read. Until this time, memory is kept for the rest of its current word.
+    Admitted(Option<Mono>),
 }
 
 impl Admission {
@@ -35,26 +36,29 @@ impl Admission {
     }
 
     pub(super) fn is_waiting(&self) -> bool {
-        matches!(self, Admission::Waiting(_))
+        matches!(self, Admission::Waiting)
     }
 
-    /// Ready when the wait or the promise ends, with whether the request goes on.
-    pub(super) fn poll(&mut self, cx: &mut task::Context<'_>) -> Poll<bool> {
-        let (goes_on, next) = match self {
-            Admission::Waiting(turn) => (task::ready!(turn.as_mut().poll(cx)), Admission::promised()),
-            Admission::Admitted(Some(promise)) => {
-                task::ready!(promise.as_mut().poll(cx));
-                (true, Admission::Admitted(None))
-            }
-            Admission::Small | Admission::Admitted(None) => return Poll::Pending,
-        };
-        *self = next;
-        Poll::Ready(goes_on)
+    /// When the promise ends.
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        if let Admission::Admitted(until) = self { *until } else { None }
+    }
+
+    pub(super) fn end_promise(&mut self) {
+        *self = Admission::Admitted(None);
     }
 
     fn promised() -> Admission {
-        Admission::Admitted(Some(Box::pin(sleep(PROMISE))))
+        Admission::Admitted(Some(clock::now() + PROMISE))
     }
+}
+
+/// The memory that a connection holds because its client does not read.
+pub struct Unread {
+    pub reply_bytes: usize,
+    pub push_bytes: usize,
+    /// Bytes that show progress in this wake. Working off the input counts too, even if its replies are small.
+    pub progress_bytes: u64,
 }
 
 impl Connection {
@@ -62,7 +66,11 @@ impl Connection {
     pub(super) fn admit(&mut self) -> bool {
         let own = self.memory.bytes();
         match self.admission {
-            _ if self.decoder.bytes_held(&self.input) < LARGE_BYTES => self.admission = Admission::Small,
+            _ if self.decoder.bytes_held(&self.input) < LARGE_BYTES => {
+                if std::mem::replace(&mut self.admission, Admission::Small).is_waiting() {
+                    self.effects.push(Effect::AwaitMemory(None));
+                }
+            }
             Admission::Small if self.node.admits_request(own) => self.admission = Admission::promised(),
             // Transactions that hold memory would wait for each other.
             Admission::Small if self.state.queued_bytes() >= LARGE_BYTES => {
@@ -73,16 +81,15 @@ impl Connection {
                 self.admission = Admission::promised();
             }
             Admission::Small => {
-                let node = self.node.clone();
-                let turn = async move { timeout(node.config.timeouts.busy, node.request_turn(own)).await.is_ok() };
-                self.admission = Admission::Waiting(Box::pin(turn));
+                self.effects.push(Effect::AwaitMemory(Some(own)));
+                self.admission = Admission::Waiting;
             }
             // A request of many words grows beyond what was promised.
             Admission::Admitted(_) if self.is_unforeseen() => {
                 self.refuse_request();
                 return true;
             }
-            Admission::Waiting(_) | Admission::Admitted(_) => {}
+            Admission::Waiting | Admission::Admitted(_) => {}
         }
         false
     }
@@ -92,8 +99,16 @@ impl Connection {
         self.held_bytes() > self.memory.bytes() + LARGE_BYTES && self.node.memory.must_refuse(self.memory.bytes())
     }
 
+    pub(super) fn end_memory_wait(&mut self, is_granted: bool) {
+        if is_granted {
+            self.admission = Admission::promised();
+        } else {
+            self.refuse_request();
+        }
+    }
+
     /// Answers the request that is being received with `BUSY`.
-    pub(super) fn refuse_request(&mut self) {
+    fn refuse_request(&mut self) {
         self.admission = Admission::Small;
         if self.decoder.abandon(&mut self.input) {
             let reply = Reply::from(Fault::Overloaded);
@@ -111,14 +126,35 @@ impl Connection {
         let promised = if self.admission.is_promised() { self.decoder.bytes_wanted(&self.input) } else { 0 };
         let copies = if matches!(self.admission, Admission::Admitted(_)) { WRITE_COPIES } else { 1 };
         let requests = (self.input.len() + promised) * copies
-            + self.in_flight_bytes * WRITE_COPIES
+            + self.outbox.in_flight_bytes * WRITE_COPIES
             + self.state.queued_bytes() * WRITE_COPIES;
-        requests + self.output.len() - self.push_output_bytes() + self.pipeline.ready_bytes()
+        requests + self.output.reply_bytes() + self.pipeline.ready_bytes()
     }
 
     /// Bytes of replies that the client has not read.
     pub(super) fn unread_bytes(&self) -> usize {
-        self.output.len() - self.written + self.pipeline.ready_bytes()
+        self.output.unwritten() + self.pipeline.ready_bytes()
+    }
+
+    /// Whether some output is not written yet.
+    pub fn has_output(&self) -> bool {
+        !self.output.is_empty()
+    }
+
+    /// What the backlog of a stalled connection is charged with.
+    pub fn unread(&self) -> Unread {
+        Unread {
+            reply_bytes: self.output.reply_bytes() + self.pipeline.ready_bytes(),
+            push_bytes: self.output.push_bytes(),
+            progress_bytes: self.activity.sent + if self.output.is_empty() { self.activity.received } else { 0 },
+        }
+    }
+
+    /// Opens a backlog that includes the pushes in the mailbox.
+    pub fn open_backlog(&self, remote: SocketAddr) -> Arc<Backlog> {
+        let backlog = self.node.memory.backlogs.open("redis", remote);
+        backlog.add_queue(&self.mailbox);
+        backlog
     }
 
     /// Whether a large reply has to give way to `BUSY`. Only that of a read can.

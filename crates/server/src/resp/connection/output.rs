@@ -1,170 +1,217 @@
-//! A connection's output: replies in command order, and push messages.
+//! A connection's encoded output, and which part of it may be written.
+//!
+//! A subscription's confirmation, and the output behind it, is held until the other nodes count the subscriber. Later commands
+//! run at once, so a slow node cannot delay a further subscription and make it miss messages. One barrier is in flight at a
+//! time, and the next one covers all changes that were made meanwhile.
+//!
+//! One push may go to thousands of subscribers, so each encodes only a little at a time, and a large payload is written from
+//! the shared message instead of being copied.
 
-use super::{BUFFER_KEEP_BYTES, Connection, OUTPUT_PAUSE_BYTES, ReplyOptions};
-use crate::clock;
-use cluster::PeerMessage;
+use super::{BUFFER_KEEP_BYTES, OUTPUT_PAUSE_BYTES};
+use bytes::{Buf, Bytes};
 use command::Reply;
-use gateway::{Context, DeferredCommand, DeferredEffects};
-use protocol::resp::encode;
-use std::io;
-use std::sync::Arc;
+use protocol::resp::{Version, encode};
 
-impl Connection {
-    pub(super) fn reply(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: ReplyOptions) {
-        if self.pipeline.is_empty() && self.gathering.is_none() {
-            self.emit(reply, deferred, options);
-        } else {
-            self.pipeline.ready(reply, deferred, options);
-        }
+/// With this many unwritten bytes, no push is encoded. A larger payload is not copied.
+const PUSH_OUTPUT_BYTES: usize = 32 * 1024;
+const EMPTY_BULK: &[u8] = b"$0\r\n\r\n";
+
+/// Positions count bytes from the start of the connection's output, without shared payloads.
+#[derive(Default)]
+pub(super) struct Output {
+    buffer: Vec<u8>,
+    /// How much of `buffer` is written. An empty buffer means that nothing is left.
+    written: usize,
+    /// The position of `buffer[written]`.
+    position: u64,
+    hold: Option<Hold>,
+    payload: Option<Box<Payload>>,
+    /// The end of the latest reply that is larger than any argument.
+    oversized_end: u64,
+    /// Whether a push was ever encoded.
+    has_had_pushes: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Hold {
+    from: u64,
+    /// Where the first confirmation starts that the barrier in flight does not cover.
+    next: Option<u64>,
+}
+
+/// The unwritten rest of a shared payload that belongs at `position`.
+struct Payload {
+    position: u64,
+    rest: Bytes,
+}
+
+impl Output {
+    pub(super) fn is_empty(&self) -> bool {
+        self.buffer.is_empty()
     }
 
-    /// Appends a reply to the output, after running its deferred commands.
-    fn emit(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: ReplyOptions) {
-        if options.hangs_up {
-            return self.hang_up(&reply);
-        }
-        if !deferred.is_empty() {
-            return self.run_deferred(reply, deferred, options);
-        }
-        if !options.mute {
-            let before = self.output.len();
-            encode(&reply, options.version, &mut self.output);
-            if self.output.len() - before > command::MAX_VALUE_BYTES {
-                self.oversized_end = self.output_end();
-            }
-        }
+    pub(super) fn unwritten(&self) -> usize {
+        self.buffer.len() - self.written
     }
 
-    /// Runs deferred commands and writes their replies. Pushes that were queued earlier precede the replies, and later
-    /// ones follow them. If a subscription ended, all queued pushes precede the replies.
-    fn run_deferred(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: ReplyOptions) {
-        let node = self.node.clone();
-        let table = self.table.clone();
-        let cx = Context { gateway: &node.gateway, table: &table, now: clock::now(), wall: clock::wall() };
-        // Other tasks use the profile to decide which pushes this client may get, and in which protocol.
-        self.publish_profile();
-        let before = self.mailbox.pushes();
-        let DeferredEffects {
-            replies,
-            ignores_reply_mode,
-            unsubscribed,
-            awaits_counts,
-            users_changed,
-            starts_tracking,
-            pause,
-            publications,
-            gathers,
-        } = self.state.run_deferred(reply, deferred, cx);
-        if users_changed {
-            node.users_changed();
-        }
-        if starts_tracking {
-            node.peers.send_to_all(&PeerMessage::Listen);
-        }
-        if let Some(pause) = pause {
-            node.broadcast_pause(pause);
-        }
-        node.publish_to_peers(publications);
-        let earlier = if unsubscribed { self.mailbox.pushes() } else { before };
-        for _ in 0..earlier {
-            let Some(message) = self.mailbox.next_push() else { break };
-            self.send_push(message);
-        }
-        let options = ReplyOptions { mute: options.mute && !ignores_reply_mode, ..options };
-        if awaits_counts {
-            self.hold_output();
-        }
-        if gathers.is_empty() {
-            return self.write_deferred_replies(&replies, &options);
-        }
-        self.gather(replies.into_vec(), gathers.into(), options);
-        // A connection that is closing does not wait for replicas.
-        if self.closing || self.draining {
-            self.end_replica_wait(cluster::Unblock::Forced);
-        }
+    /// Unwritten bytes that the limit on unread replies ignores, since it would make the longest strings unreadable.
+    pub(super) fn exempt_bytes(&self) -> usize {
+        self.oversized_end.saturating_sub(self.position) as usize
     }
 
-    /// Writes the replies of deferred commands, and then the pushes that have waited for them.
-    pub(super) fn write_deferred_replies(&mut self, replies: &[Reply], options: &ReplyOptions) {
-        self.state.finish_deferred_audit(replies);
-        if !options.mute {
-            replies.iter().for_each(|reply| encode(reply, options.version, &mut self.output));
-        }
-        self.has_pushes = true;
-        self.encode_pushes();
+    /// The part of the buffer's memory that counts as pushes.
+    pub(super) fn push_bytes(&self) -> usize {
+        if self.has_had_pushes { self.buffer.len().min(2 * PUSH_OUTPUT_BYTES + self.written) } else { 0 }
     }
 
-    pub(super) fn encode_ready(&mut self) {
-        while self.may_encode()
-            && self.gathering.is_none()
-            && let Some((reply, deferred, options)) = self.pipeline.pop()
-        {
-            self.script_order.reply_emitted();
-            self.emit(reply, deferred, options);
-            while let Some(message) = self.pipeline.next_push() {
-                encode(&message, self.version(), &mut self.output);
-            }
-        }
+    /// The rest of the buffer's memory.
+    pub(super) fn reply_bytes(&self) -> usize {
+        self.buffer.len() - self.push_bytes()
     }
 
-    /// Whether there may be a push to encode. A message must not overtake the confirmation of its subscription.
-    pub(super) fn may_encode_push(&self) -> bool {
-        self.has_pushes
-            && self.has_room_for_push()
-            && !self.script_order.is_holding()
-            && self.pipeline.can_queue_push()
-            && (self.gathering.is_none() || self.waits_for_replicas())
+    pub(super) fn has_had_pushes(&self) -> bool {
+        self.has_had_pushes
     }
 
-    /// Encodes push messages from the mailbox while the output has space.
-    pub(super) fn encode_pushes(&mut self) {
-        while self.may_encode_push() && self.may_encode() && self.script_order.admit(|| self.mailbox.pushes()) {
-            // A blocked command's answer may still be in the mailbox, and pushes must not overtake it.
-            let is_blocked = self.pipeline.blocked().is_some();
-            let next = if is_blocked { self.mailbox.next_push_behind_answers() } else { self.mailbox.next_push() };
-            match next {
-                Some(message) => self.send_push(message),
-                None => self.has_pushes = false,
-            }
-        }
+    pub(super) fn has_room_for_push(&self) -> bool {
+        self.payload.is_none() && self.unwritten() < PUSH_OUTPUT_BYTES
     }
 
-    /// Encodes a push. An invalidation waits behind the pending replies, because one of them may contain the old value.
-    fn send_push(&mut self, message: Arc<Reply>) {
-        let is_invalidation = matches!(&*message, Reply::Push(items) if matches!(items.first(), Some(Reply::Bulk(word)) if word == "invalidate"));
-        let message = if is_invalidation { self.pipeline.queue_push(message) } else { Some(message) };
-        if let Some(message) = message {
-            self.encode_push(&message);
-        }
-    }
-
-    /// Writes the output before `end`, as far as the socket takes it.
     #[inline]
-    pub(super) fn write_until(&mut self, end: usize) -> io::Result<()> {
-        if self.written < end {
-            let written = self.stream.write_available(&self.output[self.written..end])?;
-            self.written += written;
-            self.sent += written as u64;
-            self.position += written as u64;
+    pub(super) fn encode(&mut self, reply: &Reply, version: Version) {
+        let before = self.buffer.len();
+        encode(reply, version, &mut self.buffer);
+        if self.buffer.len() - before > command::MAX_VALUE_BYTES {
+            self.oversized_end = self.end();
         }
-        Ok(())
     }
 
-    /// Writes as much output as the socket takes without waiting.
-    pub(super) fn write(&mut self) -> io::Result<()> {
-        if self.payload.is_none() || self.write_payload()? {
-            self.write_until(self.writable_end())?;
+    /// Encodes a push. Returns the size of its payload if that stays shared.
+    pub(super) fn encode_push(&mut self, message: &Reply, version: Version) -> Option<usize> {
+        self.has_had_pushes = true;
+        if let Reply::Push(items) = message
+            && let [head @ .., Reply::Bulk(payload)] = &items[..]
+            && payload.len() > PUSH_OUTPUT_BYTES
+            && self.payload.is_none()
+        {
+            let outline = Reply::Push(head.iter().cloned().chain([Reply::Bulk(Bytes::new())]).collect());
+            encode(&outline, version, &mut self.buffer);
+            debug_assert!(self.buffer.ends_with(EMPTY_BULK), "the payload is the last item");
+            self.buffer.truncate(self.buffer.len() - EMPTY_BULK.len());
+            self.buffer.extend_from_slice(format!("${}\r\n", payload.len()).as_bytes());
+            self.payload = Some(Box::new(Payload { position: self.end(), rest: payload.clone() }));
+            // The line end keeps the buffer from being empty until the payload is written.
+            self.buffer.extend_from_slice(b"\r\n");
+            return Some(payload.len());
         }
-        if self.written == self.output.len() {
-            self.output.clear();
+        encode(message, version, &mut self.buffer);
+        None
+    }
+
+    /// Holds all that is encoded from now on. Returns whether a barrier has to start.
+    pub(super) fn hold(&mut self) -> bool {
+        let (end, is_first) = (self.end(), self.hold.is_none());
+        self.hold = Some(match self.hold {
+            Some(hold) => Hold { next: hold.next.or(Some(end)), ..hold },
+            None => Hold { from: end, next: None },
+        });
+        is_first
+    }
+
+    /// Releases what the completed barrier covers. Returns whether another barrier has to start.
+    pub(super) fn release(&mut self) -> bool {
+        self.hold = self.hold.and_then(|hold| hold.next).map(|from| Hold { from, next: None });
+        self.hold.is_some()
+    }
+
+    /// The next bytes that may be written.
+    #[inline]
+    pub(super) fn writable(&self) -> &[u8] {
+        let mut end = self.hold.map_or(self.end(), |hold| hold.from);
+        match &self.payload {
+            Some(payload) if payload.position == self.position && self.position < end => return &payload.rest,
+            Some(payload) => end = end.min(payload.position),
+            None => {}
+        }
+        &self.buffer[self.written..self.written + (end - self.position) as usize]
+    }
+
+    /// So many of the writable bytes were written. Returns whether they ended a shared payload.
+    #[inline]
+    pub(super) fn advance(&mut self, bytes: usize) -> bool {
+        if let Some(payload) = self.payload.as_mut().filter(|payload| payload.position == self.position) {
+            payload.rest.advance(bytes);
+            return self.payload.take_if(|payload| payload.rest.is_empty()).is_some();
+        }
+        self.written += bytes;
+        self.position += bytes as u64;
+        if self.written == self.buffer.len() {
+            self.buffer.clear();
             self.written = 0;
-            if self.output.capacity() > BUFFER_KEEP_BYTES {
-                self.output = Vec::new();
+            if self.buffer.capacity() > BUFFER_KEEP_BYTES {
+                self.buffer = Vec::new();
             }
-        } else if self.written > OUTPUT_PAUSE_BYTES.max(self.output.len() / 2) {
-            self.output = self.output.split_off(self.written);
+        } else if self.written > OUTPUT_PAUSE_BYTES.max(self.buffer.len() / 2) {
+            self.buffer = self.buffer.split_off(self.written);
             self.written = 0;
         }
-        Ok(())
+        false
+    }
+
+    /// The position behind the encoded output.
+    fn end(&self) -> u64 {
+        self.position + self.unwritten() as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Writes all that may be written, in pieces of at most `piece` bytes.
+    fn drain(output: &mut Output, piece: usize) -> Vec<u8> {
+        let mut written = Vec::new();
+        while let next @ 1.. = output.writable().len().min(piece) {
+            written.extend_from_slice(&output.writable()[..next]);
+            output.advance(next);
+        }
+        written
+    }
+
+    #[test]
+    fn each_barrier_releases_only_what_was_held_before_it_began() {
+        let mut output = Output::default();
+        output.encode(&Reply::Integer(0), Version::V2);
+        let starts_barrier = [1, 2, 3].map(|number| {
+            let starts = output.hold();
+            output.encode(&Reply::Integer(number), Version::V2);
+            starts
+        });
+        assert_eq!(starts_barrier, [true, false, false]);
+        assert_eq!(drain(&mut output, 3), b":0\r\n");
+        assert!(output.release());
+        assert_eq!(drain(&mut output, 3), b":1\r\n");
+        assert!(!output.release());
+        assert_eq!(drain(&mut output, 3), b":2\r\n:3\r\n");
+        assert!(output.is_empty());
+    }
+
+    #[test]
+    fn a_shared_payload_is_written_in_its_place_and_not_while_it_is_held() {
+        let payload = Bytes::from(vec![b'x'; 10 * PUSH_OUTPUT_BYTES]);
+        let push = Reply::Push(vec![Reply::Bulk("message".into()), Reply::Bulk(payload.clone())]);
+        let mut expected = Vec::new();
+        [&push, &push, &Reply::OK].into_iter().for_each(|reply| encode(reply, Version::V3, &mut expected));
+        for piece in [1, 1_000, usize::MAX] {
+            let mut output = Output::default();
+            output.hold();
+            assert_eq!(output.encode_push(&push, Version::V3), Some(payload.len()));
+            assert!(output.unwritten() < 100 && !output.has_room_for_push());
+            assert_eq!(output.encode_push(&push, Version::V3), None);
+            output.encode(&Reply::OK, Version::V3);
+            assert_eq!(drain(&mut output, piece), b"");
+            output.release();
+            assert!(drain(&mut output, piece) == expected && output.is_empty());
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! A connection's requests to shards: sending them, receiving their answers, and cleaning up when it closes.
 
 use super::unavailable::unavailability;
-use super::{Connection, ReplyOptions, tenant, trace};
+use super::{Connection, Phase, ReplyOptions, tenant, trace};
 use crate::mailbox::{Delivery, Waiter, Wakes};
 use crate::trace::{Hop, Leg};
 use cluster::{PeerMessage, Request, Unblock};
@@ -9,6 +9,23 @@ use command::{Fault, SessionId};
 use gateway::{Context, Finish, RequestPath};
 use node::{SnapshotRead, StateInput, Task};
 use stdx::{Mono, ShardId, WallMs};
+
+/// A connection's requests on their way to shards.
+pub(super) struct Outbox {
+    /// This batch's requests for each local worker, and for the dispatcher.
+    local: Vec<Vec<Task<Waiter>>>,
+    dispatched: Vec<Task<Waiter>>,
+    pub(super) in_flight_bytes: usize,
+    /// Whether the latest reply was large. The next one may well be, so reads are sent one at a time.
+    pub(super) had_large_reply: bool,
+}
+
+impl Outbox {
+    pub(super) fn new(workers: usize) -> Outbox {
+        let local = (0..workers).map(|_| Vec::new()).collect();
+        Outbox { local, dispatched: Vec::new(), in_flight_bytes: 0, had_large_reply: false }
+    }
+}
 
 impl Connection {
     /// Without `finish`, the request is a read for the local replica.
@@ -21,7 +38,7 @@ impl Connection {
         wall: WallMs,
     ) {
         options.request_bytes = request.work.size_bytes();
-        self.in_flight_bytes += options.request_bytes;
+        self.outbox.in_flight_bytes += options.request_bytes;
         let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
         let is_small = tenant::count_request(&mut self.state, &request, options.request_bytes, cx);
         // A request behind others of its connection would measure the client's own pipeline.
@@ -46,8 +63,8 @@ impl Connection {
 
     fn send(&mut self, task: Task<Waiter>, path: RequestPath) {
         match path {
-            RequestPath::Local(worker) => self.local[worker].push(task),
-            RequestPath::Dispatched => self.dispatched.push(task),
+            RequestPath::Local(worker) => self.outbox.local[worker].push(task),
+            RequestPath::Dispatched => self.outbox.dispatched.push(task),
         }
     }
 
@@ -80,14 +97,14 @@ impl Connection {
     /// Submits the batch's requests to the workers and the dispatcher.
     pub(super) fn submit(&mut self) {
         let mut wakes = Wakes::default();
-        for worker in 0..self.local.len() {
-            if !self.local[worker].is_empty() {
-                let tasks = std::mem::take(&mut self.local[worker]);
+        for worker in 0..self.outbox.local.len() {
+            if !self.outbox.local[worker].is_empty() {
+                let tasks = std::mem::take(&mut self.outbox.local[worker]);
                 self.node.submit_local(worker, tasks, &mut wakes);
             }
         }
-        if !self.dispatched.is_empty() {
-            self.node.submit_elsewhere(self.dispatched.drain(..), &mut wakes);
+        if !self.outbox.dispatched.is_empty() {
+            self.node.submit_elsewhere(self.outbox.dispatched.drain(..), &mut wakes);
         }
         wakes.finish(&self.node.peers);
     }
@@ -99,12 +116,14 @@ impl Connection {
             let is_refused = self.cannot_hold(&delivery);
             let Delivery { slot, part, answer, index, memory, hop, .. } = delivery;
             let answer = if is_refused { Err(Fault::Overloaded) } else { answer };
-            self.had_large_reply = memory.is_some();
+            self.outbox.had_large_reply = memory.is_some();
             let may_hang_up = answer.is_err() && self.closes_when_unavailable();
             if let Some(done) = self.pipeline.deliver((slot, part), answer, index, &mut self.state, &self.table) {
-                self.in_flight_bytes -= done.options.request_bytes;
+                self.outbox.in_flight_bytes -= done.options.request_bytes;
                 done.options.hangs_up = may_hang_up && unavailability(done.reply).is_some();
-                self.closing |= done.options.hangs_up;
+                if done.options.hangs_up {
+                    self.phase = self.phase.max(Phase::Closing);
+                }
                 if let Some(call) = done.options.call.take() {
                     let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
                     tenant::count_reply(
@@ -138,7 +157,7 @@ impl Connection {
     }
 
     /// Ends the connection's blocking command, if it has one and `number` is `None` or matches.
-    pub(super) fn end_wait(&mut self, number: Option<u64>, how: Unblock) {
+    pub(super) fn end_blocking(&mut self, number: Option<u64>, how: Unblock) {
         if number.is_none_or(|number| number == super::WAIT_NUMBER) {
             self.end_replica_wait(how);
         }

@@ -1,24 +1,14 @@
-//! A connection's duties as a tenant: waiting for a quota or a fair share, and sampling how long its requests wait for others.
+//! A connection's duties as a tenant: counting its usage, and sampling how long its requests wait for others.
 //!
 //! The functions on the path of every request are not inlined, so that profiles show their cost.
 
-use super::Connection;
 use crate::trace::Hop;
 use crate::{clock, cpu_time};
 use cluster::{Request, Work};
-use command::{Args, Reply};
+use command::Reply;
 use gateway::{ConnectionState, Context};
-use std::pin::Pin;
-use std::task;
 use stdx::{Mono, ShardId};
 use tenancy::WAIT_SAMPLE_BYTES_MAX;
-use tokio::time::Sleep;
-
-/// A delayed command and its timer. The socket is not read meanwhile, which slows the client down.
-pub(super) struct Delayed {
-    args: Args,
-    timer: Pin<Box<Sleep>>,
-}
 
 /// Counts a request to a shard. Returns whether it is small, so that its latency shows how long it has waited for others.
 #[inline(never)]
@@ -31,11 +21,11 @@ pub(super) fn count_request(state: &mut ConnectionState, request: &Request, byte
 
 /// Reads the clock for `count_wake`.
 #[inline(never)]
-pub(super) fn begin_wake() -> Mono {
+pub fn begin_wake() -> Mono {
     clock::now()
 }
 
-/// Charges everything since the connection's task `woke`.
+/// Charges everything since the connection's driver `woke`.
 #[inline(never)]
 pub(super) fn count_wake(state: &mut ConnectionState, bytes_in: u64, bytes_out: u64, woke: Mono, now: Mono) {
     let usage = &mut state.tally().usage;
@@ -68,23 +58,5 @@ pub(super) fn count_reply(
         && gateway::crosses_zones(&cx.table.map, node, cx.gateway.node)
     {
         state.tally().usage.bytes_between_zones += reply.size_bytes() as u64;
-    }
-}
-
-impl Connection {
-    pub(super) fn delay(&mut self, args: Args, until: Mono, now: Mono) {
-        self.delayed = Some(Delayed { args, timer: Box::pin(tokio::time::sleep(until.since(now))) });
-    }
-
-    /// Whether the delayed command is due.
-    pub(super) fn poll_delayed(&mut self, cx: &mut task::Context<'_>) -> bool {
-        self.delayed.as_mut().is_some_and(|delayed| delayed.timer.as_mut().poll(cx).is_ready())
-    }
-
-    /// Lets the delayed command be submitted again, once the connection can run one.
-    pub(super) fn end_delay(&mut self) {
-        if let Some(Delayed { args, .. }) = self.delayed.take() {
-            self.admitted = Some(args);
-        }
     }
 }

@@ -3,7 +3,7 @@
 //! Standalone Redis clients take an error reply for final and a broken connection for temporary. So they get the replies before the failed
 //! command, and then the end of the stream. Cluster clients understand the errors, and keep them.
 
-use super::Connection;
+use super::{Connection, Phase};
 use crate::clock;
 use command::{Fault, Reply};
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,12 +25,12 @@ impl Connection {
 
     /// Emits nothing from here on.
     pub(super) fn hang_up(&mut self, reply: &Reply) {
-        (self.has_hung_up, self.closing) = (true, true);
+        self.phase = Phase::HungUp;
         let (closes, now) = (&self.node.meters.unavailable_closes, clock::now().0);
         let total = closes.count.fetch_add(1, Relaxed) + 1;
         let is_due = |at| (at <= now).then_some(now + LOG_INTERVAL_NS);
         if let Reply::Error(error) = reply
-            && !self.draining
+            && self.drain_until.is_none()
             && closes.log_at.fetch_update(Relaxed, Relaxed, is_due).is_ok()
         {
             tracing::warn!(client = self.client.id, %error, total, "closed a Redis connection because its shard is unavailable");

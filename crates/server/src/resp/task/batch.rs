@@ -1,13 +1,14 @@
 //! Runs the commands of an HTTP request on a connection without a socket, so that every rule of the Redis ports applies to them.
 
-use super::{Channel, Connection};
+use super::{Channel, Task};
 use crate::clock;
 use crate::host::Node;
 use crate::mailbox::{Mailbox, MailboxHandle};
+use crate::resp::connection::Connection;
 use access::Identity;
 use bytes::{Bytes, BytesMut};
 use command::{Args, Reply};
-use gateway::{Context, Port};
+use gateway::Port;
 use protocol::resp::{ReplyDecoder, encode_request};
 use std::collections::VecDeque;
 use std::io;
@@ -122,15 +123,10 @@ pub async fn run_batch(node: Arc<Node>, batch: Batch) -> Result<Replies, Reply> 
         reply_bytes_max,
         deadline: Box::pin(tokio::time::sleep(TIMEOUT)),
     };
-    let mut connection = Connection::new(node.clone(), Channel::Batch(Box::new(channel)), client, mailbox, Port::Plain);
-    let (now, wall) = connection.refresh();
-    let cx = Context { gateway: &node.gateway, table: &connection.table, now, wall };
-    if let Err(refusal) = connection.state.log_in_over_http(identity, &namespace, cx) {
-        node.gateway.clients.disconnect(connection.client.id);
-        return Err(refusal);
-    }
-    connection.publish_profile();
-    connection.serve().await;
-    let Channel::Batch(channel) = &mut connection.stream else { unreachable!("the channel is the one from above") };
+    let mut connection = Connection::new(node, client, mailbox, Port::Plain);
+    connection.log_in_over_http(identity, &namespace).inspect_err(|_| connection.unregister())?;
+    let mut task = Task::new(connection, Channel::Batch(Box::new(channel)), None);
+    task.serve().await;
+    let Channel::Batch(channel) = &mut task.channel else { unreachable!("the channel is the one from above") };
     Ok(std::mem::take(&mut channel.replies))
 }

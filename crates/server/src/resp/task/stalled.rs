@@ -3,8 +3,9 @@
 //! Many clients write a whole pipeline before they read a reply. Their commands cannot run while the output is full, so their input
 //! is read ahead and kept, as far as the budget for streams allows. A client that still does not read is closed as a laggard.
 
-use super::{Channel, Connection, READ_BYTES};
+use super::Channel;
 use crate::backlog::{Backlog, Charge, Kind, SWEEP_INTERVAL};
+use crate::resp::connection::{READ_BYTES, Unread};
 use futures_util::future::BoxFuture;
 use std::collections::VecDeque;
 use std::io;
@@ -29,6 +30,31 @@ pub(super) struct Stalled {
 }
 
 impl Stalled {
+    pub(super) fn new(backlog: Arc<Backlog>) -> Stalled {
+        Stalled {
+            replies: backlog.charge(Kind::Reply, 0),
+            stream: backlog.charge(Kind::Stream, 0),
+            evicted: Box::pin(backlog.clone().evicted()),
+            backlog,
+            ahead: VecDeque::new(),
+            ahead_bytes: 0,
+            has_ended: false,
+            memory_wait: None,
+        }
+    }
+
+    /// The input that was read ahead.
+    pub(super) fn ahead_bytes(&self) -> usize {
+        self.ahead_bytes
+    }
+
+    /// Brings the backlog up to date.
+    pub(super) fn account(&mut self, unread: &Unread) {
+        self.replies.resize(unread.reply_bytes);
+        self.stream.resize(unread.push_bytes + self.ahead_bytes);
+        self.backlog.note_sent(unread.progress_bytes);
+    }
+
     pub(super) fn poll_evicted(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
         self.evicted.as_mut().poll(cx)
     }
@@ -62,49 +88,5 @@ impl Stalled {
             _ => self.ahead.push_back(read.to_vec()),
         }
         Poll::Ready(Ok(()))
-    }
-}
-
-impl Connection {
-    /// The input that was read ahead.
-    pub(super) fn ahead_bytes(&self) -> usize {
-        self.stalled.as_ref().map_or(0, |stalled| stalled.ahead_bytes)
-    }
-
-    /// Whether commands wait for the client to read, while the client may be waiting to write.
-    pub(super) fn needs_read_ahead(&self) -> bool {
-        !self.closing && !self.may_encode() && !self.state.is_unauthenticated(&self.node.gateway)
-    }
-
-    /// Brings the backlog up to date, at the end of a wake.
-    #[cold]
-    pub(super) fn account_backlog(&mut self) {
-        let ahead_bytes = self.ahead_bytes();
-        if self.output.is_empty() && ahead_bytes == 0 {
-            self.stalled = None;
-            return;
-        }
-        let mut stalled = self.stalled.take().unwrap_or_else(|| self.stall());
-        let pushes = self.push_output_bytes();
-        stalled.replies.resize(self.output.len() - pushes + self.pipeline.ready_bytes());
-        stalled.stream.resize(pushes + ahead_bytes);
-        // Working off the input is progress too, even if its replies are small.
-        stalled.backlog.note_sent(self.sent + if self.output.is_empty() { self.received } else { 0 });
-        self.stalled = Some(stalled);
-    }
-
-    fn stall(&self) -> Box<Stalled> {
-        let backlog = self.node.memory.backlogs.open("redis", self.stream.remote_addr());
-        backlog.add_queue(&self.mailbox);
-        Box::new(Stalled {
-            replies: backlog.charge(Kind::Reply, 0),
-            stream: backlog.charge(Kind::Stream, 0),
-            evicted: Box::pin(backlog.clone().evicted()),
-            backlog,
-            ahead: VecDeque::new(),
-            ahead_bytes: 0,
-            has_ended: false,
-            memory_wait: None,
-        })
     }
 }
