@@ -260,7 +260,7 @@ fn open_logs(
             segment_bytes: u32::try_from(config.limits.log.segment_bytes).unwrap_or(storage::log::SEGMENT_BYTES_MAX),
             // The log thread keeps ordinary writes out of the other half, which is for removals.
             reserve_bytes: config.limits.log.reserve_bytes / 2,
-            ..LogOptions::default()
+            max_recycled: recycled_segments(config),
         };
         let (writer, reader, recovered) =
             Log::open_with_keys(disk, options, keys.clone()).map_err(|error| StartError::of_log(worker, error))?;
@@ -527,4 +527,11 @@ fn start_tasks(
     node.spawn_essential("peer-links", peer::keep_links(node.clone(), hello.clone(), Rng::new(entropy())));
     node.spawn_essential("peer-port", until(peers_stopped, peer::listen(node.clone(), listeners.peer, hello)));
     features
+}
+
+/// The spare segments that a log keeps: what a flush of the active and frozen tables frees. Each segment beyond them is
+/// written twice, first with zeros.
+fn recycled_segments(config: &Config) -> usize {
+    let freed_bytes = 2 * config.limits.memory.active_table_bytes as u64;
+    (freed_bytes / config.limits.log.segment_bytes).clamp(4, 8) as usize
 }

@@ -15,7 +15,9 @@ const LEVEL_RATIO: u64 = 8;
 const BASE_TABLES: u64 = 8;
 /// Ingested runs that start a compaction during writes. The more come at once, the less often the level below is rewritten.
 pub(super) const BUSY_RUNS: usize = 8;
-/// The same when nothing is written: each run costs every read a filter probe.
+/// During writes, ingested runs may hold this many times the level below. Large values reach that before `BUSY_RUNS`.
+const BUSY_OVERHANG: u64 = 2;
+/// Ingested runs that start a compaction when nothing is written: each run costs every read a filter probe.
 const CALM_RUNS: usize = 4;
 /// Small ingested tables that start a compaction, even if they form few runs.
 const SMALL_TABLES: usize = 32;
@@ -140,7 +142,8 @@ impl Policy<'_> {
         let small_bytes = self.options.small_bytes(self.options.table_bytes);
         let small = ingested.iter().flatten().filter(|table| table.bytes() < small_bytes).count();
         let bytes: u64 = ingested.iter().map(|run| bytes_of(run)).sum();
-        let bytes_max = bytes_of(&self.version.levels[self.top_level()]).max(2 * self.base_bytes());
+        let below = bytes_of(&self.version.levels[self.top_level()]);
+        let bytes_max = (below * if self.pace == Pace::Busy { BUSY_OVERHANG } else { 1 }).max(2 * self.base_bytes());
         runs.max(small as f64 / SMALL_TABLES as f64).max(bytes as f64 / bytes_max as f64)
     }
 
