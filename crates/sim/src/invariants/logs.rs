@@ -12,6 +12,15 @@ use storage::log::{Damage, LogReader, Record, WriteSet};
 /// Bytes of entries read at once when a process starts: more than any log of a simulation holds.
 const READ_BYTES_MAX: u64 = 1 << 30;
 
+/// What a process found in its logs when it started.
+#[derive(Default)]
+pub struct Recoveries {
+    /// Each replica's log.
+    pub replicas: Vec<Recovery>,
+    /// The damage in each worker's log.
+    pub damage: Vec<Vec<Damage>>,
+}
+
 /// A replica's log as found at a start.
 #[derive(Clone, Debug)]
 pub struct Recovery {
@@ -19,8 +28,8 @@ pub struct Recovery {
     pub shard: ShardId,
     /// How far its state is.
     pub applied: u64,
-    /// Its log said that something of it is damaged.
-    pub damaged: bool,
+    /// The worker whose log it shares.
+    worker: usize,
     /// It serves nothing before it is rebuilt.
     pub fenced: bool,
     start: u64,
@@ -28,13 +37,12 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Reads the log of a replica. `damaged` is what the log found when it was opened.
-    pub fn of(handle: &ShardHandle, restored: &Restored, log: &LogReader<MemDisk>, damaged: &[Damage]) -> Recovery {
+    /// Reads the log of a replica.
+    pub fn of(handle: &ShardHandle, restored: &Restored, log: &LogReader<MemDisk>, worker: usize) -> Recovery {
         let (shard, start) = (handle.id, restored.start.0);
-        let damaged = damaged.iter().any(|d| d.shard.is_none_or(|hurt| hurt == shard));
         let entries = log.entries(shard, start + 1, restored.last.0 + 1, READ_BYTES_MAX).unwrap_or_default();
         let entries = entries.iter().map(|e| (e.term, crc::crc32c(&e.data))).collect();
-        Recovery { shard, applied: restored.applied, damaged, fenced: handle.fenced(), start, entries }
+        Recovery { shard, applied: restored.applied, worker, fenced: handle.fenced(), start, entries }
     }
 }
 
@@ -81,16 +89,27 @@ pub struct Logs {
     /// What replicas held that lost everything, until they continue from a snapshot. They had confirmed it truthfully, and the answer
     /// may still be on its way to the leader.
     lost: BTreeMap<(ShardId, NodeId), ReplicaLog>,
+    /// The damage that each node found at its latest start, by worker.
+    known_damage: BTreeMap<NodeId, Vec<Vec<Damage>>>,
 }
 
 impl Logs {
-    /// A process found this. A replica whose log is damaged may have forgotten what it promised: it must not go on.
-    pub fn recovered(&mut self, node: NodeId, found: &Recovery) -> Result<(), Broken> {
-        if found.damaged && !found.fenced {
-            return Err(format!("{node} goes on with the log of {}, which is damaged", found.shard));
+    /// A process has started. A replica whose log is damaged may have forgotten what it promised, so it must be quarantined.
+    /// Damage of unknown ownership concerns all replicas of the log, but only at the start that first finds it.
+    pub fn recovered(&mut self, node: NodeId, found: &Recoveries) -> Result<(), Broken> {
+        let known = self.known_damage.insert(node, found.damage.clone()).unwrap_or_default();
+        for replica in &found.replicas {
+            let is_new = |damage: &Damage| known.get(replica.worker).is_none_or(|known| !known.contains(damage));
+            let concerns = |damage: &Damage| match damage {
+                Damage { shard: Some(shard), .. } => *shard == replica.shard,
+                Damage { shard: None, .. } => is_new(damage),
+            };
+            if !replica.fenced && found.damage[replica.worker].iter().any(concerns) {
+                return Err(format!("{node} goes on with the log of {}, which is damaged", replica.shard));
+            }
+            let log = ReplicaLog { start: replica.start, entries: replica.entries.iter().copied().collect() };
+            self.logs.insert((replica.shard, node), log);
         }
-        let log = ReplicaLog { start: found.start, entries: found.entries.iter().copied().collect() };
-        self.logs.insert((found.shard, node), log);
         Ok(())
     }
 
@@ -188,10 +207,17 @@ mod tests {
     #[test]
     fn a_replica_with_a_damaged_log_must_be_fenced() {
         let mut logs = Logs::default();
-        let found =
-            |damaged, fenced| Recovery { shard: SHARD, applied: 1, damaged, fenced, start: 1, entries: Vec::new() };
-        assert_eq!(logs.recovered(NodeId(1), &found(false, false)), Ok(()));
-        assert_eq!(logs.recovered(NodeId(1), &found(true, true)), Ok(()));
-        assert!(logs.recovered(NodeId(1), &found(true, false)).is_err());
+        let mut start = |owners: &[Option<ShardId>], fenced| {
+            let replica = Recovery { shard: SHARD, applied: 1, worker: 0, fenced, start: 1, entries: Vec::new() };
+            let damage =
+                (0..).zip(owners).map(|(offset, shard)| Damage { shard: *shard, segment: 1, offset }).collect();
+            logs.recovered(NodeId(1), &Recoveries { replicas: vec![replica], damage: vec![damage] })
+        };
+        assert_eq!(start(&[], false), Ok(()));
+        assert_eq!(start(&[Some(SHARD)], true), Ok(()));
+        assert!(start(&[Some(SHARD)], false).is_err());
+        assert_eq!(start(&[None], true), Ok(()));
+        assert_eq!(start(&[None], false), Ok(()), "it was rebuilt after that damage");
+        assert!(start(&[None, None], false).is_err());
     }
 }

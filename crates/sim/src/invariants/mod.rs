@@ -36,7 +36,7 @@ mod waits;
 
 pub use barriers::Barriers;
 pub use hibernation::Hibernation;
-pub use logs::Recovery;
+pub use logs::{Recoveries, Recovery};
 pub use retries::Retries;
 pub use standby::StandbyModel;
 pub use waits::Waits;
@@ -152,11 +152,9 @@ impl Invariants {
     ///
     /// # Errors
     /// One of its replicas goes on though its log is damaged.
-    pub fn started(&mut self, node: NodeId, recovered: &[Recovery]) -> Result<(), Broken> {
-        recovered.iter().try_for_each(|recovery| {
-            self.ledger.starts(node, recovery.shard, recovery.applied);
-            self.logs.recovered(node, recovery)
-        })
+    pub fn started(&mut self, node: NodeId, recovered: &Recoveries) -> Result<(), Broken> {
+        recovered.replicas.iter().for_each(|replica| self.ledger.starts(node, replica.shard, replica.applied));
+        self.logs.recovered(node, recovered)
     }
 
     /// A node did something. `leases` tells who could read a shard at this moment.

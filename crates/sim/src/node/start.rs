@@ -5,7 +5,7 @@ use super::etcd_session::TOKEN_KEY;
 use super::watching::Watching;
 use super::worker::Worker;
 use super::{Disks, NodeEffect, SimNode};
-use crate::invariants::{Recovery, Seen};
+use crate::invariants::{Recoveries, Recovery, Seen};
 use crate::plan::Shape;
 use crate::upkeep::GATEWAY;
 use cluster::placement::Rules;
@@ -57,7 +57,7 @@ pub struct Start {
     /// The process.
     pub process: SimNode,
     /// What its log held, by shard.
-    pub recovered: Vec<Recovery>,
+    pub recovered: Recoveries,
 }
 
 /// How a node is reached, and where it is: nodes take turns in so many zones, and zones in the regions. Without zones, nodes do.
@@ -123,12 +123,15 @@ impl Start {
         let Boot { table, workers: boots, rebuilt } =
             boot(id, map, &store, &recovered, origin, now).map_err(|e| e.to_string())?;
         let shared = Arc::new(Shared::new(id, table));
-        let mut report = Vec::new();
+        let mut report = Recoveries::default();
         let mut workers = Vec::new();
         for ((boot, (mut writer, reader)), (_, Recovered { damaged, .. })) in
             boots.into_iter().zip(logs).zip(&recovered)
         {
-            report.extend(boot.replicas.iter().map(|r| Recovery::of(&r.handle, &r.restored, &reader, damaged)));
+            report
+                .replicas
+                .extend(boot.replicas.iter().map(|r| Recovery::of(&r.handle, &r.restored, &reader, workers.len())));
+            report.damage.push(damaged.clone());
             if !boot.first.records.is_empty() {
                 writer.append(&boot.first).and_then(|()| writer.sync()).map_err(|e| e.to_string())?;
             }
