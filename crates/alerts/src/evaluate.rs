@@ -3,6 +3,8 @@
 use crate::{Alert, Facts, Rule, Shard, Topology};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use stdx::{show_skew, show_span, show_step};
 
 /// Fewer errors in a minute are no rate, however few requests there were.
 const ERRORS_MIN: u64 = 10;
@@ -135,7 +137,7 @@ impl<'a> Cluster<'a> {
 
     fn time_stepped(&self) -> Verdict {
         let step = self.facts.values().map(|facts| facts.time_step_seconds).find(|seconds| *seconds != 0.0);
-        step.map_or(Verdict::Clear, |step| Verdict::Holds(format!("The cluster time stepped {}.", describe_step(step))))
+        step.map_or(Verdict::Clear, |step| Verdict::Holds(format!("The cluster time stepped {}.", show_step(step))))
     }
 
     fn backup_late(&self, threshold: f64) -> Verdict {
@@ -149,7 +151,9 @@ impl<'a> Cluster<'a> {
     /// A replica that trails has an old checkpoint, so the lowest lag counts.
     fn standby_late(&self, threshold: f64) -> Verdict {
         let lag = self.facts.values().filter_map(|facts| facts.standby_lag_seconds).min().unwrap_or(0);
-        verdict(lag as f64 > threshold, || format!("The standby's data is {} old.", magnitude(lag as f64)))
+        verdict(lag as f64 > threshold, || {
+            format!("The standby's data is {} old.", show_span(Duration::from_secs(lag)))
+        })
     }
 
     /// A node that is cut off from the job has an old report, so the one that is least overdue counts.
@@ -233,25 +237,7 @@ fn certificate_expiring(node: u64, facts: &Facts, threshold: f64) -> Verdict {
 
 fn clock_skew(node: u64, facts: &Facts, threshold: f64) -> Verdict {
     let seconds = facts.clock_skew_seconds;
-    verdict(seconds.abs() > threshold, || format!("The clock of node {node} is {}.", describe_skew(seconds)))
-}
-
-/// `9.0 hours ahead of the cluster time`.
-#[must_use]
-pub fn describe_skew(seconds: f64) -> String {
-    format!("{} {} the cluster time", magnitude(seconds), if seconds > 0.0 { "ahead of" } else { "behind" })
-}
-
-/// `9.0 hours forward`.
-#[must_use]
-pub fn describe_step(seconds: f64) -> String {
-    format!("{} {}", magnitude(seconds), if seconds > 0.0 { "forward" } else { "back" })
-}
-
-fn magnitude(seconds: f64) -> String {
-    let units = [(DAY_SECONDS, "days"), (3600.0, "hours"), (60.0, "minutes")];
-    let (size, unit) = units.into_iter().find(|(size, _)| seconds.abs() >= 2.0 * size).unwrap_or((1.0, "seconds"));
-    format!("{:.1} {unit}", seconds.abs() / size)
+    verdict(seconds.abs() > threshold, || format!("The clock of node {node} is {}.", show_skew(seconds)))
 }
 
 /// `a, b, c and 4 more`.

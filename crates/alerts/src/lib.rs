@@ -27,7 +27,6 @@ mod window;
 pub use alerter::{Alerter, Change, Context, Policy, Poll, Rank, Report, Update, View};
 pub use credentials::{Credentials, UserCertificates};
 pub use evaluate::Condition;
-pub use evaluate::{describe_skew, describe_step};
 pub use facts::{BackupProofs, Certificate, Disk, Facts, QuotaUse, Shard, Topology};
 pub use ledger::{Delivery, ENDED_MAX, Episode, Ledger};
 pub use notification::{Notification, Receiver, Status};

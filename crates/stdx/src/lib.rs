@@ -19,5 +19,5 @@ pub use escape::{escape, escape_json, escape_lines};
 pub use id::{NodeId, ShardId};
 pub use leading::LeadingBytes;
 pub use rng::Rng;
-pub use show::{Size, show_span, show_time, show_time_ms};
+pub use show::{Size, show_skew, show_span, show_step, show_time, show_time_ms};
 pub use time::{Mono, WallMs, WallOffset};

@@ -47,6 +47,24 @@ pub fn show_time_ms(time_ms: u64) -> String {
     format!("{:.3}", timestamp(time_ms))
 }
 
+/// The skew of a clock: `9.0 hours ahead of the cluster time`.
+#[must_use]
+pub fn show_skew(seconds: f64) -> String {
+    format!("{} {} the cluster time", magnitude(seconds), if seconds > 0.0 { "ahead of" } else { "behind" })
+}
+
+/// A step of the time: `9.0 hours forward`.
+#[must_use]
+pub fn show_step(seconds: f64) -> String {
+    format!("{} {}", magnitude(seconds), if seconds > 0.0 { "forward" } else { "back" })
+}
+
+fn magnitude(seconds: f64) -> String {
+    let units = [(86_400.0, "days"), (3600.0, "hours"), (60.0, "minutes")];
+    let (size, unit) = units.into_iter().find(|(size, _)| seconds.abs() >= 2.0 * size).unwrap_or((1.0, "seconds"));
+    format!("{:.1} {unit}", seconds.abs() / size)
+}
+
 /// Times beyond the year 9999 saturate.
 fn timestamp(time_ms: u64) -> Timestamp {
     i64::try_from(time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX)

@@ -31,7 +31,7 @@ impl Node {
             _ => {}
         }
         if is_step {
-            let step = alerts::describe_step(after.step_seconds());
+            let step = stdx::show_step(after.step_seconds());
             tracing::warn!(event = "time-stepped", "the cluster time stepped {step}, with a majority of the clocks");
         }
     }
@@ -57,5 +57,5 @@ impl Node {
 
 fn skew(status: &ClockStatus) -> Option<String> {
     let seconds = status.skew_seconds();
-    (seconds.abs() >= SKEW_SECONDS_MAX).then(|| format!("the machine's clock is {}", alerts::describe_skew(seconds)))
+    (seconds.abs() >= SKEW_SECONDS_MAX).then(|| format!("the machine's clock is {}", stdx::show_skew(seconds)))
 }

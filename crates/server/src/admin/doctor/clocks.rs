@@ -12,15 +12,14 @@ pub fn of_clocks(node: &Node) -> Vec<Finding> {
     }
     let clock = node.clock();
     if clock.step.is_some() {
-        let message =
-            format!("the cluster time stepped {} in the last hour", alerts::describe_step(clock.step_seconds()));
+        let message = format!("the cluster time stepped {} in the last hour", stdx::show_step(clock.step_seconds()));
         let remedy =
             "compare the machines' clocks with one that you trust, and follow the runbook of the alert time-stepped";
         findings.push(Finding::of_node(Warning, "time-stepped", message, remedy));
     }
     let lead_ms = node.shard_time_lead_ms();
     if lead_ms > node::REWIND_ABOVE_MS {
-        let message = format!("the time of a shard is {}", alerts::describe_skew(lead_ms as f64 / 1000.0));
+        let message = format!("the time of a shard is {}", stdx::show_skew(lead_ms as f64 / 1000.0));
         let remedy = "correct the clocks, and run `polder cluster upgrade --finish` if an upgrade is open; the shard then follows";
         findings.push(Finding::of_node(Warning, "shard-time-ahead", message, remedy));
     }

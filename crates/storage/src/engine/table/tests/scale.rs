@@ -11,6 +11,7 @@ fn the_number_of_tables_grows_far_slower_than_the_data() {
             fixture.put((flush..flush + 400).map(|number| number * stride % KEYS), 500);
             fixture.settle(Pace::Busy);
         }
+        fixture.settle(Pace::Calm);
         fixture.check();
         let version = fixture.tree.current();
         let last = &version.levels[version::LEVELS - 1];
