@@ -15,8 +15,10 @@ const LEVEL_RATIO: u64 = 8;
 const BASE_TABLES: u64 = 8;
 /// Ingested runs that start a compaction during writes. The more come at once, the less often the level below is rewritten.
 pub(super) const BUSY_RUNS: usize = 8;
-/// During writes, ingested runs may hold this many times the level below. Large values reach that before `BUSY_RUNS`.
-const BUSY_OVERHANG: u64 = 2;
+/// While large values are written, ingested runs may hold this many times the level below. Their writes are bound by the disk.
+const LARGE_OVERHANG: u64 = 2;
+/// The mean size of an entry from which that applies.
+const LARGE_ENTRY_BYTES: u64 = 4 * 1024;
 /// Ingested runs that start a compaction when nothing is written: each run costs every read a filter probe.
 const CALM_RUNS: usize = 4;
 /// Small ingested tables that start a compaction, even if they form few runs.
@@ -142,8 +144,9 @@ impl Policy<'_> {
         let small_bytes = self.options.small_bytes(self.options.table_bytes);
         let small = ingested.iter().flatten().filter(|table| table.bytes() < small_bytes).count();
         let bytes: u64 = ingested.iter().map(|run| bytes_of(run)).sum();
-        let below = bytes_of(&self.version.levels[self.top_level()]);
-        let bytes_max = (below * if self.pace == Pace::Busy { BUSY_OVERHANG } else { 1 }).max(2 * self.base_bytes());
+        let entries: u64 = ingested.iter().flatten().map(|table| table.summary().entries).sum();
+        let overhang = if self.pace == Pace::Busy && bytes >= entries * LARGE_ENTRY_BYTES { LARGE_OVERHANG } else { 1 };
+        let bytes_max = (overhang * bytes_of(&self.version.levels[self.top_level()])).max(2 * self.base_bytes());
         runs.max(small as f64 / SMALL_TABLES as f64).max(bytes as f64 / bytes_max as f64)
     }
 

@@ -11,7 +11,6 @@ fn the_number_of_tables_grows_far_slower_than_the_data() {
             fixture.put((flush..flush + 400).map(|number| number * stride % KEYS), 500);
             fixture.settle(Pace::Busy);
         }
-        fixture.settle(Pace::Calm);
         fixture.check();
         let version = fixture.tree.current();
         let last = &version.levels[version::LEVELS - 1];
@@ -19,6 +18,21 @@ fn the_number_of_tables_grows_far_slower_than_the_data() {
         assert!(mean > 3 * fixture.options.table_bytes, "stride {stride}: tables of {mean} bytes");
         let largest = last.iter().map(Table::bytes).max().unwrap();
         assert!(fixture.tree.compaction_reserve_bytes() >= largest, "a table of {largest} bytes can be compacted");
+    }
+}
+
+#[test]
+fn large_values_wait_longer_for_their_compaction_during_writes() {
+    for (keys, value_bytes, waiting_runs) in [(600, 500, 0), (30, 10_000, 1)] {
+        let mut fixture = Fixture::new(TableOptions { compression: false, ..options() });
+        for keys in [keys, keys * 3 / 2] {
+            fixture.put(0..keys, value_bytes);
+            fixture.settle(Pace::Busy);
+        }
+        assert_eq!(fixture.tree.current().ingested.len(), waiting_runs, "values of {value_bytes} bytes");
+        fixture.settle(Pace::Calm);
+        assert_eq!(fixture.tree.current().ingested.len(), 0);
+        fixture.check();
     }
 }
 
