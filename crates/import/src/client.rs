@@ -62,17 +62,21 @@ struct Servers {
     routes: Routes,
 }
 
+/// The progress line names a failure that has lasted this long.
+const SHOWN_AFTER: Duration = Duration::from_secs(1);
+
 /// Paces the attempts of one operation, and ends them after `RETRY_TIMEOUT`.
 pub struct Retries<'a> {
     control: &'a Control,
     since: Instant,
     backoff: Backoff,
+    is_shown: bool,
 }
 
 impl<'a> Retries<'a> {
     /// Starts the timeout of one operation.
     pub fn new(control: &'a Control) -> Retries<'a> {
-        Retries { control, since: Instant::now(), backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX) }
+        Retries { control, since: Instant::now(), backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX), is_shown: false }
     }
 
     /// Waits before another attempt.
@@ -86,8 +90,20 @@ impl<'a> Retries<'a> {
         if self.since.elapsed() > RETRY_TIMEOUT {
             return Err(Error::Server(server.to_string(), reason.to_owned()));
         }
+        if self.since.elapsed() > SHOWN_AFTER {
+            self.is_shown = true;
+            self.control.set_retrying(Some(format!("retrying {server} ({})", stdx::escape(reason))));
+        }
         thread::sleep(self.backoff.next_pause());
         Ok(())
+    }
+}
+
+impl Drop for Retries<'_> {
+    fn drop(&mut self) {
+        if self.is_shown {
+            self.control.set_retrying(None);
+        }
     }
 }
 

@@ -20,6 +20,8 @@ pub struct Control {
     done: AtomicU64,
     total: AtomicU64,
     phase: Mutex<String>,
+    /// The server that is being retried, and why.
+    retrying: Mutex<Option<String>>,
     /// How far the target is behind a source that is followed, once it has caught up.
     lag: Mutex<Option<Lag>>,
     report: Mutex<Report>,
@@ -72,7 +74,8 @@ impl Control {
             follows: AtomicBool::new(false),
             done: AtomicU64::new(0),
             total: AtomicU64::new(0),
-            phase: Mutex::default(),
+            phase: Mutex::new("starting".to_owned()),
+            retrying: Mutex::default(),
             lag: Mutex::default(),
             report: Mutex::default(),
             bytes_per_second: bytes_per_second.filter(|rate| *rate > 0),
@@ -122,7 +125,13 @@ impl Control {
             }
             _ => (lock(&self.phase).clone(), self.total.load(Relaxed)),
         };
+        let phase = lock(&self.retrying).clone().unwrap_or(phase);
         Progress { phase, done: self.done.load(Relaxed), total, keys, bytes }
+    }
+
+    /// Shows this in place of the phase.
+    pub(crate) fn set_retrying(&self, what: Option<String>) {
+        *lock(&self.retrying) = what;
     }
 
     pub(crate) fn begin(&self, phase: impl Into<String>, total: u64) {

@@ -16,6 +16,7 @@ use crate::shell::Outcome;
 use background::Background;
 use clap::Args;
 use parts::{ALIASES, Body, PARTS, Part, Sharing, Tier};
+use std::io::Write;
 use std::time::Instant;
 use summary::Row;
 
@@ -43,7 +44,7 @@ pub struct Options {
     #[arg(long, value_name = "TARGET", value_parser = ["redis"])]
     against: Option<String>,
     /// List the parts and exit
-    #[arg(long)]
+    #[arg(long, conflicts_with = "parts")]
     list: bool,
 }
 
@@ -161,10 +162,15 @@ pub fn install_packages(options: &Options) -> Outcome {
 }
 
 fn list() {
-    for (tier, title) in [(Tier::Gate, "cargo xtask test"), (Tier::Long, "cargo xtask test --long")] {
-        println!("{title}");
-        PARTS.iter().filter(|part| part.tier == tier).for_each(|part| println!("  {:<18} {}", part.name, part.about));
+    let mut text = String::new();
+    let gate = "cargo xtask test (the groups `lints` and `e2e` select several)";
+    for (tier, title) in [(Tier::Gate, gate), (Tier::Long, "cargo xtask test --long")] {
+        text += &format!("{title}\n");
+        let parts = PARTS.iter().filter(|part| part.tier == tier);
+        text.extend(parts.map(|part| format!("  {:<18} {}\n", part.name, part.about)));
     }
+    // The reader may have closed the pipe.
+    let _ = std::io::stdout().write_all(text.as_bytes());
 }
 
 /// The named parts of either tier, and the named groups of one; without names, all parts of one.

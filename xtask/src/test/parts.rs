@@ -115,6 +115,7 @@ pub const PARTS: &[Part] = &[
     gate("dns", Py("dns"), &[Dig, Binary], "DNS with dig: health, sizes, malformed packets, answers without a majority"),
     gate("clocks", Cases("test_clocks.py"), &[Faketime, Binary], "wrong wall clocks on one node and on all; chaos reports early expiry"),
     gate("patterns", Cases("test_patterns.py"), &[Valkey91, Binary], "corners of everyday commands, beside Valkey"),
+    gate("closing", Cases("test_connections.py"), &[Valkey91, Binary], "clients that close early or change their protocol, beside Valkey"),
     gate("verdicts", Cases("test_verdicts.py"), &[], "a part that crashes, skips or checks nothing fails"),
     gate("release", Py("release"), &[Binary], "the data and the interfaces of each release still work"),
     gate("migration", Py("migration"), &[Binary], "a release's engine becomes tables, with kill -9 and with encryption"),

@@ -11,12 +11,19 @@ use ::consul::{Cluster, Error, Query, Response, Route};
 use ::registry::{Origin, Permissions};
 use bytes::Bytes;
 use gateway::Protocol;
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use hyper::header::{
+    CONNECTION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS,
+};
+use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request, StatusCode};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The unread body of a refused request is discarded within these bounds. Beyond them, its connection is closed.
+const DISCARD_BYTES_MAX: usize = 256 * 1024;
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An admitted request.
 pub struct Call<'a> {
@@ -75,26 +82,45 @@ pub async fn answer(port: &Port, client: &Client, http: Request<Incoming>) -> hy
         let operation =
             route.as_ref().map_or_else(|_| Operation::unknown(Protocol::Consul), |to| operation(to.endpoint));
         let request = admission::Request::begin(&port.node, operation, TraceContext::from_headers(http.headers()));
+        let (head, mut body) = http.into_parts();
         let answer = match route {
-            Ok(route) => dispatch(port, client, route, http, &request).await,
+            Ok(route) => dispatch(port, client, route, (head, &mut body), &request).await,
             Err(error) => Err(error),
         };
         let cause = answer.as_ref().err().map(|error| error.cause);
         let answer = answer.unwrap_or_else(|error| Response::from(error).into());
         request.finish(completion(&answer, cause));
-        encode(answer)
+        let mut response = encode(answer);
+        if cause.is_some() && !Box::pin(discard(body)).await {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
     })
     .await
+}
+
+/// Reads what is left of a refused request's body. Returns whether its connection can serve another request.
+async fn discard(body: Incoming) -> bool {
+    if body.size_hint().lower() > DISCARD_BYTES_MAX as u64 {
+        return false;
+    }
+    let mut body = Limited::new(body, DISCARD_BYTES_MAX);
+    let read = async {
+        while let Some(frame) = body.frame().await {
+            frame.ok()?;
+        }
+        Some(())
+    };
+    tokio::time::timeout(DISCARD_TIMEOUT, read).await == Ok(Some(()))
 }
 
 async fn dispatch(
     port: &Port,
     client: &Client,
     route: Route,
-    http: Request<Incoming>,
+    (head, body): (Parts, &mut Incoming),
     request: &admission::Request,
 ) -> Result<Answer, Error> {
-    let (head, body) = http.into_parts();
     let (endpoint, query) = (route.endpoint, Query::parse(head.uri.query().unwrap_or_default())?);
     let namespace = port.registries.name(named_namespace(&head.headers, &query)).map_err(open_error)?;
     request.enter(namespace);

@@ -20,7 +20,7 @@ const DROPPED_BYTES_MAX: usize = 8 << 20;
 /// How long a body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub async fn serve(call: &Call<'_>, hosted: &Hosted, body: Incoming) -> Result<Response, Error> {
+pub async fn serve(call: &Call<'_>, hosted: &Hosted, body: &mut Incoming) -> Result<Response, Error> {
     let bytes_max = if call.route.endpoint == Endpoint::KvPut { VALUE_BYTES_MAX } else { JSON_BYTES_MAX };
     let received = tokio::time::timeout(BODY_TIMEOUT, receive(&call.port.node, body, bytes_max)).await;
     // The response to a transaction can be large, and cannot be refused once it has written.
@@ -52,7 +52,7 @@ pub async fn serve(call: &Call<'_>, hosted: &Hosted, body: Incoming) -> Result<R
 }
 
 /// Reads a body. It counts against the memory budget from its first bytes until it is dropped.
-async fn receive(node: &Node, mut body: Incoming, bytes_max: usize) -> Result<Bytes, Error> {
+async fn receive(node: &Node, body: &mut Incoming, bytes_max: usize) -> Result<Bytes, Error> {
     let (mut all, mut memory) = (Vec::new(), node.memory.budget.reserve(0));
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| Error::bad_request("The request body is incomplete"))?;
@@ -75,7 +75,7 @@ async fn receive(node: &Node, mut body: Incoming, bytes_max: usize) -> Result<By
     Ok(counted(all, &node.memory.budget))
 }
 
-async fn discard(mut body: Incoming) {
+async fn discard(body: &mut Incoming) {
     let mut bytes = 0;
     while bytes < DROPPED_BYTES_MAX
         && let Some(Ok(frame)) = body.frame().await

@@ -21,7 +21,7 @@ const DRAIN_GRACE: Duration = Duration::from_millis(200);
 pub enum Input {
     /// Bytes were received or can be written. Only a step is due.
     Ready,
-    /// The client has closed its sending half.
+    /// The client has closed its sending half. While [`Connection::awaits_eof`], the driver may still hold input.
     Eof,
     /// The time that [`Connection::deadline`] named has come.
     Deadline(Mono),
@@ -109,8 +109,7 @@ impl Connection {
     pub fn handle(&mut self, input: Input) -> Option<End> {
         match input {
             Input::Ready => {}
-            // The client of a blocked or paused command has gone.
-            Input::Eof if self.is_blocked() => return Some(End::Orderly),
+            Input::Eof if self.is_blocked() => self.abandon_blocked(),
             // The client may have closed only its sending half, so pending replies are still written.
             Input::Eof => self.begin_closing(),
             Input::Deadline(time) => self.pass_deadline(time),
@@ -143,6 +142,17 @@ impl Connection {
     #[inline]
     pub fn take_effects(&mut self) -> Option<Vec<Effect>> {
         (!self.effects.is_empty()).then(|| std::mem::take(&mut self.effects))
+    }
+
+    /// Ends a blocked or paused command whose client may have gone. Its answer is still awaited, because it may hold a
+    /// popped element. If so, the connection goes on until it meets the end of the stream again.
+    fn abandon_blocked(&mut self) {
+        if matches!(self.wait, Wait::Pause(_)) {
+            self.begin_closing();
+            return self.end_timed_wait();
+        }
+        self.is_abandoned = true;
+        self.cancel_blocking(None, Unblock::Forced);
     }
 
     fn pass_deadline(&mut self, time: Mono) {

@@ -55,8 +55,17 @@ impl Connection {
         let Some(mut gathering) = self.gathering.take() else { return };
         let (now, wall) = self.refresh();
         let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
+        let is_abandoned = gathering.current.is_blocking() && std::mem::take(&mut self.is_abandoned);
         if self.state.complete_gather(&mut gathering.current, answers, &mut gathering.replies, cx) {
             return self.gather(gathering.replies, gathering.later, gathering.options);
+        }
+        // The `WAIT` of a client that may have gone asks only once.
+        if is_abandoned {
+            gathering.current.unblock(Unblock::Forced);
+            gathering.options.mute = true;
+            self.gathering = Some(gathering);
+            self.begin_closing();
+            return self.gathered(Vec::new());
         }
         self.ask(&gathering.current, gathering.backoff.next_pause());
         self.gathering = Some(gathering);

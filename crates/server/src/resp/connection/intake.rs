@@ -26,13 +26,26 @@ impl Connection {
     /// Whether the driver should read. A closing connection is never read again, and one at its limits is read later.
     #[inline]
     pub fn wants_input(&self) -> bool {
-        (self.is_blocked() && !self.is_closing() && self.input.len() < INPUT_AHEAD_BYTES)
-            || (self.may_take() && !self.admission.is_waiting())
+        (self.awaits_eof() && self.input.len() < INPUT_AHEAD_BYTES) || (self.may_take() && !self.admission.is_waiting())
     }
 
-    /// Whether commands wait for the client to read, while the client may be waiting to write.
+    /// Whether a command is blocked or paused, so that the end of the stream matters before the input in front of it.
+    #[inline]
+    pub fn awaits_eof(&self) -> bool {
+        self.is_blocked() && !self.is_closing() && !self.is_abandoned
+    }
+
+    /// Whether a blocking command has so much input behind it that only reading ahead shows a disconnect.
+    #[inline]
+    pub fn is_backed_up(&self) -> bool {
+        self.input.len() >= INPUT_AHEAD_BYTES && self.pipeline.blocked().is_some()
+    }
+
+    /// Whether the driver should read and keep the input. While commands wait for the client to read, the client may be
+    /// waiting to write.
     pub fn wants_read_ahead(&self) -> bool {
-        !self.is_closing() && !self.may_encode() && !self.state.is_unauthenticated(&self.node.gateway)
+        let is_stalled = !self.may_encode() || self.is_backed_up();
+        is_stalled && !self.is_closing() && !self.state.is_unauthenticated(&self.node.gateway)
     }
 
     /// Takes bytes from the client.

@@ -121,6 +121,8 @@ pub struct Connection {
     table: Arc<RouteTable>,
     table_version: u64,
     phase: Phase,
+    /// The client has closed its sending half while a command was blocked, and that command is being cancelled.
+    is_abandoned: bool,
     /// Set once the node is shutting down. Commands are refused until this time, and then the connection closes.
     drain_until: Option<Mono>,
     effects: Vec<Effect>,
@@ -138,6 +140,8 @@ pub struct Connection {
     gathering: Option<Box<Gathering>>,
     /// Whether the mailbox may hold push messages.
     has_pushes: bool,
+    /// The RESP version of pushes. It changes with the reply that tells the client so.
+    push_version: Version,
     script_order: ScriptOrder,
     output: Output,
     export: Option<Box<PendingExport>>,
@@ -174,6 +178,7 @@ impl Connection {
             table_version: node.shared.version(),
             table: node.shared.table(),
             phase: Phase::Open,
+            is_abandoned: false,
             drain_until: None,
             effects: Vec::new(),
             decoder: Decoder::new(),
@@ -185,6 +190,7 @@ impl Connection {
             pipeline: Pipeline::default(),
             gathering: None,
             has_pushes: false,
+            push_version: Version::V2,
             script_order: ScriptOrder::default(),
             output: Output::default(),
             export: None,

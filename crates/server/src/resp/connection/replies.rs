@@ -21,6 +21,10 @@ impl Connection {
         if options.hangs_up {
             return self.hang_up(&reply);
         }
+        if options.version != self.push_version {
+            self.flush_pushes(self.mailbox.pushes());
+            self.push_version = options.version;
+        }
         if !deferred.is_empty() {
             return self.run_deferred(reply, deferred, options);
         }
@@ -59,11 +63,8 @@ impl Connection {
             node.broadcast_pause(pause);
         }
         node.publish_to_peers(publications);
-        let earlier = if unsubscribed { self.mailbox.pushes() } else { before };
-        for _ in 0..earlier {
-            let Some(message) = self.mailbox.next_push() else { break };
-            self.send_push(message);
-        }
+        self.flush_pushes(if unsubscribed { self.mailbox.pushes() } else { before });
+        self.push_version = self.version();
         let options = ReplyOptions { mute: options.mute && !ignores_reply_mode, ..options };
         if awaits_counts && self.output.hold() {
             self.effects.push(Effect::AwaitSubscriberCounts);
@@ -78,6 +79,15 @@ impl Connection {
         }
     }
 
+    /// Encodes the first pushes of the mailbox, however full the output is.
+    #[cold]
+    fn flush_pushes(&mut self, count: usize) {
+        for _ in 0..count {
+            let Some(message) = self.mailbox.next_push() else { break };
+            self.send_push(message);
+        }
+    }
+
     /// Writes the replies of deferred commands, and then the pushes that have waited for them.
     pub(super) fn write_deferred_replies(&mut self, replies: &[Reply], options: &ReplyOptions) {
         self.state.finish_deferred_audit(replies);
@@ -86,6 +96,10 @@ impl Connection {
         }
         self.has_pushes = true;
         self.encode_pushes();
+        // A client that has killed itself runs no further command.
+        if !self.is_closing() && self.mailbox.closes_after_replies() {
+            self.close_after_replies();
+        }
     }
 
     pub(super) fn encode_ready(&mut self) {
@@ -96,7 +110,7 @@ impl Connection {
             self.script_order.reply_emitted();
             self.emit(reply, deferred, options);
             while let Some(message) = self.pipeline.next_push() {
-                self.output.encode(&message, self.version());
+                self.output.encode(&message, self.push_version);
             }
         }
     }
@@ -136,7 +150,7 @@ impl Connection {
         if !self.output.has_had_pushes() {
             self.effects.push(Effect::LimitUnsent);
         }
-        if let Some(shared_bytes) = self.output.encode_push(message, self.version()) {
+        if let Some(shared_bytes) = self.output.encode_push(message, self.push_version) {
             self.mailbox.set_sending(shared_bytes);
         }
     }

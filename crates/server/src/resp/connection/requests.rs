@@ -117,11 +117,13 @@ impl Connection {
             let Delivery { slot, part, answer, index, memory, hop, .. } = delivery;
             let answer = if is_refused { Err(Fault::Overloaded) } else { answer };
             self.outbox.had_large_reply = memory.is_some();
-            let may_hang_up = answer.is_err() && self.closes_when_unavailable();
+            let is_cancelled = self.is_abandoned && answer == Unblock::Forced.answer();
+            let may_hang_up = answer.is_err() && !is_cancelled && self.closes_when_unavailable();
             if let Some(done) = self.pipeline.deliver((slot, part), answer, index, &mut self.state, &self.table) {
                 self.outbox.in_flight_bytes -= done.options.request_bytes;
                 done.options.hangs_up = may_hang_up && unavailability(done.reply).is_some();
-                if done.options.hangs_up {
+                done.options.mute |= is_cancelled;
+                if done.options.hangs_up || is_cancelled {
                     self.phase = self.phase.max(Phase::Closing);
                 }
                 if let Some(call) = done.options.call.take() {
@@ -145,6 +147,7 @@ impl Connection {
             }
         }
         self.deliveries = deliveries;
+        self.is_abandoned = self.is_abandoned && self.is_blocked();
     }
 
     /// Cancels the long reads of a closed connection, here and on other nodes.
@@ -161,6 +164,11 @@ impl Connection {
         if number.is_none_or(|number| number == super::WAIT_NUMBER) {
             self.end_replica_wait(how);
         }
+        self.cancel_blocking(number, how);
+    }
+
+    /// The same for a command that waits on a shard.
+    pub(super) fn cancel_blocking(&self, number: Option<u64>, how: Unblock) {
         if let Some(blocked) = self.pipeline.blocked().filter(|b| number.is_none_or(|n| n == b.number)) {
             let mut wakes = Wakes::default();
             self.node.unblock(blocked, how, &mut wakes);

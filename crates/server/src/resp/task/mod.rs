@@ -75,8 +75,7 @@ impl Task {
             if self.work().is_err() {
                 return End::Failed;
             }
-            let ahead_bytes =
-                if self.connection.has_output() || self.stalled.is_some() { self.account_backlog() } else { 0 };
+            let ahead_bytes = if self.is_stalled() || self.stalled.is_some() { self.account_backlog() } else { 0 };
             let has_used_time_slice = self.connection.has_used_time_slice(woke);
             if let Some(end) = self.connection.end_wake(woke, ahead_bytes) {
                 return end;
@@ -110,12 +109,16 @@ impl Task {
         if self.connection.wants_input() {
             return self.poll_read(cx);
         }
-        if let Some(stalled) = &mut self.stalled
-            && self.connection.wants_read_ahead()
-            && let Poll::Ready(read) =
-                SCRATCH.with_borrow_mut(|scratch| stalled.poll_read_ahead(&mut self.channel, scratch, cx))
-        {
-            return Poll::Ready(read.map(|()| Input::Ready));
+        if let Some(stalled) = &mut self.stalled {
+            if stalled.has_ended() && self.connection.awaits_eof() {
+                return Poll::Ready(Ok(Input::Eof));
+            }
+            if self.connection.wants_read_ahead()
+                && let Poll::Ready(read) =
+                    SCRATCH.with_borrow_mut(|scratch| stalled.poll_read_ahead(&mut self.channel, scratch, cx))
+            {
+                return Poll::Ready(read.map(|()| Input::Ready));
+            }
         }
         self.channel.poll_ended(cx).map(Err)
     }
@@ -165,13 +168,18 @@ impl Task {
         }
     }
 
+    fn is_stalled(&self) -> bool {
+        self.connection.has_output() || self.connection.is_backed_up()
+    }
+
     /// Charges what the client has not read. Returns the size of the input that was read ahead.
     #[cold]
     fn account_backlog(&mut self) -> usize {
+        let is_stalled = self.is_stalled();
         let open = || Box::new(Stalled::new(self.connection.open_backlog(self.channel.remote_addr())));
         let stalled = self.stalled.get_or_insert_with(open);
         let ahead_bytes = stalled.ahead_bytes();
-        if self.connection.has_output() || ahead_bytes > 0 {
+        if is_stalled || ahead_bytes > 0 {
             stalled.account(&self.connection.unread());
         } else {
             self.stalled = None;

@@ -1,4 +1,4 @@
-//! A connection whose socket takes no more output.
+//! A connection whose socket takes no more output, or whose input waits behind a blocking command.
 //!
 //! Many clients write a whole pipeline before they read a reply. Their commands cannot run while the output is full, so their input
 //! is read ahead and kept, as far as the budget for streams allows. A client that still does not read is closed as a laggard.
@@ -46,6 +46,11 @@ impl Stalled {
     /// The input that was read ahead.
     pub(super) fn ahead_bytes(&self) -> usize {
         self.ahead_bytes
+    }
+
+    /// Whether the stream ends behind that input.
+    pub(super) fn has_ended(&self) -> bool {
+        self.has_ended
     }
 
     /// Brings the backlog up to date.
