@@ -172,6 +172,10 @@ def bad_input(report: Report, nodes: list[Client]) -> None:
             connection.shutdown(socket.SHUT_WR)
             connection.recv(4096)
     report.equal("a truncated body is not stored", client.request("GET", "kv/cut").status, 404)
+    with socket.create_connection((client.host, client.port), proc.DEADLINE_SECONDS) as connection:
+        connection.sendall(b"PUT /v1/kv/late?dc=other HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n")
+        announces_close = b"connection: close" in connection.recv(4096).lower()
+    report.check("a refusal whose body never arrives announces the close", announces_close)
 
 
 def shortened_ttl(report: Report, nodes: list[Client]) -> None:
