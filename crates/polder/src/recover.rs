@@ -10,10 +10,12 @@ use serde_json::{Value, json};
 use server::ClusterMap;
 use server::recovery::{Logs, Recovery, assess};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// An heir waits for some election timeouts, and applies its whole log.
 const LEAD_LIMIT: Duration = Duration::from_secs(300);
+/// How often a shard that still has no leader is forced again.
+const FORCE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Explains a recovery, and carries it out if data loss is accepted.
 pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output, Failure> {
@@ -136,8 +138,14 @@ fn inherit(client: &Client, map: &ClusterMap, recovery: &Recovery) -> Result<(),
     }
     let is_led = |http: &str, shard: &u32| client.at(http).probe_leader(*shard).is_ok();
     for (address, shards) in &mut shards_of {
+        let mut forced = Instant::now();
         let led = admin::wait_for(LEAD_LIMIT, || {
             while shards.pop_if(|shard| is_led(address, shard)).is_some() {}
+            // A replica gives up when it hears a leader, also a surviving one that has yet to notice its lost majority.
+            if !shards.is_empty() && forced.elapsed() > FORCE_INTERVAL {
+                admin::call(&client.at(address), |client| client.force_leaders(shards))?;
+                forced = Instant::now();
+            }
             Ok(shards.is_empty().then_some(()))
         })?;
         led.ok_or_else(|| {
