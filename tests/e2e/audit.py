@@ -178,7 +178,13 @@ def rules(report, system):
         client.call("PING")
         client.send(encode("BLPOP", "pay:gone", "0"))
     gone = lambda: [outcome for (outcome,) in fields(query(system, "--keys", "pay:gone"), "outcome")]
-    report.becomes("also for a client that leaves before its reply", gone, ["unknown"])
+    report.becomes("also for a blocked client that leaves", gone, ["failure"])
+    with system.connect(1) as client, system.connect(1) as killer:
+        client_id = client.call("CLIENT", "ID")
+        client.send(encode("BLPOP", "pay:gone", "0"))
+        report.becomes("a client blocks", lambda: b" flags=b " in killer.call("CLIENT", "LIST", "ID", client_id), True)
+        killer.call("CLIENT", "KILL", "ID", client_id)
+    report.becomes("and for one that is killed before its reply", lambda: sorted(gone()), ["failure", "unknown"])
     audit(system, "rule", "remove", reads)
     with system.connect(1) as client:
         client.call("GET", "card:3")

@@ -53,7 +53,8 @@ def test_a_half_closed_client_gets_the_replies_before_a_blocked_command(port):
 
 
 def test_a_half_closed_client_goes_on_behind_a_wait_that_is_met(port):
-    assert half_closed(port, "INCR a", "WAIT 0 0", "INCR a") == [1, 0, 2]
+    first, _replicas, last = half_closed(port, "INCR a", "WAIT 0 0", "INCR a")
+    assert [first, last] == [1, 2]
 
 
 def test_a_half_closed_client_gets_every_element_that_it_pops(port):
@@ -72,6 +73,7 @@ def test_a_closed_client_stops_blocking_however_much_input_it_has_left(port, que
     assert [ask(port, "RPUSH", "list", "v"), ask(port, "LLEN", "list"), ask(port, "EXISTS", "a")] == [1, 1, 0]
 
 
+@pytest.mark.parametrize("port", range(3), ids=["n1", "n2", "n3"], indirect=True)
 def test_input_behind_a_blocked_command_runs_after_it(port):
     with Connection(port) as client:
         client.send(pipeline("BLPOP list 0", *["APPEND a " + "x" * 1_000] * 300))

@@ -102,7 +102,7 @@ def listing(client):
 
     def undisturbed_pass():
         client.nodes_manager.initialize()
-        asked = {(node.host.encode(), node.port) for node in client.get_primaries()}
+        asked = {(client.get_encoder().decode(node.host.encode()), node.port) for node in client.get_primaries()}
         nodes = [client.get_redis_connection(node) for node in client.get_primaries()]
         try:
             before, found, after = _leaders(nodes), _listing(nodes), _leaders(nodes)
