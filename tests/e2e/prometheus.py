@@ -29,6 +29,8 @@ LINTED = [
     "etcd_server_proposals_applied_total",
     "etcd_server_proposals_committed_total",
 ]
+# Only a standby exports these. The part `standby` checks them.
+OF_STANDBYS = {"polder_standby_lag_seconds"}
 # What the alerts and the dashboard of etcd's mixin read.
 ETCD_MIXIN = [
     "etcd_server_has_leader",
@@ -174,7 +176,9 @@ def pages(report, system):
     report.equal(
         "docs/reference/metrics.md describes every metric", [undocumented(scrape) for scrape in scrapes], [[]] * 3
     )
-    report.equal("and no other", sorted(documented().keys() - {name for s in scrapes for name in s.types}), [])
+    report.equal(
+        "and no other", sorted(documented().keys() - OF_STANDBYS - {name for s in scrapes for name in s.types}), []
+    )
 
 
 def probe(report, system, port):
@@ -189,7 +193,7 @@ def probe(report, system, port):
 
 def body(report):
     """The part."""
-    used_by_rules = rules(report)
+    used_by_rules = [name for name in rules(report) if name not in OF_STANDBYS]
     system = SecureNodes({"auth.required": "true", "limits.memory.active_table": "1MiB"}, discovery=True)
     key = system.data / "master.key"
     subprocess.run([BINARY, "encryption", "new-key", key], check=True, capture_output=True)
