@@ -241,7 +241,7 @@ impl SystemShard {
         // This node may have had no room to keep it, and nobody else would tell it again.
         out.push(StateOutput::MapChanged(known.clone()));
         let survey = self.survey(&known, presence, now);
-        let anew = (steady >= self.patience).then(|| found_anew(&known)).flatten();
+        let anew = if steady >= self.patience { bootstrap_again(&known) } else { Vec::new() };
         let in_force = shard.handle.map();
         for step in plan(&known, &survey, &self.rules).into_iter().chain(anew) {
             let mut changes = false;
@@ -258,13 +258,15 @@ impl SystemShard {
     }
 }
 
-/// Another try for a shard that begins empty and has served nobody yet: too many of its founders may have failed before they began.
-fn found_anew(map: &ClusterMap) -> Option<Step> {
-    let (&shard, _) = map.shards.iter().find(|(_, record)| record.created && record.forming.is_some())?;
-    Some(Step {
+/// Bootstraps every new, empty shard again that has elected no leader. A crash can cost its initial members their first state, and then
+/// usually does so for all shards of a namespace.
+fn bootstrap_again(map: &ClusterMap) -> Vec<Step> {
+    let stuck = map.shards.iter().filter(|(_, record)| record.created && record.forming.is_some());
+    let step = |(&shard, _)| Step {
         order: Order::Abandon { shard },
         reason: format!("shard {shard}: no leader was elected, so it is bootstrapped again"),
-    })
+    };
+    stuck.map(step).collect()
 }
 
 #[cfg(test)]
