@@ -1,4 +1,4 @@
-"""The tests of crates/state that give random requests to the evaluators and to a real etcd and Redis 7.2, and compare each answer."""
+"""The tests of crates/core/state that give random requests to the evaluators and to a real etcd and Redis 7.2, and compare each answer."""
 
 import os
 import subprocess

@@ -52,7 +52,7 @@ PASSWORD = "correct-horse-battery"
 def methods():
     """The gRPC name of every method, with its JSON routes."""
     found = {}
-    for path in (ROOT / "crates/etcd/proto").glob("*.proto"):
+    for path in (ROOT / "crates/core/etcd/proto").glob("*.proto"):
         text = path.read_text()
         package = re.search(r"^package ([\w.]+);", text, re.MULTILINE)[1]
         for service, body in re.findall(r"^service (\w+) \{(.*?)^\}", text, re.MULTILINE | re.DOTALL):

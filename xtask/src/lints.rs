@@ -3,7 +3,7 @@
 use crate::setup::{Need, Setup, cache, conda, downloads};
 use crate::shell::{Outcome, cargo, command, execute, execute_quoting};
 
-const PRETTIER: &str = "--print-width 120 --log-level warn crates/console/assets tests/console/eslint.config.js";
+const PRETTIER: &str = "--print-width 120 --log-level warn crates/features/console/console/assets tests/console/eslint.config.js";
 
 /// Rust files are formatted.
 pub fn format() -> Outcome {
@@ -39,7 +39,7 @@ pub fn console_types() -> Outcome {
 
 /// ESLint has no finding in it.
 pub fn console_lints() -> Outcome {
-    run_web_tool("eslint", "--config tests/console/eslint.config.js crates/console/assets")
+    run_web_tool("eslint", "--config tests/console/eslint.config.js crates/features/console/console/assets")
 }
 
 /// The console's files are formatted.

@@ -1,6 +1,6 @@
 //! `cargo xtask mutants`: breaks the core on purpose, one way at a time, and shows that the simulator notices.
 //!
-//! A mutant is an edit of the core's source (crates/sim/mutants.toml): text that stands exactly once in a file, and what
+//! A mutant is an edit of the core's source (crates/tools/sim/mutants.toml): text that stands exactly once in a file, and what
 //! to put in its place. All mutants are woven into one copy of the workspace below `target/mutants`, so the production code holds no
 //! switch for them. The gate checks that every text is still there, so that the list cannot rot.
 
@@ -41,9 +41,9 @@ pub struct Options {
 const SEEDS: u64 = 10_000;
 /// Seeds of the unmutated core that one process runs.
 const CONTROL_SEEDS: u64 = 50;
-const LIST: &str = "crates/sim/mutants.toml";
+const LIST: &str = "crates/tools/sim/mutants.toml";
 /// The one mutant of the whole binary.
-const BINARY_LIST: &str = "crates/chaos/mutant.toml";
+const BINARY_LIST: &str = "crates/tools/chaos/mutant.toml";
 const DOCUMENT: &str = "docs/internals/simulation.md";
 const BEGIN: &str = "<!-- mutants: written by `cargo xtask mutants` -->";
 const END: &str = "<!-- end of the mutants -->";

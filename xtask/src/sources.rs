@@ -57,12 +57,12 @@ const FORBIDDEN: &[(&str, &str)] = &[
 
 /// Files that are the real world's side of a seam.
 const EXEMPT: &[(&str, &str)] = &[
-    ("crates/storage/src/disk", "the real disk behind the Disk trait"),
-    ("crates/storage/src/engine/fjall", "a real engine behind the Engine trait"),
-    ("crates/storage/src/engine/compactor", "the background thread of both real engines"),
-    ("crates/storage/src/engine/table/parallel", "the further threads of a real engine; the simulator asks for none"),
-    ("crates/storage/src/engine/directory", "finds and opens a real engine"),
-    ("crates/storage/src/engine/migration", "converts one real engine's directory into the other's"),
+    ("crates/core/storage/src/disk", "the real disk behind the Disk trait"),
+    ("crates/core/storage/src/engine/fjall", "a real engine behind the Engine trait"),
+    ("crates/core/storage/src/engine/compactor", "the background thread of both real engines"),
+    ("crates/core/storage/src/engine/table/parallel", "the further threads of a real engine; the simulator asks for none"),
+    ("crates/core/storage/src/engine/directory", "finds and opens a real engine"),
+    ("crates/core/storage/src/engine/migration", "converts one real engine's directory into the other's"),
 ];
 
 const START_BY_HOST: &str = "start it through server::tasks, which names it and has a policy for its panic";

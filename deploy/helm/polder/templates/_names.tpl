@@ -1,4 +1,4 @@
-{{/* Names, labels and small conversions. crates/controller/src/release.rs forms the same names. */}}
+{{/* Names, labels and small conversions. crates/tools/controller/src/release.rs forms the same names. */}}
 
 {{- define "polder.name" -}}
 {{- $name := ternary .Release.Name (printf "%s-polder" .Release.Name) (contains "polder" .Release.Name) -}}
