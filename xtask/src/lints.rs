@@ -3,7 +3,8 @@
 use crate::setup::{Need, Setup, cache, conda, downloads};
 use crate::shell::{Outcome, cargo, command, execute, execute_quoting};
 
-const PRETTIER: &str = "--print-width 120 --log-level warn crates/features/console/console/assets tests/console/eslint.config.js";
+const PRETTIER: &str =
+    "--print-width 120 --log-level warn crates/features/console/console/assets tests/console/eslint.config.js";
 
 /// Rust files are formatted.
 pub fn format() -> Outcome {

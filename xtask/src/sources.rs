@@ -60,7 +60,10 @@ const EXEMPT: &[(&str, &str)] = &[
     ("crates/core/storage/src/disk", "the real disk behind the Disk trait"),
     ("crates/core/storage/src/engine/fjall", "a real engine behind the Engine trait"),
     ("crates/core/storage/src/engine/compactor", "the background thread of both real engines"),
-    ("crates/core/storage/src/engine/table/parallel", "the further threads of a real engine; the simulator asks for none"),
+    (
+        "crates/core/storage/src/engine/table/parallel",
+        "the further threads of a real engine; the simulator asks for none",
+    ),
     ("crates/core/storage/src/engine/directory", "finds and opens a real engine"),
     ("crates/core/storage/src/engine/migration", "converts one real engine's directory into the other's"),
 ];

@@ -276,8 +276,8 @@ impl ConnectionState {
         }
         let admitted = self.admit(&command, cx).and_then(|()| self.check_mode(spec));
         let admitted = admitted.and_then(|()| self.check_min_replicas(spec, cx));
-        let admitted = admitted.and_then(|()| crate::versions::check_keys(&command, cx.table.map.level));
-        if let Err(reply) = admitted.and_then(|()| crate::versions::check(spec, cx.table.map.level)) {
+        let admitted = admitted.and_then(|()| crate::versions::check_keys(&command, cx.table.map.cluster_version));
+        if let Err(reply) = admitted.and_then(|()| crate::versions::check(spec, cx.table.map.cluster_version)) {
             self.audit_rejection(&command, &reply, cx);
             self.reject_call(Some(spec), cx);
             self.fail_transaction();

@@ -75,7 +75,7 @@ impl Gateway {
         }
         self.clients.set_id_range(map.version, map.nodes.keys().position(|id| *id == self.node.0));
         self.hub.retain_nodes(|node| map.nodes.contains_key(&node.0));
-        if map.level.allows(Feature::OneServer) && !self.peers.enabled.swap(true, SeqCst) {
+        if map.cluster_version.allows(Feature::OneServer) && !self.peers.enabled.swap(true, SeqCst) {
             self.share_state(None);
         }
     }

@@ -1,6 +1,6 @@
 //! Why a node does not start, or had to stop. Each says what the operator can do.
 
-use cluster::Level;
+use cluster::ClusterVersion;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -72,9 +72,9 @@ pub enum StartError {
     )]
     Outdated {
         /// The level of the cluster.
-        level: Level,
+        level: ClusterVersion,
         /// The highest one known here.
-        knows: Level,
+        knows: ClusterVersion,
     },
     /// The identity file is not what was written.
     #[error("{} is damaged: {why}\n    restore it from a backup; or empty the data directory, and the node is rebuilt from its peers if it has any", .path.display())]

@@ -57,7 +57,7 @@ impl Layers {
         let api = self.etcd.keyspace(name).filter(|api| table.map.namespace_of(api.shard) == Some(id))?;
         let root = || Caller::Granted(Arc::new(Grants { is_root: true, permissions: Vec::new() }));
         let caller = self.node.config.auth.required.then(root);
-        table.map.level.allows(REQUIRED).then_some(LayerNamespace { api, caller })
+        table.map.cluster_version.allows(REQUIRED).then_some(LayerNamespace { api, caller })
     }
 
     /// Runs a job whenever this node leads a namespace. See [`Node::while_leader`].
@@ -86,7 +86,7 @@ impl Layers {
         let _turn =
             tokio::time::timeout(timeout, self.creating.lock()).await.map_err(|_| failed("it is being created"))?;
         let map = self.node.shared.table().map.clone();
-        if !map.level.allows(REQUIRED) {
+        if !map.cluster_version.allows(REQUIRED) {
             return Err(failed("the cluster version is too low; see `polder cluster upgrade`"));
         }
         match map.namespace(name) {

@@ -53,8 +53,8 @@ mod worker;
 pub use admission::exemptions;
 /// What `GET /cluster/map` answers, and what is decided from it, for programs that steer a cluster from outside.
 pub use cluster::{
-    BackupKey, BackupSpec, ClusterMap, Consistency, Level, Order, Role, SLOT_COUNT, placement::MERGE_BYTES_MAX,
-    recovery, scaling, upgrade,
+    AdminCommand, BackupKey, BackupSpec, ClusterMap, ClusterVersion, Consistency, Role, SLOT_COUNT,
+    placement::MERGE_BYTES_MAX, recovery, scaling, upgrade,
 };
 pub use cluster::{Feature, PausedSchedule};
 pub use datadir::{KEY_RING, allows_encryption, create_private_dir, make_private};

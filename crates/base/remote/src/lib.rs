@@ -8,4 +8,4 @@ pub mod master_key;
 mod store;
 pub mod webhook;
 
-pub use store::{Destination, Patience, open_archive};
+pub use store::{Destination, Retries, open_archive};

@@ -50,7 +50,7 @@ pub enum Destination {
 
 /// How long a failing request is retried.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Patience {
+pub enum Retries {
     /// For a moment, because the caller retries.
     Brief,
     /// For about half a minute.
@@ -62,7 +62,7 @@ pub enum Patience {
 /// # Errors
 /// A URL is malformed, the folder is missing, or a key cannot be read.
 pub fn open_archive(url: &str, keys: &[String]) -> Result<Archive, Error> {
-    let store = Destination::parse(url).map_err(StoreError::Refused)?.open(Patience::Long)?;
+    let store = Destination::parse(url).map_err(StoreError::Refused)?.open(Retries::Long)?;
     Ok(Archive::new(store, keys.iter().map(|url| master_key::open(url)).collect::<Result<_, _>>()?))
 }
 
@@ -135,7 +135,7 @@ impl Destination {
     ///
     /// # Errors
     /// The folder is missing, or there are no credentials.
-    pub fn open(&self, patience: Patience) -> Result<Arc<dyn Store>, StoreError> {
+    pub fn open(&self, patience: Retries) -> Result<Arc<dyn Store>, StoreError> {
         let refused = |error: object_store::Error| StoreError::Refused(format!("{self}: {error}"));
         let (objects, folder): (Box<dyn ObjectStore>, _) = match self {
             Destination::Folder(path) => {
@@ -148,7 +148,7 @@ impl Destination {
                 let builder =
                     aws.http(REQUEST_TIMEOUT).and_then(|http| aws.builder(&http)).map_err(StoreError::Refused)?;
                 let backoff = BackoffConfig { max_backoff: Duration::from_secs(5), ..BackoffConfig::default() };
-                let (max_retries, seconds) = if patience == Patience::Long { (20, 30) } else { (2, 2) };
+                let (max_retries, seconds) = if patience == Retries::Long { (20, 30) } else { (2, 2) };
                 let retry = RetryConfig { backoff, max_retries, retry_timeout: Duration::from_secs(seconds) };
                 let s3 = builder.with_bucket_name(bucket).with_retry(retry).build().map_err(refused)?;
                 let prefix = ObjectPath::parse(prefix).map_err(|error| refused(error.into()))?;
@@ -325,10 +325,10 @@ mod tests {
         let path = parent.path().join("backups");
         let destination = Destination::Folder(path.clone());
         assert!(
-            matches!(destination.open(Patience::Brief), Err(StoreError::Refused(why)) if why.contains("does not exist"))
+            matches!(destination.open(Retries::Brief), Err(StoreError::Refused(why)) if why.contains("does not exist"))
         );
         destination.prepare().unwrap();
-        let store = destination.open(Patience::Brief).unwrap();
+        let store = destination.open(Retries::Brief).unwrap();
         store.create("a/b/c", "1".into()).unwrap();
         assert_eq!(store.create("a/b/c", "2".into()), Err(StoreError::Exists("a/b/c".into())));
         assert_eq!(

@@ -3,9 +3,9 @@
 //! The cluster map keeps what is known of a token besides its secret, so that the entry that makes somebody a node is the one that uses
 //! his token up: of two who show the same one, the log has one first.
 
-use crate::identity::Doubt;
+use crate::admin_command::{AdminCommand, NODES_MAX, Refusal};
+use crate::identity::IdentityError;
 use crate::map::{ClusterMap, NodeRecord};
-use crate::order::{NODES_MAX, Order, Refusal};
 use access::Digest;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -248,16 +248,16 @@ impl Applicant {
     ///
     /// # Errors
     /// When it cannot be the node whose number it has.
-    pub fn order(self, known: Option<&NodeRecord>, runs: bool) -> Result<Option<Order>, Doubt> {
+    pub fn order(self, known: Option<&NodeRecord>, runs: bool) -> Result<Option<AdminCommand>, IdentityError> {
         let Applicant { node, record, directory, token } = self;
         // A reusable token says nothing about whether the applicant is new.
         let claims_new = token.as_ref().is_some_and(|token| !token.is_for_gateways());
         match (token, known.filter(|_| !claims_new)) {
-            (_, Some(_)) if runs => Err(Doubt::Runs(node)),
+            (_, Some(_)) if runs => Err(IdentityError::Runs(node)),
             // It needs nobody's leave, and the cluster may need it to elect a leader. Its zone and region it tells when there is one.
             (_, Some(known)) if known.addresses().eq(record.addresses()) => Ok(None),
-            (None, _) => Ok(Some(Order::Admit { node, record })),
-            (Some(token), _) => Ok(Some(Order::Join { node, record, directory, token })),
+            (None, _) => Ok(Some(AdminCommand::Admit { node, record })),
+            (Some(token), _) => Ok(Some(AdminCommand::Join { node, record, directory, token })),
         }
     }
 }
@@ -330,8 +330,8 @@ impl ClusterMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::level::{Feature, Level};
     use crate::testing::{map, node};
+    use crate::version::{ClusterVersion, Feature};
 
     const NOW: WallMs = WallMs(1_700_000_000_000);
     const MINUTE_MS: u64 = 60_000;
@@ -341,13 +341,14 @@ mod tests {
     }
 
     fn invite(map: &ClusterMap, token: &Token, renew: bool) -> Result<ClusterMap, Refusal> {
-        let order = Order::Invite { node: token.node, digest: token.digest(), ttl_ms: MINUTE_MS, renew, ca: None };
+        let order =
+            AdminCommand::Invite { node: token.node, digest: token.digest(), ttl_ms: MINUTE_MS, renew, ca: None };
         Ok(map.after_at(&order, NOW)?.expect("a token is new"))
     }
 
     fn join(map: &ClusterMap, token: &Token, directory: u64, after_ms: u64) -> Result<Option<ClusterMap>, Refusal> {
         let record = node(token.node, "");
-        let order = Order::Join { node: token.node, record, directory, token: token.clone() };
+        let order = AdminCommand::Join { node: token.node, record, directory, token: token.clone() };
         map.after_at(&order, WallMs(NOW.0 + after_ms))
     }
 
@@ -367,7 +368,7 @@ mod tests {
     #[test]
     fn a_token_gets_certificates_for_one_key_until_it_is_used() {
         let certify = |map: &ClusterMap, token: &Token, key: &str, after_ms| {
-            let order = Order::Certify { node: token.node, digest: token.digest(), key: key.repeat(64) };
+            let order = AdminCommand::Certify { node: token.node, digest: token.digest(), key: key.repeat(64) };
             map.after_at(&order, WallMs(NOW.0 + after_ms))
         };
         let (right, wrong) = (token(4, 1), token(4, 2));
@@ -386,9 +387,9 @@ mod tests {
     fn registering_a_token_again_changes_nothing() {
         let (digest, ttl_ms) = (|| token(4, 1).digest(), MINUTE_MS);
         let orders = [
-            Order::InviteGateways { digest: digest(), ttl_ms, ca: None },
-            Order::Invite { node: 4, digest: digest(), ttl_ms, renew: true, ca: None },
-            Order::Certify { node: 4, digest: digest(), key: "a".repeat(64) },
+            AdminCommand::InviteGateways { digest: digest(), ttl_ms, ca: None },
+            AdminCommand::Invite { node: 4, digest: digest(), ttl_ms, renew: true, ca: None },
+            AdminCommand::Certify { node: 4, digest: digest(), key: "a".repeat(64) },
         ];
         let bound = orders.iter().fold(map(&["", "", ""]), |map, order| map.after_at(order, NOW).unwrap().unwrap());
         for order in &orders {
@@ -416,11 +417,11 @@ mod tests {
         let invited = invite(&map(&["", "", ""]), &good, false).unwrap();
         assert_eq!(join(&invited, &other, 77, 0), Err(Refusal::TokenUnknown(4)));
         assert_eq!(join(&invited, &good, 77, MINUTE_MS), Err(Refusal::TokenExpired(4)));
-        let order = Order::Join { node: 5, record: node(5, ""), directory: 77, token: good.clone() };
+        let order = AdminCommand::Join { node: 5, record: node(5, ""), directory: 77, token: good.clone() };
         assert_eq!(invited.after_at(&order, NOW), Err(Refusal::TokenUnknown(5)), "it is for another number");
         let renewed = invite(&invited, &other, true).unwrap();
         assert_eq!(join(&renewed, &good, 77, 0), Err(Refusal::TokenUnknown(4)), "a later one took its place");
-        let taken = renewed.after(&Order::Admit { node: 4, record: node(9, "") }).unwrap().unwrap();
+        let taken = renewed.after(&AdminCommand::Admit { node: 4, record: node(9, "") }).unwrap().unwrap();
         assert_eq!(join(&taken, &other, 77, 0), Err(Refusal::NumberTaken(4)));
     }
 
@@ -430,13 +431,16 @@ mod tests {
         let known = NodeRecord { joined: 9, ..node(4, "") };
         let record = node(4, "");
         assert_eq!(applicant.clone().order(Some(&known), false), Ok(None), "it lost what it had");
-        assert_eq!(applicant.clone().order(Some(&known), true), Err(Doubt::Runs(4)));
+        assert_eq!(applicant.clone().order(Some(&known), true), Err(IdentityError::Runs(4)));
         let moved = applicant.clone().order(Some(&node(5, "")), false);
-        assert_eq!(moved, Ok(Some(Order::Admit { node: 4, record: record.clone() })), "it is reached elsewhere");
+        assert_eq!(moved, Ok(Some(AdminCommand::Admit { node: 4, record: record.clone() })), "it is reached elsewhere");
         assert_eq!(moved, applicant.clone().order(None, false));
         let token = token(4, 1);
         let shows = Applicant { token: Some(token.clone()), ..applicant };
-        assert_eq!(shows.order(Some(&known), true), Ok(Some(Order::Join { node: 4, record, directory: 7, token })));
+        assert_eq!(
+            shows.order(Some(&known), true),
+            Ok(Some(AdminCommand::Join { node: 4, record, directory: 7, token }))
+        );
     }
 
     #[test]
@@ -457,7 +461,7 @@ mod tests {
         }
         let next = token(1000, 1);
         assert_eq!(invite(&map, &next, false), Err(Refusal::TooManyTokens));
-        let order = Order::Invite { node: 1000, digest: next.digest(), ttl_ms: 1, renew: false, ca: None };
+        let order = AdminCommand::Invite { node: 1000, digest: next.digest(), ttl_ms: 1, renew: false, ca: None };
         let later = map.after_at(&order, WallMs(NOW.0 + MINUTE_MS)).unwrap().unwrap();
         assert_eq!(later.admission.tokens.len(), 1);
     }
@@ -465,10 +469,10 @@ mod tests {
     /// A leader of an earlier version would let in whoever comes.
     #[test]
     fn tokens_wait_until_every_node_knows_them() {
-        let early = ClusterMap { level: Level(Feature::Tokens as u32 - 1), ..map(&["", "", ""]) };
+        let early = ClusterMap { cluster_version: ClusterVersion(Feature::Tokens as u32 - 1), ..map(&["", "", ""]) };
         assert_eq!(invite(&early, &token(4, 1), false), Err(Refusal::NotYet(Feature::Tokens)));
-        assert_eq!(early.after(&Order::Admission { by_token: true }), Err(Refusal::NotYet(Feature::Tokens)));
-        assert_eq!(early.after(&Order::Admission { by_token: false }), Ok(None), "that is how it is");
+        assert_eq!(early.after(&AdminCommand::Admission { by_token: true }), Err(Refusal::NotYet(Feature::Tokens)));
+        assert_eq!(early.after(&AdminCommand::Admission { by_token: false }), Ok(None), "that is how it is");
     }
 
     #[test]
@@ -478,15 +482,15 @@ mod tests {
             !String::from_utf8_lossy(&open.to_json()).contains("admission"),
             "a map without one is as it always was"
         );
-        let closed = open.after(&Order::Admission { by_token: true }).unwrap().unwrap();
-        let admit = |map: &ClusterMap, id| map.after(&Order::Admit { node: id, record: node(id, "b") });
+        let closed = open.after(&AdminCommand::Admission { by_token: true }).unwrap().unwrap();
+        let admit = |map: &ClusterMap, id| map.after(&AdminCommand::Admit { node: id, record: node(id, "b") });
         assert_eq!(admit(&closed, 4), Err(Refusal::TokenNeeded(4)));
         assert!(admit(&closed, 3).unwrap().is_some(), "a node that is known says where it is");
         let token = token(4, 1);
         let joined = join(&invite(&closed, &token, false).unwrap(), &token, 77, 0).unwrap().unwrap();
         assert!(joined.nodes.contains_key(&4));
         assert_eq!(ClusterMap::from_json(&joined.to_json()).unwrap(), joined);
-        assert!(admit(&closed.after(&Order::Admission { by_token: false }).unwrap().unwrap(), 4).is_ok());
+        assert!(admit(&closed.after(&AdminCommand::Admission { by_token: false }).unwrap().unwrap(), 4).is_ok());
     }
 
     /// Founders that know only their own zone would otherwise wait for a leader, which cannot be elected without them.
@@ -494,6 +498,6 @@ mod tests {
     fn a_member_at_its_addresses_needs_no_leader_to_take_part() {
         let order = |record| Applicant { node: 2, record, directory: 7, token: None }.order(Some(&node(2, "")), false);
         assert!(matches!(order(NodeRecord { region: "eu".into(), ..node(2, "a") }), Ok(None)));
-        assert!(matches!(order(node(9, "")), Ok(Some(Order::Admit { .. }))));
+        assert!(matches!(order(node(9, "")), Ok(Some(AdminCommand::Admit { .. }))));
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! The policy is part of the cluster map, so every node has it without a majority. Rules are known here only by name (`alerts`).
 
+use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
-use crate::order::Refusal;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use stdx::WallMs;
@@ -123,10 +123,10 @@ impl ClusterMap {
 mod tests {
     use super::*;
     use crate::testing::map;
-    use crate::{Feature, Level, Order};
+    use crate::{AdminCommand, ClusterVersion, Feature};
 
     fn changed(map: &ClusterMap, change: AlertChange, now_ms: u64) -> Result<ClusterMap, Refusal> {
-        map.after_at(&Order::Alerts { change }, WallMs(now_ms)).map(|after| after.unwrap_or_else(|| map.clone()))
+        map.after_at(&AdminCommand::Alerts { change }, WallMs(now_ms)).map(|after| after.unwrap_or_else(|| map.clone()))
     }
 
     fn node(id: &str) -> BTreeMap<String, String> {
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn an_earlier_cluster_version_has_no_policy() {
-        let old = ClusterMap { level: Level(Feature::Observability as u32 - 1), ..map(&[""]) };
+        let old = ClusterMap { cluster_version: ClusterVersion(Feature::Observability as u32 - 1), ..map(&[""]) };
         assert_eq!(changed(&old, silence(1), 0), Err(Refusal::NotYet(Feature::Observability)));
         assert!(!String::from_utf8_lossy(&old.to_json()).contains("alerts"));
     }

@@ -2,8 +2,8 @@
 //!
 //! The policy is part of the cluster map, so every node has it, also after a restart and without a replica of the system shard.
 
+use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
-use crate::order::Refusal;
 use command::glob;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ pub struct AuditPolicy {
     pub max_bytes: u64,
 }
 
-/// A restore sends the policy inside an `Order`. In such a tagged enum, serde does not read JSON's keys as numbers.
+/// A restore sends the policy inside an `AdminCommand`. In such a tagged enum, serde does not read JSON's keys as numbers.
 fn rules_by_id<'de, D: serde::Deserializer<'de>>(from: D) -> Result<BTreeMap<u64, AuditRule>, D::Error> {
     let rules = BTreeMap::<String, AuditRule>::deserialize(from)?.into_iter();
     rules.map(|(id, rule)| id.parse().map(|id: u64| (id, rule)).map_err(serde::de::Error::custom)).collect()

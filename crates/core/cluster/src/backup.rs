@@ -2,10 +2,10 @@
 //!
 //! The map holds what was asked for and how it ended. A job's progress is in its destination (crate `backup`).
 
-use crate::level::Feature;
+use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
 use crate::namespace::{Layout, NamespaceId};
-use crate::order::Refusal;
+use crate::version::Feature;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -325,7 +325,9 @@ impl ClusterMap {
     pub(crate) fn check_backup_regions(&self, before: &ClusterMap) -> Result<(), Refusal> {
         let known: BTreeSet<_> = before.backups_outside_regions().map(|(job, id, _)| (job, id)).collect();
         let new = self.backups_outside_regions().find(|(job, id, _)| !known.contains(&(*job, *id)));
-        let Some((job, id, regions)) = new.filter(|_| self.level.allows(Feature::Privacy)) else { return Ok(()) };
+        let Some((job, id, regions)) = new.filter(|_| self.cluster_version.allows(Feature::Privacy)) else {
+            return Ok(());
+        };
         let (name, regions) = (&self.namespaces[&id].name, Vec::from_iter(regions.iter().cloned()).join(" or "));
         let remedy = "declare the destination's region with --region, or choose other namespaces with --namespace";
         Err(Refusal::BackupSpec(if before.backups.jobs.get(&job) == self.backups.jobs.get(&job) {
@@ -345,7 +347,7 @@ impl ClusterMap {
                 spec.check(self)?;
                 let grace = self.backups.grace_for(spec, now);
                 self.backups.start(spec, now)?;
-                if spec.schedule.is_some() && self.level.allows(Feature::Resilience) {
+                if spec.schedule.is_some() && self.cluster_version.allows(Feature::Resilience) {
                     self.backups.set_grace(grace);
                 }
             }
@@ -409,7 +411,7 @@ impl Marked {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Level, Order};
+    use crate::{AdminCommand, ClusterVersion};
 
     fn spec(destination: &str, schedule: Option<BackupSchedule>) -> BackupSpec {
         let (destination, namespaces) = (destination.to_owned(), BTreeSet::new());
@@ -426,11 +428,11 @@ mod tests {
     }
 
     fn after(map: &ClusterMap, change: BackupChange) -> Result<ClusterMap, Refusal> {
-        Ok(map.after(&Order::Backup { change })?.unwrap_or_else(|| map.clone()))
+        Ok(map.after(&AdminCommand::Backup { change })?.unwrap_or_else(|| map.clone()))
     }
 
     fn cluster() -> ClusterMap {
-        ClusterMap { level: Level::LATEST, ..crate::testing::map(&["", "", ""]) }
+        ClusterMap { cluster_version: ClusterVersion::LATEST, ..crate::testing::map(&["", "", ""]) }
     }
 
     #[test]
@@ -461,11 +463,12 @@ mod tests {
             [false, false, true]
         );
 
-        let mut running = ClusterMap { level: Level(Feature::Privacy as u32 - 1), ..map.clone() };
+        let mut running = ClusterMap { cluster_version: ClusterVersion(Feature::Privacy as u32 - 1), ..map.clone() };
         running.change_backups(&start(None), WallMs(1)).unwrap();
         assert_eq!(running.check_backup_regions(&map), Ok(()));
         assert!(
-            after(&ClusterMap { level: Level::LATEST, ..running }, BackupChange::Identify(1)).is_ok(),
+            after(&ClusterMap { cluster_version: ClusterVersion::LATEST, ..running }, BackupChange::Identify(1))
+                .is_ok(),
             "it goes on"
         );
     }
@@ -484,7 +487,7 @@ mod tests {
         assert_eq!(keep(map, "s3://b", 1_000, 7), [1_000, 1_000], "another destination has nothing to lose");
         assert_eq!(keep(map, "s3://a?profile=new", 2_000, 7), [9_000, 9_000], "a further cut begins it anew");
         assert_eq!(keep(map, "s3://a", 10_000, 8), [10_000, 10_000]);
-        map.level = Level(Feature::Privacy as u32);
+        map.cluster_version = ClusterVersion(Feature::Privacy as u32);
         assert_eq!(keep(map, "s3://a", 1_000, 9), [1_000, 1_000], "an earlier release could not read the map");
     }
 

@@ -3,8 +3,8 @@
 //! An admin command is encoded as a JSON object, and every other message as a tag byte and its fields. Tags are never reused, and none
 //! is `{`. [`Check`] messages are also stored in the log.
 
+use crate::admin_command::AdminCommand;
 use crate::backup::CutStep;
-use crate::order::Order;
 use crate::placement::Load;
 use crate::restore::RestoreMessage;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use stdx::{NodeId, ShardId};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Control {
     /// To the system shard: change the cluster map.
-    Admin(Box<Order>),
+    Admin(Box<AdminCommand>),
     /// A step of a restore.
     Restore(Box<RestoreMessage>),
     /// Answered only once the leader has proved that a majority follows it.
@@ -31,8 +31,8 @@ pub enum Control {
     Load(ShardId, Load),
     /// To the system shard: a node lacks the disk space for a new replica of this shard. Needs `Feature::Resilience`.
     NoSpace(ShardId, NodeId),
-    /// To the system shard: asks for the view that placement plans by, a `placement::Survey` in JSON.
-    Survey,
+    /// To the system shard: asks for the view that placement plans by, a `placement::ClusterView` in JSON.
+    ClusterView,
     /// To the system shard: appends to the audit log, or reads it.
     Audit(AuditMessage),
     /// A step of erasing data subjects.
@@ -140,7 +140,7 @@ mod tag {
     pub const READY: u8 = 20;
     pub const MERGE: u8 = 21;
     pub const LOAD: u8 = 24;
-    pub const SURVEY: u8 = 25;
+    pub const CLUSTER_VIEW: u8 = 25;
     pub const NO_SPACE: u8 = 26;
     pub const CUT: u8 = 28;
     pub const AUDIT: u8 = 32;
@@ -151,10 +151,10 @@ mod tag {
 
 /// An empty admin command, which a leader of any release answers.
 const PING: &[u8] = b"{}";
-const SURVEY: &[u8] = &[tag::SURVEY, 1];
+const CLUSTER_VIEW: &[u8] = &[tag::CLUSTER_VIEW, 1];
 
-impl From<Order> for Control {
-    fn from(order: Order) -> Control {
+impl From<AdminCommand> for Control {
+    fn from(order: AdminCommand) -> Control {
         Control::Admin(Box::new(order))
     }
 }
@@ -210,7 +210,7 @@ impl Control {
                 out.put_u8(tag::CUT);
                 serde_json::to_writer(&mut out, step).expect("numbers always have a JSON form");
             }
-            Control::Survey => out.extend_from_slice(SURVEY),
+            Control::ClusterView => out.extend_from_slice(CLUSTER_VIEW),
             Control::Audit(message) => {
                 out.put_u8(tag::AUDIT);
                 out.extend_from_slice(&message.0);
@@ -229,7 +229,7 @@ impl Control {
         let control = match r.u8()? {
             tag::JSON if bytes == PING => return Ok(Control::Ping),
             tag::JSON => return serde_json::from_slice(bytes).map(Control::Admin).map_err(malformed),
-            tag::SURVEY if bytes == SURVEY => return Ok(Control::Survey),
+            tag::CLUSTER_VIEW if bytes == CLUSTER_VIEW => return Ok(Control::ClusterView),
             tag::AUDIT => return Ok(Control::Audit(AuditMessage(bytes.slice(1..)))),
             tag::ERASURE => return Ok(Control::Erasure(ErasureMessage(bytes.slice(1..)))),
             tag::CUT => return serde_json::from_slice(&bytes[1..]).map(Control::Cut).map_err(malformed),
@@ -341,9 +341,9 @@ mod tests {
         let report = b"\x18[2,{\"slots\":{\"start\":5,\"end\":300},\"size\":{\"amount\":7,\"half\":9},\"rate\":{\"amount\":0,\"half\":null}}]";
         let golden: [(Control, &[u8]); 15] = [
             (Control::Audit(AuditMessage(Bytes::from_static(&[2, 0]))), &[32, 2, 0]),
-            (Order::Pause.into(), br#"{"order":"pause"}"#),
+            (AdminCommand::Pause.into(), br#"{"order":"pause"}"#),
             (Control::Ping, b"{}"),
-            (Control::Survey, &[25, 1]),
+            (Control::ClusterView, &[25, 1]),
             (Control::Load(ShardId(2), load), report),
             (Control::NoSpace(ShardId(2), NodeId(300)), &[26, 2, 0xac, 2]),
             (Control::Check(Check::Begin), &[1]),

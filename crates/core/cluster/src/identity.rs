@@ -9,7 +9,7 @@ use stdx::WallMs;
 
 /// One process of a node, as it introduces itself.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Life {
+pub struct Incarnation {
     /// Drawn when the process started; 0: it does not speak as one, and only asks.
     pub boot: u64,
     /// The number of its data directory.
@@ -22,7 +22,7 @@ pub struct Life {
 
 /// Why a node is not believed to be who it says it is. Written for both sides.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Doubt {
+pub enum IdentityError {
     /// There are two.
     #[error(
         "another process runs as node {0}: stop one of the two, or give this one an ID and an empty data_dir of its own"
@@ -44,16 +44,22 @@ pub enum Doubt {
 ///
 /// # Errors
 /// The doubt.
-pub fn believe(node: u64, joined: u64, last: Option<&Life>, runs: bool, theirs: &Life) -> Result<(), Doubt> {
+pub fn believe(
+    node: u64,
+    joined: u64,
+    last: Option<&Incarnation>,
+    runs: bool,
+    theirs: &Incarnation,
+) -> Result<(), IdentityError> {
     if theirs.number != 0 && theirs.joined < joined.max(last.map_or(0, |last| last.joined)) {
-        return Err(Doubt::Replaced(node));
+        return Err(IdentityError::Replaced(node));
     }
     let Some(last) = last.filter(|last| theirs.boot != 0 && theirs.boot != last.boot) else { return Ok(()) };
     if runs {
-        return Err(Doubt::Runs(node));
+        return Err(IdentityError::Runs(node));
     }
     if last.directory == theirs.directory && theirs.number != 0 && theirs.number <= last.number {
-        return Err(Doubt::Copied(node));
+        return Err(IdentityError::Copied(node));
     }
     Ok(())
 }
@@ -87,9 +93,9 @@ impl fmt::Display for Skew {
 mod tests {
     use super::*;
 
-    const FIRST: Life = Life { boot: 100, directory: 7, joined: 0, number: 5 };
+    const FIRST: Incarnation = Incarnation { boot: 100, directory: 7, joined: 0, number: 5 };
 
-    fn check(last: Option<&Life>, runs: bool, theirs: Life, expected: Result<(), Doubt>) {
+    fn check(last: Option<&Incarnation>, runs: bool, theirs: Incarnation, expected: Result<(), IdentityError>) {
         assert_eq!(believe(3, 0, last, runs, &theirs), expected, "{theirs:?} after {last:?}");
     }
 
@@ -97,28 +103,32 @@ mod tests {
     fn a_process_may_connect_again_and_be_followed_by_the_next() {
         check(None, false, FIRST, Ok(()));
         check(Some(&FIRST), true, FIRST, Ok(()));
-        let next = Life { boot: 101, number: 6, ..FIRST };
+        let next = Incarnation { boot: 101, number: 6, ..FIRST };
         check(Some(&FIRST), false, next, Ok(()));
-        check(Some(&FIRST), true, next, Err(Doubt::Runs(3)));
-        let asks = Life { boot: 0, number: 0, ..FIRST };
+        check(Some(&FIRST), true, next, Err(IdentityError::Runs(3)));
+        let asks = Incarnation { boot: 0, number: 0, ..FIRST };
         check(Some(&FIRST), true, asks, Ok(()));
     }
 
     #[test]
     fn a_copy_is_told_from_what_the_node_went_on_with() {
-        check(Some(&FIRST), false, Life { boot: 101, ..FIRST }, Err(Doubt::Copied(3)));
-        check(Some(&FIRST), false, Life { boot: 101, number: 2, ..FIRST }, Err(Doubt::Copied(3)));
+        check(Some(&FIRST), false, Incarnation { boot: 101, ..FIRST }, Err(IdentityError::Copied(3)));
+        check(Some(&FIRST), false, Incarnation { boot: 101, number: 2, ..FIRST }, Err(IdentityError::Copied(3)));
         // A version that does not count its processes, or a full disk.
-        check(Some(&FIRST), false, Life { boot: 101, number: 0, ..FIRST }, Ok(()));
+        check(Some(&FIRST), false, Incarnation { boot: 101, number: 0, ..FIRST }, Ok(()));
         // Another directory counts for itself.
-        check(Some(&FIRST), false, Life { boot: 101, directory: 8, joined: 4, number: 1 }, Ok(()));
+        check(Some(&FIRST), false, Incarnation { boot: 101, directory: 8, joined: 4, number: 1 }, Ok(()));
     }
 
     #[test]
     fn a_directory_that_was_replaced_does_not_come_back() {
-        let second = Life { boot: 101, directory: 8, joined: 4, number: 1 };
-        check(Some(&second), false, Life { boot: 102, number: 6, ..FIRST }, Err(Doubt::Replaced(3)));
-        assert_eq!(believe(3, 4, None, false, &FIRST), Err(Doubt::Replaced(3)), "the cluster map knows it, too");
+        let second = Incarnation { boot: 101, directory: 8, joined: 4, number: 1 };
+        check(Some(&second), false, Incarnation { boot: 102, number: 6, ..FIRST }, Err(IdentityError::Replaced(3)));
+        assert_eq!(
+            believe(3, 4, None, false, &FIRST),
+            Err(IdentityError::Replaced(3)),
+            "the cluster map knows it, too"
+        );
         assert_eq!(believe(3, 4, None, false, &second), Ok(()));
         assert_eq!(believe(3, 2, None, false, &second), Ok(()), "the map has not heard of it yet");
     }

@@ -2,10 +2,10 @@
 //! within namespace `coordination`, and becomes a namespace of its own from `Feature::Namespaces` on.
 
 use crate::SlotRange;
-use crate::level::Feature;
+use crate::admin_command::Refusal;
 use crate::map::{ClusterMap, ShardRecord};
 use crate::namespace::{Layout, NamespaceId, NamespaceRecord};
-use crate::order::Refusal;
+use crate::version::Feature;
 use serde::{Deserialize, Serialize};
 use stdx::ShardId;
 
@@ -76,7 +76,7 @@ impl ClusterMap {
     /// The keyspace that clients reach under a name: one that is formed, or the cluster's own.
     #[must_use]
     pub fn served_keyspace(&self, name: &str) -> Option<(ShardId, &ShardRecord)> {
-        if name == SYSTEM_KEYSPACE && self.level.allows(Feature::SystemKeyspace) {
+        if name == SYSTEM_KEYSPACE && self.cluster_version.allows(Feature::SystemKeyspace) {
             return self.shards.get(&ShardId::SYSTEM.0).map(|record| (ShardId::SYSTEM, record));
         }
         let of_namespace = || {
@@ -135,11 +135,11 @@ impl ClusterMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::order::Order;
+    use crate::admin_command::AdminCommand;
     use crate::testing::{after, map};
 
-    fn create(name: &str) -> Order {
-        Order::CreateKeyspace {
+    fn create(name: &str) -> AdminCommand {
+        AdminCommand::CreateKeyspace {
             name: name.into(),
             retention: Retention { quota_bytes: Some(7), ..Retention::default() },
         }
@@ -148,20 +148,21 @@ mod tests {
     #[test]
     fn a_name_that_is_used_again_is_another_shard() {
         let map = map(&["", "", ""]);
-        let created = after(&after(&map, create("shop")), Order::Formed { shard: 19 });
+        let created = after(&after(&map, create("shop")), AdminCommand::Formed { shard: 19 });
         assert_eq!(
             created.keyspaces().map(|(name, id, _)| (name, id.0)).collect::<Vec<_>>(),
             [("default", 18), ("shop", 19)]
         );
         assert!(created.founded().eq(map.founded()));
-        let again = after(&after(&created, Order::DeleteKeyspace { name: "shop".into() }), create("shop"));
+        let again = after(&after(&created, AdminCommand::DeleteKeyspace { name: "shop".into() }), create("shop"));
         assert_eq!((again.keyspace("shop").unwrap().0, again.is_gone(ShardId(19))), (ShardId(20), true));
     }
 
     #[test]
     fn limits_that_are_not_named_stay() {
         let retention = Retention { revisions: Some(9), ..Retention::default() };
-        let map = after(&after(&map(&[""]), create("shop")), Order::LimitKeyspace { name: "shop".into(), retention });
+        let map =
+            after(&after(&map(&[""]), create("shop")), AdminCommand::LimitKeyspace { name: "shop".into(), retention });
         assert_eq!(map.shards[&19].retention, Retention { quota_bytes: Some(7), ..retention });
     }
 
@@ -172,7 +173,7 @@ mod tests {
             assert_eq!(map.after(&create(name)), Err(Refusal::KeyspaceName(name.into())));
         }
         assert_eq!(map.after(&create("default")), Err(Refusal::KeyspaceExists("default".into())));
-        let delete = |name: &str| map.after(&Order::DeleteKeyspace { name: name.into() });
+        let delete = |name: &str| map.after(&AdminCommand::DeleteKeyspace { name: name.into() });
         assert_eq!(
             (delete("default"), delete("x")),
             (Err(Refusal::DefaultKeyspace), Err(Refusal::NoKeyspace("x".into())))

@@ -1,8 +1,8 @@
 //! Whether the cluster can do without a node.
 
+use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
 use crate::namespace::NamespaceId;
-use crate::order::Refusal;
 use std::collections::BTreeSet;
 
 impl ClusterMap {
@@ -89,7 +89,7 @@ impl ClusterMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::order::Order;
+    use crate::admin_command::AdminCommand;
     use crate::testing::{after, map, node};
 
     #[test]
@@ -107,11 +107,14 @@ mod tests {
         let in_eu = |zones: &[&str]| {
             let mut map = map(zones);
             map.nodes.values_mut().skip(1).for_each(|node| node.region = "eu".into());
-            after(&map, Order::Reside { namespace: "default".into(), regions: ["eu".to_owned()].into() })
+            after(
+                &map,
+                AdminCommand::ConstrainRegions { namespace: "default".into(), regions: ["eu".to_owned()].into() },
+            )
         };
         let map = in_eu(&["", "", "", ""]);
         let refusal = Refusal::NeededInRegions { namespace: "default".into(), left: 2, replicas: 3 };
-        assert_eq!(map.after(&Order::Drain { node: 4 }), Err(refusal));
+        assert_eq!(map.after(&AdminCommand::Drain { node: 4 }), Err(refusal));
         assert_eq!(map.first_to_leave(), Some(1));
         assert_eq!(in_eu(&["c", "a", "a", "b"]).first_to_leave(), None, "node 1 is the third zone of the others");
     }
@@ -120,8 +123,8 @@ mod tests {
     fn nothing_is_lost_with_a_node_that_is_forgotten() {
         let mut map = map(&["", "", "", ""]);
         map.shards.retain(|id, _| [2, 3].contains(id));
-        let place = |shard, replicas: &[u64]| Order::Place { shard, replicas: replicas.into(), epoch: 1 };
-        let forget = |map: &ClusterMap, node| map.after(&Order::Forget { node }).map(|_| ());
+        let place = |shard, replicas: &[u64]| AdminCommand::Place { shard, replicas: replicas.into(), epoch: 1 };
+        let forget = |map: &ClusterMap, node| map.after(&AdminCommand::RemoveNode { node }).map(|_| ());
         let moving = map.after(&place(2, &[1, 2])).unwrap().unwrap();
         assert_eq!(forget(&moving, 4), Err(Refusal::StillHolds { node: 4, replicas: 1 }), "s3 is there");
         let moving = moving.after(&place(3, &[1])).unwrap().unwrap();
@@ -135,20 +138,22 @@ mod tests {
     #[test]
     fn of_two_operators_the_second_is_told_what_the_first_has_done() {
         let map = map(&["", "", "", ""]);
-        let drained = map.after(&Order::Drain { node: 4 }).unwrap().unwrap();
-        assert_eq!(drained.after(&Order::Drain { node: 3 }), Err(Refusal::TooFewNodes { left: 2, replicas: 3 }));
-        let more = drained.after(&Order::Replicate { namespace: None, replicas: 4 });
+        let drained = map.after(&AdminCommand::Drain { node: 4 }).unwrap().unwrap();
+        assert_eq!(drained.after(&AdminCommand::Drain { node: 3 }), Err(Refusal::TooFewNodes { left: 2, replicas: 3 }));
+        let more = drained.after(&AdminCommand::Replicate { namespace: None, replicas: 4 });
         assert_eq!(more, Err(Refusal::TooFewNodes { left: 3, replicas: 4 }));
         assert_eq!(
-            drained.after(&Order::Keep { node: 4 }).unwrap().unwrap().draining,
+            drained.after(&AdminCommand::Undrain { node: 4 }).unwrap().unwrap().draining,
             map.draining,
             "the later one counts"
         );
-        let admitted = map.after(&Order::Admit { node: 9, record: node(9, "") }).unwrap().unwrap();
-        let gone = admitted.after(&Order::Forget { node: 9 }).unwrap().unwrap();
-        for late in [Order::Drain { node: 9 }, Order::Keep { node: 9 }, Order::Forget { node: 9 }] {
+        let admitted = map.after(&AdminCommand::Admit { node: 9, record: node(9, "") }).unwrap().unwrap();
+        let gone = admitted.after(&AdminCommand::RemoveNode { node: 9 }).unwrap().unwrap();
+        for late in
+            [AdminCommand::Drain { node: 9 }, AdminCommand::Undrain { node: 9 }, AdminCommand::RemoveNode { node: 9 }]
+        {
             assert_eq!(gone.after(&late), Err(Refusal::NoNode(9)));
         }
-        assert_eq!(gone.after(&Order::Place { shard: 2, replicas: vec![9], epoch: 1 }), Err(Refusal::NoNode(9)));
+        assert_eq!(gone.after(&AdminCommand::Place { shard: 2, replicas: vec![9], epoch: 1 }), Err(Refusal::NoNode(9)));
     }
 }

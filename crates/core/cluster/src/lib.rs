@@ -10,11 +10,12 @@
 //! ```
 //!
 //! How many nodes there should be is another such function (`scaling`), which a controller outside of the nodes asks; so is
-//! which node may be restarted with a later version (`upgrade`), who is slow (`vitals`), and how shards go on that lost their majority
+//! which node may be restarted with a later version (`upgrade`), who is slow (`health_sample`), and how shards go on that lost their majority
 //! (`recovery`).
 //!
 //! Not here: Raft itself (`consensus`), how frames are encoded (`protocol`), who executes a change (`node`).
 
+mod admin_command;
 mod admission;
 mod alerts;
 mod audit;
@@ -23,15 +24,14 @@ mod clients;
 mod control;
 mod delta;
 mod export;
+pub mod health;
 mod identity;
 mod keyspace;
 mod leaving;
-mod level;
 mod map;
 mod merge;
 mod message;
 mod namespace;
-mod order;
 mod paused_schedule;
 pub mod placement;
 mod privacy;
@@ -47,8 +47,9 @@ mod split;
 mod testing;
 mod unknown;
 pub mod upgrade;
-pub mod vitals;
+mod version;
 
+pub use admin_command::{AdminCommand, NODES_MAX, REPLICAS_MAX, Refusal, carry_out, carry_out_all};
 pub use admission::{Admission, Applicant, Invitation, TOKEN_SECRET_BYTES, Token};
 pub use alerts::{AlertChange, AlertOverrides, AlertPolicy, Silence};
 pub use audit::{AuditChange, AuditPolicy, AuditRule};
@@ -59,17 +60,16 @@ pub use command::{Consistency, SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
 pub use control::{AuditMessage, Check, Control, ErasureMessage, Handoff, MergePayload};
 pub use delta::{MapDelta, MapHistory};
 pub use export::{ExportStep, ExportedShard};
-pub use identity::{CLOCKS_APART_MAX, Doubt, Life, Skew, believe};
+pub use health::HealthSample;
+pub use identity::{CLOCKS_APART_MAX, IdentityError, Incarnation, Skew, believe};
 pub use keyspace::{DEFAULT_KEYSPACE, Retention, SYSTEM_KEYSPACE};
-pub use level::{Feature, Level, Rise};
 pub use map::{ClusterMap, Forming, NodeRecord, Retired, SHARDS_DEFAULT, SHARDS_MAX, ShardRecord, bootstrap};
 pub use merge::Merging;
 pub use message::{
-    Changes, Clocks, Fitness, ForwardedReply, Pause, PeerMessage, Publication, ReadMarks, SnapshotChunk, SnapshotId,
-    Unblock,
+    Changes, Clocks, Eligibility, ForwardedReply, Pause, PeerMessage, Publication, ReadMarks, SnapshotChunk,
+    SnapshotId, Unblock,
 };
 pub use namespace::{CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Layout, NamespaceId, NamespaceRecord, NamespaceSettings};
-pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out, carry_out_all};
 pub use paused_schedule::PausedSchedule;
 pub use privacy::{LegalHold, PrivacyChange, PrivacyPolicy, PrivacyRule, RetentionRule};
 pub use quota::{Quota, QuotaChange, QuotaHolder, Quotas, Resource};
@@ -82,4 +82,4 @@ pub use restore::{
     RestoreRecord, RestoreStep, UserImport,
 };
 pub use role::{Role, gateway_number};
-pub use vitals::Vitals;
+pub use version::{ClusterVersion, Feature, Rise};

@@ -5,7 +5,6 @@ use crate::alerts::AlertPolicy;
 use crate::audit::AuditPolicy;
 use crate::backup::Backups;
 use crate::keyspace::Retention;
-use crate::level::{Level, Rise};
 use crate::merge::Merging;
 use crate::namespace::{Layout, NamespaceId, NamespaceRecord};
 use crate::placement::Decided;
@@ -15,6 +14,7 @@ use crate::restore::RestoreRecord;
 use crate::role::Role;
 use crate::scaling::Policy;
 use crate::unknown::Unknown;
+use crate::version::{ClusterVersion, Rise};
 use crate::{SLOT_COUNT, SlotRange};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -112,7 +112,8 @@ pub struct Forming {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<u32>,
     /// The nodes that may found the group, with the numbers of their engines. Each does so once: one that lost its engine has another.
-    pub founders: BTreeMap<u64, u64>,
+    #[serde(rename = "founders")]
+    pub initial_members: BTreeMap<u64, u64>,
 }
 
 /// One shard.
@@ -221,8 +222,9 @@ impl ShardRecord {
 
     /// Whether a node with this engine, which holds nothing of the shard, may found its group. Any other one joins it.
     #[must_use]
-    pub fn may_found(&self, node: NodeId, engine: u64) -> bool {
-        engine != 0 && self.forming.as_ref().is_some_and(|forming| forming.founders.get(&node.0) == Some(&engine))
+    pub fn may_bootstrap(&self, node: NodeId, engine: u64) -> bool {
+        engine != 0
+            && self.forming.as_ref().is_some_and(|forming| forming.initial_members.get(&node.0) == Some(&engine))
     }
 }
 
@@ -250,8 +252,8 @@ pub struct ClusterMap {
     #[serde(default, skip_serializing_if = "Admission::is_plain")]
     pub admission: Admission,
     /// What all nodes can read, and so may be written and said.
-    #[serde(default, skip_serializing_if = "Level::is_first")]
-    pub level: Level,
+    #[serde(rename = "level", default, skip_serializing_if = "ClusterVersion::is_first")]
+    pub cluster_version: ClusterVersion,
     /// Where the level is to rise, until it is there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rise: Option<Rise>,
@@ -447,7 +449,7 @@ pub fn bootstrap(nodes: BTreeMap<u64, NodeRecord>, sharded: u16) -> ClusterMap {
             (3, namespace("coordination", Layout::Coordination)),
         ]),
         shards,
-        level: Level::LATEST,
+        cluster_version: ClusterVersion::LATEST,
         ..ClusterMap::default()
     }
 }

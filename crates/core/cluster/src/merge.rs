@@ -7,8 +7,8 @@
 //!
 //! Until the end both have their own slots on the map, and neither is split or merged otherwise.
 
+use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
-use crate::order::Refusal;
 use serde::{Deserialize, Serialize};
 
 /// Where a shard's slots are to go.
@@ -46,7 +46,7 @@ impl ClusterMap {
 
 #[cfg(test)]
 mod tests {
-    use crate::order::{Order, Refusal};
+    use crate::admin_command::{AdminCommand, Refusal};
     use crate::testing::{after, map};
     use crate::{ClusterMap, SlotRange};
     use stdx::ShardId;
@@ -54,9 +54,9 @@ mod tests {
     #[test]
     fn the_neighbour_has_the_slots_and_the_cluster_is_the_same() {
         let map = map(&["", "", ""]);
-        let merging = after(&map, Order::Merge { shard: 3 });
+        let merging = after(&map, AdminCommand::Merge { shard: 3 });
         assert_eq!(merging.shards[&2], map.shards[&2]);
-        let merged = after(&merging, Order::EndMerge { shard: 3, number: 19, merged: true });
+        let merged = after(&merging, AdminCommand::EndMerge { shard: 3, number: 19, merged: true });
         assert_eq!(merged.shards[&2].slots, SlotRange { start: 0, end: 2047 });
         assert!(merged.is_gone(ShardId(3)) && merged.founded().eq(map.founded()));
         assert_eq!(merged.namespace_of(ShardId(3)), Some(2));
@@ -65,20 +65,20 @@ mod tests {
 
     #[test]
     fn what_is_said_of_an_earlier_merge_ends_no_later_one() {
-        let end = |merged| Order::EndMerge { shard: 3, number: 19, merged };
+        let end = |merged| AdminCommand::EndMerge { shard: 3, number: 19, merged };
         let map = map(&["", "", ""]);
-        let declined = after(&after(&map, Order::Merge { shard: 3 }), end(false));
+        let declined = after(&after(&map, AdminCommand::Merge { shard: 3 }), end(false));
         assert_eq!(declined.shards, map.shards);
-        let again = after(&declined, Order::Merge { shard: 3 });
+        let again = after(&declined, AdminCommand::Merge { shard: 3 });
         assert_eq!((again.after(&end(true)), again.after(&end(false))), (Ok(None), Ok(None)));
     }
 
     #[test]
     fn a_shard_trades_slots_with_one_other_at_a_time() {
-        let map = after(&map(&["", "", ""]), Order::Merge { shard: 5 });
-        let merge = |shard| map.after(&Order::Merge { shard }).err();
+        let map = after(&map(&["", "", ""]), AdminCommand::Merge { shard: 5 });
+        let merge = |shard| map.after(&AdminCommand::Merge { shard }).err();
         assert_eq!([4, 5, 6].map(merge), [4, 5, 5].map(|shard| Some(Refusal::Splitting(shard))));
         assert_eq!([1, 2, 7].map(merge), [Some(Refusal::NotSharded(1)), Some(Refusal::NoNeighbour(2)), None]);
-        assert_eq!(map.after(&Order::Split { shard: 4, at: Some(2_500) }), Err(Refusal::Splitting(4)));
+        assert_eq!(map.after(&AdminCommand::Split { shard: 4, at: Some(2_500) }), Err(Refusal::Splitting(4)));
     }
 }

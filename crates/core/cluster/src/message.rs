@@ -1,6 +1,6 @@
 //! What nodes say to each other. The encoding lives in `protocol::peer`.
 
-use crate::{ClientMessage, NamespaceId, Request, Vitals};
+use crate::{ClientMessage, HealthSample, NamespaceId, Request};
 use bytes::Bytes;
 use command::{Command, Fault, Reply, SessionId};
 use consensus::{Message, SnapshotMeta};
@@ -70,14 +70,14 @@ pub struct SnapshotChunk {
 
 /// Whether a node can lead shards.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub enum Fitness {
+pub enum Eligibility {
     /// It can.
     #[default]
-    Fit,
+    Eligible,
     /// Its disk has no room for entries: it had better lead nothing, and soon it will not follow either.
     Full,
     /// It had better lead nothing: it shuts down. Nodes of earlier versions say so whatever their reason is.
-    Unfit,
+    Ineligible,
     /// It had better lead nothing: a write to its log stands still.
     Stalled,
     /// Others lead better, where there are any: it is slow, or does not reach everybody.
@@ -163,12 +163,12 @@ pub enum PeerMessage {
         /// Version of the users it knows.
         users_version: u64,
         /// Whether the sender can lead.
-        fitness: Fitness,
+        eligibility: Eligibility,
         /// For how many microseconds `echo` lay with the sender; `None` from a node that does not say.
         held_us: Option<u64>,
         /// What the sender measured lately; `None` from a node that does not say.
-        vitals: Option<Arc<Vitals>>,
-        /// Whether the receiver keeps the sender's previous `Vitals::reaches`. The list is then empty on the wire. Below protocol
+        health_sample: Option<Arc<HealthSample>>,
+        /// Whether the receiver keeps the sender's previous `HealthSample::reaches`. The list is then empty on the wire. Below protocol
         /// version 4 the list is always sent, and this arrives as false.
         omits_round_trips: bool,
         /// What bounded reads rest on.

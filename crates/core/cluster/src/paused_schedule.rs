@@ -2,8 +2,8 @@
 //!
 //! It is no job, so nothing touches its destination, which may belong to another cluster.
 
+use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
-use crate::order::Refusal;
 use crate::{BackupChange, BackupEnd, BackupJob, BackupSpec};
 use serde::{Deserialize, Serialize};
 use stdx::WallMs;

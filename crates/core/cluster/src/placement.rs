@@ -36,14 +36,14 @@ mod step;
 mod weight;
 
 pub use merge::MERGE_BYTES_MAX;
-pub use seen::{Disk, Seen, Survey};
+pub use seen::{ClusterView, Disk, Seen};
 pub use split::{Load, Measured};
 pub use step::{Decided, Step};
 
-use crate::level::Feature;
+use crate::admin_command::AdminCommand;
 use crate::map::{ClusterMap, ShardRecord};
 use crate::namespace::{Layout, NamespaceId};
-use crate::order::Order;
+use crate::version::Feature;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -295,7 +295,7 @@ impl<'a> Planner<'a> {
     fn wanted(&self, shard: &ShardRecord) -> usize {
         let map = self.map;
         let factor = map.namespaces.get(&shard.namespace).map_or(1, |n| usize::from(n.replication_factor));
-        if !map.has_layout(shard, Layout::System) || !map.level.allows(Feature::SystemGrows) {
+        if !map.has_layout(shard, Layout::System) || !map.cluster_version.allows(Feature::SystemGrows) {
             return factor;
         }
         let staying = || map.holders(shard.namespace);
@@ -469,7 +469,10 @@ fn led_by(shard: &ShardRecord, leader: u64) -> Vec<u64> {
 }
 
 fn place(id: u32, shard: &ShardRecord, replicas: Vec<u64>, reason: String) -> Step {
-    Step { order: Order::Place { shard: id, replicas, epoch: shard.epoch }, reason: format!("shard {id}: {reason}") }
+    Step {
+        order: AdminCommand::Place { shard: id, replicas, epoch: shard.epoch },
+        reason: format!("shard {id}: {reason}"),
+    }
 }
 
 #[cfg(test)]

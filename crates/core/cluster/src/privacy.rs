@@ -2,9 +2,9 @@
 //!
 //! Many can read the cluster map, so it names subjects by keyed pseudonym only.
 
+use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
 use crate::namespace::{Layout, NamespaceId};
-use crate::order::Refusal;
 use privacy::{Pattern, Pseudonym, Retention, Rules, Selector, Target};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -266,10 +266,12 @@ impl ClusterMap {
 mod tests {
     use super::*;
     use crate::testing::{after, map};
-    use crate::{Feature, Level, Order};
+    use crate::{AdminCommand, ClusterVersion, Feature};
 
-    fn rule(namespace: &str, pattern: &str) -> Order {
-        Order::Privacy { change: PrivacyChange::AddRule { namespace: namespace.into(), pattern: pattern.into() } }
+    fn rule(namespace: &str, pattern: &str) -> AdminCommand {
+        AdminCommand::Privacy {
+            change: PrivacyChange::AddRule { namespace: namespace.into(), pattern: pattern.into() },
+        }
     }
 
     #[test]
@@ -283,18 +285,18 @@ mod tests {
 
     #[test]
     fn a_hold_names_a_pseudonym_until_it_is_removed() {
-        let hold = |pseudonym| Order::Privacy {
+        let hold = |pseudonym| AdminCommand::Privacy {
             change: PrivacyChange::AddHold(LegalHold { pseudonym, reason: "litigation".into() }),
         };
         assert!(map(&[""]).after(&hold("ada".to_owned())).is_err());
         let held = after(&map(&[""]), hold(Pseudonym(1).to_string()));
         assert_eq!([1, 2].map(|n| held.privacy.holds_on(&Pseudonym(n).to_string()).count()), [1, 0]);
-        assert!(after(&held, Order::Privacy { change: PrivacyChange::Remove(1) }).privacy.holds.is_empty());
+        assert!(after(&held, AdminCommand::Privacy { change: PrivacyChange::Remove(1) }).privacy.holds.is_empty());
     }
 
     #[test]
     fn an_earlier_cluster_version_has_no_policy() {
-        let old = ClusterMap { level: Level(Feature::Privacy as u32 - 1), ..map(&[""]) };
+        let old = ClusterMap { cluster_version: ClusterVersion(Feature::Privacy as u32 - 1), ..map(&[""]) };
         assert_eq!(old.after(&rule("default", "u:{subject}")), Err(Refusal::NotYet(Feature::Privacy)));
         assert!(!String::from_utf8_lossy(&old.to_json()).contains("privacy"));
     }

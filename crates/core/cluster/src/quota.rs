@@ -1,8 +1,8 @@
 //! The quotas of namespaces and users. They are part of the cluster map, so every node enforces them without a majority.
 
+use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
 use crate::namespace::{Layout, NamespaceId};
-use crate::order::Refusal;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -186,7 +186,7 @@ impl ClusterMap {
     /// A change of a storage quota drops the namespace's keyspace limit, which would otherwise cap it.
     pub(crate) fn replace_keyspace_limit(&mut self, change: &QuotaChange) {
         if let QuotaChange::Set { holder: QuotaHolder::Namespace(name), limits } = change
-            && self.level.allows(crate::Feature::Resilience)
+            && self.cluster_version.allows(crate::Feature::Resilience)
             && limits.iter().any(|(resource, _)| *resource == Resource::Storage)
             && let Some(id) = self.namespace(name).map(|(id, _)| id)
         {
@@ -237,15 +237,15 @@ mod tests {
     use super::Resource::*;
     use super::*;
     use crate::testing::map;
-    use crate::{Feature, Level, Order};
+    use crate::{AdminCommand, ClusterVersion, Feature};
 
     fn latest() -> ClusterMap {
-        ClusterMap { level: Level::LATEST, ..map(&["a"]) }
+        ClusterMap { cluster_version: ClusterVersion::LATEST, ..map(&["a"]) }
     }
 
     fn set(map: &ClusterMap, holder: QuotaHolder, limits: &[(Resource, Option<u64>)]) -> Result<ClusterMap, Refusal> {
-        let order = Order::Quotas { change: QuotaChange::Set { holder, limits: limits.to_vec() } };
-        let order: Order = serde_json::from_slice(&order.to_json()).unwrap();
+        let order = AdminCommand::Quotas { change: QuotaChange::Set { holder, limits: limits.to_vec() } };
+        let order: AdminCommand = serde_json::from_slice(&order.to_json()).unwrap();
         let after = map.after(&order)?.unwrap_or_else(|| map.clone());
         Ok(ClusterMap::from_json(&after.to_json()).unwrap())
     }
@@ -277,7 +277,7 @@ mod tests {
             let refusal = set(&reserved, holder, &[limit]).unwrap_err().to_string();
             assert!(refusal.contains(cause), "{refusal}");
         }
-        let earlier = ClusterMap { level: Level(Feature::Tenants as u32 - 1), ..latest() };
+        let earlier = ClusterMap { cluster_version: ClusterVersion(Feature::Tenants as u32 - 1), ..latest() };
         assert_eq!(set(&earlier, namespace("default"), &[]), Err(Refusal::NotYet(Feature::Tenants)));
     }
 }

@@ -7,9 +7,9 @@
 //! This is outside of the promise about acknowledged writes: what only the lost nodes had is gone, and what an heir has counts as decided
 //! whether it was or not. So nothing here happens by itself.
 
-use crate::level::Feature;
+use crate::admin_command::Refusal;
 use crate::map::{ClusterMap, ShardRecord};
-use crate::order::Refusal;
+use crate::version::Feature;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,7 @@ pub type Logs = BTreeMap<u32, LogEnd>;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Recovery {
     /// Shards that go on from one survivor: its node, and where its log ends.
-    pub heirs: BTreeMap<u32, (u64, LogEnd)>,
+    pub recovery_sources: BTreeMap<u32, (u64, LogEnd)>,
     /// Shards of which nothing is left.
     pub emptied: BTreeSet<u32>,
 }
@@ -55,7 +55,7 @@ pub fn assess(map: &ClusterMap, survivors: &BTreeMap<u64, Logs>) -> Result<Recov
         // A replica that lacks part of a restore has no consistent state.
         let is_whole = |end: &LogEnd| end.index >= record.restored_index;
         match members.filter_map(|node| Some((end(node).filter(is_whole)?, Reverse(*node)))).max() {
-            Some((end, Reverse(node))) => drop(recovery.heirs.insert(*shard, (node, end))),
+            Some((end, Reverse(node))) => drop(recovery.recovery_sources.insert(*shard, (node, end))),
             None if *shard == ShardId::SYSTEM.0 || map.trades_slots(*shard) => {
                 return Err(Refusal::NothingLeft(*shard));
             }
@@ -81,7 +81,7 @@ impl ClusterMap {
         // An heir may have missed a split or a merge. Where shards never changed, it cannot have. Backups must learn that logs
         // were rewritten.
         let is_noted = self.next_shard > 0 || self.backups.running().next().is_some();
-        let recovered = (is_noted && self.level.allows(Feature::Merges)).then(|| self.next_number());
+        let recovered = (is_noted && self.cluster_version.allows(Feature::Merges)).then(|| self.next_number());
         for shard in inherited {
             self.shards.entry(*shard).and_modify(|record| record.recovered = recovered);
         }
@@ -98,7 +98,7 @@ impl ClusterMap {
             record.moving = true;
             record.epoch += 1;
             // Whoever founds a group must do so with the same members as the others did.
-            record.forming.iter_mut().for_each(|forming| forming.founders.clear());
+            record.forming.iter_mut().for_each(|forming| forming.initial_members.clear());
         }
         Ok(())
     }
@@ -129,7 +129,7 @@ impl ClusterMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::order::Order;
+    use crate::admin_command::AdminCommand;
     use crate::testing::{after, map};
 
     /// Nodes whose logs are the longer the higher their number is.
@@ -141,8 +141,8 @@ mod tests {
         nodes.iter().map(|node| (*node, logs(*node))).collect()
     }
 
-    fn lose(nodes: &[u64], emptied: &[u32]) -> Order {
-        Order::Lose {
+    fn lose(nodes: &[u64], emptied: &[u32]) -> AdminCommand {
+        AdminCommand::Lose {
             nodes: nodes.iter().copied().collect(),
             inherited: [].into(),
             emptied: emptied.iter().copied().collect(),
@@ -155,8 +155,9 @@ mod tests {
         // On nodes 1 2 3, 2 3 4, 3 4 5, 4 5 1 and 5 1 2.
         map.shards.retain(|id, _| (2..7).contains(id));
         let recovery = assess(&map, &survivors(&map, &[1, 2])).unwrap();
-        let heirs: Vec<_> = recovery.heirs.iter().map(|(shard, (node, _))| (*shard, *node)).collect();
-        assert_eq!((heirs, recovery.emptied), (vec![(3, 2), (5, 1)], BTreeSet::from([4])));
+        let recovery_sources: Vec<_> =
+            recovery.recovery_sources.iter().map(|(shard, (node, _))| (*shard, *node)).collect();
+        assert_eq!((recovery_sources, recovery.emptied), (vec![(3, 2), (5, 1)], BTreeSet::from([4])));
 
         assert_eq!(map.after(&lose(&[3, 4, 5], &[])), Err(Refusal::NothingLeft(4)), "nobody agreed to that");
         let left = after(&map, lose(&[3, 4, 5], &[4]));
@@ -168,18 +169,20 @@ mod tests {
 
     #[test]
     fn a_later_term_counts_for_more_than_a_longer_log() {
-        let map =
-            after(&map(&["", "", "", "", ""]), Order::Place { shard: 0, replicas: vec![1, 2, 3, 4, 5], epoch: 1 });
+        let map = after(
+            &map(&["", "", "", "", ""]),
+            AdminCommand::Place { shard: 0, replicas: vec![1, 2, 3, 4, 5], epoch: 1 },
+        );
         let mut logs = survivors(&map, &[1, 2]);
-        assert_eq!(assess(&map, &logs).unwrap().heirs[&0].0, 2);
+        assert_eq!(assess(&map, &logs).unwrap().recovery_sources[&0].0, 2);
         logs.get_mut(&1).unwrap().insert(0, LogEnd { term: 3, index: 1 });
-        assert_eq!(assess(&map, &logs).unwrap().heirs[&0].0, 1);
+        assert_eq!(assess(&map, &logs).unwrap().recovery_sources[&0].0, 1);
     }
 
     #[test]
     fn what_survivors_know_of_the_map_is_not_lost_with_the_system_shard() {
         let stored = map(&["", "", ""]);
-        let latest = after(&stored, Order::Pause);
+        let latest = after(&stored, AdminCommand::Pause);
         let order = lose(&[2, 3], &[]);
         let left = crate::carry_out(Some(&stored.to_json()), Some(&latest), &order, stdx::WallMs(1)).unwrap().unwrap();
         let left = ClusterMap::from_json(&left).unwrap();
@@ -190,7 +193,7 @@ mod tests {
     fn what_nobody_can_tell_is_refused() {
         let map = map(&["", "", "", ""]);
         assert_eq!(assess(&map, &survivors(&map, &[4])), Err(Refusal::NothingLeft(0)));
-        let merging = after(&map, Order::Merge { shard: 3 });
+        let merging = after(&map, AdminCommand::Merge { shard: 3 });
         assert_eq!(assess(&merging, &survivors(&map, &[1])), Err(Refusal::NothingLeft(3)));
     }
 }

@@ -1,6 +1,6 @@
 //! A refusal on its way: from the leader that refused an order to whoever asked for it, and from there to a node that is not let in.
 
-use crate::order::Refusal;
+use crate::admin_command::Refusal;
 
 /// Begins the answer to an order that is refused as the cluster is at present.
 const FOR_NOW: &str = "ERR ";
@@ -49,8 +49,8 @@ impl From<Refusal> for Refused {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin_command::{AdminCommand, carry_out};
     use crate::map::ClusterMap;
-    use crate::order::{Order, carry_out};
     use crate::testing::{map, node};
     use stdx::WallMs;
 
@@ -58,9 +58,9 @@ mod tests {
     #[test]
     fn the_leader_says_whether_a_refusal_lasts() {
         let open = map(&["", "", ""]);
-        let closed = open.after(&Order::Admission { by_token: true }).unwrap().unwrap();
+        let closed = open.after(&AdminCommand::Admission { by_token: true }).unwrap().unwrap();
         let refused = |map: &ClusterMap, number: u64| {
-            let order = Order::Admit { node: 4, record: node(number, "") };
+            let order = AdminCommand::Admit { node: 4, record: node(number, "") };
             carry_out(Some(&map.to_json()), None, &order, WallMs(1)).map_err(|line| Refused::of_line(&line))
         };
         let taken = Refused { is_final: false, why: "n3:1 is an address of node 3".to_owned() };

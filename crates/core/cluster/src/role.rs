@@ -10,10 +10,10 @@
 //! Invariant: no shard lists a gateway. The other roles are goals for placement: after bootstrap or a change of role, a node keeps a
 //! replica until another node can take it. So a node may change among those three, but never to or from gateway.
 
-use crate::level::Feature;
+use crate::admin_command::Refusal;
 use crate::map::{ClusterMap, NodeRecord};
 use crate::namespace::{Layout, NamespaceId};
-use crate::order::Refusal;
+use crate::version::Feature;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Range;
@@ -131,7 +131,7 @@ impl ClusterMap {
     /// A node's record as this map can store it: without the role while the cluster version does not allow roles.
     #[must_use]
     pub fn storable(&self, record: &NodeRecord) -> NodeRecord {
-        let role = if self.level.allows(Feature::Roles) { record.role } else { Role::All };
+        let role = if self.cluster_version.allows(Feature::Roles) { record.role } else { Role::All };
         NodeRecord { role, ..record.clone() }
     }
 

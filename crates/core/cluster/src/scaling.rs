@@ -17,7 +17,7 @@
 //!
 //! Loads are taken as if nodes were alike and shared them evenly, which placement sees to.
 
-use crate::order::NODES_MAX;
+use crate::admin_command::NODES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

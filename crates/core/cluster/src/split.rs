@@ -9,9 +9,9 @@
 //! Until a shard is formed the old one has all slots on the map, and everybody asks it. Which of the two serves a slot is not decided
 //! here but in the log of the old one.
 
+use crate::admin_command::Refusal;
 use crate::map::{ClusterMap, Forming, SHARDS_MAX, ShardRecord};
 use crate::namespace::Layout;
-use crate::order::Refusal;
 use crate::{Slot, SlotRange};
 
 impl ClusterMap {
@@ -55,7 +55,7 @@ impl ClusterMap {
             return Err(Refusal::Unaware(*unaware));
         }
         let engine = |node: &u64| self.nodes.get(node).map(|record| (*node, record.engine));
-        let forming = Some(Forming { from, founders: record.replicas.iter().filter_map(engine).collect() });
+        let forming = Some(Forming { from, initial_members: record.replicas.iter().filter_map(engine).collect() });
         let number = self.next_number();
         self.shards
             .insert(number, ShardRecord { forming, split_off: from.is_some(), created: from.is_none(), ..record });
@@ -84,14 +84,14 @@ impl ClusterMap {
 
 #[cfg(test)]
 mod tests {
-    use crate::level::{Feature, Level};
-    use crate::order::{Order, Refusal};
+    use crate::admin_command::{AdminCommand, Refusal};
     use crate::testing::map;
+    use crate::version::{ClusterVersion, Feature};
     use crate::{ClusterMap, SLOT_COUNT, SlotRange};
     use stdx::{NodeId, ShardId};
 
     fn split(map: &ClusterMap, shard: u32, at: u16) -> Result<ClusterMap, Refusal> {
-        map.after(&Order::Split { shard, at: Some(at) }).map(|after| after.expect("a new shard is a change"))
+        map.after(&AdminCommand::Split { shard, at: Some(at) }).map(|after| after.expect("a new shard is a change"))
     }
 
     #[test]
@@ -105,9 +105,9 @@ mod tests {
         assert_eq!(record.replicas, [2, 3, 1], "another node is to lead it");
         assert_eq!(ClusterMap::from_json(&forming.to_json()).unwrap(), forming);
 
-        let formed = forming.after(&Order::Formed { shard: 19 }).unwrap().unwrap();
-        assert_eq!(formed.after(&Order::Formed { shard: 19 }), Ok(None), "it is said until it is known");
-        assert_eq!(formed.after(&Order::Abandon { shard: 19 }), Ok(None), "it has slots");
+        let formed = forming.after(&AdminCommand::Formed { shard: 19 }).unwrap().unwrap();
+        assert_eq!(formed.after(&AdminCommand::Formed { shard: 19 }), Ok(None), "it is said until it is known");
+        assert_eq!(formed.after(&AdminCommand::Abandon { shard: 19 }), Ok(None), "it has slots");
         for slot in 0..SLOT_COUNT {
             let owners = formed.shards_of(2).filter(|(_, s)| (s.slots.start..=s.slots.end).contains(&slot)).count();
             assert_eq!(owners, 1, "slot {slot}");
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn no_number_is_used_twice() {
         let forming = split(&map(&["", "", ""]), 2, 300).unwrap();
-        let abandoned = forming.after(&Order::Abandon { shard: 19 }).unwrap().unwrap();
+        let abandoned = forming.after(&AdminCommand::Abandon { shard: 19 }).unwrap().unwrap();
         assert!(abandoned.child_of(ShardId(2)).is_none());
         assert_eq!([18, 19, 20].map(|shard| abandoned.is_gone(ShardId(shard))), [false, true, false]);
         assert!(split(&abandoned, 2, 300).unwrap().shards.contains_key(&20));
@@ -129,8 +129,11 @@ mod tests {
     fn a_node_founds_with_the_engine_that_it_had_when_the_shard_was_wanted() {
         let mut map = map(&["", "", ""]);
         let record = split(&map, 2, 300).unwrap().shards[&19].clone();
-        assert!(record.may_found(NodeId(1), 1) && !record.may_found(NodeId(1), 7), "7 lost what 1 has promised");
-        assert!(!record.may_found(NodeId(4), 4), "it holds no replica of the old one");
+        assert!(
+            record.may_bootstrap(NodeId(1), 1) && !record.may_bootstrap(NodeId(1), 7),
+            "7 lost what 1 has promised"
+        );
+        assert!(!record.may_bootstrap(NodeId(4), 4), "it holds no replica of the old one");
         map.nodes.get_mut(&2).unwrap().engine = 0;
         assert_eq!(split(&map, 2, 300), Err(Refusal::Unaware(2)));
     }
@@ -148,9 +151,9 @@ mod tests {
         for shard in [2, 19] {
             assert_eq!(split(&forming, shard, 500), Err(Refusal::Splitting(shard)));
         }
-        let early = ClusterMap { level: Level(Feature::Splits as u32 - 1), ..map.clone() };
+        let early = ClusterMap { cluster_version: ClusterVersion(Feature::Splits as u32 - 1), ..map.clone() };
         assert_eq!(split(&early, 2, 300), Err(Refusal::NotYet(Feature::Splits)));
-        let place = Order::Place { shard: 19, replicas: vec![1, 2], epoch: 1 };
+        let place = AdminCommand::Place { shard: 19, replicas: vec![1, 2], epoch: 1 };
         assert_eq!(forming.after(&place), Err(Refusal::Splitting(19)));
     }
 }

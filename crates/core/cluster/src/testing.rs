@@ -1,7 +1,7 @@
 //! Maps for tests.
 
+use crate::admin_command::AdminCommand;
 use crate::map::{ClusterMap, NodeRecord, SHARDS_DEFAULT, bootstrap};
-use crate::order::Order;
 
 /// A new cluster with a node in each of these zones.
 pub fn map(zones: &[&str]) -> ClusterMap {
@@ -14,6 +14,6 @@ pub fn node(id: u64, zone: &str) -> NodeRecord {
 }
 
 /// The map after an order that changes it.
-pub fn after(map: &ClusterMap, order: Order) -> ClusterMap {
+pub fn after(map: &ClusterMap, order: AdminCommand) -> ClusterMap {
     map.after(&order).unwrap().unwrap_or_else(|| panic!("{order:?} changes something"))
 }

@@ -94,8 +94,8 @@ impl Unknown {
 
 #[cfg(test)]
 mod tests {
+    use crate::admin_command::{AdminCommand, carry_out};
     use crate::map::ClusterMap;
-    use crate::order::{Order, carry_out};
     use crate::scaling::Policy;
     use crate::testing::{map, node};
     use serde_json::{Value, json};
@@ -120,7 +120,7 @@ mod tests {
         }
     }
 
-    fn ordered(stored: &Value, order: &Order) -> Value {
+    fn ordered(stored: &Value, order: &AdminCommand) -> Value {
         let written = carry_out(Some(stored.to_string().as_bytes()), None, order, WallMs(1)).unwrap();
         serde_json::from_slice(&written.expect("the order changes something")).unwrap()
     }
@@ -132,8 +132,8 @@ mod tests {
         assert_eq!(serde_json::from_slice::<Value>(&read.to_json()).unwrap(), later, "as it is handed on");
         let mut expected = later.clone();
         (expected["version"], expected["placement_paused"]) = (json!(2), json!(true));
-        assert_eq!(ordered(&later, &Order::Pause), expected);
-        let resumed = ordered(&expected, &Order::Resume);
+        assert_eq!(ordered(&later, &AdminCommand::Pause), expected);
+        let resumed = ordered(&expected, &AdminCommand::Resume);
         expected.as_object_mut().unwrap().remove("placement_paused");
         expected["version"] = json!(3);
         assert_eq!(resumed, expected, "what is known and gone does not come back");
@@ -141,13 +141,13 @@ mod tests {
 
     #[test]
     fn what_belongs_to_a_record_goes_with_it() {
-        let mut later = ordered(&later(), &Order::Scale { policy: None });
+        let mut later = ordered(&later(), &AdminCommand::Scale { policy: None });
         assert_eq!(later.get("scaling"), None);
         later["nodes"]["5"] = json!({ "later": 1 });
         let record = serde_json::to_value(node(5, "")).unwrap();
         later["nodes"]["5"].as_object_mut().unwrap().extend(record.as_object().unwrap().clone());
-        assert_eq!(ordered(&later, &Order::Forget { node: 5 })["nodes"].get("5"), None);
-        let moved = ordered(&later, &Order::Admit { node: 5, record: node(6, "") });
+        assert_eq!(ordered(&later, &AdminCommand::RemoveNode { node: 5 })["nodes"].get("5"), None);
+        let moved = ordered(&later, &AdminCommand::Admit { node: 5, record: node(6, "") });
         assert_eq!((&moved["nodes"]["5"]["later"], &moved["nodes"]["5"]["peer"]), (&json!(1), &json!("n6:1")));
     }
 

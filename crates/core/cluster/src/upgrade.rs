@@ -4,8 +4,8 @@
 //! One node is away at a time, and only while all others have everything. Whoever leads much comes late, and the leader
 //! of the system shard last: each restart moves leaderships, and the fewer of them move twice, the less clients notice.
 
-use crate::level::Level;
 use crate::map::ClusterMap;
+use crate::version::ClusterVersion;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::ShardId;
@@ -17,12 +17,12 @@ pub struct Program {
     /// Its version, as it says itself.
     pub version: String,
     /// The highest level that it knows.
-    pub knows: Level,
+    pub knows: ClusterVersion,
 }
 
 impl Program {
     /// What programs are ordered by. What follows the three numbers of a version does not count.
-    fn rank(&self) -> (Level, [u64; 3]) {
+    fn rank(&self) -> (ClusterVersion, [u64; 3]) {
         let mut numbers = self.version.split(|c: char| !c.is_ascii_digit()).map(|n| n.parse().unwrap_or(0));
         (self.knows, std::array::from_fn(|_| numbers.next().unwrap_or(0)))
     }
@@ -109,11 +109,11 @@ fn interrupted(map: &ClusterMap, node: u64) -> Vec<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::order::Order;
+    use crate::admin_command::AdminCommand;
     use crate::testing::map;
 
     fn program(version: &str, knows: u32) -> Program {
-        Program { version: version.into(), knows: Level(knows) }
+        Program { version: version.into(), knows: ClusterVersion(knows) }
     }
 
     /// Nodes by what they run and lead.
@@ -164,7 +164,7 @@ mod tests {
         some.get_mut(&3).unwrap().ready = false;
         some.get_mut(&4).unwrap().behind = [1, 7].into();
         check(&map, &some, &["n2 does not answer", "n3 is not ready", "n4 has not caught up in s1 s7"]);
-        let moving = map.after(&Order::Place { shard: 2, replicas: vec![1, 2, 4], epoch: 1 }).unwrap().unwrap();
+        let moving = map.after(&AdminCommand::Place { shard: 2, replicas: vec![1, 2, 4], epoch: 1 }).unwrap().unwrap();
         check(&moving, &whole, &["s2 is moving"]);
         let mut fewer = map.clone();
         fewer.shards.get_mut(&5).unwrap().replicas.truncate(2);

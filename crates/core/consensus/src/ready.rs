@@ -24,7 +24,7 @@ impl Restored {
     /// A founding member of a group. All founders must pass the same membership. Their log begins after a first entry
     /// that does not exist, so that a replica that joins later is sent a snapshot, and with it the membership.
     #[must_use]
-    pub fn founder(membership: Membership) -> Restored {
+    pub fn initial_member(membership: Membership) -> Restored {
         let hard_state = HardState { term: 1, vote: NodeId(0), commit: 1 };
         Restored { hard_state, membership, start: (1, 1), last: (1, 1), applied: 1 }
     }

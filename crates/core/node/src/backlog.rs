@@ -55,7 +55,7 @@ impl ShardHandle {
     /// How far consumer groups are behind, as far as their streams are known, from the local replica's state.
     #[must_use]
     pub fn backlogs(&self, wall: WallMs) -> Vec<Backlog> {
-        let Some(local) = self.local.as_ref().filter(|_| !self.fenced()) else { return Vec::new() };
+        let Some(local) = self.local.as_ref().filter(|_| !self.is_quarantined()) else { return Vec::new() };
         local.streams.look(|key| {
             // One after the other, so that writes go on in between.
             let view = local.replica.read();

@@ -36,10 +36,10 @@ pub struct LocalReplicas<'a, D: Disk> {
 impl<D: Disk> LocalReplicas<'_, D> {
     /// A replica, and its state at `min_index` or later.
     fn snapshot(&self, shard: ShardId, min_index: u64) -> Result<(&Replica, ReplicaSnapshot), Lack> {
-        let handle = self.table.shards.get(&shard).filter(|handle| !handle.fenced()).ok_or(Lack::Behind)?;
+        let handle = self.table.shards.get(&shard).filter(|handle| !handle.is_quarantined()).ok_or(Lack::Behind)?;
         let replica = &handle.local.as_ref().ok_or(Lack::Behind)?.replica;
         let snapshot = replica.snapshot().map_err(unreadable)?;
-        if snapshot.applied().index < min_index || handle.fenced() {
+        if snapshot.applied().index < min_index || handle.is_quarantined() {
             return Err(Lack::Behind);
         }
         Ok((replica, snapshot))

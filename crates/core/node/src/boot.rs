@@ -18,7 +18,7 @@ use storage::{Applied, Disk, EngineError, Replica, Store};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
     /// The cluster is being founded, and this node has not taken part in it yet: what is missing begins as a founder.
-    Founding,
+    Bootstrap,
     /// The node belongs to a cluster that exists: what is missing was lost, and with it what the replica voted for and
     /// confirmed. It begins as one that knows nothing.
     Existing,
@@ -90,7 +90,7 @@ pub fn boot<D: Disk>(
         let applied = replica.applied();
         let (restored, first, reason) = restore(shard, &applied, &logs[worker], origin);
         let reason = reason.or_else(|| replica.damage());
-        handle.set_fenced(reason.is_some());
+        handle.set_quarantined(reason.is_some());
         rebuilt.extend(reason.map(|why| (shard, why)));
         let boot = &mut workers[worker];
         boot.first.records.extend(first);
@@ -121,7 +121,7 @@ fn create_missing(node: NodeId, map: &ClusterMap, store: &Store, origin: Origin)
         .map(|(id, record)| {
             let membership = Membership::of_voters(record.replicas.iter().map(|n| NodeId(*n)));
             let begins = match origin {
-                Origin::Founding => Restored::founder(membership),
+                Origin::Bootstrap => Restored::initial_member(membership),
                 Origin::Existing => Restored::joining(),
             };
             let membership = begins.membership.encode();
@@ -150,9 +150,9 @@ fn restore<D: Disk>(
     if applied.index == 0 {
         return rebuild("this node has no data for it".into());
     }
-    let founded = Restored::founder(membership.clone());
+    let founded = Restored::initial_member(membership.clone());
     let Some(group) = recovered.groups.get(&shard) else {
-        if origin == Origin::Founding && applied.index == founded.applied {
+        if origin == Origin::Bootstrap && applied.index == founded.applied {
             let state =
                 storage::log::HardState { term: founded.hard_state.term, vote: 0, commit: founded.hard_state.commit };
             let (index, term) = founded.start;
@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn a_node_that_lost_its_disks_does_not_found_its_groups_again() {
         let (log, engine) = (MemDisk::new(), MemEngine::new());
-        assert_eq!(rebuilt(&log, &engine, Origin::Founding), 0);
+        assert_eq!(rebuilt(&log, &engine, Origin::Bootstrap), 0);
         assert_eq!(rebuilt(&log, &engine, Origin::Existing), 0, "nothing is missing");
         assert_eq!(rebuilt(&MemDisk::new(), &engine, Origin::Existing), 19, "the logs are gone");
         assert_eq!(rebuilt(&log, &MemEngine::new(), Origin::Existing), 19, "the state is gone");
@@ -244,7 +244,7 @@ mod tests {
     #[test]
     fn a_rebuilt_replica_outlasts_a_restart_beside_the_old_damage() {
         let (log, engine) = (MemDisk::new(), MemEngine::new());
-        assert_eq!(rebuilt(&log, &engine, Origin::Founding), 0);
+        assert_eq!(rebuilt(&log, &engine, Origin::Bootstrap), 0);
         log.set_contents("00000001.log", Vec::new());
         assert_eq!(rebuilt(&log, &engine, Origin::Existing), 19);
         let options = LogOptions { identity: 1, ..LogOptions::default() };
@@ -262,7 +262,7 @@ mod tests {
     #[test]
     fn a_snapshot_of_another_history_than_the_log_replaces_it() {
         let (log, engine) = (MemDisk::new(), MemEngine::new());
-        assert_eq!(rebuilt(&log, &engine, Origin::Founding), 0);
+        assert_eq!(rebuilt(&log, &engine, Origin::Bootstrap), 0);
         let shard = ShardId(1);
         let entry = |index| LogEntry { term: 1, index, kind: 0, data: Bytes::from_static(b"never committed") };
         let options = LogOptions { identity: 1, ..LogOptions::default() };

@@ -196,7 +196,7 @@ impl<R> Dispatcher<R> {
         let any_replica = matches!(task.request.work, Work::Coordinate(Coordinate::Events { .. }));
         let table = any_replica.then(|| self.shared.table())?;
         let handle = table.shards.get(&task.request.shard)?;
-        (handle.local.is_some() && !handle.fenced()).then_some(handle.worker)
+        (handle.local.is_some() && !handle.is_quarantined()).then_some(handle.worker)
     }
 
     fn flight(&mut self, task: Task<R>) -> Flight<R> {
@@ -331,7 +331,7 @@ impl<R> Dispatcher<R> {
             return self.fail(flight, Fault::Deadline, out);
         }
         let (table, shard) = (self.shared.table(), flight.task.request.shard);
-        self.is_exactly_once = table.map.level.allows(Feature::ExactlyOnce);
+        self.is_exactly_once = table.map.cluster_version.allows(Feature::ExactlyOnce);
         if table.map.retired.contains_key(&shard.0) {
             return self.park(Parked { flight, since, not_before: now }, out);
         }

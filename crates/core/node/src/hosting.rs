@@ -63,13 +63,13 @@ pub fn adopt(
         if handle.local.is_some() {
             placed.push((shard, placement));
         } else if map.hosts(host.node, shard) {
-            let founds = known.is_none() && record.may_found(host.node, host.engine);
+            let founds = known.is_none() && record.may_bootstrap(host.node, host.engine);
             let begins = if founds { founder(record) } else { Restored::joining() };
             let membership = begins.membership.encode();
             let applied = Applied { index: begins.applied, term: begins.start.1, stamp_ms: 0, membership };
             let replica = store.create_replica(shard, applied)?;
             let fresh = renewed(&handle, Some(Local::of(&replica)?), now);
-            fresh.set_fenced(!founds);
+            fresh.set_quarantined(!founds);
             handles.insert(shard, fresh.clone());
             hosted.push(ReplicaBoot { handle: fresh, restored: begins, placement });
             continue;
@@ -80,7 +80,7 @@ pub fn adopt(
 }
 
 fn founder(record: &ShardRecord) -> Restored {
-    Restored::founder(Membership::of_voters(record.replicas.iter().map(|id| NodeId(*id))))
+    Restored::initial_member(Membership::of_voters(record.replicas.iter().map(|id| NodeId(*id))))
 }
 
 /// The handle of a shard that is new to this node.
@@ -123,7 +123,7 @@ fn renewed(old: &ShardHandle, local: Option<Local>, now: Mono) -> Arc<ShardHandl
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster::{NodeRecord, Order, bootstrap};
+    use cluster::{AdminCommand, NodeRecord, bootstrap};
     use storage::{MemEngine, StoreOptions};
 
     #[test]
@@ -134,7 +134,7 @@ mod tests {
         assert!(new.heard());
     }
 
-    fn after(map: &ClusterMap, order: &Order) -> Arc<ClusterMap> {
+    fn after(map: &ClusterMap, order: &AdminCommand) -> Arc<ClusterMap> {
         Arc::new(map.after(order).unwrap().unwrap())
     }
 
@@ -142,7 +142,7 @@ mod tests {
     fn who_lost_its_engine_does_not_found_a_group_again() {
         let record = |i| NodeRecord { engine: 70 + i, ..NodeRecord::at(&format!("n{i}"), [1, 2, 3, 4, 5]) };
         let first = Arc::new(bootstrap((1..=3).map(|i| (i, record(i))).collect(), 1));
-        let forming = after(&first, &Order::Split { shard: 2, at: Some(500) });
+        let forming = after(&first, &AdminCommand::Split { shard: 2, at: Some(500) });
         let adopt_as = |engine, table: &RouteTable, map: &Arc<ClusterMap>, store: &Store| {
             let host = Host { node: NodeId(1), engine, workers: 1 };
             adopt(host, table, map.clone(), store, Mono(1)).unwrap()
@@ -152,14 +152,15 @@ mod tests {
         for (engine, founds) in [(71, true), (99, false)] {
             let store = store();
             let before = adopt_as(engine, &empty(), &first, &store);
-            assert!(before.hosted.iter().all(|boot| boot.handle.fenced()), "the cluster exists");
+            assert!(before.hosted.iter().all(|boot| boot.handle.is_quarantined()), "the cluster exists");
             let adoption = adopt_as(engine, &before.table, &forming, &store);
             let [boot] = &adoption.hosted[..] else { panic!("{:?}", adoption.hosted) };
-            assert_eq!((boot.handle.id, boot.handle.fenced()), (ShardId(4), !founds));
+            assert_eq!((boot.handle.id, boot.handle.is_quarantined()), (ShardId(4), !founds));
             assert_eq!(boot.restored.membership.voters.len(), if founds { 3 } else { 0 });
             assert_eq!(adoption.table.shard(2, cluster::Slot(600)).unwrap().id, ShardId(2), "it still serves the slot");
 
-            let abandoned = adopt_as(engine, &adoption.table, &after(&forming, &Order::Abandon { shard: 4 }), &store);
+            let abandoned =
+                adopt_as(engine, &adoption.table, &after(&forming, &AdminCommand::Abandon { shard: 4 }), &store);
             assert_eq!(abandoned.abandoned, [ShardId(4)]);
             assert!(!without(&abandoned.table, ShardId(4), Mono(1)).shards.contains_key(&ShardId(4)));
         }

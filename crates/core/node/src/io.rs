@@ -1,14 +1,16 @@
 //! The closed input and output enums of a worker's two machines.
 
-use crate::patience::{Ended, Patience};
+use crate::blocking::{Blocking, Ended};
 use crate::read::SnapshotRead;
 use crate::shared::ShardHandle;
 use crate::space::{Claim, Space};
-use crate::worker::{Copied, CopyTask, Fetch, Fetched, Loan, Placement, ReplicaBoot, Returned};
+use crate::worker::{Copied, CopyTask, Fetch, Fetched, Offload, Placement, ReplicaBoot, Returned};
 use access::Users;
 use bytes::Bytes;
 use cluster::Work;
-use cluster::{Changes, ClusterMap, Control, Fitness, Level, Order, PeerMessage, Publication, Request, Unblock};
+use cluster::{
+    AdminCommand, Changes, ClusterMap, ClusterVersion, Control, Eligibility, PeerMessage, Publication, Request, Unblock,
+};
 use command::{Command, Fault, Reply, SessionId};
 use consensus::{Entry, Membership, Message, Role, SnapshotMeta};
 use std::sync::Arc;
@@ -26,7 +28,7 @@ pub struct Task<R> {
     /// Who waits.
     pub to: R,
     /// Set where the request may wait for longer than until its deadline.
-    pub patience: Option<Patience>,
+    pub patience: Option<Blocking>,
     /// Later requests of its session may reach a leader without passing the worker that holds it.
     pub may_be_overtaken: bool,
     /// Its evaluations that have stopped at a miss.
@@ -44,7 +46,7 @@ impl<R> Task<R> {
         let request = request.into();
         let patience = match &request.work {
             Work::Blocking { waited_ms, .. } => {
-                Some(Patience { since: now - Duration::from_millis(*waited_ms), ended: Ended::default() })
+                Some(Blocking { since: now - Duration::from_millis(*waited_ms), ended: Ended::default() })
             }
             _ => None,
         };
@@ -167,7 +169,7 @@ pub enum ConsensusInput {
     /// Leaderships may be taken again.
     Resume,
     /// A node, possibly this one, became fit to lead, or unfit.
-    Fitness(NodeId, Fitness),
+    Eligibility(NodeId, Eligibility),
     /// Hand one leadership to a node.
     Transfer(ShardId, NodeId),
     /// This node holds a replica from here on, which waits for a snapshot or founds its group; the state side knows it already.
@@ -211,7 +213,7 @@ pub enum ConsensusOutput {
     /// Tell the state side.
     State(StateEvent),
     /// Ask the system shard for a change of the cluster map; nobody waits for the answer.
-    Order(Order),
+    AdminCommand(AdminCommand),
     /// The log cannot be read, which may pass: the process must end. The next one goes on from the disk.
     Failed(String),
 }
@@ -326,9 +328,9 @@ pub enum StateInput<R> {
     /// A node is linked and heard.
     PeerFound(NodeId),
     /// A node, possibly this one, became fit to lead, or unfit.
-    Fitness(NodeId, Fitness),
+    Eligibility(NodeId, Eligibility),
     /// The cluster has risen to this level.
-    Level(Level),
+    ClusterVersion(ClusterVersion),
     /// This node holds a replica from here on.
     Host(Arc<ShardHandle>),
     /// A session ended: its watches are dropped.
@@ -339,7 +341,7 @@ pub enum StateInput<R> {
     Snapshot(NodeId, PeerMessage),
     /// What became of a `StateOutput::Copy`.
     Copied(Copied),
-    /// What became of a `StateOutput::Lend`.
+    /// What became of a `StateOutput::Offload`.
     Returned(Returned<R>),
     /// A `StateOutput::Fetch` has ended.
     Fetched(Fetched),
@@ -375,7 +377,7 @@ pub enum StateOutput<R> {
     /// Run a task of a snapshot where no client waits for it, then answer `Copied`.
     Copy(CopyTask),
     /// Let a shard do what may take long where no other shard waits for it, then answer `Returned`.
-    Lend(Loan<R>),
+    Offload(Offload<R>),
     /// Read from the disk where no shard waits for it, then answer `Fetched`.
     Fetch(Fetch),
     /// By the rules of placement the leader of the system shard changes the map, for this reason: for whoever reads the log.

@@ -20,13 +20,13 @@ mod backup_source;
 mod boot;
 mod dispatch;
 
+mod blocking;
 pub mod hosting;
 pub mod io;
 mod known_long;
 mod liveness;
 mod memory;
 mod milestone;
-mod patience;
 mod prefetch;
 pub mod purge;
 mod read;
@@ -46,13 +46,13 @@ pub mod watch;
 mod worker;
 
 pub use backup_source::{LocalReplicas, is_backed_up};
+pub use blocking::{Blocking, Ended};
 pub use boot::{Boot, Origin, WorkerBoot, boot, worker_of};
 pub use dispatch::{DispatchOutput, Dispatcher, Postponed};
 pub use io::{ConsensusInput, ConsensusOutput, StateEvent, StateInput, StateOutput, Task};
 pub use liveness::{Health, Liveness, LivenessOutput, LogTimes};
 pub use memory::{LARGE_BYTES, MemoryBudget, Reservation, WRITE_COPIES};
 pub use milestone::{Milestone, Stamper};
-pub use patience::{Ended, Patience};
 pub use prefetch::{prefetch_keys, prefetch_tasks};
 pub use read::{Read, SnapshotRead, read};
 pub use requested_check::{CheckResult, RequestedCheck};
@@ -66,6 +66,7 @@ pub use time::{ClockState, ClockStatus, REWIND_ABOVE_MS, ShardTime};
 pub use users::KnownUsers;
 
 pub use worker::{
-    CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, Execution, Fetch, Fetched, FollowerLag, Loan,
-    LoanReason, Placement, ReplicaBoot, Returned, SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,
+    CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, Execution, Fetch, Fetched, FollowerLag, Offload,
+    OffloadReason, Placement, ReplicaBoot, Returned, SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide,
+    TransferConfig,
 };

@@ -2,21 +2,21 @@
 //! are newer, and who is slow. Why silence has a fixed limit: docs/adr/0018-silence-is-measured-by-the-election-timeout.md.
 
 mod clocks;
+mod health;
 mod judge;
 mod map_sync;
 mod marks;
 mod meter;
 mod round_trips;
-mod vitals;
 
-pub use vitals::{Health, LogTimes};
+pub use health::{Health, LogTimes};
 
 use crate::routes::Shared;
 use crate::time::{ClusterClock, Sample};
 use crate::users::KnownUsers;
 use access::Users;
-use cluster::vitals::RoundTrips;
-use cluster::{ClusterMap, Fitness, PeerMessage, Vitals};
+use cluster::health::RoundTrips;
+use cluster::{ClusterMap, Eligibility, HealthSample, PeerMessage};
 use judge::Judge;
 use map_sync::MapSync;
 use meter::Meter;
@@ -46,7 +46,7 @@ pub enum LivenessOutput {
     /// Some shard's leader changed as seen from here.
     LeadersChanged,
     /// A node, possibly this one, became fit to lead, or unfit.
-    Fitness(NodeId, Fitness),
+    Eligibility(NodeId, Eligibility),
 }
 
 #[derive(Debug, Default)]
@@ -66,10 +66,10 @@ struct Peer {
     /// The latest ones, and all since this process began.
     round_trips: Meter,
     all_round_trips: Arc<Histogram>,
-    vitals: Option<Arc<Vitals>>,
+    health_sample: Option<Arc<HealthSample>>,
     /// Whether it was sent this node's round trips on the current link, and since their last significant change.
     has_round_trips: bool,
-    fitness: Fitness,
+    eligibility: Eligibility,
     fitness_since: Mono,
     map_version: u64,
 }
@@ -86,7 +86,7 @@ pub struct Liveness {
     sent: VecDeque<Mono>,
     round: u64,
     syncs: Meter,
-    room_bytes: u64,
+    free_bytes: u64,
     /// This node's round trips at their last significant change.
     announced: Arc<RoundTrips>,
     comparison: Comparison,
@@ -96,11 +96,11 @@ pub struct Liveness {
     /// For how many heartbeats this node has led each shard, while it has not synchronised.
     rounds_led: BTreeMap<ShardId, u32>,
     /// What the shell says of this node.
-    condition: Fitness,
+    condition: Eligibility,
     /// Whether others lead better than this node.
     impaired: bool,
     /// What follows from both.
-    fitness: Fitness,
+    eligibility: Eligibility,
     fitness_since: Mono,
 }
 
@@ -126,13 +126,13 @@ impl Liveness {
             sent: VecDeque::new(),
             round: 0,
             syncs: Meter::default(),
-            room_bytes: 0,
+            free_bytes: 0,
             announced: Arc::default(),
             comparison: Comparison::default(),
             judge: Judge::default(),
-            condition: Fitness::Fit,
+            condition: Eligibility::Eligible,
             impaired: false,
-            fitness: Fitness::Fit,
+            eligibility: Eligibility::Eligible,
             fitness_since: Mono::default(),
         }
     }
@@ -158,9 +158,9 @@ impl Liveness {
         self.map_sync.record(&map);
         // A pause of this process says nothing about the others: it counts for half of what makes them silent.
         let passed = self.ticked_at.replace(now).map_or(Duration::ZERO, |at| now.since(at)).min(self.timeout / 2);
-        let vitals = Arc::new(self.vitals());
-        self.announce_round_trips(&vitals);
-        self.judge_all(&vitals, passed, now, out);
+        let health_sample = Arc::new(self.health_sample());
+        self.announce_round_trips(&health_sample);
+        self.judge_all(&health_sample, passed, now, out);
         let mut marks = self.marks(now);
         self.shared.set_round_trips(
             self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.round_trips.median()?))).collect(),
@@ -177,9 +177,9 @@ impl Liveness {
                 full,
                 map_version: map.version,
                 users_version: self.users.version(),
-                fitness: self.fitness,
-                held_us: Some(vitals::micros(now.since(peer.their_sent_heard))),
-                vitals: Some(vitals.clone()),
+                eligibility: self.eligibility,
+                held_us: Some(health::micros(now.since(peer.their_sent_heard))),
+                health_sample: Some(health_sample.clone()),
                 omits_round_trips: peer.has_round_trips && !is_refresh_due(self.round, position, peers),
                 marks: marks.remove(id).unwrap_or_default(),
                 clocks: Some(self.clock.clocks(now)),
@@ -211,9 +211,9 @@ impl Liveness {
                 full,
                 map_version,
                 users_version,
-                fitness,
+                eligibility,
                 held_us,
-                vitals,
+                health_sample,
                 omits_round_trips,
                 marks,
                 clocks,
@@ -222,11 +222,11 @@ impl Liveness {
                 self.clock.record(from, Sample { clocks: *clocks, echo: Mono(*echo), held, received: now });
                 (peer.their_sent_at, peer.their_sent_heard) = (*sent_at, now);
                 peer.answer(*echo, *held_us, now);
-                self.comparison.is_stale |= peer.update_vitals(vitals.as_ref(), *omits_round_trips);
+                self.comparison.is_stale |= peer.update_vitals(health_sample.as_ref(), *omits_round_trips);
                 peer.map_version = *map_version;
-                if peer.fitness != *fitness {
-                    (peer.fitness, peer.fitness_since) = (*fitness, now);
-                    out.push(LivenessOutput::Fitness(from, *fitness));
+                if peer.eligibility != *eligibility {
+                    (peer.eligibility, peer.fitness_since) = (*eligibility, now);
+                    out.push(LivenessOutput::Eligibility(from, *eligibility));
                 }
                 self.take_marks(marks, Mono(*echo), now);
                 if *full {
@@ -264,7 +264,7 @@ impl Liveness {
     }
 
     /// Whether this node can lead, as far as it knows by itself; told with every message from here on.
-    pub fn set_condition(&mut self, condition: Fitness, now: Mono, out: &mut Vec<LivenessOutput>) {
+    pub fn set_condition(&mut self, condition: Eligibility, now: Mono, out: &mut Vec<LivenessOutput>) {
         self.condition = condition;
         self.update_fitness(now, out);
     }
@@ -313,7 +313,7 @@ impl Liveness {
         let table = self.shared.table();
         let leading: BTreeMap<ShardId, u64> = leading.iter().copied().collect();
         let mut changed = false;
-        for handle in table.shards.values().filter(|h| h.local.is_none() || h.fenced()) {
+        for handle in table.shards.values().filter(|h| h.local.is_none() || h.is_quarantined()) {
             match leading.get(&handle.id) {
                 Some(term) if handle.leader() != Some(from) && *term >= handle.term() => {
                     handle.set_leader(Some(from), *term, now);

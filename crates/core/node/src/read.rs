@@ -205,7 +205,7 @@ impl SnapshotRead {
         if handle.layout.is_redis() {
             directory.load(&snapshot)?;
         }
-        if handle.fenced() || !holds(handle, &directory, &request.work) {
+        if handle.is_quarantined() || !holds(handle, &directory, &request.work) {
             return Ok(None);
         }
         let env = env(handle, request, wall, snapshot.applied().stamp_ms);

@@ -46,7 +46,7 @@ impl RouteTable {
                 slots: record.slots,
                 forming: record.forming.is_some(),
                 child: children.get(&id.0).copied(),
-                may_split: map.level.allows(Feature::Splits),
+                may_split: map.cluster_version.allows(Feature::Splits),
                 merging: record.merging,
                 absorbs: absorbed.get(&id.0).copied(),
                 recovered: record.recovered,

@@ -46,7 +46,7 @@ pub struct ShardHandle {
     /// Shared with the handles that take the place of this one.
     heard: Arc<AtomicBool>,
     /// Likewise.
-    reigns: Arc<Reigns>,
+    reigns: Arc<LeaderHistory>,
     /// The time by which its keys expire.
     pub time: ShardTime,
     /// The latest requested consistency check that the local replica has seen.
@@ -82,7 +82,7 @@ pub struct ShardHandle {
 
 /// Terms whose leader was known here.
 #[derive(Debug, Default)]
-struct Reigns {
+struct LeaderHistory {
     latest: AtomicU64,
     count: AtomicU64,
 }
@@ -228,8 +228,8 @@ impl ShardHandle {
     /// Takes over what a new map says of the shard.
     pub(crate) fn describe(&self, extent: Extent, inherits: bool, map: &Arc<ClusterMap>) {
         self.inherits.store(inherits, Release);
-        self.large_values.store(map.level.allows(Feature::LargeValues), Release);
-        self.extended_formats.store(map.level.allows(Feature::Resilience), Release);
+        self.large_values.store(map.cluster_version.allows(Feature::LargeValues), Release);
+        self.extended_formats.store(map.cluster_version.allows(Feature::Resilience), Release);
         self.storage_quota.set(map.namespace_limit(self.namespace, Resource::Storage));
         *self.extent.lock() = extent;
         *self.map.lock() = Some(map.clone());
@@ -362,7 +362,7 @@ impl ShardHandle {
     /// Whether the local replica's applied state may answer a read at `now`. To be asked before the data is read.
     #[must_use]
     pub fn is_fresh(&self, freshness: Freshness, now: Mono) -> bool {
-        !self.fenced()
+        !self.is_quarantined()
             && !self.is_restoring()
             && !self.is_sealed()
             && match freshness {
@@ -408,12 +408,12 @@ impl ShardHandle {
 
     /// Whether the local replica's data is damaged and being rebuilt: nothing may be read from it.
     #[must_use]
-    pub fn fenced(&self) -> bool {
+    pub fn is_quarantined(&self) -> bool {
         self.fenced.load(Acquire)
     }
 
     /// Fences the local replica, or opens it again.
-    pub fn set_fenced(&self, fenced: bool) {
+    pub fn set_quarantined(&self, fenced: bool) {
         self.fenced.store(fenced, Release);
         self.safe_time.reset();
     }

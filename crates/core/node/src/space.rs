@@ -2,7 +2,7 @@
 //!
 //! Each kind of request stops at its own watermark, so nothing that can grow takes the space that removals need.
 
-use cluster::{Control, Handoff, Order, RestoreStep, Work};
+use cluster::{AdminCommand, Control, Handoff, RestoreStep, Work};
 use command::{Command, Coordinate, Flag};
 
 /// An entry is on the disk twice for a while: in the log and in a table.
@@ -132,10 +132,15 @@ impl Claim {
         }
     }
 
-    fn of_order(order: &Order) -> Claim {
+    fn of_order(order: &AdminCommand) -> Claim {
         match order {
-            Order::CreateNamespace { .. } | Order::CreateKeyspace { .. } | Order::Split { .. } => Claim::Growth,
-            Order::Merge { .. } | Order::Alerts { .. } | Order::Quotas { .. } | Order::Privacy { .. } => Claim::Upkeep,
+            AdminCommand::CreateNamespace { .. } | AdminCommand::CreateKeyspace { .. } | AdminCommand::Split { .. } => {
+                Claim::Growth
+            }
+            AdminCommand::Merge { .. }
+            | AdminCommand::Alerts { .. }
+            | AdminCommand::Quotas { .. }
+            | AdminCommand::Privacy { .. } => Claim::Upkeep,
             _ => Claim::Removal,
         }
     }

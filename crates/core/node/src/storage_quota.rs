@@ -42,7 +42,7 @@ impl ShardHandle {
     /// The logical size of the local replica, if it can be read. That of a Redis shard is counted only under a limit or a quota.
     #[must_use]
     pub fn logical_bytes(&self) -> Option<u64> {
-        let view = self.local.as_ref().filter(|_| !self.fenced())?.replica.read();
+        let view = self.local.as_ref().filter(|_| !self.is_quarantined())?.replica.read();
         match self.layout {
             Layout::Colocated | Layout::Sharded => Budget::read(&view).ok().map(|budget| budget.size()),
             Layout::Coordination | Layout::System => state::coordination::stored_bytes(&view).ok(),

@@ -51,14 +51,14 @@ pub(crate) struct Sampler {
     /// From the last complete survey, and the records that it met.
     cursors: Vec<Position>,
     surveyed: u64,
-    survey: Survey,
+    survey: Census,
     /// Records that the survey may read.
     credit: u64,
     drawn_at_ms: u64,
 }
 
 #[derive(Debug, Default)]
-struct Survey {
+struct Census {
     /// Where it goes on; `None` at the start of the range.
     next: Option<KeyBuf>,
     seen: u64,
@@ -103,7 +103,7 @@ impl Sampler {
     }
 }
 
-impl Survey {
+impl Census {
     /// Reads up to `credit` records. Returns whether the survey is complete.
     fn step(
         &mut self,

@@ -107,7 +107,7 @@ impl Auditor {
     /// version does not allow that.
     #[must_use]
     pub fn principal(&self, event: &Event, map: &ClusterMap) -> Option<Principal> {
-        map.level.allows(Feature::Audit).then(|| Principal::Audited(event.encode().into()))
+        map.cluster_version.allows(Feature::Audit).then(|| Principal::Audited(event.encode().into()))
     }
 
     /// Checks that an audited read or write may run.

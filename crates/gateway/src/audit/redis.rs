@@ -196,7 +196,7 @@ impl ConnectionState {
         match action {
             Action::Dispatch(request, _) if request.shard == ShardId::SYSTEM => {
                 if let [event] = &audit.events[..]
-                    && cx.table.map.level.allows(cluster::Feature::Audit)
+                    && cx.table.map.cluster_version.allows(cluster::Feature::Audit)
                 {
                     request.principal = Principal::Audited(Bytes::copy_from_slice(&event.encoded));
                     audit.is_attached = true;

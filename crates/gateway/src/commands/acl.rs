@@ -8,7 +8,7 @@ use crate::context::Context;
 use access::{Digest, Selector, User};
 use bytes::Bytes;
 use cluster::Work;
-use cluster::{Feature, Layout, Level};
+use cluster::{ClusterVersion, Feature, Layout};
 use command::{Category, Command, Reply, specs};
 
 /// The default count of `ACL LOG`.
@@ -63,7 +63,7 @@ impl ConnectionState {
             return Action::Reply(reply);
         }
         if command.spec.name == "acl|setuser" {
-            if let Err(reply) = check_version(&command.args[3..], cx.table.map.level) {
+            if let Err(reply) = check_version(&command.args[3..], cx.table.map.cluster_version) {
                 return Action::Reply(reply);
             }
             command.args[3..].iter_mut().for_each(hash_password);
@@ -89,7 +89,7 @@ pub(crate) fn required_password(command: &Command) -> Option<&Bytes> {
 }
 
 /// Refuses rules that a node of the cluster may be unable to decode.
-fn check_version(rules: &[Bytes], level: Level) -> Result<(), Reply> {
+fn check_version(rules: &[Bytes], level: ClusterVersion) -> Result<(), Reply> {
     let check = |needed: Feature, what: &str, is_one: fn(&[u8]) -> bool| {
         if level.allows(needed) || !rules.iter().any(|rule| is_one(rule)) {
             return Ok(());

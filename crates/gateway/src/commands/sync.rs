@@ -91,7 +91,7 @@ impl ConnectionState {
         if !handshake.takes_end_mark && !handshake.takes_chunks {
             return Action::Reply(NEEDS_END_MARK);
         }
-        if let Err(reply) = crate::versions::require("an export", Feature::Backups, cx.table.map.level) {
+        if let Err(reply) = crate::versions::require("an export", Feature::Backups, cx.table.map.cluster_version) {
             return Action::Reply(reply);
         }
         let configured = || cx.gateway.settings.value("rdb-export-target").parse().unwrap_or_default();

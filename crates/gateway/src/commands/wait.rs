@@ -148,7 +148,7 @@ impl Progress {
 /// The answer to `Query::Progress`: for each shard, its local replica's progress, or null.
 pub(crate) fn progress(shards: &[ShardId], cx: Context<'_>) -> Reply {
     let of = |id: &ShardId| {
-        let shard = cx.table.shards.get(id).filter(|shard| shard.local.is_some() && !shard.fenced());
+        let shard = cx.table.shards.get(id).filter(|shard| shard.local.is_some() && !shard.is_quarantined());
         shard.map_or(Reply::Null, |shard| {
             let end = shard.log_end();
             Reply::Array([shard.applied(), end.term, end.index].map(|n| Reply::Integer(n as i64)).into())

@@ -41,7 +41,7 @@ pub struct NotUpgraded;
 /// # Errors
 /// While the cluster may have nodes of an earlier release.
 pub fn check_level(level: Consistency, map: &ClusterMap) -> Result<(), NotUpgraded> {
-    if level == Consistency::Linearizable || map.level.allows(Feature::ReadConsistency) {
+    if level == Consistency::Linearizable || map.cluster_version.allows(Feature::ReadConsistency) {
         Ok(())
     } else {
         Err(NotUpgraded)

@@ -15,7 +15,7 @@ use crate::{
     NAMESPACE_TIMEOUT, Namespace, NamespaceList, Operation, Plan, ReplicaLogs, Status, UpdateNamespace,
 };
 use cluster::recovery::Logs;
-use cluster::{ClusterMap, Order};
+use cluster::{AdminCommand, ClusterMap};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
@@ -147,7 +147,7 @@ impl Client {
 
     /// Commits a change of the cluster map.
     pub fn run(&self, command: &Command) -> Result<()> {
-        let order = encode(&Order::from(command.clone()));
+        let order = encode(&AdminCommand::from(command.clone()));
         self.call(Operation::RunCommand, Some(&encode(command)), "/cluster/orders", Some(&order)).map(drop)
     }
 

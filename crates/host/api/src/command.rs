@@ -1,7 +1,7 @@
 //! Admin commands: changes of the cluster map. Nodes send each other further ones, which are not part of the API.
 
 use cluster::scaling::Policy;
-use cluster::{Level, Order, Retention};
+use cluster::{AdminCommand, ClusterVersion, Retention};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -124,33 +124,33 @@ pub enum Command {
     },
 }
 
-impl From<Command> for Order {
-    fn from(command: Command) -> Order {
+impl From<Command> for AdminCommand {
+    fn from(command: Command) -> AdminCommand {
         match command {
-            Command::Drain { node } => Order::Drain { node },
-            Command::Undrain { node } => Order::Keep { node },
-            Command::RemoveNode { node } => Order::Forget { node },
-            Command::SetAdmission { require_token } => Order::Admission { by_token: require_token },
-            Command::SetReplicas { namespace, replicas } => Order::Replicate { namespace, replicas },
+            Command::Drain { node } => AdminCommand::Drain { node },
+            Command::Undrain { node } => AdminCommand::Undrain { node },
+            Command::RemoveNode { node } => AdminCommand::RemoveNode { node },
+            Command::SetAdmission { require_token } => AdminCommand::Admission { by_token: require_token },
+            Command::SetReplicas { namespace, replicas } => AdminCommand::Replicate { namespace, replicas },
             Command::SetRegions { namespace, regions } => {
-                Order::Reside { namespace, regions: regions.into_iter().collect() }
+                AdminCommand::ConstrainRegions { namespace, regions: regions.into_iter().collect() }
             }
-            Command::Place { shard, replicas, epoch } => Order::Place { shard, replicas, epoch },
-            Command::Pause {} => Order::Pause,
-            Command::Resume {} => Order::Resume,
-            Command::Split { shard, at } => Order::Split { shard, at },
-            Command::Merge { shard } => Order::Merge { shard },
+            Command::Place { shard, replicas, epoch } => AdminCommand::Place { shard, replicas, epoch },
+            Command::Pause {} => AdminCommand::Pause,
+            Command::Resume {} => AdminCommand::Resume,
+            Command::Split { shard, at } => AdminCommand::Split { shard, at },
+            Command::Merge { shard } => AdminCommand::Merge { shard },
             Command::CreateKeyspace { name, quota_bytes, history_ms, revisions } => {
-                Order::CreateKeyspace { name, retention: Retention { quota_bytes, history_ms, revisions } }
+                AdminCommand::CreateKeyspace { name, retention: Retention { quota_bytes, history_ms, revisions } }
             }
             Command::LimitKeyspace { name, quota_bytes, history_ms, revisions } => {
-                Order::LimitKeyspace { name, retention: Retention { quota_bytes, history_ms, revisions } }
+                AdminCommand::LimitKeyspace { name, retention: Retention { quota_bytes, history_ms, revisions } }
             }
-            Command::DeleteKeyspace { name } => Order::DeleteKeyspace { name },
-            Command::SetScaling(policy) => Order::Scale { policy: Some(policy.into()) },
-            Command::ClearScaling {} => Order::Scale { policy: None },
-            Command::RaiseVersion { version } => Order::Raise { level: Level(version) },
-            Command::RemoveLostNodes { nodes, recovered, emptied } => Order::Lose {
+            Command::DeleteKeyspace { name } => AdminCommand::DeleteKeyspace { name },
+            Command::SetScaling(policy) => AdminCommand::Scale { policy: Some(policy.into()) },
+            Command::ClearScaling {} => AdminCommand::Scale { policy: None },
+            Command::RaiseVersion { version } => AdminCommand::Raise { level: ClusterVersion(version) },
+            Command::RemoveLostNodes { nodes, recovered, emptied } => AdminCommand::Lose {
                 nodes: nodes.into_iter().collect(),
                 inherited: recovered.into_iter().collect(),
                 emptied: emptied.into_iter().collect(),

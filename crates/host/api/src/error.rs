@@ -228,7 +228,7 @@ impl From<&Refusal> for Error {
             TooManyNamespaces | TooManyKeyspaces | TooManyNodes | TooManyShards | TooManyTokens => {
                 ErrorCode::LimitExceeded
             }
-            NotYet(_) | UnknownLevel(_) => ErrorCode::UpgradeRequired,
+            NotYet(_) | UnknownVersion(_) => ErrorCode::UpgradeRequired,
             Splitting(_) | MayBeNeeded(_) | Unaware(_) => ErrorCode::ChangeInProgress,
             _ => ErrorCode::Conflict,
         };

@@ -130,7 +130,8 @@ mod tests {
     #[test]
     fn the_manual_lists_every_operation_and_error_code() {
         let manual =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/http-api.md")).unwrap();
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/http-api.md"))
+                .unwrap();
         for spec in OPERATIONS {
             assert!(
                 manual.contains(&format!("| `{} {}` | {} |", spec.method, spec.path, spec.status)),

@@ -14,7 +14,7 @@ use axum::http::{HeaderMap, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use cluster::Order;
+use cluster::AdminCommand;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::time::timeout;
@@ -68,10 +68,15 @@ pub fn operation_of(path: &str) -> Option<Operation> {
 }
 
 /// What an admin command needs. Those that admit nodes or destroy data, and any that is not listed, are for admins.
-pub fn access_of(order: &Order) -> Access {
-    use Order::*;
+pub fn access_of(order: &AdminCommand) -> Access {
+    use AdminCommand::*;
     match order {
-        Place { .. } | Drain { .. } | Keep { .. } | Forget { .. } | Replicate { .. } | Reside { .. } => {}
+        Place { .. }
+        | Drain { .. }
+        | Undrain { .. }
+        | RemoveNode { .. }
+        | Replicate { .. }
+        | ConstrainRegions { .. } => {}
         Pause | Resume | Split { .. } | Merge { .. } | Scale { .. } | Raise { .. } => {}
         CreateKeyspace { .. } | LimitKeyspace { .. } | CreateNamespace { .. } | SetNamespace { .. } => {}
         Audit { .. } => return Access::Guarded(Right::Admin),

@@ -11,7 +11,7 @@ use api::{
     ALERT_SECONDS_MAX, Alert, AlertList, AlertReceiver, AlertRule, AlertState, AlertTest, CreateSilence, Error,
     ErrorCode, SILENCE_COMMENT_MAX, Severity, Silence, UpdateAlertRule,
 };
-use cluster::{AlertChange, AlertOverrides, ClusterMap, Order, Refusal};
+use cluster::{AdminCommand, AlertChange, AlertOverrides, ClusterMap, Refusal};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -173,7 +173,7 @@ pub async fn unsilence(node: &Node, id: &str) -> Result<(), Error> {
 /// Commits a change, and waits until every reachable node applies it.
 async fn commit(node: &Node, change: AlertChange) -> Result<(), Error> {
     let before = catch_up(node).await.version;
-    let order = Order::Alerts { change };
+    let order = AdminCommand::Alerts { change };
     commands::run(node, &order).await?;
     let committed = Instant::now();
     let shows_change = |map: &ClusterMap| match map.after_at(&order, clock::wall()) {

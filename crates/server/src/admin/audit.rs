@@ -9,7 +9,7 @@ use api::{
 };
 use audit::{Checkpoint, Cursor, Event, Page, PublicKey, RecordLine, unescape};
 use bytes::Bytes;
-use cluster::{AuditChange, ClusterMap, Feature, Order, Refusal};
+use cluster::{AdminCommand, AuditChange, ClusterMap, Feature, Refusal};
 use command::glob;
 use stdx::WallMs;
 use tokio::time::Instant;
@@ -52,7 +52,7 @@ pub async fn remove_rule(node: &Node, id: &str) -> Result<(), Error> {
 /// Commits a change, and waits until every reachable node applies it.
 async fn commit(node: &Node, change: AuditChange) -> Result<(), Error> {
     let before = catch_up(node).await.version;
-    let order = Order::Audit { change };
+    let order = AdminCommand::Audit { change };
     commands::run(node, &order).await?;
     let committed = Instant::now();
     let shows_change = |map: &ClusterMap| match map.after(&order) {
@@ -78,7 +78,7 @@ async fn signed(node: &Node) -> Result<(Checkpoint, PublicKey), Error> {
 }
 
 async fn read(node: &Node, cursor: Option<Cursor>, sign: bool) -> Result<Page, Error> {
-    if !node.shared.table().map.level.allows(Feature::Audit) {
+    if !node.shared.table().map.cluster_version.allows(Feature::Audit) {
         return Err((&Refusal::NotYet(Feature::Audit)).into());
     }
     node.read_audit_log(cursor, sign).await.map_err(|why| Error::new(ErrorCode::Unavailable, why))

@@ -4,10 +4,10 @@ use super::commands;
 use super::namespaces::{await_map, catch_up};
 use crate::host::Node;
 use api::Error;
-use cluster::Order;
+use cluster::AdminCommand;
 
 pub async fn pause(node: &Node) -> Result<(), Error> {
     let last_job = catch_up(node).await.backups.last_job;
-    commands::run(node, &Order::PauseBackups).await?;
+    commands::run(node, &AdminCommand::PauseBackups).await?;
     await_map(node, "the backup jobs", &|map| map.paused_schedule.is_some() || map.backups.last_job > last_job).await
 }

@@ -8,7 +8,7 @@ use crate::tasks;
 use api::{BackupDamage, BackupGrace, BackupProof};
 use api::{BackupJob, BackupList, BackupState, Error, ErrorCode, StartBackup};
 use backup::ProofStatus;
-use cluster::{ArchiveSettings, BackupChange, BackupEnd, BackupKey, BackupSpec, ClusterMap, Feature, Order};
+use cluster::{AdminCommand, ArchiveSettings, BackupChange, BackupEnd, BackupKey, BackupSpec, ClusterMap, Feature};
 use encryption::KeyError;
 use remote::Destination;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ fn describe(backups: &Backups, id: u32, job: &cluster::BackupJob) -> BackupJob {
     let is_silent = report.as_ref().is_some_and(|(_, age)| *age > SILENCE_MAX);
     let progress = report.map(|(progress, _)| progress).unwrap_or_default();
     let map = node.shared.table().map.clone();
-    let schedule = spec.schedule.filter(|_| job.end.is_none() && map.level.allows(Feature::Resilience));
+    let schedule = spec.schedule.filter(|_| job.end.is_none() && map.cluster_version.allows(Feature::Resilience));
     let grace = map.backups.grace.get(&id).map(|grace| grace.until_ms).filter(|until| crate::clock::wall().0 < *until);
     let mut described = BackupJob {
         id,
@@ -108,15 +108,16 @@ pub async fn start(backups: &Arc<Backups>, request: StartBackup) -> Result<Backu
         let why = format!("a gateway has no access to stores and keys; ask another node, such as {address}");
         return Err(Error::new(ErrorCode::Conflict, why));
     }
-    let skips_grace = request.schedule.is_some_and(|s| s.skip_grace) && before.level.allows(Feature::Resilience);
+    let skips_grace =
+        request.schedule.is_some_and(|s| s.skip_grace) && before.cluster_version.allows(Feature::Resilience);
     let spec = spec_of(node, request).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
-    let order = Order::Backup { change: BackupChange::Start(spec.clone()) };
+    let order = AdminCommand::Backup { change: BackupChange::Start(spec.clone()) };
     commands::local_refusal(node, &order).map_or(Ok(()), |refusal| Err(Error::from(&refusal)))?;
     identify(node).await?;
     check_destination(backups, &spec).await?;
     commands::run(node, &order).await?;
     if skips_grace {
-        commands::run(node, &Order::Backup { change: BackupChange::EndGrace }).await?;
+        commands::run(node, &AdminCommand::Backup { change: BackupChange::EndGrace }).await?;
     }
     let is_schedule = spec.schedule.is_some();
     let find = |map: &ClusterMap| {
@@ -180,7 +181,7 @@ async fn identify(node: &Node) -> Result<(), Error> {
         return Err(Error::new(ErrorCode::Internal, "the system's random number generator failed"));
     }
     // Whole numbers of JSON are exact up to 53 bits.
-    let order = Order::Backup { change: BackupChange::Identify(u64::from_le_bytes(random) >> 11 | 1) };
+    let order = AdminCommand::Backup { change: BackupChange::Identify(u64::from_le_bytes(random) >> 11 | 1) };
     // Not an admin's change, so it is left out of the audit log.
     let answer = node.ask_leader(ShardId::SYSTEM, order.into()).await;
     answer.map_err(|fault| Error::new(ErrorCode::Unavailable, fault.to_string()))?;
@@ -214,7 +215,7 @@ fn claim_destination(backups: &Backups, spec: &BackupSpec) -> Result<(), backup:
 pub async fn stop(node: &Node, id: &str) -> Result<(), Error> {
     let unknown = |_| Error::new(ErrorCode::BackupNotFound, format!("there is no backup job {id:?}"));
     let id = id.parse().map_err(unknown)?;
-    commands::run(node, &Order::Backup { change: BackupChange::End(id, BackupEnd::Stopped) }).await?;
+    commands::run(node, &AdminCommand::Backup { change: BackupChange::End(id, BackupEnd::Stopped) }).await?;
     let has_ended = |map: &ClusterMap| map.backups.last_job >= id && map.backups.running().all(|(job, _)| job != id);
     await_map(node, "the backup jobs", &has_ended).await
 }

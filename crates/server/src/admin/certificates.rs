@@ -6,7 +6,7 @@ use crate::config::{TlsSettings, parse_token};
 use crate::host::Node;
 use crate::tasks::blocking;
 use api::{CaBundle, CertificateRequest, Error, ErrorCode, NodeCertificate, Operation, parse_body};
-use cluster::{Order, Refusal};
+use cluster::{AdminCommand, Refusal};
 use serde_json::json;
 use tls::issue::{Authority, IssueError, NODE_LIFETIME, Pin, Validity, bundle_pem, request_key};
 use tls::{Authorities, Certificate, pem};
@@ -58,7 +58,8 @@ pub async fn issue(node: &Node, request: CertificateRequest) -> Result<NodeCerti
     // Replacing the CA is the remedy for a break-in, so it must also lock out the tokens that an intruder has seen.
     let pin = Pin::of_bundle(&authorities(node).await?).to_string();
     let map = node.shared.table().map.clone();
-    if !matches!(&order, Order::Certify { node, digest, .. } if map.admission.pin_of(*node, digest) == Some(&pin)) {
+    if !matches!(&order, AdminCommand::Certify { node, digest, .. } if map.admission.pin_of(*node, digest) == Some(&pin))
+    {
         let why = "the token was created before the cluster's CAs changed; create another";
         return Err(Error::new(ErrorCode::InvalidJoinToken, why));
     }
@@ -79,11 +80,11 @@ pub async fn issue(node: &Node, request: CertificateRequest) -> Result<NodeCerti
 }
 
 /// The command that binds the request's token to its key.
-fn certify(request: &CertificateRequest) -> Result<Order, Error> {
+fn certify(request: &CertificateRequest) -> Result<AdminCommand, Error> {
     let malformed = || Error::new(ErrorCode::InvalidJoinToken, "that is not a join token");
     let (token, _) = parse_token(request.token.trim()).ok_or_else(malformed)?;
     let key = request_key(&request.request).map_err(explain)?.to_string();
-    Ok(Order::Certify { node: token.node, digest: token.digest(), key })
+    Ok(AdminCommand::Certify { node: token.node, digest: token.digest(), key })
 }
 
 /// Blocks on file I/O. The key is read for each request, so it can be put in place only while nodes join.

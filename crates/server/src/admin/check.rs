@@ -26,7 +26,7 @@ pub struct Report {
 
 /// Starts a check on every shard's leader. The error has a line for each shard whose check did not start.
 pub async fn begin(node: &Arc<Node>) -> Result<(), Error> {
-    if !node.shared.table().map.level.allows(Feature::Comparing) {
+    if !node.shared.table().map.cluster_version.allows(Feature::Comparing) {
         let why = format!("consistency checks need cluster version {}", Feature::Comparing as u32);
         return Err(Error::new(ErrorCode::UpgradeRequired, why));
     }

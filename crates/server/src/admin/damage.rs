@@ -45,11 +45,11 @@ pub fn report(node: &Node) -> Report {
     };
     Report {
         quarantined: node.quarantined().keys().map(|shard| shard.0).collect(),
-        incomplete: those(&|shard| shard.fenced()),
+        incomplete: those(&|shard| shard.is_quarantined()),
         unreadable: those(&|shard| shard.local.as_ref().is_some_and(|local| local.replica.damage().is_some())),
         short_of_space: those(&|shard| shard.local.as_ref().is_some_and(|local| local.replica.lacks_space())),
-        voteless: those(&|shard| shard.fenced() && shard.log_end().index == 0),
-        leads: those(&|shard| shard.leader() == Some(node.id) && !shard.fenced()),
+        voteless: those(&|shard| shard.is_quarantined() && shard.log_end().index == 0),
+        leads: those(&|shard| shard.leader() == Some(node.id) && !shard.is_quarantined()),
     }
 }
 

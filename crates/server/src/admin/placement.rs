@@ -4,7 +4,7 @@ use crate::host::Node;
 use crate::{clock, redundancy};
 use api::{PastStep, Plan, PlannedStep, StuckShards};
 
-use cluster::placement::{Disk, Step, Stuck, Survey, foresee, plan, regional_shortages, shortage, stuck};
+use cluster::placement::{ClusterView, Disk, Step, Stuck, foresee, plan, regional_shortages, shortage, stuck};
 use command::Reply;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,15 +15,17 @@ use stdx::ShardId;
 const LEADER_VIEW_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What the leader of the system shard plans by; `None` while it does not answer, or is of a version that does not tell.
-async fn leader_cluster_view(node: &Node) -> Option<Survey> {
-    match tokio::time::timeout(LEADER_VIEW_TIMEOUT, node.ask_leader(ShardId::SYSTEM, cluster::Control::Survey)).await {
+async fn leader_cluster_view(node: &Node) -> Option<ClusterView> {
+    match tokio::time::timeout(LEADER_VIEW_TIMEOUT, node.ask_leader(ShardId::SYSTEM, cluster::Control::ClusterView))
+        .await
+    {
         Ok(Ok(Reply::Bulk(json))) => serde_json::from_slice(&json).ok(),
         _ => None,
     }
 }
 
 /// The leader's view, or else this node's.
-pub async fn cluster_view(node: &Node) -> Survey {
+pub async fn cluster_view(node: &Node) -> ClusterView {
     leader_cluster_view(node).await.unwrap_or_else(|| node.cluster_view(clock::now()))
 }
 

@@ -5,15 +5,15 @@ use crate::host::Node;
 use crate::tasks;
 use crate::{clock, redundancy};
 use api::{Error, ErrorCode, Preview, PreviewMove, PreviewNode};
-use cluster::placement::{Rules, Step, Survey, foresee, shortage};
-use cluster::{ClusterMap, Order, ShardRecord};
+use cluster::placement::{ClusterView, Rules, Step, foresee, shortage};
+use cluster::{AdminCommand, ClusterMap, ShardRecord};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Each round moves one replica of every shard that needs it, so a few suffice.
 const ROUNDS_MAX: usize = 64;
 
 /// Fails as the command would. It needs no majority, except to find the middle of a shard.
-pub async fn preview(node: &Node, mut order: Order) -> Result<Preview, Error> {
+pub async fn preview(node: &Node, mut order: AdminCommand) -> Result<Preview, Error> {
     commands::check_names(&order).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
     if let Err(refused) = commands::complete(node, &mut order).await.map_err(commands::unavailable)? {
         return Err(commands::classify(node, &order, refused.why).await);
@@ -32,13 +32,13 @@ pub async fn preview(node: &Node, mut order: Order) -> Result<Preview, Error> {
 }
 
 /// Applies the planner's moves as if each finished at once. Returns the reason for each shard's first one.
-fn settle(map: &mut ClusterMap, survey: &Survey, rules: Rules) -> BTreeMap<u32, String> {
+fn settle(map: &mut ClusterMap, survey: &ClusterView, rules: Rules) -> BTreeMap<u32, String> {
     let rules = Rules { moves_max: map.shards.len(), ..rules };
     let mut reasons = BTreeMap::new();
     for _ in 0..ROUNDS_MAX {
         let mut has_moved = false;
         for Step { order, reason } in foresee(map, survey, &rules) {
-            if let Order::Place { shard, replicas, .. } = order
+            if let AdminCommand::Place { shard, replicas, .. } = order
                 && let Some(record) = map.shards.get_mut(&shard).filter(|record| !same(&record.replicas, &replicas))
             {
                 (record.replicas, has_moved) = (replicas, true);
@@ -84,7 +84,7 @@ fn nodes(before: &ClusterMap, after: &ClusterMap) -> Vec<PreviewNode> {
     before.nodes.keys().map(count).filter(|node| node.replicas_before + node.replicas_after > 0).collect()
 }
 
-fn warnings(after: &ClusterMap, survey: &Survey, rules: Rules) -> Vec<String> {
+fn warnings(after: &ClusterMap, survey: &ClusterView, rules: Rules) -> Vec<String> {
     let mut warnings = Vec::new();
     if after.placement_paused {
         warnings.push("Nothing moves while placement is paused.".to_owned());

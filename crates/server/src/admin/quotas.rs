@@ -5,16 +5,16 @@ use super::namespaces::{await_map, catch_up};
 use crate::host::Node;
 use access::{OIDC_PREFIX, ROOT_USER};
 use api::{Error, ErrorCode, QuotaLimit, QuotaList, SetFairShares, UpdateQuota};
-use cluster::{ClusterMap, Order, QuotaChange, QuotaHolder};
+use cluster::{AdminCommand, ClusterMap, QuotaChange, QuotaHolder};
 use telemetry::Registry;
-use tenancy::Standing;
+use tenancy::QuotaStatus;
 use tokio::time::Instant;
 
 /// The limits that have metrics: those that are used most.
 const LIMIT_SERIES_MAX: usize = 200;
 
 pub fn list(node: &Node) -> QuotaList {
-    let describe = |Standing { holder, resource, limit, used }| {
+    let describe = |QuotaStatus { holder, resource, limit, used }| {
         let (kind, name) = holder.parts();
         let (resource, unit) = (resource.name().to_owned(), resource.unit().to_owned());
         QuotaLimit { kind: kind.to_owned(), name: name.to_owned(), resource, unit, limit, used }
@@ -50,7 +50,7 @@ pub async fn set_fair_shares(node: &Node, request: SetFairShares) -> Result<Quot
 
 /// Commits a change, and waits until every reachable node enforces it.
 async fn commit(node: &Node, change: QuotaChange) -> Result<(), Error> {
-    let (before, order) = (catch_up(node).await.version, Order::Quotas { change });
+    let (before, order) = (catch_up(node).await.version, AdminCommand::Quotas { change });
     commands::run(node, &order).await?;
     let committed = Instant::now();
     // A concurrent change may replace this one before this node has seen it.

@@ -7,7 +7,7 @@ use crate::clock;
 use crate::host::Node;
 use api::{Error, ErrorCode, Operation};
 use audit::{Actor, Category, Event, Outcome, Port};
-use cluster::{ClusterMap, Order};
+use cluster::{AdminCommand, ClusterMap};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -112,7 +112,7 @@ fn with_parameters(mut event: Event, body: Value) -> Event {
 }
 
 /// Describes a command that came through an unversioned route.
-pub fn describe_order(node: &Node, order: &Order) {
+pub fn describe_order(node: &Node, order: &AdminCommand) {
     describe(node, serde_json::to_value(order).unwrap_or_default());
 }
 

@@ -11,7 +11,7 @@ use stdx::ShardId;
 /// Where the logs of the intact replicas end.
 pub fn logs(node: &Node) -> Logs {
     let table = node.shared.table();
-    let intact = table.shards.values().filter(|shard| shard.local.is_some() && !shard.fenced());
+    let intact = table.shards.values().filter(|shard| shard.local.is_some() && !shard.is_quarantined());
     intact.map(|shard| (shard.id.0, shard.log_end())).collect()
 }
 

@@ -28,7 +28,7 @@ pub struct Report {
 /// This node's report. Blocks on the disk.
 pub fn measure(node: &Node) -> Report {
     let (table, status) = (node.shared.table(), status(node));
-    let intact = || table.serving().filter(|shard| !shard.fenced());
+    let intact = || table.serving().filter(|shard| !shard.is_quarantined());
     let replicas = intact().filter_map(|shard| {
         let bytes = shard.local.as_ref()?.replica.measured_bytes();
         Some(ReplicaStats { shard: shard.id.0, bytes, applied: shard.applied() })

@@ -51,7 +51,7 @@ pub fn status(node: &Node) -> Status {
         node: node.id.0,
         cluster: node.config.cluster.clone(),
         version: VERSION.to_owned(),
-        level: map.level.0,
+        level: map.cluster_version.0,
         knows: node.config.knows.0,
         ready: unready.is_empty(),
         unready,

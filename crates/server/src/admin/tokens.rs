@@ -5,7 +5,7 @@ use crate::clock;
 use crate::config::{TlsMode, show_token};
 use crate::host::Node;
 use api::{CreateToken, Error, ErrorCode, JoinToken};
-use cluster::{Order, TOKEN_SECRET_BYTES, Token};
+use cluster::{AdminCommand, TOKEN_SECRET_BYTES, Token};
 use command::Fault;
 use platform::fill_secret;
 use tls::issue::Pin;
@@ -18,7 +18,7 @@ pub enum TokenError {
     /// This node refused the request, or failed.
     Local(Error),
     /// The leader refused this command, for this reason.
-    Refused(Box<Order>, String),
+    Refused(Box<AdminCommand>, String),
     Fault(Fault),
 }
 
@@ -36,7 +36,7 @@ pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, Tok
             )));
         }
         let token = Token::for_gateways(&node.config.cluster, secret);
-        return register(node, &token, |ca| Order::InviteGateways {
+        return register(node, &token, |ca| AdminCommand::InviteGateways {
             digest: token.digest(),
             ttl_ms: request.ttl_ms,
             ca,
@@ -48,7 +48,7 @@ pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, Tok
     loop {
         let token = Token::new(number, &node.config.cluster, secret);
         let (digest, ttl_ms, renew) = (token.digest(), request.ttl_ms, request.node.is_some());
-        match register(node, &token, |ca| Order::Invite { node: number, digest, ttl_ms, renew, ca }).await {
+        match register(node, &token, |ca| AdminCommand::Invite { node: number, digest, ttl_ms, renew, ca }).await {
             Err(TokenError::Refused(..)) if request.node.is_none() && number < first + ATTEMPTS => number += 1,
             outcome => return outcome,
         }
@@ -59,7 +59,7 @@ pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, Tok
 async fn register(
     node: &Node,
     token: &Token,
-    order: impl FnOnce(Option<String>) -> Order,
+    order: impl FnOnce(Option<String>) -> AdminCommand,
 ) -> Result<JoinToken, TokenError> {
     let (own, tls) = (&node.config.advertise, &node.config.tls);
     let pin = if tls.peers.is_preferred() {
@@ -67,7 +67,7 @@ async fn register(
     } else {
         None
     };
-    let binds = node.shared.table().map.level.allows(cluster::Feature::Identity);
+    let binds = node.shared.table().map.cluster_version.allows(cluster::Feature::Identity);
     let order = order(pin.filter(|_| binds).map(|pin| pin.to_string()));
     let signs = pin.is_some() && tls.clients != TlsMode::Off && tls.ca_key.is_some();
     match node.run_admin_command(&order).await.map_err(TokenError::Fault)? {

@@ -10,7 +10,7 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
-use cluster::Order;
+use cluster::AdminCommand;
 use cluster::recovery::Logs;
 use command::Fault;
 use std::collections::BTreeSet;
@@ -46,29 +46,29 @@ async fn get_plan(State(node): State<Arc<Node>>) -> Json<Plan> {
 async fn run_command(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Json(mut order): Json<Order>,
+    Json(mut order): Json<AdminCommand>,
 ) -> Result<&'static str, TextError> {
     recording::describe_order(&node, &order);
     caller.require(access_of(&order)).map_err(|error| (StatusCode::FORBIDDEN, error.message + "\n"))?;
     if order.is_for_leaders() {
         return Err(refused("only a shard's leader may send this command"));
     }
-    if matches!(order, Order::Backup { .. } | Order::PauseBackups) {
+    if matches!(order, AdminCommand::Backup { .. } | AdminCommand::PauseBackups) {
         return Err(refused("backups are started and stopped under /api/v1/backups"));
     }
-    if matches!(order, Order::Audit { .. }) {
+    if matches!(order, AdminCommand::Audit { .. }) {
         return Err(refused("the audit policy is changed under /api/v1/audit"));
     }
-    if matches!(order, Order::Alerts { .. }) {
+    if matches!(order, AdminCommand::Alerts { .. }) {
         return Err(refused("alert rules and silences are under /api/v1/alerts"));
     }
-    if matches!(order, Order::Quotas { .. }) {
+    if matches!(order, AdminCommand::Quotas { .. }) {
         return Err(refused("quotas are under /api/v1/quotas"));
     }
-    if matches!(order, Order::Privacy { .. }) {
+    if matches!(order, AdminCommand::Privacy { .. }) {
         return Err(refused("the privacy policy cannot be changed on this route"));
     }
-    if matches!(order, Order::Restore { .. }) {
+    if matches!(order, AdminCommand::Restore { .. }) {
         return Err(refused("restores are under /api/v1/restores"));
     }
     commands::check_names(&order).map_err(|why| (StatusCode::CONFLICT, why + "\n"))?;

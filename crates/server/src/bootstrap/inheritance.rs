@@ -12,8 +12,8 @@ use crate::net::{Listener, Transport};
 use crate::tasks;
 use backup::{Archive, StoreError};
 use cluster::{BackupKey, BackupSpec, Feature};
-use protocol::peer::{Hello, Standing};
-use remote::{Destination, Patience};
+use protocol::peer::{DirectoryStatus, Hello};
+use remote::{Destination, Retries};
 use shredding::KeyStore;
 use std::ops::ControlFlow;
 use stdx::escape;
@@ -32,7 +32,7 @@ pub async fn inherit(
     reason: &WaitReason,
 ) -> Result<Inherited, StartError> {
     let Some(sources) = config.encryption.sources.clone().filter(|_| config.inherits) else { return Ok(Vec::new()) };
-    let (own, standing) = (config.clone(), Standing { directory, ..Standing::default() });
+    let (own, standing) = (config.clone(), DirectoryStatus { directory, ..DirectoryStatus::default() });
     let offer =
         run_rounds(&own, &standing, listener, reason, || find_offer(&own, listener.transport(), &standing)).await?;
     let Some(offer) = offer else { return Ok(Vec::new()) };
@@ -48,7 +48,7 @@ pub async fn inherit(
 }
 
 /// There is no offer for an initial member of a new cluster, or below the cluster version that has them.
-async fn find_offer(config: &Config, transport: &Transport, standing: &Standing) -> Round<Option<Offer>> {
+async fn find_offer(config: &Config, transport: &Transport, standing: &DirectoryStatus) -> Round<Option<Offer>> {
     let members = roles::query_versions(config, transport, standing).await;
     cluster_version(config.knows, &members.hellos)?;
     match evaluate(config.node.0, config.peers.keys(), standing.directory, &members.statuses()) {
@@ -110,7 +110,7 @@ fn accept(offer: &Offer, own: &Config, sources: &Sources) -> Result<(Config, Inh
 }
 
 fn open_backups(spec: &BackupSpec, source: u64) -> Result<(), backup::Error> {
-    let open = |url: &str| Destination::parse(url).map_err(StoreError::Refused)?.open(Patience::Brief);
+    let open = |url: &str| Destination::parse(url).map_err(StoreError::Refused)?.open(Retries::Brief);
     if let BackupKey::Url(url) = &spec.key {
         // Opening contacts no service, so a failure is this node's own.
         remote::master_key::open(url).map_err(|error| StoreError::Refused(error.to_string()))?;

@@ -36,9 +36,9 @@ use crate::error::StartError;
 use crate::link::{LinkError, RetryLog, handshake, read_hello};
 use crate::net::{ConnectError, Listener, Stream, Transport, connect};
 use bytes::BytesMut;
-use cluster::{ClusterMap, Level, NodeRecord, PeerMessage, Refused};
+use cluster::{ClusterMap, ClusterVersion, NodeRecord, PeerMessage, Refused};
 use parking_lot::Mutex;
-use protocol::peer::{Hello, Standing, decode};
+use protocol::peer::{DirectoryStatus, Hello, decode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt;
@@ -83,8 +83,8 @@ pub async fn decide(
     directory: u64,
     listener: &Listener,
     reason: &WaitReason,
-) -> Result<(Decision, Joined, Level), StartError> {
-    let standing = Standing { directory, ..Standing::default() };
+) -> Result<(Decision, Joined, ClusterVersion), StartError> {
+    let standing = DirectoryStatus { directory, ..DirectoryStatus::default() };
     // A cluster that does not know this node treats the query as an application to join.
     let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
     let hello = Hello { applies, token, ..query_hello(config, standing.clone()) };
@@ -98,7 +98,7 @@ type Round<T, E = StartError> = Result<ControlFlow<T, Vec<String>>, E>;
 /// Repeats `round` until it has a result. Answers handshakes on `listener` meanwhile.
 async fn run_rounds<T, E>(
     config: &Config,
-    standing: &Standing,
+    standing: &DirectoryStatus,
     listener: &Listener,
     reason: &WaitReason,
     mut round: impl AsyncFnMut() -> Round<T, E>,
@@ -130,7 +130,7 @@ async fn empty_directory_round(
     config: &Config,
     transport: &Transport,
     hello: &Hello,
-) -> Round<(Decision, Joined, Level)> {
+) -> Round<(Decision, Joined, ClusterVersion)> {
     let directory = hello.standing.directory;
     if !config.advertise.role.is_all() {
         let members = roles::query_versions(config, transport, &hello.standing).await;
@@ -144,8 +144,8 @@ async fn empty_directory_round(
             query_all(config, transport, &config.peers, &Hello { wall: clock::wall(), ..hello.clone() }).await;
         let level = cluster_version(config.knows, &responses.hellos)?;
         let (decision, joined) = match evaluate(config.node.0, config.peers.keys(), directory, &responses.statuses()) {
-            Verdict::Decided(Decision::Join(founders)) => match responses.admission(config, &founders) {
-                Ok(joined) => (Decision::Join(founders), joined),
+            Verdict::Decided(Decision::Join(initial_members)) => match responses.admission(config, &initial_members) {
+                Ok(joined) => (Decision::Join(initial_members), joined),
                 Err(Refused { is_final: true, why }) => return Err(StartError::Refused(why)),
                 Err(Refused { why, .. }) => {
                     return responses.keep_waiting(format!("the cluster has not admitted this node yet: {why}"));
@@ -210,7 +210,12 @@ pub async fn confirm_identity(
 
 /// Waits until all other configured nodes are intact. Only then is a damaged engine set aside, so that a fault that
 /// hits all nodes leaves their data in place.
-pub async fn wait_for_intact_peers(config: &Config, standing: Standing, listener: &Listener, reason: &WaitReason) {
+pub async fn wait_for_intact_peers(
+    config: &Config,
+    standing: DirectoryStatus,
+    listener: &Listener,
+    reason: &WaitReason,
+) {
     let round = async || -> Round<(), Infallible> {
         // The cluster map was lost with the engine, so it is unknown which peers matter. Require all of them.
         let responses =
@@ -228,7 +233,7 @@ pub async fn enough_peers_intact(
     config: &Config,
     transport: &Transport,
     map: &ClusterMap,
-    standing: &Standing,
+    standing: &DirectoryStatus,
 ) -> bool {
     let responses = query_all(config, transport, &map.nodes, &query_hello(config, standing.clone())).await;
     can_rebuild(config.node.0, map, &responses.intact_nodes())
@@ -253,12 +258,12 @@ enum Verdict {
 }
 
 fn evaluate<'a>(me: u64, members: impl Iterator<Item = &'a u64>, directory: u64, answers: &Statuses) -> Verdict {
-    let founded: Vec<&Standing> = answers.values().filter(|s| s.founded).collect();
-    if let Some(other) = founded.iter().find(|s| s.founders.get(&me) != Some(&directory)) {
-        return Verdict::Decided(Decision::Join(other.founders.clone()));
+    let founded: Vec<&DirectoryStatus> = answers.values().filter(|s| s.founded).collect();
+    if let Some(other) = founded.iter().find(|s| s.initial_members.get(&me) != Some(&directory)) {
+        return Verdict::Decided(Decision::Join(other.initial_members.clone()));
     }
     if let Some(peer) = founded.first() {
-        return Verdict::Decided(Decision::Found(peer.founders.clone()));
+        return Verdict::Decided(Decision::Found(peer.initial_members.clone()));
     }
     let missing: Vec<u64> = members.filter(|id| **id != me && !answers.contains_key(id)).copied().collect();
     if !missing.is_empty() {
@@ -270,7 +275,7 @@ fn evaluate<'a>(me: u64, members: impl Iterator<Item = &'a u64>, directory: u64,
 }
 
 /// The data-directory status of each peer.
-type Statuses = BTreeMap<u64, Standing>;
+type Statuses = BTreeMap<u64, DirectoryStatus>;
 
 /// Nodes and their addresses.
 type Nodes = BTreeMap<u64, NodeRecord>;
@@ -326,7 +331,7 @@ impl Responses {
     }
 
     /// The map with which this node joins the cluster of these initial members, or why it is not admitted.
-    fn admission(&self, config: &Config, founders: &Directories) -> Result<Joined, Refused> {
+    fn admission(&self, config: &Config, initial_members: &Directories) -> Result<Joined, Refused> {
         let me = config.node.0;
         if let Some(map) =
             self.maps.iter().filter(|map| map.lists(me, config.advertise.role)).max_by_key(|map| map.version)
@@ -338,7 +343,9 @@ impl Responses {
         }
         // An older release sends no map. This node then starts from the initial map, as far as it can reconstruct it.
         let is_member = self.maps.is_empty() && self.hellos.values().any(|theirs| theirs.member);
-        if (is_member || founders.contains_key(&me)) && config.peers.keys().any(|id| founders.contains_key(id)) {
+        if (is_member || initial_members.contains_key(&me))
+            && config.peers.keys().any(|id| initial_members.contains_key(id))
+        {
             let version = self.hellos.values().map(|theirs| theirs.map_version).max().unwrap_or(0);
             return Ok(Joined { version, map: None });
         }
@@ -394,7 +401,7 @@ async fn query_each(
     responses
 }
 
-fn query_hello(config: &Config, standing: Standing) -> Hello {
+fn query_hello(config: &Config, standing: DirectoryStatus) -> Hello {
     // A query has no incarnation number: it starts no link.
     Hello { standing, asks_only: true, knows: config.knows, ..Hello::new(config.cluster.clone(), config.node, 0) }
 }
@@ -432,7 +439,7 @@ async fn read_message(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesM
 }
 
 /// Answers handshakes on the peer port while the node waits.
-async fn answer_handshakes(config: &Config, standing: Standing, listener: &Listener) -> Infallible {
+async fn answer_handshakes(config: &Config, standing: DirectoryStatus, listener: &Listener) -> Infallible {
     let hello = query_hello(config, standing);
     let connection = |mut stream: Stream| {
         let (hello, offer) = (hello.clone(), Offer::of(config));
@@ -457,11 +464,11 @@ async fn answer_handshakes(config: &Config, standing: Standing, listener: &Liste
 ///
 /// # Errors
 /// The cluster's version is above `knows`, the highest that this release supports.
-fn cluster_version(knows: Level, hellos: &BTreeMap<u64, Hello>) -> Result<Level, StartError> {
+fn cluster_version(knows: ClusterVersion, hellos: &BTreeMap<u64, Hello>) -> Result<ClusterVersion, StartError> {
     let founded = hellos.values().filter(|theirs| theirs.standing.founded);
     match founded.map(|theirs| theirs.standing.level).max() {
         Some(level) if level > knows => Err(StartError::Outdated { level, knows }),
         Some(level) => Ok(level),
-        None => Ok(hellos.values().map(|theirs| theirs.knows).fold(knows, Level::min)),
+        None => Ok(hellos.values().map(|theirs| theirs.knows).fold(knows, ClusterVersion::min)),
     }
 }

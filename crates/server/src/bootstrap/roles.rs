@@ -7,7 +7,7 @@ use crate::config::Config;
 use crate::error::StartError;
 use crate::net::{Listener, Transport};
 use cluster::{ClusterMap, Feature, Refused};
-use protocol::peer::{Hello, Standing};
+use protocol::peer::{DirectoryStatus, Hello};
 use std::ops::ControlFlow;
 
 /// Waits until the cluster has admitted this gateway. Returns a map that lists it, and the status that it presents to its peers.
@@ -19,12 +19,16 @@ pub async fn join_as_gateway(
     directory: u64,
     listener: &Listener,
     reason: &WaitReason,
-) -> Result<(ClusterMap, Standing), StartError> {
-    let standing = Standing { directory, ..Standing::default() };
+) -> Result<(ClusterMap, DirectoryStatus), StartError> {
+    let standing = DirectoryStatus { directory, ..DirectoryStatus::default() };
     run_rounds(config, &standing, listener, reason, || apply(config, listener.transport(), &standing)).await
 }
 
-async fn apply(config: &Config, transport: &Transport, standing: &Standing) -> Round<(ClusterMap, Standing)> {
+async fn apply(
+    config: &Config,
+    transport: &Transport,
+    standing: &DirectoryStatus,
+) -> Round<(ClusterMap, DirectoryStatus)> {
     let members = query_versions(config, transport, standing).await;
     let level = cluster_version(config.knows, &members.hellos)?;
     let Some(member) = members.hellos.values().find(|theirs| theirs.standing.founded) else {
@@ -38,8 +42,11 @@ async fn apply(config: &Config, transport: &Transport, standing: &Standing) -> R
     let responses = query_all(config, transport, &config.peers, &hello).await;
     let listing = responses.maps.iter().filter(|map| map.is_gateway(config.node.0));
     if let Some(map) = listing.max_by_key(|map| map.version) {
-        let founders = member.standing.founders.clone();
-        return Ok(ControlFlow::Break((map.clone(), Standing { founded: true, founders, level, ..standing.clone() })));
+        let initial_members = member.standing.initial_members.clone();
+        return Ok(ControlFlow::Break((
+            map.clone(),
+            DirectoryStatus { founded: true, initial_members, level, ..standing.clone() },
+        )));
     }
     match responses.refused() {
         Some(Refused { is_final: true, why }) => Err(StartError::Refused(why)),
@@ -51,15 +58,16 @@ async fn apply(config: &Config, transport: &Transport, standing: &Standing) -> R
 }
 
 /// Asks the configured peers and the join address for their status, without applying.
-pub(super) async fn query_versions(config: &Config, transport: &Transport, standing: &Standing) -> Responses {
+pub(super) async fn query_versions(config: &Config, transport: &Transport, standing: &DirectoryStatus) -> Responses {
     query_each(config, transport, &config.peers, config.join.address.as_ref(), &query_hello(config, standing.clone()))
         .await
 }
 
 /// Why this node cannot apply with its role yet. An initial member need not apply, and the others may be waiting for its vote.
 pub(super) fn obstacle(config: &Config, directory: u64, members: &Responses) -> Option<String> {
-    let applies_to =
-        |theirs: &&Hello| theirs.standing.founded && theirs.standing.founders.get(&config.node.0) != Some(&directory);
+    let applies_to = |theirs: &&Hello| {
+        theirs.standing.founded && theirs.standing.initial_members.get(&config.node.0) != Some(&directory)
+    };
     // During a raise a member reports the target version, which it may not know itself.
     let version =
         members.hellos.values().filter(applies_to).map(|theirs| theirs.standing.level.min(theirs.knows)).min()?;

@@ -1,12 +1,18 @@
 use super::*;
 use crate::config::{Sources, load};
 
-fn standing(directory: u64, founders: &[(u64, u64)]) -> Standing {
-    let founders: Directories = founders.iter().copied().collect();
-    Standing { directory, founded: !founders.is_empty(), whole: true, founders, level: Level::FIRST }
+fn standing(directory: u64, initial_members: &[(u64, u64)]) -> DirectoryStatus {
+    let initial_members: Directories = initial_members.iter().copied().collect();
+    DirectoryStatus {
+        directory,
+        founded: !initial_members.is_empty(),
+        whole: true,
+        initial_members,
+        level: ClusterVersion::FIRST,
+    }
 }
 
-fn check(answers: &[(u64, Standing)], expected: &str) {
+fn check(answers: &[(u64, DirectoryStatus)], expected: &str) {
     let answers = answers.iter().cloned().collect();
     let said = match evaluate(3, [1, 2, 3].iter(), 33, &answers) {
         Verdict::Decided(decision) => format!("{decision:?}"),
@@ -18,12 +24,12 @@ fn check(answers: &[(u64, Standing)], expected: &str) {
 
 #[test]
 fn bootstraps_only_with_all_nodes_or_as_an_initial_member() {
-    let founders = [(1, 11), (2, 22), (3, 33)];
+    let initial_members = [(1, 11), (2, 22), (3, 33)];
     check(&[], "waits for [1, 2]");
     check(&[(1, standing(11, &[]))], "waits for [2]");
     check(&[(1, standing(11, &[])), (2, standing(22, &[]))], "all empty {1: 11, 2: 22, 3: 33}");
-    check(&[(1, standing(11, &founders))], "Found({1: 11, 2: 22, 3: 33})");
-    check(&[(1, standing(11, &founders)), (2, standing(22, &[]))], "Found({1: 11, 2: 22, 3: 33})");
+    check(&[(1, standing(11, &initial_members))], "Found({1: 11, 2: 22, 3: 33})");
+    check(&[(1, standing(11, &initial_members)), (2, standing(22, &[]))], "Found({1: 11, 2: 22, 3: 33})");
 }
 
 #[test]
@@ -76,22 +82,22 @@ async fn one_objection_rejects_a_copied_directory_despite_a_majority() {
 
 #[test]
 fn joins_a_cluster_that_was_bootstrapped_with_another_directory() {
-    let founders = [(1, 11), (2, 22), (3, 32)];
+    let initial_members = [(1, 11), (2, 22), (3, 32)];
     let join = "Join({1: 11, 2: 22, 3: 32})";
-    check(&[(1, standing(11, &founders))], join);
-    check(&[(2, standing(22, &[])), (1, standing(11, &founders))], join);
-    check(&[(1, standing(11, &[(1, 11), (2, 22), (3, 33)])), (2, standing(22, &founders))], join);
+    check(&[(1, standing(11, &initial_members))], join);
+    check(&[(2, standing(22, &[])), (1, standing(11, &initial_members))], join);
+    check(&[(1, standing(11, &[(1, 11), (2, 22), (3, 33)])), (2, standing(22, &initial_members))], join);
     check(&[(1, standing(11, &[(1, 11)]))], "Join({1: 11})");
 }
 
 #[test]
 fn a_new_directory_gets_the_version_that_the_whole_cluster_supports() {
     let hello = |node: u64, knows: u32, founded: Option<u32>| {
-        let mut hello = Hello { knows: Level(knows), ..Hello::new("c".into(), NodeId(node), 1) };
-        (hello.standing.founded, hello.standing.level) = (founded.is_some(), Level(founded.unwrap_or(1)));
+        let mut hello = Hello { knows: ClusterVersion(knows), ..Hello::new("c".into(), NodeId(node), 1) };
+        (hello.standing.founded, hello.standing.level) = (founded.is_some(), ClusterVersion(founded.unwrap_or(1)));
         (node, hello)
     };
-    let level = |hellos: &[(u64, Hello)]| match cluster_version(Level(3), &hellos.iter().cloned().collect()) {
+    let level = |hellos: &[(u64, Hello)]| match cluster_version(ClusterVersion(3), &hellos.iter().cloned().collect()) {
         Ok(level) => level.to_string(),
         Err(why) => why.to_string().lines().next().unwrap_or_default().to_owned(),
     };

@@ -75,7 +75,7 @@ pub use tls::{TlsMode, TlsSettings};
 pub use typed::default_memory_budget;
 
 use cluster::placement::Rules;
-use cluster::{Level, NamespaceId, NodeRecord};
+use cluster::{ClusterVersion, NamespaceId, NodeRecord};
 use node::Budget;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -193,7 +193,7 @@ pub struct Config {
     pub log: Logging,
     /// The highest level of a cluster that this node knows. No setting: it is the program's, unless a test has it act as an
     /// earlier one.
-    pub knows: Level,
+    pub knows: ClusterVersion,
     /// The effective values as [`explain`] renders them, for debug bundles. Set by whoever starts the node.
     pub effective: String,
     /// Things that are allowed but that the operator should know; to be logged at start.

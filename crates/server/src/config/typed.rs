@@ -7,7 +7,7 @@ use super::settings::{self, SETTINGS};
 use super::source::{Values, Written};
 use super::{Allowed, Config, Limits, Listen, LogLimits, Logging, Memory, Raft, ScriptLimits, Timeouts};
 use cluster::placement::Rules;
-use cluster::{Level, NamespaceId, NodeRecord, Role, gateway_number};
+use cluster::{ClusterVersion, NamespaceId, NodeRecord, Role, gateway_number};
 use node::{Budget, Policy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -232,7 +232,7 @@ impl<'a> Typed<'a> {
                 format: settings::log_format(&self.text("log.format")),
                 level: self.text("log.level").parse().unwrap_or(tracing::Level::INFO),
             },
-            knows: Level::LATEST,
+            knows: ClusterVersion::LATEST,
             effective: String::new(),
             warnings: Vec::new(),
         }

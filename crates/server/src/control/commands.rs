@@ -5,7 +5,7 @@ use crate::config::{check_name, check_record};
 use crate::host::{AdminOutcome, Node, admin_outcome};
 use api::{Error, ErrorCode};
 
-use cluster::{Feature, Order, Refusal};
+use cluster::{AdminCommand, Feature, Refusal};
 use command::{Fault, Reply};
 use std::time::Duration;
 use stdx::{NodeId, ShardId};
@@ -18,7 +18,7 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Validates and commits a command.
-pub async fn run(node: &Node, order: &Order) -> Result<(), Error> {
+pub async fn run(node: &Node, order: &AdminCommand) -> Result<(), Error> {
     check_names(order).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
     if let Some(refusal) = local_refusal(node, order).filter(is_independent_of_map) {
         return Err((&refusal).into());
@@ -32,10 +32,13 @@ pub async fn run(node: &Node, order: &Order) -> Result<(), Error> {
 }
 
 /// A shard can be added only once every node has registered its engine in the cluster map. A new cluster is ready a moment earlier.
-pub async fn await_registration(node: &Node, order: &Order) {
+pub async fn await_registration(node: &Node, order: &AdminCommand) {
     if matches!(
         order,
-        Order::CreateNamespace { .. } | Order::CreateKeyspace { .. } | Order::Split { .. } | Order::Restore { .. }
+        AdminCommand::CreateNamespace { .. }
+            | AdminCommand::CreateKeyspace { .. }
+            | AdminCommand::Split { .. }
+            | AdminCommand::Restore { .. }
     ) {
         let are_registered = || {
             let map = node.shared.table().map.clone();
@@ -46,7 +49,7 @@ pub async fn await_registration(node: &Node, order: &Order) {
 }
 
 /// Completes a command, and sends it to the leader.
-pub async fn submit(node: &Node, order: &mut Order) -> AdminOutcome {
+pub async fn submit(node: &Node, order: &mut AdminCommand) -> AdminOutcome {
     match complete(node, order).await? {
         Ok(()) => node.run_admin_command(order).await,
         refused => Ok(refused),
@@ -54,11 +57,11 @@ pub async fn submit(node: &Node, order: &mut Order) -> AdminOutcome {
 }
 
 /// Fills in what a command leaves open: a split without a slot gets the one that halves the shard.
-pub async fn complete(node: &Node, order: &mut Order) -> AdminOutcome {
-    if let Order::Split { shard, at: at @ None } = order {
+pub async fn complete(node: &Node, order: &mut AdminCommand) -> AdminOutcome {
+    if let AdminCommand::Split { shard, at: at @ None } = order {
         let map = node.shared.table().map.clone();
         // Otherwise the leader refuses the split, and says why.
-        if map.level.allows(Feature::Splits) && map.shards.contains_key(shard) {
+        if map.cluster_version.allows(Feature::Splits) && map.shards.contains_key(shard) {
             match node.ask_leader(ShardId(*shard), cluster::Handoff::Middle.into()).await {
                 Ok(Reply::Integer(middle)) => *at = u16::try_from(middle).ok(),
                 answer => return admin_outcome(answer),
@@ -70,18 +73,20 @@ pub async fn complete(node: &Node, order: &mut Order) -> AdminOutcome {
 
 /// Checks the names that a command would put into the cluster map. The leader does not: it must go on admitting members whose
 /// records an earlier release accepted.
-pub fn check_names(order: &Order) -> Result<(), String> {
+pub fn check_names(order: &AdminCommand) -> Result<(), String> {
     let regions = match order {
-        Order::Admit { record, .. } | Order::Join { record, .. } => return check_record(record),
-        Order::Reside { regions, .. } => Some(regions),
-        Order::CreateNamespace { settings, .. } | Order::SetNamespace { settings, .. } => settings.regions.as_ref(),
+        AdminCommand::Admit { record, .. } | AdminCommand::Join { record, .. } => return check_record(record),
+        AdminCommand::ConstrainRegions { regions, .. } => Some(regions),
+        AdminCommand::CreateNamespace { settings, .. } | AdminCommand::SetNamespace { settings, .. } => {
+            settings.regions.as_ref()
+        }
         _ => None,
     };
     regions.into_iter().flatten().try_for_each(|region| check_name("regions", region))
 }
 
 /// Why this node's cluster map would refuse a command.
-pub fn local_refusal(node: &Node, order: &Order) -> Option<Refusal> {
+pub fn local_refusal(node: &Node, order: &AdminCommand) -> Option<Refusal> {
     node.shared.table().map.after_at(order, clock::wall()).err()
 }
 
@@ -105,7 +110,7 @@ fn is_independent_of_map(refusal: &Refusal) -> bool {
 
 /// A leader's refusal arrives as text. Its code is that of the refusal with the same text from this node's map, which may first
 /// have to catch up.
-pub async fn classify(node: &Node, order: &Order, why: String) -> Error {
+pub async fn classify(node: &Node, order: &AdminCommand, why: String) -> Error {
     let mut evaluated = None;
     let same_refusal = || {
         let version = Some(node.shared.table().map.version);
@@ -116,7 +121,7 @@ pub async fn classify(node: &Node, order: &Order, why: String) -> Error {
         Some(refusal) => (&refusal).into(),
         None => {
             // A leader of an earlier release may word the same refusal differently.
-            let is_mixed = node.shared.table().map.level < node.config.knows;
+            let is_mixed = node.shared.table().map.cluster_version < node.config.knows;
             let local = local_refusal(node, order).filter(|_| is_mixed);
             Error::new(local.map_or(ErrorCode::Conflict, |refusal| Error::from(&refusal).code), why)
         }

@@ -8,7 +8,9 @@ use api::{
     CreateNamespace, Endpoint, Error, ErrorCode, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceShard,
     UpdateNamespace,
 };
-use cluster::{ClusterMap, Consistency, Layout, NamespaceId, NamespaceRecord, NamespaceSettings, Order, Refusal};
+use cluster::{
+    AdminCommand, ClusterMap, Consistency, Layout, NamespaceId, NamespaceRecord, NamespaceSettings, Refusal,
+};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -34,7 +36,7 @@ pub async fn create(node: &Node, request: CreateNamespace) -> Result<Namespace, 
     let CreateNamespace { name, layout, shards, replicas, regions, consistency, port } = request;
     let settings = settings(UpdateNamespace { replicas, regions: Some(regions), consistency, port })?;
     let has_port = settings.port.is_some();
-    let order = Order::CreateNamespace { name: name.clone(), layout: layout.into(), shards, settings };
+    let order = AdminCommand::CreateNamespace { name: name.clone(), layout: layout.into(), shards, settings };
     let before = commit(node, &name, &order, has_port).await?;
     // A lagging map may still hold a deleted namespace of this name.
     let is_new = |id| !before.namespaces.contains_key(&id);
@@ -46,7 +48,7 @@ pub async fn create(node: &Node, request: CreateNamespace) -> Result<Namespace, 
 pub async fn update(node: &Node, name: &str, request: UpdateNamespace) -> Result<Namespace, Error> {
     let settings = settings(request)?;
     let has_port = settings.port.is_some();
-    let order = Order::SetNamespace { name: name.to_owned(), settings };
+    let order = AdminCommand::SetNamespace { name: name.to_owned(), settings };
     let before = commit(node, name, &order, has_port).await?;
     let committed = Instant::now();
     // A concurrent change may replace this one before this node has seen it.
@@ -56,7 +58,7 @@ pub async fn update(node: &Node, name: &str, request: UpdateNamespace) -> Result
 }
 
 pub async fn delete(node: &Node, name: &str) -> Result<(), Error> {
-    let before = commit(node, name, &Order::DeleteNamespace { name: name.to_owned() }, false).await?;
+    let before = commit(node, name, &AdminCommand::DeleteNamespace { name: name.to_owned() }, false).await?;
     let id = |map: &ClusterMap| map.namespace(name).map(|(id, _)| id);
     await_everywhere(node, name, &|map| map.version > before.version && (id(map).is_none() || id(map) != id(&before)))
         .await
@@ -77,7 +79,7 @@ pub fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
 }
 
 /// Commits a change, and returns this node's map from before it.
-async fn commit(node: &Node, name: &str, order: &Order, has_port: bool) -> Result<Arc<ClusterMap>, Error> {
+async fn commit(node: &Node, name: &str, order: &AdminCommand, has_port: bool) -> Result<Arc<ClusterMap>, Error> {
     commands::await_registration(node, order).await;
     let before = catch_up(node).await;
     // Only this node's map can tell which ports to probe, so its refusal is final.

@@ -38,7 +38,7 @@ use crate::config::Config;
 use crate::error::StartError;
 
 use access::Users;
-use cluster::{ClusterMap, Level, NodeRecord, bootstrap};
+use cluster::{ClusterMap, ClusterVersion, NodeRecord, bootstrap};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -110,8 +110,8 @@ struct Identity {
     #[serde(default)]
     secret: u64,
     /// The directories that the cluster was founded with, by node.
-    #[serde(default)]
-    founders: Directories,
+    #[serde(rename = "founders", default)]
+    initial_members: Directories,
     /// The version of the cluster map with which the directory joined; 0 for an initial member's.
     #[serde(default)]
     joined: u64,
@@ -175,14 +175,14 @@ impl DataDir {
                     });
                 }
                 let identity = Identity {
-                    format: Level::FIRST.0.into(),
+                    format: ClusterVersion::FIRST.0.into(),
                     cluster: config.cluster.clone(),
                     node: config.node.0,
                     workers: config.workers,
                     stage: Stage::Empty,
                     directory,
                     secret,
-                    founders: Directories::new(),
+                    initial_members: Directories::new(),
                     joined: 0,
                     lives: 0,
                     key_ring: None,
@@ -217,14 +217,14 @@ impl DataDir {
 
     /// The level of the cluster that whatever runs here has to know.
     #[must_use]
-    pub fn level(&self) -> Level {
-        Level(u32::try_from(self.identity.format).unwrap_or(u32::MAX))
+    pub fn level(&self) -> ClusterVersion {
+        ClusterVersion(u32::try_from(self.identity.format).unwrap_or(u32::MAX))
     }
 
     /// The directories that the cluster was founded with, by node.
     #[must_use]
-    pub fn founders(&self) -> &Directories {
-        &self.identity.founders
+    pub fn initial_members(&self) -> &Directories {
+        &self.identity.initial_members
     }
 
     /// The nodes that the cluster has, as far as the directory knows: what the configuration lists is where it began. Addresses of the
@@ -280,15 +280,15 @@ impl DataDir {
     ///
     /// # Errors
     /// When the identity cannot be written.
-    pub fn decided(&mut self, decision: Decision, joined: &Joined, level: Level) -> Result<(), StartError> {
+    pub fn decided(&mut self, decision: Decision, joined: &Joined, level: ClusterVersion) -> Result<(), StartError> {
         if let Some(map) = &joined.map {
             let written = write_whole(&self.path.join(JOINED), &map.to_json());
             written.map_err(|error| StartError::Directory { path: self.path.clone(), error })?;
         }
         (self.identity.joined, self.identity.format) = (joined.version, level.0.into());
-        (self.identity.stage, self.identity.founders) = match decision {
-            Decision::Found(founders) => (Stage::Founding, founders),
-            Decision::Join(founders) => (Stage::Member, founders),
+        (self.identity.stage, self.identity.initial_members) = match decision {
+            Decision::Found(initial_members) => (Stage::Founding, initial_members),
+            Decision::Join(initial_members) => (Stage::Member, initial_members),
         };
         self.write_identity()
     }
@@ -323,8 +323,8 @@ impl DataDir {
         match std::fs::read(&file) {
             Ok(json) => ClusterMap::from_json(&json).map_err(|why| StartError::Identity { path: file, why }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let founders = &self.identity.founders;
-                let founded = |id: &u64| founders.is_empty() || founders.contains_key(id);
+                let initial_members = &self.identity.initial_members;
+                let founded = |id: &u64| initial_members.is_empty() || initial_members.contains_key(id);
                 let mut nodes = config.peers.clone();
                 nodes.retain(|id, _| founded(id));
                 if nodes.is_empty() {
@@ -333,7 +333,8 @@ impl DataDir {
                 }
                 let mut map = bootstrap(nodes, config.shards);
                 // Where the cluster exists, it may be at a lower level than the directory notes.
-                map.level = if self.stage() == Stage::Founding { self.level() } else { Level::FIRST };
+                map.cluster_version =
+                    if self.stage() == Stage::Founding { self.level() } else { ClusterVersion::FIRST };
                 Ok(map)
             }
             Err(error) => Err(StartError::Directory { path: file, error }),
@@ -477,7 +478,7 @@ fn write(path: &Path, identity: &Identity) -> io::Result<()> {
 ///
 /// # Errors
 /// Of the file system, or when the identity is damaged.
-pub fn note_level(data_dir: &Path, level: Level) -> io::Result<()> {
+pub fn note_level(data_dir: &Path, level: ClusterVersion) -> io::Result<()> {
     let file = data_dir.join(IDENTITY);
     let mut identity: Fields = serde_json::from_slice(&std::fs::read(&file)?)?;
     if identity.get("format").and_then(serde_json::Value::as_u64).is_some_and(|noted| noted >= u64::from(level.0)) {

@@ -209,7 +209,7 @@ impl Api {
     /// The replica of this node, if there is one that may be read.
     pub fn replica(&self) -> Option<Arc<Replica>> {
         let table = self.node.shared.table();
-        let shard = self.shard(&table).filter(|shard| !shard.fenced() && !shard.is_restoring())?;
+        let shard = self.shard(&table).filter(|shard| !shard.is_quarantined() && !shard.is_restoring())?;
         shard.local.as_ref().map(|local| local.replica.clone())
     }
 

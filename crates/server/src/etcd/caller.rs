@@ -62,7 +62,7 @@ pub fn check_cluster_users(node: &Node) -> Result<(), Status> {
         return Err(Status::unavailable("Polder: this node does not know the cluster's users yet"));
     }
     let too_early = "Polder: cluster users need cluster version 17 on the etcd port; see `polder cluster upgrade`";
-    let is_allowed = node.shared.table().map.level.allows(Feature::Identity);
+    let is_allowed = node.shared.table().map.cluster_version.allows(Feature::Identity);
     if is_allowed { Ok(()) } else { Err(Status::failed_precondition(too_early)) }
 }
 

@@ -5,7 +5,7 @@ use super::status::{self, not_here};
 use crate::config::TlsMode;
 use crate::host::AdminOutcome;
 use audit::{Category, Outcome};
-use cluster::{ClusterMap, Consistency, DEFAULT_KEYSPACE, NodeRecord, Order};
+use cluster::{AdminCommand, ClusterMap, Consistency, DEFAULT_KEYSPACE, NodeRecord};
 use command::{Coordinate, Right};
 use etcd::Error;
 use etcd::etcdserverpb::*;
@@ -73,7 +73,10 @@ pub async fn member_remove(call: Call, request: MemberRemoveRequest) -> Result<M
     let event = call.permit.event(Category::Admin, vec![request.id.to_string().into()]);
     let outcome =
         |result: &AdminOutcome| if matches!(result, Ok(Ok(()))) { Outcome::Success } else { Outcome::Failure };
-    match node.audit_change(event, node.run_admin_command(&Order::Forget { node: request.id }), outcome).await {
+    match node
+        .audit_change(event, node.run_admin_command(&AdminCommand::RemoveNode { node: request.id }), outcome)
+        .await
+    {
         Ok(Ok(())) => Ok(MemberRemoveResponse { header: None, members: members(&call) }),
         Ok(Err(refused)) => Err(Status::failed_precondition(format!("Polder: {}", refused.why))),
         Err(fault) => Err(status::of_fault(&fault)),

@@ -90,7 +90,9 @@ const READY_CHECKS: &[(&str, Check)] = &[
 impl Check {
     async fn run(self, api: &Api) -> Result<(), tonic::Status> {
         match self {
-            Check::DataCorruption if api.shard(&api.node.shared.table()).is_some_and(|shard| shard.fenced()) => {
+            Check::DataCorruption
+                if api.shard(&api.node.shared.table()).is_some_and(|shard| shard.is_quarantined()) =>
+            {
                 Err(of(Error::Corrupt))
             }
             Check::LocalRead if api.replica().is_none() || api.node.is_refusing() => Ok(()),

@@ -74,7 +74,7 @@ pub struct List {
 
 /// Whether every node understands outlines and pages.
 pub fn is_enabled(api: &Api) -> bool {
-    api.node.shared.table().map.level.allows(Feature::LargeValues)
+    api.node.shared.table().map.cluster_version.allows(Feature::LargeValues)
 }
 
 /// The size up to which an answer is built whole.

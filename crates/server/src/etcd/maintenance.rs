@@ -6,7 +6,7 @@ use super::kv;
 use super::status::{internal, not_here, of};
 use crate::clock;
 use crate::tasks;
-use cluster::{Consistency, Fitness};
+use cluster::{Consistency, Eligibility};
 use command::{Coordinate, Right};
 use etcd::Error;
 use etcd::etcdserverpb::alarm_request::AlarmAction;
@@ -59,7 +59,7 @@ fn full_members(call: &Call) -> Option<Vec<u64>> {
     let table = node.shared.table();
     let record = table.map.shards.get(&call.api.shard(&table)?.id.0)?;
     let voters = if record.from.is_empty() { &record.replicas } else { &record.from };
-    let is_full = |id: &u64| node.health(NodeId(*id), now).fitness.0 == Fitness::Full;
+    let is_full = |id: &u64| node.health(NodeId(*id), now).eligibility.0 == Eligibility::Full;
     let full: Vec<u64> = voters.iter().copied().filter(is_full).collect();
     (2 * full.len() >= voters.len()).then_some(full)
 }

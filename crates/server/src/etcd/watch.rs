@@ -148,15 +148,15 @@ async fn mind(api: &Api) {
 }
 
 /// An answer on its way to a client.
-pub struct Told(Answer);
+pub struct Notification(Answer);
 
-impl Headed for Told {
+impl Headed for Notification {
     fn header(&mut self) -> Option<&mut Option<ResponseHeader>> {
         Some(&mut self.0.head.header)
     }
 }
 
-impl Encode for Told {
+impl Encode for Notification {
     fn length(&self) -> usize {
         self.0.encoded_len()
     }
@@ -166,7 +166,7 @@ impl Encode for Told {
     }
 }
 
-impl Serialize for Told {
+impl Serialize for Notification {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0.whole().serialize(serializer)
     }
@@ -198,7 +198,10 @@ impl Queue for Session {
 type Listening = Pin<Box<dyn Future<Output = Status> + Send>>;
 
 /// A stream has no task of its own, and costs nothing while there is nothing to tell. It ends as soon as its client is gone, whatever it does.
-pub async fn watch(call: Call, requests: Requests<WatchRequest>) -> Result<Answers<large::Answer<Told>>, Status> {
+pub async fn watch(
+    call: Call,
+    requests: Requests<WatchRequest>,
+) -> Result<Answers<large::Answer<Notification>>, Status> {
     let api = call.api.clone();
     let hub = call.api.watching.hub(&call.api).await?;
     let wake = Arc::new(Notify::new());
@@ -226,13 +229,13 @@ pub async fn watch(call: Call, requests: Requests<WatchRequest>) -> Result<Answe
 fn completed(
     api: &Arc<Api>,
     answer: Result<Answer, Status>,
-) -> impl Stream<Item = Result<large::Answer<Told>, Status>> + use<> {
+) -> impl Stream<Item = Result<large::Answer<Notification>, Status>> + use<> {
     let parts = match &answer {
         Ok(answer @ Answer { omitted: Some(Omitted::Whole), .. }) if large::is_enabled(api) => vec![answer.whole()],
         Ok(answer @ Answer { omitted: Some(Omitted::Fragments), .. }) if large::is_enabled(api) => {
             fragments(answer.whole())
         }
-        _ => return Either::Left(tokio_stream::once(answer.map(|answer| large::Answer::Whole(Told(answer))))),
+        _ => return Either::Left(tokio_stream::once(answer.map(|answer| large::Answer::Whole(Notification(answer))))),
     };
     let api = api.clone();
     let complete = move |part| {
@@ -389,7 +392,7 @@ pub async fn events(
 
 /// Events that are watched from inside.
 pub struct Events {
-    answers: Answers<large::Answer<Told>>,
+    answers: Answers<large::Answer<Notification>>,
     ready: std::vec::IntoIter<Event>,
 }
 
@@ -401,7 +404,7 @@ impl Events {
                 return Ok(event);
             }
             let answer = self.answers.next().await.unwrap_or_else(|| Err(of(Error::WatchCanceled)))?;
-            let large::Answer::Whole(Told(answer)) = answer else {
+            let large::Answer::Whole(Notification(answer)) = answer else {
                 unreachable!("only previous values make an answer large")
             };
             let answer = answer.whole();

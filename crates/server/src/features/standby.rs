@@ -5,7 +5,7 @@ use super::privacy::{LiveCluster, job_shard};
 use crate::clock;
 use crate::host::Node;
 use crate::tasks;
-use cluster::{CheckpointStep, ClusterMap, Control, Order, RestoreChange, RestoreStep, StandbyChange};
+use cluster::{AdminCommand, CheckpointStep, ClusterMap, Control, RestoreChange, RestoreStep, StandbyChange};
 use command::Reply;
 use erasure::job::Cluster;
 use erasure::{Pass, PurgeReport, PurgeRequest, Stage, Step};
@@ -48,7 +48,7 @@ async fn tend(cluster: &LiveCluster) {
         if let Some((erased_ms, marks)) = due_purge(node, &map).await
             && purge(cluster, &map, marks).await.is_some()
         {
-            let order = Order::from(RestoreChange::Standby(StandbyChange::Purged(erased_ms)));
+            let order = AdminCommand::from(RestoreChange::Standby(StandbyChange::Purged(erased_ms)));
             // If this fails, the next round purges again.
             let _ = node.ask_leader(ShardId::SYSTEM, order.into()).await;
         }

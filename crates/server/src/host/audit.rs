@@ -11,7 +11,7 @@ use super::Node;
 use crate::clock;
 use crate::mailbox::{Answer, Wakes};
 use audit::{Actor, Category, Cursor, Event, Message, Outcome, Page, SEED_BYTES, Seed, Ticket};
-use cluster::{AuditChange, Control, Feature, Order, Request, Work};
+use cluster::{AdminCommand, AuditChange, Control, Feature, Request, Work};
 use command::{Fault, Reply};
 use gateway::RequestPath;
 use gateway::audit::{AuditUnavailable, Auditor};
@@ -256,8 +256,7 @@ impl Node {
             self.describe_change(|event| gateway::audit::describe_user_change(event, command));
         }
         // The command that turns the log on is its first record.
-        let is_policy =
-            matches!(&request.work, Work::Control(Control::Admin(order)) if matches!(**order, Order::Audit { .. }));
+        let is_policy = matches!(&request.work, Work::Control(Control::Admin(order)) if matches!(**order, AdminCommand::Audit { .. }));
         let principal = CHANGE.try_with(|change| auditor.principal(&change.borrow().event, &self.shared.table().map));
         let Some(principal) = principal.ok().flatten().filter(|_| auditor.is_enabled() || is_policy) else {
             return self.call(request, RequestPath::Dispatched).await.answer;
@@ -286,7 +285,7 @@ impl Node {
     }
 
     async fn ask_audit_log(&self, message: &Message) -> Result<bytes::Bytes, String> {
-        if !self.shared.table().map.level.allows(Feature::Audit) {
+        if !self.shared.table().map.cluster_version.allows(Feature::Audit) {
             return Err(cluster::Refusal::NotYet(Feature::Audit).to_string());
         }
         match self.ask_leader(ShardId::SYSTEM, Control::Audit(cluster::AuditMessage(message.encode()))).await {
@@ -353,10 +352,10 @@ pub async fn require_audit_log(node: Arc<Node>) {
     }
     loop {
         let map = node.shared.table().map.clone();
-        if map.level.allows(Feature::Audit) && !map.audit.enabled {
+        if map.cluster_version.allows(Feature::Audit) && !map.audit.enabled {
             let change = AuditChange::Set { enabled: Some(true), max_age_ms: None, max_bytes: None };
             let mut wakes = Wakes::default();
-            node.send_admin_command(&Order::Audit { change }, &mut wakes);
+            node.send_admin_command(&AdminCommand::Audit { change }, &mut wakes);
             wakes.finish(&node.peers);
         }
         sleep(ENABLE_INTERVAL).await;

@@ -3,9 +3,9 @@
 use super::{HEADROOM_MIN_BYTES, STALL_LIMIT};
 use super::{Node, WorkerInbox};
 use crate::clock;
-use cluster::Fitness;
-use cluster::placement::{Disk, Survey};
-use cluster::vitals::{Sign, Trouble};
+use cluster::Eligibility;
+use cluster::health::{Sign, Trouble};
+use cluster::placement::{ClusterView, Disk};
 use node::{Health, LogTimes};
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,7 +23,7 @@ impl LogSampler {
     /// The worst sync time and least free space of any worker since the previous sample.
     pub fn sample(&mut self, workers: &[WorkerInbox], now: Mono) -> LogTimes {
         self.seen.resize(workers.len(), (0, 0));
-        let mut times = LogTimes { room_bytes: u64::MAX, ..LogTimes::default() };
+        let mut times = LogTimes { free_bytes: u64::MAX, ..LogTimes::default() };
         for (worker, seen) in workers.iter().zip(&mut self.seen) {
             let total = (worker.syncs.load(Relaxed), worker.syncs_us.load(Relaxed));
             let (count, us) = (total.0 - seen.0, total.1 - seen.1);
@@ -33,7 +33,7 @@ impl LogSampler {
             if since != 0 {
                 times.syncing = times.syncing.max(now.since(Mono(since)));
             }
-            times.room_bytes = times.room_bytes.min(worker.log_free_bytes.load(Relaxed));
+            times.free_bytes = times.free_bytes.min(worker.log_free_bytes.load(Relaxed));
         }
         times
     }
@@ -142,12 +142,12 @@ impl Node {
 
     /// This node's view of the cluster as input for placement. It lacks the shards' loads.
     #[must_use]
-    pub fn cluster_view(&self, now: Mono) -> Survey {
-        let mut survey = Survey::default();
+    pub fn cluster_view(&self, now: Mono) -> ClusterView {
+        let mut survey = ClusterView::default();
         for &id in self.shared.table().map.nodes.keys() {
             let health = self.health(NodeId(id), now);
             survey.silent.extend(health.silent.map(|silent| (id, silent)));
-            survey.disks.extend(Disk::of(health.fitness.0).map(|disk| (id, disk)));
+            survey.disks.extend(Disk::of(health.eligibility.0).map(|disk| (id, disk)));
         }
         survey
     }
@@ -166,7 +166,7 @@ impl Node {
             let silence = Evidence::measured(state, "it has sent no heartbeat for", silent_s, dead_after_s, "s");
             found.push(silence.by(&[self.id], silent));
         } else {
-            found.extend(self_reported(&health).map(|said| said.by(&[id], now.since(health.fitness.1))));
+            found.extend(self_reported(&health).map(|said| said.by(&[id], now.since(health.eligibility.1))));
         }
         let map = &self.shared.table().map;
         if map.draining.contains(&id.0) {
@@ -178,8 +178,8 @@ impl Node {
     }
 
     /// Logs a change in a node's leader eligibility. Only the impaired node itself logs the reasons.
-    pub(super) fn log_fitness(&self, id: NodeId, fitness: Fitness) {
-        if id == self.id && fitness == Fitness::Impaired {
+    pub(super) fn log_fitness(&self, id: NodeId, eligibility: Eligibility) {
+        if id == self.id && eligibility == Eligibility::Impaired {
             let why: Vec<String> = self.evidence(id, clock::now()).into_iter().map(|evidence| evidence.why).collect();
             tracing::warn!(
                 event = "node-impaired",
@@ -187,12 +187,12 @@ impl Node {
                 "this node is impaired, and hands over its shards"
             );
         } else {
-            let state = match fitness {
-                Fitness::Fit => "eligible",
-                Fitness::Full => "disk-full",
-                Fitness::Unfit => "stopping",
-                Fitness::Stalled => "disk-stalled",
-                Fitness::Impaired => "impaired",
+            let state = match eligibility {
+                Eligibility::Eligible => "eligible",
+                Eligibility::Full => "disk-full",
+                Eligibility::Ineligible => "stopping",
+                Eligibility::Stalled => "disk-stalled",
+                Eligibility::Impaired => "impaired",
             };
             tracing::info!(event = "leader-eligibility", peer = %id, state, "a node's eligibility to lead has changed");
         }
@@ -202,7 +202,7 @@ impl Node {
     pub(super) fn log_suspected(&self, id: NodeId) {
         let health = self.health(id, clock::now());
         self.membership.logged_suspects.lock().insert(id, clock::now() - health.silent.unwrap_or_default());
-        if health.fitness.0 == Fitness::Unfit {
+        if health.eligibility.0 == Eligibility::Ineligible {
             tracing::info!(event = "node-stopped", peer = %id, "a node has shut down");
         } else {
             tracing::warn!(event = "node-suspected", peer = %id, "a node sends no heartbeats");
@@ -220,14 +220,14 @@ impl Node {
 
 /// The problem that a reachable node reports about itself.
 fn self_reported(health: &Health) -> Option<Evidence> {
-    let vitals = health.vitals.as_deref();
-    match health.fitness.0 {
+    let health_sample = health.health_sample.as_deref();
+    match health.eligibility.0 {
         // `Impaired` follows from measurements, which are evidence of their own.
-        Fitness::Fit | Fitness::Impaired => None,
-        Fitness::Unfit => Some(Evidence::described(NodeState::Draining, "it is shutting down".to_owned())),
-        Fitness::Full => {
+        Eligibility::Eligible | Eligibility::Impaired => None,
+        Eligibility::Ineligible => Some(Evidence::described(NodeState::Draining, "it is shutting down".to_owned())),
+        Eligibility::Full => {
             let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-            let room = vitals.map_or(0, |vitals| vitals.room_bytes);
+            let room = health_sample.map_or(0, |health_sample| health_sample.free_bytes);
             // A disk counts as full from one headroom down, and until it has two again.
             let (room, bound) = (mib(room), mib(2 * HEADROOM_MIN_BYTES));
             let why = if room < bound {
@@ -237,8 +237,9 @@ fn self_reported(health: &Health) -> Option<Evidence> {
             };
             Some(Evidence { why, ..Evidence::measured(NodeState::Full, "its disk has", room, bound, "MiB") })
         }
-        Fitness::Stalled => {
-            let stands = vitals.and_then(|vitals| vitals.sync_us).unwrap_or(0) as f64 / 1_000_000.0;
+        Eligibility::Stalled => {
+            let stands =
+                health_sample.and_then(|health_sample| health_sample.sync_us).unwrap_or(0) as f64 / 1_000_000.0;
             let bound = STALL_LIMIT.as_secs_f64();
             Some(Evidence::measured(NodeState::Slow, "writes to its log are stalled; one takes", stands, bound, "s"))
         }

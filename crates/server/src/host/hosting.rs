@@ -7,7 +7,7 @@ use crate::inbox::Hurry;
 use crate::mailbox::{Answer, Waiter, Wakes};
 use gateway::RequestPath;
 
-use cluster::{ClusterMap, Control, Doubt, Order, PeerMessage, Refused};
+use cluster::{AdminCommand, ClusterMap, Control, IdentityError, PeerMessage, Refused};
 use command::{Fault, Reply};
 use node::hosting::{Adoption, Host, adopt, without};
 use node::{ConsensusInput, StateInput, Task, worker_of};
@@ -52,11 +52,11 @@ impl Node {
         let is_removed = table.map.nodes.contains_key(&self.id.0) && !map.lists(self.id.0, self.config.advertise.role);
         // The cluster version may have risen because this node was removed. Report the removal rather than an outdated
         // release.
-        if is_removed && map.level > self.config.knows {
+        if is_removed && map.cluster_version > self.config.knows {
             self.end(End::Removed);
             return;
         }
-        if !self.persist_version(map.level) {
+        if !self.persist_version(map.cluster_version) {
             return;
         }
         if let Err(error) = crate::datadir::save_map(&self.store, map) {
@@ -69,7 +69,7 @@ impl Node {
             return;
         }
         if map.nodes.get(&self.id.0).is_some_and(|record| record.joined > self.config.advertise.joined) {
-            self.end(End::Refused(Doubt::Replaced(self.id.0).to_string()));
+            self.end(End::Refused(IdentityError::Replaced(self.id.0).to_string()));
             return;
         }
         if !self.config.is_gateway()
@@ -95,7 +95,7 @@ impl Node {
 
     /// Creates, updates and abandons local replicas to match a map, which must be saved already.
     fn host(&self, map: Arc<ClusterMap>) {
-        let (version, level, before) = (map.version, map.level, self.shared.table());
+        let (version, level, before) = (map.version, map.cluster_version, self.shared.table());
         let host = Host { node: self.id, engine: self.config.advertise.engine, workers: self.workers.len() };
         let adoption = match adopt(host, &before, map, &self.store, clock::now()) {
             Ok(adoption) => adoption,
@@ -108,7 +108,7 @@ impl Node {
         for boot in hosted {
             let handle = &boot.handle;
             tracing::info!(event = "replica-added", shard = %handle.id, "creating a replica on this node");
-            if handle.fenced() {
+            if handle.is_quarantined() {
                 self.replicas.arriving.lock().insert(handle.id);
             }
             self.send_to_state(handle.id, StateInput::Host(handle.clone()));
@@ -135,13 +135,13 @@ impl Node {
         self.membership.map_version.send_replace(version);
         // Slots may have moved to a shard that another node leads.
         self.gateway.unsubscribe_moved_channels(&self.shared.table(), clock::now());
-        if level != before.map.level {
+        if level != before.map.cluster_version {
             tracing::info!(
                 event = "cluster-version-raised",
                 cluster_version = level.0,
                 "the cluster version was raised"
             );
-            self.workers.iter().for_each(|w| w.state.send(StateInput::Level(level)));
+            self.workers.iter().for_each(|w| w.state.send(StateInput::ClusterVersion(level)));
         }
     }
 
@@ -166,7 +166,7 @@ impl Node {
     }
 
     /// Sends an admin command without waiting for its outcome. The caller repeats it until the map shows it.
-    pub fn send_admin_command(&self, order: &Order, wakes: &mut Wakes) {
+    pub fn send_admin_command(&self, order: &AdminCommand, wakes: &mut Wakes) {
         self.send_to_leader(ShardId::SYSTEM, order.clone().into(), wakes);
     }
 
@@ -180,7 +180,7 @@ impl Node {
     ///
     /// # Errors
     /// The faults of any write.
-    pub async fn run_admin_command(&self, order: &Order) -> AdminOutcome {
+    pub async fn run_admin_command(&self, order: &AdminCommand) -> AdminOutcome {
         // A leader of an earlier release could not explain this refusal.
         if let Err(refusal) = self.shared.table().map.permits(order) {
             return Ok(Err(refusal.into()));

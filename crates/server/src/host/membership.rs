@@ -4,7 +4,7 @@ use super::Node;
 use crate::clock;
 use crate::config::Config;
 use crate::mailbox::Wakes;
-use cluster::{Fitness, Order, PeerMessage};
+use cluster::{AdminCommand, Eligibility, PeerMessage};
 use gateway::Gateway;
 use node::{ConsensusInput, Liveness, LivenessOutput, Shared, StateInput};
 use parking_lot::Mutex;
@@ -49,7 +49,7 @@ impl Node {
         let others = self.others();
         let gone = self.membership.liveness.lock().meet(&others, clock::now());
         // A later node with the same ID must not inherit a removed node's status.
-        gone.iter().for_each(|id| self.broadcast_fitness(*id, Fitness::Fit));
+        gone.iter().for_each(|id| self.broadcast_fitness(*id, Eligibility::Eligible));
         gone.iter().for_each(|id| self.set_tracking_peer(*id, false));
         self.peers.set_peers(&others);
     }
@@ -65,7 +65,7 @@ impl Node {
         let map = &self.shared.table().map;
         let record = &map.storable(&self.config.advertise);
         let Some(known) = map.nodes.get(&self.id.0).filter(|known| *known != record) else { return };
-        let admit = Order::Admit { node: self.id.0, record: record.clone() };
+        let admit = AdminCommand::Admit { node: self.id.0, record: record.clone() };
         self.send_admin_command(&admit, wakes);
         // Peers dial the old address, so this node learns of no leader. Its own messages still arrive, so ask all of
         // them.
@@ -133,9 +133,9 @@ impl Node {
                 }
                 LivenessOutput::NewMap(map) => self.adopt_map(&map),
                 LivenessOutput::NewUsers(users) => self.adopt_users(&users),
-                LivenessOutput::Fitness(id, fitness) => {
-                    self.log_fitness(id, fitness);
-                    self.broadcast_fitness(id, fitness);
+                LivenessOutput::Eligibility(id, eligibility) => {
+                    self.log_fitness(id, eligibility);
+                    self.broadcast_fitness(id, eligibility);
                 }
                 LivenessOutput::LeadersChanged => leaders = true,
             }
@@ -150,22 +150,22 @@ impl Node {
 
     /// This node's leader eligibility, judged by its local state alone.
     #[must_use]
-    pub fn condition(&self) -> Fitness {
+    pub fn condition(&self) -> Eligibility {
         if self.workers.iter().any(|w| w.full.load(Relaxed)) {
-            Fitness::Full
+            Eligibility::Full
         } else if self.draining() {
-            Fitness::Unfit
+            Eligibility::Ineligible
         } else if self.workers.iter().any(|w| w.stalled.load(Relaxed)) {
-            Fitness::Stalled
+            Eligibility::Stalled
         } else {
-            Fitness::Fit
+            Eligibility::Eligible
         }
     }
 
     /// Tells every worker whether a node, possibly this one, can lead.
-    pub fn broadcast_fitness(&self, id: NodeId, fitness: Fitness) {
-        self.broadcast_to_consensus(|| ConsensusInput::Fitness(id, fitness));
-        self.workers.iter().for_each(|w| w.state.send(StateInput::Fitness(id, fitness)));
+    pub fn broadcast_fitness(&self, id: NodeId, eligibility: Eligibility) {
+        self.broadcast_to_consensus(|| ConsensusInput::Eligibility(id, eligibility));
+        self.workers.iter().for_each(|w| w.state.send(StateInput::Eligibility(id, eligibility)));
     }
 
     /// Whether the failure detector considers a node alive.

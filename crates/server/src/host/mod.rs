@@ -57,7 +57,7 @@ use gateway::Gateway;
 use namespaces::Namespaces;
 use node::{ConsensusInput, Shared, StateInput, worker_of};
 use parking_lot::Mutex;
-use protocol::peer::Standing;
+use protocol::peer::DirectoryStatus;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::{NodeId, ShardId};
@@ -117,7 +117,7 @@ impl Node {
         gateway: Arc<Gateway>,
         workers: Vec<WorkerInbox>,
         store: Store,
-        standing: Standing,
+        standing: DirectoryStatus,
         memory: Memory,
         transport: Transport,
         keys: Arc<NodeKeys>,

@@ -5,7 +5,7 @@ use crate::clock;
 use crate::datadir::SharedDisk;
 use cluster::Feature;
 use parking_lot::Mutex;
-use protocol::peer::Standing;
+use protocol::peer::DirectoryStatus;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
@@ -29,14 +29,14 @@ pub struct Replicas {
     /// New replicas that wait for a snapshot.
     pub(super) arriving: Mutex<BTreeSet<ShardId>>,
     /// The constant part of the data-directory status.
-    standing: Standing,
+    standing: DirectoryStatus,
     engine_damage: Mutex<Option<String>>,
     /// When damage was last found.
     damaged_at: Mutex<Option<Mono>>,
 }
 
 impl Replicas {
-    pub(super) fn new(standing: Standing) -> Replicas {
+    pub(super) fn new(standing: DirectoryStatus) -> Replicas {
         let (logs, wants_flush, differences, quarantined, arriving, engine_damage, damaged_at) = Default::default();
         Replicas { logs, wants_flush, differences, quarantined, arriving, standing, engine_damage, damaged_at }
     }
@@ -45,12 +45,12 @@ impl Replicas {
 impl Node {
     /// The data-directory status that this node reports in handshakes.
     #[must_use]
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> DirectoryStatus {
         let whole = self.replicas.quarantined.lock().is_empty()
             && self.replicas.arriving.lock().is_empty()
             && self.replicas.engine_damage.lock().is_none();
         let level = self.shared.table().map.required().max(self.replicas.standing.level);
-        Standing { whole, level, ..self.replicas.standing.clone() }
+        DirectoryStatus { whole, level, ..self.replicas.standing.clone() }
     }
 
     /// Narrows damage in the engine down to the replicas that it touches. Where that fails, the whole engine is replaced.
@@ -58,7 +58,7 @@ impl Node {
         if self.engine_damage().is_some() {
             return;
         }
-        let may_confine = self.shared.table().map.level.allows(Feature::Resilience);
+        let may_confine = self.shared.table().map.cluster_version.allows(Feature::Resilience);
         if let Some(Ok(found)) = may_confine.then(|| self.store.confine_damage()) {
             found.into_iter().for_each(|finding| self.report_finding(finding));
         } else if let Some(why) = self.store.engine().damage() {

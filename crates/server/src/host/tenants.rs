@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId};
 use storage::CacheShare;
-use tenancy::{Message, Spent, Standing, Surroundings, TICK};
+use tenancy::{Message, QuotaStatus, Spent, Surroundings, TICK};
 
 /// The latency that threads and timers may add to a request on an idle node.
 const SCHEDULING: Duration = Duration::from_millis(2);
@@ -87,7 +87,8 @@ impl Ticker {
     /// A forwarded write takes two round trips and up to two syncs. Twice that is allowed.
     fn expected_latency(&mut self, node: &Node, peers: &[NodeId], now: Mono) -> Duration {
         let healths: Vec<_> = peers.iter().chain([&node.id]).map(|id| node.health(*id, now)).collect();
-        let sync = healths.iter().filter_map(|health| health.vitals.as_ref()?.sync_us).max().map(Duration::from_micros);
+        let sync =
+            healths.iter().filter_map(|health| health.health_sample.as_ref()?.sync_us).max().map(Duration::from_micros);
         let round_trip = healths.iter().filter_map(|health| health.round_trip).max();
         for (baseline, current) in self.baselines.iter_mut().zip([sync, round_trip]) {
             let grown = baseline.map(|baseline| baseline.mul_f64(BASELINE_GROWTH) + Duration::from_micros(1));
@@ -102,7 +103,7 @@ impl Ticker {
         let standings =
             if leads && !table.map.quotas.is_default() { node.gateway.tenants.standings() } else { Vec::new() };
         let before = std::mem::take(&mut self.warned);
-        for Standing { holder, resource, limit, used } in standings {
+        for QuotaStatus { holder, resource, limit, used } in standings {
             let (used, key) = (used.unwrap_or(0), (holder, resource));
             let (was_warned, percent) = (before.contains(&key), used.saturating_mul(100) / limit);
             if !was_warned && percent >= WARNING_PERCENT.0 {
@@ -148,7 +149,7 @@ fn cache_shares(table: &RouteTable) -> BTreeMap<NamespaceId, CacheShare> {
 }
 
 fn allows_messages(map: &ClusterMap) -> bool {
-    map.level.allows(Feature::Tenants)
+    map.cluster_version.allows(Feature::Tenants)
 }
 
 impl Node {

@@ -135,7 +135,7 @@ impl Node {
     /// A peer's report, on this node's clock.
     async fn ask_journal(&self, peer: NodeId, query: Query) -> Option<Report> {
         let is_reachable = self.gateway.alive(peer) && self.peers.is_up(peer);
-        if !is_reachable || !self.shared.table().map.level.allows(Feature::Observability) {
+        if !is_reachable || !self.shared.table().map.cluster_version.allows(Feature::Observability) {
             return None;
         }
         let mut report = self.call_node(peer, &Timelines, &query, QUERY_TIMEOUT).await?;

@@ -1,4 +1,4 @@
-//! The cluster version (`cluster::Level`) on this node: checking peers against it, persisting it in the data directory,
+//! The cluster version (`cluster::ClusterVersion`) on this node: checking peers against it, persisting it in the data directory,
 //! and acknowledging an upgrade.
 
 use crate::datadir::note_level;
@@ -6,7 +6,7 @@ use crate::error::StartError;
 use crate::host::Node;
 use crate::link::LinkError;
 use crate::mailbox::Wakes;
-use cluster::{Level, Order};
+use cluster::{AdminCommand, ClusterVersion};
 use protocol::peer::Hello;
 
 use std::sync::Arc;
@@ -23,7 +23,7 @@ impl Node {
     pub fn check_peer_version(&self, theirs: &Hello) -> Result<(), LinkError> {
         // A node that applies to join must also support the target of an upgrade in progress.
         let applies = theirs.applies.is_some();
-        let level = if applies { self.standing().level } else { self.shared.table().map.level };
+        let level = if applies { self.standing().level } else { self.shared.table().map.cluster_version };
         if theirs.knows >= level {
             Ok(())
         } else {
@@ -32,7 +32,7 @@ impl Node {
     }
 
     /// Persists a cluster version before any of its features is used here. Returns whether that succeeded.
-    pub fn persist_version(&self, level: Level) -> bool {
+    pub fn persist_version(&self, level: ClusterVersion) -> bool {
         let knows = self.config.knows;
         if level > knows {
             self.fail(StartError::Outdated { level, knows }.to_string());
@@ -50,19 +50,19 @@ impl Node {
     }
 
     /// The version that the cluster waits for this node to acknowledge, if this release supports it.
-    fn owed_level(&self) -> Option<Level> {
-        self.shared.table().map.owed_level(self.id.0, self.config.knows)
+    fn unacknowledged_version(&self) -> Option<ClusterVersion> {
+        self.shared.table().map.unacknowledged_version(self.id.0, self.config.knows)
     }
 
     /// Persists a version, then acknowledges it to the cluster. Blocks on the disk.
-    fn acknowledge_version(&self, level: Level) {
+    fn acknowledge_version(&self, level: ClusterVersion) {
         let is_noted = {
             let _one_at_a_time = self.membership.adopting.lock();
             self.persist_version(level)
         };
         if is_noted {
             let mut wakes = Wakes::default();
-            self.send_admin_command(&Order::Promise { node: self.id.0, level }, &mut wakes);
+            self.send_admin_command(&AdminCommand::AcknowledgeVersion { node: self.id.0, level }, &mut wakes);
             wakes.finish(&self.peers);
         }
     }
@@ -72,7 +72,7 @@ impl Node {
 pub async fn acknowledge_versions(node: Arc<Node>) {
     loop {
         tokio::time::sleep(ACKNOWLEDGE_INTERVAL).await;
-        if let Some(level) = node.owed_level() {
+        if let Some(level) = node.unacknowledged_version() {
             let node = node.clone();
             // A failed attempt is repeated in the next iteration.
             crate::tasks::blocking(move || node.acknowledge_version(level)).await;

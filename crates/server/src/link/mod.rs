@@ -14,7 +14,7 @@ pub use wire::{WRITE_TIMEOUT, Wire};
 use crate::clock;
 use crate::net::{Stream, is_tls_alert};
 use bytes::BytesMut;
-use cluster::{Level, Skew};
+use cluster::{ClusterVersion, Skew};
 
 use protocol::peer::{FrameError, Hello};
 use std::io;
@@ -76,9 +76,9 @@ pub enum LinkError {
         /// The node.
         node: stdx::NodeId,
         /// The highest cluster version that it supports.
-        knows: Level,
+        knows: ClusterVersion,
         /// The cluster version.
-        level: Level,
+        level: ClusterVersion,
     },
     /// A write made no progress for `WRITE_TIMEOUT`.
     #[error("the link is stuck")]

@@ -6,7 +6,7 @@ use crate::clock;
 use crate::host::{AdminOutcome, Node};
 use crate::mailbox::Wakes;
 use audit::Outcome;
-use cluster::{Applicant, Doubt, Feature, Life, NodeRecord, Order, Refused, Role, Skew, believe};
+use cluster::{AdminCommand, Applicant, Feature, IdentityError, Incarnation, NodeRecord, Refused, Role, Skew, believe};
 use command::Fault;
 use protocol::peer::Hello;
 use stdx::NodeId;
@@ -30,9 +30,9 @@ impl Verdict {
 }
 
 /// Judges an introduction. `last` is the process of that node that this one spoke with last, and whether its connection stands.
-pub async fn judge(node: &Node, theirs: &Hello, last: Option<(Life, bool)>) -> Verdict {
+pub async fn judge(node: &Node, theirs: &Hello, last: Option<(Incarnation, bool)>) -> Verdict {
     if theirs.node == node.id {
-        return Verdict::doubted(false, Doubt::Runs(node.id.0));
+        return Verdict::doubted(false, IdentityError::Runs(node.id.0));
     }
     let known = node.shared.table().map.nodes.get(&theirs.node.0).cloned();
     if let Some(record) = theirs.applies.clone() {
@@ -51,7 +51,7 @@ pub async fn judge(node: &Node, theirs: &Hello, last: Option<(Life, bool)>) -> V
 const MAP_LAG: std::time::Duration = std::time::Duration::from_millis(300);
 
 /// Submits the command that admits a node, and records it in the audit log.
-async fn admit(node: &Node, theirs: &Hello, order: &Order) -> AdminOutcome {
+async fn admit(node: &Node, theirs: &Hello, order: &AdminCommand) -> AdminOutcome {
     let address = theirs.applies.as_ref().map_or("", |record| &record.peer);
     let method = if theirs.token.is_some() { audit::Method::Token } else { audit::Method::None };
     let actor = audit::Actor { method, ..audit::Actor::anonymous(&address, audit::Port::Peer) };
@@ -89,11 +89,11 @@ async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<No
     // A dead gateway need not keep its addresses until the planner removes it. The applicant asks again.
     for dead in map.gateways_at(theirs.node.0, &record).filter(|id| !node.alive(NodeId(*id))) {
         let mut wakes = Wakes::default();
-        node.send_admin_command(&Order::Forget { node: dead }, &mut wakes);
+        node.send_admin_command(&AdminCommand::RemoveNode { node: dead }, &mut wakes);
         wakes.finish(&node.peers);
     }
     // A gateway joins anew at every start, and its clock has no part in the cluster time.
-    let ignores_own_clock = record.role == Role::Gateway && map.level.allows(Feature::Resilience);
+    let ignores_own_clock = record.role == Role::Gateway && map.cluster_version.allows(Feature::Resilience);
     let (directory, token) = (theirs.standing.directory, theirs.token.clone());
     let applicant = Applicant { node: theirs.node.0, record, directory, token };
     let order = match applicant.order(known.as_ref(), node.alive(theirs.node)) {

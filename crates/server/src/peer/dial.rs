@@ -9,7 +9,7 @@ use crate::link::{WRITE_TIMEOUT, Wire};
 use crate::net::{ConnectError, SharedStream, Stream, connect};
 use bytes::BytesMut;
 use cluster::NodeRecord;
-use cluster::{Feature, Level};
+use cluster::{ClusterVersion, Feature};
 use protocol::peer::{FrameError, Hello, Link};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -113,7 +113,7 @@ fn address(node: &Node, peer: NodeId, attempt: usize) -> Option<String> {
 struct Connection {
     stream: Stream,
     /// The highest cluster version that the peer supports.
-    knows: Level,
+    knows: ClusterVersion,
     /// The protocol version agreed on.
     version: u8,
     /// The incarnation of the peer.
@@ -155,7 +155,7 @@ async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result
 
 /// Writes batches until the connection breaks. The peer says nothing on it after its introduction, so reading only
 /// notices the end. What is found out about the link stays in `link`, for the next connection.
-async fn carry(stream: Stream, version: u8, knows: Level, link: &mut Link, outbox: &Outbox) -> LinkError {
+async fn carry(stream: Stream, version: u8, knows: ClusterVersion, link: &mut Link, outbox: &Outbox) -> LinkError {
     let reader = SharedStream::new(stream);
     let mut wire = Wire::new(reader.clone(), version, *link);
     wire.takes_large_frames = knows.allows(Feature::LargeValues);

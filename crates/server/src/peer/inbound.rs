@@ -9,7 +9,7 @@ use crate::link::health::{PeerEvent, dead_host_timeout, detect_dead_host, is_dea
 use crate::link::{LinkError, read_hello, warn_on_clock_skew};
 use crate::net::{Listener, Stream};
 use bytes::BytesMut;
-use cluster::{Life, PeerMessage};
+use cluster::{Incarnation, PeerMessage};
 use parking_lot::Mutex;
 use protocol::peer::{FrameError, Hello, bytes_wanted, decode, decode_fragment, encode_into, starts_with_fragment};
 use std::collections::BTreeMap;
@@ -33,18 +33,18 @@ const RESERVE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The connection of each peer. It makes one at a time: with the next one the earlier has ended, though this end may not have noticed.
 #[derive(Default)]
-struct Latest(Mutex<BTreeMap<NodeId, (Life, oneshot::Sender<()>)>>);
+struct Latest(Mutex<BTreeMap<NodeId, (Incarnation, oneshot::Sender<()>)>>);
 
 impl Latest {
     /// A peer made a connection: what is returned completes when it makes another one. Also says whether an earlier one still stood.
-    fn replace(&self, peer: NodeId, life: Life) -> (oneshot::Receiver<()>, bool) {
+    fn replace(&self, peer: NodeId, life: Incarnation) -> (oneshot::Receiver<()>, bool) {
         let (replaced, is_replaced) = oneshot::channel();
         let earlier = self.0.lock().insert(peer, (life, replaced));
         (is_replaced, earlier.is_some_and(|(_, earlier)| !earlier.is_closed()))
     }
 
     /// The process that made the last connection of a peer, and whether that still stands.
-    fn of(&self, peer: NodeId) -> Option<(Life, bool)> {
+    fn of(&self, peer: NodeId) -> Option<(Incarnation, bool)> {
         self.0.lock().get(&peer).map(|(life, replaced)| (*life, !replaced.is_closed()))
     }
 }

@@ -23,8 +23,8 @@ use crate::redundancy;
 use crate::resp;
 use crate::tasks;
 use crate::worker::{
-    Aides, ConsensusMachine, ConsensusStage, CopyThread, DiskPool, LOAN_THREADS_PER_WORKER, LoanQueue, LoanThread,
-    LogThread, StateThread, spawn,
+    Aides, ConsensusMachine, ConsensusStage, CopyThread, DiskPool, LOAN_THREADS_PER_WORKER, LogThread, OffloadQueue,
+    OffloadThread, StateThread, spawn,
 };
 use access::Users;
 use encryption::Keys;
@@ -34,7 +34,7 @@ use node::{
     ScriptLimits, Shared, SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, WorkerBoot, boot,
 };
 use platform::fill_secret;
-use protocol::peer::{Hello, Standing};
+use protocol::peer::{DirectoryStatus, Hello};
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
 use std::sync::{Arc, Weak, mpsc};
@@ -153,7 +153,7 @@ fn log_recovery(boot: &Boot, logs: &[Found], took: Duration) {
         replicas = boot.workers.iter().map(|worker| worker.replicas.len()).sum::<usize>(),
         quarantined = boot.rebuilt.len(),
         log_entries = groups.map(|group| group.last.index.saturating_sub(group.start.index)).sum::<u64>(),
-        cluster_version = boot.table.map.level.0,
+        cluster_version = boot.table.map.cluster_version.0,
         took_ms = took.as_millis() as u64,
         "opened the logs and the engine"
     );
@@ -165,7 +165,7 @@ pub(super) fn new_node(
     table: RouteTable,
     inboxes: Vec<WorkerInbox>,
     store: &Store,
-    standing: Standing,
+    standing: DirectoryStatus,
     transport: &Transport,
     keys: Arc<NodeKeys>,
 ) -> Result<Arc<Node>, StartError> {
@@ -274,10 +274,10 @@ fn open_logs(
 }
 
 /// How this node stands for others, as far as its data directory says.
-fn standing(data: &DataDir) -> Standing {
+fn standing(data: &DataDir) -> DirectoryStatus {
     let founded = data.stage() != Stage::Empty;
-    let (directory, founders, level) = (data.directory(), data.founders().clone(), data.level());
-    Standing { directory, founded, whole: false, founders, level }
+    let (directory, initial_members, level) = (data.directory(), data.initial_members().clone(), data.level());
+    DirectoryStatus { directory, founded, whole: false, initial_members, level }
 }
 
 /// Opens the state and brings it together with the logs. A damaged engine is set aside for an empty one when enough others
@@ -331,16 +331,16 @@ fn try_open_state(
     let store = open_store(config, data, keys, entropy())?;
     let map = load_map(&store, config, data)?;
     let origin = match data.stage() {
-        Stage::Founding => Origin::Founding,
+        Stage::Founding => Origin::Bootstrap,
         Stage::Empty | Stage::Member => Origin::Existing,
     };
     let boot = boot(config.node, map, &store, recovered, origin, clock::now())?;
     Ok((store, boot))
 }
 
-fn gateway(config: &Config, users: Users, standing: &Standing) -> Gateway {
+fn gateway(config: &Config, users: Users, standing: &DirectoryStatus) -> Gateway {
     // The numbers of the initial members' data directories are random, and known to all nodes and to no client.
-    let identity = standing.founders.values().flat_map(|directory| directory.to_le_bytes());
+    let identity = standing.initial_members.values().flat_map(|directory| directory.to_le_bytes());
     let process = ProcessInfo {
         version: crate::VERSION,
         os: platform::os_release().unwrap_or_default(),
@@ -402,9 +402,9 @@ fn start_aides(node: &Arc<Node>, runtime: &Runtime) -> io::Result<(Aides, Vec<Jo
     let (copies, queue) = mpsc::channel();
     let copier = CopyThread { node: node.clone(), queue };
     let mut threads = vec![spawn("copy".into(), move || copier.run())?];
-    let mut borrowers = |name: &str| -> io::Result<LoanQueue> {
+    let mut borrowers = |name: &str| -> io::Result<OffloadQueue> {
         let (loans, queue) = mpsc::channel();
-        let runner = LoanThread { node: node.clone(), queue: Arc::new(queue.into()) };
+        let runner = OffloadThread { node: node.clone(), queue: Arc::new(queue.into()) };
         for number in 0..LOAN_THREADS_PER_WORKER * node.workers.len() {
             let runner = runner.clone();
             threads.push(spawn(format!("{name}-{number}"), move || runner.run())?);
@@ -453,7 +453,7 @@ fn start_worker(
         placement: node.config.placement,
         check: CheckConfig { interval: node.config.check_every, ..CheckConfig::default() },
         split: SplitConfig::default(),
-        level: node.shared.table().map.level,
+        level: node.shared.table().map.cluster_version,
         memory: node.memory.budget.clone(),
     };
     let side = StateSide::new(node.id, config, boot.states, rng).with_stamper(Waiter::stamp);

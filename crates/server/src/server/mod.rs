@@ -19,7 +19,7 @@ use crate::host::{End, LogSampler, Node};
 use crate::logging;
 use crate::mailbox::Wakes;
 use crate::worker::FlushThread;
-use ::cluster::Fitness;
+use ::cluster::Eligibility;
 use node::{ConsensusInput, StateInput};
 use signals::Signals;
 use std::path::{Path, PathBuf};
@@ -252,7 +252,7 @@ async fn keep_time(node: Arc<Node>) {
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let mut heartbeat_at = clock::now();
     let mut usage_at = clock::now();
-    let mut condition = Fitness::Fit;
+    let mut condition = Eligibility::Eligible;
     let mut logs = LogSampler::default();
     let mut log_level = node.gateway.settings.value("loglevel");
     loop {

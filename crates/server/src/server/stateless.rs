@@ -11,7 +11,7 @@ use crate::datadir::SharedDisk;
 use crate::error::StartError;
 use crate::host::Node;
 use crate::keys::NodeKeys;
-use cluster::Order;
+use cluster::AdminCommand;
 use node::{Origin, boot};
 use protocol::peer::Hello;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub(super) fn start(mut config: Config, runtime: Runtime, signals: &Signals) -> 
 
 /// Removes this gateway from the cluster map. Its peers close their links as a result, so its clients must have been answered.
 pub(super) async fn leave(node: &Node) {
-    let remove = Order::Forget { node: node.id.0 };
+    let remove = AdminCommand::RemoveNode { node: node.id.0 };
     let left = async {
         tokio::select! {
             // Checked first: after a refusal the number may belong to another process.

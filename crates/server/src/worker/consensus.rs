@@ -156,7 +156,7 @@ impl Effects {
             match output {
                 ConsensusOutput::Send(to, message) => self.wakes.send(to, message),
                 ConsensusOutput::Persist(ticket, set) => self.persist.push((ticket, set)),
-                ConsensusOutput::Order(order) => node.send_admin_command(&order, &mut self.wakes),
+                ConsensusOutput::AdminCommand(order) => node.send_admin_command(&order, &mut self.wakes),
                 ConsensusOutput::Failed(why) => node.fail(why),
                 ConsensusOutput::State(event) => {
                     self.observer.output(&event, clock::now);

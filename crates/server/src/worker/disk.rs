@@ -1,13 +1,13 @@
 //! The pool of threads that wait for the disk in place of the workers. It fetches misses, and runs shards that are offloaded for
 //! cold data. Shards take turns, so one tenant's large fetch does not delay another's small one.
 
-use super::loan::run_loan;
+use super::offload::run_loan;
 use super::spawn;
 use crate::clock;
 use crate::host::Node;
 use crate::mailbox::Waiter;
 use crate::trace::Recorder;
-use node::{Fetch, Loan, StateInput};
+use node::{Fetch, Offload, StateInput};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ enum Job {
     /// The miss of a fetch with this index.
     Miss(Arc<Running>, usize),
     /// An offloaded shard, with its worker's number.
-    Loan(Arc<Node>, usize, Loan<Waiter>),
+    Offload(Arc<Node>, usize, Offload<Waiter>),
 }
 
 /// A fetch. Its worker is told when the last of its jobs is dropped.
@@ -75,8 +75,8 @@ impl DiskPool {
     }
 
     /// Queues a shard before its own fetches: all its requests wait for it.
-    pub fn lend(&self, worker: usize, loan: Loan<Waiter>) {
-        self.add(loan.shard(), |jobs| jobs.push_front(Job::Loan(self.node.clone(), worker, loan)));
+    pub fn lend(&self, worker: usize, loan: Offload<Waiter>) {
+        self.add(loan.shard(), |jobs| jobs.push_front(Job::Offload(self.node.clone(), worker, loan)));
     }
 
     fn add(&self, shard: ShardId, add: impl FnOnce(&mut VecDeque<Job>)) {
@@ -121,7 +121,7 @@ impl Shared {
                     running.fetch.run(index);
                 }
                 Job::Miss(..) => {}
-                Job::Loan(node, worker, loan) => run_loan(&node, worker, loan, &mut recorder),
+                Job::Offload(node, worker, loan) => run_loan(&node, worker, loan, &mut recorder),
             }
         }
     }

@@ -16,9 +16,9 @@ mod consensus;
 mod copy;
 mod disk;
 mod flush;
-mod loan;
 mod log;
 mod observer;
+mod offload;
 mod pace;
 mod raft_meter;
 mod stage;
@@ -29,8 +29,8 @@ pub use consensus::{ConsensusMachine, ConsensusStage};
 pub use copy::{CopyQueue, CopyThread};
 pub use disk::DiskPool;
 pub use flush::FlushThread;
-pub use loan::{LOAN_THREADS_PER_WORKER, LoanQueue, LoanThread};
 pub use log::LogThread;
+pub use offload::{LOAN_THREADS_PER_WORKER, OffloadQueue, OffloadThread};
 
 pub use state::{Aides, StateThread};
 

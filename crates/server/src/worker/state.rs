@@ -7,8 +7,8 @@ use crate::mailbox::{Waiter, Wakes};
 use crate::trace::Recorder;
 use crate::worker::pace::Pace;
 use crate::worker::tenant::BatchTimer;
-use crate::worker::{CopyQueue, DiskPool, LoanQueue};
-use node::{ConsensusInput, LoanReason, StateEvent, StateInput, StateOutput, StateSide, Task};
+use crate::worker::{CopyQueue, DiskPool, OffloadQueue};
+use node::{ConsensusInput, OffloadReason, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -38,9 +38,9 @@ pub struct Aides {
     /// For snapshots.
     pub copies: CopyQueue,
     /// For scripts.
-    pub scripts: LoanQueue,
+    pub scripts: OffloadQueue,
     /// For walks of coordination keyspaces, which are not to wait for anybody's scripts.
-    pub walks: LoanQueue,
+    pub walks: OffloadQueue,
     /// For waiting for the disk.
     pub disk: DiskPool,
     /// For waking connections.
@@ -172,10 +172,10 @@ impl Effects {
                 StateOutput::Send(to, message) => self.wakes.send(to, message),
                 // Should those threads have panicked, the process ends.
                 StateOutput::Copy(task) => drop(aides.copies.send((worker, task))),
-                StateOutput::Lend(loan) => match loan.reason() {
-                    LoanReason::Scripts => drop(aides.scripts.send((worker, loan))),
-                    LoanReason::Walks => drop(aides.walks.send((worker, loan))),
-                    LoanReason::Disk => aides.disk.lend(worker, loan),
+                StateOutput::Offload(loan) => match loan.reason() {
+                    OffloadReason::Scripts => drop(aides.scripts.send((worker, loan))),
+                    OffloadReason::Walks => drop(aides.walks.send((worker, loan))),
+                    OffloadReason::Disk => aides.disk.lend(worker, loan),
                 },
                 StateOutput::Fetch(fetch) => aides.disk.fetch(worker, fetch),
                 StateOutput::Planned(reason) => {

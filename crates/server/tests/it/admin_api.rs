@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, ask_http, eventually, http};
 use api::{Client, ClientError, Command, CreateNamespace, ErrorBody, ErrorCode, Layout};
-use server::Level;
+use server::ClusterVersion;
 
 const JSON: &str = "Content-Type: application/json\r\n";
 
@@ -110,7 +110,7 @@ fn changes_wait_for_reachable_nodes_only_and_need_a_majority() {
 
 #[test]
 fn namespaces_need_their_cluster_version() {
-    let cluster = Cluster::start_knowing(Level(9), 1, &[]);
+    let cluster = Cluster::start_knowing(ClusterVersion(9), 1, &[]);
     let refused = client(&cluster, 0).create_namespace(&single("shop")).unwrap_err();
     assert!(matches!(&refused, ClientError::Api(error) if error.code == ErrorCode::UpgradeRequired), "{refused:?}");
 }

@@ -49,7 +49,7 @@ fn refusal(started: Result<Server, StartError>) -> String {
 
 #[test]
 fn the_first_admin_command_waits_for_the_first_map() {
-    let cluster = Cluster::launch(server::Level::LATEST, 1, &[]);
+    let cluster = Cluster::launch(server::ClusterVersion::LATEST, 1, &[]);
     let mut answer = (0, String::new());
     eventually("the system shard has a leader", || {
         answer = post(cluster.ports[0].http, "/cluster/orders", r#"{"order": "admission", "by_token": true}"#);

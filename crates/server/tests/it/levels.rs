@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, eventually, http, order, post_with};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use server::{ClusterMap, Level, Order, StartError};
+use server::{AdminCommand, ClusterMap, ClusterVersion, StartError};
 
 fn map(cluster: &Cluster, node: usize) -> ClusterMap {
     ClusterMap::from_json(http(cluster.ports[node].http, "/cluster/map").1.as_bytes()).unwrap_or_default()
@@ -13,7 +13,7 @@ fn promised(cluster: &Cluster, node: usize) -> Vec<u64> {
 }
 
 impl Cluster {
-    fn restart_knowing(&mut self, node: usize, knows: Level) -> Result<(), String> {
+    fn restart_knowing(&mut self, node: usize, knows: ClusterVersion) -> Result<(), String> {
         self.stop_node(node);
         self.knows = knows;
         self.start_node(node).map_err(|error| error.to_string())
@@ -22,9 +22,9 @@ impl Cluster {
 
 #[test]
 fn a_level_is_used_when_no_node_can_go_back_behind_it() {
-    let (first, latest) = (Level::FIRST, Level::LATEST);
+    let (first, latest) = (ClusterVersion::FIRST, ClusterVersion::LATEST);
     let mut cluster = Cluster::start_knowing(first, 3, &[]);
-    assert_eq!(map(&cluster, 0).level, first, "what all founders know");
+    assert_eq!(map(&cluster, 0).cluster_version, first, "what all founders know");
 
     // Before anybody asked for more, a node goes on with the later version, and back.
     for knows in [latest, first, latest] {
@@ -36,7 +36,7 @@ fn a_level_is_used_when_no_node_can_go_back_behind_it() {
     // Those that know the level promise, the others go on as they are: nobody uses it yet.
     cluster.restart_knowing(1, latest).unwrap();
     cluster.wait_ready();
-    assert_eq!(order(cluster.ports[2].http, &Order::Raise { level: latest }), (200, "done\n".to_owned()));
+    assert_eq!(order(cluster.ports[2].http, &AdminCommand::Raise { level: latest }), (200, "done\n".to_owned()));
     eventually("two nodes have promised", || promised(&cluster, 2) == [1, 2]);
     assert_eq!(cluster.client(2).insist("INCR n"), ":1");
     let refused = cluster.restart_knowing(1, first).unwrap_err();
@@ -44,10 +44,10 @@ fn a_level_is_used_when_no_node_can_go_back_behind_it() {
     cluster.knows = latest;
     cluster.start_node(1).unwrap_or_else(|e| panic!("{e}"));
     cluster.wait_ready();
-    assert!((0..3).all(|node| map(&cluster, node).level == first));
+    assert!((0..3).all(|node| map(&cluster, node).cluster_version == first));
 
     cluster.restart_knowing(2, latest).unwrap();
-    eventually("the level is raised on all nodes", || (0..3).all(|node| map(&cluster, node).level == latest));
+    eventually("the level is raised on all nodes", || (0..3).all(|node| map(&cluster, node).cluster_version == latest));
     cluster.wait_ready();
     assert_eq!(cluster.client(2).insist("GET n"), "1");
 
@@ -65,10 +65,10 @@ fn a_level_is_used_when_no_node_can_go_back_behind_it() {
 
 #[test]
 fn map_and_users_become_keys_when_the_level_rises() {
-    let mut cluster = Cluster::start_knowing(Level::FIRST, 3, &[]);
+    let mut cluster = Cluster::start_knowing(ClusterVersion::FIRST, 3, &[]);
     assert_eq!(cluster.client(0).insist("ACL SETUSER early on >secret +@all"), "+OK");
     for node in 0..3 {
-        cluster.restart_knowing(node, Level::LATEST).unwrap();
+        cluster.restart_knowing(node, ClusterVersion::LATEST).unwrap();
         cluster.wait_ready();
     }
     // No key of the engine is so long.
@@ -78,32 +78,32 @@ fn map_and_users_become_keys_when_the_level_rises() {
     let port = cluster.ports[1].etcd;
     assert!(level(port).contains("no etcd namespace"), "{}", level(port));
 
-    assert_eq!(order(cluster.ports[2].http, &Order::Raise { level: Level::LATEST }).0, 200);
-    let risen = format!(r#""value":"{}""#, BASE64_STANDARD.encode(Level::LATEST.to_string()));
+    assert_eq!(order(cluster.ports[2].http, &AdminCommand::Raise { level: ClusterVersion::LATEST }).0, 200);
+    let risen = format!(r#""value":"{}""#, BASE64_STANDARD.encode(ClusterVersion::LATEST.to_string()));
     eventually("the level is a key", || level(port).contains(&risen));
     // Both are changed from what the keys hold.
     assert_eq!(cluster.client(0).insist("ACL SETUSER late"), "+OK");
     assert_eq!(cluster.client(0).say("AUTH early secret"), "+OK");
-    assert_eq!(order(cluster.ports[2].http, &Order::Pause).0, 200);
+    assert_eq!(order(cluster.ports[2].http, &AdminCommand::Pause).0, 200);
     eventually("the order is in force", || map(&cluster, 0).placement_paused);
 }
 
 #[test]
 fn the_node_that_held_the_level_up_hears_that_it_is_forgotten() {
-    let mut cluster = Cluster::start_knowing(Level::FIRST, 4, &[]);
+    let mut cluster = Cluster::start_knowing(ClusterVersion::FIRST, 4, &[]);
     cluster.stop_node(3);
     let config = cluster.config(3);
     let earlier = std::thread::spawn(|| server::run(config));
     for node in 0..3 {
-        cluster.restart_knowing(node, Level::LATEST).unwrap();
+        cluster.restart_knowing(node, ClusterVersion::LATEST).unwrap();
     }
-    let is_done = |what: &Order| order(cluster.ports[0].http, what).0 == 200;
-    eventually("the level is to rise", || is_done(&Order::Raise { level: Level::LATEST }));
+    let is_done = |what: &AdminCommand| order(cluster.ports[0].http, what).0 == 200;
+    eventually("the level is to rise", || is_done(&AdminCommand::Raise { level: ClusterVersion::LATEST }));
     eventually("the others have promised", || promised(&cluster, 0) == [1, 2, 3]);
-    eventually("it is drained", || is_done(&Order::Drain { node: 4 }));
-    eventually("it is forgotten", || is_done(&Order::Forget { node: 4 }));
+    eventually("it is drained", || is_done(&AdminCommand::Drain { node: 4 }));
+    eventually("it is forgotten", || is_done(&AdminCommand::RemoveNode { node: 4 }));
     eventually("it ends", || earlier.is_finished());
     let ended = earlier.join().unwrap();
     assert!(matches!(ended, Err(StartError::Forgotten)), "{ended:?}");
-    assert_eq!(map(&cluster, 0).level, Level::LATEST);
+    assert_eq!(map(&cluster, 0).cluster_version, ClusterVersion::LATEST);
 }

@@ -258,7 +258,7 @@ fn a_foreign_data_directory_is_refused() {
     cluster.stop_node(0);
     let identity = cluster.dir.path().join("n1/identity.json");
     let good = std::fs::read_to_string(&identity).unwrap();
-    let known = server::Level::LATEST;
+    let known = server::ClusterVersion::LATEST;
     let cases = [
         (good.replace("\"test\"", "\"other\""), "holds data of cluster \"other\""),
         (good.replace("\"node\": 1", "\"node\": 7"), "holds data of node 7"),

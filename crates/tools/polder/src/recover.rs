@@ -25,7 +25,7 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
     let mut recovery = assess(&map, &survivors).map_err(refused)?;
     if lost.is_empty() {
         // Quarantined replicas still vote, and the intact one repairs them.
-        recovery.heirs.clear();
+        recovery.recovery_sources.clear();
         if recovery.emptied.is_empty() {
             return Err(Failure::usage(
                 "every shard has an intact replica: name the nodes that are gone for good".into(),
@@ -38,7 +38,7 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
     }
     let command = Command::RemoveLostNodes {
         nodes: lost.iter().copied().collect(),
-        recovered: recovery.heirs.keys().copied().collect(),
+        recovered: recovery.recovery_sources.keys().copied().collect(),
         emptied: recovery.emptied.iter().copied().collect(),
     };
     // The last step must not turn out impossible when the first cannot be taken back.
@@ -98,7 +98,7 @@ fn survey(client: &Client, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap
 fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery) -> String {
     let mut rows = vec![row([&"shard", &"namespace", &"slots", &"recovered"])];
     for (shard, record) in &map.shards {
-        let fate = match recovery.heirs.get(shard) {
+        let fate = match recovery.recovery_sources.get(shard) {
             Some((node, end)) => format!("from n{node}, whose log ends at entry {} of term {}", end.index, end.term),
             None if recovery.emptied.contains(shard) => "EMPTY: no replica is left".to_owned(),
             None => continue,
@@ -130,7 +130,7 @@ fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery) -> String {
 /// Has every heir decide alone, and waits until each of these shards has a leader.
 fn inherit(client: &Client, map: &ClusterMap, recovery: &Recovery) -> Result<(), Failure> {
     let mut shards_of: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
-    for (shard, (node, _)) in &recovery.heirs {
+    for (shard, (node, _)) in &recovery.recovery_sources {
         shards_of.entry(&map.nodes[node].http).or_default().push(*shard);
     }
     for (address, shards) in &shards_of {
@@ -157,7 +157,7 @@ fn inherit(client: &Client, map: &ClusterMap, recovery: &Recovery) -> Result<(),
 
 fn to_json(lost: &BTreeSet<u64>, recovery: &Recovery, done: bool) -> Value {
     let recovered = recovery
-        .heirs
+        .recovery_sources
         .iter()
         .map(|(shard, (node, end))| json!({ "shard": shard, "node": node, "term": end.term, "index": end.index }));
     json!({ "lost_nodes": lost, "recovered": recovered.collect::<Value>(), "emptied": recovery.emptied, "done": done })

@@ -11,7 +11,7 @@ use ::restore::{Control, Error, Options, Report, UserMode};
 use api::{AccessChanges, Client, NameChanges};
 use backup::Archive;
 use indicatif::{ProgressBar, ProgressStyle};
-use remote::{Destination, Patience};
+use remote::{Destination, Retries};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -112,7 +112,7 @@ fn base_options(keys: &BackupKeyArgs, timeout: Duration) -> Result<Options, Fail
     }
     let subject_keys = keys.subject_keys.as_deref().map(|url| {
         let store =
-            Destination::parse(url).and_then(|place| place.open(Patience::Long).map_err(|error| error.to_string()));
+            Destination::parse(url).and_then(|place| place.open(Retries::Long).map_err(|error| error.to_string()));
         store.map_err(|why| Failure::usage(format!("--subject-keys: {why}")))
     });
     Ok(Options {

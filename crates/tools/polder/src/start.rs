@@ -4,7 +4,7 @@ use crate::admin::{Failure, Output};
 use crate::cli::{ConfigArgs, EXIT_FAILED, EXIT_FORGOTTEN, EXIT_REFUSED, EXIT_USAGE, StartArgs};
 use serde_json::{Value, json};
 use server::config::{Config, ConfigErrors, Sources};
-use server::{Level, StartError};
+use server::{ClusterVersion, StartError};
 use std::process::ExitCode;
 
 /// Files a node has open besides its clients' sockets and the segments of its logs: the engine keeps up to 900, peers
@@ -32,7 +32,7 @@ pub fn run_from(sources: Sources, args: &StartArgs) -> ExitCode {
     }
     match load(sources) {
         Ok(mut config) => {
-            config.knows = args.knows.map_or(config.knows, |level| config.knows.min(Level(level)));
+            config.knows = args.knows.map_or(config.knows, |level| config.knows.min(ClusterVersion(level)));
             serve(config)
         }
         Err(code) => code,

@@ -12,7 +12,7 @@ use crate::table::{align, row};
 use api::{Client, Command, Status};
 use serde_json::{Value, json};
 use server::upgrade::{Advice, Found, Program, advise, latest};
-use server::{ClusterMap, Level};
+use server::{ClusterMap, ClusterVersion};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::thread;
@@ -74,38 +74,39 @@ fn guide(client: &Client, wait: bool, as_json: bool) -> Result<ExitCode, Failure
 
 /// The latest program that a node runs, or this one.
 fn newest(found: &BTreeMap<u64, Found>) -> Program {
-    let ours = Program { version: env!("CARGO_PKG_VERSION").to_owned(), knows: Level::LATEST };
+    let ours = Program { version: env!("CARGO_PKG_VERSION").to_owned(), knows: ClusterVersion::LATEST };
     latest(found.values().map(|node| &node.program).chain([&ours])).unwrap_or(&ours).clone()
 }
 
 /// Has the cluster rise to the level that all nodes know, and waits until it is there.
 fn finish(client: &Client) -> Result<Output, Failure> {
-    let reached = |level: Level, text| Output { text, json: json!({ "done": true, "cluster_version": level }) };
+    let reached =
+        |level: ClusterVersion, text| Output { text, json: json!({ "done": true, "cluster_version": level }) };
     let Look { map: before, found } = look(client)?;
     let level = level_for_all(&before, &found).map_err(Failure::usage)?;
-    if level <= before.level {
+    if level <= before.cluster_version {
         return Ok(reached(
-            before.level,
-            format!("The cluster is at version {} already: nothing is left to do.\n", before.level),
+            before.cluster_version,
+            format!("The cluster is at version {} already: nothing is left to do.\n", before.cluster_version),
         ));
     }
     submit(client, &Command::RaiseVersion { version: level.0 })?;
     let end = Instant::now() + RISE_LIMIT;
     loop {
         let now = map(client)?;
-        if now.level >= level {
-            return Ok(reached(level, format!("The cluster is at version {level}{}\n", gains(before.level, level))));
+        if now.cluster_version >= level {
+            return Ok(reached(level, format!("The cluster is at version {level}{}\n", gains(before.cluster_version, level))));
         }
         if Instant::now() > end {
             let why = waits(&now).unwrap_or_else(|| "the request to raise it was cancelled".to_owned());
-            return Err(Failure::failed(format!("the cluster is still at version {}: {why}", now.level)));
+            return Err(Failure::failed(format!("the cluster is still at version {}: {why}", now.cluster_version)));
         }
         thread::sleep(LOOK_PAUSE);
     }
 }
 
 /// The level that every node knows, when all run the same program.
-pub fn level_for_all(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Result<Level, String> {
+pub fn level_for_all(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Result<ClusterVersion, String> {
     if let Some(id) = map.stateful_nodes().find(|id| !found.contains_key(id)) {
         return Err(format!(
             "n{id} does not answer, and nothing was changed\n    start it, or remove it with `polder node remove {id}`"
@@ -153,7 +154,10 @@ fn judge(map: &ClusterMap, id: u64, status: &Status, reached: &BTreeMap<u32, u64
     let applied = |shard: u32| status.shards.iter().find(|s| s.id == shard).map_or(0, |s| s.applied);
     let hosted = map.shards.iter().filter(|(_, record)| record.replicas.contains(&id)).map(|(shard, _)| *shard);
     Found {
-        program: Program { version: status.version.clone(), knows: Level(status.knows).max(Level::FIRST) },
+        program: Program {
+            version: status.version.clone(),
+            knows: ClusterVersion(status.knows).max(ClusterVersion::FIRST),
+        },
         ready: status.ready,
         leads: status.shards.iter().filter(|s| s.leader() == Some(id)).map(|s| s.id).collect(),
         behind: hosted.filter(|shard| reached.get(shard).is_some_and(|others| applied(*shard) < *others)).collect(),
@@ -165,7 +169,7 @@ fn named(program: &Program) -> String {
 }
 
 /// `: what a higher level enables`, as far as this program knows.
-fn gains(from: Level, to: Level) -> String {
+fn gains(from: ClusterVersion, to: ClusterVersion) -> String {
     let all: Vec<_> = from.gains(to).collect();
     if all.is_empty() { ".".to_owned() } else { format!(": {}.", all.join("; ")) }
 }
@@ -213,16 +217,16 @@ fn render(look: &Look, advice: &Advice, newest: &Program) -> String {
         && map.rise.is_none()
     {
         let all = format!("Every node runs {}", named(newest));
-        if level > map.level {
-            lines.push(format!("{all}, and the cluster is at version {}.", map.level));
+        if level > map.cluster_version {
+            lines.push(format!("{all}, and the cluster is at version {}.", map.cluster_version));
             lines
                 .push("Until the upgrade is finished, each node can go back to the version that it ran before.".into());
             lines.push(format!(
                 "`polder cluster upgrade --finish` raises the cluster version to {level}{}",
-                gains(map.level, level)
+                gains(map.cluster_version, level)
             ));
         } else {
-            lines.push(format!("{all}, and the cluster is at version {}: nothing is left to do.", map.level));
+            lines.push(format!("{all}, and the cluster is at version {}: nothing is left to do.", map.cluster_version));
         }
     }
     lines.join("\n") + "\n"
@@ -243,14 +247,14 @@ fn to_json(look: &Look, advice: &Advice, newest: &Program) -> Value {
         })
     });
     json!({
-        "cluster_version": map.level,
+        "cluster_version": map.cluster_version,
         "rising_to": map.rise.as_ref().map(|rise| rise.to),
         "target": { "version": newest.version, "cluster_version_max": newest.knows },
         "nodes": nodes.collect::<Value>(),
         "obstacles": advice.obstacles,
         "restart_order": advice.outdated,
         "interrupted_shards": advice.interrupted,
-        "can_finish": advice.outdated.is_empty() && level_for_all(map, found).is_ok_and(|level| level > map.level),
+        "can_finish": advice.outdated.is_empty() && level_for_all(map, found).is_ok_and(|level| level > map.cluster_version),
     })
 }
 
@@ -280,7 +284,7 @@ mod tests {
     }
 
     fn told(look: &Look, knows: u32) -> String {
-        let newest = Program { version: format!("0.{knows}.0"), knows: Level(knows) };
+        let newest = Program { version: format!("0.{knows}.0"), knows: ClusterVersion(knows) };
         render(look, &advise(&look.map, &look.found, &newest), &newest)
     }
 
@@ -321,7 +325,7 @@ Until the upgrade is finished, each node can go back to the version that it ran 
         away.found.insert(3, third);
         let why = level_for_all(&away.map, &away.found).unwrap_err();
         assert!(why.starts_with("n1 still runs Polder 0.1.0 (cluster version 1)"), "{why}");
-        assert_eq!(level_for_all(&away.map, &look(1, [2, 2, 2]).found), Ok(Level(2)));
+        assert_eq!(level_for_all(&away.map, &look(1, [2, 2, 2]).found), Ok(ClusterVersion(2)));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use crate::admin::Output;
 use serde_json::json;
-use server::{Level, QUICK_BUILD_NOTICE};
+use server::{ClusterVersion, QUICK_BUILD_NOTICE};
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
@@ -18,12 +18,12 @@ pub static VERSION: LazyLock<String> = LazyLock::new(|| {
 
 /// Runs the command.
 pub fn run(as_json: bool) -> ExitCode {
-    let mut text = format!("polder {}\nSupports cluster versions up to {}.\n", *VERSION, Level::LATEST.0);
+    let mut text = format!("polder {}\nSupports cluster versions up to {}.\n", *VERSION, ClusterVersion::LATEST.0);
     text.extend(QUICK_BUILD_NOTICE.map(|notice| format!("{notice}\n")));
     let json = json!({
         "version": RELEASE,
         "commit": COMMIT,
-        "cluster_version_max": Level::LATEST.0,
+        "cluster_version_max": ClusterVersion::LATEST.0,
         "quick_build": QUICK_BUILD_NOTICE.is_some(),
     });
     Output { text, json }.print(as_json);

@@ -2,7 +2,7 @@
 //! has a stream of chance of its own, so that the rest of a plan is as it would be without.
 
 use crate::fault::{Fault, Kind};
-use cluster::Level;
+use cluster::ClusterVersion;
 use std::fmt;
 use std::time::Duration;
 use stdx::{NodeId, Rng};
@@ -56,7 +56,7 @@ const POLICIES_STREAM: u64 = 0x7175_6f74_6173;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Upkeep {
     /// The highest level that the program of the founders knows. Later ones know the latest.
-    pub begins: Level,
+    pub begins: ClusterVersion,
     /// What is done, each in its own time.
     pub chores: Vec<Chore>,
 }
@@ -95,7 +95,7 @@ pub enum Work {
 
 impl Default for Upkeep {
     fn default() -> Upkeep {
-        Upkeep { begins: Level::LATEST, chores: Vec::new() }
+        Upkeep { begins: ClusterVersion::LATEST, chores: Vec::new() }
     }
 }
 
@@ -143,7 +143,8 @@ impl Upkeep {
         let (leaving, first) = (rng.below(NODES_MAX + 1), rng.below(nodes));
         works.extend((0..leaving.min(nodes)).map(|i| Work::Leave(NodeId(1 + (first + i) % nodes))));
         if works.is_empty() || rng.one_in(2) {
-            upkeep.begins = Level(rng.range(Level::FIRST.0.into(), Level::LATEST.0.into()) as u32);
+            upkeep.begins =
+                ClusterVersion(rng.range(ClusterVersion::FIRST.0.into(), ClusterVersion::LATEST.0.into()) as u32);
             works.push(Work::Upgrade);
         }
         upkeep.chores =
@@ -171,7 +172,7 @@ impl Upkeep {
             }
         });
         if !self.chores.iter().any(|chore| chore.work == Work::Upgrade) {
-            self.begins = Level::LATEST;
+            self.begins = ClusterVersion::LATEST;
         }
     }
 
@@ -206,7 +207,7 @@ impl Upkeep {
 
 impl fmt::Display for Upkeep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.begins != Level::LATEST {
+        if self.begins != ClusterVersion::LATEST {
             writeln!(f, "the initial members support cluster versions up to {}", self.begins)?;
         }
         self.chores.iter().try_for_each(|chore| writeln!(f, "  {:>8.3} s  {}", chore.at.as_secs_f64(), chore.work))
@@ -236,7 +237,8 @@ mod tests {
     fn enough_nodes_stay_for_all_replicas() {
         let chore = |work| Chore { at: Duration::ZERO, work, dice: 0 };
         let left = |nodes, works: &[Work]| {
-            let mut upkeep = Upkeep { begins: Level::FIRST, chores: works.iter().copied().map(chore).collect() };
+            let mut upkeep =
+                Upkeep { begins: ClusterVersion::FIRST, chores: works.iter().copied().map(chore).collect() };
             upkeep.fit(nodes);
             upkeep.chores.len()
         };

@@ -8,11 +8,11 @@ mod spread;
 #[cfg(test)]
 mod tests;
 
+use crate::admin_command::{REPLICAS_MAX, Refusal};
 use crate::admission::is_zero;
 use crate::keyspace::is_name;
-use crate::level::Feature;
 use crate::map::{ClusterMap, SHARDS_DEFAULT, SHARDS_MAX, ShardRecord, even_slots};
-use crate::order::{REPLICAS_MAX, Refusal};
+use crate::version::Feature;
 use command::Consistency;
 use serde::{Deserialize, Serialize};
 pub(crate) use spread::Spread;
@@ -261,7 +261,7 @@ impl ClusterMap {
 
     /// Restores the invariants of namespaces after any change of the map `before`.
     pub(crate) fn settle_namespaces(&mut self, before: &ClusterMap) {
-        if !self.level.allows(Feature::Namespaces) {
+        if !self.cluster_version.allows(Feature::Namespaces) {
             return;
         }
         self.promote_keyspaces();

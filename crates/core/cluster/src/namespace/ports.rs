@@ -2,8 +2,8 @@
 //! long as they are members.
 
 use super::NamespaceId;
+use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
-use crate::order::Refusal;
 use std::collections::BTreeSet;
 
 fn split(address: &str) -> Option<(&str, u16)> {

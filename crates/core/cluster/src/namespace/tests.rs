@@ -1,19 +1,19 @@
 use super::*;
+use crate::admin_command::AdminCommand;
 use crate::keyspace::Retention;
-use crate::level::Level;
-use crate::order::Order;
 use crate::placement::{Rules, plan};
 use crate::testing::{after, map};
+use crate::version::ClusterVersion;
 
-fn create(name: &str, layout: Layout, shards: Option<u16>, settings: NamespaceSettings) -> Order {
-    Order::CreateNamespace { name: name.into(), layout, shards, settings }
+fn create(name: &str, layout: Layout, shards: Option<u16>, settings: NamespaceSettings) -> AdminCommand {
+    AdminCommand::CreateNamespace { name: name.into(), layout, shards, settings }
 }
 
-fn single(name: &str) -> Order {
+fn single(name: &str) -> AdminCommand {
     create(name, Layout::Colocated, None, NamespaceSettings::default())
 }
 
-fn on_port(name: &str, port: u16) -> Order {
+fn on_port(name: &str, port: u16) -> AdminCommand {
     create(name, Layout::Colocated, None, NamespaceSettings { port: Some(port), ..NamespaceSettings::default() })
 }
 
@@ -30,7 +30,7 @@ fn a_namespace_serves_once_all_its_shards_are_formed() {
     assert_eq!(slots, [(0, 5460), (5461, 10921), (10922, 16383)]);
     for shard in id..id + 3 {
         assert!(!map.is_ready(id));
-        map = after(&map, Order::Formed { shard });
+        map = after(&map, AdminCommand::Formed { shard });
     }
     assert!(map.is_ready(id));
     assert_eq!(ClusterMap::from_json(&map.to_json()).unwrap(), map);
@@ -40,7 +40,7 @@ fn a_namespace_serves_once_all_its_shards_are_formed() {
 fn the_number_of_a_deleted_namespace_is_not_used_again() {
     let first = after(&map(&["a", "b", "c"]), single("app"));
     let (id, _) = first.namespace("app").unwrap();
-    let deleted = after(&first, Order::DeleteNamespace { name: "app".into() });
+    let deleted = after(&first, AdminCommand::DeleteNamespace { name: "app".into() });
     assert!(deleted.namespace("app").is_none() && deleted.is_gone(stdx::ShardId(id)));
     assert!(after(&deleted, single("app")).namespace("app").unwrap().0 > id);
 }
@@ -66,8 +66,8 @@ fn bad_requests_are_refused() {
         Refusal::PortTaken { address: "n1:6400".into(), by: "namespace app".into() }
     );
     assert_eq!(refusal(on_port("x", 2)), Refusal::PortTaken { address: "n1:2".into(), by: "node 1".into() });
-    assert_eq!(refusal(Order::DeleteNamespace { name: "cluster".into() }), Refusal::BuiltIn("cluster".into()));
-    assert_eq!(refusal(Order::DeleteNamespace { name: "x".into() }), Refusal::NoNamespace("x".into()));
+    assert_eq!(refusal(AdminCommand::DeleteNamespace { name: "cluster".into() }), Refusal::BuiltIn("cluster".into()));
+    assert_eq!(refusal(AdminCommand::DeleteNamespace { name: "x".into() }), Refusal::NoNamespace("x".into()));
 }
 
 #[test]
@@ -102,17 +102,20 @@ fn new_namespaces_are_spread_so_that_placement_has_nothing_to_do() {
 #[test]
 fn keyspaces_become_namespaces_when_the_cluster_version_rises() {
     let mut old = map(&["a", "b", "c"]);
-    old.level = Level(9);
+    old.cluster_version = ClusterVersion(9);
     old.nodes.values_mut().for_each(|node| node.region = "eu".into());
-    old = after(&old, Order::Reside { namespace: "coordination".into(), regions: ["eu".to_owned()].into() });
+    old = after(
+        &old,
+        AdminCommand::ConstrainRegions { namespace: "coordination".into(), regions: ["eu".to_owned()].into() },
+    );
     for name in ["k8s", "cluster"] {
-        old = formed(after(&old, Order::CreateKeyspace { name: name.into(), retention: Retention::default() }));
+        old = formed(after(&old, AdminCommand::CreateKeyspace { name: name.into(), retention: Retention::default() }));
     }
     assert_eq!(old.namespaces.len(), 4, "earlier releases read this map");
     assert_eq!(old.after(&single("app")), Err(Refusal::NotYet(Feature::Namespaces)));
-    let mut new = after(&old, Order::Raise { level: Level::LATEST });
+    let mut new = after(&old, AdminCommand::Raise { level: ClusterVersion::LATEST });
     for node in 1..=3 {
-        new = after(&new, Order::Promise { node, level: Level::LATEST });
+        new = after(&new, AdminCommand::AcknowledgeVersion { node, level: ClusterVersion::LATEST });
     }
     for (keyspace, namespace) in [("k8s", "k8s"), ("cluster", "cluster.etcd")] {
         let (id, record) = new.namespace(namespace).unwrap();
@@ -120,16 +123,16 @@ fn keyspaces_become_namespaces_when_the_cluster_version_rises() {
         assert_eq!(new.served_keyspace(keyspace).unwrap().1.namespace, id);
         assert_eq!(new.keyspace(keyspace).unwrap().0, old.keyspace(keyspace).unwrap().0);
     }
-    let fewer = after(&new, Order::Replicate { namespace: Some("coordination".into()), replicas: 1 });
+    let fewer = after(&new, AdminCommand::Replicate { namespace: Some("coordination".into()), replicas: 1 });
     assert_eq!(fewer.namespace("k8s").unwrap().1.replication_factor, 1);
-    assert!(after(&new, Order::DeleteKeyspace { name: "k8s".into() }).namespace("k8s").is_none());
+    assert!(after(&new, AdminCommand::DeleteKeyspace { name: "k8s".into() }).namespace("k8s").is_none());
 }
 
 #[test]
 fn the_generation_rises_at_both_ends_of_a_split_and_not_with_a_move() {
     let generation = |map: &ClusterMap| map.namespaces[&CLUSTER_NAMESPACE].generation;
-    let moved = after(&map(&["a", "b", "c"]), Order::Place { shard: 2, replicas: vec![3, 2, 1], epoch: 1 });
-    let begun = after(&moved, Order::Split { shard: 2, at: Some(100) });
-    let ended = after(&begun, Order::Formed { shard: begun.next_shard - 1 });
+    let moved = after(&map(&["a", "b", "c"]), AdminCommand::Place { shard: 2, replicas: vec![3, 2, 1], epoch: 1 });
+    let begun = after(&moved, AdminCommand::Split { shard: 2, at: Some(100) });
+    let ended = after(&begun, AdminCommand::Formed { shard: begun.next_shard - 1 });
     assert_eq!([&moved, &begun, &ended].map(generation), [0, 1, 2]);
 }

@@ -3,10 +3,10 @@
 //! Cold is less than a quarter of what a shard is split for, so what was merged is not split again before it has doubled.
 
 use super::{Load, Planner, Rules, Step};
-use crate::level::Feature;
+use crate::admin_command::AdminCommand;
 use crate::map::ShardRecord;
 use crate::namespace::{Layout, NamespaceId};
-use crate::order::Order;
+use crate::version::Feature;
 use stdx::ShardId;
 
 /// Keys and values of a shard that can be merged into another one, in bytes: they are one entry of its log, for which both stand still.
@@ -28,7 +28,7 @@ impl Load {
 
 impl Planner<'_> {
     pub(super) fn merge(&self) -> Option<Step> {
-        if !self.rules.merge || !self.map.level.allows(Feature::Merges) {
+        if !self.rules.merge || !self.map.cluster_version.allows(Feature::Merges) {
             return None;
         }
         let mut sharded = self.map.namespaces.iter().filter(|(_, namespace)| namespace.layout == Layout::Sharded);
@@ -52,6 +52,6 @@ impl Planner<'_> {
         let ((into, _), (shard, _)) = cold.min_by_key(|((_, left), (_, right))| right.slots.end - left.slots.start)?;
         let reason =
             format!("shard {}: it and its neighbour are small and idle; shard {} takes its slots", shard.0, into.0);
-        Some(Step { order: Order::Merge { shard: shard.0 }, reason })
+        Some(Step { order: AdminCommand::Merge { shard: shard.0 }, reason })
     }
 }

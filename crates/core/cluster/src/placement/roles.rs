@@ -1,14 +1,14 @@
 //! The steps that follow from node roles.
 
 use super::{Planner, Rules, Seen, Step, swapped};
+use crate::admin_command::AdminCommand;
 use crate::map::{ClusterMap, ShardRecord};
-use crate::order::Order;
 
 /// Removes the gateways that have been unreachable for `Rules::repair_after`. That moves no data, so neither a pause nor other moves delay it.
 pub(super) fn remove_dead_gateways(map: &ClusterMap, seen: Seen<'_>, rules: &Rules) -> impl Iterator<Item = Step> {
     let dead = seen.silent.iter().filter(|(node, silent)| map.is_gateway(**node) && **silent >= rules.repair_after);
     dead.map(|(node, silent)| Step {
-        order: Order::Forget { node: *node },
+        order: AdminCommand::RemoveNode { node: *node },
         reason: format!("gateway {node} has been unreachable for {} s and is removed", silent.as_secs()),
     })
 }

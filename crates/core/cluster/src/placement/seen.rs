@@ -1,7 +1,7 @@
 //! What placement goes by besides the cluster map.
 
 use super::Load;
-use crate::message::Fitness;
+use crate::message::Eligibility;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,11 +20,11 @@ pub enum Disk {
 impl Disk {
     /// What is wrong with the disk of a node that says this of itself.
     #[must_use]
-    pub fn of(fitness: Fitness) -> Option<Disk> {
-        match fitness {
-            Fitness::Full => Some(Disk::Full),
-            Fitness::Stalled => Some(Disk::Stalled),
-            Fitness::Fit | Fitness::Unfit | Fitness::Impaired => None,
+    pub fn of(eligibility: Eligibility) -> Option<Disk> {
+        match eligibility {
+            Eligibility::Full => Some(Disk::Full),
+            Eligibility::Stalled => Some(Disk::Stalled),
+            Eligibility::Eligible | Eligibility::Ineligible | Eligibility::Impaired => None,
         }
     }
 }
@@ -41,7 +41,7 @@ impl fmt::Display for Disk {
 
 /// What a node knows of all nodes and shards. The leader of the system shard plans by its own, and gives it to whoever shows the plan.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Survey {
+pub struct ClusterView {
     /// For how long nodes have not been heard; those that it does not name are heard.
     pub silent: BTreeMap<u64, Duration>,
     /// Nodes whose disk takes no replica.
@@ -56,7 +56,7 @@ pub struct Survey {
     pub measured: bool,
 }
 
-/// The parts of a `Survey`. Who knows only for how long some nodes are silent may say just that.
+/// The parts of a `ClusterView`. Who knows only for how long some nodes are silent may say just that.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
     pub(super) silent: &'a BTreeMap<u64, Duration>,
@@ -78,8 +78,8 @@ impl Seen<'_> {
     }
 }
 
-impl<'a> From<&'a Survey> for Seen<'a> {
-    fn from(Survey { silent, disks, no_space, loads, measured }: &'a Survey) -> Seen<'a> {
+impl<'a> From<&'a ClusterView> for Seen<'a> {
+    fn from(ClusterView { silent, disks, no_space, loads, measured }: &'a ClusterView) -> Seen<'a> {
         Seen { silent, disks, no_space, loads, measured: *measured }
     }
 }
@@ -100,10 +100,10 @@ mod tests {
     #[test]
     fn golden_json() {
         let (silent, disks) = ([(3, Duration::from_secs(7))].into(), [(1, Disk::Full), (2, Disk::Stalled)].into());
-        let survey = Survey { silent, disks, ..Survey::default() };
+        let survey = ClusterView { silent, disks, ..ClusterView::default() };
         let golden =
             r#"{"silent":{"3":{"secs":7,"nanos":0}},"disks":{"1":"full","2":"stalled"},"loads":{},"measured":false}"#;
         assert_eq!(serde_json::to_string(&survey).unwrap(), golden);
-        assert_eq!(serde_json::from_str::<Survey>(golden).unwrap(), survey);
+        assert_eq!(serde_json::from_str::<ClusterView>(golden).unwrap(), survey);
     }
 }

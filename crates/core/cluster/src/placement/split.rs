@@ -4,9 +4,9 @@
 //! for the slots that the shard had then: both halves are measured anew before either is split again.
 
 use super::{Planner, Rules, Step};
-use crate::level::Feature;
+use crate::admin_command::AdminCommand;
 use crate::map::ShardRecord;
-use crate::order::Order;
+use crate::version::Feature;
 use crate::{SlotRange, map::SlotRangeForm};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -62,7 +62,7 @@ impl Planner<'_> {
     /// Splits the shard that is farthest above a limit. One at a time: each costs a copy.
     pub(super) fn split(&self) -> Option<Step> {
         let shards = &self.map.shards;
-        let may_split = self.rules.may_split() && self.map.level.allows(Feature::Splits);
+        let may_split = self.rules.may_split() && self.map.cluster_version.allows(Feature::Splits);
         if !may_split || shards.values().any(|s| s.forming.is_some() || s.merging.is_some()) {
             return None;
         }
@@ -74,6 +74,6 @@ impl Planner<'_> {
         });
         let (_, Reverse(shard), at, why) = wanted.max()?;
         let reason = format!("shard {shard}: {why}; a new one takes its slots from {at} on");
-        Some(Step { order: Order::Split { shard, at: Some(at) }, reason })
+        Some(Step { order: AdminCommand::Split { shard, at: Some(at) }, reason })
     }
 }

@@ -1,8 +1,8 @@
 //! A step of a plan, and what is remembered of it. Its reason goes into the cluster map with the change itself: so every node can tell
 //! it, whoever leads later.
 
+use crate::admin_command::{AdminCommand, latest};
 use crate::map::ClusterMap;
-use crate::order::{Order, latest};
 use crate::refused::Refused;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ const DECIDED_MAX: usize = 16;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Step {
     /// What to do.
-    pub order: Order,
+    pub order: AdminCommand,
     /// For whoever asks.
     pub reason: String,
 }
@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn the_map_remembers_why_it_changed_lately() {
         let step = |epoch: u64| Step {
-            order: Order::Place { shard: 2, replicas: vec![1, 2, 3], epoch },
+            order: AdminCommand::Place { shard: 2, replicas: vec![1, 2, 3], epoch },
             reason: format!("step {epoch}"),
         };
         let mut stored = map(&["", "", ""]).to_json();
@@ -67,7 +67,7 @@ mod tests {
         }
         assert!(String::from_utf8_lossy(&stored).ends_with(r#""21":{"at_ms":20,"reason":"step 20"}}}"#));
         assert!(step(1).carry_out(Some(&stored), None, WallMs(21)).is_err(), "another one came first");
-        let later = after(&ClusterMap::from_json(&stored).unwrap(), Order::Pause);
+        let later = after(&ClusterMap::from_json(&stored).unwrap(), AdminCommand::Pause);
         assert!(later.decided.values().map(|decided| decided.at_ms).eq(5..=20), "{:?}", later.decided);
     }
 }

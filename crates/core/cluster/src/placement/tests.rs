@@ -1,6 +1,6 @@
 use super::*;
-use crate::level::{Feature, Level};
 use crate::testing::{after, map, node};
+use crate::version::{ClusterVersion, Feature};
 use crate::{SLOT_COUNT, SlotRange};
 
 const LONG: Duration = Duration::from_secs(60);
@@ -20,12 +20,12 @@ fn settle<'a>(map: &mut ClusterMap, seen: impl Into<Seen<'a>>) -> usize {
         }
         for step in steps {
             *map = map.after(&step.order).expect("a plan can be carried out").expect("a step changes something");
-            let Order::Place { shard, epoch, .. } = step.order else { panic!("{:?}", step.order) };
+            let AdminCommand::Place { shard, epoch, .. } = step.order else { panic!("{:?}", step.order) };
             let record = &map.shards[&shard];
             assert!(can_lead(&record.replicas), "nobody would lead any more: {}", step.reason);
             if record.moving && can_lead(&record.from) {
                 moves += 1;
-                let done = Order::Placed { shard, epoch: epoch + 1 };
+                let done = AdminCommand::Placed { shard, epoch: epoch + 1 };
                 *map = map.after(&done).expect("it moves").expect("that ends the move");
             }
         }
@@ -85,10 +85,10 @@ fn a_dead_node_is_replaced_only_after_a_while() {
 fn a_drained_node_ends_up_with_nothing() {
     let mut map = map(&["", "", "", ""]);
     settle(&mut map, &BTreeMap::new());
-    map = map.after(&Order::Drain { node: 2 }).unwrap().unwrap();
+    map = map.after(&AdminCommand::Drain { node: 2 }).unwrap().unwrap();
     settle(&mut map, &BTreeMap::new());
     assert_eq!(loads(&map)[&2], 0);
-    map = map.after(&Order::Keep { node: 2 }).unwrap().unwrap();
+    map = map.after(&AdminCommand::Undrain { node: 2 }).unwrap().unwrap();
     settle(&mut map, &BTreeMap::new());
     assert!(is_even(&map, 1..=4));
 }
@@ -132,21 +132,23 @@ fn a_shard_whose_new_replica_died_is_placed_again() {
     settle(&mut map, &BTreeMap::new());
     let (id, shard) = map.shards.iter().nth(1).map(|(id, s)| (*id, s.clone())).unwrap();
     let to = (1..=5).find(|n| !shard.replicas.contains(n)).unwrap();
-    let order = Order::Place { shard: id, replicas: swapped(&shard, shard.replicas[2], to), epoch: shard.epoch };
+    let order = AdminCommand::Place { shard: id, replicas: swapped(&shard, shard.replicas[2], to), epoch: shard.epoch };
     map = map.after(&order).unwrap().unwrap();
     let steps = plan(&map, &BTreeMap::from([(to, LONG)]), &Rules { moves_max: 1, ..Rules::default() });
-    assert!(matches!(&steps[0].order, Order::Place { shard, replicas, .. } if *shard == id && !replicas.contains(&to)));
+    assert!(
+        matches!(&steps[0].order, AdminCommand::Place { shard, replicas, .. } if *shard == id && !replicas.contains(&to))
+    );
 }
 
 #[test]
 fn a_shard_on_its_way_to_a_node_that_is_drained_is_placed_again() {
     let mut map = map(&["", "", "", "", ""]);
-    let order = Order::Place { shard: 2, replicas: vec![1, 2, 4], epoch: 1 };
+    let order = AdminCommand::Place { shard: 2, replicas: vec![1, 2, 4], epoch: 1 };
     map = map.after(&order).unwrap().unwrap();
-    map = map.after(&Order::Drain { node: 4 }).unwrap().unwrap();
+    map = map.after(&AdminCommand::Drain { node: 4 }).unwrap().unwrap();
     let steps = plan(&map, &BTreeMap::new(), &Rules { moves_max: 1, ..Rules::default() });
     assert!(
-        matches!(&steps[..], [Step { order: Order::Place { shard: 2, replicas, .. }, .. }] if !replicas.contains(&4))
+        matches!(&steps[..], [Step { order: AdminCommand::Place { shard: 2, replicas, .. }, .. }] if !replicas.contains(&4))
     );
 }
 
@@ -154,7 +156,7 @@ fn a_shard_on_its_way_to_a_node_that_is_drained_is_placed_again() {
 fn of_too_many_replicas_the_dead_one_goes() {
     for dead in 1..=3 {
         let mut map = map(&["", "", ""]);
-        map = map.after(&Order::Replicate { namespace: None, replicas: 2 }).unwrap().unwrap();
+        map = map.after(&AdminCommand::Replicate { namespace: None, replicas: 2 }).unwrap().unwrap();
         settle(&mut map, &BTreeMap::from([(dead, LONG)]));
         assert!(
             map.shards.values().skip(1).all(|s| s.replicas.len() == 2 && !s.replicas.contains(&dead)),
@@ -167,22 +169,22 @@ fn of_too_many_replicas_the_dead_one_goes() {
 #[test]
 fn of_too_many_replicas_one_of_several_in_a_zone_goes() {
     let mut map = map(&["a", "a", "b"]);
-    map = map.after(&Order::Replicate { namespace: None, replicas: 2 }).unwrap().unwrap();
+    map = map.after(&AdminCommand::Replicate { namespace: None, replicas: 2 }).unwrap().unwrap();
     let moves = settle(&mut map, &BTreeMap::new());
     assert!(map.shards.values().all(|s| s.replicas.contains(&3)), "{:?}", map.shards);
     assert!(moves <= map.shards.len() + 1, "{moves} moves: none is made again in the zone that lost it");
 }
 
 /// These nodes are dead, and the disk of one takes nothing.
-fn troubled(dead: &[u64], node: u64, disk: Disk) -> Survey {
+fn troubled(dead: &[u64], node: u64, disk: Disk) -> ClusterView {
     let silent = dead.iter().map(|id| (*id, LONG)).collect();
-    Survey { silent, disks: [(node, disk)].into(), ..Survey::default() }
+    ClusterView { silent, disks: [(node, disk)].into(), ..ClusterView::default() }
 }
 
 /// The map while shards are on their way to these nodes.
 fn moving<const N: usize>(map: ClusterMap, moves: [(u32, [u64; 3]); N]) -> ClusterMap {
     moves.into_iter().fold(map, |map, (shard, replicas)| {
-        after(&map, Order::Place { shard, replicas: replicas.into(), epoch: map.shards[&shard].epoch })
+        after(&map, AdminCommand::Place { shard, replicas: replicas.into(), epoch: map.shards[&shard].epoch })
     })
 }
 
@@ -197,8 +199,8 @@ fn a_node_whose_disk_takes_nothing_is_given_nothing() {
     }
 }
 
-fn three_full_nodes() -> Survey {
-    Survey { disks: (1..=3).map(|id| (id, Disk::Full)).collect(), ..Survey::default() }
+fn three_full_nodes() -> ClusterView {
+    ClusterView { disks: (1..=3).map(|id| (id, Disk::Full)).collect(), ..ClusterView::default() }
 }
 
 #[test]
@@ -207,7 +209,7 @@ fn full_nodes_are_replaced_one_by_one() {
     for old in 1..=3 {
         map.nodes.insert(old + 3, node(old + 3, ""));
         settle(&mut map, &three_full_nodes());
-        map = after(&map, Order::Drain { node: old });
+        map = after(&map, AdminCommand::Drain { node: old });
         settle(&mut map, &three_full_nodes());
         assert_eq!(loads(&map)[&old], 0);
     }
@@ -220,7 +222,7 @@ fn a_new_node_relieves_full_ones_of_large_shards() {
     for (amount, moves) in [(16 << 20, 0), (1 << 30, 12)] {
         let (size, rate) = (Measured { amount, half: None }, Measured::default());
         let loads = map.shards.iter().map(|(id, shard)| (*id, Load { slots: shard.slots, size, rate })).collect();
-        assert_eq!(settle(&mut map, &Survey { loads, ..three_full_nodes() }), moves);
+        assert_eq!(settle(&mut map, &ClusterView { loads, ..three_full_nodes() }), moves);
     }
 }
 
@@ -230,15 +232,15 @@ fn what_a_dead_node_held_does_not_wait_for_a_disk() {
     let rules = Rules { moves_max: 0, ..Rules::default() };
     for (disk, said) in [(Disk::Full, "is full"), (Disk::Stalled, "is stalled")] {
         assert_eq!(plan(&map, &troubled(&[], 4, disk), &rules), [], "what is evened out does");
-        let order = Order::Place { shard: 2, replicas: vec![1, 2, 5], epoch: 2 };
+        let order = AdminCommand::Place { shard: 2, replicas: vec![1, 2, 5], epoch: 2 };
         let reason = format!("shard 2: the disk of node 4 {said}; node 5 takes the replica instead");
         assert_eq!(plan(&map, &troubled(&[3], 4, disk), &rules), [Step { order, reason }]);
     }
 }
 
 /// Node 4 has lacked the space for shard 2.
-fn too_large_for_node_4() -> Survey {
-    Survey { no_space: [(4, [2].into())].into(), ..Survey::default() }
+fn too_large_for_node_4() -> ClusterView {
+    ClusterView { no_space: [(4, [2].into())].into(), ..ClusterView::default() }
 }
 
 #[test]
@@ -246,7 +248,7 @@ fn a_balancing_move_that_does_not_fit_is_taken_back() {
     let mut map = map(&["", "", ""]);
     map.nodes.insert(4, node(4, ""));
     map = moving(map, [(2, [1, 2, 4])]);
-    let order = Order::Place { shard: 2, replicas: vec![1, 2, 3], epoch: 2 };
+    let order = AdminCommand::Place { shard: 2, replicas: vec![1, 2, 3], epoch: 2 };
     let reason = "shard 2: node 4 lacks the disk space; node 3 takes the replica instead".to_owned();
     assert_eq!(plan(&map, &too_large_for_node_4(), &Rules::default()), [Step { order, reason }]);
     settle(&mut map, &too_large_for_node_4());
@@ -257,7 +259,7 @@ fn a_balancing_move_that_does_not_fit_is_taken_back() {
 fn a_drained_replica_that_does_not_fit_lets_the_others_pass_and_takes_the_next_node() {
     let mut map = map(&["", "", ""]);
     map.nodes.insert(4, node(4, ""));
-    map = after(&moving(map, [(2, [1, 2, 4])]), Order::Drain { node: 3 });
+    map = after(&moving(map, [(2, [1, 2, 4])]), AdminCommand::Drain { node: 3 });
     let one_at_a_time = Rules { moves_max: 1, ..Rules::default() };
     assert_eq!(plan(&map, &too_large_for_node_4(), &one_at_a_time).len(), 1);
     settle(&mut map, &too_large_for_node_4());
@@ -269,7 +271,7 @@ fn a_drained_replica_that_does_not_fit_lets_the_others_pass_and_takes_the_next_n
 
 #[test]
 fn moves_that_wait_for_a_disk_keep_no_other_one_waiting() {
-    let map = after(&moving(map(&[""; 6]), [(2, [1, 2, 6]), (3, [2, 3, 6])]), Order::Drain { node: 5 });
+    let map = after(&moving(map(&[""; 6]), [(2, [1, 2, 6]), (3, [2, 3, 6])]), AdminCommand::Drain { node: 5 });
     assert_eq!(plan(&map, &BTreeMap::new(), &Rules::default()), [], "two move already");
     for disk in [Disk::Full, Disk::Stalled] {
         assert_eq!(plan(&map, &troubled(&[], 6, disk), &Rules::default()).len(), 2);
@@ -292,7 +294,7 @@ fn repairs_that_a_stalled_voter_holds_up_keep_no_other_one_waiting() {
     let map = moving(map(&[""; 6]), [(4, [3, 4, 1]), (10, [3, 4, 2])]);
     assert_eq!(plan(&map, &BTreeMap::from([(5, LONG)]), &Rules::default()), []);
     let steps = plan(&map, &troubled(&[5], 4, Disk::Stalled), &Rules::default());
-    let can_end = |step: &Step| matches!(&step.order, Order::Place { replicas, .. } if !replicas.contains(&4));
+    let can_end = |step: &Step| matches!(&step.order, AdminCommand::Place { replicas, .. } if !replicas.contains(&4));
     assert!(steps.len() == 2 && steps.iter().all(can_end), "{steps:?}");
 }
 
@@ -301,7 +303,7 @@ fn only_a_repair_crowds_a_zone_for_a_node_that_may_soon_be_back() {
     let mut map = map(&["a", "a", "b", "b", "c", "c"]);
     settle(&mut map, &BTreeMap::new());
     let rules = Rules::default();
-    let drained = after(&map, Order::Drain { node: 1 });
+    let drained = after(&map, AdminCommand::Drain { node: 1 });
     assert_eq!(plan(&drained, &BTreeMap::from([(2, Duration::ZERO)]), &rules), []);
     assert_eq!(settle(&mut drained.clone(), &troubled(&[], 2, Disk::Stalled)), 0);
     assert_eq!(plan(&drained, &BTreeMap::new(), &rules).len(), 2);
@@ -311,14 +313,14 @@ fn only_a_repair_crowds_a_zone_for_a_node_that_may_soon_be_back() {
 #[test]
 fn what_waits_for_a_pause_or_for_other_moves_is_foreseen() {
     let (nobody, rules) = (BTreeMap::new(), Rules::default());
-    let mut map = after(&map(&["", "", "", ""]), Order::Drain { node: 4 });
+    let mut map = after(&map(&["", "", "", ""]), AdminCommand::Drain { node: 4 });
     let first = plan(&map, &nobody, &rules);
-    assert_eq!(foresee(&after(&map, Order::Pause), &nobody, &rules), first);
+    assert_eq!(foresee(&after(&map, AdminCommand::Pause), &nobody, &rules), first);
     first.into_iter().for_each(|step| map = after(&map, step.order));
     assert_eq!(plan(&map, &nobody, &rules), []);
     let foreseen = foresee(&map, &nobody, &rules);
     for (shard, record) in map.shards.clone().into_iter().filter(|(_, record)| record.moving) {
-        map = after(&map, Order::Placed { shard, epoch: record.epoch });
+        map = after(&map, AdminCommand::Placed { shard, epoch: record.epoch });
     }
     assert_eq!((foreseen.len(), &foreseen), (2, &plan(&map, &nobody, &rules)));
 }
@@ -336,7 +338,7 @@ fn shards_without_a_majority_say_whom_they_miss() {
     assert_eq!(told(&map, &[4, 5]), [(vec![4, 5], vec![4, 5], 1)]);
     assert_eq!(told(&map, &[3, 4, 5])[1], (vec![4], vec![3, 4, 5], 2));
     // Newcomers have no say before they have arrived.
-    map = map.after(&Order::Place { shard: 4, replicas: vec![3, 1, 2], epoch: 1 }).unwrap().unwrap();
+    map = map.after(&AdminCommand::Place { shard: 4, replicas: vec![3, 1, 2], epoch: 1 }).unwrap().unwrap();
     assert_eq!(told(&map, &[4, 5]), [(vec![4, 5], vec![4, 5], 1)]);
 }
 
@@ -351,7 +353,7 @@ fn shards_that_lost_their_majority_do_not_keep_others_from_repair() {
         assert!(lost.len() > Rules::default().moves_max);
         if let Some(first) = first {
             for step in plan(&map, &BTreeMap::from([(first, LONG)]), &Rules::default()) {
-                assert!(matches!(step.order, Order::Place { shard, .. } if lost.contains(&shard)));
+                assert!(matches!(step.order, AdminCommand::Place { shard, .. } if lost.contains(&shard)));
                 map = map.after(&step.order).unwrap().unwrap();
             }
         }
@@ -407,15 +409,15 @@ fn shards_are_split_until_none_is_asked_too_much_that_can_be_halved() {
             let Some(step) = steps.first() else { break };
             map = map.after(&step.order).unwrap().unwrap();
             match step.order {
-                Order::Split { .. } => {
+                AdminCommand::Split { .. } => {
                     let seen = Seen { loads: &loads, ..Seen::from(&nobody) };
-                    let splits = |step: &Step| matches!(step.order, Order::Split { .. });
+                    let splits = |step: &Step| matches!(step.order, AdminCommand::Split { .. });
                     assert!(!plan(&map, seen, &rules).iter().any(splits), "one at a time");
                     let (&shard, _) = map.shards.last_key_value().unwrap();
-                    map = map.after(&Order::Formed { shard }).unwrap().unwrap();
+                    map = map.after(&AdminCommand::Formed { shard }).unwrap().unwrap();
                 }
-                Order::Place { shard, epoch, .. } => {
-                    map = map.after(&Order::Placed { shard, epoch: epoch + 1 }).unwrap().unwrap_or(map);
+                AdminCommand::Place { shard, epoch, .. } => {
+                    map = map.after(&AdminCommand::Placed { shard, epoch: epoch + 1 }).unwrap().unwrap_or(map);
                 }
                 _ => panic!("{step:?}"),
             }
@@ -449,7 +451,7 @@ fn the_shard_that_is_farthest_above_a_limit_is_split_first() {
     assert_eq!(next(&map, 0, 0), None, "nobody wants that");
     let still = Rules { moves_max: 0, split_above: 1 << 30, ..Rules::default() };
     assert_eq!(plan(&map, Seen { loads: &loads, ..Seen::from(&nobody) }, &still), [], "nothing is to be copied");
-    let early = ClusterMap { level: Level(Feature::Splits as u32 - 1), ..map.clone() };
+    let early = ClusterMap { cluster_version: ClusterVersion(Feature::Splits as u32 - 1), ..map.clone() };
     assert_eq!(next(&early, 1 << 30, 10_000), None, "a node may not know it");
 }
 
@@ -471,7 +473,10 @@ fn the_system_shard_has_one_three_and_five_members_as_nodes_come() {
 fn a_namespace_stays_in_its_regions_also_where_that_costs_a_replica() {
     let mut map = map(&[""; 6]);
     map.nodes.iter_mut().for_each(|(id, node)| node.region = if *id > 3 { "eu" } else { "us" }.into());
-    let reside = |region: &str| Order::Reside { namespace: "cluster".into(), regions: [region.to_owned()].into() };
+    let reside = |region: &str| AdminCommand::ConstrainRegions {
+        namespace: "cluster".into(),
+        regions: [region.to_owned()].into(),
+    };
     assert_eq!(map.after(&reside("mars")), Err(crate::Refusal::TooFewInRegions { nodes: 0, replicas: 3 }));
     map = after(&map, reside("eu"));
     let dead = BTreeMap::from([(6, LONG)]);
@@ -480,7 +485,7 @@ fn a_namespace_stays_in_its_regions_also_where_that_costs_a_replica() {
         assert!(map.shards_of(2).all(|(_, shard)| shard.replicas.iter().all(|node| *node > 3)));
     }
     assert_eq!(regional_shortages(&map, &dead), BTreeMap::from([("cluster".to_owned(), (2, 3))]));
-    let place = Order::Place { shard: 2, replicas: vec![4, 5, 1], epoch: map.shards[&2].epoch };
+    let place = AdminCommand::Place { shard: 2, replicas: vec![4, 5, 1], epoch: map.shards[&2].epoch };
     assert_eq!(map.after(&place), Err(crate::Refusal::OutsideRegions(1)));
 }
 
@@ -531,13 +536,14 @@ fn any_cluster_comes_to_rest_within_its_constraints() {
 #[test]
 fn splits_are_undone_when_both_halves_are_cold() {
     let (founded, nobody) = (map(&["", "", ""]), BTreeMap::new());
-    let mut split = after(&after(&founded, Order::Split { shard: 5, at: Some(3_500) }), Order::Formed { shard: 19 });
+    let mut split =
+        after(&after(&founded, AdminCommand::Split { shard: 5, at: Some(3_500) }), AdminCommand::Formed { shard: 19 });
     settle(&mut split, &nobody);
     let next = |map: &ClusterMap, merge, rate| {
         let loads = weights(map, |_| (0, rate));
         let seen = Seen { loads: &loads, measured: true, ..Seen::from(&nobody) };
         plan(map, seen, &Rules { merge, ..Rules::default() }).pop().map(|step| step.order)
     };
-    assert_eq!(next(&split, true, 10), Some(Order::Merge { shard: 19 }));
+    assert_eq!(next(&split, true, 10), Some(AdminCommand::Merge { shard: 19 }));
     assert_eq!([next(&split, false, 10), next(&split, true, 500), next(&founded, true, 10)], [None, None, None]);
 }

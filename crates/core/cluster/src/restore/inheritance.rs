@@ -2,9 +2,9 @@
 //!
 //! The settings arrive with the publication, so they are as recent as the data. Those of this cluster win over the backup's.
 
+use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
 use crate::namespace::{Layout, NamespaceRecord};
-use crate::order::Refusal;
 use crate::{AlertChange, AlertPolicy, Invitation, LegalHold, PausedSchedule, PrivacyChange, QuotaChange, Quotas};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ impl Inheritance {
         self.restored_from.clone_from(&backup.restored_from);
         self.restored_from.insert(backup.backups.source, time.0);
         // The users hold the key of the holds' pseudonyms only from this version on.
-        if backup.level.allows(crate::Feature::Resilience) {
+        if backup.cluster_version.allows(crate::Feature::Resilience) {
             self.holds = backup.privacy.holds.values().cloned().collect();
         }
         self

@@ -18,13 +18,13 @@ mod tests;
 pub use message::{CheckpointStep, RestoreMessage, RestoreStep, UserImport};
 pub use standby::{Arrangement, Follower, RestorePurpose, Standby, StandbyChange};
 
+use crate::admin_command::{AdminCommand, Refusal};
 use crate::audit::AuditPolicy;
 use crate::keyspace::{Retention, is_name};
 use crate::map::{ClusterMap, SHARDS_MAX, ShardRecord};
 use crate::namespace::{
     CLUSTER_SHARDS_MAX, Layout, NAMESPACES_MAX, NamespaceId, NamespaceRecord, NamespaceSettings, Spread,
 };
-use crate::order::{Order, Refusal};
 use crate::scaling::Policy;
 use crate::{SLOT_COUNT, SlotRange};
 use privacy::Rules;
@@ -136,9 +136,9 @@ pub struct RestoreRecord {
     pub privacy: BTreeMap<NamespaceId, Rules>,
 }
 
-impl From<RestoreChange> for Order {
-    fn from(change: RestoreChange) -> Order {
-        Order::Restore { change }
+impl From<RestoreChange> for AdminCommand {
+    fn from(change: RestoreChange) -> AdminCommand {
+        AdminCommand::Restore { change }
     }
 }
 

@@ -3,10 +3,10 @@
 //! What was set in this cluster wins over the backup. What this cluster cannot follow is left out, with a note.
 
 use super::{NamespacePlan, Policies};
+use crate::admin_command::{REPLICAS_MAX, Refusal};
 use crate::audit::{AuditChange, AuditPolicy};
 use crate::map::ClusterMap;
 use crate::namespace::{NamespaceId, NamespaceSettings};
-use crate::order::{REPLICAS_MAX, Refusal};
 use crate::{Feature, PrivacyPolicy};
 use privacy::Rules;
 use stdx::WallMs;
@@ -82,7 +82,7 @@ impl ClusterMap {
         now: WallMs,
         notes: &mut Vec<String>,
     ) -> Result<PrivacyPolicy, Refusal> {
-        if !self.level.allows(Feature::Privacy) {
+        if !self.cluster_version.allows(Feature::Privacy) {
             return Err(Refusal::NotYet(Feature::Privacy));
         }
         let mut policy = self.privacy.clone();

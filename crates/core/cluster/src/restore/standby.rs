@@ -4,9 +4,9 @@
 //! epoch than the one before, whose requests are then refused.
 
 use super::{RestorePlan, RestoreRecord};
+use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
 use crate::namespace::NamespaceId;
-use crate::order::Refusal;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use stdx::WallMs;

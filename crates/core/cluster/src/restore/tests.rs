@@ -1,6 +1,6 @@
 use super::*;
 use crate::testing::{after, map};
-use crate::{Control, Feature, Level, Order};
+use crate::{AdminCommand, ClusterVersion, Control, Feature};
 
 fn namespace(name: &str, layout: Layout, first_slots: &[u16]) -> NamespacePlan {
     NamespacePlan {
@@ -14,7 +14,7 @@ fn namespace(name: &str, layout: Layout, first_slots: &[u16]) -> NamespacePlan {
     }
 }
 
-fn begin(request_id: u64, namespaces: Vec<NamespacePlan>) -> Order {
+fn begin(request_id: u64, namespaces: Vec<NamespacePlan>) -> AdminCommand {
     let plan = RestorePlan { request_id, time_ms: 1, timeout_ms: 1, replace: false, namespaces, policies: None };
     RestoreChange::Begin(Box::new(plan)).into()
 }
@@ -23,12 +23,13 @@ fn begin(request_id: u64, namespaces: Vec<NamespacePlan>) -> Order {
 fn begun(map: &ClusterMap, namespaces: Vec<NamespacePlan>) -> (ClusterMap, u32) {
     let map = after(map, begin(7, namespaces));
     let (id, _) = map.restore_of_request(7).unwrap();
-    let formed =
-        map.restore_shards(id).fold(map.clone(), |map, (shard, _)| after(&map, Order::Formed { shard: shard.0 }));
+    let formed = map
+        .restore_shards(id)
+        .fold(map.clone(), |map, (shard, _)| after(&map, AdminCommand::Formed { shard: shard.0 }));
     (formed, id)
 }
 
-fn publish(map: &ClusterMap, restore: u32) -> Order {
+fn publish(map: &ClusterMap, restore: u32) -> AdminCommand {
     let finished = map.restore_shards(restore).map(|(shard, _)| (shard.0, 9)).collect();
     let sealed = map.replaced_shards(&map.restores[&restore]).map(|(shard, _)| shard.0).collect();
     RestoreChange::Publish(Publication { restore, finished, sealed, inheritance: None }).into()
@@ -79,14 +80,14 @@ fn a_running_restore_keeps_its_names_and_shards_to_itself() {
     let (name, settings) = ("shop".to_owned(), NamespaceSettings::default());
     for order in [
         begin(8, shop()),
-        Order::CreateNamespace { name: name.clone(), layout: Layout::Colocated, shards: None, settings },
-        Order::CreateKeyspace { name: name.clone(), retention: Retention::default() },
-        Order::DeleteNamespace { name: name.clone() },
+        AdminCommand::CreateNamespace { name: name.clone(), layout: Layout::Colocated, shards: None, settings },
+        AdminCommand::CreateKeyspace { name: name.clone(), retention: Retention::default() },
+        AdminCommand::DeleteNamespace { name: name.clone() },
     ] {
         assert_eq!(hidden.after(&order), Err(Refusal::Restoring { namespace: name.clone(), restore }));
     }
     let shard = restore + 2;
-    for order in [Order::Split { shard, at: Some(400) }, Order::Merge { shard }] {
+    for order in [AdminCommand::Split { shard, at: Some(400) }, AdminCommand::Merge { shard }] {
         assert_eq!(hidden.after(&order), Err(Refusal::Splitting(shard)));
     }
 }
@@ -94,11 +95,11 @@ fn a_running_restore_keeps_its_names_and_shards_to_itself() {
 #[test]
 fn a_shard_that_is_not_sealed_or_not_finished_stops_the_publication() {
     let (hidden, id) = begun(&map(&["", "", ""]), vec![namespace("cluster", Layout::Sharded, &[0])]);
-    let split = after(&hidden, Order::Split { shard: 2, at: Some(5) });
+    let split = after(&hidden, AdminCommand::Split { shard: 2, at: Some(5) });
     assert_eq!(split.after(&publish(&hidden, id)), Err(Refusal::Splitting(id + 2)));
 
     let forming = after(&map(&["", "", ""]), begin(7, vec![namespace("shop", Layout::Colocated, &[0])]));
-    let refounded = after(&forming, Order::Abandon { shard: id + 1 });
+    let refounded = after(&forming, AdminCommand::Abandon { shard: id + 1 });
     assert_eq!(refounded.restore_shards(id).map(|(shard, _)| shard.0).collect::<Vec<_>>(), [id + 2]);
     assert!(matches!(refounded.after(&publish(&forming, id)), Err(Refusal::RestorePlan(_))));
 }
@@ -126,7 +127,7 @@ fn bad_plans_are_refused() {
     assert!(matches!(refusal(namespace("system", Layout::Colocated, &[0])), Refusal::OtherLayout { .. }));
     assert_eq!(refusal(namespace("system", Layout::System, &[0])), Refusal::SystemLayout);
     assert_eq!(refusal(namespace("A", Layout::Colocated, &[0])), Refusal::NamespaceName("A".into()));
-    let early = ClusterMap { level: Level(Feature::Backups as u32 - 1), ..map.clone() };
+    let early = ClusterMap { cluster_version: ClusterVersion(Feature::Backups as u32 - 1), ..map.clone() };
     assert_eq!(early.after(&begin(7, Vec::new())), Err(Refusal::NotYet(Feature::Backups)));
 }
 

@@ -3,7 +3,7 @@ use super::*;
 use crate::placement::{Rules, plan, shortage};
 use crate::testing::{after, map, node};
 use crate::upgrade::{Found, Program, advise};
-use crate::{Applicant, Doubt, Level, Order, TOKEN_SECRET_BYTES, Token};
+use crate::{AdminCommand, Applicant, ClusterVersion, IdentityError, TOKEN_SECRET_BYTES, Token};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::{Rng, WallMs};
@@ -14,8 +14,8 @@ fn record(id: u64, role: Role) -> NodeRecord {
     NodeRecord { role, engine: if role.is_gateway() { 0 } else { id }, ..node(id, "") }
 }
 
-fn admit(id: u64, role: Role) -> Order {
-    Order::Admit { node: id, record: record(id, role) }
+fn admit(id: u64, role: Role) -> AdminCommand {
+    AdminCommand::Admit { node: id, record: record(id, role) }
 }
 
 /// Bootstrapped with the first three nodes; then each node states its role.
@@ -33,10 +33,10 @@ fn settle(map: &mut ClusterMap, silent: &BTreeMap<u64, Duration>) -> Vec<String>
     let mut reasons = Vec::new();
     while let Some(step) = plan(map, silent, &Rules::default()).into_iter().next() {
         *map = after(map, step.order.clone());
-        if let Order::Place { shard, epoch, .. } = step.order
+        if let AdminCommand::Place { shard, epoch, .. } = step.order
             && map.shards[&shard].moving
         {
-            *map = after(map, Order::Placed { shard, epoch: epoch + 1 });
+            *map = after(map, AdminCommand::Placed { shard, epoch: epoch + 1 });
         }
         reasons.push(step.reason);
         assert!(reasons.len() < 500, "the plan does not converge: {:?}", &reasons[490..]);
@@ -56,7 +56,7 @@ fn data_holders(map: &ClusterMap) -> BTreeSet<u64> {
 fn the_default_role_is_not_written_and_others_need_the_cluster_version() {
     assert!(!String::from_utf8_lossy(&record(1, All).to_json()).contains("role"));
     assert!(record(1, Gateway).to_json().ends_with(br#""role":"gateway"}"#));
-    let old = ClusterMap { level: Level(Feature::Roles as u32 - 1), ..map(&["", "", ""]) };
+    let old = ClusterMap { cluster_version: ClusterVersion(Feature::Roles as u32 - 1), ..map(&["", "", ""]) };
     for role in [Gateway, Storage, Control] {
         assert_eq!(Role::named(role.name()), Some(role));
         assert_eq!(old.after(&admit(4, role)), Err(Refusal::NotYet(Feature::Roles)));
@@ -85,7 +85,7 @@ fn control_nodes_take_the_system_shard_and_give_up_data() {
     settle(&mut map, &BTreeMap::new());
     assert_eq!((system_nodes(&map), data_holders(&map)), ([1, 5, 6].into(), [2, 3, 4].into()));
 
-    map = after(&map, Order::Drain { node: 6 });
+    map = after(&map, AdminCommand::Drain { node: 6 });
     settle(&mut map, &BTreeMap::new());
     assert!(map.held(6) == 0 && system_nodes(&map).is_superset(&[1, 5].into()), "storage nodes substitute");
 }
@@ -119,7 +119,7 @@ fn an_unreachable_gateway_delays_nothing_and_is_removed() {
     let moves = plan(&map, &BTreeMap::new(), &Rules::default());
     assert!(!moves.is_empty());
     assert_eq!(plan(&map, &unreachable(5, 29), &Rules::default()), moves);
-    map = after(&after(&map, moves[0].order.clone()), Order::Pause);
+    map = after(&after(&map, moves[0].order.clone()), AdminCommand::Pause);
     let reasons = settle(&mut map, &unreachable(5, 30));
     assert_eq!(reasons, ["gateway 5 has been unreachable for 30 s and is removed"], "also paused, and during a move");
     assert!(!map.nodes.contains_key(&5));
@@ -128,17 +128,19 @@ fn an_unreachable_gateway_delays_nothing_and_is_removed() {
 #[test]
 fn admin_commands_respect_roles() {
     let map = cluster(&[Storage, Storage, Storage, Control, Gateway]);
-    let place = |shard, node| map.after(&Order::Place { shard, replicas: vec![1, 2, node], epoch: 1 }).map(|_| ());
+    let place =
+        |shard, node| map.after(&AdminCommand::Place { shard, replicas: vec![1, 2, node], epoch: 1 }).map(|_| ());
     assert_eq!(place(0, 5), Err(Refusal::RoleForbids { node: 5, role: Gateway, shard: 0 }));
     assert_eq!(place(1, 4), Err(Refusal::RoleForbids { node: 4, role: Control, shard: 1 }));
     assert_eq!(place(0, 4), Ok(()));
-    assert_eq!(map.after(&Order::Drain { node: 5 }), Err(Refusal::DrainsGateway(5)));
-    assert_eq!(map.after(&Order::Drain { node: 1 }), Err(Refusal::TooFewWithRole { left: 2, replicas: 3 }));
-    let replicate = |name: Option<&str>| map.after(&Order::Replicate { namespace: name.map(Into::into), replicas: 4 });
+    assert_eq!(map.after(&AdminCommand::Drain { node: 5 }), Err(Refusal::DrainsGateway(5)));
+    assert_eq!(map.after(&AdminCommand::Drain { node: 1 }), Err(Refusal::TooFewWithRole { left: 2, replicas: 3 }));
+    let replicate =
+        |name: Option<&str>| map.after(&AdminCommand::Replicate { namespace: name.map(Into::into), replicas: 4 });
     assert_eq!(replicate(None), Err(Refusal::TooFewWithRole { left: 3, replicas: 4 }));
     assert!(replicate(Some("system")).is_ok());
     assert_eq!(map.first_to_leave(), None, "the autoscaler removes only data nodes");
-    assert!(map.after(&Order::Split { shard: 2, at: Some(100) }).is_ok(), "a gateway has no engine to wait for");
+    assert!(map.after(&AdminCommand::Split { shard: 2, at: Some(100) }).is_ok(), "a gateway has no engine to wait for");
 }
 
 #[test]
@@ -156,12 +158,12 @@ fn a_number_does_not_pass_between_a_gateway_and_another_node() {
 #[test]
 fn recovery_and_upgrades_do_without_gateways() {
     let mut map = cluster(&[All, All, All, Gateway]);
-    let program = Program { version: "1.0.0".into(), knows: Level::LATEST };
+    let program = Program { version: "1.0.0".into(), knows: ClusterVersion::LATEST };
     let found = Found { program: program.clone(), ready: true, leads: [].into(), behind: [].into() };
     let found = (1..=3).map(|id| (id, found.clone())).collect();
     assert_eq!(advise(&map, &found, &program).obstacles, [""; 0]);
     map.shards.get_mut(&1).unwrap().replicas = vec![2, 3];
-    let left = after(&map, Order::Lose { nodes: [2, 3].into(), inherited: [].into(), emptied: [1].into() });
+    let left = after(&map, AdminCommand::Lose { nodes: [2, 3].into(), inherited: [].into(), emptied: [1].into() });
     assert_eq!(data_holders(&left), [1].into());
 }
 
@@ -171,15 +173,15 @@ fn one_token_admits_gateways_until_it_expires_or_is_replaced() {
     assert!(token(1).to_string().starts_with("gateways.blue.eu.0101"));
     assert_eq!(Token::parse(&token(1).to_string()), Some(token(1)));
     let invite = |map: &ClusterMap, secret| {
-        map.after_at(&Order::InviteGateways { digest: token(secret).digest(), ttl_ms: 10, ca: None }, NOW)
+        map.after_at(&AdminCommand::InviteGateways { digest: token(secret).digest(), ttl_ms: 10, ca: None }, NOW)
             .unwrap()
             .unwrap()
     };
     let join = |map: &ClusterMap, id, role, after_ms| {
-        let order = Order::Join { node: id, record: record(id, role), directory: 7, token: token(1) };
+        let order = AdminCommand::Join { node: id, record: record(id, role), directory: 7, token: token(1) };
         map.after_at(&order, WallMs(NOW.0 + after_ms)).map(Option::unwrap)
     };
-    let closed = invite(&after(&map(&["", "", ""]), Order::Admission { by_token: true }), 1);
+    let closed = invite(&after(&map(&["", "", ""]), AdminCommand::Admission { by_token: true }), 1);
     assert_eq!(closed.after(&admit(4, Gateway)), Err(Refusal::GatewayTokenNeeded));
     let both = join(&join(&closed, 4, Gateway, 0).unwrap(), 5, Gateway, 9).unwrap();
     assert!(both.is_gateway(4) && both.is_gateway(5));
@@ -189,5 +191,5 @@ fn one_token_admits_gateways_until_it_expires_or_is_replaced() {
 
     let restarted = Applicant { node: 4, record: record(4, Gateway), directory: 8, token: Some(token(1)) };
     assert_eq!(restarted.clone().order(both.nodes.get(&4), false), Ok(None));
-    assert_eq!(restarted.order(both.nodes.get(&4), true), Err(Doubt::Runs(4)));
+    assert_eq!(restarted.order(both.nodes.get(&4), true), Err(IdentityError::Runs(4)));
 }

@@ -46,7 +46,7 @@ pub const STEP: Duration = Duration::from_millis(1);
 
 impl Cluster {
     pub fn new(voters: u64, spares: u64, config: Config, seed: u64) -> Cluster {
-        let founder = Restored::founder(Membership::of_voters((1..=voters).map(NodeId)));
+        let founder = Restored::initial_member(Membership::of_voters((1..=voters).map(NodeId)));
         let mut replicas = BTreeMap::new();
         for id in 1..=voters + spares {
             let restored = if id <= voters { founder.clone() } else { Restored::joining() };

@@ -17,7 +17,7 @@ fn voters(ids: &[u64]) -> Membership {
 }
 
 fn group(membership: Membership) -> Group<Disk> {
-    Group::new(&Config::new(ID), Restored::founder(membership), Disk::default(), Rng::new(1), Mono(1)).unwrap()
+    Group::new(&Config::new(ID), Restored::initial_member(membership), Disk::default(), Rng::new(1), Mono(1)).unwrap()
 }
 
 fn message(kind: MessageKind, term: u64) -> Message {
@@ -89,7 +89,7 @@ fn configuration_problems_come_all_at_once() {
 
 #[test]
 fn contradictions_in_what_was_restored_are_errors() {
-    let good = Restored::founder(voters(&[1, 2, 3]));
+    let good = Restored::initial_member(voters(&[1, 2, 3]));
     let check =
         |restored: Restored| Group::new(&Config::new(ID), restored, Disk::default(), Rng::new(1), Mono(1)).err();
     assert_eq!(check(good.clone()), None);

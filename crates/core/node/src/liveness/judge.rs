@@ -1,6 +1,6 @@
 //! Since when a node is in trouble, and whether others had better lead in its place.
 
-use cluster::vitals::{Sign, Trouble};
+use cluster::health::{Sign, Trouble};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::{Mono, NodeId};
@@ -84,7 +84,7 @@ impl Judge {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster::vitals::Measured;
+    use cluster::health::Measured;
     use stdx::Rng;
 
     const LOOK: Duration = Duration::from_millis(100);

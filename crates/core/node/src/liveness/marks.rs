@@ -25,7 +25,7 @@ impl Liveness {
         self.sent.push_back(now);
         let (table, me) = (self.shared.table(), self.shared.node);
         let mut marks: BTreeMap<NodeId, ReadMarks> = BTreeMap::new();
-        for shard in table.shards.values().filter(|shard| shard.local.is_some() && !shard.fenced()) {
+        for shard in table.shards.values().filter(|shard| shard.local.is_some() && !shard.is_quarantined()) {
             match shard.leader().filter(|_| serves_bounded_reads(&table, shard, now)) {
                 Some(leader) if leader == me => shard.keep_awake(now + 2 * self.timeout),
                 Some(leader) => marks.entry(leader).or_default().wanted.push(shard.id),
@@ -55,7 +55,9 @@ impl Liveness {
             return;
         }
         for (shard, index) in &marks.applied {
-            if let Some(shard) = table.shards.get(shard).filter(|shard| shard.local.is_some() && !shard.fenced()) {
+            if let Some(shard) =
+                table.shards.get(shard).filter(|shard| shard.local.is_some() && !shard.is_quarantined())
+            {
                 shard.safe_time().mark(echo, *index, shard.applied());
             }
         }

@@ -3,7 +3,7 @@
 //! Doing either at every heartbeat costs each node N² bytes or comparisons. So both happen at once after a significant change, and
 //! otherwise once per refresh period, which grows with N. The refresh repairs lost heartbeats and follows small changes.
 
-use cluster::vitals::{RoundTrips, SLOW_US_MIN, Sign};
+use cluster::health::{RoundTrips, SLOW_US_MIN, Sign};
 use std::sync::Arc;
 use stdx::NodeId;
 

@@ -1,6 +1,6 @@
 use super::*;
 use crate::routes::RouteTable;
-use cluster::vitals::Measured;
+use cluster::health::Measured;
 use cluster::{NodeRecord, Role};
 use std::collections::VecDeque;
 
@@ -45,7 +45,7 @@ struct Cluster {
     way: fn(u64, u64) -> Option<Duration>,
     /// How long syncs take, by node.
     syncs: Vec<Duration>,
-    fitness: Vec<Fitness>,
+    eligibility: Vec<Eligibility>,
 }
 
 impl Cluster {
@@ -62,7 +62,7 @@ impl Cluster {
             under_way: VecDeque::new(),
             way: |_, _| Some(Duration::from_millis(1)),
             syncs: vec![Duration::from_millis(1); nodes as usize],
-            fitness: vec![Fitness::Fit; nodes as usize],
+            eligibility: vec![Eligibility::Eligible; nodes as usize],
         }
     }
 
@@ -88,7 +88,8 @@ impl Cluster {
             }
             self.now = end;
         }
-        let impaired = self.fitness.iter().zip(1..).filter(|(fitness, _)| **fitness == Fitness::Impaired);
+        let impaired =
+            self.eligibility.iter().zip(1..).filter(|(eligibility, _)| **eligibility == Eligibility::Impaired);
         impaired.map(|(_, id)| id).collect()
     }
 
@@ -100,7 +101,7 @@ impl Cluster {
                     let way = (self.way)(from.0, to.0);
                     self.under_way.extend(way.map(|way| (self.now + way, from, to, message)));
                 }
-                LivenessOutput::Fitness(node, fitness) if node == from => self.fitness[at] = fitness,
+                LivenessOutput::Eligibility(node, eligibility) if node == from => self.eligibility[at] = eligibility,
                 _ => {}
             }
         }
@@ -118,7 +119,7 @@ fn a_slow_disk_is_seen_by_everybody_and_ends() {
     assert_eq!(cluster.run(3), [1]);
     for node in &cluster.nodes {
         let health = node.health(NodeId(1), cluster.now);
-        assert_eq!(health.fitness.0, Fitness::Impaired);
+        assert_eq!(health.eligibility.0, Eligibility::Impaired);
         let [(trouble, since)] = &health.troubles[..] else { panic!("{:?}", health.troubles) };
         assert_eq!(trouble.measured, Some(Measured { us: 100_000, bound_us: 50_000 }));
         assert!((4..6).contains(&cluster.now.since(*since).as_secs()), "{:?}", cluster.now.since(*since));

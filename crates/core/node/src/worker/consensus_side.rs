@@ -263,7 +263,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             ConsensusInput::Place(shard, placement) => self.place(shard, placement, now),
             ConsensusInput::Abandon(shard) => self.dismiss(shard, now, out),
             ConsensusInput::DecideAlone(shard) => self.with(shard, now, |slot| slot.group.decide_alone(now)),
-            ConsensusInput::Fitness(node, fitness) => self.fitness(node, fitness, now),
+            ConsensusInput::Eligibility(node, eligibility) => self.eligibility(node, eligibility, now),
             ConsensusInput::Truncate(shard, mark) => self.truncate(shard, mark),
             ConsensusInput::Space(space) => self.measured(space),
             ConsensusInput::DiskFull(full) => {

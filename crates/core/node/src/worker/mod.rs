@@ -10,6 +10,6 @@ pub use consensus_side::forget_records;
 pub use consensus_side::{ConsensusConfig, ConsensusSide, FollowerLag, Placement, ReplicaBoot};
 pub(crate) use state_side::is_repairable;
 pub use state_side::{
-    CheckConfig, Copied, CopyTask, Execution, Fetch, Fetched, Loan, LoanReason, Returned, SWEEP_INTERVAL, SplitConfig,
-    StateConfig, StateSide, TransferConfig,
+    CheckConfig, Copied, CopyTask, Execution, Fetch, Fetched, Offload, OffloadReason, Returned, SWEEP_INTERVAL,
+    SplitConfig, StateConfig, StateSide, TransferConfig,
 };

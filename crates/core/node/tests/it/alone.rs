@@ -29,7 +29,7 @@ fn damage_of_the_engine_does_not_cost_the_only_log() {
     let handle = Arc::new(ShardHandle::new(SHARD, 0, Layout::Colocated, 0, None, now));
     let boot = ReplicaBoot {
         handle: handle.clone(),
-        restored: Restored::founder(Membership::of_voters([NODE])),
+        restored: Restored::initial_member(Membership::of_voters([NODE])),
         placement: Placement { members: vec![NODE], epoch: 1, moving: false },
     };
     let config = ConsensusConfig {

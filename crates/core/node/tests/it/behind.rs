@@ -186,7 +186,7 @@ fn process(id: NodeId, rng: &mut Rng, now: Mono) -> Process {
     let founded = |shard| [Record::Start { shard, index: 1, term: 1 }, Record::HardState { shard, state }];
     let records = (0..SHARDS).map(ShardId).flat_map(founded).collect();
     writer.append(&WriteSet { records }).and_then(|()| writer.sync()).unwrap();
-    let founder = |shard| replica(ShardId(shard), Restored::founder(members()), now);
+    let founder = |shard| replica(ShardId(shard), Restored::initial_member(members()), now);
     let replicas: Vec<ReplicaBoot> = (0..SHARDS).map(founder).collect();
     let handle = replicas[SHARD.0 as usize].handle.clone();
     let config = ConsensusConfig {

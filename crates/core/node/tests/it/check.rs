@@ -6,7 +6,7 @@
 use crate::support::{BEGIN, SHARD, founded_as, wall_at};
 use bytes::Bytes;
 use cluster::Work;
-use cluster::{Level, Request};
+use cluster::{ClusterVersion, Request};
 use command::{Command, SessionId};
 use consensus::{Entry, EntryKind, Role};
 use node::{
@@ -252,13 +252,13 @@ fn replicas_that_cannot_be_read_forget_nothing() {
 #[test]
 fn replicas_are_compared_when_all_nodes_know_how() {
     let mut bench = Bench::new(Duration::ZERO);
-    let level = |level| (0..3).map(|at| (at, StateInput::Level(level))).collect();
-    bench.tell(level(Level::FIRST));
+    let level = |level| (0..3).map(|at| (at, StateInput::ClusterVersion(level))).collect();
+    bench.tell(level(ClusterVersion::FIRST));
     bench.pass(CHECKED);
     let last = bench.last;
     bench.check();
     assert_eq!((bench.last, &bench.found), (last + 1, &vec![Vec::new(); 3]), "only the request is logged");
-    bench.tell(level(Level::LATEST));
+    bench.tell(level(ClusterVersion::LATEST));
     bench.pass(CHECKED);
     assert_eq!(bench.found, vec![vec![None]; 3], "what was asked for is done then");
 }

@@ -13,7 +13,7 @@ use etcd::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveResponse, PutRequest,
     RangeRequest, RequestOp, StatusResponse, TxnRequest, WatchResponse, request_op,
 };
-use node::{ConsensusInput, Loan, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
+use node::{ConsensusInput, Offload, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ struct Bench {
     /// Proofs of leadership that were asked for.
     barriers: usize,
     /// The shard, while it is lent.
-    loan: Option<Loan<&'static str>>,
+    loan: Option<Offload<&'static str>>,
     answers: Vec<(&'static str, Bytes)>,
     /// Requests that were given back.
     bounced: Vec<&'static str>,
@@ -116,7 +116,7 @@ impl Bench {
                 StateOutput::Consensus(ConsensusInput::Barrier { .. }) => self.barriers += 1,
                 StateOutput::Consensus(_) | StateOutput::Failed(_) => {}
                 StateOutput::Bounce(task, _) => self.bounced.push(task.to),
-                StateOutput::Lend(loan) => self.loan = Some(loan),
+                StateOutput::Offload(loan) => self.loan = Some(loan),
                 other => panic!("{other:?}"),
             }
         }

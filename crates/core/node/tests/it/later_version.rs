@@ -22,5 +22,5 @@ fn a_cluster_map_of_a_later_version_leaves_the_replica_as_it_is() {
     Batch { ops: vec![map] }.encode(&mut data);
     let entry = Entry { index: 2, term: 1, kind: EntryKind::Normal, data: data.into() };
     side.handle(StateInput::Event(StateEvent::Committed(SYSTEM, vec![entry])), BEGIN, WALL, &mut Vec::new());
-    assert_eq!((handle.applied(), handle.fenced()), (2, false));
+    assert_eq!((handle.applied(), handle.is_quarantined()), (2, false));
 }

@@ -16,10 +16,10 @@ mod later_version;
 mod misses;
 mod order;
 mod proof;
-mod room;
 mod scripts;
 mod split;
 mod time;
+mod wait_queue;
 
 mod unreadable;
 mod waits;

@@ -7,8 +7,8 @@ use command::{Reply, SessionId};
 use consensus::{Entry, EntryKind, Role};
 use encryption::MemKeys;
 use node::{
-    CheckConfig, ConsensusInput, Fetch, Loan, LoanReason, ShardHandle, StateEvent, StateInput, StateOutput, StateSide,
-    Task,
+    CheckConfig, ConsensusInput, Fetch, Offload, OffloadReason, ShardHandle, StateEvent, StateInput, StateOutput,
+    StateSide, Task,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ struct Bench {
     last: u64,
     now: Mono,
     fetches: Vec<Fetch>,
-    loans: Vec<Loan<char>>,
+    loans: Vec<Offload<char>>,
     /// Whether the worker has waited for the disk.
     has_waited: bool,
 }
@@ -101,7 +101,7 @@ impl Bench {
                 StateOutput::Read(to, read) => told += &format!("{to}={} ", show(&read.run(&|| true).unwrap())),
                 StateOutput::Bounce(task, _) => told += &format!("{} back ", task.to),
                 StateOutput::Fetch(fetch) => self.fetches.push(fetch),
-                StateOutput::Lend(loan) => self.loans.push(loan),
+                StateOutput::Offload(loan) => self.loans.push(loan),
                 StateOutput::Consensus(ConsensusInput::Propose { shard: SHARD, sequence, mut entries, .. }) => {
                     proposed.push((sequence, entries.remove(0)));
                 }
@@ -175,7 +175,7 @@ fn writes_wait_for_the_disk_only_offloaded_and_run_once() {
     assert_eq!(bench.ask('a', "APPEND k1 x"), "");
     assert_eq!(bench.finish(), "a=5001 ");
     assert_eq!(bench.ask('a', "HDEL big f1 f200 f400 f599 none"), "");
-    assert_eq!(bench.loans[0].reason(), LoanReason::Disk);
+    assert_eq!(bench.loans[0].reason(), OffloadReason::Disk);
     assert_eq!(bench.finish() + &bench.ask('a', "HLEN big") + &bench.finish(), "a=4 a=596 ");
     assert!(!bench.has_waited);
     bench.now = bench.now + Duration::from_secs(11);

@@ -7,7 +7,9 @@ mod postponed;
 use crate::support::{BEGIN, SHARD, records};
 use bytes::Bytes;
 use cluster::Work;
-use cluster::{ClusterMap, ForwardedReply, Layout, Level, Order, PeerMessage, Request, Unblock, bootstrap};
+use cluster::{
+    AdminCommand, ClusterMap, ClusterVersion, ForwardedReply, Layout, PeerMessage, Request, Unblock, bootstrap,
+};
 use command::{Command, Fault, Forwarding, Reply, SessionId};
 use node::{DispatchOutput, Dispatcher, RouteTable, ShardHandle, Shared, Task};
 use std::collections::BTreeMap;
@@ -32,13 +34,13 @@ struct Bench {
 impl Bench {
     /// Below `Feature::ExactlyOnce`.
     fn new() -> Bench {
-        Bench::at(Level(cluster::Feature::ExactlyOnce as u32 - 1))
+        Bench::at(ClusterVersion(cluster::Feature::ExactlyOnce as u32 - 1))
     }
 
-    fn at(level: Level) -> Bench {
+    fn at(level: ClusterVersion) -> Bench {
         let now = BEGIN;
         let mut map = bootstrap(records(), 16);
-        map.level = level;
+        map.cluster_version = level;
         let map = Arc::new(map);
         let handle = |(id, shard): (&u32, &cluster::ShardRecord)| {
             let layout = map.namespaces.get(&shard.namespace).map_or(cluster::Layout::System, |n| n.layout);
@@ -76,7 +78,7 @@ impl Bench {
     /// Node 2 leads the old shard, and node 3 the new one.
     fn split(&mut self) {
         let table = self.shared.table();
-        let orders = [Order::Split { shard: OLD.0, at: Some(15_400) }, Order::Formed { shard: NEW.0 }];
+        let orders = [AdminCommand::Split { shard: OLD.0, at: Some(15_400) }, AdminCommand::Formed { shard: NEW.0 }];
         let after = |map: Arc<ClusterMap>, order| Arc::new(map.after(order).unwrap().unwrap());
         let map = orders.iter().fold(table.map.clone(), after);
         let handle = ShardHandle::new(NEW, 2, Layout::Sharded, 0, None, self.now);
@@ -278,7 +280,7 @@ fn requests_stay_together_when_a_split_is_merged_back_at_once() {
     bench.split();
     bench.replied("{a}", ForwardedReply::Failed(MOVED));
     let table = bench.shared.table();
-    let merging = table.map.after(&Order::Merge { shard: NEW.0 }).unwrap().unwrap();
+    let merging = table.map.after(&AdminCommand::Merge { shard: NEW.0 }).unwrap().unwrap();
     bench.shared.replace(RouteTable::new(Arc::new(merging), table.shards.clone()));
     bench.wait(100);
     assert_eq!(bench.seen(), "a>2 {a}>2");
@@ -379,7 +381,7 @@ fn done() -> ForwardedReply {
 #[test]
 fn writes_whose_answers_were_lost_are_resent_in_order_even_to_this_node() {
     for next in [1, 3] {
-        let mut bench = Bench::at(Level::LATEST);
+        let mut bench = Bench::at(ClusterVersion::LATEST);
         ["a", "b", "c"].iter().for_each(|name| bench.submit(name, 1));
         let first = bench.forwarding();
         assert_eq!(bench.seen(), "a>2 b>2 c>2");
@@ -401,7 +403,7 @@ fn writes_whose_answers_were_lost_are_resent_in_order_even_to_this_node() {
 
 #[test]
 fn a_write_in_doubt_is_never_reported_as_not_written() {
-    let mut bench = Bench::at(Level::LATEST);
+    let mut bench = Bench::at(ClusterVersion::LATEST);
     bench.submit("a", 1);
     bench.lose_link(2);
     bench.wait(50);
@@ -417,7 +419,7 @@ fn a_write_in_doubt_is_never_reported_as_not_written() {
 
 #[test]
 fn requests_leave_a_deposed_leader_that_does_not_answer() {
-    let mut bench = Bench::at(Level::LATEST);
+    let mut bench = Bench::at(ClusterVersion::LATEST);
     bench.submit("a", 1);
     bench.leader(3, 6);
     bench.wait(400);
@@ -429,7 +431,7 @@ fn requests_leave_a_deposed_leader_that_does_not_answer() {
 #[test]
 fn a_long_wait_is_resent_unless_this_process_was_paused() {
     for (step_ms, expected) in [(1_000, "a!>3"), (100_000, "a:UNKNOWNOUTCOME")] {
-        let mut bench = Bench::at(Level::LATEST);
+        let mut bench = Bench::at(ClusterVersion::LATEST);
         bench.submit_wait("a", 1);
         bench.seen();
         bench.replied("a", ForwardedReply::Waits(None));

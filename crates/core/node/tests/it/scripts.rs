@@ -8,7 +8,7 @@ use cluster::Request;
 use cluster::{PeerMessage, Work};
 use command::{Fault, Reply, SessionId};
 use consensus::{Entry, EntryKind, Role};
-use node::{CheckConfig, ConsensusInput, Loan, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
+use node::{CheckConfig, ConsensusInput, Offload, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ struct Bench {
     handle: Arc<ShardHandle>,
     /// The last index of each log.
     last: BTreeMap<ShardId, u64>,
-    loans: Vec<Loan<char>>,
+    loans: Vec<Offload<char>>,
     now: Mono,
 }
 
@@ -85,7 +85,7 @@ impl Bench {
                 StateOutput::Reply(to, Err(Fault::Overloaded)) => told += &format!("{to} refused "),
                 StateOutput::Reply(to, other) => panic!("{to}: {other:?}"),
                 StateOutput::Bounce(task, _) => told += &format!("{} back ", task.to),
-                StateOutput::Lend(loan) => self.loans.push(loan),
+                StateOutput::Offload(loan) => self.loans.push(loan),
                 StateOutput::Send(to, PeerMessage::ScriptRunning { .. }) => told += &format!("{} hears ", to.0),
                 StateOutput::Consensus(ConsensusInput::Propose { shard, sequence, mut entries, .. }) => {
                     proposed.push((shard, sequence, entries.remove(0)));

@@ -5,7 +5,7 @@
 use crate::support::{BEGIN, WALL, founded_whole, read_locally};
 use bytes::Bytes;
 use cluster::Work;
-use cluster::{Control, Order, Principal, Request, Slot, SlotRange, slot_of};
+use cluster::{AdminCommand, Control, Principal, Request, Slot, SlotRange, slot_of};
 use command::{Command, Fault, Forwarding, Reply, SessionId};
 use consensus::{Entry, EntryKind, Role};
 use gateway::{Action, ConnectionState, Context, Finish, Gateway, Pipeline, Port, ProcessInfo, Settings};
@@ -38,7 +38,7 @@ struct Bench {
     /// Whether it is lost.
     deaf: bool,
     /// What the leader of the system shard was told.
-    orders: Vec<Order>,
+    orders: Vec<AdminCommand>,
 }
 
 impl Bench {
@@ -104,7 +104,7 @@ impl Bench {
                         }));
                         queue.push_back(self.committed(shard, entries));
                     }
-                    StateOutput::Tell(SYSTEM, Control::Admin(order)) => self.orders.push(Order::clone(&order)),
+                    StateOutput::Tell(SYSTEM, Control::Admin(order)) => self.orders.push(AdminCommand::clone(&order)),
                     StateOutput::Tell(shard, order) => self.mail.push_back((shard, order)),
                     StateOutput::Reply(to, answer) => drop(self.answers.insert(to, Some(answer))),
                     StateOutput::Bounce(task, _) => drop(self.answers.insert(task.to, None)),
@@ -187,25 +187,25 @@ impl Bench {
     }
 
     /// The map changes, and this node adopts it.
-    fn order(&mut self, order: &Order) {
+    fn order(&mut self, order: &AdminCommand) {
         let map = Arc::new(self.table.map.after(order).unwrap().unwrap());
         let host = Host { node: NodeId(1), engine: 1, workers: 1 };
         let adoption = adopt(host, &self.table, map, &self.store, self.now).unwrap();
         self.table = adoption.table;
         for boot in adoption.hosted {
-            assert!(!boot.handle.fenced(), "it founds the new shard");
+            assert!(!boot.handle.is_quarantined(), "it founds the new shard");
             self.tell(vec![StateInput::Host(boot.handle)]);
             self.lead(NEW);
         }
     }
 
     fn split(&mut self) {
-        self.order(&Order::Split { shard: OLD.0, at: Some(AT) });
+        self.order(&AdminCommand::Split { shard: OLD.0, at: Some(AT) });
     }
 
     /// Lets the map follow, once the new shard's leader says that it has its slots.
     fn form(&mut self) {
-        let formed = Order::Formed { shard: NEW.0 };
+        let formed = AdminCommand::Formed { shard: NEW.0 };
         assert!(self.orders.contains(&formed), "{:?}", self.orders);
         self.order(&formed);
         self.pass(Duration::from_secs(1));
@@ -330,13 +330,13 @@ fn a_shard_that_takes_nothing_is_given_up_for_good() {
     assert_eq!(bench.run(OLD, "GET {a}"), Some(Reply::bulk(b"1")));
     assert!(bench.orders.is_empty());
     bench.pass(Duration::from_secs(20));
-    assert_eq!(bench.orders.first(), Some(&Order::Abandon { shard: NEW.0 }));
+    assert_eq!(bench.orders.first(), Some(&AdminCommand::Abandon { shard: NEW.0 }));
     // It comes back to life before the map has heard of that.
     bench.deaf = false;
     bench.lead(OLD);
     bench.pass(Duration::from_secs(20));
     assert_eq!(bench.run(OLD, "GET {a}"), Some(Reply::bulk(b"1")));
-    assert!(bench.orders.iter().all(|order| *order == Order::Abandon { shard: NEW.0 }));
+    assert!(bench.orders.iter().all(|order| *order == AdminCommand::Abandon { shard: NEW.0 }));
 }
 
 #[test]
@@ -431,7 +431,7 @@ fn merging() -> Bench {
     bench.pass(Duration::from_secs(10));
     bench.form();
     assert_eq!(bench.run(NEW, "SET {a} 1"), ok());
-    bench.order(&Order::Merge { shard: NEW.0 });
+    bench.order(&AdminCommand::Merge { shard: NEW.0 });
     bench
 }
 
@@ -454,7 +454,7 @@ fn a_merge_goes_on_under_other_leaders_and_nothing_is_taken_twice() {
     bench.pass(Duration::from_secs(100));
     assert_eq!(bench.run(OLD, "INCR {a}"), Some(Reply::Integer(3)));
     bench.orders.dedup();
-    assert_eq!(bench.orders, [Order::EndMerge { shard: NEW.0, number: 5, merged: true }]);
+    assert_eq!(bench.orders, [AdminCommand::EndMerge { shard: NEW.0, number: 5, merged: true }]);
 }
 
 #[test]
@@ -467,7 +467,7 @@ fn a_merge_for_which_the_neighbour_is_not_ready_is_declined_for_good() {
     bench.pass(Duration::from_secs(5));
     assert_eq!((bench.run(NEW, "GET {a}"), bench.run(OLD, "GET {a}")), (Some(Reply::bulk(b"1")), None));
     bench.orders.dedup();
-    assert_eq!(bench.orders, [Order::EndMerge { shard: NEW.0, number: 5, merged: false }]);
+    assert_eq!(bench.orders, [AdminCommand::EndMerge { shard: NEW.0, number: 5, merged: false }]);
 }
 
 #[test]
@@ -487,13 +487,13 @@ fn a_survivor_that_missed_a_split_holds_what_the_map_says() {
     // Neither log has a word of it.
     bench.deaf = true;
     bench.split();
-    bench.order(&Order::Formed { shard: NEW.0 });
+    bench.order(&AdminCommand::Formed { shard: NEW.0 });
     assert_eq!(bench.run(NEW, "GET {a}"), None);
-    bench.order(&Order::Lose { nodes: [].into(), inherited: [OLD.0, NEW.0].into(), emptied: [].into() });
+    bench.order(&AdminCommand::Lose { nodes: [].into(), inherited: [OLD.0, NEW.0].into(), emptied: [].into() });
     bench.pass(Duration::from_secs(2));
     assert_eq!((bench.run(OLD, "GET {a}"), bench.run(NEW, "GET {a}")), (None, Some(Reply::Null)));
     bench.deaf = false;
-    bench.order(&Order::Merge { shard: NEW.0 });
+    bench.order(&AdminCommand::Merge { shard: NEW.0 });
     bench.pass(Duration::from_secs(2));
     assert_eq!((bench.run(OLD, "GET {a}"), bench.run(OLD, "GET {b}")), (Some(Reply::Null), Some(Reply::bulk(b"1"))));
 }
@@ -504,11 +504,11 @@ fn a_survivor_that_missed_nothing_takes_slots_again() {
     assert_eq!(bench.run(OLD, "SET {a} 1"), ok());
     bench.split();
     bench.pass(Duration::from_secs(2));
-    bench.order(&Order::Formed { shard: NEW.0 });
+    bench.order(&AdminCommand::Formed { shard: NEW.0 });
     bench.pass(Duration::from_secs(2));
-    bench.order(&Order::Lose { nodes: [].into(), inherited: [OLD.0].into(), emptied: [].into() });
+    bench.order(&AdminCommand::Lose { nodes: [].into(), inherited: [OLD.0].into(), emptied: [].into() });
     bench.pass(Duration::from_secs(2));
-    bench.order(&Order::Merge { shard: NEW.0 });
+    bench.order(&AdminCommand::Merge { shard: NEW.0 });
     bench.pass(Duration::from_secs(2));
     assert_eq!(bench.run(OLD, "GET {a}"), Some(Reply::bulk(b"1")));
 }
@@ -521,7 +521,7 @@ fn stored_replies_and_fences_follow_their_slots() {
     bench.pass(Duration::from_secs(10));
     bench.form();
     assert_eq!((bench.forward(OLD, 2), bench.forward(NEW, 2)), (None, one.clone()));
-    bench.order(&Order::Merge { shard: NEW.0 });
+    bench.order(&AdminCommand::Merge { shard: NEW.0 });
     bench.pass(Duration::from_secs(5));
     assert_eq!(bench.forward(OLD, 1), None, "the first attempt is fenced by the resend that the other shard saw");
     assert_eq!(bench.forward(OLD, 3), one);

@@ -35,7 +35,7 @@ fn restarted(harm: impl FnOnce(&MemDisk)) -> ConsensusSide<MemDisk> {
     harm(&disk);
 
     let members: Vec<NodeId> = (1..=3).map(NodeId).collect();
-    let mut restored = Restored::founder(Membership::of_voters(members.clone()));
+    let mut restored = Restored::initial_member(Membership::of_voters(members.clone()));
     (restored.last, restored.hard_state.commit) = ((9, 1), 9);
     let boot = ReplicaBoot {
         handle: Arc::new(ShardHandle::new(SHARD, 0, Layout::Colocated, 0, None, BEGIN)),

@@ -167,7 +167,7 @@ impl Bench {
                 StateOutput::Consensus(ConsensusInput::Rebuild(..)) => answered.push("rebuilt".to_owned()),
                 StateOutput::Consensus(ConsensusInput::Quarantine(_)) => answered.push("quarantined".to_owned()),
                 StateOutput::Consensus(_) => {}
-                StateOutput::Lend(loan) => {
+                StateOutput::Offload(loan) => {
                     let now = self.now;
                     let more = self.tell(StateInput::Returned(loan.run(|| (now, WALL))));
                     answered.extend((!more.is_empty()).then_some(more));

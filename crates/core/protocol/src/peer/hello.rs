@@ -2,7 +2,7 @@
 
 use super::frame::{Frame, FrameError, Link, decode_frame, encode_frame, other_version};
 use bytes::BytesMut;
-use cluster::{Level, Life, NodeRecord, Refused, Token};
+use cluster::{ClusterVersion, Incarnation, NodeRecord, Refused, Token};
 use std::collections::BTreeMap;
 use stdx::codec::{DecodeError, Put, Reader};
 use stdx::{NodeId, WallMs};
@@ -48,7 +48,7 @@ const FLAGS: u8 = FOUNDED | WHOLE | ASKS_ONLY;
 
 /// How the sender's data directory stands.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Standing {
+pub struct DirectoryStatus {
     /// Drawn when the directory was created: tells it from one that replaced it.
     pub directory: u64,
     /// Whether the node belongs to a cluster that is founded.
@@ -56,17 +56,17 @@ pub struct Standing {
     /// Whether none of its replicas is damaged or being rebuilt.
     pub whole: bool,
     /// The directories that the cluster was founded with, by node, as far as the sender knows.
-    pub founders: BTreeMap<u64, u64>,
+    pub initial_members: BTreeMap<u64, u64>,
     /// The level of the cluster that a node has to know which joins it.
-    pub level: Level,
+    pub level: ClusterVersion,
 }
 
-impl Standing {
+impl DirectoryStatus {
     /// Whether both belong to clusters, which were founded apart: they may have the same name all the same.
     #[must_use]
-    pub fn is_foreign_to(&self, other: &Standing) -> bool {
-        let knows = |standing: &Standing| standing.founded && !standing.founders.is_empty();
-        knows(self) && knows(other) && self.founders != other.founders
+    pub fn is_foreign_to(&self, other: &DirectoryStatus) -> bool {
+        let knows = |standing: &DirectoryStatus| standing.founded && !standing.initial_members.is_empty();
+        knows(self) && knows(other) && self.initial_members != other.initial_members
     }
 }
 
@@ -88,7 +88,7 @@ pub struct Hello {
     /// Chosen at each start of its process: tells a restart from a broken link.
     pub boot: u64,
     /// How its data directory stands.
-    pub standing: Standing,
+    pub standing: DirectoryStatus,
     /// Only the answer is wanted: the sender closes the connection after it, and says nothing by that.
     pub asks_only: bool,
     /// How others reach the sender, which asks to become a node of the cluster.
@@ -97,7 +97,7 @@ pub struct Hello {
     pub member: bool,
     /// The version of that map; 0 where there is none yet.
     pub map_version: u64,
-    /// With `boot` and the directory, which process of the node this is (`Life`).
+    /// With `boot` and the directory, which process of the node this is (`Incarnation`).
     pub joined: u64,
     /// As above.
     pub life: u64,
@@ -108,14 +108,14 @@ pub struct Hello {
     /// Why the one that this answers is not spoken with.
     pub refused: Option<Refused>,
     /// The highest level of a cluster that the sender knows.
-    pub knows: Level,
+    pub knows: ClusterVersion,
 }
 
 impl Hello {
     /// What this build says for `node` of `cluster`, of whose data directory nothing is known.
     #[must_use]
     pub fn new(cluster: String, node: NodeId, boot: u64) -> Hello {
-        let standing = Standing::default();
+        let standing = DirectoryStatus::default();
         Hello {
             min_version: OLDEST_VERSION,
             max_version: PROTOCOL_VERSION,
@@ -132,14 +132,14 @@ impl Hello {
             wall: WallMs(0),
             token: None,
             refused: None,
-            knows: Level::LATEST,
+            knows: ClusterVersion::LATEST,
         }
     }
 
     /// Which process of the node speaks.
     #[must_use]
-    pub fn life(&self) -> Life {
-        Life { boot: self.boot, directory: self.standing.directory, joined: self.joined, number: self.life }
+    pub fn life(&self) -> Incarnation {
+        Incarnation { boot: self.boot, directory: self.standing.directory, joined: self.joined, number: self.life }
     }
 
     /// Whether there is anything to say in the fields from `joined` to `refused`.
@@ -161,8 +161,8 @@ impl Hello {
         if self.cluster.len() > MAX_CLUSTER_ID_BYTES {
             return Err(FrameError::TooLarge(self.cluster.len()));
         }
-        if self.standing.founders.len() > MAX_FOUNDERS {
-            return Err(FrameError::TooLarge(self.standing.founders.len()));
+        if self.standing.initial_members.len() > MAX_FOUNDERS {
+            return Err(FrameError::TooLarge(self.standing.initial_members.len()));
         }
         encode_frame(out, HELLO_VERSION, HELLO_KIND, Link::Slow, |body| {
             body.extend_from_slice(SIGNATURE);
@@ -171,12 +171,12 @@ impl Hello {
             body.put_u64(self.node.0);
             body.put_u64(self.boot);
             body.put_bytes(self.cluster.as_bytes());
-            let Standing { directory, founded, whole, founders, level } = &self.standing;
+            let DirectoryStatus { directory, founded, whole, initial_members, level } = &self.standing;
             let flag = |set: bool, bit: u8| if set { bit } else { 0 };
             body.put_u8(flag(*founded, FOUNDED) | flag(*whole, WHOLE) | flag(self.asks_only, ASKS_ONLY));
             body.put_u64(*directory);
-            body.put_varint(founders.len() as u64);
-            for (node, directory) in founders {
+            body.put_varint(initial_members.len() as u64);
+            for (node, directory) in initial_members {
                 body.put_u64(*node);
                 body.put_u64(*directory);
             }
@@ -283,11 +283,11 @@ fn read_fields(r: &mut Reader) -> Result<Hello, DecodeError> {
     if count > MAX_FOUNDERS as u64 {
         return Err(DecodeError::Malformed("too many initial members"));
     }
-    let founders = (0..count).map(|_| Ok((r.u64()?, r.u64()?))).collect::<Result<_, DecodeError>>()?;
+    let initial_members = (0..count).map(|_| Ok((r.u64()?, r.u64()?))).collect::<Result<_, DecodeError>>()?;
     let (founded, whole) = (flags & FOUNDED != 0, flags & WHOLE != 0);
-    let standing = Standing { directory, founded, whole, founders, level: Level::FIRST };
+    let standing = DirectoryStatus { directory, founded, whole, initial_members, level: ClusterVersion::FIRST };
     let mut hello =
-        Hello { min_version, max_version, standing, knows: Level::FIRST, ..Hello::new(cluster, node, boot) };
+        Hello { min_version, max_version, standing, knows: ClusterVersion::FIRST, ..Hello::new(cluster, node, boot) };
     hello.asks_only = flags & ASKS_ONLY != 0;
     if r.remaining() > 0 {
         let record = r.bytes()?;
@@ -301,7 +301,7 @@ fn read_fields(r: &mut Reader) -> Result<Hello, DecodeError> {
         (hello.token, hello.refused) = (read_token(r)?, read_refusal(r)?);
     }
     if r.remaining() > 0 {
-        (hello.knows, hello.standing.level) = (Level(r.u32()?), Level(r.u32()?));
+        (hello.knows, hello.standing.level) = (ClusterVersion(r.u32()?), ClusterVersion(r.u32()?));
     }
     Ok(hello)
 }

@@ -5,8 +5,8 @@ use super::hello::{OLDEST_VERSION, PROTOCOL_VERSION};
 use super::wire::Wire;
 use bytes::{Bytes, BytesMut};
 use cluster::{
-    Changes, ClientMessage, Fitness, ForwardedReply, Pause, PeerMessage, Publication, ReadMarks, Request,
-    SnapshotChunk, SnapshotId, Unblock, Vitals,
+    Changes, ClientMessage, Eligibility, ForwardedReply, HealthSample, Pause, PeerMessage, Publication, ReadMarks,
+    Request, SnapshotChunk, SnapshotId, Unblock,
 };
 use command::SessionId;
 use consensus::{Message, SnapshotMeta};
@@ -151,9 +151,9 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             full,
             map_version,
             users_version,
-            fitness,
+            eligibility,
             held_us,
-            vitals,
+            health_sample,
             omits_round_trips,
             marks,
             clocks,
@@ -165,18 +165,18 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             map_version.put(out);
             users_version.put(out);
             if version < WITH_VITALS {
-                match fitness {
-                    Fitness::Stalled | Fitness::Impaired => Fitness::Unfit.put(out),
+                match eligibility {
+                    Eligibility::Stalled | Eligibility::Impaired => Eligibility::Ineligible.put(out),
                     known => known.put(out),
                 }
                 return;
             }
-            fitness.put(out);
+            eligibility.put(out);
             held_us.put(out);
             if version >= WITH_DELTAS {
                 omits_round_trips.put(out);
             }
-            put_vitals(vitals.as_deref(), *omits_round_trips && version >= WITH_DELTAS, out);
+            put_vitals(health_sample.as_deref(), *omits_round_trips && version >= WITH_DELTAS, out);
             if version >= WITH_INDEXES {
                 marks.applied.put(out);
                 marks.wanted.put(out);
@@ -257,10 +257,10 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
             full: bool::read(r)?,
             map_version: u64::read(r)?,
             users_version: u64::read(r)?,
-            fitness: Fitness::read(r)?,
+            eligibility: Eligibility::read(r)?,
             held_us: if has_vitals { Option::read(r)? } else { None },
             omits_round_trips: version >= WITH_DELTAS && bool::read(r)?,
-            vitals: if has_vitals { take_vitals(r)? } else { None },
+            health_sample: if has_vitals { take_vitals(r)? } else { None },
             marks: if version >= WITH_INDEXES {
                 ReadMarks { applied: Vec::read(r)?, wanted: Vec::read(r)? }
             } else {
@@ -331,22 +331,22 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
     }))
 }
 
-fn put_vitals(vitals: Option<&Vitals>, omits_round_trips: bool, out: &mut Vec<u8>) {
-    vitals.is_some().put(out);
-    let Some(Vitals { sync_us, room_bytes, reaches }) = vitals else { return };
-    (*sync_us, *room_bytes).put(out);
+fn put_vitals(health_sample: Option<&HealthSample>, omits_round_trips: bool, out: &mut Vec<u8>) {
+    health_sample.is_some().put(out);
+    let Some(HealthSample { sync_us, free_bytes, reaches }) = health_sample else { return };
+    (*sync_us, *free_bytes).put(out);
     let count = if omits_round_trips { 0 } else { reaches.len() };
     out.put_varint(count as u64);
     reaches.iter().take(count).for_each(|(node, us)| (*node, *us).put(out));
 }
 
-fn take_vitals(r: &mut Reader) -> Result<Option<Arc<Vitals>>, DecodeError> {
+fn take_vitals(r: &mut Reader) -> Result<Option<Arc<HealthSample>>, DecodeError> {
     if !bool::read(r)? {
         return Ok(None);
     }
-    let (sync_us, room_bytes) = Wire::read(r)?;
+    let (sync_us, free_bytes) = Wire::read(r)?;
     let reaches: Vec<(NodeId, Option<u64>)> = Vec::read(r)?;
-    Ok(Some(Arc::new(Vitals { sync_us, room_bytes, reaches: Arc::new(reaches.into_iter().collect()) })))
+    Ok(Some(Arc::new(HealthSample { sync_us, free_bytes, reaches: Arc::new(reaches.into_iter().collect()) })))
 }
 
 /// Forwarded work, or that there is some which only a later version understands. The checksum holds, so it is no damage.

@@ -52,5 +52,5 @@ mod work;
 
 pub use fragment::{FRAGMENT_BYTES, decode_fragment, encode_fragment, starts_with_fragment};
 pub use frame::{FrameError, Link, MAX_BODY_BYTES, OLD_MAX_BODY_BYTES, bytes_wanted};
-pub use hello::{Hello, MAX_CLUSTER_ID_BYTES, PROTOCOL_VERSION, Standing};
+pub use hello::{DirectoryStatus, Hello, MAX_CLUSTER_ID_BYTES, PROTOCOL_VERSION};
 pub use message::{decode, encode_for, encode_into};

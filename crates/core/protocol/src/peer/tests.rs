@@ -1,15 +1,15 @@
 use super::frame::{FrameError, HEADER_BYTES, MAX_BODY_BYTES};
 use super::hello::OLDEST_VERSION;
 use super::{
-    Hello, Link, MAX_CLUSTER_ID_BYTES, PROTOCOL_VERSION, Standing, bytes_wanted, decode, encode_for, encode_into,
+    DirectoryStatus, Hello, Link, MAX_CLUSTER_ID_BYTES, PROTOCOL_VERSION, bytes_wanted, decode, encode_for, encode_into,
 };
 use access::User;
 use bytes::{Bytes, BytesMut};
 use cluster::Work;
 use cluster::{
-    Changes, ClientMessage, FilterMessage, Fitness, ForwardedReply, Freshness, Level, Pause, PeerMessage, Publication,
-    ReadMarks, Refused, Request, SnapshotChunk, SnapshotId, SubscriberCount, SubscriptionKind, TOKEN_SECRET_BYTES,
-    Token, Unblock, Vitals,
+    Changes, ClientMessage, ClusterVersion, Eligibility, FilterMessage, ForwardedReply, Freshness, HealthSample, Pause,
+    PeerMessage, Publication, ReadMarks, Refused, Request, SnapshotChunk, SnapshotId, SubscriberCount,
+    SubscriptionKind, TOKEN_SECRET_BYTES, Token, Unblock,
 };
 use command::{Auth, Command, Coordinate, Fault, Reply, Right, SessionId, SlotRange};
 use consensus::{Entry, EntryKind, Membership, Message, MessageKind, SnapshotMeta};
@@ -88,9 +88,9 @@ fn meta() -> Box<SnapshotMeta> {
     Box::new(SnapshotMeta { index: 10, term: 2, membership })
 }
 
-fn vitals(sync_us: u64) -> Arc<Vitals> {
+fn health_sample(sync_us: u64) -> Arc<HealthSample> {
     let reaches = [(NodeId(2), Some(400)), (NodeId(3), None)].into();
-    Arc::new(Vitals { sync_us: Some(sync_us), room_bytes: 1 << 25, reaches: Arc::new(reaches) })
+    Arc::new(HealthSample { sync_us: Some(sync_us), free_bytes: 1 << 25, reaches: Arc::new(reaches) })
 }
 
 fn forward(work: Work) -> PeerMessage {
@@ -152,9 +152,9 @@ fn samples() -> Vec<PeerMessage> {
             full: true,
             map_version: 12,
             users_version: 13,
-            fitness: Fitness::Full,
+            eligibility: Eligibility::Full,
             held_us: Some(300),
-            vitals: Some(vitals(900)),
+            health_sample: Some(health_sample(900)),
             omits_round_trips: false,
             marks: ReadMarks::default(),
             clocks: None,
@@ -391,18 +391,18 @@ fn an_earlier_version_is_told_what_it_knows() {
     let ours = Hello::new("blue".into(), NodeId(1), 1);
     assert_eq!((ours.agree(&hello(1, 1)), ours.agree(&hello(1, 2))), (Ok(1), Ok(2)));
     let mut sign = samples().swap_remove(2);
-    let mut told = |fitness: Fitness| {
-        let PeerMessage::Liveness { fitness: said, .. } = &mut sign else { unreachable!("the third sample") };
-        *said = fitness;
+    let mut told = |eligibility: Eligibility| {
+        let PeerMessage::Liveness { eligibility: said, .. } = &mut sign else { unreachable!("the third sample") };
+        *said = eligibility;
         let mut out = Vec::new();
         encode_for(&mut out, &sign, 1, Link::Fast).unwrap();
         out
     };
     let full = "9e50010200000000110000003a0e6e7080808080802007020003c80104010c0d01";
-    assert_eq!(hex(&told(Fitness::Full)), full);
-    assert_eq!(told(Fitness::Impaired).last(), Some(&2), "it had better not lead");
-    let Ok(Some(PeerMessage::Liveness { held_us: None, vitals: None, users_version: 13, .. })) =
-        decode(&mut BytesMut::from(&told(Fitness::Fit)[..]))
+    assert_eq!(hex(&told(Eligibility::Full)), full);
+    assert_eq!(told(Eligibility::Impaired).last(), Some(&2), "it had better not lead");
+    let Ok(Some(PeerMessage::Liveness { held_us: None, health_sample: None, users_version: 13, .. })) =
+        decode(&mut BytesMut::from(&told(Eligibility::Eligible)[..]))
     else {
         panic!("what an earlier version says is understood");
     };
@@ -536,9 +536,10 @@ fn a_message_too_large_to_send_leaves_the_buffer_alone() {
 fn hello(cluster: &str, versions: (u8, u8)) -> Hello {
     let mut hello = Hello::new(cluster.into(), NodeId(3), 99);
     (hello.min_version, hello.max_version) = versions;
-    let founders = [(3, 7), (4, 8)].into();
-    hello.standing = Standing { directory: 7, founded: true, whole: true, founders, level: Level::FIRST };
-    hello.knows = Level::FIRST;
+    let initial_members = [(3, 7), (4, 8)].into();
+    hello.standing =
+        DirectoryStatus { directory: 7, founded: true, whole: true, initial_members, level: ClusterVersion::FIRST };
+    hello.knows = ClusterVersion::FIRST;
     hello
 }
 
@@ -574,7 +575,7 @@ fn hello_applies_and_is_answered() {
         Hello { member: true, map_version: 7, ..plain.clone() },
         Hello { applies: Some(record), token: Some(token), wall: WallMs(9), ..plain.clone() },
         Hello { joined: 4, life: 5, ..plain.clone() },
-        Hello { joined: 4, life: 5, knows: Level(2), ..plain.clone() },
+        Hello { joined: 4, life: 5, knows: ClusterVersion(2), ..plain.clone() },
         Hello { member: true, map_version: 7, refused: refused(false), ..plain.clone() },
         Hello { refused: refused(true), ..plain },
     ];
@@ -593,7 +594,7 @@ fn decoded(hello: &Hello) -> Hello {
 #[test]
 fn a_refusal_is_cut_and_cleaned() {
     let mut ours = hello("x".repeat(MAX_CLUSTER_ID_BYTES).as_str(), (1, 2));
-    ours.standing.founders = (1..=128).map(|node| (node, u64::MAX)).collect();
+    ours.standing.initial_members = (1..=128).map(|node| (node, u64::MAX)).collect();
     let why = format!("\x1b[2J\n{}", "é".repeat(5000));
     let theirs = decoded(&Hello { refused: Some(Refused { is_final: true, why }), ..ours });
     let why = theirs.refused.unwrap().why;
@@ -602,21 +603,22 @@ fn a_refusal_is_cut_and_cleaned() {
 
 #[test]
 fn clusters_of_one_name_are_told_apart_by_who_founded_them() {
-    let standing = |founders: &[(u64, u64)]| Standing {
+    let standing = |initial_members: &[(u64, u64)]| DirectoryStatus {
         founded: true,
-        founders: founders.iter().copied().collect(),
-        ..Standing::default()
+        initial_members: initial_members.iter().copied().collect(),
+        ..DirectoryStatus::default()
     };
     let (ours, theirs) = (standing(&[(1, 11), (2, 22)]), standing(&[(1, 11), (2, 23)]));
     assert!(ours.is_foreign_to(&theirs) && theirs.is_foreign_to(&ours) && !ours.is_foreign_to(&ours));
     let older = standing(&[]);
     assert!(!ours.is_foreign_to(&older) && !older.is_foreign_to(&ours), "it does not know");
-    assert!(!ours.is_foreign_to(&Standing::default()), "one that belongs to none yet");
+    assert!(!ours.is_foreign_to(&DirectoryStatus::default()), "one that belongs to none yet");
 }
 
 #[test]
 fn hello_tells_of_levels() {
-    for (knows, level) in [(2, 1), (2, 2), (1, 3)].map(|(knows, level)| (Level(knows), Level(level))) {
+    for (knows, level) in [(2, 1), (2, 2), (1, 3)].map(|(knows, level)| (ClusterVersion(knows), ClusterVersion(level)))
+    {
         let mut ours = Hello { knows, ..hello("blue", (1, 2)) };
         ours.standing.level = level;
         let mut out = Vec::new();
@@ -668,16 +670,22 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
     prop_oneof![
         (shard(), any_raft()).prop_map(|(shard, message)| PeerMessage::Raft { shard, message }),
         (any::<u64>(), any::<u64>(), vec((shard(), any::<u64>()), 0..9), (any::<bool>(), 0..5_usize), any::<u64>())
-            .prop_map(|(sent_at, echo, leading, (full, fitness), map_version)| PeerMessage::Liveness {
+            .prop_map(|(sent_at, echo, leading, (full, eligibility), map_version)| PeerMessage::Liveness {
                 sent_at,
                 echo,
                 leading,
                 full,
                 map_version,
                 users_version: sent_at,
-                fitness: [Fitness::Fit, Fitness::Full, Fitness::Unfit, Fitness::Stalled, Fitness::Impaired][fitness],
+                eligibility: [
+                    Eligibility::Eligible,
+                    Eligibility::Full,
+                    Eligibility::Ineligible,
+                    Eligibility::Stalled,
+                    Eligibility::Impaired
+                ][eligibility],
                 held_us: full.then_some(echo),
-                vitals: full.then(|| vitals(sent_at)),
+                health_sample: full.then(|| health_sample(sent_at)),
                 omits_round_trips: !full,
                 marks: ReadMarks { applied: vec![(ShardId(3), echo)], wanted: vec![ShardId(4)] },
                 clocks: Some(cluster::Clocks { machine_us: echo, cluster_us: full.then_some(sent_at) }),

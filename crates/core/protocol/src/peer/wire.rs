@@ -1,7 +1,7 @@
 //! How values are laid out in bodies.
 
 use bytes::Bytes;
-use cluster::{Clocks, Fitness};
+use cluster::{Clocks, Eligibility};
 use stdx::codec::{DecodeError, Put, Reader};
 use stdx::{NodeId, ShardId};
 
@@ -76,23 +76,23 @@ impl Wire for bool {
     }
 }
 
-impl Wire for Fitness {
+impl Wire for Eligibility {
     fn put(&self, out: &mut Vec<u8>) {
         out.put_u8(match self {
-            Fitness::Fit => 0,
-            Fitness::Full => 1,
-            Fitness::Unfit => 2,
-            Fitness::Stalled => 3,
-            Fitness::Impaired => 4,
+            Eligibility::Eligible => 0,
+            Eligibility::Full => 1,
+            Eligibility::Ineligible => 2,
+            Eligibility::Stalled => 3,
+            Eligibility::Impaired => 4,
         });
     }
-    fn read(r: &mut Reader) -> Result<Fitness, DecodeError> {
+    fn read(r: &mut Reader) -> Result<Eligibility, DecodeError> {
         match r.u8()? {
-            0 => Ok(Fitness::Fit),
-            1 => Ok(Fitness::Full),
-            2 => Ok(Fitness::Unfit),
-            3 => Ok(Fitness::Stalled),
-            4 => Ok(Fitness::Impaired),
+            0 => Ok(Eligibility::Eligible),
+            1 => Ok(Eligibility::Full),
+            2 => Ok(Eligibility::Ineligible),
+            3 => Ok(Eligibility::Stalled),
+            4 => Ok(Eligibility::Impaired),
             _ => Err(DecodeError::Malformed("fitness")),
         }
     }

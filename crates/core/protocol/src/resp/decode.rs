@@ -91,7 +91,7 @@ impl Decoder {
                             .filter(|n| *n <= MAX_ARGUMENTS)
                             .ok_or(ProtocolError::InvalidMultibulkLength)?;
                         if self.stranger && self.missing > STRANGER_WORDS {
-                            return Err(ProtocolError::StrangersMultibulkLength);
+                            return Err(ProtocolError::UnauthenticatedMultibulkLength);
                         }
                     }
                     Some(_) => match self.inline(buffer)? {
@@ -184,7 +184,7 @@ impl Decoder {
                         .filter(|n| *n <= self.word_max.unwrap_or(MAX_VALUE_BYTES).min(MAX_VALUE_BYTES))
                         .ok_or(ProtocolError::InvalidBulkLength)?;
                     if self.stranger && length > STRANGER_WORD_BYTES {
-                        return Err(ProtocolError::StrangersBulkLength);
+                        return Err(ProtocolError::UnauthenticatedBulkLength);
                     }
                     if self.at + length + 2 > MAX_REQUEST_BYTES {
                         return Err(ProtocolError::RequestTooBig);

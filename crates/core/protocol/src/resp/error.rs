@@ -14,10 +14,10 @@ pub enum ProtocolError {
     InvalidBulkLength,
     /// As above, from a client that has yet to say who it is.
     #[error("unauthenticated multibulk length")]
-    StrangersMultibulkLength,
+    UnauthenticatedMultibulkLength,
     /// As above, from a client that has yet to say who it is.
     #[error("unauthenticated bulk length")]
-    StrangersBulkLength,
+    UnauthenticatedBulkLength,
     /// A word does not begin with its length.
     #[error("expected '$', got '{}'", printable(*.0))]
     ExpectedBulk(u8),

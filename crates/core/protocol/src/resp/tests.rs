@@ -59,8 +59,8 @@ fn who_has_not_said_who_it_is_gets_little_room() {
         assert_eq!(found, expected);
     };
     check(b"*2\r\n$4\r\nAUTH\r\n$1\r\nx\r\n", Ok(2));
-    check(b"*11\r\n", Err(ProtocolError::StrangersMultibulkLength));
-    check(b"*1\r\n$16385\r\n", Err(ProtocolError::StrangersBulkLength));
+    check(b"*11\r\n", Err(ProtocolError::UnauthenticatedMultibulkLength));
+    check(b"*1\r\n$16385\r\n", Err(ProtocolError::UnauthenticatedBulkLength));
 }
 
 #[test]

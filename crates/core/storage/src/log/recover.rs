@@ -5,7 +5,7 @@ use super::head::Head;
 use super::index::{Group, Index, Location, Segment};
 use super::pool::{Files, Freed, Name};
 use super::replay::{Extent, Replay};
-use super::scan::{Scanner, Survey};
+use super::scan::{Scanner, SegmentScan};
 use super::writer::Current;
 use super::{LogError, LogOptions, LogReader, LogWriter, Note, Recovered, RecoveredGroup, WriteSet};
 use crate::disk::{Disk, DiskFile};
@@ -67,7 +67,7 @@ pub(crate) fn open<D: Disk>(disk: D, options: LogOptions, keys: Arc<dyn Keys>) -
     if let Some(sequence) = lost {
         // An empty file takes the place of a missing one, so that its number is not used again.
         segments.insert(sequence, load_segment(&files, sequence, true)?);
-        (last, survey) = (sequence, Survey::default());
+        (last, survey) = (sequence, SegmentScan::default());
     }
     let base = find_base(&segments, last, &survey)?;
     for key in segments.range(base..=last).map(|(_, found)| found.key()).filter(|key| *key != KeyId::PLAINTEXT) {
@@ -162,8 +162,8 @@ fn load_segment<D: Disk>(files: &Files<D>, sequence: u32, create: bool) -> Resul
 }
 
 /// The newest segment with a commit in it, the oldest of all if there is none. What comes after it was prepared but never written.
-fn last_written<F: DiskFile>(segments: &Segments<F>) -> Result<(u32, Survey), LogError> {
-    let mut oldest = (0, Survey::default());
+fn last_written<F: DiskFile>(segments: &Segments<F>) -> Result<(u32, SegmentScan), LogError> {
+    let mut oldest = (0, SegmentScan::default());
     for (sequence, found) in segments.iter().rev() {
         let survey = found.scanner().survey()?;
         oldest = (*sequence, survey);
@@ -175,7 +175,7 @@ fn last_written<F: DiskFile>(segments: &Segments<F>) -> Result<(u32, Survey), Lo
 }
 
 /// The oldest segment in use. It never goes back, so the newest rounds know it.
-fn find_base<F: DiskFile>(segments: &Segments<F>, last: u32, survey: &Survey) -> Result<u32, LogError> {
+fn find_base<F: DiskFile>(segments: &Segments<F>, last: u32, survey: &SegmentScan) -> Result<u32, LogError> {
     for (sequence, found) in segments.range(..=last).rev() {
         let synced = if *sequence == last { survey.synced } else { found.scanner().survey()?.synced };
         let mut trial = Replay::default();
@@ -192,7 +192,7 @@ fn replay_all<F: DiskFile>(
     segments: &Segments<F>,
     base: u32,
     last: u32,
-    survey: &Survey,
+    survey: &SegmentScan,
     replay: &mut Replay,
 ) -> Result<u32, LogError> {
     let mut tail = SEGMENT_HEADER_BYTES;

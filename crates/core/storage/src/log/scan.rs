@@ -38,7 +38,7 @@ pub(crate) enum Parsed {
 
 /// What all commits of a segment say together, the remains of cut rounds included.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Survey {
+pub(crate) struct SegmentScan {
     /// How many there are.
     pub commits: u64,
     /// Everything before this offset was synced.
@@ -110,8 +110,8 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
     ///
     /// # Errors
     /// `Io` when the disk refuses.
-    pub(crate) fn survey(&mut self) -> Result<Survey, LogError> {
-        let mut survey = Survey::default();
+    pub(crate) fn survey(&mut self) -> Result<SegmentScan, LogError> {
+        let mut survey = SegmentScan::default();
         let mut at = SEGMENT_HEADER_BYTES;
         while let Some(found) = self.next_header(at)? {
             at = match self.read(found)? {

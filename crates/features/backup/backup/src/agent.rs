@@ -4,7 +4,7 @@
 use crate::barrier::{Barrier, Question};
 use crate::job::Job;
 use crate::task::{Content, Failure, Lack, Message, Outcome, Progress, Task};
-use cluster::{BackupSpec, ClusterMap, Feature, Order};
+use cluster::{AdminCommand, BackupSpec, ClusterMap, Feature};
 use command::Reply;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl Surroundings<'_> {
 
     /// A node's region. While some nodes may be unable to run a barrier, all count as one region.
     pub(crate) fn region(&self, node: NodeId) -> &str {
-        let record = self.map.nodes.get(&node.0).filter(|_| self.map.level.allows(Feature::Resilience));
+        let record = self.map.nodes.get(&node.0).filter(|_| self.map.cluster_version.allows(Feature::Resilience));
         record.map_or("", |record| &record.region)
     }
 }
@@ -78,7 +78,7 @@ pub enum Output {
     /// This job no longer needs these shards' entries up to these indexes.
     Archived(u32, BTreeMap<u32, u64>),
     /// Submit an admin command. It is repeated until the map shows it.
-    Order(Order),
+    AdminCommand(AdminCommand),
     /// Log a warning about this job.
     Warn(u32, String),
 }

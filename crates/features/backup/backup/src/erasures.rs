@@ -77,12 +77,12 @@ impl Archive {
 mod tests {
     use super::*;
     use crate::{MemStore, Store};
-    use cluster::{NodeRecord, Order, PrivacyChange, bootstrap};
+    use cluster::{AdminCommand, NodeRecord, PrivacyChange, bootstrap};
     use std::sync::Arc;
 
     fn with_rule(map: &ClusterMap, namespace: &str, pattern: &str) -> ClusterMap {
         let change = PrivacyChange::AddRule { namespace: namespace.into(), pattern: pattern.into() };
-        map.after_at(&Order::Privacy { change }, WallMs(1)).unwrap().unwrap()
+        map.after_at(&AdminCommand::Privacy { change }, WallMs(1)).unwrap().unwrap()
     }
 
     #[test]

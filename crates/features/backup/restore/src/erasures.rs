@@ -87,7 +87,8 @@ impl SourceErasures {
         apply: Apply<'_, Error>,
     ) -> Result<LeftOut, Error> {
         let target = connection.call(None, |client| client.map())?;
-        let latest_ms = if target.level.allows(Feature::Privacy) { ask(connection, &[])?.latest_ms } else { None };
+        let latest_ms =
+            if target.cluster_version.allows(Feature::Privacy) { ask(connection, &[])?.latest_ms } else { None };
         // The target's backups can seal records only in the order in which the temporary store gives them.
         if self.keys.is_none() && target.backups.subject_keys.is_none() && latest_ms < Some(plan.started().0) {
             return archive.replay(plan, apply).map(|()| LeftOut::default());

@@ -138,8 +138,10 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
     let selections = request::selections(&plan, options)?;
     let target = client.map()?;
     // A node of an earlier release could not read its lists, hashes and databases.
-    if plan.map.level.allows(cluster::Feature::Resilience) && !target.level.allows(cluster::Feature::Resilience) {
-        let (needed, found) = (plan.map.level, target.level);
+    if plan.map.cluster_version.allows(cluster::Feature::Resilience)
+        && !target.cluster_version.allows(cluster::Feature::Resilience)
+    {
+        let (needed, found) = (plan.map.cluster_version, target.cluster_version);
         let why =
             format!("the backup has cluster version {needed}, and this cluster {found}; finalize its upgrade first");
         return Err(Error::Usage(why));

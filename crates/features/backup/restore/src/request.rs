@@ -80,7 +80,11 @@ fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> Restore
     };
     let count = u16::try_from(shards.len()).unwrap_or(u16::MAX);
     // While the namespace exists, its present rules apply to its older data too.
-    let id = plan.map.namespace(&selection.source).map(|(id, _)| id).filter(|_| target.level.allows(Feature::Privacy));
+    let id = plan
+        .map
+        .namespace(&selection.source)
+        .map(|(id, _)| id)
+        .filter(|_| target.cluster_version.allows(Feature::Privacy));
     let still_exists = |id| is_own_backup(plan, target) && target.namespaces.contains_key(&id);
     let rules = id.map(|id| if still_exists(id) { target } else { &plan.map }.privacy.rules_of(id)).unwrap_or_default();
     // A copy is often made to undo a retention rule.

@@ -28,7 +28,7 @@ impl Scope {
         } else {
             scope.take_over(plan, selections, target, options);
         }
-        if !plan.map.privacy.is_default() && !target.level.allows(Feature::Privacy) {
+        if !plan.map.privacy.is_default() && !target.cluster_version.allows(Feature::Privacy) {
             scope.note("privacy rules and retention rules are left out, because the cluster version is too low");
         }
         for copy in selections.iter().filter(|selection| selection.source != selection.target) {
@@ -66,7 +66,7 @@ impl Scope {
             |name: &str| backup.namespace(name).is_some_and(|(_, found)| found.layout == Layout::Coordination);
         let in_place = selections.iter().filter(|one| one.source == one.target && is_etcd(&one.source));
         for Selection { target: name, .. } in in_place {
-            if !target.level.allows(Feature::Resilience) {
+            if !target.cluster_version.allows(Feature::Resilience) {
                 return self.note("revoked sessions and etcd users come back, because the cluster version is too low");
             }
             if target.namespace(name).is_none() {
@@ -78,7 +78,7 @@ impl Scope {
 
     fn take_over(&mut self, plan: &Plan, selections: &[Selection], target: &ClusterMap, options: &Options) {
         let (is_whole, has_users) = (options.namespaces.is_empty(), options.users != UserMode::Skip);
-        if is_whole && target.level.allows(Feature::Resilience) {
+        if is_whole && target.cluster_version.allows(Feature::Resilience) {
             let names: Vec<&str> = selections.iter().map(|selection| selection.source.as_str()).collect();
             let settings = Inheritance::of(&plan.map, &names);
             let inheritance = if has_users { settings.with_users(&plan.map, plan.time) } else { settings };

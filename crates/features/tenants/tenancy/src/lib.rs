@@ -34,5 +34,5 @@ pub use account::{Account, Admission, Class, Seat, Ticket};
 pub use probation::PROBATION_SCRIPT_TIME;
 pub use refusal::{Cause, Refusal};
 pub use report::{Message, Report, Spent};
-pub use tenants::{Standing, Surroundings, TICK, Tenants, Throttling};
+pub use tenants::{QuotaStatus, Surroundings, TICK, Tenants, Throttling};
 pub use usage::{Tally, Tenant, Usage, WAIT_SAMPLE_BYTES_MAX, shard_cost_ns};

@@ -41,7 +41,7 @@ pub struct Surroundings<'a> {
 
 /// One limit of one quota, and its use on all nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Standing {
+pub struct QuotaStatus {
     /// Whose quota it is.
     pub holder: QuotaHolder,
     /// What is limited.
@@ -188,14 +188,14 @@ impl Tenants {
 
     /// Every limit of every quota.
     #[must_use]
-    pub fn standings(&self) -> Vec<Standing> {
+    pub fn standings(&self) -> Vec<QuotaStatus> {
         let state = self.state.lock();
         let mut standings = Vec::new();
         for (holder, limiter) in &state.limiters {
             let limiter = limiter.lock();
             for (resource, limit) in limiter.quota() {
                 let used = if *resource == Resource::Storage { state.stored(holder) } else { limiter.used(*resource) };
-                standings.push(Standing { holder: holder.clone(), resource: *resource, limit: *limit, used });
+                standings.push(QuotaStatus { holder: holder.clone(), resource: *resource, limit: *limit, used });
             }
         }
         standings
@@ -281,7 +281,7 @@ impl State {
             }
         }
         let Some(map) =
-            self.map.as_ref().filter(|map| map.level.allows(Feature::Tenants) && !map.quotas.fair_shares_off)
+            self.map.as_ref().filter(|map| map.cluster_version.allows(Feature::Tenants) && !map.quotas.fair_shares_off)
         else {
             self.accounts.values().for_each(|account| account.books.lock().pacer.release());
             self.writers = Writers::default();

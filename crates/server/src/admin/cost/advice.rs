@@ -1,6 +1,6 @@
 //! `POST /cost/advice/query`: gathers the evidence from the records and from all nodes. The rules are in crate `metering`.
 
-use super::survey::{self, Survey};
+use super::survey::{self, Inventory};
 use super::{Context, failure, invalid};
 use crate::admin::data::is_served;
 use crate::admin::history;
@@ -47,7 +47,7 @@ fn namespace_facts(
     cx: Context<'_>,
     id: NamespaceId,
     record: &NamespaceRecord,
-    surveys: &BTreeMap<NodeId, Survey>,
+    surveys: &BTreeMap<NodeId, Inventory>,
 ) -> NamespaceFacts {
     let samples = || surveys.values().flat_map(|survey| &survey.samples).filter(|sample| sample.namespace == id);
     let total = samples().map(|sample| sample.weight).sum::<f64>().max(1.0);
@@ -93,7 +93,7 @@ fn label(cx: Context<'_>, namespace: &NamespaceRecord, prefix: &[u8]) -> String 
 fn node_facts(
     map: &ClusterMap,
     history: &History,
-    surveys: &BTreeMap<NodeId, Survey>,
+    surveys: &BTreeMap<NodeId, Inventory>,
     range_seconds: u32,
 ) -> Option<NodeFacts> {
     let mut facts = NodeFacts {

@@ -16,7 +16,7 @@ use api::{
 use axum::Json;
 use axum::http::Request;
 use axum::response::{IntoResponse as _, Response};
-use cluster::{Feature, Layout, Order, Refusal, Retention};
+use cluster::{AdminCommand, Feature, Layout, Refusal, Retention};
 use metering::{Change, CostReport, CostSettings, Month, NAMESPACE, Period, Store, Usage, UsageRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,7 +85,7 @@ impl Context<'_> {
         }
         let map = namespaces::catch_up_with_leader(self.node).await?;
         let exists = map.namespace(NAMESPACE).is_some_and(|(_, record)| record.layout == Layout::Coordination);
-        if !exists || !map.level.allows(Feature::Tenants) {
+        if !exists || !map.cluster_version.allows(Feature::Tenants) {
             return Ok(None);
         }
         let not_ready = || Error::new(ErrorCode::Unavailable, format!("namespace {NAMESPACE:?} is not ready"));
@@ -125,13 +125,13 @@ impl Context<'_> {
             return Err(Error::new(ErrorCode::NamespaceExists, why));
         }
         let retention = Retention { history_ms: Some(HISTORY_MS), ..Retention::default() };
-        commands::run(self.node, &Order::LimitKeyspace { name: NAMESPACE.to_owned(), retention }).await?;
+        commands::run(self.node, &AdminCommand::LimitKeyspace { name: NAMESPACE.to_owned(), retention }).await?;
         Ok(())
     }
 
     async fn create_store(&self) -> Result<Store, Error> {
         let map = self.node.shared.table().map.clone();
-        if !map.level.allows(Feature::Tenants) {
+        if !map.cluster_version.allows(Feature::Tenants) {
             let why = "the cluster version is too low for metering; see `polder cluster upgrade`";
             return Err(Error::new(ErrorCode::UpgradeRequired, why));
         }

@@ -15,8 +15,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use stdx::Rng;
 
-/// Asks a node for its [`Survey`].
-pub static CALL: Json<(), Survey> = Json::new("cost-survey");
+/// Asks a node for its [`Inventory`].
+pub static CALL: Json<(), Inventory> = Json::new("cost-survey");
 /// A node samples its largest shards only. With the next limit, that keeps a survey within the timeout of a report.
 const SAMPLED_SHARDS_MAX: usize = 16;
 const SAMPLES_PER_SHARD: usize = 100;
@@ -27,7 +27,7 @@ const PREFIX_BYTES_MAX: usize = 64;
 
 /// One node's report.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Survey {
+pub struct Inventory {
     /// The cores that it may use.
     pub cores: f64,
     /// The size of its replicas.
@@ -47,7 +47,7 @@ pub struct Sample {
 }
 
 /// This node's report. Blocks on the disk.
-pub fn survey(node: &Node) -> Survey {
+pub fn survey(node: &Node) -> Inventory {
     let (table, mut rng) = (node.shared.table(), Rng::new(clock::now().0));
     let led = table.serving().filter(|shard| shard.layout.is_redis() && shard.leader() == Some(node.id));
     let mut sized: Vec<_> =
@@ -59,7 +59,7 @@ pub fn survey(node: &Node) -> Survey {
         let scale = shard_bytes as f64 / drawn.iter().map(|sample| sample.weight).sum::<f64>().max(1.0);
         samples.extend(drawn.into_iter().map(|sample| Sample { weight: sample.weight * scale, ..sample }));
     }
-    Survey { cores: platform::cpu_limit(), replica_bytes: node.replica_bytes_by_namespace(), samples }
+    Inventory { cores: platform::cpu_limit(), replica_bytes: node.replica_bytes_by_namespace(), samples }
 }
 
 /// A random key, weighted by its own size. The replica is locked for one key at a time.

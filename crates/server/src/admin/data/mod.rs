@@ -108,7 +108,7 @@ pub fn namespaces(node: &Node, caller: &Caller, head: &Request<()>) -> DataNames
 /// How many databases a namespace with this layout has.
 pub fn databases(node: &Node, map: &ClusterMap, layout: Layout) -> u16 {
     match layout {
-        Layout::Colocated if map.level.allows(Feature::Resilience) => node.config.databases,
+        Layout::Colocated if map.cluster_version.allows(Feature::Resilience) => node.config.databases,
         Layout::Colocated => state::DATABASES,
         Layout::Sharded | Layout::Coordination | Layout::System => 1,
     }

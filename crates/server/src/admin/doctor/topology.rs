@@ -5,11 +5,11 @@ use crate::config::Address;
 use crate::redundancy;
 use api::Finding;
 use api::Severity::{Critical, Info, Warning};
-use cluster::{ClusterMap, Level, NodeRecord, ShardRecord};
+use cluster::{ClusterMap, ClusterVersion, NodeRecord, ShardRecord};
 use std::collections::BTreeSet;
 
 /// `knows` is the highest cluster version that this node supports.
-pub fn of_map(map: &ClusterMap, knows: Level) -> Vec<Finding> {
+pub fn of_map(map: &ClusterMap, knows: ClusterVersion) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut add = |severity, check, message: String, remedy: &str| {
         findings.push(Finding::of_cluster(severity, check, message, remedy));
@@ -71,8 +71,9 @@ pub fn of_map(map: &ClusterMap, knows: Level) -> Vec<Finding> {
         let message = "placement is paused, so lost replicas are not replaced".to_owned();
         add(Warning, "placement-paused", message, "`polder cluster resume`");
     }
-    if map.level < knows {
-        let message = format!("an upgrade is not finished: the cluster is at version {} of {knows}", map.level);
+    if map.cluster_version < knows {
+        let message =
+            format!("an upgrade is not finished: the cluster is at version {} of {knows}", map.cluster_version);
         add(
             Warning,
             "unfinished-upgrade",
@@ -108,9 +109,12 @@ mod tests {
             (u64::from(id), NodeRecord { zone: (*zone).to_owned(), ..NodeRecord::at(host, ports) })
         };
         let mut map = cluster::bootstrap((1..).zip(places).map(node).collect(), 2);
-        map.level = Level::LATEST;
+        map.cluster_version = ClusterVersion::LATEST;
         change(&mut map);
-        of_map(&map, Level::LATEST).iter().map(|finding| format!("{} {}", finding.severity, finding.check)).collect()
+        of_map(&map, ClusterVersion::LATEST)
+            .iter()
+            .map(|finding| format!("{} {}", finding.severity, finding.check))
+            .collect()
     }
 
     #[test]
@@ -121,7 +125,7 @@ mod tests {
         assert_eq!(found(&sound[..2], |_| ()), ["warning too-few-nodes", "warning even-voters"]);
         assert_eq!(found(&[("a", "x"), ("b", "x"), ("c", "z")], |_| ()), ["warning too-few-zones"]);
         assert_eq!(found(&[("a", ""), ("a", ""), ("c", "")], |_| ()), ["warning shared-machine", "info one-zone"]);
-        assert_eq!(found(&sound, |map| map.level = Level(9)), ["warning unfinished-upgrade"]);
+        assert_eq!(found(&sound, |map| map.cluster_version = ClusterVersion(9)), ["warning unfinished-upgrade"]);
         let one_replica = |map: &mut ClusterMap| map.shards.values_mut().for_each(|shard| shard.replicas.truncate(1));
         assert_eq!(found(&sound, one_replica), ["critical too-few-replicas"]);
     }

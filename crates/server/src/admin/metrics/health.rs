@@ -30,7 +30,7 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
     metrics.gauges("polder_clock_synchronised", help).set(&[], status.state == node::ClockState::Synchronised);
     let mut sync = metrics
         .gauges("polder_log_sync_microseconds", "The median fsync of this node's slowest log, over about a second.");
-    if let Some(micros) = node.health(node.id, now).vitals.and_then(|vitals| vitals.sync_us) {
+    if let Some(micros) = node.health(node.id, now).health_sample.and_then(|health_sample| health_sample.sync_us) {
         sync.set(&[], micros);
     }
 }

@@ -179,6 +179,6 @@ fn cluster(node: &Node, metrics: &mut Registry) {
     let help = "Whether this node has damaged data, or has found some in the last 15 minutes.";
     metrics.gauge("polder_data_damaged", help, usize::from(node.has_recent_damage()));
     metrics.gauge("polder_shards_differing", "Shards that failed a consistency check.", node.differences().len());
-    metrics.gauge("polder_level", "The cluster version, as known to this node.", table.map.level.0);
+    metrics.gauge("polder_level", "The cluster version, as known to this node.", table.map.cluster_version.0);
     metrics.gauge("polder_level_known", "The highest cluster version that this node supports.", node.config.knows.0);
 }

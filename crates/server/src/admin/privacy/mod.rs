@@ -33,7 +33,7 @@ fn invalid(why: impl Into<String>) -> Error {
 }
 
 fn check_version(map: &ClusterMap) -> Result<(), Error> {
-    if map.level.allows(Feature::Privacy) { Ok(()) } else { Err((&Refusal::NotYet(Feature::Privacy)).into()) }
+    if map.cluster_version.allows(Feature::Privacy) { Ok(()) } else { Err((&Refusal::NotYet(Feature::Privacy)).into()) }
 }
 
 /// The newest cluster map. An older one could lack a rule or a hold.

@@ -7,7 +7,7 @@ use api::{
     AddLegalHold, AddPrivacyRule, Error, ErrorCode, LegalHold, PrivacyPolicy, PrivacyRule, RetentionRule, SetRetention,
 };
 use audit::Time;
-use cluster::{ClusterMap, Order, PrivacyChange};
+use cluster::{AdminCommand, ClusterMap, PrivacyChange};
 use erasure::Stage;
 use stdx::WallMs;
 use tokio::time::Instant;
@@ -51,7 +51,7 @@ pub async fn set_retention(node: &Node, request: SetRetention) -> Result<Privacy
 
 pub async fn add_hold(node: &Node, AddLegalHold { subject, reason }: AddLegalHold) -> Result<PrivacyPolicy, Error> {
     let pseudonym = identify(node, &subject).await?;
-    if current_map(node).await?.level.allows(cluster::Feature::Resilience) {
+    if current_map(node).await?.cluster_version.allows(cluster::Feature::Resilience) {
         let unavailable = || Error::new(ErrorCode::Unavailable, "the system shard did not store the hold's key");
         crate::features::privacy::legal_holds::store_key(node).await.ok_or_else(unavailable)?;
     }
@@ -87,7 +87,7 @@ fn known_id<T>(id: &str, kind: &str, entries: &std::collections::BTreeMap<u64, T
 
 /// Commits a change, and waits until every reachable node knows it.
 async fn commit(node: &Node, change: PrivacyChange) -> Result<PrivacyPolicy, Error> {
-    let (before, order) = (current_map(node).await?.privacy.version, Order::Privacy { change });
+    let (before, order) = (current_map(node).await?.privacy.version, AdminCommand::Privacy { change });
     commands::run(node, &order).await?;
     let committed = Instant::now();
     // A concurrent change may undo this one before this node has seen it.

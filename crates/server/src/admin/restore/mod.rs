@@ -20,8 +20,8 @@ use api::{
 };
 use bytes::Bytes;
 use cluster::{
-    ClusterMap, Control, NamespacePlan, Order, Refusal, RestoreChange, RestoreMessage, RestorePlan, RestoreRecord,
-    RestoreStep, Retention, UserImport,
+    AdminCommand, ClusterMap, Control, NamespacePlan, Refusal, RestoreChange, RestoreMessage, RestorePlan,
+    RestoreRecord, RestoreStep, Retention, UserImport,
 };
 use command::Reply;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -118,7 +118,7 @@ async fn begin_as(
     node.describe_change(|event| event.with_detail(detail.to_string()));
     let namespaces = namespaces.into_iter().map(namespace_plan).collect::<Result<_, _>>()?;
     let plan = RestorePlan { request_id, time_ms, timeout_ms, replace, namespaces, policies };
-    let order = Order::from(change(Box::new(plan)));
+    let order = AdminCommand::from(change(Box::new(plan)));
 
     commands::await_registration(node, &order).await;
     let before = catch_up(node).await;

@@ -10,7 +10,7 @@ use crate::host::{Node, admin_outcome};
 use api::{AccessChanges, Error, ErrorCode, PublishRestore};
 use bytes::Bytes;
 use cluster::{
-    ClusterMap, Control, Feature, Layout, NamespaceId, Order, Refusal, RestoreChange, RestoreMessage,
+    AdminCommand, ClusterMap, Control, Feature, Layout, NamespaceId, Refusal, RestoreChange, RestoreMessage,
     RestorePublication, RestoreRecord, RestoreStep,
 };
 use command::Reply;
@@ -37,7 +37,9 @@ pub(super) async fn publish(
     let access = users.as_ref().map(|users| users.preview(node)).transpose()?.unwrap_or_default();
     let parts: BTreeMap<u32, u64> = request.shards.iter().map(|shard| (shard.id, shard.parts)).collect();
     let map = catch_up(node).await;
-    if (request.inheritance.is_some() || !request.rolled_back.is_empty()) && !map.level.allows(Feature::Resilience) {
+    if (request.inheritance.is_some() || !request.rolled_back.is_empty())
+        && !map.cluster_version.allows(Feature::Resilience)
+    {
         return Err((&Refusal::NotYet(Feature::Resilience)).into());
     }
     let namespaces = names_of(&map, parts.keys().copied().map(ShardId));
@@ -158,7 +160,7 @@ async fn seal(
     let written = names_of(map, answers.iter().filter(|(_, revision)| revision.is_none()).map(|(shard, _)| *shard));
     if !written.is_empty() {
         // Not through `call_system`, which would record the publication as a success. If this fails, the restore times out.
-        let _ = node.ask_leader(ShardId::SYSTEM, Order::from(RestoreChange::Abort(id)).into()).await;
+        let _ = node.ask_leader(ShardId::SYSTEM, AdminCommand::from(RestoreChange::Abort(id)).into()).await;
         return Err(not_empty(&written, "was written to during the restore"));
     }
     let revisions = answers.iter().filter_map(|(shard, revision)| map.namespace_of(*shard).zip(*revision)).collect();

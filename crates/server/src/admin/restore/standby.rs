@@ -11,8 +11,8 @@ use api::{
     StandbyCheckpoint, StandbyStatus, TakeOverStandby,
 };
 use cluster::{
-    Arrangement, CheckpointStep, ClusterMap, Follower, Order, RestoreChange, RestoreMessage, RestoreStep, Standby,
-    StandbyChange,
+    AdminCommand, Arrangement, CheckpointStep, ClusterMap, Follower, RestoreChange, RestoreMessage, RestoreStep,
+    Standby, StandbyChange,
 };
 use command::Reply;
 use serde_json::json;
@@ -116,7 +116,7 @@ pub(super) async fn save(node: &Node, id: u32, request: SaveStandby) -> Result<(
     let step = RestoreStep::Checkpoint(id, CheckpointStep::Save { epoch, sequence, time_ms });
     ask(node, ShardId::SYSTEM, RestoreMessage { step, payload: payload.into() }).await?;
     if erased_ms > standby.erased_ms {
-        let order = Order::from(RestoreChange::Standby(StandbyChange::Erased(erased_ms)));
+        let order = AdminCommand::from(RestoreChange::Standby(StandbyChange::Erased(erased_ms)));
         node.ask_leader(ShardId::SYSTEM, order.into()).await.map_err(unavailable)?;
     }
     Ok(())

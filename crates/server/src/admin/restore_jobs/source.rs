@@ -5,7 +5,7 @@ use api::{BackupContents, Error, ErrorCode, RestoreSelection, RestoreWindow, Sta
 use backup::{Archive, Plan, Store, StoreError};
 use cluster::{BackupKey, BackupSpec, Layout};
 use encryption::MasterKey;
-use remote::{Destination, Patience};
+use remote::{Destination, Retries};
 use restore::{Options, Selection, UserMode};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ impl Source {
 }
 
 fn open_store(url: &str) -> Result<Arc<dyn Store>, StoreError> {
-    Destination::parse(url).map_err(StoreError::Refused)?.open(Patience::Long)
+    Destination::parse(url).map_err(StoreError::Refused)?.open(Retries::Long)
 }
 
 fn namespaces_of(plan: &Plan) -> Vec<String> {

@@ -133,7 +133,7 @@ async fn commit(node: &Arc<Node>, change: Change, subject: &str, rules: Vec<Stri
 
 /// Commits a change, and returns the users after it.
 async fn commit_as(node: &Arc<Node>, change: Change, subject: Bytes, rules: Vec<String>) -> Result<Arc<Users>, Error> {
-    if !node.shared.table().map.level.allows(Feature::Identity) {
+    if !node.shared.table().map.cluster_version.allows(Feature::Identity) {
         return Err((&Refusal::NotYet(Feature::Identity)).into());
     }
     let words = change.words(subject, rules.into_iter().map(Bytes::from).collect());

@@ -81,7 +81,7 @@ impl Alerts {
         Facts {
             reaches: self.node.others().into_iter().filter(|peer| self.node.alive(*peer)).map(|peer| peer.0).collect(),
             leads: shards().filter(|shard| shard.leader() == Some(self.node.id)).map(|shard| shard.id.0).collect(),
-            incomplete: shards().filter(|shard| shard.fenced()).map(|shard| shard.id.0).collect(),
+            incomplete: shards().filter(|shard| shard.is_quarantined()).map(|shard| shard.id.0).collect(),
             differing: self.node.differences().keys().map(|id| id.0).collect(),
             disk: space.map(|(used_bytes, free_bytes)| Disk { used_bytes, free_bytes, is_full }),
             sync_seconds: writing.map(|since| now.since(Mono(since))).fold(mean_sync, Duration::max).as_secs_f64(),
@@ -95,7 +95,11 @@ impl Alerts {
             errors,
             quotas: self.fullest_quotas(),
             // Earlier releases cannot read a ledger that has the alerts on these.
-            ..if table.map.level.allows(Feature::Resilience) { self.accident_facts() } else { Facts::default() }
+            ..if table.map.cluster_version.allows(Feature::Resilience) {
+                self.accident_facts()
+            } else {
+                Facts::default()
+            }
         }
     }
 
@@ -115,7 +119,7 @@ impl Alerts {
     }
 
     fn fullest_quotas(&self) -> Vec<QuotaUse> {
-        let describe = |standing: tenancy::Standing| {
+        let describe = |standing: tenancy::QuotaStatus| {
             let name = format!("the {} quota of {}", standing.resource.name(), standing.holder);
             Some(QuotaUse { name, percent: 100.0 * standing.used? as f64 / standing.limit as f64 })
         };

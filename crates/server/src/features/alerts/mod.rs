@@ -111,7 +111,8 @@ impl Alerts {
     /// Below the cluster version for reports, each node would see only itself, and all would notify.
     fn can_gather(&self) -> bool {
         let map = &self.node.shared.table().map;
-        map.nodes.contains_key(&self.node.id.0) && (map.level.allows(Feature::Observability) || map.nodes.len() == 1)
+        map.nodes.contains_key(&self.node.id.0)
+            && (map.cluster_version.allows(Feature::Observability) || map.nodes.len() == 1)
     }
 
     async fn run_round(&self) {

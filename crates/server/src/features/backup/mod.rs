@@ -14,7 +14,7 @@ use cluster::{BackupKey, BackupSpec, Control, PeerMessage};
 use encryption::{KeyError, MasterKey, Salt};
 use node::LocalReplicas;
 use parking_lot::Mutex;
-use remote::{Destination, Patience};
+use remote::{Destination, Retries};
 use shredding::{KeyStore, SubjectSealer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -112,7 +112,7 @@ impl Backups {
         for output in outputs {
             match output {
                 Output::Send(to, message) => wakes.send(to, message.to_peer_message()),
-                Output::Order(order) => self.node.send_admin_command(&order, &mut wakes),
+                Output::AdminCommand(order) => self.node.send_admin_command(&order, &mut wakes),
                 Output::Warn(job, why) => tracing::warn!(event = "backup-problem", job, why, "a backup has a problem"),
                 Output::Run(assignment) => self.start_assignment(assignment),
                 Output::Archived(job, shards) => {
@@ -225,7 +225,7 @@ impl Backups {
         if claim {
             destination.prepare()?;
         }
-        let archive = Archive::new(destination.open(Patience::Brief)?, masters.clone());
+        let archive = Archive::new(destination.open(Retries::Brief)?, masters.clone());
         let source = self.node.shared.table().map.backups.source;
         if claim {
             archive.claim(source)?;
@@ -236,7 +236,7 @@ impl Backups {
 }
 
 fn open_store(url: &str) -> Result<Arc<dyn backup::Store>, StoreError> {
-    Destination::parse(url).map_err(StoreError::Refused)?.open(Patience::Brief)
+    Destination::parse(url).map_err(StoreError::Refused)?.open(Retries::Brief)
 }
 
 fn random<const N: usize>() -> Result<[u8; N], Error> {

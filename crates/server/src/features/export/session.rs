@@ -131,7 +131,7 @@ impl Exports {
         let replica = handle.and_then(|handle| Some((handle, &handle.local.as_ref()?.replica)));
         let (handle, replica) = replica.ok_or_else(|| unusable("has no complete replica"))?;
         let snapshot = replica.snapshot().map_err(unreadable)?;
-        if handle.fenced() {
+        if handle.is_quarantined() {
             return Err(unusable("is quarantined"));
         }
         if snapshot.applied().index < wanted.index {

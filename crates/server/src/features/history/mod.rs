@@ -14,7 +14,7 @@ use crate::clock;
 use crate::datadir::SideFile;
 use crate::host::{DiskUse, Json, Node};
 use crate::tasks;
-use cluster::Fitness;
+use cluster::Eligibility;
 use encryption::Keys as _;
 use gateway::RequestCounts;
 use parking_lot::Mutex;
@@ -76,7 +76,7 @@ impl History {
     /// Writes the history to the data directory, if the node has one with free space. Blocks on the disk.
     pub fn save(&self) {
         let _saving = self.saving.lock();
-        if !self.is_loaded.load(Relaxed) || self.node.is_stopping() || self.node.condition() == Fitness::Full {
+        if !self.is_loaded.load(Relaxed) || self.node.is_stopping() || self.node.condition() == Eligibility::Full {
             return;
         }
         let encoded = self.timeline.lock().encode();

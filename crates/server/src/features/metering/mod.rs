@@ -44,7 +44,7 @@ pub struct Meter {
 
 /// The namespace of the records, if it exists.
 pub fn find_namespace(node: &Node, layers: &Layers) -> Option<LayerNamespace> {
-    layers.find(NAMESPACE).filter(|_| node.shared.table().map.level.allows(Feature::Tenants))
+    layers.find(NAMESPACE).filter(|_| node.shared.table().map.cluster_version.allows(Feature::Tenants))
 }
 
 impl Meter {

@@ -32,7 +32,7 @@ pub(super) async fn run(meter: &Meter, namespace: LayerNamespace) {
     let mut budgets_due = Instant::now();
     for round in 0.. {
         sleep(ROUND_INTERVAL).await;
-        if !node.shared.table().map.level.allows(Feature::Tenants) {
+        if !node.shared.table().map.cluster_version.allows(Feature::Tenants) {
             return;
         }
         let started = Instant::now();

@@ -34,7 +34,7 @@ pub(super) fn start(node: &Arc<Node>) -> Arc<Purging> {
 
 /// The shard whose leader runs erasures, once the cluster version allows them.
 pub fn job_shard(map: &ClusterMap) -> Option<ShardId> {
-    map.level.allows(Feature::Privacy).then_some(ShardId::SYSTEM)
+    map.cluster_version.allows(Feature::Privacy).then_some(ShardId::SYSTEM)
 }
 
 /// The cluster as one node reaches it.

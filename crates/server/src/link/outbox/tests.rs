@@ -1,7 +1,7 @@
 use super::*;
 use crate::net::{SharedStream, Stream};
 use bytes::Bytes;
-use cluster::{Fitness, Request, SnapshotChunk, SnapshotId, Work};
+use cluster::{Eligibility, Request, SnapshotChunk, SnapshotId, Work};
 use command::Reply;
 use command::{Command, SessionId};
 use consensus::{Entry, EntryKind, Message};
@@ -19,7 +19,7 @@ fn peers(limit: usize) -> Peers {
 }
 
 fn heartbeat() -> PeerMessage {
-    let fitness = Fitness::Fit;
+    let eligibility = Eligibility::Eligible;
     PeerMessage::Liveness {
         sent_at: 1,
         echo: 0,
@@ -29,9 +29,9 @@ fn heartbeat() -> PeerMessage {
         full: true,
         map_version: 1,
         users_version: 0,
-        fitness,
+        eligibility,
         held_us: None,
-        vitals: None,
+        health_sample: None,
         omits_round_trips: false,
     }
 }

@@ -7,7 +7,7 @@ use command::Reply;
 use protocol::peer::Hello;
 use protocol::resp::{ReplyDecoder, encode_request};
 use server::config::{Config, Sources, load};
-use server::{Level, Server, StartError};
+use server::{ClusterVersion, Server, StartError};
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
@@ -86,7 +86,7 @@ pub struct Cluster {
     pub ports: Vec<Ports>,
     pub nodes: Vec<Option<Server>>,
     /// The highest level that nodes know which are started from here on.
-    pub knows: Level,
+    pub knows: ClusterVersion,
     name: String,
     extra: Vec<(String, String)>,
 }
@@ -94,18 +94,18 @@ pub struct Cluster {
 impl Cluster {
     /// Starts `n` nodes with extra settings and waits until every shard is led.
     pub fn start(n: usize, extra: &[(&str, &str)]) -> Cluster {
-        Cluster::start_knowing(Level::LATEST, n, extra)
+        Cluster::start_knowing(ClusterVersion::LATEST, n, extra)
     }
 
     /// The same with nodes that act as a version which knows levels up to this one.
-    pub fn start_knowing(knows: Level, n: usize, extra: &[(&str, &str)]) -> Cluster {
+    pub fn start_knowing(knows: ClusterVersion, n: usize, extra: &[(&str, &str)]) -> Cluster {
         let cluster = Cluster::launch(knows, n, extra);
         cluster.wait_ready();
         cluster
     }
 
     /// Starts the nodes, and does not wait until they are ready.
-    pub fn launch(knows: Level, n: usize, extra: &[(&str, &str)]) -> Cluster {
+    pub fn launch(knows: ClusterVersion, n: usize, extra: &[(&str, &str)]) -> Cluster {
         let extra = extra.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         let ports = Ports::free(n);
         let nodes = (0..n).map(|_| None).collect();
@@ -211,7 +211,7 @@ pub fn post_with(port: u16, path: &str, lines: &str, json: &str) -> (u16, String
 }
 
 /// Status and body of what a node says to an order.
-pub fn order(port: u16, order: &server::Order) -> (u16, String) {
+pub fn order(port: u16, order: &server::AdminCommand) -> (u16, String) {
     post(port, "/cluster/orders", &String::from_utf8_lossy(&order.to_json()))
 }
 

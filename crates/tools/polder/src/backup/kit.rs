@@ -8,7 +8,7 @@ use crate::cli::KitArgs;
 use crate::table::{align, row};
 use ::backup::{Archive, StoreError};
 use api::{Client, DebugInfo, ErasureQuery};
-use remote::{Destination, Patience};
+use remote::{Destination, Retries};
 use serde::Serialize;
 use serde_json::json;
 use server::config::LOCAL_HOSTS;
@@ -105,14 +105,14 @@ impl Kit {
             self.list("subject keys (never a copy)", url, None);
         }
         // Older backups can need keys that no node has any more.
-        match needed_keys(&spec.destination, Patience::Long) {
+        match needed_keys(&spec.destination, Retries::Long) {
             Ok(names) => self.master_keys.extend(names),
             Err(_) if spec.key == BackupKey::None => {}
             Err(why) => self.problems.push(format!("the backups cannot be read here, and may need more keys: {why}")),
         }
         for url in map.backups.destinations().into_iter().filter(|url| **url != spec.destination) {
             // These may have been deleted on purpose, so that is no problem.
-            let Ok(names) = needed_keys(url, Patience::Brief) else {
+            let Ok(names) = needed_keys(url, Retries::Brief) else {
                 self.list("other backups (not readable here)", url, None);
                 continue;
             };
@@ -200,7 +200,7 @@ impl Kit {
     /// A rebuild does not need these, but they are lost with the cluster.
     fn add_evidence(&mut self, client: &Client, map: &ClusterMap) -> Result<(), Failure> {
         let (mut after, mut certified) = (0, 0);
-        while map.level.allows(Feature::Privacy) {
+        while map.cluster_version.allows(Feature::Privacy) {
             let query = ErasureQuery { subject: None, after, limit: None };
             let page = call(client, |client| client.query_erasures(&query))?.erasures;
             let Some(last) = page.last() else { break };
@@ -245,7 +245,7 @@ impl Kit {
 }
 
 /// The names of the master keys that the backups at a destination need.
-fn needed_keys(url: &str, patience: Patience) -> Result<Vec<String>, ::backup::Error> {
+fn needed_keys(url: &str, patience: Retries) -> Result<Vec<String>, ::backup::Error> {
     let store = Destination::parse(url).map_err(StoreError::Refused)?.open(patience)?;
     let archive = Archive::new(store, Vec::new());
     let (timelines, rewraps) = (archive.timelines()?, archive.rewraps()?);

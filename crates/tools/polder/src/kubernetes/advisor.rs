@@ -6,7 +6,7 @@ use api::{Client, ScalingPolicy};
 use controller::{Advisor, Member, Membership, Recommendation, Release};
 use server::scaling::{Fleet, History, Policy, decide};
 use server::upgrade::{Found, Program, advise};
-use server::{ClusterMap, Level};
+use server::{ClusterMap, ClusterVersion};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -59,8 +59,9 @@ impl Advisor for Rules {
             is_rebalancing: client.plan().is_ok_and(|plan| !plan.next.is_empty()),
             is_paused: map.placement_paused,
             replication_factors: factors.collect(),
-            version: map.level.0,
-            next_version: (supported > Some(map.level)).then(|| level_for_all(&map, &found).map(|level| level.0)),
+            version: map.cluster_version.0,
+            next_version: (supported > Some(map.cluster_version))
+                .then(|| level_for_all(&map, &found).map(|level| level.0)),
             is_finalizing: map.rise.is_some(),
             has_backup_schedule: map.backups.find_running(true).is_some(),
             recommendation: policy.map(|policy| self.recommend(client, &map, &ordinals, (*policy).into())),
@@ -70,7 +71,7 @@ impl Advisor for Rules {
 
 /// Later than every release, so that the advice puts all nodes in order. Which pods are outdated is a matter of their templates.
 pub fn unreleased() -> Program {
-    Program { version: String::new(), knows: Level(u32::MAX) }
+    Program { version: String::new(), knows: ClusterVersion(u32::MAX) }
 }
 
 /// Whether each of a node's replicas can be rebuilt: the healthy others are a majority of its shard, or all of the others.

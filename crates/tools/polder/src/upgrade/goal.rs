@@ -2,7 +2,7 @@
 
 use super::{Look, named, newest};
 use crate::cli::UpgradeArgs;
-use server::Level;
+use server::ClusterVersion;
 use server::upgrade::{Advice, Program, advise};
 use std::collections::BTreeSet;
 
@@ -31,11 +31,11 @@ impl Goal {
             return Err("the upgrade is being finished, so no node can roll back; nothing was changed".to_owned());
         }
         // A node that still runs an earlier release shows that this release supports the cluster version.
-        if map.level >= from.knows && !found.values().any(|node| node.program.is_before(&from)) {
+        if map.cluster_version >= from.knows && !found.values().any(|node| node.program.is_before(&from)) {
             return Err(format!(
                 "the upgrade to {} is finished, so no node can roll back; nothing was changed\n    if the earlier release also supports cluster version {}, install it with --restart",
                 named(&from),
-                map.level
+                map.cluster_version
             ));
         }
         Ok(Goal::Rollback(from))
@@ -64,7 +64,7 @@ impl Goal {
         let mut pending = found.clone();
         pending.retain(|id, node| !excluded.contains(id) && (*self == Goal::Restart || !self.accepts(&node.program)));
         // Every release is before this one, so all pending nodes are put in order.
-        let last = Program { version: String::new(), knows: Level(u32::MAX) };
+        let last = Program { version: String::new(), knows: ClusterVersion(u32::MAX) };
         Advice { obstacles: advise(map, found, &last).obstacles, ..advise(map, &pending, &last) }
     }
 
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     fn release(knows: u32) -> Program {
-        Program { version: format!("0.{knows}.0"), knows: Level(knows) }
+        Program { version: format!("0.{knows}.0"), knows: ClusterVersion(knows) }
     }
 
     #[test]
@@ -130,7 +130,7 @@ mod tests {
         let why = Goal::rollback(&look(2, [2, 2, 2]), release(2)).unwrap_err();
         assert!(why.starts_with("the upgrade to Polder 0.2.0 (cluster version 2) is finished"), "{why}");
         let mut patch_releases = look(2, [2, 2, 2]);
-        let patch = Program { version: "0.2.1".to_owned(), knows: Level(2) };
+        let patch = Program { version: "0.2.1".to_owned(), knows: ClusterVersion(2) };
         patch_releases.found.get_mut(&3).unwrap().program = patch.clone();
         assert!(Goal::rollback(&patch_releases, patch).is_ok());
     }

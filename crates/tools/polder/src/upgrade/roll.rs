@@ -245,7 +245,8 @@ impl Roll<'_> {
 
     fn can_finish(&self) -> bool {
         let Look { map, found } = &self.look;
-        matches!(self.goal, Goal::Upgrade(_)) && level_for_all(map, found).is_ok_and(|level| level > map.level)
+        matches!(self.goal, Goal::Upgrade(_))
+            && level_for_all(map, found).is_ok_and(|level| level > map.cluster_version)
     }
 
     fn say(&self, line: &str) {
@@ -293,7 +294,7 @@ impl Roll<'_> {
             "restarted": self.restarted,
             "remaining": self.remaining(),
             "unreachable": self.unreachable(),
-            "cluster_version": self.look.map.level,
+            "cluster_version": self.look.map.cluster_version,
             "can_finish": halt.is_none() && self.can_finish(),
         });
         if let Some(halt) = halt {

@@ -7,7 +7,7 @@ use crate::plan::{Plan, Shape};
 use crate::world::World;
 use bytes::Bytes;
 use cluster::placement::{Load, Measured};
-use cluster::{ClusterMap, Control, DEFAULT_NAMESPACE, Order, SHARDS_MAX, SlotRange};
+use cluster::{AdminCommand, ClusterMap, Control, DEFAULT_NAMESPACE, SHARDS_MAX, SlotRange};
 use command::Reply;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,7 +84,7 @@ impl Driver {
             if driver.world.elapsed() > TIMEOUT {
                 return Err("the system shard accepts no change of the cluster map".into());
             }
-            driver.world.order_at(NodeId(1), &Order::Resume);
+            driver.world.order_at(NodeId(1), &AdminCommand::Resume);
             driver.count_for(PERIOD)?;
         }
         driver.count_for(WARM_UP.saturating_sub(driver.world.elapsed()))?;
@@ -197,7 +197,7 @@ impl Driver {
     /// Pauses placement, which changes one field of the map. Returns the counts, and the time until every node had the map.
     pub fn change_map(&mut self) -> Result<(Tally, Duration), String> {
         let (began, version) = (self.world.now, self.map().version);
-        self.world.order_at(self.world.leader_of(ShardId::SYSTEM)?, &Order::Pause);
+        self.world.order_at(self.world.leader_of(ShardId::SYSTEM)?, &AdminCommand::Pause);
         while self.world.oldest_map_version() <= version {
             if self.world.now.since(began) > TIMEOUT {
                 return Err("a change of the cluster map did not reach every node".into());

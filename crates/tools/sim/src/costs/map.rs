@@ -5,7 +5,7 @@
 
 use crate::node::records;
 use cluster::placement::{Rules, plan};
-use cluster::{CLUSTER_NAMESPACE, ClusterMap, NamespaceRecord, Order, SHARDS_MAX, ShardRecord, bootstrap};
+use cluster::{AdminCommand, CLUSTER_NAMESPACE, ClusterMap, NamespaceRecord, SHARDS_MAX, ShardRecord, bootstrap};
 use std::collections::BTreeMap;
 
 /// Placement that has not come to rest after this many rounds never will.
@@ -29,7 +29,7 @@ pub fn balanced(nodes: u64, shards: u16) -> Result<ClusterMap, String> {
     for _ in 0..ROUNDS_MAX {
         let steps = plan(&map, &BTreeMap::new(), &rules);
         if steps.is_empty() {
-            return after(map, &Order::Pause);
+            return after(map, &AdminCommand::Pause);
         }
         for step in steps {
             map = after(map, &step.order)?;
@@ -39,7 +39,7 @@ pub fn balanced(nodes: u64, shards: u16) -> Result<ClusterMap, String> {
     Err(format!("placement still moves replicas after {ROUNDS_MAX} rounds"))
 }
 
-fn after(map: ClusterMap, order: &Order) -> Result<ClusterMap, String> {
+fn after(map: ClusterMap, order: &AdminCommand) -> Result<ClusterMap, String> {
     let changed = map.after(order).map_err(|refusal| format!("{order:?} was refused: {refusal}"))?;
     Ok(changed.unwrap_or(map))
 }

@@ -2,7 +2,7 @@
 
 use crate::fault::Kind;
 use crate::plan::{Load, LoadKind, Plan};
-use cluster::Level;
+use cluster::ClusterVersion;
 use stdx::Rng;
 use storage::TableOptions;
 
@@ -68,7 +68,7 @@ impl Plan {
             self.draw_series(&[Kind::PowerCut], rng);
             self.faults.sort_by_key(|fault| fault.at);
         }
-        if rng.one_in(LONG_KEYS_ONE_IN) && self.layer.is_none() && self.upkeep.begins == Level::LATEST {
+        if rng.one_in(LONG_KEYS_ONE_IN) && self.layer.is_none() && self.upkeep.begins == ClusterVersion::LATEST {
             // One such key exceeds the small frames, and the size at which a shard is split.
             (self.shape.frame_bytes_max, self.shape.split_above) = (0, 0);
             self.workloads.push(Load { kind: LoadKind::LongKeys, seed: rng.next_u64(), clients: 1 });

@@ -2,7 +2,7 @@
 //! that level on only.
 
 use super::Broken;
-use cluster::{ClusterMap, Feature, Level};
+use cluster::{ClusterMap, ClusterVersion, Feature};
 use std::collections::BTreeMap;
 use stdx::NodeId;
 use storage::log::{Record, WriteSet};
@@ -14,17 +14,17 @@ const COMPARING: &[u8] = b"\x08check";
 #[derive(Default)]
 pub struct Levels {
     /// By versions of the cluster map.
-    maps: BTreeMap<u64, Level>,
+    maps: BTreeMap<u64, ClusterVersion>,
     /// The highest one that any node has heard of.
-    highest: Level,
+    highest: ClusterVersion,
     /// What the programs know that run.
-    programs: BTreeMap<NodeId, Level>,
+    programs: BTreeMap<NodeId, ClusterVersion>,
 }
 
 impl Levels {
     /// A process that knows levels up to `program` acts by this map.
-    pub fn adopted(&mut self, node: NodeId, program: Level, map: &ClusterMap) -> Result<(), Broken> {
-        let (version, level) = (map.version, map.level);
+    pub fn adopted(&mut self, node: NodeId, program: ClusterVersion, map: &ClusterMap) -> Result<(), Broken> {
+        let (version, level) = (map.version, map.cluster_version);
         self.programs.insert(node, program);
         self.highest = self.highest.max(level);
         if level > program {
@@ -43,7 +43,7 @@ impl Levels {
 
     /// The log of a node holds these changes.
     pub fn durable(&self, node: NodeId, set: &WriteSet) -> Result<(), Broken> {
-        let allowed = self.programs.get(&node).copied().unwrap_or(Level::LATEST).min(self.highest);
+        let allowed = self.programs.get(&node).copied().unwrap_or(ClusterVersion::LATEST).min(self.highest);
         if allowed.allows(Feature::Comparing) {
             return Ok(());
         }
@@ -73,25 +73,25 @@ mod tests {
 
     fn map(version: u64, level: u32) -> ClusterMap {
         let mut map = bootstrap(records(1, 0), 1);
-        (map.version, map.level) = (version, Level(level));
+        (map.version, map.cluster_version) = (version, ClusterVersion(level));
         map
     }
 
     #[test]
     fn levels_rise_where_they_are_known() {
         let mut levels = Levels::default();
-        assert_eq!(levels.adopted(NODE, Level(1), &map(1, 1)), Ok(()));
+        assert_eq!(levels.adopted(NODE, ClusterVersion(1), &map(1, 1)), Ok(()));
         assert!(
             levels
-                .adopted(NODE, Level(1), &map(2, 2))
+                .adopted(NODE, ClusterVersion(1), &map(2, 2))
                 .is_err_and(|why| why.contains("supports cluster versions up to 1"))
         );
-        assert_eq!(levels.adopted(NODE, Level(2), &map(4, 2)), Ok(()));
-        assert_eq!(levels.adopted(NodeId(2), Level(2), &map(3, 2)), Ok(()), "it is late");
-        assert!(levels.adopted(NODE, Level(2), &map(5, 1)).is_err_and(|why| why.contains("fell")));
+        assert_eq!(levels.adopted(NODE, ClusterVersion(2), &map(4, 2)), Ok(()));
+        assert_eq!(levels.adopted(NodeId(2), ClusterVersion(2), &map(3, 2)), Ok(()), "it is late");
+        assert!(levels.adopted(NODE, ClusterVersion(2), &map(5, 1)).is_err_and(|why| why.contains("fell")));
         let mut tokens = map(6, 2);
         tokens.admission.by_token = true;
-        assert!(levels.adopted(NODE, Level(3), &tokens).is_err_and(|why| why.contains("tokens")));
+        assert!(levels.adopted(NODE, ClusterVersion(3), &tokens).is_err_and(|why| why.contains("tokens")));
     }
 
     #[test]
@@ -100,7 +100,7 @@ mod tests {
         let set = |data| WriteSet { records: vec![Record::Entries { shard: ShardId(1), entries: vec![entry(data)] }] };
         let mut levels = Levels::default();
         let mut can = |program, level| {
-            levels.adopted(NODE, Level(program), &map(u64::from(level), level)).unwrap();
+            levels.adopted(NODE, ClusterVersion(program), &map(u64::from(level), level)).unwrap();
             (levels.durable(NODE, &set(b"check")).is_ok(), levels.durable(NODE, &set(b"..\x08check")).is_ok())
         };
         assert_eq!(can(1, 1), (true, false));

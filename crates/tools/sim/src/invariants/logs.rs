@@ -42,7 +42,7 @@ impl Recovery {
         let (shard, start) = (handle.id, restored.start.0);
         let entries = log.entries(shard, start + 1, restored.last.0 + 1, READ_BYTES_MAX).unwrap_or_default();
         let entries = entries.iter().map(|e| (e.term, crc::crc32c(&e.data))).collect();
-        Recovery { shard, applied: restored.applied, worker, fenced: handle.fenced(), start, entries }
+        Recovery { shard, applied: restored.applied, worker, fenced: handle.is_quarantined(), start, entries }
     }
 }
 

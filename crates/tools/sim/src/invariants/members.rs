@@ -20,9 +20,9 @@ pub struct Members {
 
 impl Members {
     /// Shards as they are founded.
-    pub fn new(founders: BTreeMap<ShardId, Vec<NodeId>>) -> Members {
+    pub fn new(initial_members: BTreeMap<ShardId, Vec<NodeId>>) -> Members {
         let first = |voters| BTreeMap::from([(0, Membership::of_voters(voters))]);
-        let shards = founders.into_iter().map(|(shard, voters)| (shard, first(voters))).collect();
+        let shards = initial_members.into_iter().map(|(shard, voters)| (shard, first(voters))).collect();
         Members { shards, ..Members::default() }
     }
 

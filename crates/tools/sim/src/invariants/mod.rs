@@ -42,7 +42,7 @@ pub use standby::StandbyModel;
 pub use waits::Waits;
 
 use bounds::Bounds;
-use cluster::{ClusterMap, Level};
+use cluster::{ClusterMap, ClusterVersion};
 use consensus::{Entry, Membership, Role};
 use leaders::Leaders;
 use ledger::Ledger;
@@ -196,7 +196,7 @@ impl Invariants {
     ///
     /// # Errors
     /// The rule that was broken.
-    pub fn adopted(&mut self, node: NodeId, program: Level, map: &ClusterMap) -> Result<(), Broken> {
+    pub fn adopted(&mut self, node: NodeId, program: ClusterVersion, map: &ClusterMap) -> Result<(), Broken> {
         self.levels.adopted(node, program, map)?;
         self.maps.adopted(node, map)?;
         self.members.adopted(map)

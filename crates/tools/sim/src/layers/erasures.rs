@@ -7,7 +7,7 @@
 use super::executor::until;
 use super::{Effect, Executor, Host, Phase, Scenario};
 use bytes::Bytes;
-use cluster::{Control, ErasureMessage, Order, PrivacyChange};
+use cluster::{AdminCommand, Control, ErasureMessage, PrivacyChange};
 use command::Reply;
 use erasure::job::{Cluster, Topology, Worker};
 use erasure::{Command, Coverage, Erasure, Message, PurgeReport, PurgeRequest, Stage, Step, Subject};
@@ -160,7 +160,7 @@ impl Process {
         let target = self.targets().into_iter().find(|target| !target.patterns.is_empty());
         if target.is_none() {
             let change = PrivacyChange::AddRule { namespace: NAMESPACE.to_owned(), pattern: "{subject}:*".to_owned() };
-            let control = Box::new(Control::Admin(Order::Privacy { change }.into()));
+            let control = Box::new(Control::Admin(AdminCommand::Privacy { change }.into()));
             let _ = self.0.issue(|number| Effect::Control(number, ShardId::SYSTEM, control)).await;
         }
         target

@@ -6,8 +6,8 @@
 use super::{Effect, Executor, Host, Phase, Scenario};
 use bytes::Bytes;
 use cluster::{
-    Control, Layout, NamespacePlan, NamespaceSettings, Order, RestoreChange, RestoreMessage, RestorePlan, RestoreStep,
-    Retention,
+    AdminCommand, Control, Layout, NamespacePlan, NamespaceSettings, RestoreChange, RestoreMessage, RestorePlan,
+    RestoreStep, Retention,
 };
 use command::Reply;
 use node::revocations;
@@ -59,7 +59,7 @@ impl Scenario for RollbackScenario {
 }
 
 async fn change(host: &Host, change: RestoreChange) {
-    let control = Box::new(Control::from(Order::from(change)));
+    let control = Box::new(Control::from(AdminCommand::from(change)));
     let _ = host.issue(|number| Effect::Control(number, ShardId::SYSTEM, control)).await;
 }
 

@@ -4,7 +4,7 @@ use super::{NodeEffect, SimNode, Waiter};
 use audit::log::{self, Store, Visitor};
 use audit::{Checkpoint, Cursor, Event, Message, PublicKey, Record, Seed, Ticket};
 use bytes::Bytes;
-use cluster::{AuditMessage, ClusterMap, Control, Order};
+use cluster::{AdminCommand, AuditMessage, ClusterMap, Control};
 use command::{Fault, Reply};
 use node::Task;
 use state::coordination::Document;
@@ -61,7 +61,14 @@ impl SimNode {
     }
 
     /// Submits an admin command with its event. The answer comes under `number`.
-    pub fn audited_command(&mut self, number: u64, order: Order, event: &Event, now: Mono, out: &mut Vec<NodeEffect>) {
+    pub fn audited_command(
+        &mut self,
+        number: u64,
+        order: AdminCommand,
+        event: &Event,
+        now: Mono,
+        out: &mut Vec<NodeEffect>,
+    ) {
         let mut request = self.gateway.control(ShardId::SYSTEM, order.into());
         let Some(principal) = self.gateway.audit.principal(event, &self.table().map) else { return };
         request.principal = principal;

@@ -49,7 +49,7 @@ impl SimNode {
         for output in step(&mut self.backups.agent, &cx) {
             match output {
                 Output::Send(to, message) => out.push(NodeEffect::send(to, PeerMessage::Backup(message.encode()))),
-                Output::Order(order) => self.suggest(&order, now, out),
+                Output::AdminCommand(order) => self.suggest(&order, now, out),
                 Output::Warn(_, why) => out.push(NodeEffect::BackupWarning(why)),
                 Output::Run(assignment) => out.push(NodeEffect::BackupTask(Box::new(assignment))),
                 Output::Archived(job, shards) => {

@@ -1,6 +1,6 @@
 //! What a data directory says of its node besides logs and engine (crates/server/src/datadir).
 
-use cluster::{ClusterMap, Level};
+use cluster::{ClusterMap, ClusterVersion};
 use std::sync::Arc;
 
 /// The identity of a data directory that belongs to a cluster. An empty one has none.
@@ -11,19 +11,19 @@ pub struct Identity {
     /// The version of the map with which the directory joined; 0 for a founder's.
     pub joined: u64,
     /// Whatever program runs here has to know this level.
-    pub level: Level,
+    pub level: ClusterVersion,
     /// The highest level known to the program that ran last.
-    pub ran: Level,
+    pub ran: ClusterVersion,
 }
 
 impl Identity {
     /// The directory of a founder, whose program knows levels up to `ran`.
-    pub fn of_founder(map: Arc<ClusterMap>, ran: Level) -> Identity {
-        Identity { joined: 0, level: map.level, ran, first: map }
+    pub fn of_founder(map: Arc<ClusterMap>, ran: ClusterVersion) -> Identity {
+        Identity { joined: 0, level: map.cluster_version, ran, first: map }
     }
 
     /// The directory of a node that was given this map when it was let in.
-    pub fn of_newcomer(map: Arc<ClusterMap>, ran: Level) -> Identity {
+    pub fn of_newcomer(map: Arc<ClusterMap>, ran: ClusterVersion) -> Identity {
         Identity { joined: map.version, level: map.required(), ran, first: map }
     }
 }

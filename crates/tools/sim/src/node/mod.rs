@@ -27,7 +27,7 @@ pub use watching::Wake;
 
 use crate::invariants::{Broken, Seen};
 
-use cluster::{ClusterMap, Feature, Fitness, ForwardedReply, NodeRecord, Order, PeerMessage, Request};
+use cluster::{AdminCommand, ClusterMap, Eligibility, Feature, ForwardedReply, NodeRecord, PeerMessage, Request};
 use command::{Fault, Reply};
 use connection::Connection;
 use gateway::Gateway;
@@ -167,7 +167,7 @@ pub struct SimNode {
     /// Requests of peers under way here, by node and connection there.
     forwarded: BTreeMap<(NodeId, u64), u32>,
     fenced: BTreeSet<ShardId>,
-    condition: Fitness,
+    condition: Eligibility,
     /// Whether ballast fills the disk up to its reserve.
     is_at_reserve: bool,
     /// See `Shape::proxies`.
@@ -334,7 +334,7 @@ impl SimNode {
         }
         let is_outdated = |known: &NodeRecord| *known != self.record;
         if round.is_multiple_of(RECORD_TICKS) && self.table().map.nodes.get(&self.id.0).is_some_and(is_outdated) {
-            self.suggest(&Order::Admit { node: self.id.0, record: self.record.clone() }, now, out);
+            self.suggest(&AdminCommand::Admit { node: self.id.0, record: self.record.clone() }, now, out);
         }
         if round.is_multiple_of(PROGRESS_TICKS) {
             self.notify_progress(now, out);
@@ -345,11 +345,11 @@ impl SimNode {
     /// Tells everybody whether this node can lead, when that changed.
     fn publish_condition(&mut self, now: Mono, out: &mut Vec<NodeEffect>) {
         let condition = if self.is_at_reserve || self.workers.iter().any(|w| w.full) {
-            Fitness::Full
+            Eligibility::Full
         } else if self.workers.iter().any(|w| w.stalled_at.is_some()) {
-            Fitness::Stalled
+            Eligibility::Stalled
         } else {
-            Fitness::Fit
+            Eligibility::Eligible
         };
         if condition != std::mem::replace(&mut self.condition, condition) {
             let mut live = Vec::new();
@@ -371,7 +371,7 @@ impl SimNode {
                 }
             }
         }
-        if !self.has_tables || self.table().map.level.allows(Feature::Resilience) {
+        if !self.has_tables || self.table().map.cluster_version.allows(Feature::Resilience) {
             out.extend(self.store.confine_damage().err().map(|error| NodeEffect::Broken(error.to_string())));
         }
         if round.is_multiple_of(GARBAGE_TICKS) {
@@ -505,7 +505,7 @@ impl SimNode {
                         self.dispatch(out, |d, o| d.link_up(node, now, o));
                     }
                 }
-                LivenessOutput::Fitness(node, fitness) => self.tell_fitness(node, fitness, out),
+                LivenessOutput::Eligibility(node, eligibility) => self.tell_fitness(node, eligibility, out),
                 LivenessOutput::LeadersChanged => self.dispatch(out, |d, o| d.leaders_changed(now, o)),
                 LivenessOutput::NewMap(map) => self.adopt(&map, now, out),
                 LivenessOutput::NewUsers(users) => drop(self.gateway.adopt_users(&users)),
@@ -513,10 +513,10 @@ impl SimNode {
         }
     }
 
-    fn tell_fitness(&mut self, node: NodeId, fitness: Fitness, out: &mut Vec<NodeEffect>) {
-        self.tell_consensus(|| ConsensusInput::Fitness(node, fitness), out);
+    fn tell_fitness(&mut self, node: NodeId, eligibility: Eligibility, out: &mut Vec<NodeEffect>) {
+        self.tell_consensus(|| ConsensusInput::Eligibility(node, eligibility), out);
         for worker in 0..self.workers.len() {
-            self.state_input(worker, StateInput::Fitness(node, fitness), out);
+            self.state_input(worker, StateInput::Eligibility(node, eligibility), out);
         }
     }
 

@@ -1,13 +1,13 @@
 //! Orders to the leaders of shards, as crates/server/src/host/hosting.rs gives them.
 
 use super::{NodeEffect, SimNode, Waiter};
-use cluster::{Control, Order};
+use cluster::{AdminCommand, Control};
 use node::Task;
 use stdx::{Mono, ShardId};
 
 impl SimNode {
     /// Asks for a change of the cluster map, and does not wait for what becomes of it.
-    pub fn suggest(&mut self, order: &Order, now: Mono, out: &mut Vec<NodeEffect>) {
+    pub fn suggest(&mut self, order: &AdminCommand, now: Mono, out: &mut Vec<NodeEffect>) {
         self.tell_leader(ShardId::SYSTEM, order.clone().into(), now, out);
     }
 
@@ -19,7 +19,7 @@ impl SimNode {
     }
 
     /// Asks for a change of the cluster map, and tells what became of it under this number.
-    pub fn order(&mut self, number: u64, order: &Order, now: Mono, out: &mut Vec<NodeEffect>) {
+    pub fn order(&mut self, number: u64, order: &AdminCommand, now: Mono, out: &mut Vec<NodeEffect>) {
         self.submit_order(ShardId::SYSTEM, order.clone().into(), Waiter::Operator(number), now, out);
     }
 

@@ -1,7 +1,7 @@
 //! Whom a process speaks with.
 
 use super::{NodeEffect, SimNode};
-use cluster::{ClusterMap, Fitness};
+use cluster::{ClusterMap, Eligibility};
 use std::sync::Arc;
 use stdx::{Mono, NodeId};
 
@@ -10,7 +10,7 @@ impl SimNode {
     pub(super) fn meet(&mut self, now: Mono, out: &mut Vec<NodeEffect>) {
         let others = self.table().map.nodes.keys().map(|id| NodeId(*id)).filter(|id| *id != self.id).collect();
         for gone in self.liveness.meet(&others, now) {
-            self.tell_fitness(gone, Fitness::Fit, out);
+            self.tell_fitness(gone, Eligibility::Eligible, out);
         }
     }
 

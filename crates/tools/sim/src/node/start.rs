@@ -9,7 +9,7 @@ use crate::invariants::{Recoveries, Recovery, Seen};
 use crate::plan::Shape;
 use crate::upkeep::GATEWAY;
 use cluster::placement::Rules;
-use cluster::{ClusterMap, Fitness, Level, NodeRecord, PeerMessage, Role};
+use cluster::{ClusterMap, ClusterVersion, Eligibility, NodeRecord, PeerMessage, Role};
 use gateway::{Gateway, ProcessInfo, Settings};
 use node::hosting::{Adoption, Host, adopt, without};
 use node::{
@@ -112,7 +112,7 @@ impl Start {
             Some(json) => Arc::new(ClusterMap::from_json(&json)?),
             None => identity.first.clone(),
         };
-        let level = map.level;
+        let level = map.cluster_version;
         let peers: Vec<NodeId> = map.nodes.keys().map(|n| NodeId(*n)).filter(|n| *n != id).collect();
         let (joined, engine) = match id {
             GATEWAY => (0, 0),
@@ -159,7 +159,7 @@ impl Start {
             watching: Watching::default(),
             forwarded: BTreeMap::new(),
             fenced: rebuilt.iter().map(|(shard, _)| *shard).collect(),
-            condition: Fitness::Fit,
+            condition: Eligibility::Eligible,
             is_at_reserve: false,
             proxies: shape.proxies,
             has_tables: disks.engine.tables().is_some(),
@@ -216,13 +216,13 @@ impl SimNode {
     }
 
     fn host(&mut self, map: Arc<ClusterMap>, now: Mono, out: &mut Vec<NodeEffect>) {
-        let (level, before) = (map.level, self.table().map.level);
+        let (level, before) = (map.cluster_version, self.table().map.cluster_version);
         let host = Host { node: self.id, engine: self.record.engine, workers: self.workers.len() };
         let adoption = adopt(host, &self.table(), map, &self.store, now);
         let Ok(Adoption { hosted, placed, abandoned, table }) = adoption else { return };
         for boot in hosted {
             let (handle, shard) = (boot.handle.clone(), boot.handle.id);
-            let seen = if handle.fenced() {
+            let seen = if handle.is_quarantined() {
                 self.fenced.insert(shard);
                 Seen::Forgot(shard)
             } else {
@@ -241,7 +241,7 @@ impl SimNode {
         }
         self.shared.replace(table);
         if level != before {
-            (0..self.workers.len()).for_each(|worker| self.state_input(worker, StateInput::Level(level), out));
+            (0..self.workers.len()).for_each(|worker| self.state_input(worker, StateInput::ClusterVersion(level), out));
         }
     }
 
@@ -268,7 +268,7 @@ fn consensus_config(id: NodeId, shape: &Shape, shards: u64) -> ConsensusConfig {
     }
 }
 
-fn state_config(shape: &Shape, level: Level) -> StateConfig {
+fn state_config(shape: &Shape, level: ClusterVersion) -> StateConfig {
     StateConfig {
         transfer: TransferConfig { chunk_bytes: shape.chunk_bytes, idle: TRANSFER_IDLE, ..TransferConfig::default() },
         sweep_interval: node::SWEEP_INTERVAL,

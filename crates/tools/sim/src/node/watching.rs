@@ -159,7 +159,7 @@ impl SimNode {
     /// The revision of the keyspace's replica here, if there is one that can be read.
     pub fn keyspace_revision(&self) -> Option<i64> {
         let table = self.table();
-        let view = keyspace(&table).filter(|shard| !shard.fenced())?.local.as_ref()?.replica.read();
+        let view = keyspace(&table).filter(|shard| !shard.is_quarantined())?.local.as_ref()?.replica.read();
         let status: StatusResponse = decode(Ok(state::coordination::read(&view, &Coordinate::Status).ok()??)).ok()?;
         Some(revision(status.header))
     }

@@ -6,7 +6,7 @@ use crate::invariants::{Barriers, Hibernation, Retries, Seen, Waits};
 use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
 use node::{
-    ConsensusInput, ConsensusOutput, ConsensusSide, Fetch, Loan, LogTimes, StateEvent, StateInput, StateOutput,
+    ConsensusInput, ConsensusOutput, ConsensusSide, Fetch, LogTimes, Offload, StateEvent, StateInput, StateOutput,
     StateSide,
 };
 use std::collections::VecDeque;
@@ -40,7 +40,7 @@ pub struct Worker {
     /// Inputs in order of arrival.
     pub to_state: VecDeque<StateInput<Waiter>>,
     /// Shards that are away to run scripts.
-    loans: Vec<Loan<Waiter>>,
+    loans: Vec<Offload<Waiter>>,
     /// Reads from the disk, each with the time from which it is done.
     fetches: Vec<(Mono, Fetch)>,
     /// Write sets in order of their tickets.
@@ -147,7 +147,7 @@ impl SimNode {
                     }
                     self.state_input(worker, StateInput::Event(event), out);
                 }
-                ConsensusOutput::Order(order) => self.suggest(&order, now, out),
+                ConsensusOutput::AdminCommand(order) => self.suggest(&order, now, out),
                 ConsensusOutput::Failed(why) => out.push(NodeEffect::Fatal(why)),
             }
         }
@@ -222,7 +222,7 @@ impl SimNode {
                 }
                 // What came in before the result is handled first, as if it had taken a while.
                 StateOutput::Copy(task) => self.state_input(worker, StateInput::Copied(task.run()), out),
-                StateOutput::Lend(loan) => {
+                StateOutput::Offload(loan) => {
                     self.workers[worker].loans.push(loan);
                     out.push(NodeEffect::StepState(worker));
                 }
@@ -356,12 +356,12 @@ impl SimNode {
 
     /// What the logs did since the last look.
     pub fn log_times(&mut self, now: Mono) -> LogTimes {
-        let mut times = LogTimes { room_bytes: u64::MAX, ..LogTimes::default() };
+        let mut times = LogTimes { free_bytes: u64::MAX, ..LogTimes::default() };
         for w in &mut self.workers {
             let (count, took) = std::mem::take(&mut w.synced);
             times.synced = times.synced.max(took.checked_div(count));
             times.syncing = times.syncing.max(w.waiting_since.map_or(Duration::ZERO, |since| now.since(since)));
-            times.room_bytes = times.room_bytes.min(w.writer.headroom());
+            times.free_bytes = times.free_bytes.min(w.writer.headroom());
         }
         times
     }

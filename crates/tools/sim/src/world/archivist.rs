@@ -7,7 +7,7 @@ use crate::fault::Kind;
 use crate::invariants::StandbyModel;
 use crate::invariants::backups::History;
 use backup::{Archive, Assignment, Failure, MemStore, Outcome, Ticket, Writer};
-use cluster::{BackupChange, BackupKey, BackupSchedule, BackupSpec, Feature, Order};
+use cluster::{AdminCommand, BackupChange, BackupKey, BackupSchedule, BackupSpec, Feature};
 use encryption::Salt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,13 +179,17 @@ impl World {
             Ok(has_restored) => self.counts.add(Kind::PointInTime, has_restored.into()),
             Err(why) => self.break_rule(why),
         }
-        let is_ready =
-            |by: &NodeId| self.nodes[by].process.as_ref().is_some_and(|p| p.table().map.level.allows(Feature::Backups));
+        let is_ready = |by: &NodeId| {
+            self.nodes[by].process.as_ref().is_some_and(|p| p.table().map.cluster_version.allows(Feature::Backups))
+        };
         if let Some((by, change)) = by.filter(is_ready).zip(change) {
             // The store is in no region, so a job starts only while no namespace has a constraint.
             let bound = map.namespaces.values().find(|namespace| !namespace.regions.is_empty());
-            let free = bound.map(|bound| Order::Reside { namespace: bound.name.clone(), regions: Default::default() });
-            let order = free.unwrap_or(Order::Backup { change });
+            let free = bound.map(|bound| AdminCommand::ConstrainRegions {
+                namespace: bound.name.clone(),
+                regions: Default::default(),
+            });
+            let order = free.unwrap_or(AdminCommand::Backup { change });
             self.with(by, None, |node, now, _, out| node.suggest(&order, now, out));
         }
         self.after(INTERVAL, Event::Archive);

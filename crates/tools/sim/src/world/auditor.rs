@@ -5,7 +5,7 @@ use super::{Event, World};
 use crate::fault::Kind;
 use crate::invariants::audit::{self as checker, AuditClaims};
 use audit::{Outcome, Page, Ticket};
-use cluster::{AuditChange, AuditRule, Feature, Order};
+use cluster::{AdminCommand, AuditChange, AuditRule, Feature};
 use command::{Fault, Reply};
 use std::time::Duration;
 use stdx::{NodeId, Rng, ShardId};
@@ -24,8 +24,8 @@ pub struct Auditor {
     claims: AuditClaims,
 }
 
-fn add_rule(keys: String, writes: bool) -> Order {
-    Order::Audit { change: AuditChange::AddRule(AuditRule { namespace: None, keys, reads: false, writes }) }
+fn add_rule(keys: String, writes: bool) -> AdminCommand {
+    AdminCommand::Audit { change: AuditChange::AddRule(AuditRule { namespace: None, keys, reads: false, writes }) }
 }
 
 impl World {
@@ -63,7 +63,7 @@ impl World {
         let (Some(auditor), Some(process)) = (&mut self.auditor, &slot.process) else { return };
         let map = process.table().map.clone();
         match choice {
-            _ if !map.level.allows(Feature::Audit) => {}
+            _ if !map.cluster_version.allows(Feature::Audit) => {}
             0 if !map.audit.enabled => {
                 self.with(by, None, |node, now, _, out| node.suggest(&add_rule("*".into(), true), now, out))
             }

@@ -26,7 +26,7 @@ impl World {
             self.nodes[node]
                 .process
                 .as_ref()
-                .is_some_and(|process| process.table().map.level.allows(Feature::Resilience))
+                .is_some_and(|process| process.table().map.cluster_version.allows(Feature::Resilience))
         };
         if !victims.iter().all(|(node, _)| can_repair(node) && self.may_destroy(*node, false)) {
             return false;

@@ -241,7 +241,7 @@ impl World {
             let lease = |id: &NodeId, slot: &super::Slot| {
                 let table = slot.process.as_ref()?.table();
                 let handle = table.shards.get(&shard)?;
-                let valid = handle.lease_valid(slot.mono(now)) && !handle.fenced();
+                let valid = handle.lease_valid(slot.mono(now)) && !handle.is_quarantined();
                 Some(LeaseView { node: *id, term: handle.term(), valid })
             };
             nodes.iter().filter_map(|(id, slot)| lease(id, slot)).collect()
@@ -333,7 +333,7 @@ impl World {
         slot.deferred.clear();
         (slot.doom, slot.down) = (None, Duration::ZERO);
         let (life, now) = (slot.life, slot.mono(self.now));
-        let origin = if slot.founded { Origin::Existing } else { Origin::Founding };
+        let origin = if slot.founded { Origin::Existing } else { Origin::Bootstrap };
         match Start::run(id, &self.plan.shape, &mut slot.disks, origin, now, &mut self.disks) {
             Ok(Start { mut process, recovered }) => {
                 process.compare_clocks(now, slot.machine_clock(self.now));

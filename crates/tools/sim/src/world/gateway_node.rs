@@ -4,7 +4,7 @@ use super::{Event, Slot, World};
 use crate::fault::{Counts, Kind};
 use crate::node::record;
 use crate::upkeep::GATEWAY;
-use cluster::{Feature, Level, Order};
+use cluster::{AdminCommand, ClusterVersion, Feature};
 use std::time::Duration;
 use stdx::Rng;
 
@@ -36,17 +36,17 @@ impl World {
             self.counts.add(Kind::Gateway, u64::from(!is_listed));
             return is_listed.then_some(Phase::Dead);
         };
-        if !map.level.allows(Feature::Roles) {
+        if !map.cluster_version.allows(Feature::Roles) {
             return Some(phase);
         }
         if !self.nodes.contains_key(&GATEWAY) {
-            let mut slot = Slot::draw(&self.plan.shape, Level::LATEST, rng, &mut Counts::default());
+            let mut slot = Slot::draw(&self.plan.shape, ClusterVersion::LATEST, rng, &mut Counts::default());
             slot.founded = true;
             self.nodes.insert(GATEWAY, slot);
             self.after(Duration::ZERO, Event::Start(GATEWAY));
         }
         if !is_listed {
-            self.suggest(&Order::Admit { node: GATEWAY.0, record: record(GATEWAY.0, self.plan.shape.zones) });
+            self.suggest(&AdminCommand::Admit { node: GATEWAY.0, record: record(GATEWAY.0, self.plan.shape.zones) });
             return Some(phase);
         }
         if checks > 0 {

@@ -5,7 +5,7 @@ use super::{Event, World, reshape};
 use crate::fault::Kind;
 use crate::node::{Disks, Identity, SimNode, record};
 use crate::upkeep::GATEWAY;
-use cluster::{Applicant, ClusterMap, Level, Order, PeerMessage};
+use cluster::{AdminCommand, Applicant, ClusterMap, ClusterVersion, PeerMessage};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::NodeId;
@@ -44,7 +44,7 @@ impl World {
                 "{id} does not start with a program for cluster version {program}: there is {}",
                 identity.level
             ));
-            self.run_program(id, Level::LATEST);
+            self.run_program(id, ClusterVersion::LATEST);
             self.after(REPLACE, Event::Start(id));
             return false;
         }
@@ -58,7 +58,7 @@ impl World {
     }
 
     /// The program of a node is another one from its next start on.
-    pub(super) fn run_program(&mut self, id: NodeId, program: Level) {
+    pub(super) fn run_program(&mut self, id: NodeId, program: ClusterVersion) {
         if let Some(slot) = self.nodes.get_mut(&id) {
             slot.program = program;
         }
@@ -98,7 +98,7 @@ impl World {
         self.latest = latest;
         let Some(slot) = self.nodes.get_mut(&id) else { return };
         if let Some(identity) = &mut slot.disks.identity {
-            identity.level = identity.level.max(after.level);
+            identity.level = identity.level.max(after.cluster_version);
         }
         if !after.nodes.contains_key(&id.0) {
             return self.part(id);
@@ -151,11 +151,12 @@ impl World {
             return self.part(id);
         }
         let Some(slot) = self.nodes.get_mut(&id) else { return };
-        let (Some(level), Some(identity)) = (map.owed_level(id.0, slot.program), &mut slot.disks.identity) else {
+        let (Some(level), Some(identity)) = (map.unacknowledged_version(id.0, slot.program), &mut slot.disks.identity)
+        else {
             return;
         };
         identity.level = identity.level.max(level);
-        let promise = Order::Promise { node: id.0, level };
+        let promise = AdminCommand::AcknowledgeVersion { node: id.0, level };
         self.with(id, None, |node, now, _, out| node.suggest(&promise, now, out));
     }
 

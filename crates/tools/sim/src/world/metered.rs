@@ -6,7 +6,7 @@ use crate::network::DELAY_MEAN;
 use crate::node::{NodeEffect, SimNode, Start};
 use crate::plan::Plan;
 use bytes::Bytes;
-use cluster::{ClusterMap, Order, PeerMessage};
+use cluster::{AdminCommand, ClusterMap, PeerMessage};
 use command::Reply;
 use gateway::Port;
 use std::sync::Arc;
@@ -99,7 +99,7 @@ impl World {
     }
 
     /// Submits an admin command to a node, and does not wait for its outcome.
-    pub fn order_at(&mut self, id: NodeId, order: &Order) {
+    pub fn order_at(&mut self, id: NodeId, order: &AdminCommand) {
         self.call(id, |node, now, out| node.suggest(order, now, out));
     }
 

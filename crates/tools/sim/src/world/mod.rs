@@ -187,14 +187,14 @@ impl World {
 
     fn with_map(plan: Plan, mut map: ClusterMap) -> World {
         let mut rng = Rng::new(plan.seed ^ 0x706f_6c64_6572);
-        map.level = plan.upkeep.begins;
+        map.cluster_version = plan.upkeep.begins;
         let members =
             map.shards.iter().map(|(id, s)| (ShardId(*id), s.replicas.iter().map(|n| NodeId(*n)).collect())).collect();
         let mut counts = Counts::default();
         counts.add(Kind::Zones, u64::from(plan.shape.zones > 0));
         counts.add(Kind::Tables, u64::from(plan.shape.tables.is_some()));
         let mut clocks = rng.fork();
-        let founder = |i| (NodeId(i), Slot::draw(&plan.shape, map.level, &mut clocks, &mut counts));
+        let founder = |i| (NodeId(i), Slot::draw(&plan.shape, map.cluster_version, &mut clocks, &mut counts));
         let nodes = (1..=plan.shape.nodes).map(founder).collect();
         let backup = plan.upkeep.chores.iter().find(|chore| chore.work == crate::Work::Backup).copied();
         let network = Network::new(&plan, rng.fork());

@@ -8,7 +8,7 @@ use crate::node::{SimNode, record};
 use crate::plan::Plan;
 use crate::upkeep::{Chore, Work};
 use cluster::upgrade::{Found, Program, advise};
-use cluster::{Applicant, Feature, Level, NodeRecord, Order, Refused, TOKEN_SECRET_BYTES, Token};
+use cluster::{AdminCommand, Applicant, ClusterVersion, Feature, NodeRecord, Refused, TOKEN_SECRET_BYTES, Token};
 use command::{Fault, Reply};
 use std::time::Duration;
 use stdx::{NodeId, Rng, ShardId};
@@ -190,7 +190,7 @@ impl World {
     }
 
     /// Orders something by way of any node, and does not wait for what becomes of it.
-    pub(super) fn suggest(&mut self, order: &Order) {
+    pub(super) fn suggest(&mut self, order: &AdminCommand) {
         if let Some(by) = self.anybody() {
             self.with(by, None, |node, now, _, out| node.suggest(order, now, out));
         }
@@ -203,7 +203,7 @@ impl World {
         match &joining.token {
             Some(token) if !self.has_invited(&joining) => {
                 let (node, digest) = (id.0, token.digest());
-                self.suggest(&Order::Invite { node, digest, ttl_ms: TOKEN_TTL_MS, renew: true, ca: None });
+                self.suggest(&AdminCommand::Invite { node, digest, ttl_ms: TOKEN_TTL_MS, renew: true, ca: None });
             }
             None if map.nodes.contains_key(&id.0) => joining.member = joining.directories.first().copied(),
             _ => {}
@@ -231,7 +231,7 @@ impl World {
     /// The machine of a new node is there. What it begins with it asks itself.
     fn switch_on(&mut self, id: NodeId) {
         let rng = &mut self.operators.rng;
-        let programs = [Level::LATEST, self.plan.upkeep.begins];
+        let programs = [ClusterVersion::LATEST, self.plan.upkeep.begins];
         let program = programs[rng.below(programs.len() as u64) as usize];
         // How wrong clocks are was counted for the founders.
         let mut slot = Slot::draw(&self.plan.shape, program, rng, &mut Counts::default());
@@ -247,13 +247,13 @@ impl World {
         if !self.has_invited(&joining) {
             return;
         }
-        let enrols = joining.enrols && self.map().level.allows(Feature::Identity);
+        let enrols = joining.enrols && self.map().cluster_version.allows(Feature::Identity);
         for place in joining.applies() {
             let Some(by) = self.anybody() else { return };
             let number = (task as u64) << 8 | place as u64;
             if let Some(token) = joining.token.as_ref().filter(|_| enrols) {
                 let key = format!("{:064x}", joining.directories[place]);
-                let order = Order::Certify { node: token.node, digest: token.digest(), key };
+                let order = AdminCommand::Certify { node: token.node, digest: token.digest(), key };
                 self.with(by, None, |node, now, _, out| node.order(number | CERTIFY, &order, now, out));
                 continue;
             }
@@ -297,9 +297,9 @@ impl World {
         let map = self.map();
         if map.nodes.contains_key(&id.0) {
             if !map.draining.contains(&id.0) {
-                self.suggest(&Order::Drain { node: id.0 });
+                self.suggest(&AdminCommand::Drain { node: id.0 });
             }
-            self.suggest(&Order::Forget { node: id.0 });
+            self.suggest(&AdminCommand::RemoveNode { node: id.0 });
             return State::Leaving(id);
         }
         match self.nodes.get(&id) {
@@ -320,18 +320,18 @@ impl World {
         let running = self.nodes.iter().filter(|(_, slot)| !slot.paused);
         let found = running.filter_map(|(id, slot)| Some((id.0, self.found(slot.program, slot.process.as_ref()?))));
         let found = found.filter(|(id, _)| map.nodes.contains_key(id)).collect();
-        let advice = advise(&map, &found, &program(Level::LATEST));
+        let advice = advise(&map, &found, &program(ClusterVersion::LATEST));
         if let Some(next) = advice.outdated.first() {
             if upgrading.careless || advice.obstacles.is_empty() {
-                self.restart(NodeId(*next), Level::LATEST);
+                self.restart(NodeId(*next), ClusterVersion::LATEST);
             }
             return State::Upgrading(upgrading);
         }
         if found.len() < map.nodes.len() {
             return State::Upgrading(upgrading);
         }
-        if map.level < Level::LATEST {
-            self.suggest(&Order::Raise { level: Level::LATEST });
+        if map.cluster_version < ClusterVersion::LATEST {
+            self.suggest(&AdminCommand::Raise { level: ClusterVersion::LATEST });
         } else if upgrading.regrets.is_none() {
             self.counts.hit(Kind::Rise);
             return State::Done;
@@ -349,7 +349,7 @@ impl World {
     }
 
     /// A node as the operator of an upgrade finds it.
-    fn found(&self, knows: Level, process: &SimNode) -> Found {
+    fn found(&self, knows: ClusterVersion, process: &SimNode) -> Found {
         let table = process.table();
         let leads = table.shards.values().filter(|shard| shard.leader().is_some_and(|id| process.is(id)));
         let lags = |shard: &ShardId| {
@@ -365,7 +365,7 @@ impl World {
     }
 
     /// Restarts a node with another program.
-    fn restart(&mut self, id: NodeId, program: Level) {
+    fn restart(&mut self, id: NodeId, program: ClusterVersion) {
         self.note(format!("operators: {id} is restarted with a program for cluster version {program}"));
         self.run_program(id, program);
         let away = Duration::from_millis(1 + self.operators.rng.below(AWAY_MS_MAX));
@@ -374,7 +374,7 @@ impl World {
 }
 
 /// What a node orders for one of the data directories that want to be a new node.
-fn application(by: &SimNode, joining: &Joining, record: NodeRecord, place: usize) -> Option<Order> {
+fn application(by: &SimNode, joining: &Joining, record: NodeRecord, place: usize) -> Option<AdminCommand> {
     let Joining { node, token, directories, .. } = joining;
     let directory = *directories.get(place)?;
     let applicant = Applicant { node: node.0, record, directory, token: token.clone() };
@@ -382,6 +382,6 @@ fn application(by: &SimNode, joining: &Joining, record: NodeRecord, place: usize
 }
 
 /// The program of which this is the highest level that it knows.
-fn program(knows: Level) -> Program {
+fn program(knows: ClusterVersion) -> Program {
     Program { version: format!("0.{knows}.0"), knows }
 }

@@ -3,7 +3,7 @@
 
 use super::{Event, World};
 use crate::fault::Kind;
-use cluster::{Feature, Order, PrivacyChange};
+use cluster::{AdminCommand, Feature, PrivacyChange};
 use std::time::Duration;
 use stdx::Rng;
 
@@ -22,14 +22,14 @@ impl World {
         let running: Vec<_> = self.living().into_iter().filter(|id| !self.nodes[id].paused).collect();
         let by = running.get(rng.below(running.len().max(1) as u64) as usize).copied();
         let map = by.and_then(|by| Some(self.nodes[&by].process.as_ref()?.table().map.clone()));
-        if let Some((by, map)) = by.zip(map).filter(|(_, map)| map.level.allows(Feature::Privacy)) {
+        if let Some((by, map)) = by.zip(map).filter(|(_, map)| map.cluster_version.allows(Feature::Privacy)) {
             let namespace = if rng.one_in(2) { "default" } else { "cluster" }.to_owned();
             let pattern = PATTERNS[rng.below(PATTERNS.len() as u64) as usize].to_owned();
             let change = match map.namespace(&namespace).and_then(|(id, _)| map.privacy.patterns(id).next()) {
                 Some((rule, _)) => PrivacyChange::Remove(rule),
                 None => PrivacyChange::AddRule { namespace, pattern },
             };
-            self.with(by, None, |node, now, _, out| node.suggest(&Order::Privacy { change }, now, out));
+            self.with(by, None, |node, now, _, out| node.suggest(&AdminCommand::Privacy { change }, now, out));
         }
         self.after(INTERVAL, Event::PrivacyRule(rng.next_u64()));
     }
@@ -39,7 +39,7 @@ impl World {
         let mut verdicts = Vec::new();
         let tables = self.nodes.values().filter_map(|slot| Some(slot.process.as_ref()?.table()));
         for table in tables.filter(|table| !table.map.privacy.is_default()) {
-            for shard in table.serving().filter(|shard| shard.layout.is_redis() && !shard.fenced()) {
+            for shard in table.serving().filter(|shard| shard.layout.is_redis() && !shard.is_quarantined()) {
                 let Some(view) = shard.local.as_ref().map(|local| local.replica.read()) else { continue };
                 // A replica that lags may still be receiving its half of a split.
                 if matches!(state::split::taken(&view), Ok(None)) && !shard.awaits_slots() {

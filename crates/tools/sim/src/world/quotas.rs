@@ -3,7 +3,7 @@
 
 use super::{Event, World};
 use crate::fault::Kind;
-use cluster::{Feature, Order, QuotaChange, QuotaHolder, Resource};
+use cluster::{AdminCommand, Feature, QuotaChange, QuotaHolder, Resource};
 use state::Budget;
 use std::time::Duration;
 use stdx::Rng;
@@ -20,9 +20,13 @@ impl World {
         let by = running.get(rng.below(running.len().max(1) as u64) as usize).copied();
         let holder = QuotaHolder::Namespace(if rng.one_in(2) { "default" } else { "cluster" }.to_owned());
         let limit = (!rng.one_in(REMOVES_ONE_IN)).then_some(Resource::Storage.maximum());
-        let order = Order::Quotas { change: QuotaChange::Set { holder, limits: vec![(Resource::Storage, limit)] } };
+        let order =
+            AdminCommand::Quotas { change: QuotaChange::Set { holder, limits: vec![(Resource::Storage, limit)] } };
         let is_allowed = |id: &_| {
-            self.nodes[id].process.as_ref().is_some_and(|node| node.table().map.level.allows(Feature::Tenants))
+            self.nodes[id]
+                .process
+                .as_ref()
+                .is_some_and(|node| node.table().map.cluster_version.allows(Feature::Tenants))
         };
         if self.healed {
             return;
@@ -37,7 +41,7 @@ impl World {
     pub fn check_sizes(&mut self) {
         let mut counts = Vec::new();
         for table in self.nodes.values().filter_map(|slot| Some(slot.process.as_ref()?.table())) {
-            for shard in table.shards.values().filter(|shard| shard.layout.is_redis() && !shard.fenced()) {
+            for shard in table.shards.values().filter(|shard| shard.layout.is_redis() && !shard.is_quarantined()) {
                 let Some(view) = shard.local.as_ref().map(|local| local.replica.read()) else { continue };
                 let budget = Budget::read(&view).ok().filter(Budget::is_counting);
                 counts.extend(budget.and_then(|budget| budget.recount(&view).ok()).map(|count| (shard.id, count)));

@@ -5,7 +5,8 @@ use crate::fault::{Counts, Fault, Kind};
 use crate::plan::Plan;
 use crate::upkeep::Work;
 use cluster::{
-    ClusterMap, Consistency, Layout, NamespaceRecord, NamespaceSettings, Order, Retention, ShardRecord, SlotRange,
+    AdminCommand, ClusterMap, Consistency, Layout, NamespaceRecord, NamespaceSettings, Retention, ShardRecord,
+    SlotRange,
 };
 use std::collections::BTreeSet;
 use stdx::{NodeId, Rng};
@@ -17,7 +18,7 @@ const ANYWHERE_ONE_IN: u64 = 4;
 const TENANT_SHARDS_MAX: u64 = 3;
 
 /// What a fault orders, if there is anything to order.
-pub fn order(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<Order> {
+pub fn order(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<AdminCommand> {
     let dice = fault.dice;
     let pick = |fits: &dyn Fn(&ShardRecord) -> bool| {
         let shards: Vec<_> = map.shards.iter().filter(|(_, record)| fits(record)).collect();
@@ -28,16 +29,16 @@ pub fn order(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<Order> {
         Kind::Move => pick(&|_| true).map(|(shard, record)| moved(map, shard, record, dice)),
         Kind::Split => pick(&has_slots).map(|(shard, record)| {
             let SlotRange { start, end } = record.slots;
-            Order::Split { shard, at: Some(start + 1 + (dice >> 32) as u16 % (end - start).max(1)) }
+            AdminCommand::Split { shard, at: Some(start + 1 + (dice >> 32) as u16 % (end - start).max(1)) }
         }),
         Kind::Merge => {
-            pick(&|record| has_slots(record) && record.slots.start > 0).map(|(shard, _)| Order::Merge { shard })
+            pick(&|record| has_slots(record) && record.slots.start > 0).map(|(shard, _)| AdminCommand::Merge { shard })
         }
         Kind::Keyspace => {
             let name = format!("k{}", dice % 2);
             Some(match map.keyspace(&name) {
-                Ok(_) => Order::DeleteKeyspace { name },
-                Err(_) => Order::CreateKeyspace { name, retention: Retention::default() },
+                Ok(_) => AdminCommand::DeleteKeyspace { name },
+                Err(_) => AdminCommand::CreateKeyspace { name, retention: Retention::default() },
             })
         }
         Kind::Namespace => Some(created_or_deleted(map, &mut Rng::new(dice))),
@@ -48,16 +49,21 @@ pub fn order(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<Order> {
 }
 
 /// Deletes a tenant's namespace if it exists. Otherwise creates it, with either layout and any default level.
-fn created_or_deleted(map: &ClusterMap, rng: &mut Rng) -> Order {
+fn created_or_deleted(map: &ClusterMap, rng: &mut Rng) -> AdminCommand {
     let name = Isolation::TENANTS[rng.below(Isolation::TENANTS.len() as u64) as usize].to_owned();
     if map.namespace(&name).is_some() {
-        return Order::DeleteNamespace { name };
+        return AdminCommand::DeleteNamespace { name };
     }
     let shards = rng.one_in(2).then(|| rng.range(1, TENANT_SHARDS_MAX + 1) as u16);
     let layout = if shards.is_some() { Layout::Sharded } else { Layout::Colocated };
     let levels = [Consistency::Linearizable, Consistency::Session, Consistency::Bounded(500), Consistency::Eventual];
     let consistency = Some(levels[rng.below(levels.len() as u64) as usize]);
-    Order::CreateNamespace { name, layout, shards, settings: NamespaceSettings { consistency, ..Default::default() } }
+    AdminCommand::CreateNamespace {
+        name,
+        layout,
+        shards,
+        settings: NamespaceSettings { consistency, ..Default::default() },
+    }
 }
 
 fn any_namespace<'a>(map: &'a ClusterMap, rng: &mut Rng) -> Option<&'a NamespaceRecord> {
@@ -65,15 +71,15 @@ fn any_namespace<'a>(map: &'a ClusterMap, rng: &mut Rng) -> Option<&'a Namespace
 }
 
 /// One namespace, or all, get another number of replicas.
-fn replicated(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<Order> {
+fn replicated(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<AdminCommand> {
     let allowed: Vec<usize> = atlas::factors(plan).filter(|factor| *factor <= map.data_nodes().count()).collect();
     let replicas = *allowed.get(rng.below(allowed.len().max(1) as u64) as usize)? as u8;
     let namespace = any_namespace(map, rng).filter(|_| rng.one_in(2)).map(|namespace| namespace.name.clone());
-    Some(Order::Replicate { namespace, replicas })
+    Some(AdminCommand::Replicate { namespace, replicas })
 }
 
 /// A namespace is kept in as few regions as have nodes enough, those that are to leave not counted; or anywhere.
-fn resident(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<Order> {
+fn resident(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<AdminCommand> {
     let namespace = any_namespace(map, rng)?;
     let stays = |id: u64| !plan.upkeep.chores.iter().any(|chore| chore.work == Work::Leave(NodeId(id)));
     let mut staying: Vec<&String> =
@@ -86,11 +92,11 @@ fn resident(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<Order> {
         staying.retain(|other| *other != region);
         regions.insert(region.clone());
     }
-    Some(Order::Reside { namespace: namespace.name.clone(), regions })
+    Some(AdminCommand::ConstrainRegions { namespace: namespace.name.clone(), regions })
 }
 
 /// A replica goes to another node, or another node is to lead.
-fn moved(map: &ClusterMap, shard: u32, record: &ShardRecord, dice: u64) -> Order {
+fn moved(map: &ClusterMap, shard: u32, record: &ShardRecord, dice: u64) -> AdminCommand {
     let mut replicas = record.replicas.clone();
     let others: Vec<u64> = map.nodes.keys().copied().filter(|id| !replicas.contains(id)).collect();
     let at = (dice >> 16) as usize % replicas.len();
@@ -98,7 +104,7 @@ fn moved(map: &ClusterMap, shard: u32, record: &ShardRecord, dice: u64) -> Order
         Some(other) => replicas[at] = *other,
         None => replicas.rotate_left(at),
     }
-    Order::Place { shard, replicas, epoch: record.epoch }
+    AdminCommand::Place { shard, replicas, epoch: record.epoch }
 }
 
 /// Counts the Redis namespaces that a newer map adds or deletes, and the namespaces that it places otherwise.

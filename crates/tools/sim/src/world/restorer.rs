@@ -12,8 +12,8 @@ use super::{Event, World};
 use crate::fault::Kind;
 use bytes::Bytes;
 use cluster::{
-    ClusterMap, Control, Feature, Layout, NamespacePlan, NamespaceSettings, Order, RestoreChange, RestoreMessage,
-    RestorePlan, RestorePublication, RestoreStep, Retention, Work,
+    AdminCommand, ClusterMap, Control, Feature, Layout, NamespacePlan, NamespaceSettings, RestoreChange,
+    RestoreMessage, RestorePlan, RestorePublication, RestoreStep, Retention, Work,
 };
 use command::{Command, Fault, Reply};
 use std::collections::BTreeMap;
@@ -167,7 +167,7 @@ impl Round {
             && let Some((shard, _)) = map.restore_shards(id).find(|(_, shard)| shard.forming.is_none())
         {
             (self.stage, self.hidden) = (Stage::Load, Some((id, shard)));
-            self.claims = self.number % 2 == 1 && map.level.allows(Feature::Resilience);
+            self.claims = self.number % 2 == 1 && map.cluster_version.allows(Feature::Resilience);
         }
         if self.vanishes_in == Some(self.stage) {
             self.stage = Stage::Abandon;
@@ -179,10 +179,10 @@ impl Round {
 
     fn request(&self, map: &ClusterMap) -> Option<(ShardId, Work)> {
         let (name, layout, settings) = (self.name(), Layout::Colocated, NamespaceSettings::default());
-        let order = |order: Order| Some((ShardId::SYSTEM, Work::Control(order.into())));
+        let order = |order: AdminCommand| Some((ShardId::SYSTEM, Work::Control(order.into())));
         let step = |shard, step| Some((shard, message(step, Bytes::new())));
         match (self.stage, self.hidden) {
-            (Stage::Create, _) => order(Order::CreateNamespace { name, layout, shards: None, settings }),
+            (Stage::Create, _) => order(AdminCommand::CreateNamespace { name, layout, shards: None, settings }),
             (Stage::Begin, _) => {
                 let (first_slots, retention) = (vec![0], Retention::default());
                 let namespaces = vec![NamespacePlan {
@@ -213,7 +213,7 @@ impl Round {
                 step(ShardId::SYSTEM, RestoreStep::Publish { publication, users: None })
             }
             (Stage::Read, _) => Some((self.serving(map)?, command("GET written"))),
-            (Stage::Delete, _) => order(Order::DeleteNamespace { name }),
+            (Stage::Delete, _) => order(AdminCommand::DeleteNamespace { name }),
             _ => None,
         }
     }
@@ -281,7 +281,7 @@ impl World {
             *request = (request.0 + 1, now);
         } else if let Some((old, _)) = seen.replaced.zip(round.writes_in.take_if(|stage| *stage == seen.stage)) {
             sent.push((WRITE + seen.number, old, command("SET written yes")));
-        } else if now >= request.1 && map.level.allows(Feature::Backups) {
+        } else if now >= request.1 && map.cluster_version.allows(Feature::Backups) {
             *request = (request.0 + 1, now + RESEND);
             sent.extend(seen.request(&map).map(|(shard, work)| (request.0, shard, work)));
         }

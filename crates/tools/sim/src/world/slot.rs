@@ -4,7 +4,7 @@ use super::Event;
 use crate::fault::{Counts, Kind};
 use crate::node::{Disks, SimNode};
 use crate::plan::Shape;
-use cluster::Level;
+use cluster::ClusterVersion;
 use std::time::Duration;
 use stdx::{Mono, Rng, ShardId, WallMs, WallOffset};
 
@@ -51,7 +51,7 @@ pub struct Slot {
     /// It has run before: whatever its disks hold, it belongs to a cluster that exists.
     pub founded: bool,
     /// The highest level known to the program that is started.
-    pub program: Level,
+    pub program: ClusterVersion,
     /// The process.
     pub process: Option<SimNode>,
     /// Counts lives, so that events of an earlier one are void.
@@ -92,7 +92,7 @@ pub struct Slot {
 
 impl Slot {
     /// A node that was never started, with a program that knows levels up to `program`.
-    pub fn draw(shape: &Shape, program: Level, rng: &mut Rng, counts: &mut Counts) -> Slot {
+    pub fn draw(shape: &Shape, program: ClusterVersion, rng: &mut Rng, counts: &mut Counts) -> Slot {
         let around = |rng: &mut Rng, max: u64| rng.range(0, 2 * max + 1) as i64 - max as i64;
         let (drift_ppm, wall_offset_ms) = (around(rng, shape.drift_ppm_max), around(rng, shape.skew_ms_max));
         counts.add(Kind::Drift, u64::from(drift_ppm != 0));

@@ -1,12 +1,12 @@
 use super::*;
 use crate::testing::{after, map};
-use crate::{Layout, NamespacePlan, Order, RestoreChange};
+use crate::{AdminCommand, Layout, NamespacePlan, RestoreChange};
 
-fn take_over(id: u64, epoch: u32, promotes: bool) -> Order {
+fn take_over(id: u64, epoch: u32, promotes: bool) -> AdminCommand {
     RestoreChange::Standby(StandbyChange::TakeOver(Follower { id, epoch, source: 9, promotes })).into()
 }
 
-fn arrange(epoch: u32, number: u64, first_slots: &[u16], kept: &[(u32, Option<u16>)]) -> Order {
+fn arrange(epoch: u32, number: u64, first_slots: &[u16], kept: &[(u32, Option<u16>)]) -> AdminCommand {
     let (name, layout, first_slots) = ("shop".into(), Layout::Sharded, first_slots.into());
     let (settings, retention, privacy) = Default::default();
     let namespaces = vec![NamespacePlan { name, layout, first_slots, settings, retention, initial_shards: 1, privacy }];

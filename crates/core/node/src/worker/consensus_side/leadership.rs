@@ -1,7 +1,7 @@
 //! Moves leadership: away from a node that stops, is impaired or has a full disk, and back to the preferred node.
 
 use super::{ConsensusSide, Slot};
-use cluster::Fitness;
+use cluster::Eligibility;
 use consensus::{Config, Role};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,16 +30,16 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         self.slots.values_mut().for_each(|slot| slot.group.allow_campaign());
     }
 
-    pub(super) fn fitness(&mut self, node: NodeId, fitness: Fitness, now: Mono) {
+    pub(super) fn eligibility(&mut self, node: NodeId, eligibility: Eligibility, now: Mono) {
         let put = |set: &mut BTreeSet<NodeId>, holds: bool| if holds { set.insert(node) } else { set.remove(&node) };
-        put(&mut self.full, fitness == Fitness::Full);
+        put(&mut self.full, eligibility == Eligibility::Full);
         if node == self.node {
-            self.impaired = fitness == Fitness::Impaired;
+            self.impaired = eligibility == Eligibility::Impaired;
         }
-        if put(&mut self.unfit, fitness != Fitness::Fit) {
+        if put(&mut self.unfit, eligibility != Eligibility::Eligible) {
             self.slots.values_mut().for_each(|slot| slot.group.avoid(&self.unfit));
         }
-        if fitness == Fitness::Fit {
+        if eligibility == Eligibility::Eligible {
             self.hand_back_to(node, now);
         }
         self.find_room(now);

@@ -4,7 +4,7 @@
 
 use super::{ConsensusSide, Slot};
 use crate::io::{ConsensusOutput, StateEvent};
-use cluster::{Order, ShardRecord};
+use cluster::{AdminCommand, ShardRecord};
 use consensus::{ChangeKind, Membership, MembershipChange, Role};
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
@@ -120,7 +120,7 @@ impl<D: Disk + Clone> Slot<D> {
             Next::Done if !self.group.secure_membership() => {}
             Next::Done => {
                 let (shard, epoch) = (self.handle.id.0, self.placement.epoch);
-                out.push(ConsensusOutput::Order(Order::Placed { shard, epoch }));
+                out.push(ConsensusOutput::AdminCommand(AdminCommand::Placed { shard, epoch }));
             }
         }
     }

@@ -3,19 +3,19 @@
 mod cuts;
 mod fetch;
 mod loads;
-mod loan;
+mod offload;
 mod pending;
 mod presence;
 mod restore_timeouts;
-mod room;
 mod shard;
 mod shortages;
 mod stored_replies;
 mod system;
 mod transfer;
+mod wait_queue;
 
 pub use fetch::{Fetch, Fetched};
-pub use loan::{Execution, Loan, LoanReason, Returned};
+pub use offload::{Execution, Offload, OffloadReason, Returned};
 pub use shard::{CheckConfig, SplitConfig, is_repairable};
 pub use transfer::{Copied, CopyTask, TransferConfig};
 
@@ -24,9 +24,9 @@ use crate::memory::MemoryBudget;
 use crate::milestone::Stamper;
 use crate::shared::ShardHandle;
 use cluster::placement::Rules;
-use cluster::{Control, Feature, Layout, Level, NamespaceId, NodeRecord, PeerMessage, Work};
+use cluster::{ClusterVersion, Control, Feature, Layout, NamespaceId, NodeRecord, PeerMessage, Work};
 use consensus::{MessageKind, SnapshotMeta};
-use loan::{Loans, Missed, News};
+use offload::{Missed, News, Offloads};
 use presence::Presence;
 use shard::{Shard, Split};
 use state::coordination::Limits;
@@ -67,7 +67,7 @@ pub struct StateConfig {
     /// How shards are split.
     pub split: SplitConfig,
     /// The level of the cluster, until another one is told.
-    pub level: Level,
+    pub level: ClusterVersion,
     /// The memory for replies.
     pub memory: Arc<MemoryBudget>,
 }
@@ -83,7 +83,7 @@ pub struct StateSide<R> {
     config: StateConfig,
     /// Those that are here.
     shards: BTreeMap<ShardId, Box<Shard<R>>>,
-    loans: Loans<R>,
+    loans: Offloads<R>,
     touched: BTreeSet<ShardId>,
     transfers: Transfers,
     /// What happened to shards whose replica is being replaced at this moment, in order. Their tasks wait as others do.
@@ -121,7 +121,7 @@ impl<R: Clone> StateSide<R> {
                 .map(|(handle, replica)| (handle.id, new_shard(node, &config, handle, replica)))
                 .collect(),
             config,
-            loans: Loans::new(),
+            loans: Offloads::new(),
             touched: BTreeSet::new(),
             held: BTreeMap::new(),
             holds: cuts::Holds::default(),
@@ -176,8 +176,8 @@ impl<R: Clone> StateSide<R> {
                 self.tell_all(News::PeerLost(node), now, wall, out);
             }
             StateInput::PeerFound(node) => self.presence.found(node),
-            StateInput::Fitness(node, fitness) => self.presence.fitness(node, fitness),
-            StateInput::Level(level) => self.config.level = level,
+            StateInput::Eligibility(node, eligibility) => self.presence.eligibility(node, eligibility),
+            StateInput::ClusterVersion(level) => self.config.level = level,
             StateInput::Host(handle) => {
                 if let Some(replica) = handle.local.as_ref().map(|local| local.replica.clone()) {
                     let mut shard = new_shard(self.node, &self.config, handle, replica);
@@ -216,7 +216,7 @@ impl<R: Clone> StateSide<R> {
 
     fn lend(&mut self, id: ShardId, now: Mono, out: &mut Vec<StateOutput<R>>) {
         if let Some(shard) = self.shards.remove(&id) {
-            out.push(StateOutput::Lend(self.loans.lend(shard, self.rng.fork(), now)));
+            out.push(StateOutput::Offload(self.loans.lend(shard, self.rng.fork(), now)));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Proposals whose fate is open. An entry's fate is read from the log, never guessed: committed at its position, or
 //! another leader's entry stands there. Only when the deadline passes first is the outcome reported as unknown.
 
-use super::shard::Told;
+use super::shard::Notifications;
 use crate::io::Task;
 use crate::milestone::{Milestone, Stamper};
 use crate::worker::entry::Payload;
@@ -29,7 +29,7 @@ struct Proposal<R> {
     term: u64,
     index: Option<u64>,
     waiters: Vec<Waiter<R>>,
-    told: Option<Told>,
+    told: Option<Notifications>,
 }
 
 impl<R> Proposal<R> {
@@ -101,18 +101,31 @@ impl<R> Pending<R> {
     /// A proposal handed to the consensus side.
     pub fn push(&mut self, sequence: u64, epoch: u64, term: u64, waiters: Vec<Waiter<R>>) {
         debug_assert!(self.queue.back().is_none_or(|p| p.sequence < sequence), "sequences rise");
-        self.queue.push_back(Proposal { sequence, epoch, term, index: None, waiters, told: Some(Told::default()) });
+        self.queue.push_back(Proposal {
+            sequence,
+            epoch,
+            term,
+            index: None,
+            waiters,
+            told: Some(Notifications::default()),
+        });
     }
 
     /// This is to be told when the newest proposal is applied.
-    pub fn announce(&mut self, told: Told) {
+    pub fn announce(&mut self, told: Notifications) {
         if let Some(newest) = self.queue.back_mut() {
             newest.told = Some(told);
         }
     }
 
     /// What is to be told of the entry at `index`, which is applied, if this node proposed it.
-    pub fn take_told(&mut self, node: NodeId, index: u64, term: u64, payload: Option<&Payload>) -> Option<Told> {
+    pub fn take_notifications(
+        &mut self,
+        node: NodeId,
+        index: u64,
+        term: u64,
+        payload: Option<&Payload>,
+    ) -> Option<Notifications> {
         let ours = self.queue.iter_mut().find(|p| p.stands_at(index, term, node, payload));
         ours.and_then(|p| p.told.take())
     }

@@ -1,6 +1,6 @@
 //! Who is heard, since when the others are not, and whose disk takes nothing: what placement goes by.
 
-use cluster::Fitness;
+use cluster::Eligibility;
 use cluster::placement::Disk;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,8 +28,8 @@ impl Presence {
     }
 
     /// A node says whether it can lead, and if not, why.
-    pub fn fitness(&mut self, node: NodeId, fitness: Fitness) {
-        match Disk::of(fitness) {
+    pub fn eligibility(&mut self, node: NodeId, eligibility: Eligibility) {
+        match Disk::of(eligibility) {
             Some(disk) => self.disks.insert(node.0, disk),
             None => self.disks.remove(&node.0),
         };
@@ -74,12 +74,12 @@ mod tests {
     #[test]
     fn a_disk_takes_nothing_until_its_node_says_otherwise() {
         let mut presence = Presence::default();
-        presence.fitness(NodeId(1), Fitness::Full);
-        presence.fitness(NodeId(2), Fitness::Unfit);
-        presence.fitness(NodeId(3), Fitness::Stalled);
+        presence.eligibility(NodeId(1), Eligibility::Full);
+        presence.eligibility(NodeId(2), Eligibility::Ineligible);
+        presence.eligibility(NodeId(3), Eligibility::Stalled);
         assert_eq!(*presence.disks(), BTreeMap::from([(1, Disk::Full), (3, Disk::Stalled)]));
-        presence.fitness(NodeId(1), Fitness::Unfit);
-        presence.fitness(NodeId(3), Fitness::Fit);
+        presence.eligibility(NodeId(1), Eligibility::Ineligible);
+        presence.eligibility(NodeId(3), Eligibility::Eligible);
         assert!(presence.disks().is_empty());
     }
 }

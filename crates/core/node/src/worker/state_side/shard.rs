@@ -11,6 +11,7 @@ mod evaluate;
 mod exactly_once;
 mod long_read;
 mod misses;
+mod notifications;
 mod propose;
 mod queue;
 mod rationing;
@@ -22,19 +23,18 @@ mod rewind;
 mod split;
 mod subjects;
 mod sweep;
-mod told;
 mod turn;
 mod waits;
 
 pub use check::CheckConfig;
+pub use notifications::Notifications;
 pub use repair::is_repairable;
 pub use split::{Split, SplitConfig};
-pub use told::Told;
 
 use super::StateConfig;
 use super::pending::{Pending, Waiter};
-use super::room::Room;
 use super::stored_replies::StoredReplies;
+use super::wait_queue::WaitQueue;
 use crate::io::{ConsensusInput, StateOutput, Task};
 use crate::memory::Reservation;
 
@@ -72,7 +72,7 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(10);
 
 /// The term this replica leads in, and whether it may evaluate yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Reign {
+struct LeaderState {
     term: u64,
     /// An entry of the term is applied: everything committed before is, too.
     begun: bool,
@@ -94,7 +94,7 @@ pub struct Shard<R> {
     node: NodeId,
     pub handle: Arc<ShardHandle>,
     pub replica: Arc<Replica>,
-    reign: Option<Reign>,
+    reign: Option<LeaderState>,
     /// Counts evaluations that started from applied state alone: proposals of an earlier one are void once one of them
     /// was refused.
     epoch: u64,
@@ -126,7 +126,7 @@ pub struct Shard<R> {
     /// The large replies that were made since the last tick, until the shell has taken them over.
     replies: Reservation,
     /// Blocking commands that found nothing.
-    room: Room<R>,
+    room: WaitQueue<R>,
     /// Requests that wait for events of a coordination keyspace.
     tails: Vec<Tail<R>>,
     /// What a coordination keyspace accepts, unless the cluster map says otherwise.
@@ -183,7 +183,7 @@ impl<R: Clone> Shard<R> {
     ) -> Shard<R> {
         let applied = replica.applied();
         handle.set_applied(applied.index);
-        let (fenced, hash_seed) = (handle.fenced(), replica.hash_seed());
+        let (fenced, hash_seed) = (handle.is_quarantined(), replica.hash_seed());
         let trusts_log = !fenced || replica.is_quarantined();
         let scripts = Scripts::new(config.scripts).served_by(config.script_server.clone(), handle.namespace);
         let accesses = handle.local.as_ref().map(|local| Arc::clone(local.directory.accesses())).unwrap_or_default();
@@ -210,7 +210,7 @@ impl<R: Clone> Shard<R> {
             next_sequence: 1,
             pending: Pending::default(),
             waiting: Queue::default(),
-            room: Room::default(),
+            room: WaitQueue::default(),
             tails: Vec::new(),
             coordination: config.coordination,
             held_read: None,
@@ -470,7 +470,7 @@ impl<R: Clone> Shard<R> {
     /// Serves nothing from here on: the data cannot be used.
     pub fn fence(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
         (self.fenced, self.rebuilt) = (true, false);
-        self.handle.set_fenced(true);
+        self.handle.set_quarantined(true);
         self.reign = None;
         self.check.give_up();
         self.split.rest();

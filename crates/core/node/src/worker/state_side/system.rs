@@ -9,8 +9,10 @@ use super::shortages::Shortages;
 use crate::io::StateOutput;
 use access::Users;
 use cluster::Work;
-use cluster::placement::{Rules, Step, Survey, plan};
-use cluster::{ClusterMap, Control, Feature, Level, NodeRecord, Order, RestoreStep, bootstrap, carry_out_all};
+use cluster::placement::{ClusterView, Rules, Step, plan};
+use cluster::{
+    AdminCommand, ClusterMap, ClusterVersion, Control, Feature, NodeRecord, RestoreStep, bootstrap, carry_out_all,
+};
 use command::Reply;
 use state::coordination::Document;
 use state::records::coordination::Head;
@@ -35,7 +37,7 @@ pub struct SystemShard {
     shards: u16,
     rules: Rules,
     /// The level of a new cluster.
-    level: Level,
+    level: ClusterVersion,
     known: Option<Arc<ClusterMap>>,
     /// A shard that begins empty, and has no leader within this time, is founded anew.
     patience: Duration,
@@ -131,7 +133,7 @@ impl SystemShard {
                 Some(Reply::OK)
             }
             Work::Control(Control::Admin(order)) => {
-                let Order::Formed { shard } = &**order else { return None };
+                let AdminCommand::Formed { shard } = &**order else { return None };
                 self.known.as_ref()?.shards.get(shard).filter(|record| record.created)?;
                 self.formed.insert(*shard);
                 Some(Reply::OK)
@@ -141,7 +143,7 @@ impl SystemShard {
                 self.restores.renew(restore);
                 Some(Reply::OK)
             }
-            Work::Control(Control::Survey) => {
+            Work::Control(Control::ClusterView) => {
                 let map = self.known.clone()?;
                 serde_json::to_vec(&self.survey(&map, presence, now)).ok().map(|json| Reply::Bulk(json.into()))
             }
@@ -154,9 +156,9 @@ impl SystemShard {
         self.known.is_none() && matches!(work, Work::Control(Control::Admin(_)))
     }
 
-    fn survey(&mut self, map: &ClusterMap, presence: &mut Presence, now: Mono) -> Survey {
+    fn survey(&mut self, map: &ClusterMap, presence: &mut Presence, now: Mono) -> ClusterView {
         let others = map.nodes.keys().copied().filter(|id| *id != self.node.0);
-        Survey {
+        ClusterView {
             silent: presence.silent(others, now),
             disks: presence.disks().clone(),
             no_space: self.shortages.current(map, now),
@@ -185,14 +187,14 @@ impl SystemShard {
         out: &mut Vec<StateOutput<R>>,
     ) -> Result<bool, EngineError> {
         self.place(shard, presence, now, wall, rng, out)?;
-        if !self.known.as_ref().is_some_and(|known| known.level.allows(Feature::SystemKeyspace)) {
+        if !self.known.as_ref().is_some_and(|known| known.cluster_version.allows(Feature::SystemKeyspace)) {
             return Ok(false);
         }
         shard.open_system_keyspace(wall, rng)?;
         if let Some(restore) = self.known.as_ref().and_then(|known| self.restores.step(known, now)) {
             shard.abort_restore(restore, wall, rng)?;
         }
-        let more = match self.known.as_ref().filter(|known| known.level.allows(Feature::Audit)) {
+        let more = match self.known.as_ref().filter(|known| known.cluster_version.allows(Feature::Audit)) {
             Some(known) => shard.trim_audit_log(&known.audit, wall, rng)?,
             None => false,
         };
@@ -220,12 +222,12 @@ impl SystemShard {
         }
         let Some(known) = self.known.clone() else {
             let mut first = bootstrap(self.nodes.clone(), self.shards);
-            first.level = self.level;
+            first.cluster_version = self.level;
             return shard.amend_map(wall, rng, |stored| Ok(stored.is_none().then(|| first.to_json())));
         };
         let is_forming = |shard: &u32| known.shards.get(shard).is_some_and(|record| record.forming.is_some());
         let formed = std::mem::take(&mut self.formed).into_iter().filter(is_forming);
-        let orders: Vec<_> = formed.map(|shard| Order::Formed { shard }).collect();
+        let orders: Vec<_> = formed.map(|shard| AdminCommand::Formed { shard }).collect();
         if !orders.is_empty() {
             let in_force = shard.handle.map();
             return shard.amend_map(wall, rng, |stored| carry_out_all(stored, in_force.as_deref(), &orders, wall));
@@ -263,7 +265,7 @@ impl SystemShard {
 fn bootstrap_again(map: &ClusterMap) -> Vec<Step> {
     let stuck = map.shards.iter().filter(|(_, record)| record.created && record.forming.is_some());
     let step = |(&shard, _)| Step {
-        order: Order::Abandon { shard },
+        order: AdminCommand::Abandon { shard },
         reason: format!("shard {shard}: no leader was elected, so it is bootstrapped again"),
     };
     stuck.map(step).collect()
@@ -284,7 +286,7 @@ mod tests {
             nodes,
             shards: 1,
             rules: Rules::default(),
-            level: Level::LATEST,
+            level: ClusterVersion::LATEST,
             patience: Duration::MAX,
             measured_after: Duration::from_secs(120),
             steady_since: second(100),
@@ -298,9 +300,9 @@ mod tests {
             restores: RestoreTimeouts::default(),
         };
         let measured = [216, 220, 225].map(|at| {
-            let answer = system.hear(&Work::Control(Control::Survey), &mut Presence::default(), second(at));
+            let answer = system.hear(&Work::Control(Control::ClusterView), &mut Presence::default(), second(at));
             let Some(Reply::Bulk(json)) = answer else { panic!("{answer:?}") };
-            serde_json::from_slice::<Survey>(&json).unwrap().measured
+            serde_json::from_slice::<ClusterView>(&json).unwrap().measured
         });
         assert_eq!(measured, [false, true, false], "too early, in time, and after a break");
     }

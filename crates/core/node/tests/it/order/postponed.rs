@@ -22,7 +22,7 @@ impl Bench {
 
 #[test]
 fn later_requests_wait_for_a_postponed_read() {
-    let (mut bench, budget) = (Bench::at(Level::LATEST), Arc::new(MemoryBudget::default()));
+    let (mut bench, budget) = (Bench::at(ClusterVersion::LATEST), Arc::new(MemoryBudget::default()));
     ["a", "b"].into_iter().for_each(|name| bench.submit_read(name));
     assert_eq!(bench.seen(), "a>2 b>2");
     let postponed = bench.postpone("a").unwrap();
@@ -39,7 +39,7 @@ fn later_requests_wait_for_a_postponed_read() {
 
 #[test]
 fn a_read_is_not_repeated_after_a_later_write_or_answer() {
-    let mut bench = Bench::at(Level::LATEST);
+    let mut bench = Bench::at(ClusterVersion::LATEST);
     bench.submit_read("a");
     bench.submit("x", 1);
     ["b", "c"].into_iter().for_each(|name| bench.submit_read(name));
@@ -51,7 +51,7 @@ fn a_read_is_not_repeated_after_a_later_write_or_answer() {
 
 #[test]
 fn writes_wait_behind_reads_while_there_are_slow_readers() {
-    let mut bench = Bench::at(Level::LATEST);
+    let mut bench = Bench::at(ClusterVersion::LATEST);
     bench.dispatcher.set_slow_readers(true);
     bench.submit("x", 1);
     ["a", "b"].into_iter().for_each(|name| bench.submit_read(name));
@@ -67,7 +67,7 @@ fn writes_wait_behind_reads_while_there_are_slow_readers() {
 
 #[test]
 fn a_postponed_weak_read_asks_its_replica_again() {
-    let (mut bench, budget) = (Bench::at(Level::LATEST), Arc::new(MemoryBudget::default()));
+    let (mut bench, budget) = (Bench::at(ClusterVersion::LATEST), Arc::new(MemoryBudget::default()));
     let mut read = task_of(Work::Single(command(&["get", "a"])), "a", 1, bench.now);
     read.request.freshness = cluster::Freshness::Any;
     bench.dispatcher.submit(read, bench.now, &mut bench.out);
@@ -82,7 +82,7 @@ fn a_postponed_weak_read_asks_its_replica_again() {
 
 #[test]
 fn a_read_that_is_postponed_again_keeps_the_time_of_its_first_attempt() {
-    let (mut bench, budget) = (Bench::at(Level::LATEST), Arc::new(MemoryBudget::default()));
+    let (mut bench, budget) = (Bench::at(ClusterVersion::LATEST), Arc::new(MemoryBudget::default()));
     let began = bench.now;
     bench.submit_read("a");
     for _ in 0..3 {

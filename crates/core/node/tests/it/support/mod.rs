@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use cluster::Work;
 use cluster::placement::Rules;
-use cluster::{Level, NodeRecord, Request, bootstrap};
+use cluster::{ClusterVersion, NodeRecord, Request, bootstrap};
 use command::{Command, SessionId};
 use node::{
     CheckConfig, CoordinationLimits, Origin, RouteTable, SWEEP_INTERVAL, ScriptLimits, ShardHandle, SplitConfig,
@@ -90,7 +90,7 @@ pub fn founded_whole<R: Clone>(
     let log = LogOptions { identity: 1, segment_bytes: 64 << 10, max_recycled: 2, reserve_bytes: 0 };
     let (_, reader, found) = Log::open(MemDisk::new(), log).unwrap();
     let map = Arc::new(bootstrap(nodes.clone(), 1));
-    let mut boot = boot(node, map, &store, &[(reader, found)], Origin::Founding, BEGIN).unwrap();
+    let mut boot = boot(node, map, &store, &[(reader, found)], Origin::Bootstrap, BEGIN).unwrap();
     let config = StateConfig {
         transfer: TransferConfig::default(),
         sweep_interval: SWEEP_INTERVAL,
@@ -104,7 +104,7 @@ pub fn founded_whole<R: Clone>(
         placement: Rules::default(),
         check,
         split: SplitConfig { part_bytes: 10_000, ..SplitConfig::default() },
-        level: Level::LATEST,
+        level: ClusterVersion::LATEST,
         memory: Arc::default(),
     };
     let side = StateSide::new(node, config, std::mem::take(&mut boot.workers[0].states), Rng::new(1));

@@ -13,7 +13,7 @@ use crate::agent::{Output, Surroundings};
 use crate::barrier::Held;
 use crate::catalog::{Position, Summary, Track};
 use crate::task::{Content, Issued, Message, Place, Progress, Task, Work};
-use cluster::{BackupChange, BackupEnd, BackupSpec, Marked, Order};
+use cluster::{AdminCommand, BackupChange, BackupEnd, BackupSpec, Marked};
 use cuts::Cutter;
 use ledger::Ledger;
 use std::collections::{BTreeMap, BTreeSet};
@@ -331,7 +331,9 @@ impl Job {
     fn report(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec, out: &mut Vec<Output>) {
         self.report_at = cx.now + REPEAT;
         out.extend(
-            self.end.clone().map(|end| Output::Order(Order::Backup { change: BackupChange::End(self.id, end) })),
+            self.end
+                .clone()
+                .map(|end| Output::AdminCommand(AdminCommand::Backup { change: BackupChange::End(self.id, end) })),
         );
         let progress = self.progress(cx, spec);
         for node in cx.map.nodes.keys().map(|node| NodeId(*node)).filter(|node| (cx.alive)(*node)) {

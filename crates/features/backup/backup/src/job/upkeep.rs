@@ -71,7 +71,7 @@ impl Upkeep {
             let horizon_ms = stored.intact_window().map_or(0, |_| stored.horizon_ms(keep_ms));
             return Some(Work::Prune { place: Place { round: oldest, ..head }, horizon_ms });
         }
-        if !cx.map.level.allows(Feature::Resilience) {
+        if !cx.map.cluster_version.allows(Feature::Resilience) {
             return None;
         }
         let known = &ledger.summary;
@@ -191,7 +191,7 @@ impl Upkeep {
     pub fn status(&self, cx: &Surroundings<'_>, settings: ArchiveSettings, summary: &Summary) -> ProofStatus {
         let is_kept = |round: u64| summary.fulls.iter().any(|full| full.first_round == round);
         let is_older = |round: u64| is_kept(round) && Some(round) != newest_full(summary);
-        let is_proving = summary.scheduled && cx.map.level.allows(Feature::Resilience);
+        let is_proving = summary.scheduled && cx.map.cluster_version.allows(Feature::Resilience);
         let first_due_ms = summary.window().map(|(from, _)| from).filter(|_| is_proving);
         ProofStatus {
             latest: summary.proof,

@@ -2,8 +2,8 @@
 
 use super::Master;
 use crate::*;
-use cluster::{BackupChange, BackupKey, BackupSchedule, BackupSpec, ClusterMap, CutStep, Level, Marked};
-use cluster::{NodeRecord, Order, bootstrap};
+use cluster::{AdminCommand, NodeRecord, bootstrap};
+use cluster::{BackupChange, BackupKey, BackupSchedule, BackupSpec, ClusterMap, ClusterVersion, CutStep, Marked};
 use command::Reply;
 use encryption::{MasterKey, Salt};
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ impl Bench {
     pub fn new() -> Bench {
         let record = |region: &str| NodeRecord { region: region.into(), ..NodeRecord::at("n", [1, 2, 3, 4, 5]) };
         let mut map = bootstrap([(1, record("us")), (2, record("eu")), (3, record("eu"))].into(), 1);
-        map.level = Level::LATEST;
+        map.cluster_version = ClusterVersion::LATEST;
         let bench = Bench {
             store: Arc::default(),
             map: Arc::new(map),
@@ -81,10 +81,10 @@ impl Bench {
             subject_keys: None,
             region: None,
         };
-        self.submit(&Order::Backup { change: BackupChange::Start(spec) });
+        self.submit(&AdminCommand::Backup { change: BackupChange::Start(spec) });
     }
 
-    pub fn submit(&mut self, order: &Order) {
+    pub fn submit(&mut self, order: &AdminCommand) {
         if let Some(map) = self.map.after_at(order, WallMs(self.wall_ms)).unwrap() {
             self.map = Arc::new(map);
         }
@@ -150,7 +150,7 @@ impl Bench {
                 self.send(node, to, Event::Message(node, Message::decode(&message.encode()).unwrap()))
             }
             Output::Ask(question) => self.send(leader(question.shard), node, Event::Question(question)),
-            Output::Order(order) => self.submit(&order),
+            Output::AdminCommand(order) => self.submit(&order),
             Output::Run(Assignment { ticket, task, .. }) => {
                 self.sequence += 1;
                 let (master, salt) = (Master(self.master), Salt(u128::from(self.sequence).to_le_bytes()));

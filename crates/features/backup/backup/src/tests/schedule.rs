@@ -2,7 +2,7 @@
 
 use super::bench::{Bench, STEP_MS};
 use crate::*;
-use cluster::{ArchiveSettings, BackupChange, BackupSchedule, Feature, Level, Order};
+use cluster::{AdminCommand, ArchiveSettings, BackupChange, BackupSchedule, ClusterVersion, Feature};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use stdx::show_time_ms;
@@ -166,7 +166,7 @@ fn proofs_stay_within_their_budget_and_vary_their_sample() {
 fn no_leader_is_held_for_another_region() {
     let run = |level| {
         let mut bench = Bench::new();
-        (bench.delay_ms, Arc::make_mut(&mut bench.map).level) = (100, level);
+        (bench.delay_ms, Arc::make_mut(&mut bench.map).cluster_version) = (100, level);
         bench.start(Some(BackupSchedule::default()), &[]);
         bench.run(30);
         assert_window_restores(&bench);
@@ -174,8 +174,8 @@ fn no_leader_is_held_for_another_region() {
         assert!(plan.keeps_order(ShardId(1), ShardId(2)));
         (bench.longest_hold_ms, plan.keeps_order(ShardId(0), ShardId(1)), plan.spread_ms() / STEP_MS * STEP_MS)
     };
-    assert_eq!(run(Level::LATEST), (0, false, 200));
-    assert_eq!(run(Level(Feature::Privacy as u32)), (200, true, 0), "an earlier release runs no barrier");
+    assert_eq!(run(ClusterVersion::LATEST), (0, false, 200));
+    assert_eq!(run(ClusterVersion(Feature::Privacy as u32)), (200, true, 0), "an earlier release runs no barrier");
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn a_shorter_retention_deletes_nothing_in_its_grace_period_even_if_the_clock_jum
     bench.run(20);
     assert_eq!((bench.progress().window.unwrap().0, timeline(&bench).summary.clock_steps.len()), (from, 1));
     assert!(!names(&bench, "/000000000").is_empty());
-    bench.submit(&Order::Backup { change: BackupChange::EndGrace });
+    bench.submit(&AdminCommand::Backup { change: BackupChange::EndGrace });
     bench.run(5);
     assert!(bench.progress().window.unwrap().0 > from && names(&bench, "/000000000").is_empty());
 }

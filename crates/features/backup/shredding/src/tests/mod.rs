@@ -10,7 +10,7 @@ use crate::replay::Point;
 use crate::{Erasures, KeyStore, LeftOut, Secret, SubjectSealer, shred};
 use backup::{Error, Lack, MemStore, Sealer};
 use bytes::Bytes;
-use cluster::{ClusterMap, Layout, NodeRecord, Order, PrivacyChange, bootstrap};
+use cluster::{AdminCommand, ClusterMap, Layout, NodeRecord, PrivacyChange, bootstrap};
 use command::Reply;
 use encryption::Salt;
 use privacy::Action;
@@ -70,7 +70,7 @@ impl Fixture {
     fn add_rule(&mut self) {
         let namespace = self.map.namespaces[&self.map.shards[&self.id.0].namespace].name.clone();
         let change = PrivacyChange::AddRule { namespace, pattern: PATTERN.into() };
-        self.map = self.map.after(&Order::Privacy { change }).unwrap().unwrap();
+        self.map = self.map.after(&AdminCommand::Privacy { change }).unwrap().unwrap();
     }
 
     fn sealer(&self, issued: usize) -> Option<SubjectSealer<'_>> {

@@ -17,7 +17,7 @@ impl<R: Clone> Shard<R> {
         if self.fenced && std::mem::take(&mut self.rebuilt) {
             self.fenced = false;
             self.trusts_log = true;
-            self.handle.set_fenced(false);
+            self.handle.set_quarantined(false);
             out.push(StateOutput::Restored(self.handle.id));
         }
     }

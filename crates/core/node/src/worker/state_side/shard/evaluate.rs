@@ -1,6 +1,6 @@
 //! Evaluating one task on a leader, against applied state or into the entry under construction.
 
-use super::{Shard, Step, told};
+use super::{Shard, Step, notifications};
 use crate::io::{StateOutput, Task};
 use crate::milestone::Milestone;
 use crate::read::Attempt;
@@ -282,7 +282,7 @@ impl<R: Clone> Shard<R> {
         work: impl FnOnce(&mut ProposalBuilder, &mut Leading<'_>) -> T,
     ) -> T {
         let (builder, _) =
-            self.builder.get_or_insert_with(|| (told::begin(&self.handle, self.next_sequence), Vec::new()));
+            self.builder.get_or_insert_with(|| (notifications::begin(&self.handle, self.next_sequence), Vec::new()));
         // While a long task holds the lock, a flush would wait for it, and readers for the flush.
         let base: &dyn View = if self.is_lent { &self.replica.piecemeal() } else { &self.replica.read() };
         let on = &mut Leading {

@@ -1,6 +1,6 @@
 //! When the entry under construction is closed, and how it leaves for the log.
 
-use super::{IN_FLIGHT_MAX, Reign, Shard, Told};
+use super::{IN_FLIGHT_MAX, LeaderState, Notifications, Shard};
 use crate::io::{ConsensusInput, StateOutput};
 use crate::worker::entry::{Payload, Stamp};
 use crate::worker::state_side::pending::Waiter;
@@ -30,14 +30,14 @@ impl<R: Clone> Shard<R> {
     }
 
     pub(super) fn seal(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) {
-        let Some(Reign { term, .. }) = self.reign else { return };
+        let Some(LeaderState { term, .. }) = self.reign else { return };
         let Some((mut builder, waiters)) = self.builder.take() else { return };
         self.overdue = false;
         if builder.is_empty() {
             debug_assert!(waiters.is_empty(), "only effects make a task wait for an entry under construction");
             return;
         }
-        let told = Told::of(&mut builder);
+        let told = Notifications::of(&mut builder);
         let batch = {
             let base = self.replica.read();
             let replies = self.stored.as_mut().map(StoredReplies::take_changes).unwrap_or_default();
@@ -81,7 +81,7 @@ impl<R: Clone> Shard<R> {
         let sequence = self.next_sequence;
         self.propose(batch, term, waiters, stamp, out);
         // Nobody's copy of a key is out of date by it.
-        self.pending.announce(Told { notices: Vec::new(), changed: Some(Vec::new()) });
+        self.pending.announce(Notifications { notices: Vec::new(), changed: Some(Vec::new()) });
         Some(sequence)
     }
 

@@ -1,6 +1,6 @@
 //! Leadership: how it begins and ends, and what becomes of the replies that rest on it.
 
-use super::{Held, REFUSED_PAUSE, Reign, Rewind, Shard};
+use super::{Held, LeaderState, REFUSED_PAUSE, Rewind, Shard};
 use crate::io::{StateOutput, Task};
 use crate::worker::state_side::pending::Waiter;
 use command::Fault;
@@ -25,7 +25,7 @@ impl<R: Clone> Shard<R> {
             // No other leader would rewind a time that this one has not logged.
             self.handle.time.reset();
         }
-        self.reign = reign.map(|term| Reign { term, begun: false, settling: None });
+        self.reign = reign.map(|term| LeaderState { term, begun: false, settling: None });
     }
 
     /// Drops everything that was evaluated and not proposed, and all that rests on leadership. What is to be evaluated again,

@@ -20,7 +20,8 @@ use storage::{Applied, EngineError};
 /// Whether a replica has peers, and they understand a request for a repair.
 pub fn is_repairable(node: NodeId, map: &ClusterMap, applied: &Applied) -> bool {
     let has_peers = |members: Membership| members.voters != [node] || members.is_joint();
-    map.level.allows(Feature::Resilience) && Membership::decode(applied.membership.clone()).is_ok_and(has_peers)
+    map.cluster_version.allows(Feature::Resilience)
+        && Membership::decode(applied.membership.clone()).is_ok_and(has_peers)
 }
 
 impl<R: Clone> Shard<R> {
@@ -54,7 +55,8 @@ impl<R: Clone> Shard<R> {
     /// A leader's snapshot does not fit on the disk. A quarantined replica applies no deletions, so it gives up its old data instead.
     /// A replica that a move adds tells placement instead.
     pub fn snapshot_lacks_space(&self, why: &str, out: &mut Vec<StateOutput<R>>) {
-        let (id, map) = (self.handle.id, self.handle.map().filter(|map| map.level.allows(Feature::Resilience)));
+        let (id, map) =
+            (self.handle.id, self.handle.map().filter(|map| map.cluster_version.allows(Feature::Resilience)));
         if map.is_some_and(|map| map.shards.get(&id.0).is_some_and(|s| s.newcomers().any(|n| n == self.node.0))) {
             out.push(StateOutput::Tell(ShardId::SYSTEM, Control::NoSpace(id, self.node)));
         }

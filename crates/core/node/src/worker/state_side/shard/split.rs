@@ -21,13 +21,13 @@ mod size;
 use merge::{Inheritance, Merge};
 use size::Rate;
 
-use super::{Reign, Shard, Step};
+use super::{LeaderState, Shard, Step};
 use crate::io::{StateOutput, Task};
 use crate::shared::Extent;
 use bytes::Bytes;
 use cluster::Work;
 use cluster::placement::{MERGE_BYTES_MAX, Rules};
-use cluster::{Control, Handoff, Layout, Order};
+use cluster::{AdminCommand, Control, Handoff, Layout};
 use command::{Fault, Reply, Scope, SlotRange};
 use state::split::{self, Copying, Given, Mark, Taken};
 use std::time::Duration;
@@ -298,7 +298,7 @@ impl<R: Clone> Shard<R> {
         let begins_empty = || self.handle.extent().forming && self.split.held.is_none() && !self.handle.awaits_slots();
         if self.leads() && now >= self.split.remind_at && begins_empty() {
             self.split.remind_at = now + REMIND;
-            out.push(StateOutput::Tell(ShardId::SYSTEM, Order::Formed { shard: self.handle.id.0 }.into()));
+            out.push(StateOutput::Tell(ShardId::SYSTEM, AdminCommand::Formed { shard: self.handle.id.0 }.into()));
         }
     }
 
@@ -349,7 +349,7 @@ impl<R: Clone> Shard<R> {
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) -> Step {
-        let Some(Reign { term, .. }) = self.reign else { return Ok(()) };
+        let Some(LeaderState { term, .. }) = self.reign else { return Ok(()) };
         let before = self.split.giving.take().filter(|giving| giving.to == to);
         if split::is_withheld(&self.replica.read(), to)? {
             return Ok(());
@@ -513,14 +513,14 @@ impl<R: Clone> Shard<R> {
     /// Says what follows from this shard's state, to those whose part it is.
     fn remind(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
         let extent = self.handle.extent();
-        let mut order = |order: Order| out.push(StateOutput::Tell(ShardId::SYSTEM, order.into()));
+        let mut order = |order: AdminCommand| out.push(StateOutput::Tell(ShardId::SYSTEM, order.into()));
         if extent.forming && self.split.held.is_some() {
-            order(Order::Formed { shard: self.handle.id.0 });
+            order(AdminCommand::Formed { shard: self.handle.id.0 });
         }
         if let Some((to, _)) = extent.child
             && split::is_withheld(&self.replica.read(), to)?
         {
-            order(Order::Abandon { shard: to.0 });
+            order(AdminCommand::Abandon { shard: to.0 });
         }
         if self.split.held.is_none() {
             return Ok(());

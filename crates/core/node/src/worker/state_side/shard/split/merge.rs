@@ -17,8 +17,8 @@ use super::encode_records;
 use crate::io::StateOutput;
 use crate::shared::{Absorbed, Extent};
 use crate::worker::state_side::shard::{Shard, Step};
+use cluster::{AdminCommand, Merging};
 use cluster::{Handoff, MergePayload};
-use cluster::{Merging, Order};
 use command::SlotRange;
 use state::merge;
 use stdx::{Mono, Rng, ShardId, WallMs};
@@ -208,7 +208,7 @@ impl<R: Clone> Shard<R> {
     /// Says what follows from this shard's state, to those whose part it is.
     pub(super) fn remind_of_merge(&self, extent: &Extent, out: &mut Vec<StateOutput<R>>) -> Step {
         let end = |shard: ShardId, number, merged| {
-            StateOutput::Tell(ShardId::SYSTEM, Order::EndMerge { shard: shard.0, number, merged }.into())
+            StateOutput::Tell(ShardId::SYSTEM, AdminCommand::EndMerge { shard: shard.0, number, merged }.into())
         };
         if let Some(Merging { number, .. }) = extent.merging
             && self.open_merging(extent)?.is_none()

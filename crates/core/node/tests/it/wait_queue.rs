@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
 use bytes::Bytes;
-use cluster::{Fitness, Layout, PeerMessage};
+use cluster::{Eligibility, Layout, PeerMessage};
 use command::Fault;
 use consensus::{Config, Membership, Restored};
 use node::{
@@ -98,8 +98,8 @@ impl Nodes {
     /// Everybody hears that a node's disk is full, or has room again.
     fn full(&mut self, at: usize, full: bool) {
         for other in 0..self.all.len() {
-            let fitness = if full { Fitness::Full } else { Fitness::Fit };
-            self.tell(other, ConsensusInput::Fitness(id(at), fitness));
+            let eligibility = if full { Eligibility::Full } else { Eligibility::Eligible };
+            self.tell(other, ConsensusInput::Eligibility(id(at), eligibility));
         }
         self.tell(at, ConsensusInput::DiskFull(full));
     }
@@ -120,7 +120,7 @@ fn process(id: NodeId, rng: &mut Rng, now: Mono) -> Process {
     let replica = store.create_replica(SHARD, Applied { index: 1, term: 1, ..Applied::default() }).unwrap();
     let local = Local::of(&replica).unwrap();
     let handle = Arc::new(ShardHandle::new(SHARD, 0, Layout::Colocated, 0, Some(local), now));
-    let restored = Restored::founder(Membership::of_voters((1..=3).map(NodeId)));
+    let restored = Restored::initial_member(Membership::of_voters((1..=3).map(NodeId)));
     let boot = ReplicaBoot {
         handle: handle.clone(),
         restored,
@@ -155,7 +155,7 @@ impl Process {
                 let applied = entries.last()?.index;
                 Some((at, ConsensusInput::Applied { shard, applied, flushed: (0, 0) }))
             }
-            ConsensusOutput::Order(order) => panic!("nothing moves: {order:?}"),
+            ConsensusOutput::AdminCommand(order) => panic!("nothing moves: {order:?}"),
             ConsensusOutput::Failed(why) => panic!("{why}"),
             ConsensusOutput::State(StateEvent::Refused { fault, .. }) => {
                 self.refusals.push(fault);
@@ -192,23 +192,23 @@ fn a_leader_without_room_hands_over_and_leads_again_with_room() {
 #[test]
 fn an_impaired_leader_hands_over_while_it_serves_and_leads_again() {
     let mut nodes = Nodes::new();
-    let everybody = |nodes: &mut Nodes, at: usize, fitness: Fitness| {
-        (0..3).for_each(|other| nodes.tell(other, ConsensusInput::Fitness(id(at), fitness)));
+    let everybody = |nodes: &mut Nodes, at: usize, eligibility: Eligibility| {
+        (0..3).for_each(|other| nodes.tell(other, ConsensusInput::Eligibility(id(at), eligibility)));
     };
     nodes.run(Duration::from_secs(20));
-    everybody(&mut nodes, 1, Fitness::Full);
-    everybody(&mut nodes, 2, Fitness::Unfit);
-    everybody(&mut nodes, 0, Fitness::Impaired);
+    everybody(&mut nodes, 1, Eligibility::Full);
+    everybody(&mut nodes, 2, Eligibility::Ineligible);
+    everybody(&mut nodes, 0, Eligibility::Impaired);
     nodes.propose(0);
     nodes.run(Duration::from_secs(5));
     assert_eq!(nodes.leader(), Some(0), "nobody is fit");
-    everybody(&mut nodes, 2, Fitness::Fit);
+    everybody(&mut nodes, 2, Eligibility::Eligible);
     nodes.run(Duration::from_millis(500));
     assert_eq!(nodes.leader(), Some(2), "also when the group slept");
     assert!(nodes.all[0].refusals.is_empty(), "{:?}", nodes.all[0].refusals);
     nodes.run(Duration::from_secs(20));
     assert_eq!(nodes.leader(), Some(2));
-    everybody(&mut nodes, 0, Fitness::Fit);
+    everybody(&mut nodes, 0, Eligibility::Eligible);
     nodes.run(Duration::from_secs(6));
     assert_eq!(nodes.leader(), Some(0));
 }

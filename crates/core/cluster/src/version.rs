@@ -9,8 +9,8 @@
 //! A program that does not know the level does not start on a data directory that notes it, and until all of them do,
 //! nobody uses the level. So no program ever meets what it cannot read, whenever a node goes back to an earlier one.
 
+use crate::admin_command::{AdminCommand, Refusal};
 use crate::map::ClusterMap;
-use crate::order::{Order, Refusal};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,7 +18,7 @@ use std::fmt;
 /// A level. What one enables, and what those below it do, every node of the cluster can read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Level(pub u32);
+pub struct ClusterVersion(pub u32);
 
 /// A format or a message that earlier versions do not know. Its number is the level from which on it may be used: each
 /// has one of its own, which is never given again.
@@ -113,11 +113,11 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Resilience, "the cluster recovers from wrong clocks, full disks and damaged tables"),
 ];
 
-impl Level {
+impl ClusterVersion {
     /// What every version understands; clusters that are older than levels have it.
-    pub const FIRST: Level = Level(1);
+    pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The highest one that this version knows.
-    pub const LATEST: Level = Level(1 + ENABLED.len() as u32);
+    pub const LATEST: ClusterVersion = ClusterVersion(1 + ENABLED.len() as u32);
 
     /// Whether something may be written or said at this level.
     #[must_use]
@@ -126,24 +126,24 @@ impl Level {
     }
 
     /// What the levels above this one enable, up to `to`, for people.
-    pub fn gains(self, to: Level) -> impl Iterator<Item = &'static str> {
+    pub fn gains(self, to: ClusterVersion) -> impl Iterator<Item = &'static str> {
         ENABLED.iter().filter(move |(feature, _)| !self.allows(*feature) && to.allows(*feature)).map(|(_, what)| *what)
     }
 
     /// Whether it is the first one, which maps do not mention.
     #[must_use]
     pub fn is_first(&self) -> bool {
-        *self == Level::FIRST
+        *self == ClusterVersion::FIRST
     }
 }
 
-impl Default for Level {
-    fn default() -> Level {
-        Level::FIRST
+impl Default for ClusterVersion {
+    fn default() -> ClusterVersion {
+        ClusterVersion::FIRST
     }
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for ClusterVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
@@ -153,7 +153,7 @@ impl fmt::Display for Level {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Rise {
     /// The level.
-    pub to: Level,
+    pub to: ClusterVersion,
     /// Nodes that start no more with a program that does not know it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub promised: BTreeSet<u64>,
@@ -164,76 +164,84 @@ impl ClusterMap {
     ///
     /// # Errors
     /// When a node may not know what it means.
-    pub fn permits(&self, order: &Order) -> Result<(), Refusal> {
+    pub fn permits(&self, order: &AdminCommand) -> Result<(), Refusal> {
         let needed = match order {
-            Order::Admit { record, .. } | Order::Join { record, .. } if !record.role.is_all() => Feature::Roles,
-            Order::Invite { ca: Some(_), .. } | Order::InviteGateways { ca: Some(_), .. } => Feature::Identity,
-            Order::InviteGateways { .. } => Feature::Roles,
-            Order::Certify { .. } => Feature::Identity,
-            Order::Invite { .. } | Order::Join { .. } | Order::Admission { by_token: true } => Feature::Tokens,
-            Order::Split { .. } => Feature::Splits,
-            Order::CreateKeyspace { .. } | Order::LimitKeyspace { .. } => Feature::Keyspaces,
-            Order::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,
-            Order::Backup { change: crate::BackupChange::EndGrace } => Feature::Resilience,
-            Order::Backup { change: crate::BackupChange::Start(spec) } if !spec.archive_settings().is_default() => {
+            AdminCommand::Admit { record, .. } | AdminCommand::Join { record, .. } if !record.role.is_all() => {
+                Feature::Roles
+            }
+            AdminCommand::Invite { ca: Some(_), .. } | AdminCommand::InviteGateways { ca: Some(_), .. } => {
+                Feature::Identity
+            }
+            AdminCommand::InviteGateways { .. } => Feature::Roles,
+            AdminCommand::Certify { .. } => Feature::Identity,
+            AdminCommand::Invite { .. } | AdminCommand::Join { .. } | AdminCommand::Admission { by_token: true } => {
+                Feature::Tokens
+            }
+            AdminCommand::Split { .. } => Feature::Splits,
+            AdminCommand::CreateKeyspace { .. } | AdminCommand::LimitKeyspace { .. } => Feature::Keyspaces,
+            AdminCommand::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,
+            AdminCommand::Backup { change: crate::BackupChange::EndGrace } => Feature::Resilience,
+            AdminCommand::Backup { change: crate::BackupChange::Start(spec) }
+                if !spec.archive_settings().is_default() =>
+            {
                 Feature::Resilience
             }
-            Order::Backup { change: crate::BackupChange::Start(spec) }
+            AdminCommand::Backup { change: crate::BackupChange::Start(spec) }
                 if spec.subject_keys.is_some() || spec.region.is_some() =>
             {
                 Feature::Tenants
             }
-            Order::Backup { .. } => Feature::Backups,
-            Order::Merge { .. } => Feature::Merges,
-            Order::PauseBackups => Feature::Resilience,
-            Order::Audit { .. } => Feature::Audit,
-            Order::Alerts { .. } => Feature::Observability,
-            Order::Quotas { .. } => Feature::Tenants,
-            Order::Restore { change: crate::RestoreChange::Drill(_) | crate::RestoreChange::Standby(_) } => {
+            AdminCommand::Backup { .. } => Feature::Backups,
+            AdminCommand::Merge { .. } => Feature::Merges,
+            AdminCommand::PauseBackups => Feature::Resilience,
+            AdminCommand::Audit { .. } => Feature::Audit,
+            AdminCommand::Alerts { .. } => Feature::Observability,
+            AdminCommand::Quotas { .. } => Feature::Tenants,
+            AdminCommand::Restore { change: crate::RestoreChange::Drill(_) | crate::RestoreChange::Standby(_) } => {
                 Feature::Resilience
             }
-            Order::Restore { .. } => Feature::Backups,
-            Order::Privacy { .. } => Feature::Privacy,
-            Order::Reside { .. } => Feature::Residency,
-            Order::CreateNamespace { settings, .. } | Order::SetNamespace { settings, .. }
+            AdminCommand::Restore { .. } => Feature::Backups,
+            AdminCommand::Privacy { .. } => Feature::Privacy,
+            AdminCommand::ConstrainRegions { .. } => Feature::Residency,
+            AdminCommand::CreateNamespace { settings, .. } | AdminCommand::SetNamespace { settings, .. }
                 if settings.consistency.is_some() =>
             {
                 Feature::ReadConsistency
             }
-            Order::CreateNamespace { .. } | Order::SetNamespace { .. } | Order::DeleteNamespace { .. } => {
-                Feature::Namespaces
-            }
+            AdminCommand::CreateNamespace { .. }
+            | AdminCommand::SetNamespace { .. }
+            | AdminCommand::DeleteNamespace { .. } => Feature::Namespaces,
             _ => return Ok(()),
         };
-        if self.level.allows(needed) { Ok(()) } else { Err(Refusal::NotYet(needed)) }
+        if self.cluster_version.allows(needed) { Ok(()) } else { Err(Refusal::NotYet(needed)) }
     }
 
     /// The level that a node has to know which comes to this cluster.
     #[must_use]
-    pub fn required(&self) -> Level {
-        self.rise.as_ref().map_or(self.level, |rise| rise.to.max(self.level))
+    pub fn required(&self) -> ClusterVersion {
+        self.rise.as_ref().map_or(self.cluster_version, |rise| rise.to.max(self.cluster_version))
     }
 
     /// The level that the cluster waits for a node to promise, if the node, which knows levels up to `knows`, can.
     #[must_use]
-    pub fn owed_level(&self, node: u64, knows: Level) -> Option<Level> {
+    pub fn unacknowledged_version(&self, node: u64, knows: ClusterVersion) -> Option<ClusterVersion> {
         let rise = self.rise.as_ref().filter(|_| self.nodes.contains_key(&node))?;
         (!rise.promised.contains(&node) && rise.to <= knows).then_some(rise.to)
     }
 
     /// The level shall rise, or, if it is there already, stay.
-    pub(crate) fn raise(&mut self, to: Level) -> Result<(), Refusal> {
-        if to > Level::LATEST {
-            return Err(Refusal::UnknownLevel(to));
+    pub(crate) fn raise(&mut self, to: ClusterVersion) -> Result<(), Refusal> {
+        if to > ClusterVersion::LATEST {
+            return Err(Refusal::UnknownVersion(to));
         }
         if self.rise.as_ref().is_none_or(|rise| rise.to != to) {
-            self.rise = (to > self.level).then(|| Rise { to, promised: BTreeSet::new() });
+            self.rise = (to > self.cluster_version).then(|| Rise { to, promised: BTreeSet::new() });
         }
         Ok(())
     }
 
     /// A node has noted a level for good.
-    pub(crate) fn promise(&mut self, node: u64, level: Level) {
+    pub(crate) fn promise(&mut self, node: u64, level: ClusterVersion) {
         if let Some(rise) = self.rise.as_mut().filter(|rise| rise.to <= level) {
             rise.promised.insert(node);
         }
@@ -245,7 +253,7 @@ impl ClusterMap {
         // Whoever takes the number of a node that was forgotten has promised nothing.
         rise.promised.retain(|id| self.nodes.contains_key(id));
         if rise.promised.len() == self.nodes.len() {
-            self.level = rise.to;
+            self.cluster_version = rise.to;
             self.rise = None;
         }
     }
@@ -258,61 +266,71 @@ mod tests {
 
     #[test]
     fn every_level_enables_one_thing() {
-        for (level, (feature, what)) in (2..).map(Level).zip(ENABLED) {
-            let below = Level(level.0 - 1);
+        for (level, (feature, what)) in (2..).map(ClusterVersion).zip(ENABLED) {
+            let below = ClusterVersion(level.0 - 1);
             assert!(level.allows(*feature) && !below.allows(*feature), "{feature:?}");
             assert_eq!(below.gains(level).collect::<Vec<_>>(), [*what]);
         }
-        assert_eq!(Level::LATEST.gains(Level(u32::MAX)).count(), 0);
+        assert_eq!(ClusterVersion::LATEST.gains(ClusterVersion(u32::MAX)).count(), 0);
     }
 
     /// A cluster from before there were levels.
     fn early() -> ClusterMap {
-        ClusterMap { level: Level::FIRST, ..map(&["", "", ""]) }
+        ClusterMap { cluster_version: ClusterVersion::FIRST, ..map(&["", "", ""]) }
     }
 
     #[test]
     fn the_level_rises_when_every_node_has_promised() {
-        let level = Level::LATEST;
-        let promise = |node| Order::Promise { node, level };
+        let level = ClusterVersion::LATEST;
+        let promise = |node| AdminCommand::AcknowledgeVersion { node, level };
         let early = early();
         assert_eq!(early.after(&promise(1)), Ok(None), "nobody asked for it");
-        let mut map = after(&early, Order::Raise { level });
-        assert_eq!(map.after(&Order::Raise { level }), Ok(None), "it is on its way");
-        assert_eq!(map.after(&Order::Promise { node: 1, level: Level::FIRST }), Ok(None), "that is not enough");
+        let mut map = after(&early, AdminCommand::Raise { level });
+        assert_eq!(map.after(&AdminCommand::Raise { level }), Ok(None), "it is on its way");
+        assert_eq!(
+            map.after(&AdminCommand::AcknowledgeVersion { node: 1, level: ClusterVersion::FIRST }),
+            Ok(None),
+            "that is not enough"
+        );
         assert!(map.after(&promise(9)).is_err(), "there is no such node");
-        assert_eq!((map.owed_level(1, Level::FIRST), map.owed_level(9, level)), (None, None));
+        assert_eq!(
+            (map.unacknowledged_version(1, ClusterVersion::FIRST), map.unacknowledged_version(9, level)),
+            (None, None)
+        );
         for node in 1..=3 {
-            assert_eq!((map.level, map.required()), (Level::FIRST, level));
-            assert_eq!(map.owed_level(node, level), Some(level));
+            assert_eq!((map.cluster_version, map.required()), (ClusterVersion::FIRST, level));
+            assert_eq!(map.unacknowledged_version(node, level), Some(level));
             map = after(&map, promise(node));
-            assert_eq!(map.owed_level(node, level), None);
+            assert_eq!(map.unacknowledged_version(node, level), None);
         }
-        assert_eq!((map.level, map.required(), map.rise.clone()), (level, level, None));
-        assert_eq!(map.after(&Order::Raise { level: Level::FIRST }), Ok(None), "it never falls");
-        let unknown = Level(level.0 + 1);
-        assert_eq!(map.after(&Order::Raise { level: unknown }), Err(Refusal::UnknownLevel(unknown)));
+        assert_eq!((map.cluster_version, map.required(), map.rise.clone()), (level, level, None));
+        assert_eq!(map.after(&AdminCommand::Raise { level: ClusterVersion::FIRST }), Ok(None), "it never falls");
+        let unknown = ClusterVersion(level.0 + 1);
+        assert_eq!(map.after(&AdminCommand::Raise { level: unknown }), Err(Refusal::UnknownVersion(unknown)));
     }
 
     #[test]
     fn who_comes_promises_and_who_is_forgotten_is_not_waited_for() {
-        let level = Level::LATEST;
-        let mut map = after(&early(), Order::Raise { level });
-        map = after(&map, Order::Admit { node: 4, record: node(4, "") });
+        let level = ClusterVersion::LATEST;
+        let mut map = after(&early(), AdminCommand::Raise { level });
+        map = after(&map, AdminCommand::Admit { node: 4, record: node(4, "") });
         for node in [1, 2, 4] {
-            map = after(&map, Order::Promise { node, level });
+            map = after(&map, AdminCommand::AcknowledgeVersion { node, level });
         }
-        assert_eq!(map.level, Level::FIRST, "3 has not promised");
-        let again = after(&after(&map, Order::Forget { node: 4 }), Order::Admit { node: 4, record: node(4, "") });
+        assert_eq!(map.cluster_version, ClusterVersion::FIRST, "3 has not promised");
+        let again = after(
+            &after(&map, AdminCommand::RemoveNode { node: 4 }),
+            AdminCommand::Admit { node: 4, record: node(4, "") },
+        );
         assert_eq!(again.rise.as_ref().map(|rise| rise.promised.len()), Some(2), "it is another node");
         map.shards.clear();
-        assert_eq!(after(&map, Order::Forget { node: 3 }).level, level);
+        assert_eq!(after(&map, AdminCommand::RemoveNode { node: 3 }).cluster_version, level);
     }
 
     #[test]
     fn a_rise_can_be_given_up_before_its_end() {
-        let map = after(&early(), Order::Raise { level: Level::LATEST });
-        assert_eq!(after(&map, Order::Raise { level: Level::FIRST }).rise, None);
+        let map = after(&early(), AdminCommand::Raise { level: ClusterVersion::LATEST });
+        assert_eq!(after(&map, AdminCommand::Raise { level: ClusterVersion::FIRST }).rise, None);
     }
 
     #[test]
@@ -320,8 +338,8 @@ mod tests {
         let mut map = ClusterMap::default();
         let first = r#"{"version":0,"nodes":{},"namespaces":{},"shards":{}}"#;
         assert_eq!(map.to_json(), first, "as before there were levels");
-        map.level = Level(2);
-        map.rise = Some(Rise { to: Level(3), promised: BTreeSet::from([1]) });
+        map.cluster_version = ClusterVersion(2);
+        map.rise = Some(Rise { to: ClusterVersion(3), promised: BTreeSet::from([1]) });
         let rises = r#"{"version":0,"nodes":{},"namespaces":{},"shards":{},"level":2,"rise":{"to":3,"promised":[1]}}"#;
         assert_eq!(map.to_json(), rises);
         assert_eq!(ClusterMap::from_json(rises.as_bytes()), Ok(map));

@@ -9,15 +9,15 @@ use state::{ChangedKeys, Notice, Origin, ProposalBuilder};
 
 /// What is to be told when a proposal is applied. Of one that was made while nobody kept copies, nobody knows what it changed.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct Notifications {
     pub notices: Vec<Notice>,
     pub changed: ChangedKeys,
 }
 
-impl Told {
+impl Notifications {
     /// What the entry under construction has to tell.
-    pub fn of(builder: &mut ProposalBuilder) -> Told {
-        Told { notices: builder.take_notices(), changed: builder.take_changes() }
+    pub fn of(builder: &mut ProposalBuilder) -> Notifications {
+        Notifications { notices: builder.take_notices(), changed: builder.take_changes() }
     }
 }
 
@@ -38,8 +38,9 @@ impl<R: Clone> Shard<R> {
         begins: bool,
         out: &mut Vec<StateOutput<R>>,
     ) -> Option<Changes> {
-        let nothing = Told { notices: Vec::new(), changed: Some(Vec::new()) };
-        let Told { notices, changed } = self.pending.take_told(self.node, index, term, payload).unwrap_or(nothing);
+        let nothing = Notifications { notices: Vec::new(), changed: Some(Vec::new()) };
+        let Notifications { notices, changed } =
+            self.pending.take_notifications(self.node, index, term, payload).unwrap_or(nothing);
         // Before the replies: who changed something knows that whoever subscribes was told.
         out.extend(notices.into_iter().map(|notice| self.publication(notice)));
         let keys = changed.filter(|_| !begins);

@@ -22,14 +22,14 @@ use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, ShardId, WallMs};
 
 /// A shard whose next task may take long. It may be carried out at any time, on any thread.
-pub struct Loan<R> {
+pub struct Offload<R> {
     shard: Box<Shard<R>>,
     rng: Rng,
 }
 
 /// Why a shard is offloaded. Each reason has threads of its own, so that none delays the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LoanReason {
+pub enum OffloadReason {
     /// Scripts and other long Redis commands.
     Scripts,
     /// Walks of a coordination keyspace.
@@ -38,7 +38,7 @@ pub enum LoanReason {
     Disk,
 }
 
-/// The shard of a `Loan`, and what came of it.
+/// The shard of a `Offload`, and what came of it.
 pub struct Returned<R> {
     pub(super) shard: Box<Shard<R>>,
     pub(super) out: Vec<StateOutput<R>>,
@@ -58,14 +58,14 @@ pub struct Execution {
     pub time: Duration,
 }
 
-impl<R: Clone> Loan<R> {
+impl<R: Clone> Offload<R> {
     /// What it is for.
     #[must_use]
-    pub fn reason(&self) -> LoanReason {
+    pub fn reason(&self) -> OffloadReason {
         match self.shard.handle.layout {
-            _ if !self.shard.has_long_task() => LoanReason::Disk,
-            Layout::Colocated | Layout::Sharded => LoanReason::Scripts,
-            Layout::Coordination | Layout::System => LoanReason::Walks,
+            _ if !self.shard.has_long_task() => OffloadReason::Disk,
+            Layout::Colocated | Layout::Sharded => OffloadReason::Scripts,
+            Layout::Coordination | Layout::System => OffloadReason::Walks,
         }
     }
 
@@ -78,7 +78,7 @@ impl<R: Clone> Loan<R> {
     /// Carries it out, however long that takes. `clock` is read before each task.
     #[must_use]
     pub fn run(self, clock: impl FnMut() -> (Mono, WallMs)) -> Returned<R> {
-        let Loan { mut shard, mut rng } = self;
+        let Offload { mut shard, mut rng } = self;
         let (mut out, mut executions) = (Vec::new(), Vec::new());
         let step = shard.take_turn(clock, &mut rng, &mut out, &mut executions);
         Returned { shard, out, step, executions }
@@ -125,17 +125,17 @@ impl<R> Away<R> {
 }
 
 /// The shards of a worker that are lent.
-pub(super) struct Loans<R>(BTreeMap<ShardId, Away<R>>);
+pub(super) struct Offloads<R>(BTreeMap<ShardId, Away<R>>);
 
-impl<R: Clone> Loans<R> {
-    pub(super) fn new() -> Loans<R> {
-        Loans(BTreeMap::new())
+impl<R: Clone> Offloads<R> {
+    pub(super) fn new() -> Offloads<R> {
+        Offloads(BTreeMap::new())
     }
 
-    pub(super) fn lend(&mut self, shard: Box<Shard<R>>, rng: Rng, now: Mono) -> Loan<R> {
-        let loan = Loan { shard, rng };
+    pub(super) fn lend(&mut self, shard: Box<Shard<R>>, rng: Rng, now: Mono) -> Offload<R> {
+        let loan = Offload { shard, rng };
         let (handle, unanswered) = (&loan.shard.handle, loan.shard.unanswered());
-        let announcement = (loan.reason() == LoanReason::Scripts).then(|| (handle.clone(), now + LONG_SCRIPT));
+        let announcement = (loan.reason() == OffloadReason::Scripts).then(|| (handle.clone(), now + LONG_SCRIPT));
         let away = Away { unanswered, inputs: Vec::new(), tasks: 0, missed_tick: false, announcement };
         let earlier = self.0.insert(handle.id, away);
         assert!(earlier.is_none(), "a shard is in one place");
@@ -183,8 +183,8 @@ impl<R: Clone> Loans<R> {
             | StateInput::Drain
             | StateInput::Tick
             | StateInput::PeerFound(_)
-            | StateInput::Fitness(..)
-            | StateInput::Level(_)
+            | StateInput::Eligibility(..)
+            | StateInput::ClusterVersion(_)
             | StateInput::Flushed
             | StateInput::Returned(_) => None,
         };
@@ -230,7 +230,7 @@ impl<R: Clone> Loans<R> {
     }
 }
 
-impl<R> fmt::Debug for Loan<R> {
+impl<R> fmt::Debug for Offload<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Loan({})", self.shard.handle.id)
     }

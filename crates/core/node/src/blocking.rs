@@ -7,7 +7,7 @@ use stdx::Mono;
 
 /// The patience of a client.
 #[derive(Clone, Debug)]
-pub struct Patience {
+pub struct Blocking {
     /// When the client asked, on the clock of this node: a wait that goes on elsewhere ends when it would have ended.
     pub since: Mono,
     /// Whether the wait was ended.

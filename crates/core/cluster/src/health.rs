@@ -26,11 +26,11 @@ pub type RoundTrips = BTreeMap<NodeId, Option<u64>>;
 
 /// What a node measured lately, as it tells the others.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Vitals {
+pub struct HealthSample {
     /// How long a sync of its slowest log takes, in microseconds; `None` before the first.
     pub sync_us: Option<u64>,
     /// Bytes of entries for which its fullest log has room.
-    pub room_bytes: u64,
+    pub free_bytes: u64,
     /// The nodes that answer it.
     pub reaches: Arc<RoundTrips>,
 }
@@ -78,7 +78,7 @@ impl Sign {
 
 /// Slow networks and cuts, by the round trips that the live nodes measured. Takes time quadratic in the number of nodes.
 #[must_use]
-pub fn network_signs(views: &BTreeMap<NodeId, &Vitals>) -> Vec<Sign> {
+pub fn network_signs(views: &BTreeMap<NodeId, &HealthSample>) -> Vec<Sign> {
     let mut all = networks(views);
     all.extend(cuts(views));
     all
@@ -86,7 +86,7 @@ pub fn network_signs(views: &BTreeMap<NodeId, &Vitals>) -> Vec<Sign> {
 
 /// Each node's syncs beside those of the others, if most nodes of the cluster have told theirs.
 #[must_use]
-pub fn disk_signs(views: &BTreeMap<NodeId, &Vitals>, nodes: usize) -> Vec<Sign> {
+pub fn disk_signs(views: &BTreeMap<NodeId, &HealthSample>, nodes: usize) -> Vec<Sign> {
     let times = Times::new(views.iter().filter_map(|(id, view)| Some((*id, view.sync_us?))));
     if 2 * times.all.len() <= nodes {
         return Vec::new();
@@ -96,7 +96,7 @@ pub fn disk_signs(views: &BTreeMap<NodeId, &Vitals>, nodes: usize) -> Vec<Sign> 
 }
 
 /// The round trips to each node beside those to the others, as most of those see it that measure them.
-fn networks(views: &BTreeMap<NodeId, &Vitals>) -> Vec<Sign> {
+fn networks(views: &BTreeMap<NodeId, &HealthSample>) -> Vec<Sign> {
     let mut seen: BTreeMap<NodeId, Vec<(NodeId, Measured)>> = BTreeMap::new();
     for (observer, view) in views {
         let times = Times::new(view.reaches.iter().filter_map(|(id, us)| Some((*id, (*us)?))));
@@ -115,13 +115,14 @@ fn networks(views: &BTreeMap<NodeId, &Vitals>) -> Vec<Sign> {
 }
 
 /// Both ends of each pair of which one does not reach the other, though somebody reaches both.
-fn cuts(views: &BTreeMap<NodeId, &Vitals>) -> Vec<Sign> {
+fn cuts(views: &BTreeMap<NodeId, &HealthSample>) -> Vec<Sign> {
     let reached = views.values().flat_map(|view| view.reaches.keys());
     let known: BTreeSet<NodeId> = views.keys().chain(reached).copied().collect();
     let mut pairs: BTreeMap<(NodeId, NodeId), Vec<NodeId>> = BTreeMap::new();
     for (here, view) in views {
         for there in known.iter().filter(|id| *id != here && !view.reaches.contains_key(id)) {
-            let reaches_both = |view: &Vitals| view.reaches.contains_key(here) && view.reaches.contains_key(there);
+            let reaches_both =
+                |view: &HealthSample| view.reaches.contains_key(here) && view.reaches.contains_key(there);
             let by: Vec<NodeId> = views.iter().filter(|(_, view)| reaches_both(view)).map(|(id, _)| *id).collect();
             if !by.is_empty() {
                 pairs.insert((*here, *there), by.clone());
@@ -170,13 +171,13 @@ mod tests {
 
     /// Nodes from 1 on, each with the time of a sync and of the round trips to all nodes from 1 on, in milliseconds; 0 where there is
     /// no answer.
-    fn cluster(nodes: &[(u64, &[u64])]) -> BTreeMap<NodeId, Vitals> {
-        let vitals = |(id, (sync, trips)): (u64, &(u64, &[u64]))| {
+    fn cluster(nodes: &[(u64, &[u64])]) -> BTreeMap<NodeId, HealthSample> {
+        let health_sample = |(id, (sync, trips)): (u64, &(u64, &[u64]))| {
             let trips = (1..).map(NodeId).zip(*trips).filter(|(to, ms)| to.0 != id && **ms > 0);
             let reaches = trips.map(|(to, ms)| (to, Some(ms * MS))).collect();
-            (NodeId(id), Vitals { sync_us: Some(sync * MS), room_bytes: 0, reaches: Arc::new(reaches) })
+            (NodeId(id), HealthSample { sync_us: Some(sync * MS), free_bytes: 0, reaches: Arc::new(reaches) })
         };
-        (1..).zip(nodes).map(vitals).collect()
+        (1..).zip(nodes).map(health_sample).collect()
     }
 
     fn bad(nodes: &[(u64, &[u64])]) -> Vec<(u64, Trouble, Vec<u64>)> {

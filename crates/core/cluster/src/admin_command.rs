@@ -10,7 +10,6 @@ use crate::alerts::AlertChange;
 use crate::audit::AuditChange;
 use crate::backup::BackupChange;
 use crate::keyspace::Retention;
-use crate::level::Level;
 use crate::map::{ClusterMap, NodeRecord, ShardRecord};
 use crate::namespace::{DEFAULT_NAMESPACE, Layout, NamespaceRecord, NamespaceSettings};
 use crate::privacy::PrivacyChange;
@@ -18,6 +17,7 @@ use crate::quota::QuotaChange;
 use crate::refused::Refused;
 use crate::restore::RestoreChange;
 use crate::scaling::Policy;
+use crate::version::ClusterVersion;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ pub const REPLICAS_MAX: u8 = 7;
 /// One change of the map.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum Order {
+pub enum AdminCommand {
     /// These nodes shall hold the replicas of a shard; the first is to lead it.
     Place {
         /// The shard.
@@ -54,7 +54,8 @@ pub enum Order {
         node: u64,
     },
     /// A node that was to be drained stays.
-    Keep {
+    #[serde(rename = "keep")]
+    Undrain {
         /// The node.
         node: u64,
     },
@@ -116,7 +117,8 @@ pub enum Order {
         by_token: bool,
     },
     /// A node that holds nothing belongs to the cluster no more.
-    Forget {
+    #[serde(rename = "forget")]
+    RemoveNode {
         /// The node.
         node: u64,
     },
@@ -218,7 +220,8 @@ pub enum Order {
         name: String,
     },
     /// The replicas of a namespace shall be on nodes of these regions; without any, anywhere.
-    Reside {
+    #[serde(rename = "reside")]
+    ConstrainRegions {
         /// The namespace.
         namespace: String,
         /// The regions.
@@ -268,22 +271,29 @@ pub enum Order {
     /// under way.
     Raise {
         /// The level.
-        level: Level,
+        level: ClusterVersion,
     },
     /// A node has noted for good that whatever program runs it has to know a level.
-    Promise {
+    #[serde(rename = "promise")]
+    AcknowledgeVersion {
         /// The node.
         node: u64,
         /// The level.
-        level: Level,
+        level: ClusterVersion,
     },
 }
 
-impl Order {
+impl AdminCommand {
     /// Whether it tells what a shard's log says: from anybody but the shard's leader it could be untrue.
     #[must_use]
     pub fn is_for_leaders(&self) -> bool {
-        matches!(self, Order::Placed { .. } | Order::Formed { .. } | Order::Abandon { .. } | Order::EndMerge { .. })
+        matches!(
+            self,
+            AdminCommand::Placed { .. }
+                | AdminCommand::Formed { .. }
+                | AdminCommand::Abandon { .. }
+                | AdminCommand::EndMerge { .. }
+        )
     }
 
     /// The form in which it travels.
@@ -301,7 +311,7 @@ impl Order {
 pub fn carry_out(
     stored: Option<&[u8]>,
     known: Option<&ClusterMap>,
-    order: &Order,
+    order: &AdminCommand,
     now: WallMs,
 ) -> Result<Option<Bytes>, String> {
     let after = latest(stored, known).and_then(|map| Ok(map.after_at(order, now)?));
@@ -315,7 +325,7 @@ pub fn carry_out(
 pub fn carry_out_all(
     stored: Option<&[u8]>,
     known: Option<&ClusterMap>,
-    orders: &[Order],
+    orders: &[AdminCommand],
     now: WallMs,
 ) -> Result<Option<Bytes>, String> {
     let mut map = latest(stored, known).map_err(|refused| refused.line())?;
@@ -338,7 +348,7 @@ impl ClusterMap {
     ///
     /// # Errors
     /// As `after_at`.
-    pub fn after(&self, order: &Order) -> Result<Option<ClusterMap>, Refusal> {
+    pub fn after(&self, order: &AdminCommand) -> Result<Option<ClusterMap>, Refusal> {
         self.after_at(order, WallMs(u64::MAX))
     }
 
@@ -346,84 +356,84 @@ impl ClusterMap {
     ///
     /// # Errors
     /// Why it is refused.
-    pub fn after_at(&self, order: &Order, now: WallMs) -> Result<Option<ClusterMap>, Refusal> {
+    pub fn after_at(&self, order: &AdminCommand, now: WallMs) -> Result<Option<ClusterMap>, Refusal> {
         self.permits(order)?;
         let mut map = self.clone();
         match order {
-            Order::Place { shard, replicas, epoch } => map.place(*shard, replicas, *epoch)?,
-            Order::Placed { shard, epoch } => {
+            AdminCommand::Place { shard, replicas, epoch } => map.place(*shard, replicas, *epoch)?,
+            AdminCommand::Placed { shard, epoch } => {
                 let record = record(&mut map, *shard)?;
                 // What was reached for an earlier placement says nothing about this one.
                 if record.epoch == *epoch {
                     (record.moving, record.from) = (false, Vec::new());
                 }
             }
-            Order::Drain { node } => {
+            AdminCommand::Drain { node } => {
                 self.may_drain(*node)?;
                 map.draining.insert(*node);
             }
-            Order::Keep { node } => {
+            AdminCommand::Undrain { node } => {
                 self.known(*node)?;
                 map.draining.remove(node);
             }
-            Order::Admit { node, record } if self.admission.by_token && !self.nodes.contains_key(node) => {
+            AdminCommand::Admit { node, record } if self.admission.by_token && !self.nodes.contains_key(node) => {
                 let is_gateway = record.role.is_gateway();
                 return Err(if is_gateway { Refusal::GatewayTokenNeeded } else { Refusal::TokenNeeded(*node) });
             }
-            Order::Admit { node, record } => map.admit(*node, record)?,
-            Order::Join { node, record, directory, token } => map.join(*node, record, *directory, token, now)?,
-            Order::Invite { node, digest, ttl_ms, renew, ca } => {
+            AdminCommand::Admit { node, record } => map.admit(*node, record)?,
+            AdminCommand::Join { node, record, directory, token } => map.join(*node, record, *directory, token, now)?,
+            AdminCommand::Invite { node, digest, ttl_ms, renew, ca } => {
                 let until_ms = now.0.saturating_add(*ttl_ms);
                 map.invite(*node, Invitation::new(digest, until_ms, ca), *renew, now)?;
             }
-            Order::InviteGateways { digest, ttl_ms, ca } => {
+            AdminCommand::InviteGateways { digest, ttl_ms, ca } => {
                 map.invite_gateways(Invitation::new(digest, now.0.saturating_add(*ttl_ms), ca))?
             }
-            Order::Certify { node, digest, key } => map.admission.certify(*node, digest, key, now)?,
-            Order::Admission { by_token } => map.admission.by_token = *by_token,
-            Order::Forget { node } => {
+            AdminCommand::Certify { node, digest, key } => map.admission.certify(*node, digest, key, now)?,
+            AdminCommand::Admission { by_token } => map.admission.by_token = *by_token,
+            AdminCommand::RemoveNode { node } => {
                 self.known(*node)?;
                 self.spare(*node)?;
                 map.nodes.remove(node);
                 map.draining.remove(node);
             }
-            Order::Replicate { namespace, replicas } => map.replicate(namespace.as_deref(), *replicas)?,
-            Order::Split { shard, at } => map.split(*shard, *at)?,
-            Order::Formed { shard } => map.formed(*shard),
-            Order::Abandon { shard } => map.abandon(*shard)?,
-            Order::Merge { shard } => map.merge(*shard)?,
-            Order::EndMerge { shard, number, merged } => map.end_merge(*shard, *number, *merged),
-            Order::CreateKeyspace { name, retention } => map.create_keyspace(name, *retention)?,
-            Order::LimitKeyspace { name, retention } => map.limit_keyspace(name, *retention)?,
-            Order::DeleteKeyspace { name } => map.delete_keyspace(name)?,
-            Order::CreateNamespace { name, layout, shards, settings } => {
+            AdminCommand::Replicate { namespace, replicas } => map.replicate(namespace.as_deref(), *replicas)?,
+            AdminCommand::Split { shard, at } => map.split(*shard, *at)?,
+            AdminCommand::Formed { shard } => map.formed(*shard),
+            AdminCommand::Abandon { shard } => map.abandon(*shard)?,
+            AdminCommand::Merge { shard } => map.merge(*shard)?,
+            AdminCommand::EndMerge { shard, number, merged } => map.end_merge(*shard, *number, *merged),
+            AdminCommand::CreateKeyspace { name, retention } => map.create_keyspace(name, *retention)?,
+            AdminCommand::LimitKeyspace { name, retention } => map.limit_keyspace(name, *retention)?,
+            AdminCommand::DeleteKeyspace { name } => map.delete_keyspace(name)?,
+            AdminCommand::CreateNamespace { name, layout, shards, settings } => {
                 map.create_namespace(name, *layout, *shards, settings)?
             }
-            Order::SetNamespace { name, settings } => map.set_namespace(name, settings)?,
-            Order::DeleteNamespace { name } => map.delete_namespace(name)?,
-            Order::Reside { namespace, regions } => map.reside(namespace, regions)?,
-            Order::Lose { nodes, inherited, emptied } => map.lose(nodes, inherited, emptied)?,
-            Order::Pause => map.placement_paused = true,
-            Order::Backup { change } => map.change_backups(change, now)?,
-            Order::PauseBackups => map.pause_schedule(now)?,
-            Order::Resume => map.placement_paused = false,
-            Order::Scale { policy } => {
+            AdminCommand::SetNamespace { name, settings } => map.set_namespace(name, settings)?,
+            AdminCommand::DeleteNamespace { name } => map.delete_namespace(name)?,
+            AdminCommand::ConstrainRegions { namespace, regions } => map.reside(namespace, regions)?,
+            AdminCommand::Lose { nodes, inherited, emptied } => map.lose(nodes, inherited, emptied)?,
+            AdminCommand::Pause => map.placement_paused = true,
+            AdminCommand::Backup { change } => map.change_backups(change, now)?,
+            AdminCommand::PauseBackups => map.pause_schedule(now)?,
+            AdminCommand::Resume => map.placement_paused = false,
+            AdminCommand::Scale { policy } => {
                 let errors = policy.map_or_else(Vec::new, |policy| policy.errors(self.largest_factor()));
                 if !errors.is_empty() {
                     return Err(Refusal::Policy(errors));
                 }
                 map.scaling = *policy;
             }
-            Order::Audit { change } => map.change_audit(change)?,
-            Order::Alerts { change } => map.change_alerts(change, now)?,
-            Order::Quotas { change } => {
+            AdminCommand::Audit { change } => map.change_audit(change)?,
+            AdminCommand::Alerts { change } => map.change_alerts(change, now)?,
+            AdminCommand::Quotas { change } => {
                 map.change_quotas(change)?;
                 map.replace_keyspace_limit(change);
             }
-            Order::Privacy { change } => map.change_privacy(change, now)?,
-            Order::Restore { change } => map.change_restore(change, now)?,
-            Order::Raise { level } => map.raise(*level)?,
-            Order::Promise { node, level } => {
+            AdminCommand::Privacy { change } => map.change_privacy(change, now)?,
+            AdminCommand::Restore { change } => map.change_restore(change, now)?,
+            AdminCommand::Raise { level } => map.raise(*level)?,
+            AdminCommand::AcknowledgeVersion { node, level } => {
                 self.known(*node)?;
                 map.promise(*node, *level);
             }

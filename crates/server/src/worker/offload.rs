@@ -4,7 +4,7 @@ use crate::clock;
 use crate::host::Node;
 use crate::mailbox::Waiter;
 use crate::trace::Recorder;
-use node::{Loan, StateInput};
+use node::{Offload, StateInput};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
@@ -13,20 +13,20 @@ use std::sync::mpsc::{Receiver, Sender};
 pub const LOAN_THREADS_PER_WORKER: usize = 4;
 
 /// A shard, with its worker's number.
-type Lent = (usize, Loan<Waiter>);
+type Lent = (usize, Offload<Waiter>);
 /// Where state threads put shards. Each is there once at most.
-pub type LoanQueue = Sender<Lent>;
+pub type OffloadQueue = Sender<Lent>;
 
 /// What a thread owns.
 #[derive(Clone)]
-pub struct LoanThread {
+pub struct OffloadThread {
     /// The process.
     pub node: Arc<Node>,
     /// Loans for all these threads, until no state thread is left.
     pub queue: Arc<Mutex<Receiver<Lent>>>,
 }
 
-impl LoanThread {
+impl OffloadThread {
     /// Runs until all state threads have ended.
     pub fn run(self) {
         let mut recorder = Recorder::default();
@@ -38,7 +38,7 @@ impl LoanThread {
 }
 
 /// Runs an offloaded shard's turn, and returns the shard to its worker.
-pub(super) fn run_loan(node: &Node, worker: usize, loan: Loan<Waiter>, recorder: &mut Recorder) {
+pub(super) fn run_loan(node: &Node, worker: usize, loan: Offload<Waiter>, recorder: &mut Recorder) {
     // No worker would take it back, and the shutdown waits for this thread.
     if node.is_stopping() {
         return;

@@ -30,7 +30,7 @@ pub struct Waiting<R> {
 
 /// See the module.
 #[derive(Debug)]
-pub struct Room<R> {
+pub struct WaitQueue<R> {
     /// In the order in which they came.
     waits: BTreeMap<u64, Waiting<R>>,
     by_key: BTreeMap<(u16, Bytes), BTreeMap<u64, Wanted>>,
@@ -57,9 +57,9 @@ impl Wanted {
     }
 }
 
-impl<R> Default for Room<R> {
-    fn default() -> Room<R> {
-        Room {
+impl<R> Default for WaitQueue<R> {
+    fn default() -> WaitQueue<R> {
+        WaitQueue {
             waits: BTreeMap::new(),
             by_key: BTreeMap::new(),
             by_deadline: BTreeSet::new(),
@@ -71,7 +71,7 @@ impl<R> Default for Room<R> {
     }
 }
 
-impl<R> Room<R> {
+impl<R> WaitQueue<R> {
     /// Takes a task in, at the place `ticket`; gives it back when there is no room.
     pub fn enter(&mut self, ticket: u64, task: Task<R>, wait: Wait, until: Option<Mono>) -> Result<(), Task<R>> {
         if self.waits.len() >= WAITS_MAX || self.keys + wait.keys.len() > WAITED_KEYS_MAX {

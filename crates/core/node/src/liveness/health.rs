@@ -2,8 +2,8 @@
 
 use super::round_trips::{Comparison, differ, is_refresh_due};
 use super::{Liveness, LivenessOutput, Peer};
-use cluster::vitals::{Sign, Trouble, disk_signs, network_signs};
-use cluster::{Fitness, Role, Vitals};
+use cluster::health::{Sign, Trouble, disk_signs, network_signs};
+use cluster::{Eligibility, HealthSample, Role};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct LogTimes {
     /// For how long one has been under way that has not ended.
     pub syncing: Duration,
     /// Bytes of entries for which the fullest log has room.
-    pub room_bytes: u64,
+    pub free_bytes: u64,
 }
 
 /// What is known of a node.
@@ -30,9 +30,9 @@ pub struct Health {
     /// Nodes that it answers, by their own account.
     pub reached_by: Vec<NodeId>,
     /// Whether it can lead, as it says itself, and since when.
-    pub fitness: (Fitness, Mono),
+    pub eligibility: (Eligibility, Mono),
     /// What it measured lately.
-    pub vitals: Option<Arc<Vitals>>,
+    pub health_sample: Option<Arc<HealthSample>>,
     /// What a round trip from here takes.
     pub round_trip: Option<Duration>,
     /// What each one took; `None` for this node.
@@ -59,15 +59,17 @@ impl Peer {
     }
 
     /// Stores the health sample of a heartbeat. Returns whether the peer's round trips changed significantly.
-    pub(super) fn update_vitals(&mut self, vitals: Option<&Arc<Vitals>>, omits_round_trips: bool) -> bool {
-        let previous = self.vitals.take().map(|vitals| vitals.reaches.clone());
+    pub(super) fn update_vitals(&mut self, health_sample: Option<&Arc<HealthSample>>, omits_round_trips: bool) -> bool {
+        let previous = self.health_sample.take().map(|health_sample| health_sample.reaches.clone());
         if omits_round_trips {
             // A sample without any list is dropped, because an empty list would mean that the peer reaches no node.
-            self.vitals = vitals.zip(previous).map(|(vitals, reaches)| Arc::new(Vitals { reaches, ..**vitals }));
+            self.health_sample = health_sample
+                .zip(previous)
+                .map(|(health_sample, reaches)| Arc::new(HealthSample { reaches, ..**health_sample }));
             return false;
         }
-        self.vitals = vitals.cloned();
-        vitals.zip(previous).is_some_and(|(vitals, previous)| differ(&previous, &vitals.reaches))
+        self.health_sample = health_sample.cloned();
+        health_sample.zip(previous).is_some_and(|(health_sample, previous)| differ(&previous, &health_sample.reaches))
     }
 
     fn is_alive(&self) -> bool {
@@ -79,7 +81,7 @@ impl Liveness {
     /// Takes what the logs did since the last tick. Returns whether they are to be synced also while there is nothing to write: otherwise
     /// nobody would see that a disk is slow no more.
     pub fn observe(&mut self, logs: LogTimes) -> bool {
-        self.room_bytes = logs.room_bytes;
+        self.free_bytes = logs.free_bytes;
         // How long the sync that goes on will take is not known before it takes longer than usual.
         let usual = self.syncs.median().unwrap_or_default();
         if let Some(time) = logs.synced.max(Some(logs.syncing).filter(|time| *time > usual)) {
@@ -94,16 +96,20 @@ impl Liveness {
         let is_me = node == self.shared.node;
         let peer = self.peers.get(&node);
         let reaches = |(id, peer): (&NodeId, &Peer)| {
-            let reaches = peer.is_alive() && peer.vitals.as_ref().is_some_and(|v| v.reaches.contains_key(&node));
+            let reaches = peer.is_alive() && peer.health_sample.as_ref().is_some_and(|v| v.reaches.contains_key(&node));
             reaches.then_some(*id)
         };
-        let mine = || (self.fitness, self.fitness_since);
+        let mine = || (self.eligibility, self.fitness_since);
         Health {
             silent: self.silent_for(node, now),
             map_version: peer.map(|peer| peer.map_version),
             reached_by: self.peers.iter().filter_map(reaches).collect(),
-            fitness: peer.map_or_else(mine, |peer| (peer.fitness, peer.fitness_since)),
-            vitals: if is_me { Some(Arc::new(self.vitals())) } else { peer.and_then(|peer| peer.vitals.clone()) },
+            eligibility: peer.map_or_else(mine, |peer| (peer.eligibility, peer.fitness_since)),
+            health_sample: if is_me {
+                Some(Arc::new(self.health_sample()))
+            } else {
+                peer.and_then(|peer| peer.health_sample.clone())
+            },
             round_trip: peer.and_then(|peer| peer.round_trips.median()),
             all_round_trips: peer.map(|peer| peer.all_round_trips.clone()),
             troubles: self.judge.troubles().filter(|(s, _)| s.node == node).map(|(s, at)| (s.clone(), at)).collect(),
@@ -111,18 +117,18 @@ impl Liveness {
     }
 
     /// What this node tells the others of itself.
-    pub(super) fn vitals(&self) -> Vitals {
+    pub(super) fn health_sample(&self) -> HealthSample {
         let answers = |peer: &Peer| peer.is_alive() && peer.answered > 0 && peer.unanswered <= self.timeout;
         let reached = self.peers.iter().filter(|(_, peer)| answers(peer));
-        Vitals {
+        HealthSample {
             sync_us: self.syncs.median().map(micros),
-            room_bytes: self.room_bytes,
+            free_bytes: self.free_bytes,
             reaches: Arc::new(reached.map(|(id, peer)| (*id, peer.round_trips.median().map(micros))).collect()),
         }
     }
 
     /// If this node's round trips changed significantly, lists them in the next heartbeat to every peer.
-    pub(super) fn announce_round_trips(&mut self, mine: &Vitals) {
+    pub(super) fn announce_round_trips(&mut self, mine: &HealthSample) {
         if differ(&self.announced, &mine.reaches) {
             self.announced = mine.reaches.clone();
             self.comparison.is_stale = true;
@@ -134,7 +140,13 @@ impl Liveness {
     ///
     /// Gateways are left out: they neither lead nor vote. Nodes with data also leave out control nodes, beside whose idle disks every busy
     /// one would look slow.
-    pub(super) fn judge_all(&mut self, mine: &Vitals, passed: Duration, now: Mono, out: &mut Vec<LivenessOutput>) {
+    pub(super) fn judge_all(
+        &mut self,
+        mine: &HealthSample,
+        passed: Duration,
+        now: Mono,
+        out: &mut Vec<LivenessOutput>,
+    ) {
         let (me, table) = (self.shared.node, self.shared.table());
         let counts = |id: &NodeId| match table.map.role(id.0) {
             Role::All | Role::Storage => true,
@@ -143,9 +155,10 @@ impl Liveness {
         };
         let nodes = self.peers.keys().chain([&me]).filter(|id| counts(id)).count();
         let peers = self.peers.iter().filter(|(_, peer)| peer.is_alive());
-        let alive = peers.map(|(id, peer)| (*id, peer.vitals.as_deref())).chain([(me, Some(mine))]);
-        let alive: BTreeMap<NodeId, Option<&Vitals>> = alive.filter(|(id, _)| counts(id)).collect();
-        let views: BTreeMap<NodeId, &Vitals> = alive.iter().filter_map(|(id, view)| Some((*id, (*view)?))).collect();
+        let alive = peers.map(|(id, peer)| (*id, peer.health_sample.as_deref())).chain([(me, Some(mine))]);
+        let alive: BTreeMap<NodeId, Option<&HealthSample>> = alive.filter(|(id, _)| counts(id)).collect();
+        let views: BTreeMap<NodeId, &HealthSample> =
+            alive.iter().filter_map(|(id, view)| Some((*id, (*view)?))).collect();
         let last = &self.comparison;
         let is_current = !last.is_stale && last.map_version == table.map.version && views.keys().eq(&last.observers);
         if !is_current || is_refresh_due(self.round, 0, self.peers.len()) {
@@ -160,19 +173,19 @@ impl Liveness {
     }
 
     pub(super) fn update_fitness(&mut self, now: Mono, out: &mut Vec<LivenessOutput>) {
-        let fitness = match self.condition {
-            Fitness::Fit if self.impaired => Fitness::Impaired,
+        let eligibility = match self.condition {
+            Eligibility::Eligible if self.impaired => Eligibility::Impaired,
             condition => condition,
         };
-        if fitness != self.fitness {
-            (self.fitness, self.fitness_since) = (fitness, now);
-            out.push(LivenessOutput::Fitness(self.shared.node, fitness));
+        if eligibility != self.eligibility {
+            (self.eligibility, self.fitness_since) = (eligibility, now);
+            out.push(LivenessOutput::Eligibility(self.shared.node, eligibility));
         }
     }
 }
 
 /// Compares the round trips between the nodes that count.
-fn compare(views: &BTreeMap<NodeId, &Vitals>, counts: impl Fn(&NodeId) -> bool, map_version: u64) -> Comparison {
+fn compare(views: &BTreeMap<NodeId, &HealthSample>, counts: impl Fn(&NodeId) -> bool, map_version: u64) -> Comparison {
     let counted: Vec<_> = views.iter().map(|(id, view)| (*id, restricted(view, &counts))).collect();
     let mut signs = network_signs(&counted.iter().map(|(id, view)| (*id, &**view)).collect());
     signs.retain(|sign| sign.is_bad(true));
@@ -180,12 +193,12 @@ fn compare(views: &BTreeMap<NodeId, &Vitals>, counts: impl Fn(&NodeId) -> bool, 
 }
 
 /// A node's measurements without the peers that do not count.
-fn restricted(vitals: &Vitals, counts: impl Fn(&NodeId) -> bool) -> Cow<'_, Vitals> {
-    let mut vitals = Cow::Borrowed(vitals);
-    if !vitals.reaches.keys().all(&counts) {
-        Arc::make_mut(&mut vitals.to_mut().reaches).retain(|id, _| counts(id));
+fn restricted(health_sample: &HealthSample, counts: impl Fn(&NodeId) -> bool) -> Cow<'_, HealthSample> {
+    let mut health_sample = Cow::Borrowed(health_sample);
+    if !health_sample.reaches.keys().all(&counts) {
+        Arc::make_mut(&mut health_sample.to_mut().reaches).retain(|id, _| counts(id));
     }
-    vitals
+    health_sample
 }
 
 /// Whole microseconds.

@@ -3,10 +3,10 @@
 use super::{NODES_MAX, REPLICAS_MAX};
 use crate::SlotRange;
 use crate::keyspace::{KEYSPACES_MAX, NAME_BYTES_MAX};
-use crate::level::{Feature, Level};
 use crate::map::SHARDS_MAX;
 use crate::namespace::{CLUSTER_SHARDS_MAX, Layout, NAMESPACES_MAX};
 use crate::role::Role;
+use crate::version::{ClusterVersion, Feature};
 
 /// Why an order is not carried out. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -186,8 +186,8 @@ pub enum Refusal {
     #[error("{} only from cluster version {}; see `polder cluster upgrade`", .0.enables(), *.0 as u32)]
     NotYet(Feature),
     /// Whoever writes the map has to know what it says.
-    #[error("the leader of the system shard supports cluster versions up to {latest}, not {0}", latest = Level::LATEST)]
-    UnknownLevel(Level),
+    #[error("the leader of the system shard supports cluster versions up to {latest}, not {0}", latest = ClusterVersion::LATEST)]
+    UnknownVersion(ClusterVersion),
     /// There is a limit.
     #[error("a cluster has {NODES_MAX} nodes at most")]
     TooManyNodes,
