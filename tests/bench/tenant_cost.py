@@ -20,9 +20,9 @@ from .telemetry import COST_MAX, KEYS, START_SECONDS, WORK, CountedNode, compare
 # None of these calls another. The tick is periodic, and weighs too much because callgrind slows the requests down.
 ENTRY_POINTS = re.compile(
     r"(?:gateway::.*::(admit_tenant_at_once|admit_tenant)"
-    r"|server::resp::connection::tenant::(begin_wake|count_wake|count_request|count_reply)"
-    r"|server::worker::tenant::BatchTimer>?::(begin_batch|end_batch)"
-    r"|server::host::tenants::Ticker>?::(tick))(?:'\d+)?$"
+    r"|port_redis::connection::tenant::(begin_wake|count_wake|count_request|count_reply)"
+    r"|host::worker::tenant::BatchTimer>?::(begin_batch|end_batch)"
+    r"|host::process::tenants::Ticker>?::(tick))(?:'\d+)?$"
 )
 EXPECTED = {
     "GET": {"admit_tenant_at_once", "begin_wake", "count_wake"},

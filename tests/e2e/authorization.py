@@ -13,7 +13,8 @@ from .harness.report import main
 from .harness.resp import ReplyError
 from .harness.secure import SecureNodes
 
-ADMIN_SOURCE = Path(__file__).resolve().parents[2] / "crates/server/src/admin"
+CRATES = Path(__file__).resolve().parents[2] / "crates"
+ADMIN_SOURCES = [*CRATES.glob("ports/http/src/**/*.rs"), *CRATES.glob("features/*/*/src/**/*.rs")]
 
 # Redis commands that need no login.
 PUBLIC_COMMANDS = {"auth", "hello", "quit", "reset"}
@@ -222,7 +223,7 @@ def http(report, system):
 
 def unversioned(report, system):
     """The routes outside /api, and paths that do not exist."""
-    source = "".join(path.read_text() for path in ADMIN_SOURCE.rglob("*.rs"))
+    source = "".join(path.read_text() for path in ADMIN_SOURCES)
     routes = {path: handler for path, handler in re.findall(r'\.route\(\s*"(/(?!api)[^"]*)",\s*(\w+)', source)}
     needs = classes(UNVERSIONED)
     report.equal("every unversioned route is classified", sorted(set(routes) ^ set(needs)), [])

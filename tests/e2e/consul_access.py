@@ -64,7 +64,7 @@ def set_up(system: SecureNodes) -> None:
 
 def every_endpoint(report: Report, system: SecureNodes) -> None:
     """The endpoints come from the server's table, so a new one is covered."""
-    table = re.findall(r'"(GET|PUT|DELETE)" "(\S+)" "', (ROOT / "crates/ports/consul/src/route.rs").read_text())
+    table = re.findall(r'"(GET|PUT|DELETE)" "(\S+)" "', (ROOT / "crates/ports/consul/codec/src/route.rs").read_text())
     session = json.loads(ask(system, "root", "PUT session/create")[1])["ID"]
     paths = [(method, re.sub(r"\{.*", "other", route.replace("{session}", session))) for method, route in table]
     writes = {(method, path) for method, path in paths if method != "GET"}

@@ -57,7 +57,7 @@ def methods():
         package = re.search(r"^package ([\w.]+);", text, re.MULTILINE)[1]
         for service, body in re.findall(r"^service (\w+) \{(.*?)^\}", text, re.MULTILINE | re.DOTALL):
             found |= {f"{package}.{service}/{name}": [] for name in re.findall(r"rpc (\w+)", body)}
-    table = (ROOT / "crates/server/src/etcd/mod.rs").read_text()
+    table = (ROOT / "crates/ports/etcd/src/lib.rs").read_text()
     for name, routes in re.findall(r'"([\w.]+/\w+)",\s*&\[([^\]]*)\]', table):
         found[name] = re.findall(r'"([^"]+)"', routes)
     return found
@@ -131,7 +131,7 @@ def every_method(report, system):
         open_routes = [route for route in routes if str(post(system, route, {}, user)) not in REFUSALS]
         report.equal(f"JSON, {user}", open_routes, [])
     get = lambda path, user: system.request(0, "GET", path, user=user, port=system.nodes[0].etcd)[0]
-    plain = re.findall(r'\.route\("(/\w+)"', (ROOT / "crates/server/src/etcd/mod.rs").read_text())
+    plain = re.findall(r'\.route\("(/\w+)"', (ROOT / "crates/ports/etcd/src/lib.rs").read_text())
     report.equal(
         "public routes", [p for p in plain if get(p, None) == 200], ["/version", "/health", "/livez", "/readyz"]
     )

@@ -24,7 +24,8 @@ def fields(system, index, kind, node=None):
 
 
 def documented(report):
-    source = "".join(path.read_text() for path in (ROOT / "crates/server/src").rglob("*.rs"))
+    folders = ("host/host", "ports/*", "features/*/service", "server")
+    source = "".join(path.read_text() for folder in folders for path in ROOT.glob(f"crates/{folder}/src/**/*.rs"))
     logged = set(re.findall(r'\bevent = "([a-z-]+)",\s', source)) - {"name"}
     listed = set(re.findall(r"`([a-z-]+)`", (ROOT / "docs/operate/troubleshooting.md").read_text()))
     report.check(

@@ -65,7 +65,8 @@ def reference(section: str) -> str:
 
 @cache
 def _registered() -> list[Metric]:
-    sources = (read(path) for path in (ROOT / "crates/server/src").rglob("*.rs"))
+    folders = ("host/host", "ports/*", "features/*/service")
+    sources = (read(path) for folder in folders for path in ROOT.glob(f"crates/{folder}/src/**/*.rs"))
     return sorted({metric for source in sources if "metrics" in source for metric in parse(source)})
 
 

@@ -69,42 +69,53 @@ const EDGES: &[(&str, &[&str])] = &[
         &["access", "audit", "cluster", "node", "state", "storage", "telemetry", "tenancy", "command", "etcd", "stdx"],
     ),
     (
+        "config",
+        &[
+            "access", "alerts", "api", "cluster", "gateway", "node", "oidc", "platform", "remote", "state", "stdx",
+            "tls",
+        ],
+    ),
+    // From here to `server`, each may also use `BELOW_HOST`.
+    ("host", &["oidc"]),
+    ("port-consul", &["consul", "feature-discovery", "host", "registry"]),
+    ("port-dns", &["dns", "feature-discovery", "host"]),
+    ("port-etcd", &["bolt", "host"]),
+    ("port-http", &["host"]),
+    ("port-redis", &["host"]),
+    ("feature-alerts", &["alerts", "feature-backup", "feature-restore", "feature-tenants", "host", "metering"]),
+    ("feature-audit", &["host"]),
+    ("feature-backup", &["backup", "erasure", "host", "shredding"]),
+    ("feature-cluster", &["feature-backup", "host"]),
+    ("feature-data", &["host", "port-etcd", "port-redis"]),
+    ("feature-discovery", &["dns", "host", "registry"]),
+    ("feature-observe", &["host"]),
+    ("feature-privacy", &["erasure", "feature-backup", "host", "privacy", "sessions"]),
+    ("feature-restore", &["backup", "erasure", "feature-privacy", "host", "privacy", "restore"]),
+    ("feature-security", &["host"]),
+    ("feature-sessions", &["host", "sessions"]),
+    ("feature-tenants", &["feature-observe", "host", "metering"]),
+    (
         "server",
         &[
-            "access",
-            "alerts",
-            "api",
-            "audit",
-            "erasure",
-            "privacy",
-            "backup",
-            "bolt",
             "console",
-            "consul",
-            "dns",
-            "layer",
-            "registry",
-            "sessions",
-            "metering",
-            "shredding",
-            "encryption",
-            "remote",
-            "restore",
-            "tls",
-            "gateway",
-            "node",
-            "oidc",
-            "platform",
-            "telemetry",
-            "tenancy",
-            "protocol",
-            "storage",
-            "state",
-            "cluster",
-            "consensus",
-            "command",
-            "etcd",
-            "stdx",
+            "feature-alerts",
+            "feature-audit",
+            "feature-backup",
+            "feature-cluster",
+            "feature-data",
+            "feature-discovery",
+            "feature-observe",
+            "feature-privacy",
+            "feature-restore",
+            "feature-security",
+            "feature-sessions",
+            "feature-tenants",
+            "host",
+            "port-consul",
+            "port-dns",
+            "port-etcd",
+            "port-http",
+            "port-redis",
         ],
     ),
     ("workload", &["command", "etcd", "stdx"]),
@@ -175,6 +186,38 @@ const EDGES: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
+/// What the host, the ports, the features' services and `server` may all use. `audit` and `tenancy` are part of admission.
+const BELOW_HOST: &[&str] = &[
+    "access",
+    "api",
+    "audit",
+    "cluster",
+    "command",
+    "config",
+    "consensus",
+    "encryption",
+    "etcd",
+    "gateway",
+    "layer",
+    "node",
+    "platform",
+    "protocol",
+    "remote",
+    "state",
+    "stdx",
+    "storage",
+    "telemetry",
+    "tenancy",
+    "tls",
+];
+
+/// In `OWNERS`, it stands for every crate that is part of a running node's shell.
+const SHELL: &str = "the host, ports and features";
+
+fn is_shell(name: &str) -> bool {
+    matches!(name, "host" | "server") || name.starts_with("port-") || name.starts_with("feature-")
+}
+
 /// Further edges, for tests only, and why.
 const TEST_EDGES: &[(&str, &str, &str)] = &[
     ("shredding", "command", "its tests drive the real evaluator"),
@@ -183,6 +226,9 @@ const TEST_EDGES: &[(&str, &str, &str)] = &[
     ("polder", "etcd", "its tests are an etcd client"),
     ("polder", "tonic", "its tests are an etcd client"),
     ("node", "encryption", "its tests of misses open the table engine"),
+    ("config", "consensus", "its tests compare defaults"),
+    ("server", "bolt", "its tests read a snapshot"),
+    ("server", "consul", "its tests go through the table of routes"),
     ("node", "gateway", "some scenarios read through a connection"),
 ];
 
@@ -195,7 +241,7 @@ const OWNERS: &[(&str, &[&str], &str)] = &[
     ("lsm-tree", &["storage"], "it comes with fjall, and is named to pin its version"),
     (
         "tokio",
-        &["server", "polder", "remote", "controller", "bench", "load", "nemesis"],
+        &[SHELL, "polder", "remote", "controller", "bench", "load", "nemesis"],
         "the core is deterministic and free of IO; nemesis catches signals with it",
     ),
     ("object_store", &["remote"], "stores are reached in one place"),
@@ -203,8 +249,8 @@ const OWNERS: &[(&str, &[&str], &str)] = &[
     ("k8s-openapi", &["controller"], "it comes with kube"),
     ("mlua", &["script"], "scripts are run in one place, behind one sandbox"),
     ("hickory-proto", &["dns", "polder-fuzz"], "DNS messages are read and written in one place"),
-    ("axum", &["server"], "HTTP belongs to the shell"),
-    ("tonic", &["server"], "gRPC belongs to the shell; its messages are crate etcd's"),
+    ("axum", &[SHELL, "console"], "HTTP belongs to the shell"),
+    ("tonic", &[SHELL], "gRPC belongs to the shell; its messages are crate etcd's"),
     ("rand", &["polder"], "randomness is an input: stdx::Rng; the binary only enables its features"),
 ];
 
@@ -225,22 +271,44 @@ pub fn check() -> Outcome {
             let is_ours = dependency["path"].is_string();
             let in_tests =
                 dependency["kind"] == "dev" && TEST_EDGES.iter().any(|(from, to, _)| (*from, *to) == (name, on));
-            if is_ours && !allowed.contains(&on) && !in_tests {
+            let is_allowed = allowed.contains(&on) || (is_shell(name) && BELOW_HOST.contains(&on));
+            if is_ours && !is_allowed && !in_tests {
                 wrong.push(format!("{name} depends on {on}; allowed are: {}", allowed.join(", ")));
             }
             if let Some((_, owners, why)) = OWNERS.iter().find(|(outside, ..)| *outside == on)
                 && !is_ours
                 && !in_tests
-                && !owners.contains(&name)
+                && !owners.contains(if is_shell(name) { &SHELL } else { &name })
             {
                 wrong.push(format!("{name} names {on}, which only {owners:?} may: {why}"));
             }
         }
     }
+    wrong.extend(layering_faults(EDGES));
     if packages.is_empty() {
         wrong.push("cargo metadata names no package".to_owned());
     }
     if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n       ")) }
+}
+
+/// The rules that the table itself must keep: no port reaches another, however indirectly, and the host names no port or feature.
+fn layering_faults(edges: &[(&'static str, &[&'static str])]) -> Vec<String> {
+    let direct = |name: &str| edges.iter().find(|(known, _)| *known == name).map_or(&[][..], |(_, on)| on);
+    let mut faults = Vec::new();
+    for (port, _) in edges.iter().filter(|(name, _)| name.starts_with("port-")) {
+        let (mut reached, mut open) = (BTreeSet::new(), direct(port).to_vec());
+        while let Some(next) = open.pop() {
+            if reached.insert(next) {
+                open.extend(direct(next));
+            }
+        }
+        let others = reached.into_iter().filter(|other| other.starts_with("port-"));
+        faults.extend(others.map(|other| format!("{port} uses {other}; no port uses another")));
+    }
+    // Logins are the host's, and `oidc` verifies their tokens.
+    let features = direct("host").iter().filter(|on| **on != "oidc" && !BELOW_HOST.contains(on));
+    faults.extend(features.map(|on| format!("the host names {on}; ports and features register with the host")));
+    faults
 }
 
 /// The binary's dependencies have the same features in the build of the tests. Cargo unifies features over the selected
@@ -262,6 +330,18 @@ pub fn check_features() -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_port_behind_a_feature_and_a_feature_in_the_host_are_found() {
+        let edges: &[(&str, &[&str])] =
+            &[("port-a", &["feature-x"]), ("feature-x", &["port-b"]), ("host", &["backup", "stdx"])];
+        let faults = layering_faults(edges);
+        assert!(
+            faults[0].starts_with("port-a uses port-b") && faults[1].starts_with("the host names backup"),
+            "{faults:?}"
+        );
+        assert_eq!(faults.len(), 2);
+    }
 
     #[test]
     fn allowed_edges_have_no_cycle() {

@@ -1,4 +1,4 @@
-//! Checks that the top-level modules of `server` import each other without a cycle.
+//! Checks that the top-level modules of `host` import each other without a cycle.
 
 use crate::shell::{Outcome, root};
 use crate::sources::rust_files;
@@ -8,19 +8,21 @@ use std::fs;
 /// Each module, and the modules that it imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
-/// Reads every source file of `server`.
+/// Reads every source file of `host`.
 pub fn check() -> Outcome {
-    let folder = root().join("crates/server/src");
+    let folder = root().join("crates/host/host/src");
     let mut imports = Imports::new();
     for file in rust_files(&folder)? {
         let text = fs::read_to_string(&file).map_err(|e| format!("{}: {e}", file.display()))?;
         let path = file.strip_prefix(&folder).unwrap_or(&file).with_extension("");
         let module = path.iter().next().unwrap_or_default().to_string_lossy().into_owned();
-        let others = imported(&text).into_iter().filter(|name| *name != module).collect::<Vec<_>>();
+        // The crate's root exports the types of `process`.
+        let owner = |name: String| if name.starts_with(char::is_uppercase) { "process".to_owned() } else { name };
+        let others = imported(&text).into_iter().map(owner).filter(|name| *name != module).collect::<Vec<_>>();
         imports.entry(module).or_default().extend(others);
     }
     let cyclic = in_cycles(imports);
-    if cyclic.is_empty() { Ok(()) } else { Err(format!("modules of server import each other in a cycle: {cyclic:?}")) }
+    if cyclic.is_empty() { Ok(()) } else { Err(format!("modules of host import each other in a cycle: {cyclic:?}")) }
 }
 
 /// The first segment of every `crate::` path outside comments, also within braces.

@@ -1,41 +1,40 @@
 //! What the sources of the deterministic core may not name: clocks, threads, sockets, files. Such things are inputs and
-//! effects there, so that the simulator can own them. And what the modules of the server may not name: unsupervised tasks, and the
-//! layers above or beside them.
+//! effects there, so that the simulator can own them. And what the rest of a node may not name: unsupervised tasks.
 
 use crate::shell::{Outcome, root};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The crates that must stay free of the outside world.
+/// The crates that must stay free of the outside world, below `crates`.
 const CORE: &[&str] = &[
-    "stdx",
-    "bolt",
-    "command",
-    "access",
-    "alerts",
-    "audit",
-    "erasure",
-    "backup",
-    "encryption",
-    "oidc",
-    "privacy",
-    "protocol",
-    "cluster",
-    "consensus",
-    "storage",
-    "script",
-    "state",
-    "node",
+    "base/encryption",
+    "base/stdx",
+    "base/telemetry",
+    "core/access",
+    "core/bolt",
+    "core/cluster",
+    "core/command",
+    "core/consensus",
+    "core/layer",
+    "core/node",
+    "core/protocol",
+    "core/script",
+    "core/state",
+    "core/storage",
+    "features/alerts/alerts",
+    "features/audit/audit",
+    "features/backup/backup",
+    "features/backup/shredding",
+    "features/discovery/registry",
+    "features/privacy/erasure",
+    "features/privacy/privacy",
+    "features/security/oidc",
+    "features/sessions/sessions",
+    "features/tenants/metering",
+    "features/tenants/tenancy",
     "gateway",
-    "telemetry",
-    "tenancy",
-    "layer",
-    "registry",
-    "sessions",
-    "metering",
-    "shredding",
-    "consul",
-    "dns",
+    "ports/consul/codec",
+    "ports/dns/codec",
 ];
 
 /// What gives the outside world away, and what to do instead.
@@ -68,7 +67,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("crates/core/storage/src/engine/migration", "converts one real engine's directory into the other's"),
 ];
 
-const START_BY_HOST: &str = "start it through server::tasks, which names it and has a policy for its panic";
+const START_BY_HOST: &str = "start it through host::tasks, which names it and has a policy for its panic";
 /// What starts a task or a thread without supervision.
 const UNSUPERVISED: &[(&str, &str)] = &[
     ("tokio::spawn", START_BY_HOST),
@@ -79,29 +78,22 @@ const UNSUPERVISED: &[(&str, &str)] = &[
     (".into()).spawn(", START_BY_HOST),
 ];
 
-/// The modules of the server that the host may not name, and the crates of features.
-const FEATURES: &[&str] =
-    &["crate::features", "crate::admin::", "crate::layers", "backup::", "erasure::", "alerts::", "restore::"];
-/// The ports. The admin port runs Redis commands and etcd calls for its clients, through those ports' code.
-const PORTS: &[&str] = &["resp", "etcd", "consul", "dns"];
+/// The folders of the crates that run in a node.
+const NODE: &[&str] = &["crates/host", "crates/ports", "crates/features", "crates/server"];
+/// Files there that may start a task or a thread by themselves.
+const SUPERVISORS: &[(&str, &str)] = &[
+    ("crates/host/host/src/tasks.rs", "the supervisor"),
+    ("crates/features/restore/restore", "a client of the admin API, with threads of its own"),
+];
 
-/// Reads every source file of the core and of the server.
+/// Reads every source file of the core and of the node.
 pub fn check() -> Outcome {
     let mut wrong = Vec::new();
-    for name in CORE {
-        wrong.extend(scan(&format!("crates/{name}/src"), FORBIDDEN, EXEMPT)?);
+    for folder in CORE {
+        wrong.extend(scan(&format!("crates/{folder}/src"), FORBIDDEN, EXEMPT)?);
     }
-    wrong.extend(scan("crates/server/src", UNSUPERVISED, &[("crates/server/src/tasks.rs", "the supervisor")])?);
-    let ports: Vec<String> = PORTS.iter().map(|port| format!("crate::{port}")).collect();
-    let above_host = FEATURES.iter().copied().chain(ports.iter().map(String::as_str));
-    let above_host: Vec<_> = above_host.map(|name| (name, "ports and features register with the host")).collect();
-    for folder in ["host", "admission", "worker", "peer", "link", "trace"] {
-        wrong.extend(scan(&format!("crates/server/src/{folder}"), &above_host, &[])?);
-    }
-    for port in PORTS {
-        let others = ports.iter().map(String::as_str).filter(|other| !other.ends_with(port)).chain(["crate::admin::"]);
-        let others: Vec<_> = others.map(|name| (name, "no port uses another")).collect();
-        wrong.extend(scan(&format!("crates/server/src/{port}"), &others, &[])?);
+    for folder in NODE {
+        wrong.extend(scan(folder, UNSUPERVISED, SUPERVISORS)?);
     }
     if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n       ")) }
 }
@@ -175,7 +167,7 @@ mod tests {
     fn only_platform_names_an_operating_system() {
         let crates = root().join("crates");
         let mut files = rust_files(&crates).unwrap();
-        files.retain(|file| !file.starts_with(crates.join("platform")) && !is_test_file(file));
+        files.retain(|file| !file.starts_with(crates.join("base/platform")) && !is_test_file(file));
         files.retain(|file| fs::read_to_string(file).unwrap().contains("target_os"));
         assert!(files.is_empty(), "{files:?}");
     }

@@ -1,74 +1,325 @@
-//! The only crate with I/O: it turns the world into inputs of the machines in `node` and carries out their effects.
+//! Assembles a node from the host, the ports and the features, runs it until it is told to stop, and drains it.
 //!
-//! ```text
-//!   client ─▶ resp::Connection ───▶ gateway::ConnectionState ─ local read ─▶ reply
-//!                    │  ▲ mailbox            │ tasks
-//!                    ▼  │                    ▼
-//!   peers ◀──▶ peer:: links ◀──▶ worker:: threads: state, consensus, log          flush ─▶ engine
-//! ```
-//!
-//! Connections, links and HTTP are tasks of an async runtime; a worker's three threads never wait for the network, and
-//! no task ever waits for a disk.
-//!
-//! Invariants: time, randomness and sockets enter a node here, and files through `storage`; every queue is bounded, and what
-//! happens at its bound is written beside it.
-//!
-//! Not here: what a command means, who leads, what is durable (`node` and below).
+//! Invariant: it only connects parts. What a node does is in `host`, `port_*` and `feature_*`.
 
-mod admin;
-mod admission;
-mod backlog;
-mod bootstrap;
-mod clock;
-pub mod config;
-mod consul;
-mod control;
-mod cpu_time;
-mod datadir;
-mod dns;
-mod error;
-mod etcd;
+mod assembly;
+mod engine;
 mod features;
-mod host;
-mod http_clients;
-mod inbox;
-mod keys;
-mod layers;
-mod link;
-mod logging;
-mod login;
-mod login_limits;
-mod mailbox;
-mod net;
-mod peer;
-mod probe;
-mod redundancy;
-mod resp;
-mod server;
-mod spelling;
-mod tasks;
-mod trace;
-mod worker;
+mod listeners;
+mod namespace_ports;
+mod signals;
+mod stateless;
+#[cfg(test)]
+mod tests;
 
-pub use admission::exemptions;
 /// What `GET /cluster/map` answers, and what is decided from it, for programs that steer a cluster from outside.
 pub use cluster::{
     AdminCommand, BackupKey, BackupSpec, ClusterMap, ClusterVersion, Consistency, Role, SLOT_COUNT,
     placement::MERGE_BYTES_MAX, recovery, scaling, upgrade,
 };
 pub use cluster::{Feature, PausedSchedule};
-pub use datadir::{KEY_RING, allows_encryption, create_private_dir, make_private};
-pub use error::StartError;
-pub use net::{ConnectError, HANDSHAKES_MAX, connect_blocking};
+pub use config;
+pub use host::QUICK_BUILD_NOTICE;
+pub use host::admission::exemptions;
+pub use host::datadir::{KEY_RING, allows_encryption, create_private_dir, make_private};
+pub use host::error::StartError;
+pub use host::net::{ConnectError, HANDSHAKES_MAX, connect_blocking};
 pub use node::CoordinationLimits as EtcdLimits;
-pub use server::{Server, run};
 
-/// Polder's version.
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+use crate::features::Features;
+use ::cluster::Eligibility;
+use config::Config;
+use host::bootstrap;
+use host::clock;
+use host::datadir::{DataDir, write_whole};
+use host::logging;
+use host::mailbox::Wakes;
+use host::worker::FlushThread;
+use host::{End, LogSampler, Node};
+use node::{ConsensusInput, StateInput};
+use signals::Signals;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+use storage::Store;
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
 
-/// Set in a build without `--release`, whose speed says nothing about Polder's.
-pub const QUICK_BUILD_NOTICE: Option<&str> = if cfg!(debug_assertions) {
-    Some("This is the quick build, which runs several times slower. To measure or deploy, build with --release.")
-} else {
-    None
-};
+/// How often waiting conditions of the drain are looked at.
+const DRAIN_POLL: Duration = Duration::from_millis(10);
+/// How long connections have to notice that they are closed.
+const CLOSE_LIMIT: Duration = Duration::from_secs(1);
+/// How often memory and processor time are measured.
+const USAGE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs one node until it is told to stop by SIGTERM or SIGINT, then drains it.
+///
+/// # Errors
+/// When it cannot start, or cannot go on.
+pub fn run(mut config: Config) -> Result<(), StartError> {
+    logging::init(&config.log);
+    let data_dir = (!config.is_gateway()).then(|| tracing::field::display(config.data_dir.display()));
+    let (version, pid, node, cluster) = (host::VERSION, std::process::id(), config.node.0, &config.cluster);
+    tracing::info!(event = "starting", version, pid, node, %cluster, data_dir, "Polder is starting");
+    if let Some(notice) = host::QUICK_BUILD_NOTICE {
+        tracing::info!("{notice}");
+    }
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
+    let signals = Signals::hear().map_err(StartError::System)?;
+    loop {
+        let server = match assembly::start(config.clone(), &signals) {
+            Err(StartError::Stopped) => {
+                tracing::info!("{}", StartError::Stopped);
+                return Ok(());
+            }
+            started => started?,
+        };
+        match server.runtime.block_on(signals.unless_stopped(server.node.ended())) {
+            None => {
+                tracing::info!(event = "stopping", "draining");
+                server.stop();
+                tracing::info!("stopped");
+                return Ok(());
+            }
+            // Nothing that is in memory may be trusted to be durable: no drain, no flush; the peers take over.
+            Some(End::Failed(why)) => {
+                let engine = server.store.engine();
+                let unconfined = engine.damage().filter(|_| engine.protected_records().is_none());
+                if let Some((damage, data)) = unconfined.zip(server.data.as_ref()) {
+                    // The next process would fail as soon as it meets it.
+                    server.node.engine_damaged(damage);
+                    server.runtime.block_on(mark_engine(&server.node, &data.engine_mark()));
+                }
+                server.features.diagnostics.save();
+                return Err(StartError::Failed(why));
+            }
+            Some(End::Removed) if config.is_gateway() => {
+                tracing::warn!(
+                    event = "gateway-removed",
+                    "this gateway was removed from the cluster; draining, to join again"
+                );
+                server.stop();
+            }
+            Some(End::Removed) => {
+                server.stop();
+                return Err(StartError::Forgotten);
+            }
+            Some(End::Refused(why)) => {
+                server.stop();
+                return Err(StartError::Refused(why));
+            }
+            Some(End::EngineDamaged) => {
+                tracing::warn!("draining, to restart without the damaged engine");
+                let keys = server.node.keys.clone();
+                // The node may have inherited settings since it was configured.
+                config = Config { peers: config.peers, advertise: config.advertise, ..server.node.config.clone() };
+                server.stop();
+                // The master key may have been rotated.
+                config.encryption = keys.settings();
+            }
+        }
+    }
+}
+
+/// How often it is looked whether a damaged engine may be set aside.
+const ENGINE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Ends the node for a new beginning when its engine is damaged and enough others are whole.
+async fn watch_engine((node, mark): (Arc<Node>, PathBuf)) {
+    loop {
+        tokio::time::sleep(ENGINE_INTERVAL).await;
+        if mark_engine(&node, &mark).await {
+            return node.end(End::EngineDamaged);
+        }
+    }
+}
+
+/// Notes for the next start that the engine is to be set aside, if it is damaged and enough others are whole. Returns
+/// whether that is so.
+async fn mark_engine(node: &Node, mark: &Path) -> bool {
+    let Some(why) = node.engine_damage() else { return false };
+    if !bootstrap::enough_peers_intact(&node.config, &node.transport, &node.shared.table().map, &node.standing()).await
+    {
+        return false;
+    }
+    match write_whole(mark, why.as_bytes()) {
+        Ok(()) => true,
+        Err(error) => {
+            tracing::error!(%error, "the engine could not be marked as damaged");
+            false
+        }
+    }
+}
+
+/// A running node.
+pub struct Server {
+    node: Arc<Node>,
+    runtime: Runtime,
+    store: Store,
+    workers: Vec<Threads>,
+    aides: Vec<JoinHandle<()>>,
+    /// `None` on a gateway.
+    flush: Option<Flusher>,
+    features: Arc<Features>,
+    /// Ends the listeners for clients.
+    stop_clients: watch::Sender<bool>,
+    /// Ends the listener for peers.
+    stop_peers: watch::Sender<bool>,
+    /// `None` on a gateway.
+    data: Option<DataDir>,
+}
+
+/// The threads of one worker.
+struct Threads {
+    state: JoinHandle<()>,
+    consensus: JoinHandle<()>,
+    log: JoinHandle<()>,
+}
+
+/// The flush thread; it ends when the sender is dropped.
+struct Flusher {
+    stop: mpsc::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl Server {
+    /// Starts a node: opens its data, starts its threads and listens.
+    ///
+    /// # Errors
+    /// When anything of that fails; nothing is left running then.
+    pub fn start(config: Config) -> Result<Server, StartError> {
+        assembly::start(config, &Signals::UNHEARD)
+    }
+
+    /// Whether this node leads every shard it prefers to, and all shards here have leaders: for tests.
+    #[must_use]
+    pub fn has_leaders(&self) -> bool {
+        self.node.shared.table().shards.values().all(|s| s.leader().is_some())
+    }
+
+    /// Hands leaderships over, finishes what is under way, writes everything down and ends. Takes at most the
+    /// configured time for the drain, and that of a flush.
+    ///
+    /// While leaderships move, clients are served as ever. Then each connection is answered what it asked and refused what
+    /// it asks after that, before it is closed: a request without an answer was not carried out.
+    pub fn stop(self) {
+        let deadline = Instant::now() + self.node.config.timeouts.drain;
+        // While the system shard still has a leader: all nodes may be stopping.
+        self.node.audit(host::system_event("stop"));
+        self.runtime.block_on(self.node.flush_audit());
+        self.runtime.block_on(self.features.meter.flush_before_stop());
+        self.node.begin_drain();
+        self.stop_clients.send_replace(true);
+        if self.node.shared.table().map.stateful_nodes().any(|id| id != self.node.id.0) {
+            self.node.broadcast_to_consensus(|| ConsensusInput::StepDown);
+            wait(deadline, || self.node.leading() == 0);
+        }
+        self.node.workers.iter().for_each(|w| w.state.send(StateInput::Drain));
+        self.node.begin_refusing();
+        wait(deadline, || self.node.is_finished());
+        self.node.gateway.clients.close_all();
+        wait(Instant::now() + CLOSE_LIMIT, || self.node.gateway.clients.is_empty());
+        self.runtime.block_on(self.node.flush_audit());
+        self.runtime.block_on(self.features.meter.flush_before_stop());
+        if self.node.config.is_gateway() {
+            self.runtime.block_on(stateless::leave(&self.node));
+        }
+        self.features.observer.save();
+        self.node.begin_stop();
+        self.features.diagnostics.save();
+        self.node.keys.close();
+        for (worker, threads) in self.node.workers.iter().zip(self.workers) {
+            worker.state.stop();
+            // A thread that panicked has ended the process.
+            let _ = threads.state.join();
+            worker.consensus.stop();
+            let _ = threads.consensus.join();
+            let _ = threads.log.join();
+        }
+        // They end with the last state thread.
+        self.aides.into_iter().for_each(|thread| drop(thread.join()));
+        if let Some(flush) = self.flush {
+            drop(flush.stop);
+            let _ = flush.thread.join();
+        }
+        self.stop_peers.send_replace(true);
+        self.runtime.shutdown_timeout(CLOSE_LIMIT);
+        if let Err(error) = self.store.engine().close() {
+            tracing::warn!(%error, "the engine's background work had failed");
+        }
+    }
+}
+
+/// Waits until `done` or the deadline.
+fn wait(deadline: Instant, done: impl Fn() -> bool) {
+    while !done() && Instant::now() < deadline {
+        std::thread::sleep(DRAIN_POLL);
+    }
+}
+
+/// Lets time pass for what has no thread of its own: requests that wait, and liveness.
+async fn keep_time(node: Arc<Node>) {
+    let mut tick = tokio::time::interval(node.config.raft.tick);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let mut heartbeat_at = clock::now();
+    let mut usage_at = clock::now();
+    let mut condition = Eligibility::Eligible;
+    let mut logs = LogSampler::default();
+    let mut log_level = node.gateway.settings.value("loglevel");
+    loop {
+        tick.tick().await;
+        let now = clock::now();
+        let mut wakes = Wakes::default();
+        node.tick_dispatcher(&mut wakes);
+        if condition != node.condition() {
+            condition = node.condition();
+            // Peers hear of it at once.
+            heartbeat_at = now;
+            node.liveness(&mut wakes, |liveness, out| liveness.set_condition(condition, now, out));
+        }
+        if now >= heartbeat_at {
+            heartbeat_at = now + node.config.raft.heartbeat;
+            let times = logs.sample(&node.workers, now);
+            node.compare_clocks(now);
+            let mut probe = false;
+            node.liveness(&mut wakes, |liveness, out| {
+                probe = liveness.observe(times);
+                liveness.tick(now, out);
+            });
+            node.workers.iter().for_each(|worker| worker.probe.store(probe, Relaxed));
+        }
+        if now >= usage_at {
+            usage_at = now + USAGE_INTERVAL;
+            node.gateway.set_usage(logging::usage());
+            node.gateway.stats.sample(now);
+            node.gateway.hot.tick(now);
+            let wanted = node.gateway.settings.value("loglevel");
+            if wanted != log_level {
+                logging::set_redis_level(&wanted);
+                log_level = wanted;
+            }
+            node.correct_addresses(&mut wakes);
+        }
+        wakes.finish(&node.peers);
+    }
+}
+
+/// Starts the flush thread.
+fn start_flusher<D: storage::Disk + Send + Sync + 'static>(
+    node: &Arc<Node>,
+    store: &Store,
+    preparers: Vec<storage::log::Preparer<D>>,
+) -> std::io::Result<Flusher>
+where
+    storage::log::Preparer<D>: Send,
+{
+    let (stop, stopped) = mpsc::channel();
+    let thread = FlushThread { node: node.clone(), store: store.clone(), preparers, stop: stopped };
+    let thread = host::worker::spawn("flush".into(), move || thread.run())?;
+    Ok(Flusher { stop, thread })
+}

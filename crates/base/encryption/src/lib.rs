@@ -11,8 +11,10 @@ mod cipher;
 mod file;
 mod key_ring;
 mod keys;
+mod label;
 
 pub use cipher::{Cipher, DataKey, KeyId, SECRET_BYTES, Salt, TAG_BYTES, Unauthentic};
 pub use file::SealedFile;
 pub use key_ring::{KeyRing, StoredRing};
 pub use keys::{KeyError, Keys, MasterKey, MemKeys, NoKeys, ThrowawayKey};
+pub use label::{VERSION_MARK, key_label};

@@ -1,31 +1,129 @@
-//! An authoritative DNS server for the registry, without sockets: a packet and a view in, a packet out.
-//!
-//! ```text
-//!   packet ─▶ request ─▶ lookup ─▶ answer ─▶ response ─▶ packet
-//!                                    ▲ weighted shuffle (pool)
-//!   registry::View ─▶ records ─▶ cache
-//! ```
-//!
-//! Invariants: no packet causes a panic. A response has whole records and fits the size that the client accepts. A name is denied
-//! only by a loaded view. A service is read from the view once after each change, and not for each question.
-//!
-//! Not here: recursion, zone transfers and DNSSEC; sockets and metrics (`server`).
+//! The DNS port. It answers from this node's view of the registry, so it needs no other node.
 
-mod answer;
-mod cache;
-mod lookup;
-mod name;
-mod pool;
-mod records;
-mod request;
-mod response;
-mod tree;
-mod zone;
+mod local_addresses;
+mod tcp;
+mod udp;
 
-pub use cache::Cache;
-pub use request::REQUEST_BYTES_MAX;
-pub use response::{Transport, UDP_BYTES_MAX};
-pub use zone::{Catalog, Missing, Query, Verdict, Zone};
+use dns::{Catalog, Missing, Query, Transport, Verdict, Zone};
+use feature_discovery::{Hosted, Registries};
+use gateway::{ErrorKind, Protocol};
+use host::Node;
+use host::admission::{Completion, Cost, Form, Operation, Permit, Request};
+use host::clock;
+use host::net::DnsSockets;
+use host::tasks;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::Rng;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-#[cfg(test)]
-mod tests;
+/// How long a question waits for its namespace to be created or loaded. Resolvers usually give up after 2 to 5 seconds.
+const LOAD_WAIT: Duration = Duration::from_millis(1500);
+const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Questions that may wait so. Further ones get SERVFAIL at once.
+const WAITING_MAX: usize = 64;
+
+/// Serves UDP and TCP until the future is dropped.
+pub async fn serve(node: Arc<Node>, registries: Arc<Registries>, sockets: DnsSockets) {
+    let settings = &node.config.registry;
+    let responder = Arc::new(Responder {
+        zone: Zone::new(&settings.domain, &settings.datacenter, settings.dns_ttl).expect("the domain was validated"),
+        default_namespace: settings.namespaces[0].clone(),
+        registries,
+        waiting: Arc::new(Semaphore::new(WAITING_MAX)),
+        creating: Arc::new(Semaphore::new(1)),
+        node,
+    });
+    tokio::join!(udp::serve(sockets.udp, responder.clone()), tcp::serve(sockets.tcp, responder));
+}
+
+struct Responder {
+    zone: Zone,
+    default_namespace: String,
+    registries: Arc<Registries>,
+    node: Arc<Node>,
+    waiting: Arc<Semaphore>,
+    /// Questions start one creation of a namespace at a time.
+    creating: Arc<Semaphore>,
+}
+
+/// A question with the registry that answers it.
+struct Question {
+    query: Query,
+    hosted: Result<Arc<Hosted>, Missing>,
+    request: Request,
+    /// `None` if it is about no registry.
+    permit: Option<Permit>,
+}
+
+impl Responder {
+    /// `None` for a packet that gets no response.
+    fn read(&self, packet: &[u8]) -> Option<Question> {
+        let query = self.zone.read(packet)?;
+        let known = |(number, name)| Operation::new(Protocol::Dns, number, name, Form::Untraced);
+        let operation = query.record_type().map_or_else(|| Operation::unknown(Protocol::Dns), known);
+        let request = Request::begin(&self.node, operation, None);
+        let namespace = self.registries.name(query.namespace()).ok().filter(|_| query.needs_catalog());
+        let permit = namespace.map(|namespace| {
+            request.enter(namespace);
+            request.admit_exempt(Cost::Body(packet.len()))
+        });
+        Some(Question { query, hosted: self.find(permit.as_ref()), request, permit })
+    }
+
+    fn find(&self, permit: Option<&Permit>) -> Result<Arc<Hosted>, Missing> {
+        let hosted = self.registries.find(permit.ok_or(Missing::Unknown)?).map_err(|_| Missing::Unknown)?;
+        hosted.filter(|hosted| hosted.registry.view().is_loaded()).ok_or(Missing::Unavailable)
+    }
+
+    /// A place for [`Responder::wait`], if the question's registry is unavailable and not too many wait already.
+    fn should_wait(&self, question: &Question) -> Option<OwnedSemaphorePermit> {
+        let is_unavailable = matches!(question.hosted, Err(Missing::Unavailable));
+        is_unavailable.then(|| self.waiting.clone().try_acquire_owned().ok()).flatten()
+    }
+
+    /// Waits for the question's registry. A new one is ready when a node has registered itself, so that `polder` is not denied.
+    async fn wait(&self, question: &mut Question, _place: OwnedSemaphorePermit) {
+        let began = clock::now();
+        if let (Ok(turn), Some(permit)) = (self.creating.clone().try_acquire_owned(), question.permit.clone()) {
+            let registries = self.registries.clone();
+            tasks::spawn("create-namespace", async move {
+                if let Err(error) = registries.open(&permit).await {
+                    tracing::debug!(%error, "a DNS question could not open its namespace");
+                }
+                drop(turn);
+            });
+        }
+        let is_ready = |hosted: &Arc<Hosted>| !hosted.registry.view().members().is_empty();
+        while !question.hosted.as_ref().is_ok_and(is_ready) && clock::now().since(began) < LOAD_WAIT {
+            tokio::time::sleep(LOAD_POLL_INTERVAL).await;
+            question.hosted = self.find(question.permit.as_ref());
+        }
+    }
+
+    /// Replaces the contents of `packet` with the response.
+    fn respond(&self, question: &Question, transport: Transport, rng: &mut Rng, packet: &mut Vec<u8>) {
+        let mut respond = |catalog| self.zone.respond(&question.query, catalog, transport, rng, packet);
+        let view;
+        let verdict = match &question.hosted {
+            Ok(hosted) => {
+                view = hosted.registry.view();
+                let is_default = hosted.name == self.default_namespace;
+                respond(Ok(Catalog { view: &view, cache: &hosted.dns_cache, is_default }))
+            }
+            Err(missing) => respond(Err(*missing)),
+        };
+        let error = match verdict {
+            Verdict::Answered => None,
+            Verdict::Refused => Some(ErrorKind::Client),
+            Verdict::Failed => Some(ErrorKind::Server),
+        };
+        question.request.finish(Completion { error, bytes: packet.len(), ..Completion::default() });
+    }
+}
+
+/// A generator for shuffling that differs from every other.
+fn seeded_rng() -> Rng {
+    Rng::new(RandomState::new().hash_one(()))
+}

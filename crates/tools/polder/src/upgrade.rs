@@ -95,7 +95,10 @@ fn finish(client: &Client) -> Result<Output, Failure> {
     loop {
         let now = map(client)?;
         if now.cluster_version >= level {
-            return Ok(reached(level, format!("The cluster is at version {level}{}\n", gains(before.cluster_version, level))));
+            return Ok(reached(
+                level,
+                format!("The cluster is at version {level}{}\n", gains(before.cluster_version, level)),
+            ));
         }
         if Instant::now() > end {
             let why = waits(&now).unwrap_or_else(|| "the request to raise it was cancelled".to_owned());

@@ -7,10 +7,11 @@
 //! ciphertext, so damage is never taken for a wrong key.
 
 use crate::catalog::Summary;
-use crate::{Error, Rewraps, Store, key_label};
+use crate::{Error, Rewraps, Store};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use encryption::key_label;
 use encryption::{DataKey, KeyError, KeyId, MasterKey, SECRET_BYTES, Salt, TAG_BYTES};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

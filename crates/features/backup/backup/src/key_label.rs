@@ -1,17 +1,9 @@
 //! Labels of master keys: a key's name, followed by its version if the key service can retire versions.
 
 use crate::Full;
+use encryption::VERSION_MARK;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-const VERSION_MARK: &str = "@v";
-
-/// The label of the master key `name` as it wrapped this data key, such as `vault:transit/polder@v2`.
-#[must_use]
-pub fn key_label(name: &str, wrapped: &[u8]) -> String {
-    let version = || std::str::from_utf8(wrapped).ok()?.strip_prefix("vault:v")?.split_once(':')?.0.parse::<u32>().ok();
-    version().map_or_else(|| name.to_owned(), |version| format!("{name}{VERSION_MARK}{version}"))
-}
 
 /// The lowest version of the first key among `labels`. A label without a version may stand for any, so it counts as the lowest.
 #[must_use]
@@ -56,6 +48,7 @@ impl KeyUse {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use encryption::key_label;
 
     #[test]
     fn versions_are_ordered_as_numbers() {

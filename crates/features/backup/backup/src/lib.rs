@@ -50,7 +50,7 @@ pub use catalog::{Full, Loss, LostSpan, Position, Proof, SealedRules, Summary};
 pub use envelope::FORMAT;
 pub use error::Error;
 pub use follow::{Cursor, Step};
-pub use key_label::{KeyUse, key_label, key_names, oldest_key};
+pub use key_label::{KeyUse, key_names, oldest_key};
 pub use plan::{Plan, ShardPlan};
 pub use rewrap::{Rewrapped, Rewraps};
 pub use store::{MemStore, Store, StoreError};

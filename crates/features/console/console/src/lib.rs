@@ -1,13 +1,17 @@
 //! The files of the web console, embedded in the binary.
 //!
 //! ```text
-//!   assets/ ─▶ build.rs ─▶ asset(path) ─▶ server::admin at /ui/ ═══▶ browser ═══▶ /api/v1
+//!   assets/ ─▶ build.rs ─▶ asset(path) ─▶ mount, at /ui/ ═══▶ browser ═══▶ /api/v1
 //! ```
 //!
 //! Invariants: the files are served as written, with no bundler and no third-party code. They hold no secret, and get all data from
 //! the admin API with the rights of whoever has logged in.
 //!
-//! Not here: HTTP and logins (`server`), and the types of the API (`api`).
+//! Not here: logins (`feature_security`), and the types of the API (`api`).
+
+mod routes;
+
+pub use routes::mount;
 
 /// Allows only the console's own files and requests. Trusted Types make the browser refuse every string that is assigned as HTML.
 pub const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \

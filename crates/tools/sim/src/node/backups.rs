@@ -1,4 +1,4 @@
-//! The backup agent of a simulated node, as crates/server/src/features/backup/mod.rs drives it.
+//! The backup agent of a simulated node, as crates/features/backup/service/src/agent/mod.rs drives it.
 
 use super::{NodeEffect, SimNode, Waiter};
 use backup::{Agent, Failure, Outcome, Output, Question, Surroundings, Task, Writer};

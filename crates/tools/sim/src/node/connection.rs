@@ -1,4 +1,4 @@
-//! One client's connection, served as crates/server/src/resp/connection serves it, with words in place of bytes.
+//! One client's connection, served as crates/ports/redis/src/connection serves it, with words in place of bytes.
 
 use super::Waiter;
 use super::etcd_session::EtcdSession;

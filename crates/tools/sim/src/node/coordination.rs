@@ -1,4 +1,4 @@
-//! The node's own requests to the coordination namespace, routed as `Api::answer` in crates/server/src/etcd/call.rs routes them.
+//! The node's own requests to the coordination namespace, routed as `Api::answer` in crates/ports/etcd/src/call.rs routes them.
 
 use super::connection::keyspace;
 use super::{NodeEffect, SimNode, Waiter};

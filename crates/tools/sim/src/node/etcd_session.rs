@@ -1,4 +1,4 @@
-//! The etcd session of a connection, kept as crates/server/src/etcd/consistency.rs keeps it.
+//! The etcd session of a connection, kept as crates/ports/etcd/src/consistency.rs keeps it.
 
 use command::Reply;
 use gateway::consistency::{Ticket, check_level, read_fault};

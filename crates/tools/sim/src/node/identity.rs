@@ -1,4 +1,4 @@
-//! What a data directory says of its node besides logs and engine (crates/server/src/datadir).
+//! What a data directory says of its node besides logs and engine (crates/host/host/src/datadir).
 
 use cluster::{ClusterMap, ClusterVersion};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! One simulated process: the same machines as in the server, joined by queues that this shell steps when it pleases.
-//! It carries out what they want as `server` does (crates/server/src/host, peer/route.rs, worker/).
+//! It carries out what they want as `server` does (crates/host/host/src/process, peer/route.rs, worker/).
 
 mod audit;
 mod backups;

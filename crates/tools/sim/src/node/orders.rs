@@ -1,4 +1,4 @@
-//! Orders to the leaders of shards, as crates/server/src/host/hosting.rs gives them.
+//! Orders to the leaders of shards, as crates/host/host/src/process/hosting.rs gives them.
 
 use super::{NodeEffect, SimNode, Waiter};
 use cluster::{AdminCommand, Control};

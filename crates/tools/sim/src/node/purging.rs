@@ -1,4 +1,4 @@
-//! A node's part in a purge, as crates/server/src/features/privacy/purging.rs carries it out.
+//! A node's part in a purge, as crates/features/privacy/service/src/job/purging.rs carries it out.
 
 use super::{NodeEffect, SimNode};
 use erasure::{PurgeReport, PurgeRequest};

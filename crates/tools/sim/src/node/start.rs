@@ -1,4 +1,4 @@
-//! Starting a process on what its disks hold, as crates/server/src/server/assembly.rs does.
+//! Starting a process on what its disks hold, as crates/server/src/assembly.rs does.
 
 use super::backups::Backups;
 use super::etcd_session::TOKEN_KEY;
@@ -182,7 +182,7 @@ impl Start {
     }
 }
 
-/// The number of an engine, as crates/server/src/datadir has it.
+/// The number of an engine, as crates/host/host/src/datadir has it.
 fn engine_number(store: &Store, rng: &mut Rng) -> Result<u64, EngineError> {
     if let Some(number) = store.get_local(ENGINE_RECORD)?.and_then(|bytes| bytes.as_ref().try_into().ok()) {
         return Ok(u64::from_be_bytes(number));
@@ -193,7 +193,7 @@ fn engine_number(store: &Store, rng: &mut Rng) -> Result<u64, EngineError> {
 }
 
 impl SimNode {
-    /// Takes over a newer cluster map, as crates/server/src/host/hosting.rs does.
+    /// Takes over a newer cluster map, as crates/host/host/src/process/hosting.rs does.
     pub(super) fn adopt(&mut self, map: &Arc<ClusterMap>, now: Mono, out: &mut Vec<NodeEffect>) {
         let before = self.table().map.clone();
         // One that cannot be kept will be learned again.

@@ -1,4 +1,4 @@
-//! Watchers of the coordination keyspace, served by a `Hub` as crates/server/src/etcd/watch.rs serves them: one tail of events for the
+//! Watchers of the coordination keyspace, served by a `Hub` as crates/ports/etcd/src/watch.rs serves them: one tail of events for the
 //! node, and reads of the history for streams that are behind. Where the server awaits something, the world wakes this a moment later.
 
 use super::connection::keyspace;

@@ -1,5 +1,5 @@
 //! Who takes part in the cluster: what a node begins with, whom it speaks with, and when it ends for good. Here nodes are asked and answer
-//! at once what they ask each other in their introductions (crates/server/src/bootstrap, peer/admit.rs, level.rs).
+//! at once what they ask each other in their introductions (crates/host/host/src/bootstrap, peer/admit.rs, level.rs).
 
 use super::{Event, World, reshape};
 use crate::fault::Kind;

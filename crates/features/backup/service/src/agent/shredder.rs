@@ -1,0 +1,88 @@
+//! Destroys subjects' keys for an erasure, and tells which backups that covers.
+
+use super::{open_store, random};
+use backup::{Archive, Error};
+use cluster::ClusterMap;
+use erasure::{Coverage, Subject};
+use host::Node;
+use host::clock;
+use host::tasks;
+use shredding::KeyStore;
+
+/// Timelines of one destination that a certificate names.
+const TIMELINES_NAMED_MAX: usize = 5;
+
+/// Makes subjects unreadable in all backups that are sealed with the cluster's subject keys. It may be repeated.
+///
+/// Every running job must have archived the deletion of their keys. Whatever it uploads later is sealed with a new key.
+///
+/// # Errors
+/// Why the keys could not be destroyed.
+pub async fn shred_subjects(node: &Node, subjects: &[Subject]) -> Result<Coverage, String> {
+    let (map, names) = (node.shared.table().map.clone(), Vec::from_iter(subjects.iter().map(|s| s.name.clone())));
+    let shredded = tasks::on_thread("backup", move || shred(&map, &names)).await;
+    shredded.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+}
+
+fn shred(map: &ClusterMap, names: &[String]) -> Result<Coverage, Error> {
+    let (now, mut coverage, mut fingerprint) = (clock::wall(), Coverage::default(), None);
+    if let Some(url) = &map.backups.subject_keys {
+        let keys = KeyStore::open(open_store(url)?, map.backups.source)?;
+        shredding::shred(&keys, map, names, now, &mut random)?;
+        fingerprint = Some(keys.fingerprint());
+        coverage.not_covered.extend([
+            format!("Copies, snapshots and earlier object versions of the subject keys at {url}."),
+            "What backups archived of a key after its rule or tag was removed, changed or flushed.".to_owned(),
+        ]);
+    }
+    for url in map.backups.destinations() {
+        let inspected = open_store(url).map_err(Error::from).and_then(|store| {
+            let archive = Archive::new(store, Vec::new());
+            archive.check_owner(map.backups.source)?;
+            archive.note_erasure(fingerprint.as_deref(), now)?;
+            describe(map, url, &archive, &mut coverage)
+        });
+        if let Err(error) = inspected {
+            coverage.not_covered.push(format!("Any backups at {url}, which could not be inspected: {error}."));
+        }
+    }
+    coverage.not_covered.push(
+        "Backups that are not named here, such as those of a cluster that this one was restored from.".to_owned(),
+    );
+    Ok(coverage)
+}
+
+fn describe(map: &ClusterMap, url: &str, archive: &Archive, coverage: &mut Coverage) -> Result<(), Error> {
+    let (mut sealed, mut older, mut unsealed, mut unreadable) = (Vec::new(), Vec::new(), Vec::new(), None);
+    for timeline in archive.timelines()? {
+        let Ok(timeline) = timeline.map_err(|error| unreadable = Some(error)) else { continue };
+        let keys = &timeline.summary.subject_keys;
+        if keys.is_none() || *keys != map.backups.subject_keys {
+            unsealed.push(timeline.name);
+        } else if archive.predates_a_rule(&timeline, map)? {
+            older.push(timeline.name);
+        } else {
+            sealed.push(timeline.name);
+        }
+    }
+    let named = |timelines: &[String]| {
+        let more = timelines.len().saturating_sub(TIMELINES_NAMED_MAX);
+        let rest = if more > 0 { format!(" and {more} more") } else { String::new() };
+        (!timelines.is_empty())
+            .then(|| format!("backups {}{rest} at {url}", timelines[..timelines.len() - more].join(", ")))
+    };
+    coverage.covered.extend(named(&sealed).map(|backups| format!("The {backups}: the subject's key is destroyed.")));
+    coverage.not_covered.extend(named(&older).map(|backups| {
+        format!("What the {backups} stored before a privacy rule applied to it. The key of the rest is destroyed.")
+    }));
+    coverage.not_covered.extend(named(&unsealed).map(|backups| {
+        format!(
+            "The {backups}, which are not sealed with the cluster's subject keys. A restore into this cluster leaves out \
+             what its rules, or the backup's tags and sessions, give to the subject. One into another cluster may not."
+        )
+    }));
+    coverage
+        .not_covered
+        .extend(unreadable.map(|error| format!("The backups at {url} that could not be read: {error}.")));
+    Ok(())
+}

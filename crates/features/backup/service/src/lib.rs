@@ -1,0 +1,31 @@
+//! Backups on a running node: the agent that cuts and uploads, and its jobs in the admin API.
+//!
+//! Not here: the job's logic and the format (`backup`), the stores (`remote`), and restores (`feature_restore`).
+
+mod agent;
+mod doctor;
+mod joining;
+mod metrics;
+mod pause;
+mod routes;
+
+pub use agent::{Backups, shred_subjects};
+pub use joining::check_access;
+
+use api::Operation::*;
+use host::Node;
+use host::admin::Routes;
+use std::sync::Arc;
+
+/// Starts the feature, and registers what it adds to the admin port. Needs the runtime's context.
+pub fn start(node: &Arc<Node>, routes: &mut Routes) -> Arc<Backups> {
+    let backups = Backups::start(node);
+    let mut add = routes.with(&backups);
+    add.json(ListBackups, async |backups, _| Ok(routes::list(&backups)));
+    add.json(StartBackup, async |backups, request| routes::start(&backups, request.parse()?).await);
+    add.empty(PauseBackups, async |backups, _| pause::pause(&backups.node).await);
+    add.empty(StopBackup, async |backups, request| routes::stop(&backups.node, &request.name).await);
+    add.metrics(|backups, metrics| metrics::collect(backups, metrics));
+    add.doctor(async |backups| doctor::findings(&backups));
+    backups
+}

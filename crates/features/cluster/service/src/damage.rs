@@ -1,0 +1,105 @@
+//! The shards with damaged replicas and the way out for each, for the plan and the doctor.
+
+use cluster::ClusterMap;
+use host::Json;
+use host::Node;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use stdx::{NodeId, ShardId};
+
+/// Asks a node for its [`report`].
+pub static CALL: Json<(), Report> = Json::new("damage");
+
+/// One node's replicas, by shard.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    quarantined: BTreeSet<u32>,
+    /// Those that are quarantined or wait for their first snapshot.
+    incomplete: BTreeSet<u32>,
+    /// Those with unreadable keys, which may still serve the others.
+    unreadable: BTreeSet<u32>,
+    /// Those whose repair has had to wait for disk space.
+    short_of_space: BTreeSet<u32>,
+    /// Those that have no log, and so no vote.
+    voteless: BTreeSet<u32>,
+    leads: BTreeSet<u32>,
+}
+
+/// A shard with damaged replicas.
+pub struct DamagedShard {
+    /// Whether it heals without an operator.
+    pub is_repairing: bool,
+    /// Its state.
+    pub what: String,
+    /// The way out.
+    pub remedy: &'static str,
+}
+
+/// This node's report.
+pub fn report(node: &Node) -> Report {
+    let table = node.shared.table();
+    let those = |has: &dyn Fn(&node::ShardHandle) -> bool| {
+        table.shards.values().filter(|shard| has(shard)).map(|shard| shard.id.0).collect()
+    };
+    Report {
+        quarantined: node.quarantined().keys().map(|shard| shard.0).collect(),
+        incomplete: those(&|shard| shard.is_quarantined()),
+        unreadable: those(&|shard| shard.local.as_ref().is_some_and(|local| local.replica.damage().is_some())),
+        short_of_space: those(&|shard| shard.local.as_ref().is_some_and(|local| local.replica.lacks_space())),
+        voteless: those(&|shard| shard.is_quarantined() && shard.log_end().index == 0),
+        leads: those(&|shard| shard.leader() == Some(node.id) && !shard.is_quarantined()),
+    }
+}
+
+/// Asks all reachable nodes.
+pub async fn damaged_shards(node: &Arc<Node>) -> Vec<DamagedShard> {
+    let reports = node.gather(&CALL, &()).await.reports;
+    let map = node.shared.table().map.clone();
+    map.shards.keys().filter_map(|shard| assess(&map, *shard, &reports)).collect()
+}
+
+fn assess(map: &ClusterMap, shard: u32, reports: &BTreeMap<NodeId, Report>) -> Option<DamagedShard> {
+    let record = map.shards.get(&shard)?;
+    let members: BTreeSet<NodeId> = record.replicas.iter().chain(&record.from).map(|id| NodeId(*id)).collect();
+    let with = |set: fn(&Report) -> &BTreeSet<u32>| -> BTreeSet<NodeId> {
+        members
+            .iter()
+            .copied()
+            .filter(|id| reports.get(id).is_some_and(|report| set(report).contains(&shard)))
+            .collect()
+    };
+    let damaged = &with(|report| &report.quarantined) | &with(|report| &report.unreadable);
+    if damaged.is_empty() {
+        return None;
+    }
+    let is_repairing = !with(|report| &report.leads).is_subset(&damaged);
+    let incomplete = with(|report| &report.incomplete);
+    let has_intact = &incomplete | &damaged != members;
+    let (state, remedy) = if is_repairing && !with(|report| &report.short_of_space).is_empty() {
+        ("waits for disk space", "its damaged data is deleted first; if this lasts, delete keys or enlarge those disks")
+    } else if is_repairing {
+        ("is being repaired", "wait")
+    } else if has_intact && 2 * (&with(|report| &report.voteless) & &damaged).len() >= members.len() {
+        ("has lost its majority", "stop these nodes, and run `polder cluster recover` with their IDs")
+    } else if has_intact {
+        (
+            "has no leader",
+            "start its other nodes; if they run and this lasts, follow the runbook of the alert data-damaged",
+        )
+    } else if shard == ShardId::SYSTEM.0 {
+        ("has no intact replica", "put the damaged files back, or run `polder backup restore` into a new cluster")
+    } else if incomplete == members {
+        (
+            "has no intact replica",
+            "put the damaged files back, or empty it with `polder cluster recover` and run `polder backup restore --replace --at TIME`, with a time before the recovery",
+        )
+    } else {
+        ("has no intact replica", "put the damaged files back, or run `polder backup restore --replace`")
+    };
+    let namespace = &map.namespaces.get(&record.namespace)?.name;
+    let nodes = Vec::from_iter(damaged.iter().map(NodeId::to_string)).join(" ");
+    let what = format!("s{shard} of namespace {namespace} is damaged on {nodes} and {state}");
+    Some(DamagedShard { is_repairing, what, remedy })
+}

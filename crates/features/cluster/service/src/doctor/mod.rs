@@ -1,0 +1,22 @@
+//! The checks of `polder doctor` that concern the whole cluster.
+
+mod settings;
+mod topology;
+
+use crate::damage::damaged_shards;
+use api::Finding;
+use api::Severity::{Critical, Warning};
+use futures_util::future::join;
+use host::Node;
+use std::sync::Arc;
+
+pub async fn findings(node: Arc<Node>) -> Vec<Finding> {
+    let mut findings = topology::of_map(&node.shared.table().map, node.config.knows);
+    let (damaged, differences) = join(damaged_shards(&node), settings::differences(node.clone())).await;
+    findings.extend(damaged.into_iter().map(|shard| {
+        let severity = if shard.is_repairing { Warning } else { Critical };
+        Finding::of_cluster(severity, "shard-damaged", shard.what, shard.remedy)
+    }));
+    findings.extend(differences);
+    findings
+}

@@ -1,0 +1,132 @@
+//! Checks of the cluster map: whether the cluster survives the loss of a node, a machine or a zone.
+
+use api::Finding;
+use api::Severity::{Critical, Info, Warning};
+use cluster::{ClusterMap, ClusterVersion, NodeRecord, ShardRecord};
+use config::Address;
+use host::admin::listed;
+use host::redundancy;
+use std::collections::BTreeSet;
+
+/// `knows` is the highest cluster version that this node supports.
+pub fn of_map(map: &ClusterMap, knows: ClusterVersion) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut add = |severity, check, message: String, remedy: &str| {
+        findings.push(Finding::of_cluster(severity, check, message, remedy));
+    };
+    let nodes: Vec<_> = map.data_nodes().map(|id| &map.nodes[&id]).collect();
+    let is_local =
+        |node: &&NodeRecord| Address::parse(&node.peer).is_ok_and(|a| a.host.is_some_and(|h| h.is_loopback()));
+    // A cluster on loopback is for development.
+    let risk = if nodes.iter().all(is_local) { Info } else { Warning };
+
+    if let Some(remedy) = redundancy::remedy(map) {
+        let count = redundancy::under_replicated(map).len();
+        add(
+            Critical,
+            "too-few-replicas",
+            format!("{count} shards have fewer than 3 replicas, so losing one node can lose data"),
+            &remedy,
+        );
+    } else if nodes.len() < 3 {
+        let message =
+            format!("only {} of the nodes can hold data, so losing one stops the cluster or loses data", nodes.len());
+        add(risk, "too-few-nodes", message, "add nodes (`polder cluster token`), then run `polder cluster replicas 3`");
+    }
+    let even = map.namespaces.values().filter(|namespace| namespace.replication_factor % 2 == 0);
+    let even: Vec<_> = even.map(|namespace| &namespace.name).collect();
+    if !even.is_empty() {
+        let message =
+            format!("{} have an even number of voters, which survives no more failures than one less", listed(&even));
+        add(Warning, "even-voters", message, "`polder cluster replicas 3`, or 5");
+    }
+    let exposed = |domain: fn(&NodeRecord) -> String| -> Vec<_> {
+        let shards = map.shards.iter().filter(|(_, shard)| depends_on_one(map, shard, domain));
+        shards.map(|(id, _)| format!("s{id}")).collect()
+    };
+    let (by_host, by_zone) = (exposed(host), exposed(zone));
+    if !by_host.is_empty() {
+        let message = format!("one machine holds so many replicas of {} that they stop with it", listed(&by_host));
+        add(
+            risk,
+            "shared-machine",
+            message,
+            "run each node on a machine of its own, or give the nodes of a machine one `zone`",
+        );
+    }
+    if nodes.len() >= 3 && nodes.iter().map(|node| zone(node)).collect::<BTreeSet<_>>().len() == 1 {
+        let message =
+            "all nodes are in one zone, or name none, so replicas are not spread over failure domains".to_owned();
+        add(Info, "one-zone", message, "set `zone` on each node, with at least three different ones");
+    } else if !by_zone.is_empty() {
+        let message = format!("one zone holds so many replicas of {} that they stop with it", listed(&by_zone));
+        add(
+            Warning,
+            "too-few-zones",
+            message,
+            "spread the nodes over at least three zones; `polder cluster plan` shows pending moves",
+        );
+    }
+    if map.placement_paused {
+        let message = "placement is paused, so lost replicas are not replaced".to_owned();
+        add(Warning, "placement-paused", message, "`polder cluster resume`");
+    }
+    if map.cluster_version < knows {
+        let message =
+            format!("an upgrade is not finished: the cluster is at version {} of {knows}", map.cluster_version);
+        add(
+            Warning,
+            "unfinished-upgrade",
+            message,
+            "`polder cluster upgrade`, and at its end `polder cluster upgrade --finish`",
+        );
+    }
+    findings
+}
+
+/// Whether a shard that could survive a node's failure loses its majority with one failure domain.
+fn depends_on_one(map: &ClusterMap, shard: &ShardRecord, domain: fn(&NodeRecord) -> String) -> bool {
+    let domains: Vec<_> = shard.replicas.iter().filter_map(|id| map.nodes.get(id)).map(domain).collect();
+    let survivors = |lost: &String| domains.iter().filter(|domain| *domain != lost).count();
+    domains.len() >= 3 && domains.iter().any(|lost| survivors(lost) <= domains.len() / 2)
+}
+
+fn host(node: &NodeRecord) -> String {
+    node.peer.rsplit_once(':').map_or(&*node.peer, |(host, _)| host).to_ascii_lowercase()
+}
+
+fn zone(node: &NodeRecord) -> String {
+    format!("{}/{}", node.region, node.zone)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(places: &[(&str, &str)], change: impl FnOnce(&mut ClusterMap)) -> Vec<String> {
+        let node = |(id, (host, zone)): (u16, &(&str, &str))| {
+            let ports = [1, 2, 3, 4, 5].map(|port| 10 * id + port);
+            (u64::from(id), NodeRecord { zone: (*zone).to_owned(), ..NodeRecord::at(host, ports) })
+        };
+        let mut map = cluster::bootstrap((1..).zip(places).map(node).collect(), 2);
+        map.cluster_version = ClusterVersion::LATEST;
+        change(&mut map);
+        of_map(&map, ClusterVersion::LATEST)
+            .iter()
+            .map(|finding| format!("{} {}", finding.severity, finding.check))
+            .collect()
+    }
+
+    #[test]
+    fn each_weakness_has_its_finding() {
+        let sound = [("a", "x"), ("b", "y"), ("c", "z")];
+        assert!(found(&sound, |_| ()).is_empty());
+        assert_eq!(found(&sound[..1], |_| ()), ["warning too-few-nodes"]);
+        assert_eq!(found(&sound[..2], |_| ()), ["warning too-few-nodes", "warning even-voters"]);
+        assert_eq!(found(&[("a", "x"), ("b", "x"), ("c", "z")], |_| ()), ["warning too-few-zones"]);
+        assert_eq!(found(&[("a", ""), ("a", ""), ("c", "")], |_| ()), ["warning shared-machine", "info one-zone"]);
+        assert_eq!(found(&sound, |map| map.cluster_version = ClusterVersion(9)), ["warning unfinished-upgrade"]);
+        let one_replica = |map: &mut ClusterMap| map.shards.values_mut().for_each(|shard| shard.replicas.truncate(1));
+        assert_eq!(found(&sound, one_replica), ["critical too-few-replicas"]);
+    }
+}

@@ -1,0 +1,73 @@
+//! Cluster management in the admin API: status, namespaces, admin commands, placement, joining, consistency checks and recovery.
+//!
+//! Not here: the rules of placement and of the cluster map (`cluster`).
+
+mod certificates;
+mod check;
+mod damage;
+mod doctor;
+mod placement;
+mod preview;
+mod recovery;
+mod shared_settings;
+mod stats;
+mod status;
+mod tokens;
+mod unversioned;
+
+use api::Operation::*;
+use api::{Command, ReplicaLogs};
+use feature_backup::Backups;
+use host::Node;
+use host::admin::Routes;
+use host::admin::access::access_of;
+use host::admin::encoded_json;
+use host::control::{commands, namespaces};
+use host::{Json, tasks};
+use std::sync::Arc;
+
+/// Nodes of earlier releases ask for it.
+static STATUS: Json<(), api::Status> = Json::new("status");
+
+/// Starts the feature, and registers what it adds to the admin port. Needs the runtime's context.
+pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
+    node.serve_call(node, &STATUS, async |node, _, ()| status::status(&node));
+    node.serve_call(node, &damage::CALL, async |node, _, ()| damage::report(&node));
+    node.serve_call(node, &check::CALL, async |node, _, ()| check::report(&node));
+    node.serve_call(node, &stats::CALL, |node, _, ()| tasks::blocking(move || stats::measure(&node)));
+    shared_settings::start(backups);
+
+    let mut add = routes.with(node);
+    add.json(GetStatus, async |node, _| Ok(status::status(&node)));
+    add.json(GetClusterStats, async |node, _| Ok(stats::gather(&node).await));
+    add.response(GetMap, async |node, _| Ok(encoded_json(node.shared.table().map.to_json())));
+    add.json(GetPlan, async |node, _| Ok(placement::current_plan(&node).await));
+    add.json(PreviewCommand, async |node, request| preview::preview(&node, request.parse::<Command>()?.into()).await);
+    add.empty(RunCommand, async |node, request| {
+        let command = request.parse::<Command>()?.into();
+        request.caller.require(access_of(&command))?;
+        commands::run(&node, &command).await
+    });
+
+    add.json(ListNamespaces, async |node, _| Ok(namespaces::list(&node)));
+    add.json(CreateNamespace, async |node, request| namespaces::create(&node, request.parse()?).await);
+    add.json(GetNamespace, async |node, request| namespaces::get(&node, &request.name));
+    add.json(UpdateNamespace, async |node, request| namespaces::update(&node, &request.name, request.parse()?).await);
+    add.empty(DeleteNamespace, async |node, request| namespaces::delete(&node, &request.name).await);
+
+    add.json(CreateToken, async |node, request| tokens::create_typed(&node, &request.parse()?).await);
+    add.json(GetCa, async |node, _| certificates::bundle(&node).await);
+    add.json(IssueCertificate, async |node, request| certificates::issue(&node, request.parse()?).await);
+    add.require(IssueCertificate, async |node, request| {
+        certificates::check_token(&node, &request.caller, &request.body).await
+    });
+
+    add.json(GetCheck, async |node, _| Ok(check::progress(&node).await));
+    add.empty(StartCheck, async |node, _| check::begin(&node).await);
+    add.json(GetLogs, async |node, _| Ok(ReplicaLogs::from(recovery::logs(&node))));
+    add.empty(ForceLeaders, async |node, request| recovery::force(&node, request.parse()?).await);
+    add.empty(ProbeLeader, async |node, request| recovery::probe(&node, request.parse()?).await);
+
+    add.pages(unversioned::routes());
+    add.doctor(doctor::findings);
+}

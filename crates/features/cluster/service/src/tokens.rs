@@ -1,0 +1,92 @@
+//! Join tokens.
+
+use super::certificates;
+use api::{CreateToken, Error, ErrorCode, JoinToken};
+use cluster::{AdminCommand, TOKEN_SECRET_BYTES, Token};
+use command::Fault;
+use config::{TlsMode, show_token};
+use host::Node;
+use host::clock;
+use platform::fill_secret;
+use tls::issue::Pin;
+
+/// How many further node numbers are tried: a concurrent request may have taken the next one.
+const ATTEMPTS: u64 = 5;
+
+/// Why no token was created.
+pub enum TokenError {
+    /// This node refused the request, or failed.
+    Local(Error),
+    /// The leader refused this command, for this reason.
+    Refused(Box<AdminCommand>, String),
+    Fault(Fault),
+}
+
+/// Creates a token for one new node, or the one for gateways.
+pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, TokenError> {
+    let mut secret = [0; TOKEN_SECRET_BYTES];
+    if !fill_secret(&mut secret) {
+        return Err(TokenError::Local(Error::new(ErrorCode::Internal, "the system's random number generator failed")));
+    }
+    if request.gateways {
+        if request.node.is_some() {
+            return Err(TokenError::Local(Error::new(
+                ErrorCode::InvalidArgument,
+                "the token for gateways names no node",
+            )));
+        }
+        let token = Token::for_gateways(&node.config.cluster, secret);
+        return register(node, &token, |ca| AdminCommand::InviteGateways {
+            digest: token.digest(),
+            ttl_ms: request.ttl_ms,
+            ca,
+        })
+        .await;
+    }
+    let first = request.node.unwrap_or_else(|| node.shared.table().map.next_node(clock::wall()));
+    let mut number = first;
+    loop {
+        let token = Token::new(number, &node.config.cluster, secret);
+        let (digest, ttl_ms, renew) = (token.digest(), request.ttl_ms, request.node.is_some());
+        match register(node, &token, |ca| AdminCommand::Invite { node: number, digest, ttl_ms, renew, ca }).await {
+            Err(TokenError::Refused(..)) if request.node.is_none() && number < first + ATTEMPTS => number += 1,
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Commits the command that puts a token's digest into the cluster map.
+async fn register(
+    node: &Node,
+    token: &Token,
+    order: impl FnOnce(Option<String>) -> AdminCommand,
+) -> Result<JoinToken, TokenError> {
+    let (own, tls) = (&node.config.advertise, &node.config.tls);
+    let pin = if tls.peers.is_preferred() {
+        Some(Pin::of_bundle(&certificates::authorities(node).await.map_err(TokenError::Local)?))
+    } else {
+        None
+    };
+    let binds = node.shared.table().map.cluster_version.allows(cluster::Feature::Identity);
+    let order = order(pin.filter(|_| binds).map(|pin| pin.to_string()));
+    let signs = pin.is_some() && tls.clients != TlsMode::Off && tls.ca_key.is_some();
+    match node.run_admin_command(&order).await.map_err(TokenError::Fault)? {
+        Ok(()) => Ok(JoinToken {
+            token: show_token(token, pin),
+            node: token.node,
+            address: own.peer.clone(),
+            http: signs.then(|| own.http.clone()),
+        }),
+        Err(refused) => Err(TokenError::Refused(Box::new(order), refused.why)),
+    }
+}
+
+/// [`create`], with the errors of the versioned API.
+pub async fn create_typed(node: &Node, request: &CreateToken) -> Result<JoinToken, Error> {
+    match create(node, request).await {
+        Ok(token) => Ok(token),
+        Err(TokenError::Local(error)) => Err(error),
+        Err(TokenError::Refused(order, why)) => Err(host::control::commands::classify(node, &order, why).await),
+        Err(TokenError::Fault(fault)) => Err(host::control::commands::unavailable(fault)),
+    }
+}

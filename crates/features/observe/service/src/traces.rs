@@ -1,0 +1,22 @@
+//! `GET /slow-requests`.
+
+use api::{SlowRequest, SlowRequests};
+use host::Json;
+use host::Node;
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+/// Asks a node for its list.
+pub static SLOW: Json<(), Vec<SlowRequest>> = Json::new("slow-requests");
+
+/// The newest requests of all nodes that one answer holds.
+const REQUESTS_MAX: usize = 1_000;
+
+pub async fn slow_requests(node: &Arc<Node>) -> SlowRequests {
+    let gathered = node.gather(&SLOW, &()).await;
+    let mut requests: Vec<SlowRequest> = gathered.reports.into_values().flatten().collect();
+    requests.sort_by_key(|request| Reverse(request.time_ms));
+    requests.truncate(REQUESTS_MAX);
+    let threshold_seconds = node.config.telemetry.slow_threshold.as_secs_f64();
+    SlowRequests { threshold_seconds, requests, missing: gathered.missing }
+}

@@ -1,0 +1,78 @@
+//! Pages of a subject's data, shard by shard. Each key is read linearizably, but the export is no snapshot.
+
+use super::values::{self, Values};
+use super::{ask_shard, audit_start, current_map, identify, invalid, policy};
+use api::{Error, ErrorCode, ExportSubject, SubjectListing, SubjectPage};
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use host::Node;
+use privacy::{Action, Binary, Target};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A page ends after the key with which it reaches this size.
+const PAGE_BYTES: usize = 4 << 20;
+/// It also ends after this time, well before a client gives up.
+const PAGE_TIME: Duration = Duration::from_secs(2);
+
+#[derive(Serialize, Deserialize)]
+struct Cursor {
+    shard: u32,
+    slots: (u16, u16),
+    from: Option<Binary>,
+}
+
+impl Cursor {
+    fn encode(target: &Target, from: Option<Binary>) -> String {
+        let json = serde_json::to_vec(&Cursor { shard: target.shard, slots: target.slots, from });
+        BASE64_URL_SAFE_NO_PAD.encode(json.expect("numbers and strings have a JSON form"))
+    }
+
+    /// The target at which the export goes on, and the position in it.
+    fn locate(text: &str, targets: &[Target]) -> Result<(usize, Option<Binary>), Error> {
+        let cursor = BASE64_URL_SAFE_NO_PAD.decode(text).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        let Cursor { shard, slots, from } = cursor.ok_or_else(|| invalid("the cursor is malformed"))?;
+        let at = targets.iter().position(|target| (target.shard, target.slots) == (shard, slots));
+        let why = "a shard was split, merged or deleted during the export; begin it again";
+        Ok((at.ok_or_else(|| Error::new(ErrorCode::Conflict, why))?, from))
+    }
+}
+
+pub async fn page(node: &Arc<Node>, request: ExportSubject) -> Result<SubjectPage, Error> {
+    identify(node, &request.subject).await?;
+    collect(node, request, Values::Included).await
+}
+
+pub async fn listing(node: &Arc<Node>, request: ExportSubject) -> Result<SubjectListing, Error> {
+    let pseudonym = identify(node, &request.subject).await?;
+    let SubjectPage { items, next } = collect(node, request, Values::Omitted).await?;
+    let holds = policy::get(node).holds.into_iter().filter(|hold| hold.pseudonym == pseudonym).collect();
+    Ok(SubjectListing { items, next, holds })
+}
+
+async fn collect(node: &Arc<Node>, request: ExportSubject, values: Values) -> Result<SubjectPage, Error> {
+    let ExportSubject { subject, cursor } = request;
+    let targets = current_map(node).await?.privacy_targets();
+    let (mut at, mut from) = cursor.map_or(Ok((0, None)), |text| Cursor::locate(&text, &targets))?;
+    audit_start(node).await?;
+    let (mut items, mut bytes, deadline) = (Vec::new(), 0, Instant::now() + PAGE_TIME);
+    let is_full = |bytes| bytes >= PAGE_BYTES || Instant::now() >= deadline;
+    while let Some(target) = targets.get(at).filter(|_| !is_full(bytes)) {
+        let answer = ask_shard(node, target, &subject, Action::Find(from)).await?;
+        from = answer.next;
+        for (position, found) in answer.found {
+            if !items.is_empty() && is_full(bytes) {
+                from = Some(position);
+                break;
+            }
+            if let Some((item, size)) = values::read(node, target, found, values).await? {
+                items.push(item);
+                bytes += size;
+            }
+        }
+        at += usize::from(from.is_none());
+    }
+    Ok(SubjectPage { items, next: targets.get(at).map(|target| Cursor::encode(target, from)) })
+}

@@ -1,0 +1,74 @@
+//! The report of where personal data is, and for how long.
+
+use super::{current_map, erasures, policy};
+use crate::job::LiveCluster;
+use api::{BackupPrivacy, Error, NamespacePrivacy, PrivacyReport};
+use cluster::{ClusterMap, NamespaceId};
+use erasure::{Stage, shards};
+use futures_util::future::join_all;
+use host::Node;
+use host::admin::audience;
+use privacy::{Action, Answer};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+pub async fn report(node: &Arc<Node>) -> Result<PrivacyReport, Error> {
+    let (map, cluster) = (current_map(node).await?, LiveCluster(node.clone()));
+    let (targets, mut answers) = (map.privacy_targets(), BTreeMap::<&str, Vec<_>>::new());
+    for some in targets.chunks(shards::CONCURRENT_SHARDS) {
+        let asked = Vec::from_iter(some.iter().map(|target| shards::ask(&cluster, target, "", Action::Status)));
+        for (answer, target) in join_all(asked).await.into_iter().zip(some) {
+            answers.entry(&target.namespace).or_default().push(answer);
+        }
+    }
+    let (mut namespaces, mut warnings) = (Vec::new(), Vec::new());
+    for (name, answers) in answers {
+        let Some((id, _)) = map.namespace(name) else { continue };
+        let namespace = describe(node, &map, id, &answers);
+        warnings.extend(
+            answers.into_iter().find_map(Result::err).map(|why| format!("Exports and erasures wait for {why}.")),
+        );
+        if namespace.has_tags || namespace.has_sessions || map.privacy.patterns(id).next().is_some() {
+            warnings.extend(namespace.backups.iter().filter(|backup| !backup.sealed).map(|backup| {
+                format!(
+                    "Erasures do not reach the backups of {name} at {}: they have no subject keys.",
+                    backup.destination
+                )
+            }));
+        }
+        namespaces.push(namespace);
+    }
+    let (audited, open_erasures) = (node.gateway.audit.is_enabled(), erasures::count(node, &Stage::OPEN).await?);
+    Ok(PrivacyReport { namespaces, policy: policy::describe(&map), audited, open_erasures, warnings })
+}
+
+fn describe(node: &Node, map: &ClusterMap, id: NamespaceId, answers: &[Result<Answer, String>]) -> NamespacePrivacy {
+    let record = &map.namespaces[&id];
+    let nodes: BTreeSet<u64> =
+        map.shards_of(id).flat_map(|(_, shard)| shard.replicas.iter().chain(&shard.from)).copied().collect();
+    let regions: BTreeSet<&String> = nodes.iter().filter_map(|node| Some(&map.nodes.get(node)?.region)).collect();
+    let mut backups = Vec::new();
+    for spec in map.backups.jobs.values().map(|job| &job.spec).filter(|spec| spec.covers(map, id)) {
+        let backup = BackupPrivacy {
+            destination: spec.destination.clone(),
+            region: spec.region.clone(),
+            keep_seconds: spec.schedule.as_ref().map(|schedule| schedule.keep_ms / 1_000),
+            sealed: spec.subject_keys.is_some() && spec.subject_keys == map.backups.subject_keys,
+        };
+        if !backups.contains(&backup) {
+            backups.push(backup);
+        }
+    }
+    NamespacePrivacy {
+        name: record.name.clone(),
+        layout: record.layout.into(),
+        databases: audience::databases(node, map, record.layout),
+        indexed: answers.iter().all(Result::is_ok),
+        has_tags: answers.iter().flatten().any(|answer| answer.has_tags),
+        has_sessions: answers.iter().flatten().any(|answer| answer.has_sessions),
+        nodes: nodes.into_iter().collect(),
+        regions: regions.into_iter().filter(|region| !region.is_empty()).cloned().collect(),
+        allowed_regions: record.regions.iter().cloned().collect(),
+        backups,
+    }
+}

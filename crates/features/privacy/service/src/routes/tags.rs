@@ -1,0 +1,40 @@
+//! Assigning single keys to subjects.
+
+use super::{ask_shard, audit_start, current_map, identify, invalid};
+use api::{Blob, Error, ErrorCode, TagKey, TagResult};
+use base64::Engine as _;
+use cluster::{Layout, Refusal};
+use host::Node;
+use host::admin::audience;
+use privacy::{Action, Binary};
+use std::sync::Arc;
+
+pub async fn tag(node: &Arc<Node>, request: TagKey) -> Result<TagResult, Error> {
+    let TagKey { namespace, db, key, subject, remove } = request;
+    let key = match key {
+        Blob::Text(text) => text.into_bytes(),
+        Blob::Binary { base64 } => {
+            base64::prelude::BASE64_STANDARD.decode(base64).map_err(|_| invalid("the key is not Base64"))?
+        }
+    };
+    let map = current_map(node).await?;
+    let (_, record) = map.namespace(&namespace).ok_or_else(|| Error::from(&Refusal::NoNamespace(namespace.clone())))?;
+    if db >= audience::databases(node, &map, record.layout) {
+        return Err(invalid(format!("namespace {namespace:?} has no database {db}")));
+    }
+    if record.layout == Layout::Coordination && key.first().is_none_or(|first| *first == 0) {
+        return Err(invalid("an etcd key that is empty or begins with a zero byte cannot be tagged"));
+    }
+    let slot = command::slot_of(&key).0;
+    let mut own = map.privacy_targets().into_iter().filter(|target| target.namespace == namespace);
+    let target =
+        own.find(|target| record.layout != Layout::Sharded || (target.slots.0..=target.slots.1).contains(&slot));
+    let target = target.ok_or_else(|| invalid(format!("namespace {namespace:?} holds no data of clients")))?;
+
+    identify(node, &subject).await?;
+    node.describe_change(|event| event.in_namespace(&namespace).with_detail(if remove { "remove" } else { "add" }));
+    audit_start(node).await?;
+    let action = if remove { Action::Untag } else { Action::Tag };
+    let answer = ask_shard(node, &target, &subject, action(db, Binary(key.into()))).await?;
+    answer.conflict.map_or(Ok(TagResult { changed: answer.count > 0 }), |why| Err(Error::new(ErrorCode::Conflict, why)))
+}

@@ -1,0 +1,113 @@
+//! Passes the calls of a restore job to this node's handlers, with the authorisation and audit records of HTTP requests.
+
+use crate::routes::{Part, execute, load_part};
+use api::{
+    AccessChanges, BeginRestore, BegunRestore, ClientError, Error, ErrorCode, FindErased, FoundErased, LoadedPart,
+    Operation, PublishRestore, Restore,
+};
+use bytes::Bytes;
+use cluster::ClusterMap;
+use host::Node;
+use host::admin::access::Caller;
+use host::admin::recording::{outcome_of, recorded};
+use host::tasks;
+use restore::Target;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::sync::{Arc, Weak, mpsc};
+use std::time::Duration;
+use tokio::runtime::Handle;
+
+/// This node, called by a user from a thread outside the runtime.
+pub struct LocalTarget {
+    /// Weak, so that a job that waits for its store does not keep a stopped node's files open.
+    node: Weak<Node>,
+    caller: Caller,
+    runtime: Handle,
+}
+
+fn stopped() -> Error {
+    Error::new(ErrorCode::Conflict, "the node is shutting down")
+}
+
+impl LocalTarget {
+    pub fn new(node: &Arc<Node>, caller: &Caller) -> LocalTarget {
+        LocalTarget { node: Arc::downgrade(node), caller: caller.clone(), runtime: Handle::current() }
+    }
+
+    /// Fails once the caller has lost the right to `operation`.
+    fn authorize(&self, operation: Operation) -> Result<(Arc<Node>, Caller), Error> {
+        let node = self.node.upgrade().ok_or_else(stopped)?;
+        let caller = self.caller.refreshed(&node);
+        caller.require(operation.access())?;
+        Ok((node, caller))
+    }
+
+    /// Unlike `Handle::block_on`, this does not panic if the runtime shuts down meanwhile.
+    fn wait_for<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (sender, receiver) = mpsc::channel();
+        tasks::spawn_on(&self.runtime, "restore", async move { drop(sender.send(work.await)) });
+        receiver.recv().map_err(|_| stopped())?
+    }
+
+    fn dispatch(&self, operation: Operation, id: Option<u32>, body: &Value) -> Result<Option<Value>, Error> {
+        let (node, caller) = self.authorize(operation)?;
+        let (name, body) = (id.map(|id| id.to_string()).unwrap_or_default(), body.to_string().into_bytes());
+        self.wait_for(async move {
+            let work = execute(&node, &caller, operation, &name, &body);
+            recorded(&node, &caller, (operation, &name), &body, work, outcome_of).await
+        })
+    }
+
+    fn call<T: DeserializeOwned>(&self, operation: Operation, id: Option<u32>, body: &Value) -> Result<T, ClientError> {
+        let answer = self.dispatch(operation, id, body)?.unwrap_or_default();
+        serde_json::from_value(answer).map_err(|error| ClientError::Body(error.to_string()))
+    }
+}
+
+impl Target for LocalTarget {
+    fn map(&self) -> Result<ClusterMap, ClientError> {
+        let map = self.node.upgrade().ok_or_else(stopped)?.shared.table().map.clone();
+        Ok(Arc::unwrap_or_clone(map))
+    }
+
+    fn begin_restore(&self, request: &BeginRestore) -> Result<BegunRestore, ClientError> {
+        self.call(Operation::BeginRestore, None, &json!(request))
+    }
+
+    fn renew_restore(&self, id: u32, _: Duration) -> Result<Restore, ClientError> {
+        self.call(Operation::RenewRestore, Some(id), &Value::Null)
+    }
+
+    fn find_erased(&self, request: &FindErased) -> Result<FoundErased, ClientError> {
+        self.call(Operation::FindErased, None, &json!(request))
+    }
+
+    fn load_restore_part(&self, shard: u32, body: &[u8]) -> Result<LoadedPart, ClientError> {
+        let ((node, _), body) = (self.authorize(Operation::LoadRestorePart)?, Bytes::copy_from_slice(body));
+        Ok(self.wait_for(async move {
+            let part = Part::admit(&node, body).await?;
+            load_part(&node, &shard.to_string(), part).await
+        })?)
+    }
+
+    fn publish_restore(&self, id: u32, request: &PublishRestore) -> Result<AccessChanges, ClientError> {
+        self.call(Operation::PublishRestore, Some(id), &json!(request))
+    }
+
+    fn cancel_restore(&self, id: u32) -> Result<(), ClientError> {
+        self.call(Operation::CancelRestore, Some(id), &Value::Null)
+    }
+
+    fn post(&self, operation: Operation, id: Option<u32>, body: &Value) -> Result<Value, ClientError> {
+        self.call(operation, id, body)
+    }
+
+    /// This node forwards parts to their leaders over its peer links.
+    fn peer(&self, _: &str, _: u64) -> Option<Arc<dyn Target>> {
+        None
+    }
+}

@@ -1,0 +1,92 @@
+//! Quotas and fair shares in the admin API and in metrics.
+
+use access::{OIDC_PREFIX, ROOT_USER};
+use api::{Error, ErrorCode, QuotaLimit, QuotaList, SetFairShares, UpdateQuota};
+use cluster::{AdminCommand, ClusterMap, QuotaChange, QuotaHolder};
+use host::Node;
+use host::control::commands::{self, MAP_LAG_MAX};
+use host::control::namespaces::{await_map, catch_up};
+use telemetry::Registry;
+use tenancy::QuotaStatus;
+use tokio::time::Instant;
+
+/// The limits that have metrics: those that are used most.
+const LIMIT_SERIES_MAX: usize = 200;
+
+pub fn list(node: &Node) -> QuotaList {
+    let describe = |QuotaStatus { holder, resource, limit, used }| {
+        let (kind, name) = holder.parts();
+        let (resource, unit) = (resource.name().to_owned(), resource.unit().to_owned());
+        QuotaLimit { kind: kind.to_owned(), name: name.to_owned(), resource, unit, limit, used }
+    };
+    let limits = node.gateway.tenants.standings().into_iter().map(describe).collect();
+    QuotaList { fair_shares: !node.shared.table().map.quotas.fair_shares_off, limits }
+}
+
+pub async fn update_namespace(node: &Node, name: &str, request: UpdateQuota) -> Result<QuotaList, Error> {
+    update(node, QuotaHolder::Namespace(name.to_owned()), request).await
+}
+
+/// A misspelt name would limit nobody, so it is refused. The quota of a deleted user can still be removed.
+pub async fn update_user(node: &Node, name: &str, request: UpdateQuota) -> Result<QuotaList, Error> {
+    let is_stored = node.gateway.users.get().get(name.as_bytes()).is_some();
+    let is_known = is_stored || name.as_bytes() == ROOT_USER || name.as_bytes().starts_with(OIDC_PREFIX);
+    if !is_known && !node.shared.table().map.quotas.users.contains_key(name) {
+        return Err(Error::new(ErrorCode::UserNotFound, format!("there is no user {name:?}")));
+    }
+    update(node, QuotaHolder::User(name.to_owned()), request).await
+}
+
+async fn update(node: &Node, holder: QuotaHolder, request: UpdateQuota) -> Result<QuotaList, Error> {
+    commit(node, QuotaChange::Set { holder: holder.clone(), limits: request.limits() }).await?;
+    let mut quotas = list(node);
+    quotas.limits.retain(|limit| (limit.kind.as_str(), limit.name.as_str()) == holder.parts());
+    Ok(quotas)
+}
+
+pub async fn set_fair_shares(node: &Node, request: SetFairShares) -> Result<QuotaList, Error> {
+    commit(node, QuotaChange::FairShares(request.enabled)).await.map(|()| list(node))
+}
+
+/// Commits a change, and waits until every reachable node enforces it.
+async fn commit(node: &Node, change: QuotaChange) -> Result<(), Error> {
+    let (before, order) = (catch_up(node).await.version, AdminCommand::Quotas { change });
+    commands::run(node, &order).await?;
+    let committed = Instant::now();
+    // A concurrent change may replace this one before this node has seen it.
+    let is_superseded = |map: &ClusterMap| map.version > before && committed.elapsed() > MAP_LAG_MAX;
+    await_map(node, "the quotas", &|map| is_superseded(map) || map.after(&order) == Ok(None)).await
+}
+
+/// Adds the limits, their use, and what this node has held back.
+pub fn collect(node: &Node, metrics: &mut Registry) {
+    let mut limits = list(node).limits;
+    let part_used = |limit: &QuotaLimit| limit.used.unwrap_or(0) as f64 / limit.limit as f64;
+    limits.sort_by(|a, b| part_used(b).total_cmp(&part_used(a)));
+    limits.truncate(LIMIT_SERIES_MAX);
+    let mut gauges = metrics.gauges("polder_quota_limit", "The limits of namespaces and users.");
+    limits.iter().for_each(|limit| gauges.set(&labels(limit), limit.limit));
+    let mut gauges = metrics.gauges("polder_quota_used", "The use of each quota on all nodes together.");
+    for limit in &limits {
+        limit.used.iter().for_each(|used| gauges.set(&labels(limit), *used));
+    }
+    let throttling = node.gateway.tenants.throttling();
+    let mut delayed =
+        metrics.counters("polder_requests_delayed_total", "Requests that waited for a quota or a fair_share.");
+    delayed.set(&[("cause", "quota")], throttling.delayed_by_quota);
+    delayed.set(&[("cause", "fair_share")], throttling.delayed_by_fair_share);
+    metrics.counter(
+        "polder_requests_throttled_total",
+        "Requests and connections refused as THROTTLED.",
+        throttling.refused,
+    );
+    metrics.gauge(
+        "polder_tenants_paced",
+        "Tenants that this node slows down for their fair share.",
+        throttling.paced.len(),
+    );
+}
+
+fn labels(limit: &QuotaLimit) -> [(&'static str, &str); 3] {
+    [("kind", &limit.kind), ("name", &limit.name), ("resource", &limit.resource)]
+}

@@ -1,0 +1,474 @@
+//! The checks that a node makes with its peers before it starts: whether the cluster exists, whether this process is
+//! the node that it claims to be, and whether the peers are intact.
+//!
+//! A node with an empty data directory is either an initial member of a new cluster or a member that lost its disk. The
+//! latter must not vote as if it had never voted. So the node asks its peers. Every handshake (`Hello`) carries the
+//! status of the sender's data directory, including a random ID that was drawn when the directory was created.
+//!
+//! | the peers report | this node |
+//! |---|---|
+//! | a cluster that was bootstrapped with this directory | bootstraps too |
+//! | a cluster that was bootstrapped with another directory of this node | joins, and its replicas are rebuilt |
+//! | a cluster that was bootstrapped without this node | applies, and joins once admitted |
+//! | only empty directories, the same ones in two consecutive rounds | bootstraps with these directories |
+//! | anything else | waits, and reports for which nodes |
+//!
+//! The second round shows that no directory was replaced unnoticed: a node that bootstrapped with an earlier one
+//! reports that.
+//!
+//! A node that is configured to join (`Join`) never bootstraps. A node with data asks too: whether another process
+//! already runs as this node, or has continued from another copy of its directory (`cluster::believe`).
+
+mod inheritance;
+mod offer;
+mod roles;
+#[cfg(test)]
+mod tests;
+
+pub use inheritance::inherit;
+pub use offer::{Offer, SHARED_SETTINGS, answer_request, cluster_offer, may_request};
+pub use roles::join_as_gateway;
+
+use crate::clock;
+use crate::datadir::{Decision, Directories, Joined};
+use crate::error::StartError;
+use crate::link::{LinkError, RetryLog, handshake, read_hello};
+use crate::net::{ConnectError, Listener, Stream, Transport, connect};
+use bytes::BytesMut;
+use cluster::{ClusterMap, ClusterVersion, NodeRecord, PeerMessage, Refused};
+use config::{Config, Join};
+use parking_lot::Mutex;
+use protocol::peer::{DirectoryStatus, Hello, decode};
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::fmt;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use stdx::Backoff;
+use stdx::NodeId;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::task::JoinSet;
+
+/// The timeout of each step of a query: resolving the name, connecting, and the answer.
+pub const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause between rounds doubles up to the maximum, so that nodes that start together find each other quickly.
+const ROUND_PAUSE: Duration = Duration::from_millis(20);
+const ROUND_PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// Why a node that is configured to join is still waiting.
+const NO_MEMBER: &str = "no member of the cluster that this node is to join has answered yet";
+
+/// Peers may briefly reject a restarted node, until they notice that its previous process has died. After this many
+/// election timeouts the rejection is final.
+const IDENTITY_GRACE_ELECTIONS: u32 = 5;
+
+/// How long a node tolerates a peer that rejects its identity. One such peer is enough to stop it: that peer has talked
+/// to another process of this node, whose votes and acknowledgements are unknown here (`confirm_identity`).
+pub fn identity_grace(config: &Config) -> Duration {
+    config.raft.election_timeout * IDENTITY_GRACE_ELECTIONS
+}
+
+/// What a waiting node reports over HTTP: what it waits for, then one line for each address that failed.
+pub type WaitReason = Arc<Mutex<Vec<String>>>;
+
+/// Decides whether the empty data directory with ID `directory` bootstraps or joins, and at which cluster version.
+/// Answers handshakes on `listener` meanwhile.
+///
+/// # Errors
+/// `Refused` if the cluster will not admit this node as configured, `Outdated` if this release does not know the
+/// cluster version.
+pub async fn decide(
+    config: &Config,
+    directory: u64,
+    listener: &Listener,
+    reason: &WaitReason,
+) -> Result<(Decision, Joined, ClusterVersion), StartError> {
+    let standing = DirectoryStatus { directory, ..DirectoryStatus::default() };
+    // A cluster that does not know this node treats the query as an application to join.
+    let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
+    let hello = Hello { applies, token, ..query_hello(config, standing.clone()) };
+    run_rounds(config, &standing, listener, reason, || empty_directory_round(config, listener.transport(), &hello))
+        .await
+}
+
+/// The outcome of a round of queries: a result, or the reasons to keep waiting.
+type Round<T, E = StartError> = Result<ControlFlow<T, Vec<String>>, E>;
+
+/// Repeats `round` until it has a result. Answers handshakes on `listener` meanwhile.
+async fn run_rounds<T, E>(
+    config: &Config,
+    standing: &DirectoryStatus,
+    listener: &Listener,
+    reason: &WaitReason,
+    mut round: impl AsyncFnMut() -> Round<T, E>,
+) -> Result<T, E> {
+    let asking = async {
+        let (mut log, mut backoff) = (RetryLog::default(), Backoff::new(ROUND_PAUSE, ROUND_PAUSE_MAX));
+        loop {
+            match round().await? {
+                ControlFlow::Break(settled) => return Ok(settled),
+                ControlFlow::Continue(lines) => {
+                    let message = lines.join("; ");
+                    if log.should_log(&message, clock::now()) {
+                        tracing::warn!("{message}");
+                    }
+                    *reason.lock() = lines;
+                }
+            }
+            tokio::time::sleep(backoff.next_pause()).await;
+        }
+    };
+    tokio::select! {
+        settled = asking => settled,
+        never = answer_handshakes(config, standing.clone(), listener) => match never {},
+    }
+}
+
+/// One round for an empty data directory. If all directories are empty, it queries a second time to confirm them.
+async fn empty_directory_round(
+    config: &Config,
+    transport: &Transport,
+    hello: &Hello,
+) -> Round<(Decision, Joined, ClusterVersion)> {
+    let directory = hello.standing.directory;
+    if !config.advertise.role.is_all() {
+        let members = roles::query_versions(config, transport, &hello.standing).await;
+        if let Some(why) = roles::obstacle(config, directory, &members) {
+            return members.keep_waiting(why);
+        }
+    }
+    let mut before = None;
+    loop {
+        let responses =
+            query_all(config, transport, &config.peers, &Hello { wall: clock::wall(), ..hello.clone() }).await;
+        let level = cluster_version(config.knows, &responses.hellos)?;
+        let (decision, joined) = match evaluate(config.node.0, config.peers.keys(), directory, &responses.statuses()) {
+            Verdict::Decided(Decision::Join(initial_members)) => match responses.admission(config, &initial_members) {
+                Ok(joined) => (Decision::Join(initial_members), joined),
+                Err(Refused { is_final: true, why }) => return Err(StartError::Refused(why)),
+                Err(Refused { why, .. }) => {
+                    return responses.keep_waiting(format!("the cluster has not admitted this node yet: {why}"));
+                }
+            },
+            Verdict::Decided(decision) => (decision, Joined::default()),
+            Verdict::AllEmpty(_) | Verdict::Waits(_) if config.join != Join::default() => {
+                return responses.keep_waiting(NO_MEMBER);
+            }
+            Verdict::AllEmpty(directories) if before.as_ref() == Some(&directories) => {
+                (Decision::Found(directories), Joined::default())
+            }
+            Verdict::AllEmpty(directories) => {
+                before = Some(directories);
+                continue;
+            }
+            Verdict::Waits(missing) => return responses.keep_waiting(waiting_for(&missing)),
+        };
+        return Ok(ControlFlow::Break((decision, joined, level)));
+    }
+}
+
+fn waiting_for(missing: &[u64]) -> String {
+    let missing: Vec<_> = missing.iter().map(|id| NodeId(*id).to_string()).collect();
+    format!("waiting for {} to bootstrap the cluster, or to learn that it exists", missing.join(", "))
+}
+
+/// Waits until no peer disputes that this process is the node named in `hello`.
+///
+/// The data directory may be an old copy that lacks the votes and acknowledgements of later processes. Only the nodes
+/// that received those are sure to have talked to such a process: the candidate that got a vote, or the leader that
+/// counted an acknowledgement. That may be a single node, because the others were down or have restarted since. So no
+/// quorum of answers is sufficient: all peers are asked, and one objection is enough.
+///
+/// Peers that do not answer are ignored, or no node could start while a machine is gone for good. They delay the start
+/// by `QUERY_TIMEOUT`, or not at all if their machine refuses the connection.
+///
+/// # Errors
+/// `Refused` if an objection outlasts `identity_grace`.
+pub async fn confirm_identity(
+    config: &Config,
+    hello: &Hello,
+    listener: &Listener,
+    reason: &WaitReason,
+) -> Result<(), StartError> {
+    let (hello, begun) = (Hello { asks_only: true, ..hello.clone() }, Instant::now());
+    let round = async || {
+        let responses = query_all(config, listener.transport(), &config.peers, &hello).await;
+        match responses.refused() {
+            Some(Refused { why, .. }) if begun.elapsed() >= identity_grace(config) => Err(StartError::Refused(why)),
+            Some(Refused { why, .. }) => responses.keep_waiting(why),
+            None => {
+                // Nodes that stay down are reported by their links.
+                let mistakes = responses.failures.iter().filter(|failure| !failure.is_node_down());
+                mistakes.for_each(|failure| tracing::warn!("{failure}"));
+                Ok(ControlFlow::Break(()))
+            }
+        }
+    };
+    run_rounds(config, &hello.standing, listener, reason, round).await
+}
+
+/// Waits until all other configured nodes are intact. Only then is a damaged engine set aside, so that a fault that
+/// hits all nodes leaves their data in place.
+pub async fn wait_for_intact_peers(
+    config: &Config,
+    standing: DirectoryStatus,
+    listener: &Listener,
+    reason: &WaitReason,
+) {
+    let round = async || -> Round<(), Infallible> {
+        // The cluster map was lost with the engine, so it is unknown which peers matter. Require all of them.
+        let responses =
+            query_all(config, listener.transport(), &config.peers, &query_hello(config, standing.clone())).await;
+        if responses.intact_nodes().len() + 1 < config.peers.len() {
+            return responses.keep_waiting("the engine is damaged; it is rebuilt when enough other nodes are intact (if a majority is damaged, stop those nodes and run `polder cluster recover` with their IDs)");
+        }
+        Ok(ControlFlow::Break(()))
+    };
+    let Ok(()) = run_rounds(config, &standing, listener, reason, round).await;
+}
+
+/// Whether enough peers are intact to rebuild this node's replicas; never in a cluster of one.
+pub async fn enough_peers_intact(
+    config: &Config,
+    transport: &Transport,
+    map: &ClusterMap,
+    standing: &DirectoryStatus,
+) -> bool {
+    let responses = query_all(config, transport, &map.nodes, &query_hello(config, standing.clone())).await;
+    can_rebuild(config.node.0, map, &responses.intact_nodes())
+}
+
+/// Whether each replica of node `me` can be rebuilt: its shard's intact replicas are a majority without it, or all of
+/// the others.
+fn can_rebuild(me: u64, map: &ClusterMap, whole: &BTreeSet<u64>) -> bool {
+    map.shards.values().filter(|s| s.replicas.contains(&me)).all(|shard| {
+        let others = || shard.replicas.iter().filter(move |id| **id != me);
+        let enough = (shard.replicas.len() / 2 + 1).min(others().count());
+        enough > 0 && others().filter(|id| whole.contains(*id)).count() >= enough
+    })
+}
+
+enum Verdict {
+    Decided(Decision),
+    /// Every directory is empty. Holds their IDs.
+    AllEmpty(Directories),
+    /// Nodes that did not answer.
+    Waits(Vec<u64>),
+}
+
+fn evaluate<'a>(me: u64, members: impl Iterator<Item = &'a u64>, directory: u64, answers: &Statuses) -> Verdict {
+    let founded: Vec<&DirectoryStatus> = answers.values().filter(|s| s.founded).collect();
+    if let Some(other) = founded.iter().find(|s| s.initial_members.get(&me) != Some(&directory)) {
+        return Verdict::Decided(Decision::Join(other.initial_members.clone()));
+    }
+    if let Some(peer) = founded.first() {
+        return Verdict::Decided(Decision::Found(peer.initial_members.clone()));
+    }
+    let missing: Vec<u64> = members.filter(|id| **id != me && !answers.contains_key(id)).copied().collect();
+    if !missing.is_empty() {
+        return Verdict::Waits(missing);
+    }
+    let mut directories: Directories = answers.iter().map(|(id, s)| (*id, s.directory)).collect();
+    directories.insert(me, directory);
+    Verdict::AllEmpty(directories)
+}
+
+/// The data-directory status of each peer.
+type Statuses = BTreeMap<u64, DirectoryStatus>;
+
+/// Nodes and their addresses.
+type Nodes = BTreeMap<u64, NodeRecord>;
+
+/// The results of one round of queries.
+#[derive(Default)]
+struct Responses {
+    hellos: BTreeMap<u64, Hello>,
+    /// The cluster maps of the peers that count this node as a member.
+    maps: Vec<ClusterMap>,
+    /// The addresses that gave no usable answer.
+    failures: Vec<Failure>,
+}
+
+/// An address that gave no usable answer.
+struct Failure {
+    /// The node that is expected there; none at the join address.
+    node: Option<NodeId>,
+    address: String,
+    error: ConnectError<LinkError>,
+}
+
+impl Failure {
+    fn is_node_down(&self) -> bool {
+        self.error.attempts().all(LinkError::is_node_down)
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Failure { node, address, error } = self;
+        match node {
+            Some(node) => write!(f, "cannot reach {node} at {address}: {error}"),
+            None => write!(f, "cannot reach the join address {address}: {error}"),
+        }
+    }
+}
+
+impl Responses {
+    fn statuses(&self) -> Statuses {
+        self.hellos.iter().map(|(id, hello)| (*id, hello.standing.clone())).collect()
+    }
+
+    /// The peers that report no damaged or missing replica.
+    fn intact_nodes(&self) -> BTreeSet<u64> {
+        self.hellos.iter().filter(|(_, theirs)| theirs.standing.whole).map(|(id, _)| *id).collect()
+    }
+
+    /// The first refusal, preferring a final one.
+    fn refused(&self) -> Option<Refused> {
+        let refused = || self.hellos.values().filter_map(|hello| hello.refused.clone());
+        refused().find(|refused| refused.is_final).or_else(|| refused().next())
+    }
+
+    /// The map with which this node joins the cluster of these initial members, or why it is not admitted.
+    fn admission(&self, config: &Config, initial_members: &Directories) -> Result<Joined, Refused> {
+        let me = config.node.0;
+        if let Some(map) =
+            self.maps.iter().filter(|map| map.lists(me, config.advertise.role)).max_by_key(|map| map.version)
+        {
+            return Ok(Joined { version: map.version, map: Some(map.clone()) });
+        }
+        if let Some(refused) = self.refused() {
+            return Err(refused);
+        }
+        // An older release sends no map. This node then starts from the initial map, as far as it can reconstruct it.
+        let is_member = self.maps.is_empty() && self.hellos.values().any(|theirs| theirs.member);
+        if (is_member || initial_members.contains_key(&me))
+            && config.peers.keys().any(|id| initial_members.contains_key(id))
+        {
+            let version = self.hellos.values().map(|theirs| theirs.map_version).max().unwrap_or(0);
+            return Ok(Joined { version, map: None });
+        }
+        Err(Refused::for_now("its nodes may be electing a leader; otherwise see their logs"))
+    }
+
+    /// The outcome of a round after which the node goes on waiting.
+    fn keep_waiting<T, E>(&self, why: impl Into<String>) -> Round<T, E> {
+        let failures = self.failures.iter().map(Failure::to_string);
+        Ok(ControlFlow::Continue([why.into()].into_iter().chain(failures).collect()))
+    }
+}
+
+/// Queries `nodes`, and the join address if this node is applying, until each has answered or timed out.
+async fn query_all(config: &Config, transport: &Transport, nodes: &Nodes, hello: &Hello) -> Responses {
+    query_each(config, transport, nodes, config.join.address.as_ref().filter(|_| hello.applies.is_some()), hello).await
+}
+
+/// Queries `nodes`, except gateways, and whichever node listens at `join_address`.
+async fn query_each(
+    config: &Config,
+    transport: &Transport,
+    nodes: &Nodes,
+    join_address: Option<&String>,
+    hello: &Hello,
+) -> Responses {
+    let mut asking = JoinSet::new();
+    let others = nodes.iter().filter(|(id, record)| **id != config.node.0 && !record.role.is_gateway());
+    let known = others.map(|(id, record)| (Some(NodeId(*id)), record.peer.clone()));
+    let told = join_address.map(|address| (None, address.clone()));
+    for (node, address) in known.chain(told) {
+        let (hello, transport) = (hello.clone(), transport.clone());
+        asking.spawn(async move {
+            let ask =
+                |socket| async { query(transport.dial(socket, &address, QUERY_TIMEOUT).await?, &hello, node).await };
+            let asked = connect(&address, QUERY_TIMEOUT, ask).await;
+            asked.map_err(|error| Failure { node, address, error })
+        });
+    }
+    let mut responses = Responses::default();
+    while let Some(done) = asking.join_next().await {
+        match done {
+            Ok(Ok((hello, map))) => {
+                responses.maps.extend(map);
+                responses.hellos.insert(hello.node.0, hello);
+            }
+            Ok(Err(failure)) => responses.failures.push(failure),
+            Err(_) => {}
+        }
+    }
+    // The same failures give the same message, in whatever order they happened.
+    responses.failures.sort_by_key(|failure| failure.node);
+    responses
+}
+
+fn query_hello(config: &Config, standing: DirectoryStatus) -> Hello {
+    // A query has no incarnation number: it starts no link.
+    Hello { standing, asks_only: true, knows: config.knows, ..Hello::new(config.cluster.clone(), config.node, 0) }
+}
+
+/// Returns a peer's `Hello`, and its cluster map if this node is applying and the peer counts it as a member.
+async fn query(
+    mut stream: Stream,
+    hello: &Hello,
+    expected: Option<NodeId>,
+) -> Result<(Hello, Option<ClusterMap>), LinkError> {
+    let answer = async {
+        let mut buffer = BytesMut::new();
+        let (theirs, _) = handshake(&mut stream, &mut buffer, hello, expected).await?;
+        let gives_map = hello.applies.is_some() && theirs.member;
+        let map = if gives_map { read_map(&mut stream, &mut buffer).await } else { None };
+        Ok((theirs, map))
+    };
+    tokio::time::timeout(QUERY_TIMEOUT, answer).await.unwrap_or(Err(LinkError::HandshakeTimeout))
+}
+
+/// Reads the map that follows a `Hello`. An older release closes the connection instead.
+async fn read_map(stream: &mut Stream, buffer: &mut BytesMut) -> Option<ClusterMap> {
+    let PeerMessage::Map { json } = read_message(stream, buffer).await? else { return None };
+    ClusterMap::from_json(&json).ok()
+}
+
+async fn read_message(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut) -> Option<PeerMessage> {
+    loop {
+        match decode(buffer).ok()? {
+            Some(message) => return Some(message),
+            None if stream.read_buf(buffer).await.ok()? == 0 => return None,
+            None => {}
+        }
+    }
+}
+
+/// Answers handshakes on the peer port while the node waits.
+async fn answer_handshakes(config: &Config, standing: DirectoryStatus, listener: &Listener) -> Infallible {
+    let hello = query_hello(config, standing);
+    let connection = |mut stream: Stream| {
+        let (hello, offer) = (hello.clone(), Offer::of(config));
+        async move {
+            let (mut out, mut buffer) = (Vec::new(), BytesMut::new());
+            let Ok(theirs) = read_hello(&mut stream, &mut buffer).await else { return };
+            if hello.encode_into(&mut out).is_ok() {
+                // The other node asks again if this is lost.
+                let _ = stream.write_all(&out).await;
+            }
+            if hello.agree(&theirs).is_ok() && may_request(&theirs) {
+                answer_request(&mut stream, &mut buffer, std::future::ready(Some(offer))).await;
+            }
+        }
+    };
+    listener.serve(Listener::UNLIMITED, connection).await;
+    std::future::pending().await
+}
+
+/// The cluster version for an empty data directory: that of the existing cluster, if a member answered, or else the
+/// highest that all initial members know.
+///
+/// # Errors
+/// The cluster's version is above `knows`, the highest that this release supports.
+fn cluster_version(knows: ClusterVersion, hellos: &BTreeMap<u64, Hello>) -> Result<ClusterVersion, StartError> {
+    let founded = hellos.values().filter(|theirs| theirs.standing.founded);
+    match founded.map(|theirs| theirs.standing.level).max() {
+        Some(level) if level > knows => Err(StartError::Outdated { level, knows }),
+        Some(level) => Ok(level),
+        None => Ok(hellos.values().map(|theirs| theirs.knows).fold(knows, ClusterVersion::min)),
+    }
+}

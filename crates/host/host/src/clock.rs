@@ -1,0 +1,77 @@
+//! The clocks of the process. Everything else is told the time.
+
+use node::{ClockState, ClockStatus};
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use stdx::{Mono, WallMs, WallOffset};
+
+/// In `CLUSTER_TIME`, until clocks have been compared.
+const UNKNOWN: i64 = i64::MIN;
+/// Readings of two clocks count as simultaneous within this time.
+const SIMULTANEOUS: Duration = Duration::from_micros(100);
+/// After this many readings that were not, the best one is used.
+const READINGS_MAX: usize = 8;
+
+static CLUSTER_TIME: AtomicI64 = AtomicI64::new(UNKNOWN);
+static HEARS_MAJORITY: AtomicBool = AtomicBool::new(false);
+
+/// The clock that runs through pauses and suspension: leases and timeouts are measured with it.
+#[must_use]
+pub fn now() -> Mono {
+    Mono(u64::try_from(platform::since_boot().as_nanos()).unwrap_or(u64::MAX))
+}
+
+/// The cluster time, by which everything expires. It jumps only when a majority of wall clocks does.
+#[must_use]
+pub fn wall() -> WallMs {
+    cluster_offset().wall(now())
+}
+
+/// Whether `wall` rests on more than this machine's clock, or the cluster has no other.
+pub fn is_compared() -> bool {
+    CLUSTER_TIME.load(Acquire) != UNKNOWN
+}
+
+/// The offset of `wall` to `now`.
+pub fn cluster_offset() -> WallOffset {
+    match CLUSTER_TIME.load(Acquire) {
+        UNKNOWN => machine_offset(),
+        offset => WallOffset(offset),
+    }
+}
+
+/// The time at which certificates must be valid. A node without a majority uses its machine's clock: if a wrong cluster time has
+/// expired the certificates of its links, it could not learn of the correction otherwise.
+pub fn for_certificates() -> WallMs {
+    if HEARS_MAJORITY.load(Acquire) { wall() } else { machine() }
+}
+
+/// The machine's wall clock, for diagnostics.
+pub fn machine() -> WallMs {
+    machine_offset().wall(now())
+}
+
+/// The offset of the machine's wall clock to `now`. A thread that is preempted between the two readings repeats them.
+pub fn machine_offset() -> WallOffset {
+    let mut best = (Duration::MAX, WallOffset(0));
+    for _ in 0..READINGS_MAX {
+        let (before, wall, after) = (now(), SystemTime::now(), now());
+        let wall_us =
+            u64::try_from(wall.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros()).unwrap_or(u64::MAX);
+        best = best.min((after.since(before), WallOffset::between(after, wall_us)));
+        if best.0 <= SIMULTANEOUS {
+            break;
+        }
+    }
+    best.1
+}
+
+/// Sets the cluster time.
+pub fn publish(status: ClockStatus) {
+    // A node that restarts within its process keeps the time that it had.
+    if status.state != ClockState::Unchecked {
+        CLUSTER_TIME.store(status.cluster.0, Release);
+    }
+    HEARS_MAJORITY.store(status.hears_majority, Release);
+}

@@ -1,0 +1,219 @@
+//! Namespaces in the admin API. A change is answered only when it is in force on every reachable node, so that a client can use
+//! any of them at once.
+
+use super::commands::{self, MAP_LAG_MAX, poll};
+use crate::Node;
+use crate::clock;
+use api::{
+    CreateNamespace, Endpoint, Error, ErrorCode, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceShard,
+    UpdateNamespace,
+};
+use cluster::{
+    AdminCommand, ClusterMap, Consistency, Layout, NamespaceId, NamespaceRecord, NamespaceSettings, Refusal,
+};
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// How long the hosts of all nodes may take to resolve. Those that do not are taken for other machines.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// All visible namespaces.
+pub fn list(node: &Node) -> NamespaceList {
+    let map = current_map(node);
+    let visible = map.namespaces.iter().filter(|(_, record)| !record.hidden);
+    NamespaceList { namespaces: visible.map(|(id, record)| describe(node, &map, *id, record)).collect() }
+}
+
+/// One namespace, by name.
+pub fn get(node: &Node, name: &str) -> Result<Namespace, Error> {
+    let map = current_map(node);
+    let (id, record) = map.namespace(name).ok_or_else(|| Error::from(&Refusal::NoNamespace(name.to_owned())))?;
+    Ok(describe(node, &map, id, record))
+}
+
+/// Creates a namespace.
+pub async fn create(node: &Node, request: CreateNamespace) -> Result<Namespace, Error> {
+    let CreateNamespace { name, layout, shards, replicas, regions, consistency, port } = request;
+    let settings = settings(UpdateNamespace { replicas, regions: Some(regions), consistency, port })?;
+    let has_port = settings.port.is_some();
+    let order = AdminCommand::CreateNamespace { name: name.clone(), layout: layout.into(), shards, settings };
+    let before = commit(node, &name, &order, has_port).await?;
+    // A lagging map may still hold a deleted namespace of this name.
+    let is_new = |id| !before.namespaces.contains_key(&id);
+    await_everywhere(node, &name, &|map| map.namespace(&name).is_some_and(|(id, _)| is_new(id) && map.is_ready(id)))
+        .await?;
+    get(node, &name)
+}
+
+/// Changes a namespace's settings.
+pub async fn update(node: &Node, name: &str, request: UpdateNamespace) -> Result<Namespace, Error> {
+    let settings = settings(request)?;
+    let has_port = settings.port.is_some();
+    let order = AdminCommand::SetNamespace { name: name.to_owned(), settings };
+    let before = commit(node, name, &order, has_port).await?;
+    let committed = Instant::now();
+    // A concurrent change may replace this one before this node has seen it.
+    let is_superseded = |map: &ClusterMap| map.version > before.version && committed.elapsed() > MAP_LAG_MAX;
+    await_everywhere(node, name, &|map| is_superseded(map) || map.after(&order) == Ok(None)).await?;
+    get(node, name)
+}
+
+/// Deletes a namespace and its data.
+pub async fn delete(node: &Node, name: &str) -> Result<(), Error> {
+    let before = commit(node, name, &AdminCommand::DeleteNamespace { name: name.to_owned() }, false).await?;
+    let id = |map: &ClusterMap| map.namespace(name).map(|(id, _)| id);
+    await_everywhere(node, name, &|map| map.version > before.version && (id(map).is_none() || id(map) != id(&before)))
+        .await
+}
+
+fn current_map(node: &Node) -> Arc<ClusterMap> {
+    node.shared.table().map.clone()
+}
+
+/// Checks the settings of a request, and converts them for the cluster map.
+pub fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
+    let UpdateNamespace { replicas, regions, consistency, port } = request;
+    let consistency = consistency.map(|text| text.parse::<Consistency>()).transpose();
+    let consistency = consistency.map_err(|why| Error::new(ErrorCode::InvalidArgument, why.to_string()))?;
+    if regions.iter().flatten().any(String::is_empty) {
+        return Err(Error::new(ErrorCode::InvalidArgument, "`regions`: a name cannot be empty"));
+    }
+    Ok(NamespaceSettings { replicas, regions: regions.map(|regions| regions.into_iter().collect()), consistency, port })
+}
+
+/// Commits a change, and returns this node's map from before it.
+async fn commit(node: &Node, name: &str, order: &AdminCommand, has_port: bool) -> Result<Arc<ClusterMap>, Error> {
+    commands::await_registration(node, order).await;
+    let before = catch_up(node).await;
+    // Only this node's map can tell which ports to probe, so its refusal is final.
+    if has_port && let Some(after) = before.after(order).map_err(|refusal| Error::from(&refusal))? {
+        probe_ports(node, name, &before, &after).await?;
+    }
+    commands::run(node, order).await?;
+    Ok(before)
+}
+
+/// This node's map, once it is as new as those of its peers.
+pub async fn catch_up(node: &Node) -> Arc<ClusterMap> {
+    let newest = peer_versions(node).into_iter().max().unwrap_or(0);
+    poll(MAP_LAG_MAX, || (current_map(node).version >= newest).then_some(())).await;
+    current_map(node)
+}
+
+/// The same, for a caller that concludes from it that a namespace does not exist. A node that is cut off cannot know that.
+pub async fn catch_up_with_leader(node: &Node) -> Result<Arc<ClusterMap>, Error> {
+    let leader = || node.shared.table().shards.get(&stdx::ShardId::SYSTEM)?.leader();
+    match poll(node.config.timeouts.leader_wait, leader).await {
+        Some(_) => Ok(catch_up(node).await),
+        None => Err(Error::new(ErrorCode::Unavailable, "the system shard has no known leader")),
+    }
+}
+
+/// The map versions that the reachable peers last reported.
+fn peer_versions(node: &Node) -> Vec<u64> {
+    let health = node.others().into_iter().map(|id| node.health(id, clock::now()));
+    health.filter(|health| health.silent.is_none()).filter_map(|health| health.map_version).collect()
+}
+
+async fn await_everywhere(
+    node: &Node,
+    name: &str,
+    shows_change: &(dyn Fn(&ClusterMap) -> bool + Sync),
+) -> Result<(), Error> {
+    await_map(node, &format!("namespace {name:?}"), shows_change).await
+}
+
+/// Waits until this node has a map that `shows_change`, and every reachable peer has that map or a later one.
+pub async fn await_map(
+    node: &Node,
+    subject: &str,
+    shows_change: &(dyn Fn(&ClusterMap) -> bool + Sync),
+) -> Result<(), Error> {
+    let mut version = None;
+    let is_everywhere = || {
+        version = version.or_else(|| Some(current_map(node)).filter(|map| shows_change(map)).map(|map| map.version));
+        version.filter(|version| peer_versions(node).iter().all(|theirs| theirs >= version))
+    };
+    poll(NAMESPACE_TIMEOUT, is_everywhere).await.map(drop).ok_or_else(|| {
+        let why =
+            format!("the change of {subject} is committed, but not yet in force on every node; see `polder status`");
+        Error::new(ErrorCode::NotPropagated, why)
+    })
+}
+
+/// Tries to bind the ports that a change gives to the nodes on this machine.
+async fn probe_ports(node: &Node, name: &str, before: &ClusterMap, after: &ClusterMap) -> Result<(), Error> {
+    let Some((id, record)) = after.namespace(name) else { return Ok(()) };
+    // The namespace's own listeners are no conflict, even if another node on the host takes over their port.
+    let held: Vec<_> = before.nodes.keys().filter_map(|member| before.namespace_port(id, *member)).collect();
+    let deadline = Instant::now() + RESOLVE_TIMEOUT;
+    for member in after.nodes.keys() {
+        let Some((host, port)) = after.namespace_port(id, *member).filter(|address| !held.contains(address)) else {
+            continue;
+        };
+        let addresses = if *member == node.id.0 {
+            vec![SocketAddr::new(listen_address(node, record.layout).ip(), port)]
+        } else {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let resolved = timeout(left, tokio::net::lookup_host(format!("{host}:{port}"))).await;
+            resolved.into_iter().flatten().flatten().collect()
+        };
+        for address in addresses {
+            // Any other error means that the address is not this machine's.
+            if let Err(error) = TcpListener::bind(address)
+                && matches!(error.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied)
+            {
+                let why = format!(
+                    "node {member} cannot listen on {address}: {error}; choose another port (nodes that share a host take consecutive ones)"
+                );
+                return Err(Error::new(ErrorCode::PortInUse, why));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn listen_address(node: &Node, layout: Layout) -> SocketAddr {
+    match layout {
+        Layout::Sharded => node.config.listen.redis_cluster,
+        Layout::Coordination => node.config.listen.etcd,
+        Layout::Colocated | Layout::System => node.config.listen.redis,
+    }
+}
+
+fn describe(node: &Node, map: &ClusterMap, id: NamespaceId, record: &NamespaceRecord) -> Namespace {
+    let table = node.shared.table();
+    let shards = map.shards_of(id).map(|(shard, placed)| NamespaceShard {
+        id: shard.0,
+        slots: [placed.slots.start, placed.slots.end],
+        replicas: placed.replicas.clone(),
+        leader: table.shards.get(&shard).and_then(|handle| handle.leader()).map(|leader| leader.0),
+    });
+    let mut shards: Vec<_> = shards.collect();
+    shards.sort_by_key(|shard| shard.slots);
+    let endpoints = map.nodes.iter().filter_map(|(member, addresses)| {
+        let shared = match record.layout {
+            Layout::Colocated => &addresses.redis,
+            Layout::Sharded => &addresses.redis_cluster,
+            Layout::Coordination => &addresses.etcd,
+            Layout::System => return None,
+        };
+        let own_address = map.namespace_port(id, *member).map(|(host, port)| format!("{host}:{port}"));
+        Some(Endpoint { node: *member, shared_address: shared.clone(), own_address })
+    });
+    Namespace {
+        name: record.name.clone(),
+        layout: record.layout.into(),
+        built_in: record.is_built_in(),
+        ready: map.is_ready(id),
+        replicas: record.replication_factor,
+        regions: record.regions.iter().cloned().collect(),
+        consistency: record.consistency.unwrap_or_default().to_string(),
+        port: record.port,
+        shards,
+        endpoints: endpoints.collect(),
+    }
+}

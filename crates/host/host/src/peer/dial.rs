@@ -1,0 +1,188 @@
+//! The connection this node makes to a peer: keeps it standing and writes what is in the peer's queue.
+
+use crate::bootstrap::identity_grace;
+use crate::clock;
+use crate::link::Outbox;
+use crate::link::{HELLO_TIMEOUT, LinkError, RetryLog, handshake};
+use crate::link::{WRITE_TIMEOUT, Wire};
+use crate::net::{ConnectError, SharedStream, Stream, connect};
+use crate::{End, Node};
+use bytes::BytesMut;
+use cluster::NodeRecord;
+use cluster::{ClusterVersion, Feature};
+use protocol::peer::{FrameError, Hello, Link};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::Backoff;
+use stdx::{NodeId, Rng};
+use tokio::net::TcpStream;
+
+/// Pause before the first attempt after a failure, and the longest.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// How long resolving a name may take, and connecting to one of its addresses.
+const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+
+/// Keeps a link to every other node of the cluster, as they come and go.
+pub async fn keep_links(node: Arc<Node>, hello: Hello, mut rng: Rng) {
+    let mut dialled: BTreeMap<NodeId, Arc<Outbox>> = BTreeMap::new();
+    loop {
+        let outboxes = node.peers.outboxes();
+        for (peer, outbox) in &outboxes {
+            if !dialled.get(peer).is_some_and(|known| Arc::ptr_eq(known, outbox)) {
+                let rng = Rng::new(rng.next_u64());
+                node.spawn_essential("peer-dialer", dial(node.clone(), *peer, outbox.clone(), hello.clone(), rng));
+            }
+        }
+        dialled = outboxes;
+        node.peers.changed().await;
+    }
+}
+
+/// Keeps a link to `peer` as long as it is one.
+async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, mut rng: Rng) {
+    let mut log = RetryLog::default();
+    let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
+    let mut refused_since = None;
+    let mut link = Link::Fast;
+    for attempt in 0.. {
+        if outbox.is_closed() {
+            return;
+        }
+        let Some(address) = address(&node, peer, attempt) else { return };
+        // Earlier events concern earlier links.
+        let mut events = outbox.health.events();
+        match open(&node, peer, &address, &hello).await {
+            Ok(Connection { stream, version, boot, knows }) => {
+                (log, refused_since) = (RetryLog::default(), None);
+                backoff.reset();
+                outbox.health.set_failure(None);
+                outbox.set_up(true);
+                tracing::info!(%peer, %address, "link up");
+                node.link_up(peer);
+                let end = tokio::select! {
+                    biased;
+                    end = events.stale(boot) => end,
+                    end = carry(stream, version, knows, &mut link, &outbox) => end,
+                };
+                outbox.set_up(false);
+                tracing::info!(%peer, why = %end, "link down");
+                node.link_down(peer);
+            }
+            Err(error) => {
+                if let DialError::Declined(LinkError::Refused(why)) = &error {
+                    // One is enough, though others may accept this process.
+                    let since = *refused_since.get_or_insert_with(clock::now);
+                    if clock::now().since(since) >= identity_grace(&node.config) {
+                        node.end(End::Refused(why.clone()));
+                    }
+                } else {
+                    refused_since = None;
+                }
+                let failure = format!("{address}: {error}");
+                if log.should_log(&failure, clock::now()) {
+                    tracing::warn!(%peer, %address, %error, "no link");
+                }
+                outbox.health.set_failure(Some(failure));
+            }
+        }
+        // Between half and all of the pause, so that nodes that lost each other do not retry in step.
+        let pause = backoff.next_pause().as_micros() as u64;
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_micros(rng.range(pause / 2, pause))) => {}
+            // A peer that has returned is dialled at once.
+            Some(_) = events.next() => backoff.reset(),
+        }
+    }
+}
+
+/// Where a peer is sought: in turn where the cluster says that it is, and where the configuration does. A cluster that was moved as
+/// a whole knows its new addresses from there alone. But not where the cluster says that another node is: that one would take the call
+/// for a new link of this node's, and end the old one.
+fn address(node: &Node, peer: NodeId, attempt: usize) -> Option<String> {
+    let table = node.shared.table();
+    let nodes = &table.map.nodes;
+    let configured = node.config.peers.get(&peer.0);
+    let is_free = |r: &&NodeRecord| nodes.iter().all(|(id, other)| *id == peer.0 || other.peer != r.peer);
+    let known: Vec<&NodeRecord> = nodes.get(&peer.0).into_iter().chain(configured.filter(is_free)).collect();
+    Some(known.get(attempt % known.len().max(1))?.peer.clone())
+}
+
+/// A connection that a peer has accepted as this node's link.
+struct Connection {
+    stream: Stream,
+    /// The highest cluster version that the peer supports.
+    knows: ClusterVersion,
+    /// The protocol version agreed on.
+    version: u8,
+    /// The incarnation of the peer.
+    boot: u64,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum DialError {
+    /// No address leads to the peer.
+    #[error("{0}")]
+    Unreachable(ConnectError<LinkError>),
+    /// The peer answered, but there is to be no link.
+    #[error("{0}")]
+    Declined(#[from] LinkError),
+}
+
+async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result<Connection, DialError> {
+    let greet = |socket: TcpStream| async move {
+        platform::set_tcp_user_timeout(&socket, WRITE_TIMEOUT)?;
+        let mut stream = node.transport.dial(socket, address, HELLO_TIMEOUT).await?;
+        let ours = Hello { standing: node.standing(), wall: clock::wall(), ..hello.clone() };
+        let (theirs, version) = handshake(&mut stream, &mut BytesMut::new(), &ours, Some(peer)).await?;
+        Ok((stream, theirs, version))
+    };
+    let (stream, theirs, version) = connect(address, CONNECT_LIMIT, greet).await.map_err(DialError::Unreachable)?;
+    node.check_peer_version(&theirs)?;
+    if theirs.asks_only {
+        return Err(LinkError::NotReady.into());
+    }
+    if let Some(refused) = theirs.refused {
+        return Err(LinkError::Refused(refused.why).into());
+    }
+    if !theirs.member && theirs.map_version > 0 {
+        node.not_a_member(theirs.map_version);
+        return Err(LinkError::NotReady.into());
+    }
+    Ok(Connection { stream, version, boot: theirs.boot, knows: theirs.knows })
+}
+
+/// Writes batches until the connection breaks. The peer says nothing on it after its introduction, so reading only
+/// notices the end. What is found out about the link stays in `link`, for the next connection.
+async fn carry(stream: Stream, version: u8, knows: ClusterVersion, link: &mut Link, outbox: &Outbox) -> LinkError {
+    let reader = SharedStream::new(stream);
+    let mut wire = Wire::new(reader.clone(), version, *link);
+    wire.takes_large_frames = knows.allows(Feature::LargeValues);
+    wire.takes_fragments = knows.allows(Feature::Fragments);
+    wire.sent_bytes = outbox.sent_bytes.clone();
+    let mut messages = Vec::new();
+    let mut ignored = [0; 64];
+    loop {
+        outbox.return_wire(wire);
+        wire = tokio::select! {
+            biased;
+            taken = outbox.next_batch(&mut messages) => match taken {
+                Some(wire) => wire,
+                None => return LinkError::Removed,
+            },
+            read = reader.read(&mut ignored) => return match read {
+                Ok(0) => LinkError::Closed,
+                Ok(_) => LinkError::Frame(FrameError::Garbage),
+                Err(error) => error.into(),
+            },
+        };
+        wire.write(messages.drain(..));
+        if let Err(error) = wire.flush().await {
+            return error;
+        }
+        *link = wire.link;
+        // A link that never waits leaves other tasks their turns all the same.
+        tokio::task::coop::consume_budget().await;
+    }
+}

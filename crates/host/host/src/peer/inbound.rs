@@ -1,0 +1,280 @@
+//! The connections that peers make to this node: what they say is decoded and routed.
+
+use super::admit::{Verdict, judge};
+use super::route::Router;
+use crate::Node;
+use crate::bootstrap::{answer_request, cluster_offer, may_request};
+use crate::clock;
+use crate::link::health::{PeerEvent, dead_host_timeout, detect_dead_host, is_dead_host};
+use crate::link::{LinkError, read_hello, warn_on_clock_skew};
+use crate::net::{Listener, Stream};
+use bytes::BytesMut;
+use cluster::{Incarnation, PeerMessage};
+use parking_lot::Mutex;
+use protocol::peer::{FrameError, Hello, bytes_wanted, decode, decode_fragment, encode_into, starts_with_fragment};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use stdx::NodeId;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::oneshot;
+
+/// At most one line in so long about links that were refused.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Connections on the peer port at a time, introduced or not: four from every node of a large cluster.
+const CONNECTIONS_MAX: usize = 256;
+/// Bytes read at once. They are copied into a buffer of the size that arrived, because entries are kept as slices of it:
+/// a small entry must not keep a large buffer in memory.
+const READ_BYTES: usize = 128 * 1024;
+/// Room reserved at once for a large frame.
+const RESERVE_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// The connection of each peer. It makes one at a time: with the next one the earlier has ended, though this end may not have noticed.
+#[derive(Default)]
+struct Latest(Mutex<BTreeMap<NodeId, (Incarnation, oneshot::Sender<()>)>>);
+
+impl Latest {
+    /// A peer made a connection: what is returned completes when it makes another one. Also says whether an earlier one still stood.
+    fn replace(&self, peer: NodeId, life: Incarnation) -> (oneshot::Receiver<()>, bool) {
+        let (replaced, is_replaced) = oneshot::channel();
+        let earlier = self.0.lock().insert(peer, (life, replaced));
+        (is_replaced, earlier.is_some_and(|(_, earlier)| !earlier.is_closed()))
+    }
+
+    /// The process that made the last connection of a peer, and whether that still stands.
+    fn of(&self, peer: NodeId) -> Option<(Incarnation, bool)> {
+        self.0.lock().get(&peer).map(|(life, replaced)| (*life, !replaced.is_closed()))
+    }
+}
+
+/// Accepts peers until the task is dropped.
+pub async fn listen(node: Arc<Node>, listener: Listener, hello: Hello) {
+    let refusals = Arc::new(Refusals::default());
+    let latest = Arc::new(Latest::default());
+    let connection = |stream: Stream| {
+        let (node, hello, refusals, latest) = (node.clone(), hello.clone(), refusals.clone(), latest.clone());
+        async move {
+            let from = stream.remote_addr();
+            if let Err(error) = serve(&node, stream, &hello, &latest).await
+                && refusals.may_log()
+            {
+                tracing::warn!(%from, %error, "a connection to the peer port was closed");
+            }
+        }
+    };
+    listener.serve(CONNECTIONS_MAX, connection).await;
+}
+
+/// Serves one connection. `Ok` when it stood and then ended in an ordinary way.
+async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Latest) -> Result<(), LinkError> {
+    detect_dead_host(stream.socket(), dead_host_timeout(node.config.raft.election_timeout))?;
+    let mut buffer = BytesMut::new();
+    let theirs = match read_hello(&mut stream, &mut buffer).await {
+        // A port check, or a peer that got through on another address of this node first.
+        Err(LinkError::NoHello) if buffer.is_empty() => return Ok(()),
+        theirs => theirs?,
+    };
+    let is_of_us = hello.agree(&theirs).is_ok();
+    let is_foreign = node.standing().is_foreign_to(&theirs.standing);
+    let Verdict { member, refused } = match node.check_peer_version(&theirs) {
+        _ if !is_of_us => Verdict::default(),
+        _ if is_foreign => Verdict::doubted(false, LinkError::OtherCluster),
+        Err(outdated) => Verdict::doubted(false, outdated),
+        Ok(()) => judge(node, &theirs, latest.of(theirs.node)).await,
+    };
+    let mut out = Vec::new();
+    let map = node.shared.table().map.clone();
+    // A node of another cluster must not take this one's map for a later one of its own, which has forgotten it.
+    let map_version = if is_foreign { 0 } else { map.version };
+    // Read behind the map: whoever is given that hears of its level here.
+    let standing = node.standing();
+    let (wall, why) = (clock::wall(), refused.as_ref().map(|refused| refused.why.clone()));
+    Hello { standing, member, map_version, wall, refused, ..hello.clone() }.encode_into(&mut out)?;
+    if member && why.is_none() && theirs.applies.is_some() {
+        encode_into(&mut out, &PeerMessage::Map { json: map.to_json() })?;
+    }
+    stream.write_all(&out).await?;
+    stream.flush().await?;
+    hello.agree(&theirs)?;
+    if may_request(&theirs) {
+        answer_request(&mut stream, &mut buffer, cluster_offer(node)).await;
+        return Ok(());
+    }
+    if let Some(why) = why {
+        return Err(LinkError::Refused(why));
+    }
+    // A gateway that has just joined may dial before the map that lists it has arrived here. It dials again.
+    if theirs.asks_only || (!member && theirs.map_version > map.version) {
+        return Ok(());
+    }
+    if !member {
+        return Err(LinkError::OtherNode(theirs.node));
+    }
+    warn_on_clock_skew(&theirs);
+    let boot = theirs.boot;
+    let is_new_incarnation = latest.of(theirs.node).is_none_or(|(last, _)| last.boot != boot);
+    let (is_replaced, earlier_stood) = latest.replace(theirs.node, theirs.life());
+    if earlier_stood {
+        node.return_path_down(theirs.node, None);
+    }
+    if is_new_incarnation {
+        node.peers.notify(theirs.node, PeerEvent::Started { boot });
+    }
+    // What changed while there was no connection was not told here.
+    node.invalidate_client_caches();
+    let source = stream.remote_addr();
+    let end = tokio::select! {
+        end = receive(node, stream, theirs.node, buffer) => end,
+        _ = is_replaced => return Ok(()),
+    };
+    node.return_path_down(theirs.node, Some(source));
+    match end {
+        LinkError::Io(error) if is_dead_host(&error) => {
+            node.peers.notify(theirs.node, PeerEvent::Unreachable { boot });
+            Ok(())
+        }
+        LinkError::Io(_) | LinkError::Closed => Ok(()),
+        other => Err(other),
+    }
+}
+
+async fn receive(node: &Arc<Node>, mut stream: Stream, from: NodeId, mut buffer: BytesMut) -> LinkError {
+    let mut router = Router::new(node.clone(), from);
+    let (mut scratch, mut fragments) = (vec![0; READ_BYTES], BytesMut::new());
+    let mut source = Some(stream.remote_addr());
+    let outbox = node.peers.outboxes().remove(&from);
+    loop {
+        loop {
+            match next_whole_message(&mut buffer, &mut fragments) {
+                Ok(Some(message)) => {
+                    source.take().into_iter().for_each(|source| node.return_path_up(from, source));
+                    router.take(message);
+                }
+                Ok(None) => break,
+                Err(error) => {
+                    router.finish();
+                    return error.into();
+                }
+            }
+        }
+        router.finish();
+        match stream.read(&mut scratch).await {
+            Ok(0) => return LinkError::Closed,
+            Ok(n) => {
+                if let Some(outbox) = &outbox {
+                    outbox.received_bytes.fetch_add(n as u64, Relaxed);
+                }
+                append(&mut buffer, &scratch[..n]);
+            }
+            Err(error) => return error.into(),
+        }
+    }
+}
+
+/// Keeps a misconfigured or hostile peer from filling the log.
+#[derive(Debug, Default)]
+struct Refusals {
+    last: Mutex<Option<stdx::Mono>>,
+}
+
+impl Refusals {
+    /// Whether a line may be logged now.
+    fn may_log(&self) -> bool {
+        let now = clock::now();
+        let mut last = self.last.lock();
+        let may = last.is_none_or(|at| now.since(at) >= REFUSAL_LOG_INTERVAL);
+        if may {
+            *last = Some(now);
+        }
+        may
+    }
+}
+
+/// Adds received bytes. Once a large frame has begun to arrive, it gets an allocation of its exact size.
+fn append(buffer: &mut BytesMut, received: &[u8]) {
+    let wanted = bytes_wanted(buffer).max(received.len());
+    if buffer.len() < RESERVE_BYTES_MAX {
+        // The read that completes a large frame may bring more, which must not move the frame.
+        let slack = if wanted > READ_BYTES { READ_BYTES } else { 0 };
+        buffer.reserve((wanted + slack).min(RESERVE_BYTES_MAX));
+    } else if buffer.capacity() - buffer.len() < wanted {
+        let mut whole = BytesMut::with_capacity(buffer.len() + wanted + READ_BYTES);
+        whole.extend_from_slice(buffer);
+        *buffer = whole;
+    }
+    buffer.extend_from_slice(received);
+}
+
+/// Decodes the next message that is complete, in `buffer` or in the `fragments` that have been taken from it.
+fn next_whole_message(buffer: &mut BytesMut, fragments: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> {
+    loop {
+        if !fragments.is_empty()
+            && let Some(message) = next_message(fragments)?
+        {
+            return Ok(Some(message));
+        }
+        if !starts_with_fragment(buffer) {
+            return next_message(buffer);
+        }
+        let Some(fragment) = decode_fragment(buffer)? else { return Ok(None) };
+        append(fragments, &fragment);
+    }
+}
+
+/// Decodes a message. Messages share the buffer's allocation, and log entries live long, so what follows a large frame moves to a new one.
+fn next_message(buffer: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> {
+    let before = buffer.len();
+    let message = decode(buffer);
+    if before - buffer.len() >= RESERVE_BYTES_MAX / 4 {
+        *buffer = BytesMut::from(&buffer[..]);
+    }
+    message
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+
+    #[test]
+    fn a_message_passes_the_fragments_of_a_large_one() {
+        use protocol::peer::{FRAGMENT_BYTES, Link, encode_for, encode_fragment};
+        let map = |bytes| PeerMessage::Map { json: Bytes::from(vec![1; bytes]) };
+        let (mut frames, mut stream) = (Vec::new(), Vec::new());
+        for bytes in [3 * FRAGMENT_BYTES, 2] {
+            encode_for(&mut frames, &map(bytes), 1, Link::Fast).unwrap();
+        }
+        let mut sent = encode_fragment(&mut stream, &frames, Link::Fast);
+        encode_into(&mut stream, &map(1)).unwrap();
+        while sent < frames.len() {
+            sent += encode_fragment(&mut stream, &frames[sent..], Link::Slow);
+        }
+        let (mut buffer, mut fragments, mut sizes) = (BytesMut::new(), BytesMut::new(), Vec::new());
+        for received in stream.chunks(3) {
+            append(&mut buffer, received);
+            while let Some(PeerMessage::Map { json }) = next_whole_message(&mut buffer, &mut fragments).unwrap() {
+                sizes.push(json.len());
+            }
+        }
+        assert_eq!(sizes, [1, 3 * FRAGMENT_BYTES, 2]);
+    }
+
+    #[test]
+    fn a_small_message_does_not_keep_a_large_one_in_memory() {
+        let mut stream = Vec::new();
+        for bytes in [9 << 20, 100] {
+            protocol::peer::encode_into(&mut stream, &PeerMessage::Map { json: Bytes::from(vec![1; bytes]) }).unwrap();
+        }
+        let (mut buffer, mut payloads) = (BytesMut::new(), Vec::new());
+        for received in stream.chunks(READ_BYTES) {
+            append(&mut buffer, received);
+            while let Some(PeerMessage::Map { json }) = next_message(&mut buffer).unwrap() {
+                payloads.push(json);
+            }
+        }
+        assert_eq!(payloads.iter().map(Bytes::len).collect::<Vec<_>>(), [9 << 20, 100]);
+        assert!(payloads[0].is_unique());
+    }
+}

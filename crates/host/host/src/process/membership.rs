@@ -1,0 +1,215 @@
+//! The other nodes as this one knows them: who they are, which of them are reachable, and which can lead.
+
+use crate::Node;
+use crate::clock;
+use crate::mailbox::Wakes;
+use cluster::{AdminCommand, Eligibility, PeerMessage};
+use config::Config;
+use gateway::Gateway;
+use node::{ConsensusInput, Liveness, LivenessOutput, Shared, StateInput};
+use parking_lot::Mutex;
+use platform::AbortOnPanic;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use stdx::{Mono, NodeId, ShardId};
+use tokio::sync::{Notify, watch};
+
+/// What follows the cluster map and the heartbeats.
+pub struct Membership {
+    /// The version of the current cluster map, for tasks that follow it.
+    pub map_version: watch::Sender<u64>,
+    /// Held while a cluster map is adopted.
+    pub(super) adopting: Mutex<()>,
+    pub(super) liveness: Mutex<Liveness>,
+    /// The peers that were logged as unreachable.
+    pub(super) logged_suspects: Mutex<BTreeMap<NodeId, Mono>>,
+    /// Notified when a peer becomes unreachable. This node may be the one that is cut off, and miss changes.
+    pub(super) peer_unreachable: Notify,
+}
+
+impl Membership {
+    pub(super) fn new(config: &Config, shared: &Arc<Shared>, gateway: &Gateway) -> Membership {
+        // A peer is suspected after an election timeout without a heartbeat.
+        let mut liveness = Liveness::new(shared.clone(), gateway.users.clone(), [], config.raft.election_timeout);
+        clock::publish(liveness.compare_clocks(clock::now(), clock::machine_offset()));
+        Membership {
+            map_version: watch::Sender::new(shared.table().map.version),
+            adopting: Mutex::default(),
+            liveness: Mutex::new(liveness),
+            logged_suspects: Mutex::default(),
+            peer_unreachable: Notify::new(),
+        }
+    }
+}
+
+impl Node {
+    /// Makes the other nodes of the cluster map the peers of the links and the failure detector.
+    pub fn sync_peers(&self) {
+        let others = self.others();
+        let gone = self.membership.liveness.lock().meet(&others, clock::now());
+        // A later node with the same ID must not inherit a removed node's status.
+        gone.iter().for_each(|id| self.broadcast_fitness(*id, Eligibility::Eligible));
+        gone.iter().for_each(|id| self.set_tracking_peer(*id, false));
+        self.peers.set_peers(&others);
+    }
+
+    /// The other nodes of the cluster.
+    #[must_use]
+    pub fn others(&self) -> BTreeSet<NodeId> {
+        self.shared.table().map.nodes.keys().map(|id| NodeId(*id)).filter(|id| *id != self.id).collect()
+    }
+
+    /// Updates this node's record in the cluster map, if its advertised addresses have changed.
+    pub fn correct_addresses(&self, wakes: &mut Wakes) {
+        let map = &self.shared.table().map;
+        let record = &map.storable(&self.config.advertise);
+        let Some(known) = map.nodes.get(&self.id.0).filter(|known| *known != record) else { return };
+        let admit = AdminCommand::Admit { node: self.id.0, record: record.clone() };
+        self.send_admin_command(&admit, wakes);
+        // Peers dial the old address, so this node learns of no leader. Its own messages still arrive, so ask all of
+        // them.
+        if known.peer != record.peer {
+            for peer in self.others() {
+                let (id, request) = (
+                    self.routing.dispatcher.lock().draw_id(),
+                    self.gateway.control(ShardId::SYSTEM, admit.clone().into()),
+                );
+                wakes.send(peer, PeerMessage::Forward { id, request });
+            }
+        }
+    }
+
+    /// Reacts to a shard's leader becoming known or being lost.
+    pub fn leaders_changed(&self, wakes: &mut Wakes) {
+        self.invalidate_client_caches();
+        self.gateway.unsubscribe_moved_channels(&self.shared.table(), clock::now());
+        self.gateway.announce_masters(&self.shared.table(), clock::now());
+        self.dispatch(wakes, |dispatcher, out| dispatcher.leaders_changed(clock::now(), out));
+    }
+
+    /// Abandons the requests of an unreachable peer, so that no blocking command consumes data that it cannot deliver.
+    fn peer_lost(&self, id: NodeId) {
+        self.forwards_abandoned(id, 0..=u64::MAX);
+        self.calls.abandon(id);
+        self.workers.iter().for_each(|w| w.state.send(StateInput::PeerLost(id)));
+    }
+
+    fn peer_found(&self, id: NodeId) {
+        self.workers.iter().for_each(|w| w.state.send(StateInput::PeerFound(id)));
+    }
+
+    /// Runs `f` on the failure detector and carries out its outputs.
+    pub fn liveness(&self, wakes: &mut Wakes, f: impl FnOnce(&mut Liveness, &mut Vec<LivenessOutput>)) {
+        let mut out = Vec::new();
+        // The failure detector must not be used after a panic in it.
+        let guard = AbortOnPanic;
+        f(&mut self.membership.liveness.lock(), &mut out);
+        drop(guard);
+        let mut leaders = false;
+        let mut suspects = false;
+        for output in out {
+            match output {
+                LivenessOutput::Send(to, message) => wakes.send(to, message),
+                LivenessOutput::Silent(id) => {
+                    self.log_suspected(id);
+                    self.membership.peer_unreachable.notify_one();
+                    suspects = true;
+                    leaders = true;
+                    self.broadcast_to_consensus(|| ConsensusInput::Silent(id));
+                    self.peer_lost(id);
+                    // Requests sent there will not be answered in time, if ever. Their waiters are notified at once,
+                    // and later requests wait for the election instead of for a paused node.
+                    self.dispatch(wakes, |dispatcher, out| dispatcher.link_down(id, clock::now(), out));
+                }
+                LivenessOutput::Heard(id) => {
+                    self.log_heard(id);
+                    suspects = true;
+                    self.broadcast_to_consensus(|| ConsensusInput::LinkUp(id));
+                    self.peer_found(id);
+                    if self.peers.is_up(id) {
+                        self.dispatch(wakes, |dispatcher, out| dispatcher.link_up(id, clock::now(), out));
+                    }
+                }
+                LivenessOutput::NewMap(map) => self.adopt_map(&map),
+                LivenessOutput::NewUsers(users) => self.adopt_users(&users),
+                LivenessOutput::Eligibility(id, eligibility) => {
+                    self.log_fitness(id, eligibility);
+                    self.broadcast_fitness(id, eligibility);
+                }
+                LivenessOutput::LeadersChanged => leaders = true,
+            }
+        }
+        if suspects {
+            self.publish_suspects();
+        }
+        if leaders {
+            self.leaders_changed(wakes);
+        }
+    }
+
+    /// This node's leader eligibility, judged by its local state alone.
+    #[must_use]
+    pub fn condition(&self) -> Eligibility {
+        if self.workers.iter().any(|w| w.full.load(Relaxed)) {
+            Eligibility::Full
+        } else if self.draining() {
+            Eligibility::Ineligible
+        } else if self.workers.iter().any(|w| w.stalled.load(Relaxed)) {
+            Eligibility::Stalled
+        } else {
+            Eligibility::Eligible
+        }
+    }
+
+    /// Tells every worker whether a node, possibly this one, can lead.
+    pub fn broadcast_fitness(&self, id: NodeId, eligibility: Eligibility) {
+        self.broadcast_to_consensus(|| ConsensusInput::Eligibility(id, eligibility));
+        self.workers.iter().for_each(|w| w.state.send(StateInput::Eligibility(id, eligibility)));
+    }
+
+    /// Whether the failure detector considers a node alive.
+    #[must_use]
+    pub fn alive(&self, id: NodeId) -> bool {
+        self.membership.liveness.lock().alive(id)
+    }
+
+    fn publish_suspects(&self) {
+        let mut suspects = self.others();
+        let liveness = self.membership.liveness.lock();
+        suspects.retain(|id| !liveness.alive(*id));
+        drop(liveness);
+        self.gateway.set_suspects(suspects);
+    }
+
+    /// Handles an outbound link coming up.
+    pub fn link_up(&self, id: NodeId) {
+        let mut wakes = Wakes::default();
+        self.peer_found(id);
+        for pause in self.gateway.pauses(clock::now()) {
+            self.peers.send(id, PeerMessage::Pause(pause));
+        }
+        self.gateway.share_state(Some(id));
+        // This must precede any request of a tracking client.
+        if self.gateway.tracker.counts().clients > 0 {
+            self.peers.send(id, PeerMessage::Listen);
+        }
+        self.liveness(&mut wakes, |liveness, _| liveness.link_up(id));
+        self.resume_forwarding(id, &mut wakes);
+        wakes.finish(&self.peers);
+        self.publish_suspects();
+    }
+
+    /// Handles a broken link from or to a peer, which suggests that its process has died.
+    pub fn link_down(&self, id: NodeId) {
+        let mut wakes = Wakes::default();
+        let now = clock::now();
+        self.liveness(&mut wakes, |liveness, _| liveness.link_down(id, now));
+        self.broadcast_to_consensus(|| ConsensusInput::LinkDown(id));
+        self.peer_lost(id);
+        self.invalidate_client_caches();
+        self.dispatch(&mut wakes, |dispatcher, out| dispatcher.link_down(id, now, out));
+        wakes.finish(&self.peers);
+        self.publish_suspects();
+    }
+}

@@ -1,0 +1,33 @@
+//! Forwarding published messages, and confirming subscriptions (docs/adr/0044-publishers-filter-under-a-lease.md).
+
+use crate::Node;
+use crate::clock;
+use cluster::{PeerMessage, Publication, Query};
+use command::Reply;
+use std::sync::Arc;
+use stdx::NodeId;
+
+impl Node {
+    /// Sends published messages to the other nodes that may have a subscriber.
+    pub fn publish_to_peers(&self, publications: Vec<Publication>) {
+        for publication in publications {
+            let uninterested = self.gateway.hub.uninterested_peers(&publication, clock::now());
+            self.peers.send_to_all_except(&uninterested, &PeerMessage::Publish(publication));
+        }
+    }
+
+    /// Waits until every other node either knows this node's subscriptions, or sends it all messages. Returns the answers of the former.
+    pub async fn subscription_barrier(self: Arc<Self>) -> Vec<(NodeId, Reply)> {
+        let grants = self.gateway.hub.grants();
+        let answers = self.clone().ask(Query::Barrier, false, true, None).await;
+        let mut unanswered = self.others();
+        for (peer, _) in &answers {
+            unanswered.remove(peer);
+        }
+        let wait = grants.expiry(unanswered).since(clock::now());
+        if !wait.is_zero() {
+            tokio::time::sleep(wait).await;
+        }
+        answers
+    }
+}

@@ -1,0 +1,228 @@
+//! Asking all reachable nodes a `Query`, answering theirs, and the gateway's other ways out of its crate.
+
+use super::calls::Handlers;
+use crate::Node;
+use crate::clock;
+use crate::tasks;
+use access::User;
+use bytes::Bytes;
+use cluster::{ClientMessage, PeerMessage, Publication, Query};
+use command::{Command, Reply};
+use gateway::{Context, Gateway, PeerSender};
+use node::{ScriptServer, Shared};
+use parking_lot::Mutex;
+use state::DataStats;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use stdx::NodeId;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+/// How often large counts of expiring keys are checked for renewal.
+const EXPIRY_COUNT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// This node's unanswered queries, and its handlers of other nodes' calls.
+pub struct Queries {
+    pub(super) handlers: Handlers,
+    next_id: AtomicU64,
+    /// By the node that was asked and the query's ID. Dropping a sender ends the wait for that node.
+    waiting: Mutex<BTreeMap<(NodeId, u64), oneshot::Sender<Reply>>>,
+    /// Keys are counted for one `INFO` at a time. The others then mostly reuse its count.
+    counting: Semaphore,
+}
+
+impl Queries {
+    pub(super) fn new(first_id: u64) -> Queries {
+        let (handlers, waiting) = Default::default();
+        Queries { handlers, next_id: AtomicU64::new(first_id), waiting, counting: Semaphore::new(1) }
+    }
+
+    /// An ID that this process has not used, nor an earlier one on this node.
+    pub fn draw_id(&self) -> u64 {
+        self.next_id.fetch_add(1, Relaxed)
+    }
+
+    /// Stops waiting for a node that has become unreachable.
+    pub(super) fn abandon(&self, node: NodeId) {
+        self.waiting.lock().retain(|(asked, _), _| *asked != node);
+    }
+}
+
+/// Removes a query from `Queries` when its asker stops waiting.
+struct Asked<'a> {
+    queries: &'a Queries,
+    id: u64,
+    answers: Vec<(NodeId, oneshot::Receiver<Reply>)>,
+}
+
+impl Drop for Asked<'_> {
+    fn drop(&mut self) {
+        let mut waiting = self.queries.waiting.lock();
+        self.answers.iter().for_each(|(node, _)| drop(waiting.remove(&(*node, self.id))));
+    }
+}
+
+impl Node {
+    /// Asks this node, the reachable other nodes, or both. Returns the answers that arrive before their node is
+    /// suspected to be down, and within `limit`.
+    pub async fn ask(
+        self: Arc<Self>,
+        query: Query,
+        own: bool,
+        peers: bool,
+        limit: Option<Duration>,
+    ) -> Vec<(NodeId, Reply)> {
+        // A node that sends heartbeats but no answer is given twice as long as a silent one.
+        let deadline = Instant::now() + limit.unwrap_or(Duration::MAX).min(2 * self.config.raft.election_timeout);
+        let id = self.calls.draw_id();
+        let mut asked = Asked { queries: &self.calls, id, answers: Vec::new() };
+        for peer in
+            self.others().into_iter().filter(|peer| peers && self.gateway.alive(*peer) && self.peers.is_up(*peer))
+        {
+            let (sender, answer) = oneshot::channel();
+            self.calls.waiting.lock().insert((peer, id), sender);
+            asked.answers.push((peer, answer));
+            self.peers.send(peer, PeerMessage::Clients(ClientMessage::Query { id, query: query.clone() }));
+        }
+        let mut answers = Vec::new();
+        if own {
+            answers.push((self.id, self.clone().answer_query(query).await));
+        }
+        for (peer, answer) in &mut asked.answers {
+            if let Ok(Ok(reply)) = timeout_at(deadline, answer).await {
+                answers.push((*peer, reply));
+            }
+        }
+        answers
+    }
+
+    /// Asks one other node. `None` if it becomes unreachable, or does not answer within `limit`.
+    pub(super) async fn ask_peer(&self, peer: NodeId, query: Query, limit: Duration) -> Option<Reply> {
+        let (id, (sender, answer)) = (self.calls.draw_id(), oneshot::channel());
+        self.calls.waiting.lock().insert((peer, id), sender);
+        let mut asked = Asked { queries: &self.calls, id, answers: vec![(peer, answer)] };
+        self.peers.send(peer, PeerMessage::Clients(ClientMessage::Query { id, query }));
+        timeout_at(Instant::now() + limit, &mut asked.answers[0].1).await.ok()?.ok()
+    }
+
+    pub(super) fn send_answer(&self, to: NodeId, id: u64, reply: Reply) {
+        self.peers.send(to, PeerMessage::Clients(ClientMessage::Answer { id, reply }));
+    }
+
+    /// Handles another node's message about clients. Only counts of keys and typed calls are answered out of order.
+    pub fn client_message(self: &Arc<Self>, from: NodeId, message: ClientMessage) {
+        match message {
+            ClientMessage::Query { id, query } if counts_keys(&query) => {
+                let node = self.clone();
+                tasks::spawn(
+                    "peer-call",
+                    async move { node.send_answer(from, id, node.clone().answer_query(query).await) },
+                );
+            }
+            ClientMessage::Query { id, query } => {
+                if !self.take_call(from, id, &query) {
+                    self.send_answer(from, id, self.with_context(|cx| cx.answer(&query)));
+                }
+            }
+            ClientMessage::Answer { id, reply } => {
+                if let Some(asker) = self.calls.waiting.lock().remove(&(from, id)) {
+                    // The asker may just have given up.
+                    let _ = asker.send(reply);
+                }
+            }
+            notice @ ClientMessage::Tenancy(_) => self.take_notice(from, &PeerMessage::Clients(notice)),
+            message => self.gateway.receive(from, message, clock::now()),
+        }
+    }
+
+    async fn answer_query(self: Arc<Self>, query: Query) -> Reply {
+        if !counts_keys(&query) {
+            return self.with_context(|cx| cx.answer(&query));
+        }
+        let (_turn, node) = (self.calls.counting.acquire().await, self.clone());
+        tasks::blocking(move || node.with_context(|cx| cx.answer(&query))).await
+    }
+
+    fn with_context<T>(&self, work: impl FnOnce(Context<'_>) -> T) -> T {
+        with_context(&self.gateway, &self.shared, work)
+    }
+
+    /// Lets the gateway send to other nodes.
+    pub fn connect_gateway(self: &Arc<Self>) {
+        self.gateway.connect_peers(Box::new(Links(Arc::downgrade(self))), &self.shared.table().map);
+    }
+
+    /// What answers the commands of scripts that are about the server.
+    #[must_use]
+    pub fn script_server(&self) -> Arc<dyn ScriptServer> {
+        Arc::new(ScriptGateway { gateway: self.gateway.clone(), shared: self.shared.clone() })
+    }
+}
+
+fn counts_keys(query: &Query) -> bool {
+    matches!(query, Query::Info { keyspace: true, .. })
+}
+
+fn with_context<T>(gateway: &Gateway, shared: &Shared, work: impl FnOnce(Context<'_>) -> T) -> T {
+    work(Context { gateway, table: &shared.table(), now: clock::now(), wall: clock::wall() })
+}
+
+/// Renews the counts of expiring keys that are too large for `INFO` to wait for.
+pub async fn count_expiring_keys(node: Arc<Node>) {
+    loop {
+        tokio::time::sleep(EXPIRY_COUNT_INTERVAL).await;
+        let node = node.clone();
+        tasks::blocking(move || node.with_context(|cx| cx.gateway.count_expiring_keys(cx))).await;
+    }
+}
+
+/// Weak, because the node owns the gateway.
+#[derive(Debug)]
+struct Links(Weak<Node>);
+
+impl PeerSender for Links {
+    fn send(&self, to: NodeId, message: PeerMessage) {
+        if let Some(node) = self.0.upgrade() {
+            node.peers.send(to, message);
+        }
+    }
+
+    fn send_to_all(&self, message: &PeerMessage) {
+        if let Some(node) = self.0.upgrade() {
+            node.peers.send_to_all(message);
+        }
+    }
+}
+
+#[derive(Debug)]
+struct ScriptGateway {
+    gateway: Arc<Gateway>,
+    shared: Arc<Shared>,
+}
+
+impl ScriptServer for ScriptGateway {
+    fn time_limit(&self) -> Duration {
+        self.gateway.settings.script_time()
+    }
+
+    fn reduced_limit(&self, namespace: u32, user: Option<&User>) -> Option<(Duration, String)> {
+        let refusal = self.gateway.tenants.probation(namespace, &user?.name, clock::now())?;
+        Some((tenancy::PROBATION_SCRIPT_TIME, refusal.line()))
+    }
+
+    fn timed_out(&self, namespace: u32, user: Option<&User>) {
+        if let Some(user) = user {
+            self.gateway.tenants.script_timed_out(namespace, &user.name, clock::now());
+        }
+    }
+
+    fn receivers(&self, namespace: u32, channel: &Bytes, sharded: bool) -> usize {
+        self.gateway.hub.receivers(&Publication { namespace, sharded, channel: channel.clone(), payload: Bytes::new() })
+    }
+
+    fn call(&self, namespace: u32, command: &Command, data: &mut dyn FnMut(bool) -> DataStats) -> Reply {
+        with_context(&self.gateway, &self.shared, |cx| cx.answer_script(namespace, command, data))
+    }
+}

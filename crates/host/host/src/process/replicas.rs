@@ -1,0 +1,150 @@
+//! The condition of this node's replicas: their logs, quarantines, failed consistency checks, and engine corruption.
+
+use crate::Node;
+use crate::clock;
+use crate::datadir::SharedDisk;
+use cluster::Feature;
+use parking_lot::Mutex;
+use protocol::peer::DirectoryStatus;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+use stdx::{Mono, ShardId};
+use storage::Finding;
+use storage::log::LogReader;
+
+/// Damage is reported for at least this long: most repairs end before anybody could look.
+const REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
+
+/// What a node knows about its replicas beside their state.
+pub struct Replicas {
+    /// The log of each worker. A gateway has none.
+    pub logs: OnceLock<Vec<LogReader<SharedDisk>>>,
+    /// Asks the flush thread to write all applied state to the engine.
+    pub wants_flush: AtomicBool,
+    /// The differences that the last consistency check found, by shard.
+    pub differences: Mutex<BTreeMap<ShardId, String>>,
+    pub(super) quarantined: Mutex<BTreeMap<ShardId, String>>,
+    /// New replicas that wait for a snapshot.
+    pub(super) arriving: Mutex<BTreeSet<ShardId>>,
+    /// The constant part of the data-directory status.
+    standing: DirectoryStatus,
+    engine_damage: Mutex<Option<String>>,
+    /// When damage was last found.
+    damaged_at: Mutex<Option<Mono>>,
+}
+
+impl Replicas {
+    pub(super) fn new(standing: DirectoryStatus) -> Replicas {
+        let (logs, wants_flush, differences, quarantined, arriving, engine_damage, damaged_at) = Default::default();
+        Replicas { logs, wants_flush, differences, quarantined, arriving, standing, engine_damage, damaged_at }
+    }
+}
+
+impl Node {
+    /// The data-directory status that this node reports in handshakes.
+    #[must_use]
+    pub fn standing(&self) -> DirectoryStatus {
+        let whole = self.replicas.quarantined.lock().is_empty()
+            && self.replicas.arriving.lock().is_empty()
+            && self.replicas.engine_damage.lock().is_none();
+        let level = self.shared.table().map.required().max(self.replicas.standing.level);
+        DirectoryStatus { whole, level, ..self.replicas.standing.clone() }
+    }
+
+    /// Narrows damage in the engine down to the replicas that it touches. Where that fails, the whole engine is replaced.
+    pub fn confine_damage(&self) {
+        if self.engine_damage().is_some() {
+            return;
+        }
+        let may_confine = self.shared.table().map.cluster_version.allows(Feature::Resilience);
+        if let Some(Ok(found)) = may_confine.then(|| self.store.confine_damage()) {
+            found.into_iter().for_each(|finding| self.report_finding(finding));
+        } else if let Some(why) = self.store.engine().damage() {
+            self.engine_damaged(why);
+        }
+    }
+
+    fn report_finding(&self, finding: Finding) {
+        match finding {
+            Finding::DamagedTable(why) => tracing::error!(
+                event = "table-damaged",
+                why,
+                "a file of the engine is damaged; the replicas that it touches are repaired"
+            ),
+            Finding::NoSpace(shard, why) => tracing::warn!(
+                event = "repair-needs-space",
+                %shard,
+                why,
+                "a repair waits for disk space, so the damaged replica's data is deleted first; if it still waits, delete keys or enlarge the disk"
+            ),
+        }
+        *self.replicas.damaged_at.lock() = Some(clock::now());
+    }
+
+    /// Whether this node has damaged data, or has found some lately.
+    #[must_use]
+    pub fn has_recent_damage(&self) -> bool {
+        let is_recent = self.replicas.damaged_at.lock().is_some_and(|at| clock::now().since(at) < REPORTED_FOR);
+        is_recent || self.store.engine().damage().is_some() || !self.replicas.quarantined.lock().is_empty()
+    }
+
+    /// Records that a local replica is quarantined.
+    pub fn quarantine(&self, shard: ShardId, why: String) {
+        tracing::error!(event = "replica-quarantined", %shard, why, "replica quarantined: it is rebuilt from its peers");
+        self.replicas.quarantined.lock().insert(shard, why);
+        *self.replicas.damaged_at.lock() = Some(clock::now());
+    }
+
+    /// Records that a quarantined or new replica was rebuilt from its peers.
+    pub fn rebuilt(&self, shard: ShardId) {
+        tracing::info!(event = "replica-rebuilt", %shard, "replica rebuilt");
+        self.replicas.quarantined.lock().remove(&shard);
+        self.replicas.arriving.lock().remove(&shard);
+    }
+
+    /// The quarantined replicas, with the reason for each.
+    #[must_use]
+    pub fn quarantined(&self) -> BTreeMap<ShardId, String> {
+        self.replicas.quarantined.lock().clone()
+    }
+
+    /// Records the result of a consistency check of a shard's replicas.
+    pub fn record_comparison(&self, shard: ShardId, difference: Option<String>) {
+        if let Some(how) = difference {
+            tracing::error!(event = "replicas-differ", %shard, how, "a consistency check found replicas that differ");
+            self.replicas.differences.lock().insert(shard, how);
+        } else {
+            self.replicas.differences.lock().remove(&shard);
+        }
+    }
+
+    /// The shards whose last consistency check failed, with the difference. Only a local replica learns of a later check.
+    #[must_use]
+    pub fn differences(&self) -> BTreeMap<ShardId, String> {
+        let table = self.shared.table();
+        let mut differences = self.replicas.differences.lock().clone();
+        differences.retain(|shard, _| table.shards.get(shard).is_some_and(|shard| shard.local.is_some()));
+        differences
+    }
+
+    /// Records that the engine has detected corruption. The first report is kept.
+    pub fn engine_damaged(&self, why: String) {
+        let mut damage = self.replicas.engine_damage.lock();
+        if damage.is_none() {
+            tracing::error!(
+                event = "engine-damaged",
+                why,
+                "the engine is damaged; it is rebuilt when enough other nodes are intact"
+            );
+            *damage = Some(why);
+        }
+    }
+
+    /// The corruption that the engine has detected, if any.
+    #[must_use]
+    pub fn engine_damage(&self) -> Option<String> {
+        self.replicas.engine_damage.lock().clone()
+    }
+}

@@ -1,0 +1,210 @@
+//! Drives this node's `tenancy::Tenants`: its ticks, its messages, and the quotas that shards and caches enforce.
+
+use crate::clock;
+use crate::tasks;
+use crate::{Node, Notice};
+use cluster::{ClientMessage, ClusterMap, Feature, NamespaceId, PeerMessage, QuotaHolder, Resource};
+use node::{Execution, RouteTable};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::{Mono, NodeId};
+use storage::CacheShare;
+use tenancy::{Message, QuotaStatus, Spent, Surroundings, TICK};
+
+/// The latency that threads and timers may add to a request on an idle node.
+const SCHEDULING: Duration = Duration::from_millis(2);
+/// How fast the lowest known sync time and round trip may rise, per tick. They double in 10 s.
+const BASELINE_GROWTH: f64 = 1.007;
+/// Execution times for a peer's clients are sent once they add up to this, and otherwise with the next tick.
+const SEND_AT_NS: u64 = 1_000_000;
+/// A quota is logged when its use reaches the first percentage, and again only after it has fallen below the second.
+const WARNING_PERCENT: (u64, u64) = (80, 70);
+
+/// Execution times that are still to be sent, by the node of their clients.
+#[derive(Default)]
+pub(super) struct Unsent(Mutex<BTreeMap<NodeId, Vec<Spent>>>);
+
+/// What the task keeps between ticks.
+#[derive(Default)]
+struct Ticker {
+    /// The recent minimum of the slowest node's sync time, and of the longest round trip.
+    baselines: [Option<Duration>; 2],
+    warned: BTreeSet<(QuotaHolder, Resource)>,
+    cache_shares: BTreeMap<u32, CacheShare>,
+}
+
+/// Runs a tick every `TICK`.
+pub async fn govern_tenants(node: Arc<Node>) {
+    let mut ticker = Ticker::default();
+    loop {
+        let due = clock::now() + TICK;
+        tokio::time::sleep(TICK).await;
+        // A woken request waits behind the other tasks, and so does this one after it has yielded.
+        tokio::task::yield_now().await;
+        ticker.tick(&node, due);
+    }
+}
+
+fn led_sizes(node: &Node, table: &RouteTable) -> Vec<(u32, u64)> {
+    let led =
+        table.shards.values().filter(|shard| shard.storage_quota.limit().is_some() && shard.leader() == Some(node.id));
+    led.filter(|shard| !shard.extent().forming).filter_map(|shard| Some((shard.id.0, shard.logical_bytes()?))).collect()
+}
+
+/// Tells each shard with a storage quota how much the others hold.
+fn share_storage(node: &Node, table: &RouteTable) {
+    let sizes = node.gateway.tenants.shard_sizes();
+    let limited = || table.shards.values().filter(|shard| shard.storage_quota.limit().is_some());
+    let size = |shard: u32| sizes.get(&shard).copied().unwrap_or(0);
+    let mut totals: BTreeMap<NamespaceId, u64> = BTreeMap::new();
+    limited().for_each(|shard| *totals.entry(shard.namespace).or_default() += size(shard.id.0));
+    for shard in limited() {
+        let total = totals.get(&shard.namespace).copied().unwrap_or(0);
+        shard.storage_quota.set_elsewhere(total.saturating_sub(size(shard.id.0)));
+    }
+}
+
+impl Ticker {
+    /// Not inlined, so that profiles show its cost.
+    #[inline(never)]
+    fn tick(&mut self, node: &Arc<Node>, due: Mono) {
+        let (table, now) = (node.shared.table(), clock::now());
+        let peers: Vec<NodeId> = node.others().into_iter().filter(|peer| node.gateway.alive(*peer)).collect();
+        let (expected_latency, sizes) = (self.expected_latency(node, &peers, now), led_sizes(node, &table));
+        let cx = Surroundings { now, peers: &peers, expected_latency, lateness: now.since(due), sizes: &sizes };
+        if let Some(report) = node.gateway.tenants.tick(cx) {
+            node.send_tenancy(None, &Message::Report(report));
+        }
+        let unsent = std::mem::take(&mut *node.admission.unsent_executions.0.lock());
+        unsent.into_iter().for_each(|(peer, spent)| node.send_tenancy(Some(peer), &Message::Spent(spent)));
+        share_storage(node, &table);
+        self.warn(node, &table);
+        self.share_cache(node, &table);
+    }
+
+    /// A forwarded write takes two round trips and up to two syncs. Twice that is allowed.
+    fn expected_latency(&mut self, node: &Node, peers: &[NodeId], now: Mono) -> Duration {
+        let healths: Vec<_> = peers.iter().chain([&node.id]).map(|id| node.health(*id, now)).collect();
+        let sync =
+            healths.iter().filter_map(|health| health.health_sample.as_ref()?.sync_us).max().map(Duration::from_micros);
+        let round_trip = healths.iter().filter_map(|health| health.round_trip).max();
+        for (baseline, current) in self.baselines.iter_mut().zip([sync, round_trip]) {
+            let grown = baseline.map(|baseline| baseline.mul_f64(BASELINE_GROWTH) + Duration::from_micros(1));
+            *baseline = current.map(|current| grown.unwrap_or(current).min(current)).or(*baseline);
+        }
+        SCHEDULING + 4 * self.baselines.iter().flatten().sum::<Duration>()
+    }
+
+    /// One node logs for the cluster.
+    fn warn(&mut self, node: &Node, table: &RouteTable) {
+        let leads = node.runs_jobs_of(stdx::ShardId::SYSTEM);
+        let standings =
+            if leads && !table.map.quotas.is_default() { node.gateway.tenants.standings() } else { Vec::new() };
+        let before = std::mem::take(&mut self.warned);
+        for QuotaStatus { holder, resource, limit, used } in standings {
+            let (used, key) = (used.unwrap_or(0), (holder, resource));
+            let (was_warned, percent) = (before.contains(&key), used.saturating_mul(100) / limit);
+            if !was_warned && percent >= WARNING_PERCENT.0 {
+                let (holder, resource) = (key.0.to_string(), resource.name());
+                tracing::warn!(
+                    event = "quota-nearly-reached",
+                    holder,
+                    resource,
+                    used,
+                    limit,
+                    "a quota is nearly used up"
+                );
+            }
+            if percent >= if was_warned { WARNING_PERCENT.1 } else { WARNING_PERCENT.0 } {
+                self.warned.insert(key);
+            }
+        }
+    }
+
+    fn share_cache(&mut self, node: &Arc<Node>, table: &RouteTable) {
+        let shares = cache_shares(table);
+        if shares != self.cache_shares {
+            self.cache_shares = shares;
+            // Evicting takes a while. The task reads the latest map, so the order of two such tasks does not matter.
+            let node = node.clone();
+            let evict = move || {
+                let _no_newer_map = node.membership.adopting.lock();
+                node.store.set_cache_shares(&cache_shares(&node.shared.table()));
+            };
+            tasks::spawn("cache-shares", tasks::blocking(evict));
+        }
+    }
+}
+
+fn cache_shares(table: &RouteTable) -> BTreeMap<NamespaceId, CacheShare> {
+    let share = |(name, quota): (&String, &cluster::Quota)| {
+        let (percent, (namespace, _)) = (*quota.get(&Resource::Cache)?, table.map.namespace(name)?);
+        let local = table.shards.values().filter(|shard| shard.namespace == namespace && shard.local.is_some());
+        let shards: Vec<_> = local.map(|shard| shard.id).collect();
+        (!shards.is_empty()).then_some((namespace, CacheShare { percent, shards }))
+    };
+    table.map.quotas.namespaces.iter().filter_map(share).collect()
+}
+
+fn allows_messages(map: &ClusterMap) -> bool {
+    map.cluster_version.allows(Feature::Tenants)
+}
+
+impl Node {
+    /// Charges the time of a script or long read to its client's tenant, on whichever node that is connected.
+    pub fn charge_execution(&self, Execution { session, is_script, time }: Execution) {
+        let spent = Spent { client: session.client, is_script, nanos: u64::try_from(time.as_nanos()).unwrap_or(0) };
+        if session.node == self.id {
+            return self.charge_client(spent);
+        }
+        let mut unsent = self.admission.unsent_executions.0.lock();
+        let of_peer = unsent.entry(session.node).or_default();
+        of_peer.push(spent);
+        if of_peer.iter().map(|spent| spent.nanos).sum::<u64>() >= SEND_AT_NS {
+            let message = Message::Spent(std::mem::take(of_peer));
+            unsent.remove(&session.node);
+            drop(unsent);
+            self.send_tenancy(Some(session.node), &message);
+        }
+    }
+
+    fn charge_client(&self, spent: Spent) {
+        if let Some(account) = self.gateway.clients.get(spent.client).and_then(|client| client.account()) {
+            account.record_spent(spent, clock::now());
+        }
+    }
+
+    /// Takes a peer's message.
+    pub(super) fn tenancy_message(self: &Arc<Self>, from: NodeId, message: Message) {
+        match message {
+            Message::Report(report) => self.gateway.tenants.receive(from, report, clock::now()),
+            Message::Spent(all) => all.into_iter().for_each(|spent| self.charge_client(spent)),
+        }
+    }
+
+    /// Sends a message to one peer, or to all.
+    fn send_tenancy(&self, to: Option<NodeId>, message: &Message) {
+        if !allows_messages(&self.shared.table().map) {
+            return;
+        }
+        let message = message.to_peer_message();
+        match to {
+            Some(peer) => self.peers.send(peer, message),
+            None => self.peers.send_to_all(&message),
+        }
+    }
+}
+
+impl Notice for Message {
+    fn to_peer_message(&self) -> PeerMessage {
+        let json = serde_json::to_vec(self).expect("numbers, strings and lists have a JSON form");
+        PeerMessage::Clients(ClientMessage::Tenancy(json.into()))
+    }
+
+    fn from_peer_message(message: &PeerMessage) -> Option<Message> {
+        let PeerMessage::Clients(ClientMessage::Tenancy(json)) = message else { return None };
+        serde_json::from_slice(json).ok()
+    }
+}

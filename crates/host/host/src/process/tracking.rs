@@ -1,0 +1,69 @@
+//! What Redis clients of one node ask of all nodes: pauses, and the invalidation of their caches.
+
+use crate::Node;
+use crate::clock;
+use crate::mailbox::Wakes;
+use cluster::{Changes, Pause, PeerMessage};
+use stdx::NodeId;
+
+impl Node {
+    /// Sends a local `CLIENT PAUSE` or `UNPAUSE` to all other nodes.
+    pub fn broadcast_pause(&self, pause: Pause) {
+        let Pause { namespace, everything, left_ms, .. } = pause;
+        tracing::info!(
+            event = "client-pause",
+            namespace,
+            everything,
+            left_ms,
+            "clients of all nodes are paused or resumed"
+        );
+        self.peers.send_to_all(&PeerMessage::Pause(pause));
+    }
+
+    /// Applies a `CLIENT PAUSE` or `UNPAUSE` from another node.
+    pub fn adopt_pause(&self, pause: Pause) {
+        if self.gateway.adopt_pause(pause, &self.shared.table().map, clock::now()) {
+            tracing::info!(left_ms = pause.left_ms, "another node has paused or resumed clients");
+        }
+    }
+
+    /// Invalidates keys that changed on a shard led here. Tracking peers get the keys after this round's replies.
+    pub fn changed(&self, changes: &Changes, wakes: &mut Wakes) {
+        self.gateway.tracker.changed(changes, self.gateway.push_context(clock::now()));
+        let tracking_peers = self.routing.tracking_peers.lock();
+        for id in &*tracking_peers {
+            wakes.send(*id, PeerMessage::Changed(changes.clone()));
+        }
+        if tracking_peers.is_empty() {
+            self.gateway.tracker.if_idle(|| self.set_heard(false));
+        }
+    }
+
+    /// Invalidates keys that changed on a peer. If no local client is tracking, the peer is told to stop sending them;
+    /// the `Listen` of a client that starts later follows that message.
+    pub fn peer_keys_changed(&self, from: NodeId, changes: &Changes) {
+        self.gateway.tracker.changed(changes, self.gateway.push_context(clock::now()));
+        self.gateway.tracker.if_idle(|| self.peers.send(from, PeerMessage::Deaf));
+    }
+
+    /// Records whether a peer has tracking clients.
+    pub fn set_tracking_peer(&self, id: NodeId, is_tracking: bool) {
+        let mut tracking_peers = self.routing.tracking_peers.lock();
+        if !is_tracking {
+            tracking_peers.remove(&id);
+            return;
+        }
+        tracking_peers.insert(id);
+        drop(tracking_peers);
+        self.set_heard(true);
+    }
+
+    fn set_heard(&self, heard: bool) {
+        self.shared.table().shards.values().for_each(|shard| shard.set_heard(heard));
+    }
+
+    /// Tells all tracking clients to flush their caches, because this node may have missed changes.
+    pub fn invalidate_client_caches(&self) {
+        self.gateway.tracker.invalidate_all(self.gateway.push_context(clock::now()));
+    }
+}

@@ -1,0 +1,124 @@
+//! The warning about shards that have fewer than three replicas although the cluster has the nodes for three.
+//!
+//! A cluster keeps the replication factor that it was bootstrapped with. One that began as a single node and grew to three therefore
+//! has one copy of its data until an operator asks for more.
+
+use crate::Node;
+use cluster::ClusterMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The fewest replicas with which a shard survives the loss of a node.
+const REPLICAS_SAFE: usize = 3;
+/// How often the cluster map is checked for the log.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often an unchanged warning is repeated in the log.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Shards with fewer than three replicas. None while fewer than three nodes may hold replicas.
+pub fn under_replicated(map: &ClusterMap) -> Vec<u32> {
+    if usable_nodes(map) < REPLICAS_SAFE {
+        return Vec::new();
+    }
+    let short = map.shards.iter().filter(|(_, shard)| shard.forming.is_none() && shard.replicas.len() < REPLICAS_SAFE);
+    short.map(|(id, _)| *id).collect()
+}
+
+/// What an operator has to know about the under-replicated shards, if there are any.
+pub fn warning(map: &ClusterMap) -> Option<String> {
+    let shards = match under_replicated(map).len() {
+        0 => return None,
+        1 => "1 shard has".to_owned(),
+        count => format!("{count} shards have"),
+    };
+    let (nodes, remedy) = (usable_nodes(map), remedy(map)?);
+    Some(format!(
+        "{shards} fewer than {REPLICAS_SAFE} replicas although the cluster has {nodes} nodes, so losing one node can lose data. {remedy}"
+    ))
+}
+
+/// Logs the warning when it begins to apply, when its remedy changes, and now and then while it lasts.
+pub async fn log_warnings(node: Arc<Node>) {
+    let mut logged: Option<(String, Instant)> = None;
+    loop {
+        let map = node.shared.table().map.clone();
+        if let Some((warning, remedy)) = warning(&map).zip(remedy(&map)) {
+            if logged.as_ref().is_none_or(|(last, at)| *last != remedy || at.elapsed() >= REPEAT_INTERVAL) {
+                tracing::warn!("{warning}");
+                logged = Some((remedy, Instant::now()));
+            }
+        } else if logged.take().is_some() && usable_nodes(&map) >= REPLICAS_SAFE {
+            tracing::info!("every shard has at least {REPLICAS_SAFE} replicas");
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+fn usable_nodes(map: &ClusterMap) -> usize {
+    map.data_nodes().filter(|node| !map.draining.contains(node)).count()
+}
+
+/// What brings the under-replicated shards to three replicas, if there are any.
+pub fn remedy(map: &ClusterMap) -> Option<String> {
+    let shards = under_replicated(map);
+    let namespaces = shards.iter().filter_map(|id| map.namespaces.get(&map.shards.get(id)?.namespace));
+    let too_low = namespaces.filter(|namespace| usize::from(namespace.replication_factor) < REPLICAS_SAFE);
+    let too_low: BTreeSet<&str> = too_low.map(|namespace| namespace.name.as_str()).collect();
+    let command = format!("polder cluster replicas {REPLICAS_SAFE}");
+    let mut commands: Vec<String> = if map.largest_factor() > REPLICAS_SAFE {
+        // Without a namespace the command would take replicas from those that have more.
+        too_low.iter().map(|name| format!("`{command} --namespace {name}`")).collect()
+    } else {
+        too_low.first().map(|_| format!("`{command}`")).into_iter().collect()
+    };
+    commands.extend(map.placement_paused.then(|| "`polder cluster resume`".to_owned()));
+    (!shards.is_empty()).then(|| match commands.as_slice() {
+        [] => "Placement is adding replicas; `polder cluster plan` shows its progress.".to_owned(),
+        commands => format!("Run {}.", commands.join(" and ")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster::{NodeRecord, Role, bootstrap};
+
+    /// A cluster of four shards that was bootstrapped with `initial` nodes and has `nodes`.
+    fn grown(initial: u64, nodes: u64) -> ClusterMap {
+        let records = |count| (1..=count).map(|id| (id, NodeRecord::at(&format!("n{id}"), [1, 2, 3, 4, 5]))).collect();
+        let mut map = bootstrap(records(initial), 1);
+        map.nodes = records(nodes);
+        map
+    }
+
+    #[test]
+    fn only_a_cluster_with_nodes_for_three_replicas_is_warned() {
+        for (initial, nodes, shards) in [(1, 1, 0), (1, 2, 0), (2, 2, 0), (1, 3, 4), (2, 5, 4), (3, 3, 0)] {
+            let map = grown(initial, nodes);
+            assert_eq!((under_replicated(&map).len(), warning(&map).is_some()), (shards, shards > 0));
+        }
+        let mut map = grown(1, 3);
+        map.draining.insert(3);
+        assert_eq!(warning(&map), None, "the remedy would be refused");
+        for role in [Role::Gateway, Role::Control] {
+            let mut map = grown(1, 3);
+            map.nodes.entry(3).and_modify(|node| node.role = role);
+            assert_eq!(warning(&map), None, "a {role} node holds no data");
+        }
+    }
+
+    #[test]
+    fn the_remedy_is_what_the_cluster_waits_for() {
+        let mut map = grown(1, 5);
+        let expected = "4 shards have fewer than 3 replicas although the cluster has 5 nodes, so losing one node can lose data. \
+                        Run `polder cluster replicas 3`.";
+        assert_eq!(warning(&map).unwrap(), expected);
+        map.namespaces.values_mut().for_each(|n| n.replication_factor = if n.name == "default" { 1 } else { 5 });
+        assert_eq!(remedy(&map).unwrap(), "Run `polder cluster replicas 3 --namespace default`.");
+        map.namespaces.values_mut().for_each(|n| n.replication_factor = 3);
+        assert!(remedy(&map).unwrap().starts_with("Placement is adding replicas"));
+        map.placement_paused = true;
+        assert_eq!(remedy(&map).unwrap(), "Run `polder cluster resume`.");
+    }
+}

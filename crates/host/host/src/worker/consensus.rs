@@ -1,0 +1,181 @@
+//! A worker's consensus side.
+
+use crate::Node;
+use crate::STALL_LIMIT;
+use crate::clock;
+use crate::inbox::{Hurry, Inbox};
+use crate::mailbox::Wakes;
+use crate::trace::Recorder;
+use crate::worker::observer::RaftObserver;
+use crate::worker::raft_meter::RaftMeter;
+use crate::worker::stage::{Machine, Stage};
+use node::{ConsensusInput, ConsensusOutput, ConsensusSide, StateEvent, StateInput};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use stdx::Mono;
+use storage::Disk;
+use storage::log::WriteSet;
+
+/// A disk that did not stall for so long is trusted again.
+const STALL_RECOVERY: Duration = Duration::from_secs(5);
+
+/// How long messages and proposals are collected while a write is on its way to the disk: about as long as a fast disk
+/// takes. What they lead to would have to wait for the disk, too, and so shares one write and one sync afterwards.
+const SYNC_WAIT: Duration = Duration::from_micros(200);
+
+/// The consensus side with its queue, stepped by its thread and by those who bring it something.
+pub type ConsensusStage<D> = Stage<ConsensusInput, ConsensusMachine<D>>;
+
+/// The consensus side and what its steps need.
+pub struct ConsensusMachine<D: Disk + Clone> {
+    node: Arc<Node>,
+    worker: usize,
+    side: ConsensusSide<D>,
+    /// The log writer's queue, which ends with this.
+    log: Inbox<(u64, WriteSet)>,
+    /// Time between two ticks.
+    tick: Duration,
+    tick_at: Mono,
+    /// When the disk last stalled; nothing while it is trusted.
+    stall: Option<Mono>,
+    out: Vec<ConsensusOutput>,
+    effects: Effects,
+    meter: RaftMeter,
+}
+
+impl<D: Disk + Clone> ConsensusMachine<D> {
+    /// The machine of a worker, which ticks at once.
+    pub fn new(
+        node: Arc<Node>,
+        worker: usize,
+        side: ConsensusSide<D>,
+        log: Inbox<(u64, WriteSet)>,
+        tick: Duration,
+    ) -> ConsensusMachine<D> {
+        let (out, effects) = (Vec::new(), Effects::default());
+        let meter = RaftMeter::new(worker);
+        ConsensusMachine { node, worker, side, log, tick, tick_at: clock::now(), stall: None, out, effects, meter }
+    }
+}
+
+impl<D: Disk + Clone> Machine<ConsensusInput> for ConsensusMachine<D> {
+    fn patience(&self) -> Duration {
+        self.tick_at.since(clock::now())
+    }
+
+    fn end(&mut self) {
+        self.log.stop();
+    }
+
+    fn step(&mut self, inputs: &mut Vec<ConsensusInput>) -> Duration {
+        let (node, side, out) = (&self.node, &mut self.side, &mut self.out);
+        let mut raft = 0;
+        for input in inputs.drain(..) {
+            // Read after the input arrived, each time: an earlier reading, before a pause of the process, would shorten
+            // the time for which this replica protects the sender's lease.
+            let now = clock::now();
+            raft += usize::from(matches!(input, ConsensusInput::Raft(..)));
+            self.effects.observer.input(&input);
+            side.handle(input, now, out);
+        }
+        node.workers[self.worker].raft.release(raft);
+        let now = clock::now();
+        if now >= self.tick_at {
+            self.tick_at = now + self.tick;
+            watch_disk(node, self.worker, side, &mut self.stall, now, out);
+            side.handle(ConsensusInput::Tick, now, out);
+            self.meter.tick(node, side, now);
+        }
+        side.advance(now, out);
+        self.meter.observe(node, out, now);
+        let wrote = self.effects.carry_out(out, node, self.worker, &self.log, now);
+        if wrote { SYNC_WAIT } else { Duration::ZERO }
+    }
+}
+
+/// Hands leaderships over when the disk stalls, and may take them again when it answers. `stall` is when it last did.
+fn watch_disk<D: Disk + Clone>(
+    node: &Node,
+    worker: usize,
+    side: &mut ConsensusSide<D>,
+    stall: &mut Option<Mono>,
+    now: Mono,
+    out: &mut Vec<ConsensusOutput>,
+) {
+    let inbox = &node.workers[worker];
+    let since = inbox.writing_since.load(Relaxed);
+    if since != 0 && now.since(Mono(since)) > STALL_LIMIT {
+        if stall.replace(now).is_none() {
+            tracing::warn!(event = "disk-stalled", worker, "the disk stalls: handing leaderships over");
+            inbox.stalled.store(true, Relaxed);
+            side.handle(ConsensusInput::StepDown, now, out);
+        }
+    } else if stall.is_some_and(|last| now.since(last) > STALL_RECOVERY) {
+        *stall = None;
+        tracing::info!(event = "disk-recovered", worker, "the disk responds again");
+        inbox.stalled.store(false, Relaxed);
+        if !node.draining() {
+            side.handle(ConsensusInput::Resume, now, out);
+        }
+    }
+}
+
+/// Commits of shards that other nodes lead do not end the state thread's [pause](super::pace), because no write waits for them here.
+fn urgency(event: &StateEvent, node: &Node) -> Hurry {
+    let is_led_here = |shard| node.shared.table().shards.get(shard).is_some_and(|s| s.leader() == Some(node.id));
+    match event {
+        _ if event.can_wait() => Hurry::Later,
+        StateEvent::Committed(shard, _) if !is_led_here(shard) => Hurry::Soon,
+        _ => Hurry::Now,
+    }
+}
+
+/// Buffers of one round.
+#[derive(Default)]
+struct Effects {
+    observer: RaftObserver,
+    state: Vec<StateInput<crate::mailbox::Waiter>>,
+    persist: Vec<(u64, WriteSet)>,
+    wakes: Wakes,
+    recorder: Recorder,
+}
+
+impl Effects {
+    /// Returns whether something is on its way to the disk.
+    fn carry_out(
+        &mut self,
+        out: &mut Vec<ConsensusOutput>,
+        node: &Node,
+        worker: usize,
+        log: &Inbox<(u64, WriteSet)>,
+        now: Mono,
+    ) -> bool {
+        let (mut leaders, mut hurry) = (false, Hurry::Later);
+        for output in out.drain(..) {
+            match output {
+                ConsensusOutput::Send(to, message) => self.wakes.send(to, message),
+                ConsensusOutput::Persist(ticket, set) => self.persist.push((ticket, set)),
+                ConsensusOutput::AdminCommand(order) => node.send_admin_command(&order, &mut self.wakes),
+                ConsensusOutput::Failed(why) => node.fail(why),
+                ConsensusOutput::State(event) => {
+                    self.observer.output(&event, clock::now);
+                    leaders |= matches!(event, StateEvent::Role { .. });
+                    hurry = hurry.max(urgency(&event, node));
+                    self.recorder.consensus_event(&event, now);
+                    self.state.push(StateInput::Event(event));
+                }
+            }
+        }
+        self.recorder.flush(&node.tracer.journal, worker, now);
+        let wrote = !self.persist.is_empty();
+        log.send_all(&mut self.persist, Hurry::Now);
+        self.wakes.finish_round(&node.peers);
+        node.workers[worker].state.send_all(&mut self.state, hurry);
+        if leaders {
+            node.leaders_changed(&mut self.wakes);
+            self.wakes.finish(&node.peers);
+        }
+        wrote
+    }
+}

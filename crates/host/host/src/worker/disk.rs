@@ -1,0 +1,190 @@
+//! The pool of threads that wait for the disk in place of the workers. It fetches misses, and runs shards that are offloaded for
+//! cold data. Shards take turns, so one tenant's large fetch does not delay another's small one.
+
+use super::offload::run_loan;
+use super::spawn;
+use crate::Node;
+use crate::clock;
+use crate::mailbox::Waiter;
+use crate::trace::Recorder;
+use node::{Fetch, Offload, StateInput};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use stdx::ShardId;
+
+/// Reads in flight. An SSD or a cloud volume reaches its full rate with about so many.
+const THREADS_MAX: usize = 64;
+/// A thread ends after so long without work.
+const IDLE: Duration = Duration::from_secs(10);
+
+/// A handle of the pool. Its threads start when there is work.
+#[derive(Clone)]
+pub struct DiskPool {
+    node: Arc<Node>,
+    shared: Arc<Shared>,
+}
+
+/// What the threads share. Only jobs hold the node, so an idle thread delays no shutdown.
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    has_jobs: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    jobs: Turns<Job>,
+    threads: usize,
+}
+
+enum Job {
+    /// The miss of a fetch with this index.
+    Miss(Arc<Running>, usize),
+    /// An offloaded shard, with its worker's number.
+    Offload(Arc<Node>, usize, Offload<Waiter>),
+}
+
+/// A fetch. Its worker is told when the last of its jobs is dropped.
+struct Running {
+    node: Arc<Node>,
+    worker: usize,
+    fetch: Fetch,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.node.workers[self.worker].state.send(StateInput::Fetched(self.fetch.fetched));
+    }
+}
+
+impl DiskPool {
+    /// A pool without threads.
+    pub fn new(node: Arc<Node>) -> DiskPool {
+        DiskPool { node, shared: Arc::default() }
+    }
+
+    /// Queues all misses of a fetch.
+    pub fn fetch(&self, worker: usize, fetch: Fetch) {
+        let (shard, count) = (fetch.fetched.shard, fetch.count());
+        self.node.meters.fetches.fetch_add(count as u64, Relaxed);
+        let running = Arc::new(Running { node: self.node.clone(), worker, fetch });
+        self.add(shard, |jobs| jobs.extend((0..count).map(|index| Job::Miss(running.clone(), index))));
+    }
+
+    /// Queues a shard before its own fetches: all its requests wait for it.
+    pub fn lend(&self, worker: usize, loan: Offload<Waiter>) {
+        self.add(loan.shard(), |jobs| jobs.push_front(Job::Offload(self.node.clone(), worker, loan)));
+    }
+
+    fn add(&self, shard: ShardId, add: impl FnOnce(&mut VecDeque<Job>)) {
+        let mut state = self.shared.state.lock();
+        add(state.jobs.of(shard));
+        if let Err(error) = self.shared.call_thread(state, true) {
+            self.node.fail(format!("no thread can be started to read from the disk: {error}"));
+        }
+    }
+}
+
+impl Shared {
+    /// Wakes or starts one thread, which calls the next if jobs are left. So a worker pays for one wake-up, however large the fetch.
+    ///
+    /// # Errors
+    /// When no thread is there, and none can be started.
+    fn call_thread(self: &Arc<Self>, mut state: MutexGuard<'_, State>, is_worker: bool) -> std::io::Result<()> {
+        if self.has_jobs.notify_one() || state.threads == THREADS_MAX {
+            return Ok(());
+        }
+        state.threads += 1;
+        drop(state);
+        let shared = self.clone();
+        let started = spawn("disk".into(), move || {
+            // Requests in memory go first. A thread of the pool passes its priority on.
+            if is_worker {
+                platform::lower_thread_priority();
+            }
+            shared.work();
+        });
+        let Err(error) = started else { return Ok(()) };
+        let mut state = self.state.lock();
+        state.threads -= 1;
+        if state.threads == 0 { Err(error) } else { Ok(()) }
+    }
+
+    fn work(self: &Arc<Self>) {
+        let mut recorder = Recorder::default();
+        while let Some(job) = self.next_job() {
+            match job {
+                Job::Miss(running, index) if clock::now() < running.fetch.deadline && !running.node.is_stopping() => {
+                    running.fetch.run(index);
+                }
+                Job::Miss(..) => {}
+                Job::Offload(node, worker, loan) => run_loan(&node, worker, loan, &mut recorder),
+            }
+        }
+    }
+
+    /// `None` ends the thread.
+    fn next_job(self: &Arc<Self>) -> Option<Job> {
+        let mut state = self.state.lock();
+        self.has_jobs.wait_while_for(&mut state, |state| state.jobs.order.is_empty(), IDLE);
+        let job = state.jobs.next();
+        state.threads -= usize::from(job.is_none());
+        if !state.jobs.order.is_empty() {
+            // This thread is there to do them.
+            let _ = self.call_thread(state, false);
+        }
+        job
+    }
+}
+
+/// A queue for each shard, served round robin.
+struct Turns<T> {
+    /// None is empty between two calls of `next`.
+    queues: BTreeMap<ShardId, VecDeque<T>>,
+    order: VecDeque<ShardId>,
+}
+
+impl<T> Default for Turns<T> {
+    fn default() -> Turns<T> {
+        Turns { queues: BTreeMap::new(), order: VecDeque::new() }
+    }
+}
+
+impl<T> Turns<T> {
+    /// The queue of a shard. The caller adds something.
+    fn of(&mut self, shard: ShardId) -> &mut VecDeque<T> {
+        self.queues.entry(shard).or_insert_with(|| {
+            self.order.push_back(shard);
+            VecDeque::new()
+        })
+    }
+
+    fn next(&mut self) -> Option<T> {
+        let shard = self.order.pop_front()?;
+        let queue = self.queues.get_mut(&shard)?;
+        let item = queue.pop_front();
+        if queue.is_empty() {
+            self.queues.remove(&shard);
+        } else {
+            self.order.push_back(shard);
+        }
+        item
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shards_take_turns() {
+        let mut turns = Turns::default();
+        turns.of(ShardId(1)).extend("abcd".chars());
+        turns.of(ShardId(2)).extend("XY".chars());
+        assert_eq!(String::from_iter(std::iter::from_fn(|| turns.next())), "aXbYcd");
+        assert!(turns.queues.is_empty());
+    }
+}

@@ -1,0 +1,102 @@
+//! The thread that keeps memory and log bounded: writes applied state to the engine, makes log segments ahead of need,
+//! and removes what nobody reads any more.
+
+use crate::Node;
+use node::StateInput;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+use storage::log::{LogError, Preparer};
+use storage::{Disk, Store};
+
+/// How often the thread looks.
+const INTERVAL: Duration = Duration::from_millis(50);
+/// Applied state is written at the latest after so long, so that the log can be freed and a restart has little to replay.
+const FLUSH_AGE_MAX: Duration = Duration::from_secs(30);
+/// The same while a log is too large, or its disk has no room.
+const FLUSH_AGE_PRESSED: Duration = Duration::from_secs(1);
+/// Pause after a failed flush.
+const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+/// Keys removed in one step of garbage collection.
+const GARBAGE_KEYS: usize = 4_096;
+
+/// What the thread owns.
+pub struct FlushThread<D: Disk> {
+    /// The process.
+    pub node: Arc<Node>,
+    /// Applied state.
+    pub store: Store,
+    /// The workers' logs.
+    pub preparers: Vec<Preparer<D>>,
+    /// Told, or closed, when the thread shall flush a last time and end.
+    pub stop: Receiver<()>,
+}
+
+impl<D: Disk> FlushThread<D> {
+    /// Runs until told to stop.
+    pub fn run(self) {
+        platform::lower_thread_priority();
+        let mut flushed = Instant::now();
+        loop {
+            let stop = !matches!(self.stop.recv_timeout(INTERVAL), Err(RecvTimeoutError::Timeout));
+            let bytes = self.store.memory_bytes();
+            let age_max = if self.is_pressed() { FLUSH_AGE_PRESSED } else { FLUSH_AGE_MAX };
+            let is_wanted = self.node.replicas.wants_flush.swap(false, Relaxed);
+            if stop || is_wanted || self.store.needs_flush() || (bytes > 0 && flushed.elapsed() > age_max) {
+                self.flush();
+                flushed = Instant::now();
+            }
+            if stop {
+                return;
+            }
+            self.node.confine_damage();
+            self.prepare();
+            match self.store.collect_garbage(GARBAGE_KEYS) {
+                Ok(_) => {}
+                Err(error) => tracing::warn!(%error, "garbage could not be removed"),
+            }
+        }
+    }
+
+    /// Whether the logs need room that only a flush gives: keys written again and again fill them, and no table.
+    fn is_pressed(&self) -> bool {
+        let bytes_max = self.node.config.limits.log.max_log_bytes;
+        self.node.workers.iter().any(|worker| worker.full.load(Relaxed))
+            || self.preparers.iter().any(|preparer| preparer.reader().live_bytes() > bytes_max)
+    }
+
+    fn flush(&self) {
+        let begun = Instant::now();
+        match self.store.flush() {
+            Ok(report) if report.replicas > 0 => {
+                self.node.meters.flush_times.add(begun.elapsed());
+                self.node.routing.long_reads.note_flush(report.bytes);
+                tracing::debug!(
+                    keys = report.keys,
+                    bytes = report.bytes,
+                    took_ms = begun.elapsed().as_millis() as u64,
+                    "flushed"
+                );
+                for worker in &self.node.workers {
+                    worker.state.send(StateInput::Flushed);
+                }
+            }
+            Ok(_) => {}
+            Err(error) => {
+                // Nothing is lost: it stays in memory, and the log still holds it.
+                tracing::error!(event = "flush-failed", %error, "applied state could not be written to the engine");
+                std::thread::sleep(FAILURE_PAUSE);
+            }
+        }
+    }
+
+    fn prepare(&self) {
+        for preparer in &self.preparers {
+            match preparer.prepare() {
+                Ok(_) | Err(LogError::Full) => {}
+                Err(error) => tracing::warn!(%error, "a log segment could not be prepared"),
+            }
+        }
+    }
+}

@@ -1,0 +1,341 @@
+//! The thread that writes a worker's log: everything queued becomes one round, one write and one fsync.
+
+use crate::HEADROOM_MIN_BYTES;
+use crate::Node;
+use crate::clock;
+use crate::inbox::{Hurry, Outlet, Round};
+use crate::trace::Recorder;
+use node::{ConsensusInput, Space};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+use stdx::{Mono, ShardId};
+use storage::Disk;
+use storage::log::{Damage, LogError, LogWriter, Record, WriteSet};
+
+/// Payload after which a round takes no further write set, in bytes: bounds its memory and how long its first one waits.
+const ROUND_BYTES_TARGET: usize = 64 * 1024 * 1024;
+/// How long the thread waits for work before it looks for segments to free.
+const IDLE: Duration = Duration::from_millis(200);
+/// How often segments to free are looked for under load: after so many rounds or bytes, sooner without room.
+const RECLAIM_ROUNDS: u64 = 512;
+const RECLAIM_BYTES: usize = 64 * 1024 * 1024;
+const RECLAIM_BYTES_FULL: usize = 8 * 1024 * 1024;
+/// And at least so often, or a trickle of writes would hold up the retirement of a key.
+const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
+/// The throughput that a healthy disk has at least. The time that a round takes at this rate does not count as a stall.
+const HEALTHY_BYTES_PER_SECOND: f64 = 20.0 * 1024.0 * 1024.0;
+/// The sync of a larger round measures throughput, and is no sample of the disk's latency.
+const LATENCY_SAMPLE_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Pause before a write that found no room is tried again.
+const FULL_PAUSE: Duration = Duration::from_millis(100);
+/// With this much headroom any proposal fits, and the consensus side needs no measurements.
+const AMPLE_BYTES: u64 = 2 << 30;
+/// A log that can take less than this has exhausted the reserve.
+const EXHAUSTED_BYTES: u64 = 64 << 10;
+
+/// What the thread owns.
+pub struct LogThread<D: Disk> {
+    /// The process.
+    pub node: Arc<Node>,
+    /// Its worker's number.
+    pub worker: usize,
+    /// The log.
+    pub writer: LogWriter<D>,
+    /// Its queue: tickets and what to make durable under them, in order.
+    pub queue: Outlet<(u64, WriteSet)>,
+}
+
+impl<D: Disk> LogThread<D> {
+    /// Runs until told to stop, or until the log cannot be written any more.
+    pub fn run(mut self) {
+        if let Err(error) = self.write_all() {
+            self.node.fail(format!("the log of worker {} failed: {error}", self.worker));
+        }
+    }
+
+    fn write_all(&mut self) -> Result<(), LogError> {
+        let mut full = false;
+        // Since segments to free were looked for.
+        let (mut rounds, mut written, mut reclaimed_at) = (0, 0, Instant::now());
+        let mut marked = true;
+        self.report_keys();
+        let mut queued = Vec::new();
+        let mut waiting: VecDeque<Batch> = VecDeque::new();
+        loop {
+            // Something may have been taken from the queue while there was no room for a marker.
+            let patience = if waiting.is_empty() { IDLE } else { Duration::ZERO };
+            let stop = self.queue.receive(patience, &mut queued) == Round::Stop;
+            waiting.extend(batches(&mut queued));
+            let idle = waiting.is_empty();
+            while let Some(Batch { set, tickets, bytes }) = waiting.pop_front() {
+                self.persist(set, &mut waiting, &mut full)?;
+                let mut done: Vec<_> = tickets.into_iter().map(ConsensusInput::Persisted).collect();
+                self.inbox().send_and_step(&mut done, Hurry::Now);
+                (rounds, written) = (rounds + 1, written + bytes);
+                marked = false;
+            }
+            let probes = !full && self.inbox().probe.load(Relaxed);
+            if idle && (!marked || probes) {
+                // Proves to the next start that everything before was synced, and shows how long that takes.
+                marked = true;
+                self.persist(WriteSet::default(), &mut waiting, &mut full)?;
+            }
+            let bytes_max = if full { RECLAIM_BYTES_FULL } else { RECLAIM_BYTES };
+            if idle || rounds >= RECLAIM_ROUNDS || written >= bytes_max || reclaimed_at.elapsed() > RECLAIM_INTERVAL {
+                (rounds, written, reclaimed_at) = (0, 0, Instant::now());
+                self.reclaim()?;
+                self.purge()?;
+                self.report_keys();
+            }
+            self.watch_room(&mut full);
+            if stop {
+                return self.persist(WriteSet::default(), &mut waiting, &mut full);
+            }
+        }
+    }
+
+    fn inbox(&self) -> &crate::WorkerInbox {
+        &self.node.workers[self.worker]
+    }
+
+    /// Writes and syncs one round, before those in `waiting`. Without room it waits: what was promised to be persisted
+    /// must be, in order, and new proposals are refused meanwhile. Only what frees space goes ahead.
+    fn persist(&mut self, mut set: WriteSet, waiting: &mut VecDeque<Batch>, full: &mut bool) -> Result<(), LogError> {
+        let start = clock::now();
+        loop {
+            let bytes = set.records.iter().map(payload).sum();
+            match self.timed(bytes, |writer| writer.append(&set)) {
+                Ok(()) => return self.sync(bytes).map(|()| self.record_sync(&set, start)),
+                Err(LogError::Full) => {
+                    if self.node.is_stopping() {
+                        return Err(LogError::Full);
+                    }
+                    self.set_full(full, true);
+                    self.report_space(Space::EXHAUSTED);
+                    let mut queued = Vec::new();
+                    self.queue.take(&mut queued);
+                    waiting.extend(batches(&mut queued));
+                    let sets = std::iter::once(&mut set).chain(waiting.iter_mut().map(|batch| &mut batch.set));
+                    self.timed(0, |writer| writer.free_ahead(sets))?;
+                    self.reclaim()?;
+                    std::thread::sleep(FULL_PAUSE);
+                }
+                Err(LogError::Damaged(damage @ Damage { shard: Some(shard), .. })) => {
+                    // The shard's log is fenced: what it refuses is left out, the other groups go on.
+                    let (rest, lifted) = without_refused(&set, shard);
+                    if !lifted {
+                        self.rebuild(shard, damage.to_string());
+                    }
+                    set = rest;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    fn sync(&mut self, bytes: usize) -> Result<(), LogError> {
+        let began = clock::now();
+        let done = self.timed(bytes, LogWriter::sync);
+        let took = clock::now().since(began);
+        self.node.meters.sync_times.add(took);
+        self.node.meters.fsyncs.add(took);
+        if bytes <= LATENCY_SAMPLE_BYTES_MAX {
+            self.inbox().syncs_us.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Relaxed);
+            self.inbox().syncs.fetch_add(1, Relaxed);
+        }
+        done
+    }
+
+    fn record_sync(&self, set: &WriteSet, start: Mono) {
+        let (mut recorder, now) = (Recorder::default(), clock::now());
+        recorder.synced(set, start, now);
+        recorder.flush(&self.node.tracer.journal, self.worker, now);
+    }
+
+    /// Runs a disk operation on `bytes`, and publishes from when on it is overdue.
+    fn timed<T>(&mut self, bytes: usize, f: impl FnOnce(&mut LogWriter<D>) -> T) -> T {
+        let since = &self.node.workers[self.worker].writing_since;
+        let allowance = Duration::from_secs_f64(bytes as f64 / HEALTHY_BYTES_PER_SECOND);
+        since.store((clock::now() + allowance).0, Relaxed);
+        let done = f(&mut self.writer);
+        since.store(0, Relaxed);
+        done
+    }
+
+    /// A shard's log is damaged: the shard is rebuilt from its peers, the others go on.
+    fn rebuild(&self, shard: ShardId, why: String) {
+        self.inbox().consensus.send(ConsensusInput::Rebuild(shard, why));
+    }
+
+    fn reclaim(&mut self) -> Result<(), LogError> {
+        match self.timed(0, LogWriter::reclaim) {
+            Ok(done) => {
+                for damage in done.damaged {
+                    if let Some(shard) = damage.shard {
+                        self.rebuild(shard, damage.to_string());
+                    }
+                }
+                Ok(())
+            }
+            // The log goes on as it was, and a later attempt may find room.
+            Err(LogError::Full) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Starts the purge that is wanted, or reports its end. `reclaim` does the work.
+    fn purge(&mut self) -> Result<(), LogError> {
+        let wanted = self.inbox().purge_wanted.load(Relaxed);
+        if wanted == self.inbox().purged.load(Relaxed) {
+            return Ok(());
+        }
+        match self.timed(0, |writer| writer.purge(wanted)) {
+            Ok(true) => self.inbox().purged.store(wanted, Relaxed),
+            Ok(false) | Err(LogError::Full) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    fn report_keys(&self) {
+        *self.inbox().log_bytes_by_key.lock() = self.writer.bytes_by_key();
+    }
+
+    fn watch_room(&mut self, full: &mut bool) {
+        let (reserve, disk_free) = (self.node.config.limits.log.reserve_bytes, self.writer.disk_free_bytes());
+        // What waits for a flush is as good as written.
+        let store = &self.node.store;
+        let free = disk_free.saturating_sub(store.memory_bytes() + store.engine().compaction_reserve_bytes());
+        let above_reserve = free.saturating_add(self.writer.preallocated_bytes()).saturating_sub(reserve);
+        let mut space = Space { headroom_bytes: above_reserve, free_bytes: Some(free), reserve_bytes: reserve };
+        if free < reserve.saturating_add(2 * HEADROOM_MIN_BYTES) {
+            // Flushes and compactions cannot use spare segments. The last one goes when removals could not be flushed.
+            if let Err(error) = self.writer.trim_spares(usize::from(disk_free >= reserve / 8)) {
+                tracing::warn!(%error, "a spare log segment could not be removed");
+            }
+            let log_headroom = self.writer.headroom();
+            space.headroom_bytes = above_reserve.min(log_headroom);
+            space.free_bytes = (log_headroom >= EXHAUSTED_BYTES).then_some(free);
+        }
+        self.report_space(space);
+        // With several workers or large segments, the logs may have space that the engine lacks.
+        let headroom = space.headroom_bytes.min(free.saturating_add(HEADROOM_MIN_BYTES).saturating_sub(reserve));
+        if headroom < HEADROOM_MIN_BYTES {
+            self.set_full(full, true);
+        } else if headroom >= 2 * HEADROOM_MIN_BYTES {
+            self.set_full(full, false);
+        }
+    }
+
+    fn report_space(&self, space: Space) {
+        let before = self.inbox().log_free_bytes.swap(space.headroom_bytes, Relaxed);
+        if space.headroom_bytes < AMPLE_BYTES {
+            self.inbox().consensus.send(ConsensusInput::Space(space));
+        } else if before < AMPLE_BYTES {
+            self.inbox().consensus.send(ConsensusInput::Space(Space::AMPLE));
+        }
+    }
+
+    fn set_full(&self, full: &mut bool, now: bool) {
+        if *full != now {
+            *full = now;
+            if now {
+                tracing::error!(
+                    event = "disk-full",
+                    worker = self.worker,
+                    "the disk is full: other nodes take over as leaders; if a majority is full, writes that add data are refused"
+                );
+            } else {
+                tracing::info!(event = "disk-freed", worker = self.worker, "the disk has free space again");
+            }
+            self.inbox().full.store(now, Relaxed);
+            self.inbox().consensus.send(ConsensusInput::DiskFull(now));
+        }
+    }
+}
+
+/// Write sets that one round makes durable.
+struct Batch {
+    set: WriteSet,
+    tickets: Vec<u64>,
+    bytes: usize,
+}
+
+/// What is queued, in rounds; nearly always one.
+fn batches(queued: &mut Vec<(u64, WriteSet)>) -> Vec<Batch> {
+    let mut out: Vec<Batch> = Vec::new();
+    for (ticket, set) in queued.drain(..) {
+        let bytes: usize = set.records.iter().map(payload).sum();
+        match out.last_mut() {
+            Some(batch) if batch.bytes < ROUND_BYTES_TARGET => {
+                batch.tickets.push(ticket);
+                batch.bytes += bytes;
+                batch.set.records.extend(set.records);
+            }
+            _ => out.push(Batch { set, tickets: vec![ticket], bytes }),
+        }
+    }
+    out
+}
+
+/// A set without what the fenced log of `shard` refuses, and whether it lifts the fence: then the shard is being rebuilt already. A removal
+/// does so for everything behind it.
+fn without_refused(set: &WriteSet, shard: ShardId) -> (WriteSet, bool) {
+    let removal = set.records.iter().rposition(|record| *record == Record::Remove { shard });
+    let kept = set.records.iter().enumerate().filter(|(at, record)| {
+        let refused = removal.is_none_or(|removal| *at < removal);
+        record.shard() != shard || !refused
+    });
+    (WriteSet { records: kept.map(|(_, record)| record.clone()).collect() }, removal.is_some())
+}
+
+fn payload(record: &Record) -> usize {
+    match record {
+        Record::Entries { entries, .. } => entries.iter().map(|e| e.data.len()).sum(),
+        Record::HardState { .. } | Record::Start { .. } | Record::Remove { .. } => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use storage::MemDisk;
+    use storage::log::{HardState, Log, LogEntry, LogOptions};
+
+    fn hard_state(shard: u32, term: u64) -> Record {
+        Record::HardState { shard: ShardId(shard), state: HardState { term, ..HardState::default() } }
+    }
+
+    /// The last records of a damaged replica and the first ones of its successor may come in one round.
+    #[test]
+    fn a_round_keeps_what_lifts_a_fence() {
+        let disk = MemDisk::new();
+        let open = || Log::open(disk.clone(), LogOptions { segment_bytes: 64 << 10, ..LogOptions::default() }).unwrap();
+        let (mut writer, _, _) = open();
+        let shard = ShardId(1);
+        let entry = LogEntry { term: 1, index: 1, kind: 0, data: vec![7; 500].into() };
+        for set in [WriteSet { records: vec![Record::Entries { shard, entries: vec![entry] }] }, WriteSet::default()] {
+            writer.append(&set).and_then(|()| writer.sync()).unwrap();
+        }
+        drop(writer);
+        assert!(disk.rot("00000001.log", 4096 + 300, 1));
+        let (mut writer, _, found) = open();
+        assert_eq!(found.damaged.len(), 1);
+
+        let refused = WriteSet { records: vec![hard_state(1, 1), hard_state(2, 1)] };
+        let rest = WriteSet { records: vec![hard_state(2, 1)] };
+        assert!(matches!(writer.append(&refused), Err(LogError::Damaged(_))));
+        assert_eq!(without_refused(&refused, shard), (rest, false));
+
+        let successor = [Record::Remove { shard }, hard_state(1, 0)];
+        let round = WriteSet { records: refused.records.into_iter().chain(successor.clone()).collect() };
+        assert!(matches!(writer.append(&round), Err(LogError::Damaged(_))));
+        let (rest, lifted) = without_refused(&round, shard);
+        assert!(lifted);
+        assert_eq!(rest.records[1..], successor);
+        writer.append(&rest).and_then(|()| writer.sync()).unwrap();
+        writer.append(&WriteSet { records: vec![hard_state(1, 2)] }).unwrap();
+    }
+}

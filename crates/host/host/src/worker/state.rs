@@ -1,0 +1,203 @@
+//! The thread of a worker's state side.
+
+use crate::Node;
+use crate::clock;
+use crate::inbox::{Hurry, Outlet, Round};
+use crate::mailbox::{Waiter, Wakes};
+use crate::trace::Recorder;
+use crate::worker::pace::Pace;
+use crate::worker::tenant::BatchTimer;
+use crate::worker::{CopyQueue, DiskPool, OffloadQueue};
+use node::{ConsensusInput, OffloadReason, StateEvent, StateInput, StateOutput, StateSide, Task};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use stdx::{NodeId, ShardId};
+use tokio::runtime::Handle;
+
+/// How often the state side looks at deadlines and expiry.
+const TICK: Duration = Duration::from_millis(20);
+
+/// What the thread owns.
+pub struct StateThread {
+    /// The process.
+    pub node: Arc<Node>,
+    /// Its worker's number.
+    pub worker: usize,
+    /// The machine.
+    pub side: StateSide<Waiter>,
+    /// Its queue.
+    pub queue: Outlet<StateInput<Waiter>>,
+    /// For what takes long.
+    pub aides: Aides,
+}
+
+/// The threads that all workers leave to what takes long. They end with the last of these.
+#[derive(Clone)]
+pub struct Aides {
+    /// For snapshots.
+    pub copies: CopyQueue,
+    /// For scripts.
+    pub scripts: OffloadQueue,
+    /// For walks of coordination keyspaces, which are not to wait for anybody's scripts.
+    pub walks: OffloadQueue,
+    /// For waiting for the disk.
+    pub disk: DiskPool,
+    /// For waking connections.
+    pub runtime: Handle,
+}
+
+impl StateThread {
+    /// Runs until told to stop.
+    pub fn run(self) {
+        storage::counting_waits(|| self.serve());
+    }
+
+    fn serve(mut self) {
+        let mut reported_waits = 0;
+        let mut inputs = Vec::new();
+        let mut out = Vec::new();
+        let mut effects = Effects::default();
+        let mut tick_at = clock::now() + TICK;
+        let mut pace = Pace::new(clock::now());
+        let mut timer = BatchTimer::default();
+        loop {
+            let (node, side) = (&self.node, &mut self.side);
+            let inbox = &node.workers[self.worker];
+            let pause = pace.pause(clock::now()).min(tick_at.since(clock::now()));
+            let round = self.queue.wait(tick_at.since(clock::now()), pause);
+            self.queue.take(&mut inputs);
+            let mut tasks = 0;
+            if !inputs.is_empty() {
+                node::prefetch_tasks(&node.shared.table(), &inputs);
+            }
+            for input in inputs.drain(..) {
+                // Read after the input arrived, each time: the process may have been paused since the one before, and a
+                // lease that held then does not cover this request.
+                let (now, wall) = (clock::now(), clock::wall());
+                effects.recorder.begin_input(&input, now);
+                if let StateInput::Tasks(batch) = &input {
+                    inbox.tasks.release(batch.len());
+                    tasks += batch.len();
+                    timer.begin_batch(batch);
+                }
+                if let StateInput::Event(StateEvent::Committed(shard, _)) = &input {
+                    pace.committed(*shard);
+                }
+                let applies = matches!(input, StateInput::Event(StateEvent::Committed(..)));
+                let evaluates = matches!(input, StateInput::Tasks(_));
+                side.handle(input, now, wall, &mut out);
+                if evaluates {
+                    timer.end_batch(node, now);
+                }
+                if applies && node.config.metrics.requests {
+                    node.meters.applies.add(clock::now().since(now));
+                }
+            }
+            let (now, wall) = (clock::now(), clock::wall());
+            pace.begins(tasks, now);
+            effects.recorder.begin_evaluation(now);
+            if now >= tick_at {
+                tick_at = now + TICK;
+                side.handle(StateInput::Tick, now, wall, &mut out);
+            }
+            side.advance(now, wall, &mut out);
+            inbox.unanswered.store(side.unanswered(), Relaxed);
+            let waits = storage::counted_waits();
+            if waits > reported_waits {
+                node.meters.worker_disk_waits.fetch_add(waits - std::mem::replace(&mut reported_waits, waits), Relaxed);
+            }
+            if let Some(shard) = effects.carry_out(&mut out, node, self.worker, &self.aides) {
+                pace.proposed(shard, now);
+            }
+            if round == Round::Stop {
+                return;
+            }
+        }
+    }
+}
+
+/// Buffers of one round.
+#[derive(Default)]
+struct Effects {
+    consensus: Vec<ConsensusInput>,
+    hurry: bool,
+    bounced: Vec<(Task<Waiter>, Option<NodeId>)>,
+    wakes: Wakes,
+    recorder: Recorder,
+}
+
+impl Effects {
+    /// Returns the shard of the last proposal, if there was one.
+    fn carry_out(
+        &mut self,
+        out: &mut Vec<StateOutput<Waiter>>,
+        node: &Node,
+        worker: usize,
+        aides: &Aides,
+    ) -> Option<ShardId> {
+        let (mut proposed, now) = (None, clock::now());
+        self.recorder.flush(&node.tracer.journal, worker, now);
+        if out.is_empty() {
+            return proposed;
+        }
+        let table = node.shared.table();
+        for output in out.drain(..) {
+            match output {
+                StateOutput::Reply(mut to, answer) => {
+                    to.stamp_answered(now, &mut self.recorder);
+                    let index = table.reply_index(to.shard());
+                    node.answer(to, answer, index, &mut self.wakes);
+                }
+                StateOutput::Read(to, read) => node.read_long(to, read, &mut self.wakes),
+                StateOutput::Waits(to, again) => node.waits(&to, again, &mut self.wakes),
+                StateOutput::Bounce(task, leader) => self.bounced.push((task, leader)),
+                StateOutput::Consensus(input) => {
+                    if let ConsensusInput::Propose { shard, .. } = &input {
+                        proposed = Some(*shard);
+                    }
+                    self.hurry |= !input.can_wait();
+                    self.consensus.push(input);
+                }
+                StateOutput::Changed(changes) => node.changed(&changes, &mut self.wakes),
+                StateOutput::PublishHere(publication) => {
+                    node.gateway.publish(&publication, clock::now());
+                }
+                StateOutput::Publish(publication) => {
+                    node.gateway.publish(&publication, clock::now());
+                    node.publish_to_peers(vec![publication]);
+                }
+                StateOutput::Tell(shard, order) => node.send_to_leader(shard, order, &mut self.wakes),
+                StateOutput::Compared(shard, how) => node.record_comparison(shard, how),
+                StateOutput::Send(to, message) => self.wakes.send(to, message),
+                // Should those threads have panicked, the process ends.
+                StateOutput::Copy(task) => drop(aides.copies.send((worker, task))),
+                StateOutput::Offload(loan) => match loan.reason() {
+                    OffloadReason::Scripts => drop(aides.scripts.send((worker, loan))),
+                    OffloadReason::Walks => drop(aides.walks.send((worker, loan))),
+                    OffloadReason::Disk => aides.disk.lend(worker, loan),
+                },
+                StateOutput::Fetch(fetch) => aides.disk.fetch(worker, fetch),
+                StateOutput::Planned(reason) => {
+                    tracing::info!(event = "placement-step", %reason, "placement changes the cluster map")
+                }
+                StateOutput::MapChanged(map) => node.adopt_map(&map),
+                StateOutput::UsersChanged(users) => node.adopt_users(&users),
+                StateOutput::Fenced(shard, why) => node.quarantine(shard, why),
+                StateOutput::Failed(why) => node.fail(why),
+                StateOutput::Restored(shard) => node.rebuilt(shard),
+                StateOutput::Released(shard) => node.release(shard),
+            }
+        }
+        if !self.bounced.is_empty() {
+            node.bounced(std::mem::take(&mut self.bounced), &mut self.wakes);
+        }
+        self.recorder.flush(&node.tracer.journal, worker, now);
+        // Proposals go first, so that their round trip overlaps with the writing of replies.
+        let hurry = if std::mem::take(&mut self.hurry) { Hurry::Soon } else { Hurry::Later };
+        node.workers[worker].send_and_step(&mut self.consensus, hurry);
+        self.wakes.wake_together(&aides.runtime);
+        self.wakes.finish(&node.peers);
+        proposed
+    }
+}

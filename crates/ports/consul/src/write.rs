@@ -1,0 +1,85 @@
+//! Requests with a body, or that change something.
+
+use super::admission::ERRORS;
+use super::call::Call;
+use ::consul::{Endpoint, Error, Response, WriteRequest};
+use ::registry::kv::VALUE_BYTES_MAX;
+use bytes::Bytes;
+use feature_discovery::Hosted;
+use host::Node;
+use host::backlog::counted;
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use node::LARGE_BYTES;
+use std::time::Duration;
+
+/// The size of a JSON body. A transaction can hold the largest value in base64.
+pub const JSON_BYTES_MAX: usize = 1 << 20;
+/// This much of a refused body is read and dropped, so that a client that is still sending gets the refusal.
+const DROPPED_BYTES_MAX: usize = 8 << 20;
+/// How long a body may take to arrive.
+const BODY_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub async fn serve(call: &Call<'_>, hosted: &Hosted, body: &mut Incoming) -> Result<Response, Error> {
+    let bytes_max = if call.route.endpoint == Endpoint::KvPut { VALUE_BYTES_MAX } else { JSON_BYTES_MAX };
+    let received = tokio::time::timeout(BODY_TIMEOUT, receive(&call.port.node, body, bytes_max)).await;
+    // The response to a transaction can be large, and cannot be refused once it has written.
+    if call.route.endpoint == Endpoint::Txn && call.port.node.memory.must_refuse(0) {
+        return Err(Error::busy());
+    }
+    let permissions = call.permissions()?;
+    let request = WriteRequest {
+        route: &call.route,
+        query: &call.query,
+        body: received.map_err(|_| Error::new(408, "The request body did not arrive in time"))??,
+        origin: &call.origin,
+        permissions: &permissions,
+        namespace: call.permit.namespace(),
+        datacenter: call.datacenter(),
+        registry: &hosted.registry,
+    };
+    let change = request.resolve().await?;
+    for probe in change.probes() {
+        call.port.registries.probes.admit(probe).map_err(|why| Error::bad_request(format!("Invalid check: {why}")))?;
+    }
+    let accesses = call.accesses(|| change.resources());
+    let mut response =
+        call.permit.audited(&accesses, &ERRORS, async { change.apply(&call.permissions()?).await }).await?;
+    if response.body.len() >= LARGE_BYTES {
+        response.body = counted(response.body.into(), &call.port.node.memory.budget);
+    }
+    Ok(response)
+}
+
+/// Reads a body. It counts against the memory budget from its first bytes until it is dropped.
+async fn receive(node: &Node, body: &mut Incoming, bytes_max: usize) -> Result<Bytes, Error> {
+    let (mut all, mut memory) = (Vec::new(), node.memory.budget.reserve(0));
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|_| Error::bad_request("The request body is incomplete"))?;
+        let Ok(data) = frame.into_data() else { continue };
+        let refusal = match all.len() + data.len() {
+            bytes if bytes > bytes_max => {
+                Error::new(413, format!("Request body too large, max size: {bytes_max} bytes"))
+            }
+            bytes if bytes >= LARGE_BYTES && node.memory.must_refuse(memory.bytes()) => Error::busy(),
+            _ => {
+                all.extend_from_slice(&data);
+                memory.resize(all.capacity());
+                continue;
+            }
+        };
+        drop((all, memory));
+        discard(body).await;
+        return Err(refusal);
+    }
+    Ok(counted(all, &node.memory.budget))
+}
+
+async fn discard(body: &mut Incoming) {
+    let mut bytes = 0;
+    while bytes < DROPPED_BYTES_MAX
+        && let Some(Ok(frame)) = body.frame().await
+    {
+        bytes += frame.data_ref().map_or(0, Bytes::len);
+    }
+}

@@ -1,0 +1,81 @@
+//! `/readyz`, for all shards, for the node, or for one namespace.
+//!
+//! The scope is a query parameter. Earlier releases ignore it, so a probe keeps working through an upgrade or a rollback.
+
+use super::{lines, visible};
+use axum::Extension;
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use cluster::ClusterMap;
+use config::spelling::resembles;
+use host::Node;
+use host::admin::access::Caller;
+use host::admin::process_reasons;
+use host::admin::unready_reasons;
+use node::{RouteTable, ShardHandle};
+use std::sync::Arc;
+use stdx::NodeId;
+
+pub(super) async fn probe(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>, uri: Uri) -> Response {
+    let parameters: Vec<_> = url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).collect();
+    let parameters = parameters.iter().map(|(name, value)| (&**name, &**value));
+    let scopes: Vec<_> = parameters.filter(|(name, value)| is_meant_as_scope(name, value)).collect();
+    let reasons = match scopes[..] {
+        [] => unready_reasons(&node),
+        [("scope", "node")] => of_node(&node),
+        [("namespace", name)] if !name.is_empty() => of_namespace(&node, name),
+        _ => return (StatusCode::BAD_REQUEST, "give either scope=node or one namespace=NAME\n").into_response(),
+    };
+    if reasons.is_empty() {
+        return "ready\n".into_response();
+    }
+    (StatusCode::SERVICE_UNAVAILABLE, lines(&visible(reasons, &caller))).into_response()
+}
+
+/// A misspelt scope is refused, because the probe would silently cover all shards. Other parameters, such as cache busters, are ignored.
+fn is_meant_as_scope(name: &str, value: &str) -> bool {
+    matches!((name, value), ("scope" | "ns", _) | ("node", ""))
+        || resembles(name, "namespace")
+        || (resembles(name, "scope") && resembles(value, "node"))
+}
+
+/// One available shard is enough, so that no tenant's outage takes the node away from the others.
+fn of_node(node: &Node) -> Vec<String> {
+    let (table, mut reasons) = (node.shared.table(), process_reasons(node));
+    if table.serving().all(|shard| obstacle(node, &table, shard).is_some()) {
+        reasons.push("no shard is available from this node".to_owned());
+    }
+    reasons
+}
+
+fn of_namespace(node: &Node, name: &str) -> Vec<String> {
+    let (table, mut reasons) = (node.shared.table(), process_reasons(node));
+    let namespace = table.map.namespace(name).map(|(id, _)| id);
+    let shards: Vec<_> = namespace.into_iter().flat_map(|id| table.shards_of(id)).collect();
+    if is_followed(&table.map, name) {
+        reasons.push(format!("the cluster is a standby, and serves namespace '{name}' only after its promotion"));
+    } else if shards.is_empty() {
+        reasons.push(format!("there is no namespace '{name}'"));
+    }
+    reasons.extend(shards.iter().filter_map(|shard| Some(format!("{} {}", shard.id, obstacle(node, &table, shard)?))));
+    reasons
+}
+
+/// Whether a standby follows the namespace. The wider scopes ignore this: the follower and rolling restarts need ready nodes.
+fn is_followed(map: &ClusterMap, name: &str) -> bool {
+    let standbys = map.restores.values().filter(|restore| restore.standby().is_some());
+    let mut followed = standbys.flat_map(|restore| restore.namespaces.keys());
+    followed.any(|id| map.namespaces.get(id).is_some_and(|namespace| namespace.name == name))
+}
+
+/// Why a write through this node would fail. An idle leader does not notice the loss of its majority, so replicas are counted too.
+fn obstacle(node: &Node, table: &RouteTable, shard: &ShardHandle) -> Option<&'static str> {
+    let reaches = |id: NodeId| id == node.id || node.alive(id);
+    let is_majority = |ids: &[u64]| 2 * ids.iter().filter(|id| reaches(NodeId(**id))).count() > ids.len();
+    let record = table.map.shards.get(&shard.id.0);
+    if !record.is_some_and(|record| is_majority(&record.replicas) || is_majority(&record.from)) {
+        return Some("has no reachable majority");
+    }
+    (!shard.leader().is_some_and(reaches)).then_some("has no reachable leader")
+}

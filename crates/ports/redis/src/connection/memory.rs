@@ -1,0 +1,170 @@
+//! A connection's share of the memory budget.
+//!
+//! A request is admitted when its first `LARGE_BYTES` have arrived, so a length that is only claimed takes nothing. Without memory the
+//! socket is not read until the request has its turn. If that takes longer than `timeouts.busy`, the request is answered with `BUSY` and
+//! dropped as it arrives, and the connection goes on.
+
+use super::{Connection, Effect, ReplyOptions};
+use command::{Fault, Reply};
+use host::backlog::Backlog;
+use host::clock;
+use host::mailbox::Delivery;
+use node::{LARGE_BYTES, WRITE_COPIES};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::Mono;
+
+/// For how long memory is kept for the rest of an admitted word. After that only what has arrived counts, so a slow sender holds up nobody.
+const PROMISE: Duration = Duration::from_secs(2);
+
+/// How far the request that is being received has come.
+#[derive(Clone, Copy)]
+pub(super) enum Admission {
+    /// It is not large so far.
+    Small,
+    /// It waits for its turn.
+    Waiting,
+    /// It is being read. Until this time, memory is kept for the rest of its current word.
+    Admitted(Option<Mono>),
+}
+
+impl Admission {
+    /// Whether room is made for all of the current word at once.
+    pub(super) fn is_promised(&self) -> bool {
+        matches!(self, Admission::Admitted(Some(_)))
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        matches!(self, Admission::Waiting)
+    }
+
+    /// When the promise ends.
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        if let Admission::Admitted(until) = self { *until } else { None }
+    }
+
+    pub(super) fn end_promise(&mut self) {
+        *self = Admission::Admitted(None);
+    }
+
+    fn promised() -> Admission {
+        Admission::Admitted(Some(clock::now() + PROMISE))
+    }
+}
+
+/// The memory that a connection holds because its client does not read.
+pub struct Unread {
+    pub reply_bytes: usize,
+    pub push_bytes: usize,
+    /// Bytes that show progress in this wake. Working off the input counts too, even if its replies are small.
+    pub progress_bytes: u64,
+}
+
+impl Connection {
+    /// Decides about the request that is being received. Returns whether it was refused.
+    pub(super) fn admit(&mut self) -> bool {
+        let own = self.memory.bytes();
+        match self.admission {
+            _ if self.decoder.bytes_held(&self.input) < LARGE_BYTES => {
+                if std::mem::replace(&mut self.admission, Admission::Small).is_waiting() {
+                    self.effects.push(Effect::AwaitMemory(None));
+                }
+            }
+            Admission::Small if self.node.admits_request(own) => self.admission = Admission::promised(),
+            // Transactions that hold memory would wait for each other.
+            Admission::Small if self.state.queued_bytes() >= LARGE_BYTES => {
+                if self.memory.budget().refuses_without(own) {
+                    self.refuse_request();
+                    return true;
+                }
+                self.admission = Admission::promised();
+            }
+            Admission::Small => {
+                self.effects.push(Effect::AwaitMemory(Some(own)));
+                self.admission = Admission::Waiting;
+            }
+            // A request of many words grows beyond what was promised.
+            Admission::Admitted(_) if self.is_unforeseen() => {
+                self.refuse_request();
+                return true;
+            }
+            Admission::Waiting | Admission::Admitted(_) => {}
+        }
+        false
+    }
+
+    /// Whether the request has outgrown what was reserved for it while the node is short of memory.
+    fn is_unforeseen(&self) -> bool {
+        self.held_bytes() > self.memory.bytes() + LARGE_BYTES && self.node.memory.must_refuse(self.memory.bytes())
+    }
+
+    pub(super) fn end_memory_wait(&mut self, is_granted: bool) {
+        if is_granted {
+            self.admission = Admission::promised();
+        } else {
+            self.refuse_request();
+        }
+    }
+
+    /// Answers the request that is being received with `BUSY`.
+    fn refuse_request(&mut self) {
+        self.admission = Admission::Small;
+        if self.decoder.abandon(&mut self.input) {
+            let reply = Reply::from(Fault::Overloaded);
+            self.state.refuse_request(&self.node.gateway, &reply);
+            self.reply(reply, Vec::new(), ReplyOptions::plain(self.version()));
+        }
+    }
+
+    /// Brings the reservation up to date.
+    pub(super) fn account(&mut self) {
+        self.memory.resize(self.held_bytes());
+    }
+
+    fn held_bytes(&self) -> usize {
+        let promised = if self.admission.is_promised() { self.decoder.bytes_wanted(&self.input) } else { 0 };
+        let copies = if matches!(self.admission, Admission::Admitted(_)) { WRITE_COPIES } else { 1 };
+        let requests = (self.input.len() + promised) * copies
+            + self.outbox.in_flight_bytes * WRITE_COPIES
+            + self.state.queued_bytes() * WRITE_COPIES;
+        requests + self.output.reply_bytes() + self.pipeline.ready_bytes()
+    }
+
+    /// Bytes of replies that the client has not read.
+    pub(super) fn unread_bytes(&self) -> usize {
+        self.output.unwritten() + self.pipeline.ready_bytes()
+    }
+
+    /// Whether some output is not written yet.
+    pub fn has_output(&self) -> bool {
+        !self.output.is_empty()
+    }
+
+    /// What the backlog of a stalled connection is charged with.
+    pub fn unread(&self) -> Unread {
+        Unread {
+            reply_bytes: self.output.reply_bytes() + self.pipeline.ready_bytes(),
+            push_bytes: self.output.push_bytes(),
+            progress_bytes: self.activity.sent + if self.output.is_empty() { self.activity.received } else { 0 },
+        }
+    }
+
+    /// Opens a backlog that includes the pushes in the mailbox.
+    pub fn open_backlog(&self, remote: SocketAddr) -> Arc<Backlog> {
+        let backlog = self.node.memory.backlogs.open("redis", remote);
+        backlog.add_queue(&self.mailbox);
+        backlog
+    }
+
+    /// Whether a large reply has to give way to `BUSY`. Only that of a read can.
+    pub(super) fn cannot_hold(&self, delivery: &Delivery) -> bool {
+        let (Some(memory), Ok(reply)) = (&delivery.memory, &delivery.answer) else { return false };
+        let (unread, own) = (self.unread_bytes(), self.memory.bytes() + memory.bytes());
+        let has_backlog = unread >= LARGE_BYTES;
+        let exceeds_limit = has_backlog && unread + reply.size_bytes() > self.node.gateway.settings.output_limit();
+        let lacks_memory =
+            || self.node.memory.must_refuse_reply(own) || (has_backlog && memory.budget().is_exhausted());
+        self.pipeline.is_read(delivery.slot) && (exceeds_limit || (!delivery.is_admitted && lacks_memory()))
+    }
+}

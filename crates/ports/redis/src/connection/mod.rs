@@ -1,0 +1,371 @@
+//! One Redis connection, as a state machine without sockets, timers or futures.
+//!
+//! ```text
+//!   receive(bytes), handle(Input) ─▶ step() ─▶ writable(), wrote(n)      bytes for the client
+//!                                       ├────▶ take_effects()            waits that end in an `Input`
+//!                                       └────▶ the node's queues         requests, answered through the mailbox
+//! ```
+//!
+//! A driver (`resp::task`) gives it one input, alternates `step` and writing until `has_work` is false, and calls `end_wake`.
+//! A step decodes the input, passes each command to the gateway, and hands the batch's requests to each worker with one send.
+//! The machine reads the clocks itself, because a leader lease must be checked after the input has arrived.
+//!
+//! Invariants: replies leave in command order. At most one command waits (`Wait`), and no later one runs meanwhile. No command
+//! runs while the pending commands or the unread replies are at their limits.
+
+mod events;
+mod export;
+mod gather;
+mod intake;
+mod login;
+mod memory;
+mod output;
+mod replies;
+mod requests;
+mod script_order;
+mod tenant;
+mod trace;
+mod unavailable;
+mod wait;
+
+pub use events::{Effect, End, Input};
+pub use export::PendingExport;
+pub use gather::Question;
+pub use memory::Unread;
+pub use tenant::begin_wake;
+
+use bytes::BytesMut;
+use cluster::Unblock;
+use command::SessionId;
+use gateway::{Call, Client, ConnectionState, Pipeline, Port};
+use gather::{Gathering, WAIT_NUMBER};
+use host::Node;
+use host::clock;
+use host::mailbox::{Delivery, Mailbox};
+use memory::Admission;
+use node::{Reservation, RouteTable};
+use output::Output;
+use protocol::resp::{Decoder, Version};
+use requests::Outbox;
+use script_order::ScriptOrder;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use stdx::{Mono, WallMs};
+use wait::Wait;
+
+/// The most bytes that a driver should pass at once.
+pub const READ_BYTES: usize = 64 * 1024;
+/// With this many unwritten bytes, no command is run and no reply is encoded. The same limit applies separately to
+/// replies that wait behind earlier ones, since a local reply may be much larger than its command.
+const OUTPUT_PAUSE_BYTES: usize = 256 * 1024;
+/// Unwritten bytes that a connection may have even while the memory budget is exhausted.
+const OUTPUT_FREE_BYTES: usize = 16 * 1024;
+/// Capacity that an empty input or output buffer may keep between bursts. Every idle connection may hold both.
+const BUFFER_KEEP_BYTES: usize = 4 * 1024;
+
+/// After a batch of this size and duration, other connections and peer links run first. The runtime alone would let a
+/// client that keeps sending have the thread for over a hundred batches.
+const YIELD_BYTES: u64 = 4 * 1024;
+const TIME_SLICE: Duration = Duration::from_micros(250);
+
+/// How far a connection is from its end.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Phase {
+    Open,
+    /// No further command is taken. Pending replies are still written.
+    Closing,
+    /// No further reply or push is encoded.
+    HungUp,
+}
+
+/// How a reply is emitted and accounted for.
+#[derive(Debug)]
+struct ReplyOptions {
+    /// The RESP version to encode it in.
+    version: Version,
+    /// `CLIENT REPLY`: the reply is discarded.
+    mute: bool,
+    /// The call, until its reply is available.
+    call: Option<Call>,
+    /// The size of the request while it is in flight.
+    request_bytes: usize,
+    /// Its latency shows whether the tenant waits for others.
+    is_sampled: bool,
+    /// The connection is closed in place of the reply.
+    hangs_up: bool,
+    /// Set on a request in flight that may be traced even if it is fast.
+    mark: Option<Box<trace::Mark>>,
+}
+
+impl ReplyOptions {
+    /// The options of a reply that is already complete and not muted.
+    fn plain(version: Version) -> ReplyOptions {
+        ReplyOptions {
+            version,
+            mute: false,
+            call: None,
+            request_bytes: 0,
+            is_sampled: false,
+            hangs_up: false,
+            mark: None,
+        }
+    }
+}
+
+/// A connection being served.
+pub struct Connection {
+    node: Arc<Node>,
+    client: Arc<Client>,
+    state: ConnectionState,
+    table: Arc<RouteTable>,
+    table_version: u64,
+    phase: Phase,
+    /// The client has closed its sending half while a command was blocked, and that command is being cancelled.
+    is_abandoned: bool,
+    /// Set once the node is shutting down. Commands are refused until this time, and then the connection closes.
+    drain_until: Option<Mono>,
+    effects: Vec<Effect>,
+
+    decoder: Decoder,
+    input: BytesMut,
+    admission: Admission,
+    wait: Wait,
+    outbox: Outbox,
+
+    mailbox: Arc<Mailbox>,
+    deliveries: Vec<Delivery>,
+    pipeline: Pipeline<ReplyOptions>,
+    /// A reply that waits for other nodes. It can begin while a later command is in `wait`.
+    gathering: Option<Box<Gathering>>,
+    /// Whether the mailbox may hold push messages.
+    has_pushes: bool,
+    /// The RESP version of pushes. It changes with the reply that tells the client so.
+    push_version: Version,
+    script_order: ScriptOrder,
+    output: Output,
+    export: Option<Box<PendingExport>>,
+
+    memory: Reservation,
+    tracing: trace::Tracing,
+    activity: Activity,
+}
+
+/// What is published to the client registry and the node's counters.
+#[derive(Default)]
+struct Activity {
+    last_command: &'static str,
+    /// The number of the blocking command, as last published.
+    blocked: Option<u64>,
+    /// Bytes since the last publication.
+    received: u64,
+    sent: u64,
+}
+
+/// What one step did, for [`Connection::has_work`].
+#[derive(Clone, Copy)]
+pub struct Step {
+    ran_commands: bool,
+    was_output_full: bool,
+}
+
+impl Connection {
+    /// A connection that has read nothing yet.
+    #[must_use]
+    pub fn new(node: Arc<Node>, client: Arc<Client>, mailbox: Arc<Mailbox>, port: Port) -> Connection {
+        Connection {
+            state: ConnectionState::new(SessionId { node: node.id, client: client.id }, port),
+            table_version: node.shared.version(),
+            table: node.shared.table(),
+            phase: Phase::Open,
+            is_abandoned: false,
+            drain_until: None,
+            effects: Vec::new(),
+            decoder: Decoder::new(),
+            input: BytesMut::new(),
+            admission: Admission::Small,
+            wait: Wait::None,
+            outbox: Outbox::new(node.workers.len()),
+            deliveries: Vec::new(),
+            pipeline: Pipeline::default(),
+            gathering: None,
+            has_pushes: false,
+            push_version: Version::V2,
+            script_order: ScriptOrder::default(),
+            output: Output::default(),
+            export: None,
+            memory: node.memory.budget.reserve(0),
+            tracing: trace::Tracing::new(&node),
+            activity: Activity::default(),
+            node,
+            client,
+            mailbox,
+        }
+    }
+
+    /// Runs the commands that may run, and encodes the replies and pushes that are ready.
+    #[inline]
+    pub fn step(&mut self) -> Step {
+        self.encode_ready();
+        let ran_commands = self.run_commands() | self.admit();
+        self.encode_pushes();
+        // Before the write, so that a client that has its reply is no longer listed as blocked.
+        self.publish_wait();
+        Step { ran_commands, was_output_full: !self.may_encode() }
+    }
+
+    /// Whether another step is due after `step` and the write behind it. Commands that stayed in the input because the
+    /// output was full must run before the next read: no input announces them, and none runs after the end of the stream.
+    #[inline]
+    pub fn has_work(&self, step: Step) -> bool {
+        let has_reply = self.pipeline.is_ready() && self.gathering.is_none();
+        let has_more = self.phase != Phase::HungUp && (has_reply || self.may_encode_push());
+        step.ran_commands || (step.was_output_full && self.may_encode()) || (self.output.is_empty() && has_more)
+    }
+
+    /// The next bytes for the client.
+    #[inline]
+    pub fn writable(&self) -> &[u8] {
+        self.output.writable()
+    }
+
+    /// So many of the [`Connection::writable`] bytes were written.
+    #[inline]
+    pub fn wrote(&mut self, bytes: usize) {
+        self.activity.sent += bytes as u64;
+        if self.output.advance(bytes) {
+            self.mailbox.set_sending(0);
+        }
+    }
+
+    /// Whether the connection has been served for long enough since it `woke` that others should run.
+    #[inline]
+    pub fn has_used_time_slice(&self, woke: Mono) -> bool {
+        self.activity.received >= YIELD_BYTES && clock::now().since(woke) >= TIME_SLICE
+    }
+
+    /// Accounts for all that happened since the driver `woke`, and says whether the connection has ended. The driver
+    /// holds `ahead_bytes` of input for later.
+    #[inline]
+    pub fn end_wake(&mut self, woke: Mono, ahead_bytes: usize) -> Option<End> {
+        self.account();
+        self.publish(woke, ahead_bytes);
+        let (client, settings) = (self.client.id, &self.node.gateway.settings);
+        let unread = self.unread_bytes().saturating_sub(self.output.exempt_bytes());
+        if unread > settings.output_limit() {
+            tracing::info!(client, unread, "closed: the client's unread replies exceed its output buffer limit");
+            return Some(End::Killed);
+        }
+        if self.decoder.bytes_held(&self.input) + ahead_bytes > settings.input_limit() {
+            tracing::info!(client, "closed: unprocessed input exceeds client-query-buffer-limit");
+            return Some(End::Killed);
+        }
+        let is_answered = self.phase == Phase::HungUp || (self.pipeline.is_empty() && self.gathering.is_none());
+        (self.is_closing() && is_answered && self.output.is_empty()).then_some(End::Orderly)
+    }
+
+    /// Releases all that the connection holds on this node and on others. The client stays listed until `unregister`.
+    pub fn close(&mut self, end: End) {
+        tracing::debug!(client = self.client.id, orderly = end == End::Orderly, "connection closed");
+        self.state.flush_stats(&self.node.gateway);
+        self.state.close_pushes(&self.node.gateway);
+        self.unwatch_all();
+        self.abandon_reads();
+        self.end_blocking(None, Unblock::Gone);
+    }
+
+    /// Removes the client from the registry.
+    pub fn unregister(&self) {
+        self.node.gateway.clients.disconnect(self.client.id);
+    }
+
+    /// The node that serves the connection.
+    pub fn node(&self) -> &Arc<Node> {
+        &self.node
+    }
+
+    /// The client's ID.
+    pub fn id(&self) -> u64 {
+        self.client.id
+    }
+
+    /// Whether no further command is taken.
+    pub fn is_closing(&self) -> bool {
+        self.phase != Phase::Open
+    }
+
+    fn begin_closing(&mut self) {
+        self.phase = self.phase.max(Phase::Closing);
+    }
+
+    fn may_encode(&self) -> bool {
+        let unwritten = self.output.unwritten();
+        let has_room =
+            unwritten < OUTPUT_FREE_BYTES || (unwritten < OUTPUT_PAUSE_BYTES && !self.memory.budget().is_exhausted());
+        has_room && self.phase != Phase::HungUp
+    }
+
+    /// Whether a command is blocked or paused.
+    fn is_blocked(&self) -> bool {
+        self.pipeline.blocked().is_some() || matches!(self.wait, Wait::Pause(_)) || self.waits_for_replicas()
+    }
+
+    /// Refreshes the route table and reads the clocks. This happens after the input arrived, so a leader lease that is
+    /// valid at this time covers every read in it.
+    fn refresh(&mut self) -> (Mono, WallMs) {
+        if self.table_version != self.node.shared.version() {
+            self.table_version = self.node.shared.version();
+            let table = self.node.shared.table();
+            self.pipeline.table_changed(&self.table, &table);
+            self.table = table;
+        }
+        (clock::now(), clock::wall())
+    }
+
+    /// Times the commands that were answered since the clock was last read.
+    fn end_batch(&mut self, wall: WallMs) {
+        if self.state.has_untimed_calls() {
+            let now = clock::now();
+            self.trace_batch(now);
+            self.state.end_batch(now, wall, &self.node.gateway);
+        }
+    }
+
+    fn version(&self) -> Version {
+        if self.state.resp() >= 3 { Version::V3 } else { Version::V2 }
+    }
+
+    /// Publishes the activity since the driver `woke` to the registry, the node's counters and the tenant's account.
+    fn publish(&mut self, woke: Mono, ahead_bytes: usize) {
+        if let Some(name) = self.state.local_stats.last() {
+            self.activity.last_command = name;
+        }
+        self.state.flush_stats(&self.node.gateway);
+        let (received, sent) = (std::mem::take(&mut self.activity.received), std::mem::take(&mut self.activity.sent));
+        let now = clock::now();
+        tenant::count_wake(&mut self.state, received, sent, woke, now);
+        let stats = &self.node.gateway.stats;
+        if received > 0 {
+            stats.bytes_in.fetch_add(received, Relaxed);
+        }
+        if sent > 0 {
+            stats.bytes_out.fetch_add(sent, Relaxed);
+        }
+        self.publish_profile();
+        self.client.touch(now, self.activity.last_command, self.input.len() + ahead_bytes, self.output.unwritten());
+    }
+
+    fn publish_profile(&mut self) {
+        if let Some(profile) = self.state.changed_profile() {
+            self.client.publish(profile);
+        }
+    }
+
+    fn publish_wait(&mut self) {
+        let blocked = self.pipeline.blocked().map(|b| b.number).or(self.waits_for_replicas().then_some(WAIT_NUMBER));
+        if blocked != self.activity.blocked {
+            self.activity.blocked = blocked;
+            self.client.set_blocked(blocked);
+        }
+    }
+}

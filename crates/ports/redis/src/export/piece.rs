@@ -1,0 +1,94 @@
+//! The answers of an export session, and their form between nodes.
+
+use super::ExportError;
+use bytes::Bytes;
+use cluster::{ExportStep, Query};
+use command::Reply;
+use command::export::ExportSummary;
+use host::Call;
+
+/// A session yields `Checked`, then `Data` at least once, then `End`.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Piece {
+    /// The session is open and has nothing to report. This uses up no piece number.
+    Pending,
+    /// The target can hold the data. The shards have about this many keys.
+    Checked(u64),
+    /// Bytes of the file, and the session's counts up to them.
+    Data(Bytes, ExportSummary),
+    /// All shards are written.
+    End,
+}
+
+pub(super) type Answer = Result<Piece, ExportError>;
+
+/// A coordinator's request to the session that it has named by an ID.
+pub(super) struct SessionStep;
+
+impl Call for SessionStep {
+    type Request = (u64, ExportStep);
+    type Answer = Answer;
+
+    fn encode(&self, (session, step): &(u64, ExportStep)) -> Query {
+        Query::Export { session: *session, step: step.clone() }
+    }
+
+    fn decode(&self, query: &Query) -> Option<(u64, ExportStep)> {
+        if let Query::Export { session, step } = query { Some((*session, step.clone())) } else { None }
+    }
+
+    fn encode_answer(&self, answer: Answer) -> Reply {
+        encode(answer)
+    }
+
+    fn decode_answer(&self, reply: Reply) -> Option<Answer> {
+        decode(&reply)
+    }
+}
+
+/// Wire tags: never reuse one.
+mod tag {
+    pub(super) const PENDING: i64 = 1;
+    pub(super) const CHECKED: i64 = 2;
+    pub(super) const DATA: i64 = 3;
+    pub(super) const END: i64 = 4;
+    pub(super) const BUSY: i64 = 5;
+    pub(super) const UNAVAILABLE: i64 = 6;
+    pub(super) const TARGET: i64 = 7;
+    pub(super) const FAILED: i64 = 8;
+}
+
+fn encode(answer: Answer) -> Reply {
+    let text = |text: String| vec![Reply::Bulk(text.into())];
+    let (tag, fields) = match answer {
+        Ok(Piece::Pending) => (tag::PENDING, Vec::new()),
+        Ok(Piece::Checked(keys)) => (tag::CHECKED, vec![Reply::Integer(keys.cast_signed())]),
+        Ok(Piece::Data(bytes, summary)) => (tag::DATA, vec![Reply::Bulk(bytes), summary.to_reply()]),
+        Ok(Piece::End) => (tag::END, Vec::new()),
+        Err(ExportError::Busy(why)) => (tag::BUSY, text(why)),
+        Err(ExportError::Unavailable(why)) => (tag::UNAVAILABLE, text(why)),
+        Err(ExportError::Target(why)) => (tag::TARGET, text(why)),
+        Err(ExportError::Failed(why)) => (tag::FAILED, text(why)),
+    };
+    Reply::Array(std::iter::once(Reply::Integer(tag)).chain(fields).collect())
+}
+
+/// `None` for anything else, such as the null that replaces an answer for which a link has no room.
+fn decode(reply: &Reply) -> Option<Answer> {
+    let Reply::Array(items) = reply else { return None };
+    let (Reply::Integer(tag), fields) = items.split_first()? else { return None };
+    let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+    Some(match (*tag, fields) {
+        (tag::PENDING, []) => Ok(Piece::Pending),
+        (tag::CHECKED, [Reply::Integer(keys)]) => Ok(Piece::Checked(keys.cast_unsigned())),
+        (tag::DATA, [Reply::Bulk(bytes), summary]) => {
+            Ok(Piece::Data(bytes.clone(), ExportSummary::from_reply(summary)?))
+        }
+        (tag::END, []) => Ok(Piece::End),
+        (tag::BUSY, [Reply::Bulk(why)]) => Err(ExportError::Busy(text(why))),
+        (tag::UNAVAILABLE, [Reply::Bulk(why)]) => Err(ExportError::Unavailable(text(why))),
+        (tag::TARGET, [Reply::Bulk(why)]) => Err(ExportError::Target(text(why))),
+        (tag::FAILED, [Reply::Bulk(why)]) => Err(ExportError::Failed(text(why))),
+        _ => return None,
+    })
+}

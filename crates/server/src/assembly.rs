@@ -1,0 +1,535 @@
+//! Bringing the parts of a node together.
+
+use super::engine::{check_space_to_encrypt, is_replicated, migrate_engine, open_store};
+use super::listeners::{Entrance, Listeners};
+use super::{Server, Signals, Threads, keep_time, start_flusher, stateless, watch_engine};
+use crate::features::Features;
+use access::Users;
+use config::Config;
+use encryption::Keys;
+use gateway::{Gateway, HotSpots, Port, ProcessInfo, RequestMetrics, Settings};
+use host::admin::Routes;
+use host::bootstrap::{WaitReason, confirm_identity, decide, inherit, wait_for_intact_peers};
+use host::clock;
+use host::datadir::SharedDisk;
+use host::datadir::{DataDir, Stage, engine_number, load_map, load_users, save_map_copy};
+use host::error::StartError;
+use host::inbox::{Inbox, Outlet};
+use host::keys::{NodeKeys, Unlocked};
+use host::mailbox::Waiter;
+use host::net::{Transport, until};
+use host::peer;
+use host::redundancy;
+use host::tasks;
+use host::worker::{
+    Aides, ConsensusMachine, ConsensusStage, CopyThread, DiskPool, LOAN_THREADS_PER_WORKER, LogThread, OffloadQueue,
+    OffloadThread, StateThread, spawn,
+};
+use host::{Memory, Node, Step, WorkerInbox};
+use node::{
+    Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, Origin, RouteTable, SWEEP_INTERVAL,
+    ScriptLimits, Shared, SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, WorkerBoot, boot,
+};
+use platform::fill_secret;
+use protocol::peer::{DirectoryStatus, Hello};
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::io;
+use std::sync::{Arc, Weak, mpsc};
+use std::thread::JoinHandle;
+use std::time::Duration;
+use stdx::Rng;
+use storage::log::{Log, LogOptions, LogReader, LogWriter, Preparer, Recovered};
+use storage::{EngineError, Store};
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+
+/// A group without traffic for so long stops ticking.
+const HIBERNATE_AFTER: Duration = Duration::from_secs(10);
+/// How often a leadership that the map prefers elsewhere is offered to that node.
+const BALANCE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The log of one worker.
+struct WorkerLog {
+    writer: LogWriter<SharedDisk>,
+    reader: LogReader<SharedDisk>,
+    preparer: Preparer<SharedDisk>,
+}
+
+/// The receiving ends of a worker's queues.
+struct Queues {
+    consensus: Outlet<ConsensusInput>,
+    state: Outlet<StateInput<Waiter>>,
+}
+
+/// Starts a node. Signals end it while it waits for others.
+pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, StartError> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(config.io_threads)
+        .thread_name("io")
+        .enable_all()
+        .build()?;
+    if config.is_gateway() {
+        return stateless::start(config, runtime, signals);
+    }
+    let entrance = Entrance::open(&runtime, &config, signals)?;
+    let mut data = DataDir::open(&config, entropy() >> 1, secret()?)?;
+    let mut unlocked = Unlocked::open(&config, &data)?;
+    config.workers = data.workers;
+    config.peers = data.members(&config.peers)?;
+    let mut hello = Hello { knows: config.knows, ..Hello::new(config.cluster.clone(), config.node, entropy()) };
+    let reason = WaitReason::default();
+    if data.stage() == Stage::Empty {
+        let directory = data.directory();
+        let inherited = entrance
+            .wait(&reason, inherit(&mut config, directory, &entrance.peer, &reason, feature_backup::check_access))??;
+        if !inherited.is_empty() {
+            unlocked = Unlocked::open(&config, &data)?;
+        }
+        let (decision, joined, level) =
+            entrance.wait(&reason, decide(&config, directory, &entrance.peer, &reason))??;
+        let action = if matches!(decision, host::datadir::Decision::Found(_)) { "bootstrap" } else { "join" };
+        tracing::info!(event = "data-directory-new", action, cluster_version = level.0, "the data directory is empty");
+        data.save_inherited(&inherited)?;
+        data.decided(decision, &joined, level)?;
+    } else {
+        (hello.standing, hello.joined, hello.life) = (standing(&data), data.joined(), data.life());
+        entrance.wait(&reason, confirm_identity(&config, &hello, &entrance.peer, &reason))??;
+    }
+    check_space_to_encrypt(&config, &data)?;
+    let node_keys = unlocked.activate(&mut data)?;
+    config.advertise.joined = data.joined();
+    (hello.joined, hello.life) = (data.joined(), data.begin_life());
+    let keys: Arc<dyn Keys> = node_keys.clone();
+    let opening_since = clock::now();
+    let (mut logs, recovered) = open_logs(&config, &data, &keys)?;
+    let (store, booted) = open_state(&config, &data, &keys, &recovered, &entrance)?;
+    log_recovery(&booted, &recovered, clock::now().since(opening_since));
+    // Whole numbers of JSON are exact up to 53 bits.
+    config.advertise.engine = engine_number(&store, secret()? >> 11 | 1)?;
+    let Boot { table, workers: boots, rebuilt } = booted;
+    for (worker, (boot, log)) in boots.iter().zip(&mut logs).enumerate() {
+        if !boot.first.records.is_empty() {
+            let first = log.writer.append(&boot.first).and_then(|()| log.writer.sync());
+            first.map_err(|error| StartError::Log { worker, error })?;
+        }
+    }
+    data.begin_membership()?;
+    if table.map.nodes.contains_key(&config.node.0) {
+        // A node with a full disk starts all the same.
+        if let Err(error) = save_map_copy(&config.data_dir, &table.map) {
+            tracing::warn!(%error, "the copy of the cluster map could not be saved; it is written with the next map");
+        }
+    }
+    if table.map.storable(&config.advertise).role != config.advertise.role {
+        tracing::warn!(role = %config.advertise.role, "this node keeps the role all until the cluster version allows roles");
+    }
+    let listeners = entrance.listen()?;
+    let (inboxes, queues): (Vec<_>, Vec<_>) = (0..config.workers).map(|_| queues(config.limits.worker_queue)).unzip();
+    let node = new_node(config, table, inboxes, &store, standing(&data), listeners.peer.transport(), node_keys)?;
+    rebuilt.into_iter().for_each(|(shard, why)| node.quarantine(shard, why));
+    node.replicas.logs.get_or_init(|| logs.iter().map(|log| log.reader.clone()).collect());
+    let mut preparers = Vec::new();
+    let mut workers = Vec::new();
+    let (to_aides, aides) = start_aides(&node, &runtime)?;
+    for (worker, ((boot, queues), log)) in boots.into_iter().zip(queues).zip(logs).enumerate() {
+        preparers.push(log.preparer);
+        workers.push(start_worker(&node, worker, boot, queues, log.writer, log.reader, to_aides.clone())?);
+    }
+    drop(to_aides);
+    let flush = start_flusher(&node, &store, preparers)?;
+    {
+        let _runtime = runtime.enter();
+        tasks::spawn_job("engine-watch", &(node.clone(), data.engine_mark()), watch_engine);
+    }
+    Ok(Server { workers, aides, flush: Some(flush), data: Some(data), ..serve(runtime, node, store, hello, listeners) })
+}
+
+fn log_recovery(boot: &Boot, logs: &[Found], took: Duration) {
+    let groups = logs.iter().flat_map(|(_, log)| log.groups.values());
+    tracing::info!(
+        event = "recovered",
+        replicas = boot.workers.iter().map(|worker| worker.replicas.len()).sum::<usize>(),
+        quarantined = boot.rebuilt.len(),
+        log_entries = groups.map(|group| group.last.index.saturating_sub(group.start.index)).sum::<u64>(),
+        cluster_version = boot.table.map.cluster_version.0,
+        took_ms = took.as_millis() as u64,
+        "opened the logs and the engine"
+    );
+}
+
+/// The state that all tasks and threads share.
+pub(super) fn new_node(
+    config: Config,
+    table: RouteTable,
+    inboxes: Vec<WorkerInbox>,
+    store: &Store,
+    standing: DirectoryStatus,
+    transport: &Transport,
+    keys: Arc<NodeKeys>,
+) -> Result<Arc<Node>, StartError> {
+    let shared = Arc::new(Shared::new(config.node, table));
+    let users = load_users(store)?;
+    let knows_users = users.is_some();
+    let memory = Memory::new(config.limits.memory);
+    let mut gateway = gateway(&config, users.unwrap_or_default(), &standing);
+    gateway.memory = memory.budget.clone();
+    if config.metrics.requests {
+        (gateway.requests, gateway.hot) = (RequestMetrics::new(true), HotSpots::new(gateway.started));
+    }
+    gateway.audit = Arc::new(::gateway::audit::Auditor::new(config.node, config.audit.settings));
+    gateway.audit.adopt_map(&shared.table().map);
+    gateway.tenants.adopt_map(&shared.table().map, gateway.started);
+    let gateway = Arc::new(gateway);
+    gateway.users.doubt(gateway.started);
+    let node =
+        Arc::new(Node::new(config, shared, gateway, inboxes, store.clone(), standing, memory, transport.clone(), keys));
+    node.admission.knows_users.send_replace(knows_users);
+    node.connect_gateway();
+    audit_refused_certificates(&node);
+    node.audit(host::system_event("start").with_detail(env!("CARGO_PKG_VERSION")));
+    Ok(node)
+}
+
+/// Records a refused certificate as a denied login.
+fn audit_refused_certificates(node: &Node) {
+    let auditor = node.gateway.audit.clone();
+    node.transport.report_refused_certificates(move |service, from, cause| {
+        let port = match service {
+            tls::Service::Redis => audit::Port::Redis,
+            tls::Service::Etcd => audit::Port::Etcd,
+            tls::Service::Http => audit::Port::Http,
+            tls::Service::Consul => audit::Port::Consul,
+            tls::Service::Peer => audit::Port::Peer,
+        };
+        let actor = audit::Actor { method: audit::Method::Certificate, ..audit::Actor::anonymous(&from, port) };
+        auditor.record(audit::Event::login(actor, audit::Outcome::Denied).with_detail(cause), clock::wall());
+    });
+}
+
+/// Starts serving clients and peers. The result lacks what only a node with a data directory has.
+pub(super) fn serve(runtime: Runtime, node: Arc<Node>, store: Store, hello: Hello, listeners: Listeners) -> Server {
+    let (stop_clients, clients_stopped) = watch::channel(false);
+    let (stop_peers, peers_stopped) = watch::channel(false);
+    let features = start_tasks(&runtime, &node, hello, listeners, clients_stopped, peers_stopped);
+    tracing::info!(
+        event = "started",
+        node = node.id.0,
+        role = %node.config.advertise.role,
+        redis = %node.config.listen.redis,
+        redis_cluster = %node.config.listen.redis_cluster,
+        http = %node.config.listen.http,
+        etcd = %node.config.listen.etcd,
+        consul = node.config.listen.consul.map(tracing::field::display),
+        dns = node.config.listen.dns.map(tracing::field::display),
+        peer = %node.config.listen.peer,
+        tls_clients = node.config.tls.clients.name(),
+        tls_peers = node.config.tls.peers.name(),
+        "listening"
+    );
+    Server {
+        node,
+        runtime,
+        store,
+        workers: Vec::new(),
+        aides: Vec::new(),
+        flush: None,
+        features,
+        stop_clients,
+        stop_peers,
+        data: None,
+    }
+}
+
+/// A log as `boot` wants it: to be read, and what opening it found.
+type Found = (LogReader<SharedDisk>, Recovered);
+
+fn open_logs(
+    config: &Config,
+    data: &DataDir,
+    keys: &Arc<dyn Keys>,
+) -> Result<(Vec<WorkerLog>, Vec<Found>), StartError> {
+    let mut logs = Vec::new();
+    let mut all = Vec::new();
+    for worker in 0..data.workers {
+        let path = data.log(worker);
+        let disk = SharedDisk::open(&path).map_err(|error| StartError::Directory { path, error })?;
+        let options = LogOptions {
+            identity: data.log_identity(worker),
+            segment_bytes: u32::try_from(config.limits.log.segment_bytes).unwrap_or(storage::log::SEGMENT_BYTES_MAX),
+            // The log thread keeps ordinary writes out of the other half, which is for removals.
+            reserve_bytes: config.limits.log.reserve_bytes / 2,
+            max_recycled: recycled_segments(config),
+        };
+        let (writer, reader, recovered) =
+            Log::open_with_keys(disk, options, keys.clone()).map_err(|error| StartError::of_log(worker, error))?;
+        for note in &recovered.notes {
+            tracing::info!(event = "log-repaired", worker, "{note}");
+        }
+        all.push((reader.clone(), recovered));
+        logs.push(WorkerLog { preparer: writer.preparer(), writer, reader });
+    }
+    Ok((logs, all))
+}
+
+/// How this node stands for others, as far as its data directory says.
+fn standing(data: &DataDir) -> DirectoryStatus {
+    let founded = data.stage() != Stage::Empty;
+    let (directory, initial_members, level) = (data.directory(), data.initial_members().clone(), data.level());
+    DirectoryStatus { directory, founded, whole: false, initial_members, level }
+}
+
+/// Opens the state and brings it together with the logs. A damaged engine is set aside for an empty one when enough others
+/// are whole: what it held is rebuilt from them. What no other node can rebuild ends the start.
+fn open_state(
+    config: &Config,
+    data: &DataDir,
+    keys: &Arc<dyn Keys>,
+    recovered: &[(LogReader<SharedDisk>, Recovered)],
+    entrance: &Entrance<'_>,
+) -> Result<(Store, Boot), StartError> {
+    let is_rebuildable = is_replicated(config, data);
+    let logs: Vec<&Recovered> = recovered.iter().map(|(_, log)| log).collect();
+    let open = || {
+        migrate_engine(config, data, keys, entrance)?;
+        match data.check_engine_exists(&logs) {
+            Err(EngineError::Damaged(why)) if is_rebuildable => {
+                tracing::warn!(event = "engine-damaged", "{why}; this node's replicas are rebuilt from other nodes")
+            }
+            checked => checked?,
+        }
+        let (store, boot) = try_open_state(config, data, keys, recovered)?;
+        data.check_logs_can_be_rebuilt(config.node, &store, &boot, &logs)?;
+        Ok((store, boot))
+    };
+    let why = match data.marked_engine() {
+        Some(why) => why,
+        None => match open() {
+            Err(StartError::Engine(EngineError::Damaged(why))) if !is_rebuildable => {
+                return Err(StartError::DataLost(why));
+            }
+            Err(StartError::Engine(EngineError::Damaged(why))) => {
+                tracing::error!(event = "engine-damaged", why, "the engine is damaged");
+                let reason = WaitReason::default();
+                entrance.wait(&reason, wait_for_intact_peers(config, standing(data), &entrance.peer, &reason))?;
+                why
+            }
+            opened => return opened,
+        },
+    };
+    data.set_aside_engine(&why)?;
+    try_open_state(config, data, keys, recovered)
+}
+
+fn try_open_state(
+    config: &Config,
+    data: &DataDir,
+    keys: &Arc<dyn Keys>,
+    recovered: &[(LogReader<SharedDisk>, Recovered)],
+) -> Result<(Store, Boot), StartError> {
+    let store = open_store(config, data, keys, entropy())?;
+    let map = load_map(&store, config, data)?;
+    let origin = match data.stage() {
+        Stage::Founding => Origin::Bootstrap,
+        Stage::Empty | Stage::Member => Origin::Existing,
+    };
+    let boot = boot(config.node, map, &store, recovered, origin, clock::now())?;
+    Ok((store, boot))
+}
+
+fn gateway(config: &Config, users: Users, standing: &DirectoryStatus) -> Gateway {
+    // The numbers of the initial members' data directories are random, and known to all nodes and to no client.
+    let identity = standing.initial_members.values().flat_map(|directory| directory.to_le_bytes());
+    let process = ProcessInfo {
+        version: host::VERSION,
+        os: platform::os_release().unwrap_or_default(),
+        pid: std::process::id(),
+        run_id: format!("{:016x}{:016x}{:08x}", entropy(), entropy(), entropy() as u32),
+        port: config.listen.redis.port(),
+        cluster_port: config.listen.redis_cluster.port(),
+        config_file: String::new(),
+        memory_total: platform::memory_limit().unwrap_or(0),
+        token_key: config.cluster.bytes().chain(identity).collect(),
+        secret: Some(fill_secret),
+        sentinel_mode: config.sentinel_mode,
+        auth_required: config.auth.required,
+    };
+    let limits = &config.limits;
+    let bind = config.listen.redis.ip().to_string();
+    let settings = Settings::new(limits.max_clients, limits.client_output_buffer_bytes as u64, &bind, process.port)
+        .with([
+            ("busy-reply-threshold", limits.script.time.as_millis().to_string()),
+            ("cluster-node-timeout", config.raft.election_timeout.as_millis().to_string()),
+            ("databases", config.databases.to_string()),
+            ("io-threads", config.io_threads.to_string()),
+            ("loglevel", host::logging::redis_level(config.log.level).to_owned()),
+            ("tls-port", if config.tls.clients.is_preferred() { process.port } else { 0 }.to_string()),
+            ("protected-mode", if config.protected_mode { "yes" } else { "no" }.to_owned()),
+        ]);
+    let ms = |d: Duration| u32::try_from(d.as_millis()).unwrap_or(u32::MAX);
+    Gateway::new(
+        config.node,
+        process,
+        settings,
+        users,
+        clock::now(),
+        ms(config.timeouts.request),
+        ms(config.timeouts.leader_wait),
+    )
+}
+
+fn secret() -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    let filled = fill_secret(&mut bytes);
+    filled
+        .then(|| u64::from_le_bytes(bytes))
+        .ok_or_else(|| io::Error::other("the system's random number generator failed"))
+}
+
+/// Bits that differ from process to process: for seeds, not for secrets.
+pub(super) fn entropy() -> u64 {
+    RandomState::new().build_hasher().finish()
+}
+
+fn queues(worker_queue: usize) -> (WorkerInbox, Queues) {
+    let (consensus, consensus_queue) = Inbox::new();
+    let (state, state_queue) = Inbox::new();
+    (WorkerInbox::new(consensus, state, worker_queue), Queues { consensus: consensus_queue, state: state_queue })
+}
+
+fn start_aides(node: &Arc<Node>, runtime: &Runtime) -> io::Result<(Aides, Vec<JoinHandle<()>>)> {
+    let (copies, queue) = mpsc::channel();
+    let copier = CopyThread { node: node.clone(), queue };
+    let mut threads = vec![spawn("copy".into(), move || copier.run())?];
+    let mut borrowers = |name: &str| -> io::Result<OffloadQueue> {
+        let (loans, queue) = mpsc::channel();
+        let runner = OffloadThread { node: node.clone(), queue: Arc::new(queue.into()) };
+        for number in 0..LOAN_THREADS_PER_WORKER * node.workers.len() {
+            let runner = runner.clone();
+            threads.push(spawn(format!("{name}-{number}"), move || runner.run())?);
+        }
+        Ok(loans)
+    };
+    let (disk, runtime) = (DiskPool::new(node.clone()), runtime.handle().clone());
+    let aides = Aides { copies, scripts: borrowers("script")?, walks: borrowers("walk")?, disk, runtime };
+    Ok((aides, threads))
+}
+
+fn start_worker(
+    node: &Arc<Node>,
+    worker: usize,
+    boot: WorkerBoot,
+    queues: Queues,
+    writer: LogWriter<SharedDisk>,
+    reader: LogReader<SharedDisk>,
+    aides: Aides,
+) -> Result<Threads, StartError> {
+    let mut rng = Rng::new(entropy());
+    let consensus = consensus_config(&node.config);
+    let side = ConsensusSide::new(node.id, consensus, reader, boot.replicas, &mut rng, clock::now())
+        .map_err(StartError::Consensus)?;
+    let (log, log_queue) = Inbox::new();
+    let tick = node.config.raft.tick;
+    let machine = ConsensusMachine::new(node.clone(), worker, side, log, tick);
+    let consensus = Arc::new(ConsensusStage::new(queues.consensus, machine));
+    // Weak: the machine holds the node.
+    let stage: Weak<dyn Step> = Arc::downgrade(&consensus) as Weak<dyn Step>;
+    node.workers[worker].set_consensus_stage(stage);
+    let config = StateConfig {
+        transfer: transfer_config(&node.config),
+        sweep_interval: SWEEP_INTERVAL,
+        nodes: node.config.peers.clone(),
+        shards: node.config.shards,
+        databases: node.config.databases,
+        scripts: ScriptLimits {
+            memory_bytes: node.config.limits.script.memory_bytes,
+            time: Some((node.config.limits.script.time, clock::now)),
+            ..ScriptLimits::DEFAULT
+        },
+        script_server: Some(node.script_server()),
+        coordination: node.config.coordination_limits(),
+        budgets: node.config.budgets.clone(),
+        placement: node.config.placement,
+        check: CheckConfig { interval: node.config.check_every, ..CheckConfig::default() },
+        split: SplitConfig::default(),
+        level: node.shared.table().map.cluster_version,
+        memory: node.memory.budget.clone(),
+    };
+    let side = StateSide::new(node.id, config, boot.states, rng).with_stamper(Waiter::stamp);
+    let state = StateThread { node: node.clone(), worker, side, queue: queues.state, aides };
+    let log = LogThread { node: node.clone(), worker, writer, queue: log_queue };
+    Ok(Threads {
+        state: spawn(format!("state-{worker}"), move || state.run())?,
+        consensus: spawn(format!("consensus-{worker}"), move || consensus.run())?,
+        log: spawn(format!("log-{worker}"), move || log.run())?,
+    })
+}
+
+fn consensus_config(config: &Config) -> ConsensusConfig {
+    let raft = consensus::Config {
+        tick: config.raft.tick,
+        heartbeat: config.raft.heartbeat,
+        election_timeout: config.raft.election_timeout,
+        vote_guard: config.raft.vote_guard,
+        lease: config.raft.lease,
+        ..consensus::Config::new(config.node)
+    };
+    // What is kept for replicas that lag is half of the log at most.
+    let log_bytes_kept = config.limits.log.max_log_bytes / 2;
+    ConsensusConfig { raft, hibernate_after: HIBERNATE_AFTER, log_bytes_kept, balance_interval: BALANCE_INTERVAL }
+}
+
+fn transfer_config(config: &Config) -> TransferConfig {
+    let bytes_per_second = config.copy_bytes_per_second / config.workers.max(1) as u64;
+    TransferConfig { bytes_per_second, ..TransferConfig::default() }
+}
+
+/// Starts the host's tasks, the features and the ports. Peers are served last, when every call has its handler.
+fn start_tasks(
+    runtime: &Runtime,
+    node: &Arc<Node>,
+    hello: Hello,
+    listeners: Listeners,
+    drain: watch::Receiver<bool>,
+    peers_stopped: watch::Receiver<bool>,
+) -> Arc<Features> {
+    let _runtime = runtime.enter();
+    let etcd = port_etcd::Etcd::new(node.clone());
+    let mut routes = Routes::default();
+    let features = Arc::new(Features::start(node, &etcd, &drain, &mut routes));
+    let (exports, registries) = (&features.exports, &features.registries);
+    node.start_tasks();
+    node.spawn_essential("clock", keep_time(node.clone()));
+    tasks::spawn_job("redundancy", node, redundancy::log_warnings);
+
+    port_http::start(node, routes, console::mount, listeners.http);
+    for (listener, port) in [(listeners.redis, Port::Plain), (listeners.redis_cluster, Port::Cluster)] {
+        let listen = port_redis::listen(node.clone(), exports.clone(), listener, port);
+        node.spawn_essential("redis-port", until(drain.clone(), listen));
+    }
+    tasks::spawn_job("idle-clients", node, port_redis::sweep);
+    let own_ports = super::namespace_ports::serve(node.clone(), etcd.clone(), exports.clone(), drain.clone());
+    node.spawn_essential("namespace-ports", until(drain.clone(), own_ports));
+    if let Some(listener) = listeners.consul {
+        let serve = port_consul::serve(node.clone(), registries.clone(), listener, drain.clone());
+        node.spawn_essential("consul-port", serve);
+    }
+    if let Some(sockets) = listeners.dns {
+        node.spawn_essential(
+            "dns-port",
+            until(drain.clone(), port_dns::serve(node.clone(), registries.clone(), sockets)),
+        );
+    }
+    node.spawn_essential("etcd-port", etcd.serve(listeners.etcd, None, drain));
+
+    node.spawn_essential("loopback", peer::loop_back(node.clone()));
+    node.spawn_essential("peer-links", peer::keep_links(node.clone(), hello.clone(), Rng::new(entropy())));
+    node.spawn_essential("peer-port", until(peers_stopped, peer::listen(node.clone(), listeners.peer, hello)));
+    features
+}
+
+/// The spare segments that a log keeps: what a flush of the active and frozen tables frees. Each segment beyond them is
+/// written twice, first with zeros.
+fn recycled_segments(config: &Config) -> usize {
+    let freed_bytes = 2 * config.limits.memory.active_table_bytes as u64;
+    (freed_bytes / config.limits.log.segment_bytes).clamp(4, 8) as usize
+}

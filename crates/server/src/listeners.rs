@@ -1,0 +1,99 @@
+//! A node's ports. All are bound before anything is created on disk: a start that fails on a busy port must not leave a
+//! bootstrapped cluster of one behind.
+
+use super::Signals;
+use config::Config;
+use host::bootstrap::WaitReason;
+use host::error::StartError;
+use host::net::{BoundDns, BoundPort, DnsSockets, Listener, Transport};
+use host::tasks;
+use std::future::Future;
+use tls::Service;
+use tokio::runtime::Runtime;
+
+/// Sockets that are listened on.
+pub(super) struct Listeners {
+    pub peer: Listener,
+    pub redis: Listener,
+    pub redis_cluster: Listener,
+    pub http: Listener,
+    pub etcd: Listener,
+    pub consul: Option<Listener>,
+    pub dns: Option<DnsSockets>,
+}
+
+/// The ports of a node that does not take part in its cluster yet. Other nodes ask for the status of its data directory, and operators
+/// for what it waits. The ports for clients are bound but refuse connections, so that clients go to another node.
+pub(super) struct Entrance<'a> {
+    runtime: &'a Runtime,
+    pub peer: Listener,
+    http: Listener,
+    guard: host::net::Guard,
+    auth_required: bool,
+    clients: [BoundPort; 3],
+    consul: Option<BoundPort>,
+    dns: Option<BoundDns>,
+    signals: &'a Signals,
+}
+
+impl<'a> Entrance<'a> {
+    /// Binds all ports.
+    pub fn open(runtime: &'a Runtime, config: &Config, signals: &'a Signals) -> Result<Entrance<'a>, StartError> {
+        let _in_runtime = runtime.enter();
+        let transport = Transport::start(config)?;
+        let peer = BoundPort::new(config.listen.peer, "peers")?.listen(&transport, Service::Peer)?;
+        let http = BoundPort::new(config.listen.http, "HTTP")?.listen(&transport, Service::Http)?;
+        let clients = [
+            BoundPort::new(config.listen.redis, "the Redis protocol")?,
+            BoundPort::new(config.listen.redis_cluster, "the Redis Cluster protocol")?,
+            BoundPort::new(config.listen.etcd, "etcd's protocol")?,
+        ];
+        Ok(Entrance {
+            runtime,
+            peer,
+            http,
+            guard: host::net::Guard::new(config),
+            auth_required: config.auth.required,
+            clients,
+            consul: config.listen.consul.map(|address| BoundPort::new(address, "Consul's API")).transpose()?,
+            dns: config.listen.dns.map(BoundDns::new).transpose()?,
+            signals,
+        })
+    }
+
+    /// Runs a wait, which puts into `reason` for what it waits.
+    pub fn wait<T>(&self, reason: &WaitReason, work: impl Future<Output = T>) -> Result<T, StartError> {
+        self.runtime.block_on(async {
+            let serving = tasks::spawn(
+                "admin-port",
+                port_http::serve_waiting(
+                    reason.clone(),
+                    self.guard.clone(),
+                    self.auth_required,
+                    console::mount,
+                    self.http.clone(),
+                ),
+            )
+            .owned();
+            let done = self.signals.unless_stopped(work).await.ok_or(StartError::Stopped);
+            serving.stop().await;
+            done
+        })
+    }
+
+    /// Opens the ports for clients, too.
+    pub fn listen(self) -> Result<Listeners, StartError> {
+        let _in_runtime = self.runtime.enter();
+        let [redis, redis_cluster, etcd] = self.clients;
+        let transport = self.peer.transport();
+        Ok(Listeners {
+            redis: redis.listen(transport, Service::Redis)?,
+            redis_cluster: redis_cluster.listen(transport, Service::Redis)?,
+            etcd: etcd.listen(transport, Service::Etcd)?,
+            consul: self.consul.map(|port| port.listen(transport, Service::Consul)).transpose()?,
+            dns: self.dns.map(BoundDns::listen).transpose()?,
+            http: self.http,
+            peer: self.peer,
+        })
+    }
+}
