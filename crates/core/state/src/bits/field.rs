@@ -11,7 +11,7 @@ use bytes::Bytes;
 use command::{Command, Reply};
 use std::ops::Range;
 
-/// What is done with one integer.
+/// The operation on one integer.
 #[derive(Clone, Copy, Debug)]
 enum Action {
     Get,
@@ -43,7 +43,7 @@ impl Step {
         (self.offset / 8) as usize..(self.last() / 8) as usize + 1
     }
 
-    /// Carries it out on its `bytes`, and answers.
+    /// Applies the subcommand to its `bytes`, and returns the reply.
     fn run(&self, string: &mut [u8]) -> Reply {
         let Step { format, overflow, .. } = *self;
         let offset = self.offset % 8;
@@ -51,7 +51,7 @@ impl Step {
         let (wanted, before) = match self.action {
             Action::Get => return Reply::Integer(old),
             Action::Set(value) if format.signed => (i128::from(value), true),
-            // A negative number is a very large one here.
+            // For an unsigned type, a negative number wraps to a very large one.
             Action::Set(value) => (i128::from(value as u64), true),
             Action::Add(by) => (i128::from(old) + i128::from(by), false),
         };

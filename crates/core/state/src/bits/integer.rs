@@ -7,11 +7,11 @@ use crate::reply::{Outcome, fail};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Format {
     pub(super) signed: bool,
-    /// 1 to 64; to 63 without a sign, so that every value is a reply.
+    /// 1 to 64, or to 63 if unsigned, so that every value fits an integer reply.
     pub(super) width: u32,
 }
 
-/// What is done with a value that is too large or too small.
+/// How a value that is out of range is handled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Overflow {
     /// The highest bits are lost.
@@ -49,7 +49,7 @@ impl Format {
         }
     }
 
-    /// The integer at a bit offset; bits behind the end of the string are zero.
+    /// The integer at a bit offset. Bits past the end of the string are zero.
     pub(super) fn read(self, string: &[u8], offset: u64) -> i64 {
         let mut value = 0u64;
         for bit in offset..offset + u64::from(self.width) {

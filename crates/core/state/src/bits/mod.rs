@@ -1,4 +1,4 @@
-//! Bits of strings. Bit 0 is the highest of the first byte; what lies behind the end of a string is zero.
+//! Bitmaps, stored as strings. Bit 0 is the highest bit of the first byte, and bits past the end are zero.
 
 mod count;
 mod field;

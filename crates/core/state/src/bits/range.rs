@@ -4,7 +4,7 @@ use crate::parse::is;
 use crate::reply::{Outcome, SYNTAX, fail};
 use std::ops::Range;
 
-/// What the ends of a range count.
+/// The unit of a range's bounds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Unit {
     Byte,
@@ -12,7 +12,7 @@ pub(super) enum Unit {
 }
 
 impl Unit {
-    /// The unit that the word behind the ends names; bytes without it.
+    /// Parses the argument after the bounds. The default is bytes.
     pub(super) fn parse(word: Option<&bytes::Bytes>) -> Outcome<Unit> {
         match word {
             None => Ok(Unit::Byte),

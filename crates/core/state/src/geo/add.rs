@@ -1,4 +1,4 @@
-//! GEOADD, and reading positions from words.
+//! GEOADD, and parsing and formatting coordinates.
 
 use super::Position;
 use super::hash::{Cell, LATITUDES, LONGITUDES, STEPS_MAX};
@@ -9,7 +9,7 @@ use crate::zsets::{AddOptions, add};
 use bytes::Bytes;
 use command::{Command, Reply};
 
-/// The position that two words name.
+/// Parses a longitude and a latitude.
 pub(super) fn position_args(longitude: &[u8], latitude: &[u8]) -> Outcome<Position> {
     let p = Position { longitude: float_arg(longitude)?, latitude: float_arg(latitude)? };
     let inside = |x: f64, range: std::ops::Range<f64>| (range.start..=range.end).contains(&x);
@@ -19,7 +19,7 @@ pub(super) fn position_args(longitude: &[u8], latitude: &[u8]) -> Outcome<Positi
     fail_with(format!("ERR invalid longitude,latitude pair {:.6},{:.6}", p.longitude, p.latitude))
 }
 
-/// The options in front of the positions, and how many words they are.
+/// Parses the leading options. Also returns how many arguments they take.
 fn options(words: &[Bytes]) -> (AddOptions, usize) {
     let mut o = AddOptions::default();
     for (count, word) in words.iter().enumerate() {

@@ -36,7 +36,7 @@ impl Area {
         inside.then_some(distance)
     }
 
-    /// How far its parts are from the center at most, meters.
+    /// The greatest distance of any point in the area from the center, in meters.
     fn reach(&self) -> f64 {
         match self.shape {
             Shape::Circle { radius } => radius,
@@ -45,7 +45,7 @@ impl Area {
         }
     }
 
-    /// The longitudes and latitudes that it lies between.
+    /// The bounding longitudes and latitudes.
     fn bounds(&self) -> (Range<f64>, Range<f64>) {
         let (width, height) = match self.shape {
             Shape::Circle { radius } => (radius, radius),
@@ -59,7 +59,7 @@ impl Area {
         (longitude - wide..longitude + wide, latitude - tall..latitude + tall)
     }
 
-    /// The cells to search, the one of the center first.
+    /// The cells to search, starting with the center's cell.
     pub(super) fn cells(&self) -> Vec<Cell> {
         let (longitudes, latitudes) = self.bounds();
         let mut middle = Cell::of(self.center, steps(self.reach(), self.center.latitude));
@@ -83,7 +83,7 @@ impl Area {
         let around = [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
         let cells = around.into_iter().filter(|(east, north)| needed(*east, *north));
         let mut cells: Vec<Cell> = cells.map(|(east, north)| middle.neighbor(east, north)).collect();
-        // Of a grid of two by two, opposite neighbors are the same.
+        // In a two-by-two grid, opposite neighbors are the same cell.
         cells.dedup();
         cells
     }

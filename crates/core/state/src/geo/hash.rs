@@ -20,8 +20,8 @@ pub(super) struct Cell {
     row: u32,
 }
 
-/// Which of `1 << steps` parts of a range holds a coordinate. The range's end is in the last part; Redis gives it a part of
-/// its own behind the grid, where searches do not find it.
+/// Which of `1 << steps` parts of a range holds a coordinate. The range's end is in the last part; Redis puts it in an
+/// extra part outside the grid, where searches miss it.
 fn part(coordinate: f64, range: &Range<f64>, steps: u32) -> u32 {
     let fraction = (coordinate - range.start) / (range.end - range.start);
     ((fraction * f64::from(1u32 << steps)) as u32).min((1 << steps) - 1)
@@ -33,7 +33,7 @@ fn ends(part: u32, range: &Range<f64>, steps: u32) -> Range<f64> {
     at(f64::from(part))..at(f64::from(part) + 1.0)
 }
 
-/// Spreads the bits of a number, so that each is followed by a zero in front of it.
+/// Moves bit `i` of a number to bit `2 * i`.
 fn spread(n: u32) -> u64 {
     (0..32).fold(0, |out, bit| out | u64::from(n >> bit & 1) << (2 * bit))
 }
@@ -51,11 +51,12 @@ impl Cell {
 
     /// As `of`, in a grid over other latitudes.
     pub(super) fn within(position: Position, steps: u32, latitudes: &Range<f64>) -> Cell {
+        debug_assert!((1..=STEPS_MAX).contains(&steps), "a grid has at least two parts and is no finer than a score");
         let column = part(position.longitude, &LONGITUDES, steps);
         Cell { steps, column, row: part(position.latitude, latitudes, steps) }
     }
 
-    /// The cell that a score of a sorted set means; scores that no position has mean some cell as well.
+    /// The cell of a sorted-set score. Scores that are no geohash also map to some cell.
     pub(super) fn of_score(score: f64) -> Cell {
         let bits = score as u64;
         Cell { steps: STEPS_MAX, column: gather(bits >> 1), row: gather(bits) }
@@ -66,7 +67,7 @@ impl Cell {
         spread(self.row) | spread(self.column) << 1
     }
 
-    /// The scores of positions in it: from the first on, and below the second.
+    /// The half-open range of the scores in the cell.
     pub(super) fn scores(self) -> (f64, f64) {
         let unused = 2 * (STEPS_MAX - self.steps);
         ((self.bits() << unused) as f64, ((self.bits() + 1) << unused) as f64)

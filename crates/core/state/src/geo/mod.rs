@@ -1,5 +1,7 @@
-//! Positions on earth, kept in sorted sets: a member's score is the geohash of its position, 52 bits, so that members near
-//! each other mostly have scores near each other, and a search is a few ranges of scores.
+//! Geospatial indexes, stored as sorted sets. A member's score is the 52-bit geohash of its position, so nearby members
+//! mostly have close scores, and a search reads a few score ranges.
+//!
+//! GEOADD writes only integer scores in `0..2^52`. ZADD can store any score, so every score must decode to some position.
 
 mod add;
 mod area;

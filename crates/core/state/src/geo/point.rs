@@ -1,4 +1,4 @@
-//! GEOPOS, GEODIST and GEOHASH: questions about single members.
+//! GEOPOS, GEODIST and GEOHASH.
 
 use super::add::show;
 use super::distance::{self, unit_meters};
@@ -8,7 +8,7 @@ use crate::reply::{Outcome, SYNTAX, fail};
 use crate::zsets::Body;
 use command::{Command, Reply};
 
-/// The cells of some members; `None` for those that do not exist.
+/// The cell of each member; `None` for a missing member.
 fn cells(ctx: &mut Ctx<'_>, key: &[u8], members: &[bytes::Bytes]) -> Outcome<Vec<Option<Cell>>> {
     let Some(set) = Body::read(ctx, key)? else { return Ok(vec![None; members.len()]) };
     members.iter().map(|m| Ok(set.score(ctx, m)?.map(Cell::of_score))).collect()
@@ -42,8 +42,8 @@ pub(super) fn geohash(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     Ok(Reply::Array(cells.into_iter().map(reply).collect()))
 }
 
-/// The geohash as others write it (geohash.org): over all latitudes, five bits a letter. The eleventh letter has no bits
-/// left in a score and is zero, as in Redis.
+/// The standard geohash string (geohash.org): over all latitudes, five bits per letter. A score has no bits for the
+/// eleventh letter, which is zero, as in Redis.
 fn text(cell: Cell) -> String {
     const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     let bits = Cell::within(cell.center(), STEPS_MAX, &(-90.0..90.0)).bits();

@@ -1,4 +1,4 @@
-//! The words of GEOSEARCH and of the older GEORADIUS commands.
+//! The arguments of GEOSEARCH and of the older GEORADIUS commands.
 
 use super::Position;
 use super::add::position_args;
@@ -11,7 +11,7 @@ use crate::reply::{Outcome, SYNTAX, fail, fail_with, shown};
 use crate::zsets::Body;
 use bytes::Bytes;
 
-/// What a command leaves to its options.
+/// Which choices a command leaves to its options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Form {
     /// GEOSEARCH: center and shape.
@@ -41,7 +41,7 @@ pub(super) enum Order {
 pub(super) struct Query {
     center: Option<Position>,
     shape: Option<Shape>,
-    /// Meters of the unit in which distances are said.
+    /// Meters per unit of distance.
     pub(super) unit_meters: f64,
     pub(super) with_distance: bool,
     pub(super) with_hash: bool,
@@ -49,13 +49,13 @@ pub(super) struct Query {
     pub(super) order: Option<Order>,
     /// 0: all.
     pub(super) count: usize,
-    /// The first that are found are good enough.
+    /// ANY: stop at the first `count` matches.
     pub(super) any: bool,
     pub(super) store: Option<Bytes>,
     pub(super) store_distance: bool,
 }
 
-/// A length that is not negative, or the error of a word that is none.
+/// Parses a length, or fails with the error `what`. The caller checks the sign.
 fn length(word: &[u8], what: &'static str) -> Outcome<f64> {
     float(word).map_or_else(|| fail(what), Ok)
 }
@@ -69,19 +69,19 @@ fn member_position(ctx: &Ctx<'_>, set: &Body, member: &[u8]) -> Outcome<Position
 }
 
 impl Query {
-    /// GEOSEARCH: everything is in the options, but where the result is stored.
+    /// GEOSEARCH: everything except the destination comes from the options.
     pub(super) fn stored_at(store: Option<Bytes>) -> Query {
         Query { store, ..Query::default() }
     }
 
-    /// GEORADIUS: the area in front of the options.
+    /// GEORADIUS: the area before the options.
     pub(super) fn around_position(words: &[Bytes]) -> Outcome<Query> {
         let mut query = Query { center: Some(position_args(&words[0], &words[1])?), ..Query::default() };
         query.radius(&words[2], &words[3])?;
         Ok(query)
     }
 
-    /// GEORADIUSBYMEMBER: the area in front of the options. Of an absent set nothing is checked but the options.
+    /// GEORADIUSBYMEMBER: the area before the options. For an absent set, only the options are validated.
     pub(super) fn around_member(ctx: &Ctx<'_>, set: Option<&Body>, words: &[Bytes]) -> Outcome<Query> {
         let Some(set) = set else { return Ok(Query::default()) };
         let mut query = Query { center: Some(member_position(ctx, set, &words[0])?), ..Query::default() };
@@ -186,7 +186,7 @@ impl Query {
         Ok(())
     }
 
-    /// Takes an option of one word; false when it is none.
+    /// Applies an option without a value. Returns false if `word` is no such option.
     fn flag(&mut self, word: &[u8], form: Form) -> bool {
         match () {
             () if is(word, "withdist") => self.with_distance = true,

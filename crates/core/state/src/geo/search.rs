@@ -21,7 +21,7 @@ struct Hit {
     distance: f64,
 }
 
-/// The members inside an area; with `enough` above 0 the search ends once there are so many.
+/// The members inside an area. If `enough` is above 0, the search stops at that many.
 fn hits(ctx: &Ctx<'_>, set: &Body, area: &Area, enough: usize) -> Outcome<Vec<Hit>> {
     let mut meter = ReplyMeter::default();
     let mut fits = true;
@@ -79,7 +79,7 @@ impl Query {
         Reply::Array(out)
     }
 
-    /// Answers, or stores where the command says.
+    /// Returns the result, or stores it if the command has a destination.
     fn finish(&self, ctx: &mut Ctx<'_>, set: Option<&Body>, form: Form) -> Outcome {
         let found = self.run(ctx, set)?;
         let Some(target) = &self.store else {

@@ -1,4 +1,4 @@
-//! Fields one by one and all together.
+//! Commands that set, get, delete and list hash fields.
 
 use super::reader::Reader;
 use super::writer::{Writer, check_field};
@@ -10,12 +10,12 @@ use crate::reply::{Outcome, REPLY_TOO_LARGE, fail, wrong_arity};
 use bytes::Bytes;
 use command::{Command, Reply};
 
-/// Sets the pairs and gives how many fields are new.
+/// Sets the pairs. Returns the number of new fields.
 fn set_pairs(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<i64> {
     if cmd.args.len() % 2 == 1 {
         return wrong_arity(cmd.spec.name);
     }
-    // All before the first is written: a command that fails leaves nothing.
+    // Validate before the first write, so that a failed command has no effects.
     cmd.args[2..].iter().step_by(2).try_for_each(|field| check_field(ctx.env, field))?;
     let mut hash = Writer::open(ctx, &cmd.args[1])?;
     let mut created = 0;

@@ -1,4 +1,4 @@
-//! Fields that expire. Whatever form a client uses, a record holds absolute milliseconds.
+//! Field expiry. Records hold absolute milliseconds, whichever form the client uses.
 
 use super::reader::Reader;
 use super::writer::{Writer, check_field};
@@ -13,21 +13,21 @@ use command::{Command, Reply};
 /// The latest time at which a field expires, as in Redis: 46 bits of milliseconds.
 const EXPIRE_MS_MAX: i64 = (1 << 46) - 1;
 
-// What the commands answer for a field.
+// Per-field replies.
 const NO_FIELD: Reply = Reply::Integer(-2);
 const NO_EXPIRY: Reply = Reply::Integer(-1);
 const UNMET: Reply = Reply::Integer(0);
 const DONE: Reply = Reply::Integer(1);
 const DELETED: Reply = Reply::Integer(2);
 
-// What subscribers are told.
+// Keyspace events.
 const EXPIRES: Event = Event::hash("hexpire");
 const PERSISTS: Event = Event::hash("hpersist");
 const DELETES: Event = Event::hash("hdel");
 
 const NO_FIELDS: &str = "ERR Number of fields must be a positive integer";
 
-/// The fields behind `FIELDS count`, with which these commands end; each is `width` words. `none` is the error when there are none.
+/// The arguments after the trailing `FIELDS count`, `width` per field. `none` is the error for a count that is not positive.
 fn fields<'c>(words: &'c [Bytes], width: usize, none: &'static str) -> Outcome<&'c [Bytes]> {
     let [word, count, fields @ ..] = words else {
         return fail("ERR Mandatory argument FIELDS is missing or not at the right position");
@@ -42,7 +42,7 @@ fn fields<'c>(words: &'c [Bytes], width: usize, none: &'static str) -> Outcome<&
     Ok(fields)
 }
 
-/// The time that a client means by a number of `unit_ms` after `base_ms`.
+/// Parses an expiry time given in units of `unit_ms` after `base_ms`.
 fn time(cmd: &Command, word: &[u8], unit_ms: i64, base_ms: u64) -> Outcome<u64> {
     let when = int_arg(word)?;
     if when < 0 {
@@ -86,7 +86,7 @@ fn expire(ctx: &mut Ctx<'_>, cmd: &Command, unit_ms: i64, base_ms: u64) -> Outco
     Ok(Reply::Array(out))
 }
 
-/// Lets a field expire, or deletes it when the time has passed; then this is false.
+/// Sets a field's expiry. If that time has passed, deletes the field and returns false.
 fn expire_at(ctx: &mut Ctx<'_>, hash: &mut Writer, field: &Bytes, at: u64) -> Outcome<bool> {
     if at <= ctx.env.now_ms {
         hash.remove(ctx, field)?;
@@ -143,7 +143,7 @@ fn persist(ctx: &mut Ctx<'_>, hash: &mut Writer, field: &Bytes) -> Outcome<()> {
     Ok(())
 }
 
-/// Answers `show` of the expiry of each field.
+/// Replies with each field's expiry time, converted by `show`.
 fn ask(ctx: &mut Ctx<'_>, cmd: &Command, show: impl Fn(u64) -> u64) -> Outcome {
     let fields = fields(&cmd.args[2..], 1, NO_FIELDS)?;
     let hash = Reader::open_for_fields(ctx, &cmd.args[1])?;
@@ -188,7 +188,7 @@ enum Expiry {
     At(u64),
 }
 
-/// An expiry at the front of the words, if one is there, and the words behind it.
+/// Parses a leading expiry option, if any, and returns the remaining arguments.
 fn expiry<'c>(ctx: &Ctx<'_>, cmd: &Command, words: &'c [Bytes]) -> Outcome<(Option<Expiry>, &'c [Bytes])> {
     let now_ms = ctx.env.now_ms;
     let units = [("ex", 1000, now_ms), ("px", 1, now_ms), ("exat", 1000, 0), ("pxat", 1, 0)];
@@ -200,7 +200,7 @@ fn expiry<'c>(ctx: &Ctx<'_>, cmd: &Command, words: &'c [Bytes]) -> Outcome<(Opti
     Ok((Some(Expiry::At(time(cmd, number, unit_ms, base_ms)?)), &words[2..]))
 }
 
-/// The values of fields, which must fit into a reply before anything is changed.
+/// The values of `fields`. Called before any change, because they may exceed the reply limit.
 fn values(ctx: &Ctx<'_>, hash: &Writer, fields: &[Bytes]) -> Outcome<Vec<Reply>> {
     let mut meter = ReplyMeter::default();
     let mut out = Vec::with_capacity(fields.len());
@@ -219,7 +219,7 @@ pub(super) fn hgetdel(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let mut hash = Writer::open(ctx, &cmd.args[1])?;
     let mut out = values(ctx, &hash, fields)?;
     for (field, value) in fields.iter().zip(&mut out) {
-        // A field that is named twice is there once.
+        // A field that is named twice is returned only once.
         if !hash.remove(ctx, field)? {
             *value = Reply::Null;
         }

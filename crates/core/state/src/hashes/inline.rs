@@ -20,15 +20,15 @@ pub(super) fn read_varint(body: &[u8], at: &mut usize) -> Result<u64, EngineErro
     Err(damaged("a number in a hash is too long"))
 }
 
-/// How many fields a body says it has.
+/// The field count of a body.
 pub(super) fn count(body: &[u8]) -> Result<u64, EngineError> {
     read_varint(body, &mut 0)
 }
 
-/// Where a field and its value are in a body.
+/// The byte ranges of a field and its value in a body.
 type Places = (Range<usize>, Range<usize>);
 
-/// The places of a body's fields and values.
+/// Iterates over the byte ranges of a body's fields and values.
 pub(super) struct Pairs<'a> {
     body: &'a [u8],
     at: usize,

@@ -1,5 +1,12 @@
-//! Hashes. A small one is kept whole in its META record, in the order its fields came; a larger one has a sub-record for
-//! each field, in the order of the fields' hashes. Up to the size of a listpack, `order` restores the order in which they came.
+//! Hashes. A small hash is inline in its META record, in insertion order. A spilled hash has one sub-record per field,
+//! ordered by the hash of the field name. Up to the size of a listpack, `order` restores insertion order.
+//!
+//! Invariants:
+//! - `count >= 1`, including expired fields that are not deleted yet: removing the last field deletes the key.
+//! - An inline hash's pairs cost at most `INLINE_BYTES_MAX`, and none expires. A spilled hash stays spilled.
+//! - Each field with an expiry has exactly one Due record, so `Schedule::count <= count`.
+//! - The head has field times if and only if `Schedule::count > 0`.
+//! - If the hash has a next ordinal, it lacks `GREW`, and each field's ordinal is unique and below the next one.
 
 mod basic;
 mod counter;
@@ -52,7 +59,7 @@ pub(crate) const ROWS: &[Row] = &[
     writes("hsetex", expire::hsetex),
 ];
 
-/// Most bytes of a body kept in the META record: what one change of a field rewrites at most.
+/// Largest inline body, in bytes. It bounds what one change of a field rewrites.
 const INLINE_BYTES_MAX: usize = 1024;
 
 /// Redis' `hash-max-listpack-entries`: beyond it OBJECT ENCODING says `hashtable`.
@@ -74,7 +81,7 @@ pub(crate) fn field(ctx: &Ctx<'_>, name: &Name, record: Record, field: &[u8]) ->
     reader::Reader::for_fields(name, record)?.get(ctx, field)
 }
 
-/// The whole hash that a record holds, when it fits into a reply.
+/// The whole hash in a record. Fails if it exceeds the reply limit.
 pub(crate) fn value(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Value> {
     let expires = record.head.fields.is_some();
     let hash = reader::Reader::of(ctx, name, record)?;
@@ -105,15 +112,14 @@ pub(crate) fn each_field(
         return Ok(());
     }
     spilled.each(ctx, 0, |_, field, stored| {
-        if let Some(stored) = stored::Stored::decode(stored)?.living(ctx) {
+        if let Some(stored) = stored::Stored::decode(stored)?.unexpired(ctx) {
             visit(&field, &stored.value, stored.expire_ms);
         }
         Ok(ControlFlow::Continue(()))
     })
 }
 
-/// Stores fields with their values and expiries under `user` in the place of whatever is there. The fields differ; those whose
-/// time is past are left out.
+/// Stores distinct fields with their values and expiries under `user`, replacing any value. Skips expired fields.
 pub(crate) fn store<'f>(
     ctx: &mut Ctx<'_>,
     user: &[u8],
@@ -129,7 +135,7 @@ pub(crate) fn store<'f>(
     hash.commit(ctx, event)
 }
 
-/// Deletes at most `max` fields whose time is past, and the hash when none is left. Gives how many they were.
+/// Deletes at most `max` expired fields, and the key if no field is left. Returns their total `weight`, at most `max`.
 pub(crate) fn remove_overdue(ctx: &mut Ctx<'_>, name: Name, record: Record, max: usize) -> Outcome<usize> {
     writer::Writer::of(name, Some(record))?.remove_overdue(ctx, max)
 }

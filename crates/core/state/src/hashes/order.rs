@@ -15,7 +15,7 @@ use std::ops::ControlFlow;
 /// The ordinal of the next new field of a spilled hash, if it keeps its order.
 pub(super) fn next_ordinal(record: &Record) -> Outcome<Option<u64>> {
     let mut at = Home::LEN;
-    // The number of fields, and that of those that expire.
+    // Skip the field count and, if present, the count of expiring fields.
     for _ in 0..1 + usize::from(record.head.fields.is_some()) {
         read_varint(&record.body, &mut at)?;
     }
@@ -26,7 +26,7 @@ pub(super) fn next_ordinal(record: &Record) -> Outcome<Option<u64>> {
 pub(super) fn fields(ctx: &Ctx<'_>, spilled: &Spilled) -> Outcome<Vec<(Bytes, Stored)>> {
     let mut fields = Vec::new();
     spilled.each(ctx, 0, |_, field, record| {
-        fields.extend(Stored::decode(record)?.living(ctx).map(|stored| (field, stored)));
+        fields.extend(Stored::decode(record)?.unexpired(ctx).map(|stored| (field, stored)));
         Ok(ControlFlow::Continue(()))
     })?;
     fields.sort_unstable_by_key(|(_, stored)| stored.ordinal);

@@ -10,13 +10,13 @@ use crate::reply::Outcome;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
-/// A hash as a reader sees it: fields whose time is past are hidden.
+/// A read view of a hash, which hides expired fields.
 pub(super) enum Reader {
     Inline(Bytes),
     Spilled {
         records: Spilled,
-        /// The fields that are not hidden.
-        living: u64,
+        /// The number of unexpired fields.
+        unexpired: u64,
         keeps_order: bool,
     },
 }
@@ -28,33 +28,33 @@ impl Reader {
         Reader::of(ctx, &name, record).map(Some)
     }
 
-    /// As `open`, for whoever asks for single fields.
+    /// As `open`, for commands that read single fields.
     pub(super) fn open_for_fields(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<Reader>> {
         let Some((name, record)) = find(ctx, user)? else { return Ok(None) };
         Reader::for_fields(&name, record).map(Some)
     }
 
-    /// The hash that a record holds, for whoever asks for single fields: those that are hidden are not counted, which may take long.
+    /// The hash in a record, for reading single fields. Skips counting the expired fields, which may be slow.
     pub(super) fn for_fields(name: &Name, record: Record) -> Outcome<Reader> {
         let Some(spilled) = Spilled::decode(name, &record)? else { return Ok(Reader::Inline(record.body)) };
         let count = spilled.count;
-        Ok(Reader::Spilled { records: spilled, living: count, keeps_order: false })
+        Ok(Reader::Spilled { records: spilled, unexpired: count, keeps_order: false })
     }
 
     /// The hash that a record holds.
     pub(super) fn of(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Reader> {
         let Some(spilled) = Spilled::decode(name, &record)? else { return Ok(Reader::Inline(record.body)) };
-        let mut living = spilled.count;
+        let mut unexpired = spilled.count;
         if record.head.fields.is_some() {
-            living = living.saturating_sub(Schedule::of(name, &record, &spilled)?.hidden(ctx)?);
+            unexpired = unexpired.saturating_sub(Schedule::of(name, &record, &spilled)?.hidden(ctx)?);
         }
-        Ok(Reader::Spilled { records: spilled, living, keeps_order: order::next_ordinal(&record)?.is_some() })
+        Ok(Reader::Spilled { records: spilled, unexpired, keeps_order: order::next_ordinal(&record)?.is_some() })
     }
 
     pub(super) fn len(&self) -> Outcome<u64> {
         match self {
             Reader::Inline(body) => Ok(inline::count(body)?),
-            Reader::Spilled { living, .. } => Ok(*living),
+            Reader::Spilled { unexpired, .. } => Ok(*unexpired),
         }
     }
 
@@ -64,7 +64,7 @@ impl Reader {
         Ok(order::fields(ctx, records)?.into_iter().map(|(field, stored)| (field, stored.value)).collect())
     }
 
-    /// The fields of `pairs`. The values of a large hash need not fit into a reply.
+    /// The field names, in the order of `pairs`. A large hash's values do not count towards the reply limit.
     pub(super) fn names(&self, ctx: &Ctx<'_>) -> Outcome<Vec<Bytes>> {
         let keeps_order = matches!(self, Reader::Spilled { keeps_order: true, .. });
         let pairs = if keeps_order { self.pairs(ctx)? } else { Names(self).all(ctx)? };
@@ -78,7 +78,7 @@ impl Reader {
         }
     }
 
-    /// When a field expires, if it does; `None` for a field that is not there.
+    /// A field's expiry time, if any. The outer `None` is an absent field.
     pub(super) fn expiry(&self, ctx: &Ctx<'_>, field: &[u8]) -> Outcome<Option<Option<u64>>> {
         match self {
             Reader::Inline(body) => Ok(inline::find(body, field)?.map(|_| None)),
@@ -94,10 +94,10 @@ fn find(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<(Name, Record)>> {
     Ok(Some((name, typed(record, Type::Hash)?)))
 }
 
-/// A field's record, unless its time is past.
+/// A field's record, unless it has expired.
 pub(super) fn stored(ctx: &Ctx<'_>, s: &Spilled, field: &[u8]) -> Outcome<Option<Stored>> {
     let record = ctx.get(&s.key(field))?;
-    Ok(record.map(|r| Stored::decode(&r)).transpose()?.and_then(|stored| stored.living(ctx)))
+    Ok(record.map(|r| Stored::decode(&r)).transpose()?.and_then(|stored| stored.unexpired(ctx)))
 }
 
 impl Members for Reader {
@@ -108,7 +108,7 @@ impl Members for Reader {
     fn is_counted(&self) -> bool {
         match self {
             Reader::Inline(_) => true,
-            Reader::Spilled { records: s, living, .. } => s.count - living < OVERDUE_COUNTED_MAX as u64,
+            Reader::Spilled { records: s, unexpired, .. } => s.count - unexpired < OVERDUE_COUNTED_MAX as u64,
         }
     }
 
@@ -128,7 +128,7 @@ impl Members for Reader {
                 Ok(())
             }
             Reader::Spilled { records: s, .. } => s.each(ctx, from, |position, field, record| {
-                Ok(match Stored::decode(record)?.living(ctx) {
+                Ok(match Stored::decode(record)?.unexpired(ctx) {
                     Some(stored) => visit(position, field, stored.value),
                     None => ControlFlow::Continue(()),
                 })

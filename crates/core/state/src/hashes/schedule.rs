@@ -1,5 +1,5 @@
-//! When fields of a larger hash expire: a Due record for each field that does, in the order of time. A small hash becomes a large
-//! one when a field of it gets an expiry.
+//! The expiry index of a spilled hash: one Due record per expiring field, in time order. An inline hash spills when one
+//! of its fields gets an expiry.
 
 use crate::ctx::{Ctx, owned};
 use crate::members::Spilled;
@@ -10,30 +10,30 @@ use bytes::Bytes;
 use std::ops::ControlFlow;
 use stdx::codec::Reader;
 
-/// Fields past their time that HLEN subtracts; beyond it, until they are removed, some are counted.
+/// Most expired fields that HLEN subtracts. Any others are counted until they are deleted.
 pub(super) const OVERDUE_COUNTED_MAX: usize = 10_000;
 
-/// A field that expires, and when.
+/// A field's expiry time and name.
 pub(super) type Due = (u64, Bytes);
 
 /// The fields of one hash that expire.
 #[derive(Clone, Debug)]
 pub(super) struct Schedule {
     prefix: KeyBuf,
-    /// How many there are.
+    /// The number of expiring fields.
     pub(super) count: u64,
-    /// None of them expires before this: records of those that did are not read over again.
+    /// Lower bound of their expiry times. Scans start here, to skip the tombstones of earlier Due records.
     from_ms: u64,
 }
 
 impl Schedule {
-    /// Of a hash without such fields.
+    /// The schedule of a hash without expiring fields.
     pub(super) fn new(name: &Name, home: Home) -> Schedule {
         let prefix = records::sub_prefix(name.keyspace(), home.slot, home.version);
         Schedule { prefix: records::sub_key(&prefix, Part::Due, &[]), count: 0, from_ms: u64::MAX }
     }
 
-    /// Of the hash that a record holds: their number follows that of all fields.
+    /// The schedule of the hash in a record. In the body, the count of expiring fields follows the field count.
     pub(super) fn of(name: &Name, record: &Record, spilled: &Spilled) -> Outcome<Schedule> {
         let mut schedule = Schedule::new(name, spilled.home);
         if let Some(times) = record.head.fields {
@@ -75,7 +75,7 @@ impl Schedule {
         Ok(())
     }
 
-    /// What the head says of a hash with `fields` fields.
+    /// The field times for the head of a hash with `fields` fields.
     pub(super) fn times(&self, ctx: &Ctx<'_>, fields: u64) -> Outcome<Option<FieldTimes>> {
         if self.count == 0 {
             return Ok(None);
@@ -98,7 +98,7 @@ impl Schedule {
         }
     }
 
-    /// At most `max` fields whose time is past, the first ones first. A long one counts as several.
+    /// At most `max` expired fields, earliest first. A long name counts as several (`weight`).
     pub(super) fn overdue(&self, ctx: &Ctx<'_>, max: usize) -> Outcome<Vec<Due>> {
         let mut overdue = Vec::new();
         self.each_overdue(ctx, max, |due| {
@@ -109,7 +109,7 @@ impl Schedule {
         Ok(overdue)
     }
 
-    /// Visits fields whose time is past, until the numbers that `visit` returns add up to `max`.
+    /// Visits expired fields until the results of `visit` add up to `max`.
     fn each_overdue(&self, ctx: &Ctx<'_>, max: usize, mut visit: impl FnMut(Due) -> usize) -> Outcome<usize> {
         let mut sum = 0;
         if self.count == 0 || max == 0 || !ctx.is_past(self.from_ms) {
@@ -125,7 +125,7 @@ impl Schedule {
         Ok(sum)
     }
 
-    /// How many fields are hidden because their time is past.
+    /// The number of expired fields that readers hide, at most `OVERDUE_COUNTED_MAX`.
     pub(super) fn hidden(&self, ctx: &Ctx<'_>) -> Outcome<u64> {
         Ok(self.each_overdue(ctx, OVERDUE_COUNTED_MAX, |_| 1)? as u64)
     }

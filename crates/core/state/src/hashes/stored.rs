@@ -1,4 +1,4 @@
-//! The record of a field in a larger hash: `flags u8`, the expiry and the ordinal if the flags say so, and the value.
+//! A field's record in a spilled hash: `flags u8`, the expiry and the ordinal if flagged, and the value.
 
 use super::inline::read_varint;
 use crate::ctx::Ctx;
@@ -10,12 +10,12 @@ use storage::EngineError;
 const EXPIRES: u8 = 0x80;
 const NUMBERED: u8 = 0x40;
 
-/// What a field's record says.
+/// A decoded field record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Stored {
-    /// Milliseconds since the epoch; the field is gone once the time is past it.
+    /// Milliseconds since the epoch. The field is expired once the time is past it.
     pub(super) expire_ms: Option<u64>,
-    /// Its place in the order of insertion, if the hash kept that when the field was written.
+    /// Position in insertion order, if the hash kept its order when the field was written.
     pub(super) ordinal: Option<u64>,
     pub(super) value: Bytes,
 }
@@ -46,8 +46,8 @@ impl Stored {
         out.into()
     }
 
-    /// The field, unless its time is past.
-    pub(super) fn living(self, ctx: &Ctx<'_>) -> Option<Stored> {
+    /// The field, unless it has expired.
+    pub(super) fn unexpired(self, ctx: &Ctx<'_>) -> Option<Stored> {
         if self.expire_ms.is_some_and(|at| ctx.is_past(at)) { None } else { Some(self) }
     }
 }

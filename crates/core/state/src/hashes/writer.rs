@@ -23,7 +23,7 @@ pub(super) struct Writer {
     next_ordinal: Option<u64>,
     body: Body,
     changed: bool,
-    /// Whether it takes the place of what was there, of whatever type.
+    /// Whether the hash replaces the key's old value, of any type.
     replaces: bool,
 }
 
@@ -32,7 +32,7 @@ enum Body {
     Spilled(Spilled, Schedule),
 }
 
-/// What a pair costs inside an inline body: its bytes, and two lengths of at most two bytes each.
+/// Inline size of a pair: its bytes, and two lengths of at most two bytes each.
 fn cost(field: &Bytes, value: &Bytes) -> usize {
     field.len() + value.len() + 4
 }
@@ -65,7 +65,7 @@ impl Writer {
         Ok(Writer { name, old, grew, next_ordinal, body, changed: false, replaces: false })
     }
 
-    /// An empty hash that will replace whatever is under `user`, its expiry included.
+    /// An empty hash that will replace the value and expiry of `user`.
     pub(super) fn replacing(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
         let name = ctx.name(user)?;
         let old = ctx.open(&name)?;
@@ -80,7 +80,7 @@ impl Writer {
         }
     }
 
-    /// When a field expires, if it does; `None` for a field that is not there.
+    /// A field's expiry time, if any. The outer `None` is an absent field.
     pub(super) fn expiry(&self, ctx: &Ctx<'_>, field: &[u8]) -> Outcome<Option<Option<u64>>> {
         match &self.body {
             Body::Inline { pairs, .. } => Ok(pairs.iter().any(|(f, _)| f == field).then_some(None)),
@@ -88,18 +88,18 @@ impl Writer {
         }
     }
 
-    /// Sets a field, which does not expire then, and says whether it is new.
+    /// Sets a field and clears its expiry. Returns whether the field is new.
     pub(super) fn set(&mut self, ctx: &mut Ctx<'_>, field: &Bytes, value: &Bytes) -> Outcome<bool> {
         self.put(ctx, field, value, None)
     }
 
-    /// Sets a field and leaves its expiry.
+    /// Sets a field and keeps its expiry.
     pub(super) fn edit(&mut self, ctx: &mut Ctx<'_>, field: &Bytes, value: &Bytes) -> Outcome<()> {
         let expire_ms = self.expiry(ctx, field)?.flatten();
         self.put(ctx, field, value, expire_ms).map(drop)
     }
 
-    /// Sets a field and when it expires, and says whether it is new.
+    /// Sets a field and its expiry. Returns whether the field is new.
     pub(super) fn put(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -145,7 +145,7 @@ impl Writer {
         }
     }
 
-    /// Removes a field and says whether it was there.
+    /// Removes a field. Returns whether it existed and was unexpired.
     pub(super) fn remove(&mut self, ctx: &mut Ctx<'_>, field: &[u8]) -> Outcome<bool> {
         let found = match &mut self.body {
             Body::Inline { pairs, bytes } => {
@@ -164,14 +164,14 @@ impl Writer {
                 ctx.txn()?.delete(owned(&key));
                 s.count = s.count.saturating_sub(1);
                 self.changed = true;
-                stored.living(ctx).is_some()
+                stored.unexpired(ctx).is_some()
             }
         };
         self.changed |= found;
         Ok(found)
     }
 
-    /// Removes at most `max` fields whose time is past, and commits. Gives how many they count as.
+    /// Removes at most `max` expired fields, and commits. Returns their total `weight`, at most `max`.
     pub(super) fn remove_overdue(mut self, ctx: &mut Ctx<'_>, max: usize) -> Outcome<usize> {
         let Body::Spilled(_, schedule) = &self.body else { return Ok(0) };
         let overdue = schedule.overdue(ctx, max)?;
@@ -189,7 +189,7 @@ impl Writer {
         }
     }
 
-    /// Gives every field a record of its own. It stays so, even if fields are removed later.
+    /// Moves every field into a sub-record. The hash stays spilled even if it shrinks.
     fn spill(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let Body::Inline { pairs, .. } = &mut self.body else { return Ok(()) };
         let home = Home { slot: self.name.slot(), version: ctx.txn()?.allocate_version()? };
@@ -202,7 +202,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the META record, or removes the key when no field is left. `event` is what subscribers are told of the change.
+    /// Writes the META record, or deletes the key if the hash is empty, and publishes `event`.
     pub(super) fn commit(self, ctx: &mut Ctx<'_>, event: Event) -> Outcome<()> {
         if !self.changed {
             return Ok(());
@@ -222,7 +222,14 @@ impl Writer {
         let mut flags = if self.grew { Flags::GREW } else { Flags::NONE };
         let mut fields = None;
         let body = match &self.body {
-            Body::Inline { pairs, .. } => inline::encode(pairs),
+            Body::Inline { pairs, bytes } => {
+                debug_assert_eq!(
+                    *bytes,
+                    pairs.iter().map(|(f, v)| cost(f, v)).sum::<usize>(),
+                    "the size that decides on spilling matches the pairs"
+                );
+                inline::encode(pairs)
+            }
             Body::Spilled(s, schedule) => {
                 flags = flags.with(Flags::SPILLED);
                 fields = schedule.times(ctx, s.count)?;
@@ -255,7 +262,7 @@ pub(super) fn check_field(env: Env, field: &Bytes) -> Outcome<()> {
     check_member(env, "hash field", field)
 }
 
-/// Writes the record of a field with its value and expiry, and says whether it is new.
+/// Writes a field's record with its value and expiry. Returns whether the field is new.
 fn put_field(
     ctx: &mut Ctx<'_>,
     s: &mut Spilled,
@@ -267,9 +274,9 @@ fn put_field(
     let old = ctx.get(&key)?.map(|record| Stored::decode(&record)).transpose()?;
     s.count += u64::from(old.is_none());
     schedule.change(ctx, field, old.as_ref().and_then(|old| old.expire_ms), expire_ms)?;
-    let living = old.and_then(|old| old.living(ctx));
-    let kept = living.as_ref().and_then(|old| old.ordinal);
+    let unexpired = old.and_then(|old| old.unexpired(ctx));
+    let kept = unexpired.as_ref().and_then(|old| old.ordinal);
     let ordinal = next_ordinal.as_mut().map(|next| kept.unwrap_or_else(|| std::mem::replace(next, *next + 1)));
     ctx.txn()?.put(owned(&key), Stored::encode(value, expire_ms, ordinal));
-    Ok(living.is_none())
+    Ok(unexpired.is_none())
 }

@@ -1,5 +1,5 @@
-//! How many different elements the registers speak of: Otmar Ertl's estimator ("New cardinality estimation algorithms for
-//! HyperLogLog sketches", 2017, algorithm 6), which Redis uses.
+//! The cardinality estimate: Otmar Ertl's estimator ("New cardinality estimation algorithms for HyperLogLog sketches",
+//! 2017, algorithm 6), which Redis uses.
 
 use super::encoding::{REGISTERS, Sketch};
 

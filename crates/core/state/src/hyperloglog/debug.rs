@@ -1,4 +1,4 @@
-//! PFDEBUG: how a HyperLogLog is kept.
+//! PFDEBUG: inspects a HyperLogLog's representation.
 
 use super::Writer;
 use super::encoding::{Form, words};

@@ -21,7 +21,7 @@ const MAGIC: &[u8] = b"HYLL";
 const HEADER_BYTES: usize = 16;
 const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * REGISTER_BITS / 8;
 
-/// Redis' `hll-sparse-max-bytes`: what is longer becomes dense.
+/// Redis' `hll-sparse-max-bytes`: a longer value becomes dense.
 const SPARSE_BYTES_MAX: usize = 3000;
 
 /// The largest value and the longest run of one sparse value; the longest runs of zeros.
@@ -42,7 +42,7 @@ pub(super) enum Form {
 /// All registers of a HyperLogLog.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Sketch {
-    /// A dense one stays dense; a sparse one becomes dense when it is written and has grown too large.
+    /// A dense sketch stays dense. A sparse sketch becomes dense when it is encoded and has grown too large.
     pub(super) form: Form,
     registers: Vec<u8>,
 }
@@ -53,7 +53,7 @@ impl Default for Sketch {
     }
 }
 
-/// The form that a value says it has; an error when it is no HyperLogLog.
+/// The form in a value's header. Fails if the value is no HyperLogLog.
 fn form(value: &[u8]) -> Outcome<Form> {
     let encoding = value.get(4).filter(|_| value.len() >= HEADER_BYTES && value.starts_with(MAGIC));
     match encoding {
@@ -63,7 +63,7 @@ fn form(value: &[u8]) -> Outcome<Form> {
     }
 }
 
-/// The count that is kept in a value, when it is valid.
+/// The count cached in a value, if valid.
 pub(super) fn cached_count(value: &[u8]) -> Outcome<Option<i64>> {
     form(value)?;
     let count = value[8..HEADER_BYTES].iter().rev().fold(0, |n, byte| n << 8 | u64::from(*byte));
@@ -85,7 +85,7 @@ impl Sketch {
         Ok(Sketch { form, registers })
     }
 
-    /// The value; its count is not valid, unless nothing was ever added.
+    /// Encodes the sketch. The cached count is marked invalid unless the sketch is empty.
     pub(super) fn encode(&self) -> Vec<u8> {
         let sparse = match self.form {
             Form::Sparse => self.sparse(),
@@ -103,8 +103,9 @@ impl Sketch {
         out
     }
 
-    /// Raises a register to `value` and says whether it was lower.
+    /// Raises a register to `value`. Returns whether it was lower.
     pub(super) fn raise(&mut self, register: usize, value: u8) -> bool {
+        debug_assert!(value < 1 << REGISTER_BITS, "a register's value fits into its dense encoding");
         let raised = self.registers[register] < value;
         if raised {
             self.registers[register] = value;
@@ -178,7 +179,7 @@ fn sparse_run(body: &[u8]) -> Option<(u8, usize, usize)> {
     })
 }
 
-/// All registers of a sparse body; `None` unless it has exactly as many as there are.
+/// All registers of a sparse body; `None` unless there are exactly `REGISTERS`.
 fn sparse_registers(mut body: &[u8]) -> Option<Vec<u8>> {
     let mut registers = Vec::with_capacity(REGISTERS);
     while !body.is_empty() {

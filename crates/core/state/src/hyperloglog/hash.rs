@@ -5,7 +5,7 @@ use super::encoding::REGISTERS;
 /// Redis' seed.
 const SEED: u64 = 0xadc8_3b19;
 
-/// Bits of the hash that are counted, behind those that choose the register.
+/// Bits of the hash that remain after the register index.
 const COUNTED_BITS: u32 = 64 - REGISTERS.ilog2();
 
 /// An element's register, and the position of the first set bit in the rest of its hash, from 1.

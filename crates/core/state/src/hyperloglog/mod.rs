@@ -1,7 +1,10 @@
-//! HyperLogLogs: strings that estimate how many different elements were added, in Redis' own representation, so that they
-//! travel between servers as plain values.
+//! HyperLogLogs: strings that estimate the number of distinct elements added. They use Redis' representation, so they
+//! move between servers as plain values.
 //!
 //! Reading decodes all registers, writing encodes them anew; both are bounded by the fixed number of registers.
+//!
+//! Invariant: a `Sketch` has exactly `REGISTERS` registers, each below 64. Clients can write any string, so decoding
+//! validates the value.
 
 mod count;
 mod debug;
@@ -30,7 +33,7 @@ struct Writer {
 }
 
 impl Writer {
-    /// The one under `user`, empty when the key is absent.
+    /// The HyperLogLog under `user`, empty if the key is absent.
     fn open(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
         let name = ctx.name(user)?;
         let old = ctx.open(&name)?;
@@ -62,7 +65,7 @@ fn pfadd(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     Ok(Reply::Integer(i64::from(changed)))
 }
 
-/// A read, as its place in the command table says: a count that Redis left in the value is used, none is left behind.
+/// Read-only, as the command table says: it uses a count that Redis cached in the value, but never caches one.
 fn pfcount(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if let [_, key] = &cmd.args[..] {
         let Some(value) = strings::read(ctx, key)? else { return Ok(Reply::Integer(0)) };
@@ -74,7 +77,7 @@ fn pfcount(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     Ok(Reply::Integer(count::estimate(&union(ctx, &cmd.args[1..])?)))
 }
 
-/// The union of what is under `keys`; absent keys are empty. Dense when one of them is.
+/// The union of the sketches under `keys`; absent keys are empty. Dense if any of them is.
 fn union(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Sketch> {
     let mut union = Sketch::default();
     for key in distinct(keys) {

@@ -1,4 +1,4 @@
-//! Giving a value another key.
+//! RENAME, RENAMENX, COPY and MOVE.
 
 use crate::ctx::{Ctx, EFFECT_BYTES};
 use crate::env::Layout;
@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 /// The largest collection that COPY or MOVE duplicates, bytes of its parts: the copy is one log entry.
 const COPY_LIMIT_BYTES: usize = MAX_VALUE_BYTES;
 
-/// Both renames: whether it happened; an absent source is an error.
+/// RENAME and RENAMENX. Returns whether the key was renamed; an absent source is an error.
 fn rename_key(ctx: &mut Ctx<'_>, cmd: &Command, only_if_free: bool) -> Outcome<bool> {
     let (from, to) = (ctx.name(&cmd.args[1])?, ctx.name(&cmd.args[2])?);
     let Some(record) = ctx.open(&from)? else { return fail(NO_SUCH_KEY) };
@@ -98,7 +98,7 @@ pub(super) fn move_key(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     Ok(Reply::Integer(1))
 }
 
-/// Redis deletes what is in the way, and so tells of a new key.
+/// Redis deletes an existing target first, and therefore publishes a `new` event.
 fn replaced(ctx: &mut Ctx<'_>, to: &Name, target: Option<&Record>) -> Outcome<()> {
     target.map_or(Ok(()), |_| ctx.notify(Event::NEW, to))
 }
@@ -122,7 +122,7 @@ fn duplicate(ctx: &mut Ctx<'_>, from: &Name, record: &Record, to: &Name, target:
     let mut parts = sub_records(ctx, &source, limit)?;
     ctx.check_entry_room(parts.iter().map(|(suffix, value)| suffix.len() + value.len() + EFFECT_BYTES as usize).sum())?;
     if record.head.kind == Type::Stream {
-        streams::retain_living(from, record, &mut parts)?;
+        streams::retain_live(from, record, &mut parts)?;
     }
     let fresh = Home { slot: to.slot(), version: ctx.txn()?.allocate_version()? };
     let prefix = records::sub_prefix(to.keyspace(), fresh.slot, fresh.version);

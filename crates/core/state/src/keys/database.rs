@@ -48,7 +48,7 @@ pub(super) fn flushall(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     Ok(Reply::OK)
 }
 
-/// Two databases exchange what they hold: an exchange of two entries of the directory.
+/// Swaps two databases by exchanging their directory entries.
 pub(super) fn swapdb(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if ctx.env.layout == Layout::Sharded {
         return fail("ERR SWAPDB is not allowed in cluster mode");
@@ -91,7 +91,7 @@ fn flush(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
     Ok(())
 }
 
-/// Tells watchers of a database that the keys in it change which exist, and those who wait that any may.
+/// Invalidates the watches on a database's existing keys, and wakes all of its blocked clients.
 fn touch_watched(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
     let keyspace = ctx.keyspace(db)?;
     ctx.txn()?.touch_all(db);

@@ -20,7 +20,7 @@ pub(super) fn dump(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     Ok(Reply::Bulk(rdb::encode(&value).into()))
 }
 
-/// The whole value of a record, when it fits into a reply.
+/// The whole value of a record. Fails if it exceeds the reply limit.
 fn value_of(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Value> {
     Ok(match record.head.kind {
         Type::String => Value::String(strings::load(ctx, name, record)?),
@@ -37,7 +37,7 @@ fn value_of(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Value> {
     })
 }
 
-/// REPLACE and ABSTTL, and how the key was used, from IDLETIME or FREQ.
+/// REPLACE, ABSTTL, and the access statistics from IDLETIME or FREQ.
 #[derive(Clone, Copy, Default, Debug)]
 struct Options {
     replace: bool,
@@ -126,7 +126,7 @@ fn check_names(env: Env, value: &Value) -> Outcome<()> {
     }
 }
 
-/// Writes a value in the place of whatever is there.
+/// Writes a value, replacing any old value.
 fn store(ctx: &mut Ctx<'_>, key: &[u8], name: &Name, old: Option<&Record>, value: Value) -> Outcome<()> {
     match value {
         Value::String(bytes) => {

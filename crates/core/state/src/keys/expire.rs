@@ -1,4 +1,4 @@
-//! When keys expire. Whatever form a client uses, the record holds absolute milliseconds.
+//! Key expiry. Records hold absolute milliseconds, whichever form the client uses.
 
 use crate::ctx::Ctx;
 use crate::notifications::Event;
@@ -39,7 +39,7 @@ impl Condition {
         Ok(c)
     }
 
-    /// Whether an expiry at `at` may take the place of `current`; no expiry counts as never.
+    /// Whether an expiry at `at` may replace `current`. No expiry counts as infinitely late.
     pub(crate) fn allows(self, current: Option<u64>, at: i64) -> bool {
         let later = current.is_some_and(|c| i128::from(at) > i128::from(c));
         let sooner = current.is_none_or(|c| i128::from(at) < i128::from(c));
@@ -102,7 +102,7 @@ pub(super) fn persist(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     }
 }
 
-/// What the four questions about expiry answer: −2 for no key, −1 for no expiry, or `show` of the expiry.
+/// The reply of the TTL commands: −2 for no key, −1 for no expiry, else the expiry time converted by `show`.
 fn ask(ctx: &mut Ctx<'_>, key: &[u8], show: impl Fn(u64) -> u64) -> Outcome {
     let name = ctx.name(key)?;
     Ok(Reply::Integer(match ctx.read(&name)?.map(|r| r.head.expire_ms) {

@@ -1,4 +1,4 @@
-//! OBJECT and MEMORY USAGE. Encodings are named by Redis' thresholds, whatever the layout here; sizes are ours.
+//! OBJECT and MEMORY USAGE. Encodings follow Redis' thresholds regardless of the stored layout; sizes are Polder's.
 
 use crate::ctx::Ctx;
 use crate::eviction::{self, Usage};
@@ -42,7 +42,7 @@ fn encoding_name(record: &Record) -> &'static str {
     }
 }
 
-/// What the leader knows of the use of a key, and whether it is chosen by frequency which keys make room.
+/// A key's access statistics on the leader, and whether the eviction policy is LFU.
 fn usage(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<Option<(Usage, bool)>> {
     let name = ctx.name(&cmd.args[2])?;
     if ctx.read(&name)?.is_none() {
@@ -79,9 +79,9 @@ pub(super) fn refcount(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     Ok(lookup(ctx, cmd)?.map_or(Reply::Null, |_| Reply::Integer(1)))
 }
 
-/// The bytes of a key's records. Of a large collection a few parts are read and the rest is taken to be like them.
+/// The size of a key's records. For a spilled collection it is extrapolated from a sample of sub-records.
 pub(super) fn memory_usage(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    /// Parts that are read at most, whatever SAMPLES says.
+    /// Most sub-records sampled, whatever SAMPLES says.
     const SAMPLES_MAX: usize = 10_000;
     let samples = match &cmd.args[3..] {
         [] => 5,
@@ -120,7 +120,7 @@ pub(crate) fn parts_bytes(ctx: &Ctx<'_>, name: &Name, record: &Record, samples: 
     let parts = match record.head.kind {
         Type::List => lists::len(name, record)?,
         Type::Set => sets::len(name, record)?,
-        // Each member has a place in the order, too.
+        // Each member also has a Score record.
         Type::SortedSet => 2 * zsets::len(name, record)?,
         Type::Stream => streams::len(name, record)?,
         Type::String | Type::Hash => hashes::field_count(name, record)?,

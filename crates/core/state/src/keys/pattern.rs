@@ -16,7 +16,7 @@ pub(super) enum Pattern<'a> {
         after: &'a [u8],
         field: Option<&'a [u8]>,
     },
-    /// No element is named, so nothing is found.
+    /// The pattern has no `*`, so it finds nothing.
     Nothing,
 }
 
@@ -43,7 +43,7 @@ impl<'a> Pattern<'a> {
             Pattern::Key { before, after, field } => (before, after, field),
         };
         let key = [before, &element[..], after].concat();
-        // No key is longer, so there is none.
+        // No key can be this long.
         if key.len() > command::MAX_KEY_BYTES {
             return Ok(None);
         }

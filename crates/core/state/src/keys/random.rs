@@ -11,20 +11,20 @@ use stdx::Rng;
 
 /// Live keys in a row among which one is chosen.
 const CANDIDATES: u64 = 32;
-/// In a database with more keys than this, each cursor yields a few, and the draws are even without many candidates.
+/// In a database with more keys than this, each cursor yields several keys, so few candidates give uniform draws.
 const LARGE_KEYS: u64 = 4096;
 const LARGE_CANDIDATES: u64 = 4;
-/// Keys to look at, expired ones included, before fewer candidates do.
+/// After this many keys, expired ones included, one candidate is enough.
 const EXAMINED_MAX: usize = 4096;
 
 pub(super) fn randomkey(ctx: &mut Ctx<'_>, _: &Command) -> Outcome {
     let (keyspace, size) = (ctx.keyspace(ctx.env.db)?, ctx.size_hint(ctx.env.db)?);
-    let (mut rng, mut survey_rng) = (Rng::new(ctx.rng.next_u64()), Rng::new(ctx.rng.next_u64()));
+    let (mut rng, mut sampler_rng) = (Rng::new(ctx.rng.next_u64()), Rng::new(ctx.rng.next_u64()));
     let anywhere = records::meta_range(keyspace, rng.below(u64::from(SLOT_COUNT) << 32)).0;
     let population = Population { range: ctx.keys_from(keyspace, 0)?, size, includes: &|_| true };
     let (mut live, mut examined, mut chosen, mut bad) = (0, 0, None, None);
     let mut samplers = ctx.accesses().samplers();
-    let cursor = samplers.entry(ctx.env.db).or_default().draw(ctx, &population, &mut survey_rng)?;
+    let cursor = samplers.entry(ctx.env.db).or_default().draw(ctx, &population, &mut sampler_rng)?;
     let cursor = cursor.filter(|cursor| cursor.is_even);
     let candidates = if cursor.is_some() && size > LARGE_KEYS { LARGE_CANDIDATES } else { CANDIDATES };
     let visit = |key: &[u8], value: &Bytes| {

@@ -18,17 +18,17 @@ const COUNT_DEFAULT: usize = 10;
 /// Elements examined at most by one step, whatever COUNT says: a step holds up a replica's writes.
 const COUNT_MAX: usize = 65_536;
 
-/// What one step finds at most, in bytes, but for what lies at its last position: values may be large, and COUNT does not know.
+/// Most bytes that one step returns, apart from its last position. COUNT alone does not bound large values.
 const STEP_BYTES: usize = 4 << 20;
 
 /// The options that ask for names only, and the commands that take them.
 const NAMES_ONLY: [(&str, &str); 2] = [("NOVALUES", "HSCAN"), ("NOSCORES", "ZSCAN")];
 
-/// How far one step of a cursor goes. What lies at one position goes together: a cursor cannot point between.
+/// The limits of one scan step. Elements at the same position are returned together: a cursor cannot point between them.
 pub(crate) struct Step {
-    /// Elements that it still examines.
+    /// Elements left to examine.
     left: usize,
-    /// Bytes of what was found.
+    /// Bytes returned so far.
     bytes: usize,
     last: Option<u64>,
 }
@@ -38,7 +38,7 @@ impl Step {
         Step { left: options.count, bytes: 0, last: None }
     }
 
-    /// Whether the step ends before an element at `position`, where the next one begins then.
+    /// Whether the step ends before an element at `position`, which is then the next cursor.
     pub(crate) fn ends_at(&mut self, position: u64) -> bool {
         if (self.left == 0 || self.bytes >= STEP_BYTES) && self.last != Some(position) {
             return true;
@@ -48,7 +48,7 @@ impl Step {
         false
     }
 
-    /// Counts an element that is answered.
+    /// Counts an element that is returned.
     pub(crate) fn found(&mut self, bytes: usize) {
         self.bytes += bytes;
     }
@@ -99,7 +99,7 @@ impl<'a> ScanOptions<'a> {
     }
 }
 
-/// A cursor as a client sends it back, read as C's `strtoul` reads it: a sign is allowed, no digits at all are zero.
+/// Parses a client's cursor like C's `strtoul`: a sign is allowed, and an empty string is zero.
 pub(crate) fn parse_cursor(word: &[u8]) -> Outcome<u64> {
     let (negative, digits) = match word {
         [b'-', rest @ ..] => (true, rest),
@@ -167,7 +167,7 @@ fn visit_keys(
 pub(super) fn keys(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let pattern = &cmd.args[1];
     if !pattern.iter().any(|b| b"*?[\\".contains(b)) {
-        // Without magic bytes there is one key to look for.
+        // A pattern without glob characters names one key.
         let name = ctx.name(pattern)?;
         return Ok(Reply::Array(
             ctx.read_uncounted(&name)?.map(|_| Reply::Bulk(pattern.clone())).into_iter().collect(),

@@ -1,5 +1,5 @@
-//! The parameters of CONFIG that belong to a namespace, whose shards keep them: whoever leads a shard acts on them. The gateway has
-//! checked the values and sends them to every shard.
+//! The CONFIG parameters of a namespace. Each shard stores them, and its leader applies them. The gateway validates the
+//! values and sends them to every shard.
 
 use crate::ctx::{Access, Ctx};
 use crate::eviction::{self, Policy};
@@ -8,8 +8,8 @@ use crate::parse::{integer, is};
 use crate::reply::{Outcome, SYNTAX, fail};
 use command::{Command, Reply};
 
-/// `notify-keyspace-events`, `maxmemory`, `maxmemory-policy`, `maxmemory-samples`, each with its value, and `shards`: how many share
-/// the limit.
+/// Takes `notify-keyspace-events`, `maxmemory`, `maxmemory-policy`, `maxmemory-samples` and `shards` (how many shards
+/// share the limit), each with a value.
 pub(super) fn set(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let before = ctx.txn()?.budget()?.clone();
     let mut budget = before.clone();
@@ -38,7 +38,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     Ok(Reply::OK)
 }
 
-/// All of them, whatever is asked for.
+/// Returns all parameters, regardless of the pattern.
 pub(super) fn get(ctx: &mut Ctx<'_>, _: &Command) -> Outcome {
     let budget = eviction::budget(ctx)?;
     let notified = match &mut ctx.access {

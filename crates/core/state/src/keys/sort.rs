@@ -18,9 +18,9 @@ const WEIGHTS_TOO_LARGE: &str = "ERR the values that SORT would compare exceed P
 /// A parsed command.
 #[derive(Default)]
 struct Query<'a> {
-    /// The keys that elements are compared by; themselves without it.
+    /// BY: the pattern for the sort keys. Without it, elements are compared directly.
     by: Option<Pattern<'a>>,
-    /// A pattern that names one key only: elements stay as they are.
+    /// Whether BY has no `*`, which skips sorting.
     unsorted: bool,
     descending: bool,
     alpha: bool,
@@ -75,7 +75,7 @@ impl<'a> Query<'a> {
         Ok(q)
     }
 
-    /// Brings elements into order.
+    /// Sorts the elements.
     fn order(&self, ctx: &mut Ctx<'_>, elements: Vec<Bytes>) -> Outcome<Vec<Bytes>> {
         let mut meter = ReplyMeter::default();
         let mut keyed = Vec::with_capacity(elements.len());
@@ -85,7 +85,7 @@ impl<'a> Query<'a> {
                 None => Some(element.clone()),
             };
             let weight = match value {
-                // All are held at once, and each may be as large as a value is.
+                // All weights are in memory at once, and each may be as large as a value.
                 value if self.alpha && self.by.is_some() && !meter.fits(value.as_ref().map_or(0, Bytes::len)) => {
                     return fail(WEIGHTS_TOO_LARGE);
                 }
@@ -96,7 +96,7 @@ impl<'a> Query<'a> {
         }
         keyed.sort_by(|a, b| {
             let order = match (&a.0, &b.0) {
-                // Equal numbers are told apart by the elements, so that the result is the same every time.
+                // Break ties by element, so that the result is deterministic.
                 (Weight::Number(x), Weight::Number(y)) => x.total_cmp(y).then_with(|| a.1.cmp(&b.1)),
                 (Weight::Text(x), Weight::Text(y)) => x.cmp(y),
                 _ => Ordering::Equal,
@@ -126,7 +126,7 @@ impl<'a> Query<'a> {
         kept
     }
 
-    /// What is answered or stored for the elements.
+    /// The values to return or store for the elements.
     fn output(&self, ctx: &mut Ctx<'_>, elements: Vec<Bytes>) -> Outcome<Vec<Option<Bytes>>> {
         if self.get.is_empty() {
             return Ok(elements.into_iter().map(Some).collect());
@@ -146,20 +146,20 @@ impl<'a> Query<'a> {
     }
 }
 
-/// What an element is compared by.
+/// An element's sort key.
 enum Weight {
     Number(f64),
-    /// Nothing comes before everything.
+    /// A missing value sorts first.
     Text(Option<Bytes>),
 }
 
-/// A number as C's `strtod` reads a whole word: blanks in front are skipped, nothing is zero, and a zero byte ends it.
+/// Parses a whole argument like C's `strtod`: leading whitespace is skipped, an empty string is zero, and NUL ends it.
 fn number(word: &[u8]) -> Outcome<f64> {
     let word = word.split(|byte| *byte == 0).next().unwrap_or_default();
     let text = std::str::from_utf8(word).unwrap_or("x");
     let text = text.trim_start_matches([' ', '\t', '\n', '\x0b', '\x0c', '\r']);
     let value = if word.is_empty() { Some(0.0) } else { crate::parse::float(text.as_bytes()) };
-    // Two zeros are one number.
+    // Adding zero normalizes -0.0.
     value.map_or_else(|| fail("ERR One or more scores can't be converted into double"), |n| Ok(n + 0.0))
 }
 
@@ -168,7 +168,7 @@ fn select(ctx: &mut Ctx<'_>, key: &[u8], query: &mut Query<'_>) -> Outcome<Vec<B
     let name = ctx.name(key)?;
     let Some(record) = ctx.read(&name)? else { return Ok(Vec::new()) };
     if query.unsorted && record.head.kind == Type::Set && (query.store.is_some() || ctx.in_script()) {
-        // A set has no order of its own, and what is stored must not be left to chance.
+        // A set is unordered, but stored results and scripts must be deterministic.
         (query.unsorted, query.alpha, query.by) = (false, true, None);
     }
     let all = match record.head.kind {

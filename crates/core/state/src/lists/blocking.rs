@@ -1,7 +1,7 @@
-//! BLPOP, BRPOP, BLMPOP, BLMOVE, BRPOPLPUSH: as the commands without the B, and where those find nothing, they wait.
+//! BLPOP, BRPOP, BLMPOP, BLMOVE and BRPOPLPUSH: like their non-blocking forms, but they wait if the lists are empty.
 
 use super::Side;
-use super::ends::{move_one, several, side, take_first};
+use super::ends::{move_one, parse_mpop, side, take_first};
 use super::writer::Writer;
 use crate::ctx::Ctx;
 use crate::records::Type;
@@ -35,7 +35,7 @@ pub(super) fn brpop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 }
 
 pub(super) fn blmpop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let (keys, side, count) = several(&cmd.args[2..])?;
+    let (keys, side, count) = parse_mpop(&cmd.args[2..])?;
     let timeout = seconds(&cmd.args[1])?;
     if let Some(taken) = take_first(ctx, keys, side, count)? {
         return Ok(taken);

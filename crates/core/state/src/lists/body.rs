@@ -42,7 +42,7 @@ impl Body {
         }
     }
 
-    /// The position that a client's `index` means: from the end when negative. `None` outside the list.
+    /// The position for a client's `index`, counted from the end if negative. `None` outside the list.
     pub(super) fn position(&self, index: i64) -> Option<u64> {
         let len = self.len();
         let at = match u64::try_from(index) {
@@ -95,7 +95,7 @@ impl Body {
         }
     }
 
-    /// The elements of a range, when they fit into a reply.
+    /// The elements of a range. Fails if they exceed the reply limit.
     pub(super) fn elements(&self, ctx: &Ctx<'_>, range: Range<u64>, backwards: bool) -> Outcome<Vec<Bytes>> {
         let mut meter = ReplyMeter::default();
         let mut fits = true;

@@ -37,7 +37,7 @@ pub(super) fn rpushx(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     push(ctx, cmd, Side::Right, true)
 }
 
-/// Takes up to `count` elements from an end, in the order in which they leave.
+/// Pops up to `count` elements from an end, and returns them in pop order.
 fn take(ctx: &mut Ctx<'_>, list: &mut Writer, side: Side, count: u64) -> Outcome<Reply> {
     let len = list.len();
     let count = count.min(len);
@@ -84,8 +84,8 @@ pub(super) fn side(word: &[u8]) -> Outcome<Side> {
     }
 }
 
-/// What LMPOP and BLMPOP are asked for, from the word on that says how many keys there are.
-pub(super) fn several(words: &[Bytes]) -> Outcome<(&[Bytes], Side, u64)> {
+/// Parses the arguments of LMPOP and BLMPOP from `numkeys` on: keys, side and count.
+pub(super) fn parse_mpop(words: &[Bytes]) -> Outcome<(&[Bytes], Side, u64)> {
     let keys = ranged(&words[0], 1, i64::MAX, "ERR numkeys should be greater than 0")?;
     let at = usize::try_from(keys).ok().and_then(|n| n.checked_add(1)).filter(|at| *at < words.len());
     let Some(at) = at else { return fail(SYNTAX) };
@@ -104,7 +104,7 @@ pub(super) fn several(words: &[Bytes]) -> Outcome<(&[Bytes], Side, u64)> {
     Ok((&words[1..at], side, count))
 }
 
-/// Takes up to `count` elements from the first list that has some, with its key.
+/// Pops up to `count` elements from the first non-empty list, and returns them with its key.
 pub(super) fn take_first(ctx: &mut Ctx<'_>, keys: &[Bytes], side: Side, count: u64) -> Outcome<Option<Reply>> {
     for key in keys {
         let mut list = Writer::open(ctx, key)?;
@@ -118,7 +118,7 @@ pub(super) fn take_first(ctx: &mut Ctx<'_>, keys: &[Bytes], side: Side, count: u
 }
 
 pub(super) fn lmpop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let (keys, side, count) = several(&cmd.args[1..])?;
+    let (keys, side, count) = parse_mpop(&cmd.args[1..])?;
     Ok(take_first(ctx, keys, side, count)?.unwrap_or(Reply::NullArray))
 }
 
@@ -130,7 +130,7 @@ pub(super) fn move_one(ctx: &mut Ctx<'_>, [from, to]: [&Bytes; 2], out: Side, in
     }
     if from == to {
         let element = if source.len() == 1 {
-            // The list stays what it is, but it was written.
+            // The list is unchanged, but counts as written.
             let element = source.body.get(ctx, 0)?;
             source.set(ctx, 0, &element)?;
             element

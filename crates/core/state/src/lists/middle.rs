@@ -1,4 +1,4 @@
-//! Changing a list elsewhere than at its ends.
+//! LSET, LTRIM, LINSERT and LREM.
 
 use super::body::Body;
 use super::writer::Writer;
@@ -29,14 +29,14 @@ pub(super) fn ltrim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     list.trim(ctx, keep, dropped)?;
     list.commit(ctx, Event::list("ltrim"))?;
     if exists && !trims {
-        // Redis tells of it whether it changes anything or not.
+        // Redis publishes the event even if nothing is trimmed.
         let name = ctx.name(&cmd.args[1])?;
         ctx.notify(Event::list("ltrim"), &name)?;
     }
     Ok(Reply::OK)
 }
 
-/// The bytes of the elements outside `keep`, found by reading whichever are fewer, those or the others.
+/// Total bytes of the elements outside `keep`. Reads the kept or the dropped elements, whichever are fewer.
 fn dropped_bytes(ctx: &Ctx<'_>, list: &Writer, keep: &Range<u64>) -> Outcome<u64> {
     let (len, kept) = (list.len(), keep.end - keep.start);
     if kept == 0 {
@@ -81,7 +81,7 @@ pub(super) fn linsert(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     Ok(Reply::Integer(i64::try_from(len).unwrap_or(i64::MAX)))
 }
 
-/// Elements that one LREM removes at most: what a log entry has room for.
+/// Most elements that one LREM removes, so that its effects fit into a log entry.
 const REMOVED_MAX: u64 = 1 << 20;
 
 pub(super) fn lrem(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

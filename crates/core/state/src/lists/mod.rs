@@ -1,6 +1,11 @@
-//! Lists. A small one is kept whole in its META record; a larger one has a sub-record for each element under an index,
-//! and its META record lists the runs of consecutive indexes. Ends and positions are therefore found without a search.
-//! A change in the middle splits a run; near an end, or below cluster version 25, it moves the shorter side instead.
+//! Lists. A small list is inline in its META record. A spilled list has one sub-record per element, keyed by index, and
+//! its META record lists the runs of consecutive indexes, so ends and positions are found without a search. A change in
+//! the middle splits a run; near an end, or below cluster version 25, it shifts the shorter side instead.
+//!
+//! Invariants (see also `runs`):
+//! - `len >= 1`: removing the last element deletes the key.
+//! - An inline list's elements cost at most `INLINE_BYTES_MAX`.
+//! - `Spilled::bytes` is the total length of the elements.
 
 mod blocking;
 mod body;
@@ -48,13 +53,13 @@ pub(crate) const ROWS: &[Row] = &[
     writes("lrem", middle::lrem),
 ];
 
-/// Most bytes of a body kept in the META record: what one change rewrites at most.
+/// Largest inline body, in bytes. It bounds what one change rewrites.
 const INLINE_BYTES_MAX: usize = 1024;
 
-/// Redis' `list-max-listpack-size` of -2, bytes: beyond it OBJECT ENCODING says `quicklist`, until half of it is left.
+/// Redis' `list-max-listpack-size` of -2, in bytes. Above it OBJECT ENCODING says `quicklist`, until the list shrinks to half of it.
 const LISTPACK_BYTES_MAX: u64 = 8192;
 
-/// What an element costs in a listpack besides its bytes, when it is short.
+/// Listpack overhead of a short element, in bytes.
 const LISTPACK_ELEMENT_BYTES: u64 = 2;
 
 /// An end of a list.
@@ -74,11 +79,11 @@ impl Side {
     }
 }
 
-/// Where the elements of a larger list are: the body of its META record.
+/// The META body of a spilled list.
 #[derive(Clone, Debug)]
 struct Spilled {
     home: Home,
-    /// What the elements' records start with, the part included.
+    /// Key prefix of the element records, including the part byte.
     prefix: KeyBuf,
     runs: Runs,
     /// Bytes of all elements.
@@ -132,7 +137,7 @@ fn number(reader: &mut Reader) -> Result<u64, stdx::codec::DecodeError> {
     Ok(reader.take(8)?.iter().fold(0, |v, b| (v << 8) | u64::from(*b)))
 }
 
-/// All elements of the list that a record holds, when they fit into a reply.
+/// All elements of the list in a record. Fails if they exceed the reply limit.
 pub(crate) fn all(ctx: &Ctx<'_>, name: &Name, record: &Record) -> Outcome<Vec<Bytes>> {
     let body = body::Body::of(name, Some(record))?;
     body.elements(ctx, 0..body.len(), false)

@@ -38,7 +38,7 @@ impl Runs {
         self.0.iter().map(size).sum()
     }
 
-    /// Whether position `i` is at the lowest index plus `i`, which is all that earlier releases read.
+    /// Whether position `i` is at the lowest index plus `i`, the only layout that earlier releases read.
     pub(super) fn is_dense(&self) -> bool {
         self.0.len() <= 1
     }
@@ -49,7 +49,7 @@ impl Runs {
         lowest..self.0.iter().map(|run| run.end).max().unwrap_or(lowest)
     }
 
-    /// The indexes of a range of positions. What lies beyond the list is left out.
+    /// The indexes of a range of positions, clipped to the list.
     pub(super) fn slice(&self, positions: Range<u64>) -> Runs {
         let mut before = 0;
         let part = |run: &Range<u64>| {
@@ -93,8 +93,8 @@ impl Runs {
         kept
     }
 
-    /// If there are too many runs: the fewest positions that leave few enough when they are rewritten as one run.
-    pub(super) fn crowded(&self) -> Option<Range<u64>> {
+    /// If there are more than `RUNS_MAX` runs: the shortest range of positions whose merge into one run meets that limit.
+    pub(super) fn range_to_merge(&self) -> Option<Range<u64>> {
         let width = self.0.len().checked_sub(RUNS_MAX).filter(|excess| *excess > 0)? + 1;
         let mut starts = vec![0];
         for run in &self.0 {

@@ -12,7 +12,7 @@ const SHIFTED_MAX: u64 = 16;
 const SHIFTED_BYTES_MAX: u64 = 16 << 10;
 
 impl Spilled {
-    /// Adds an element at an end. It is never refused, so it merges no runs: only a change in the middle makes a push start another.
+    /// Adds an element at an end. A push is never refused, so it merges no runs; it starts a run only after a change in the middle.
     pub(super) fn push(&mut self, ctx: &mut Ctx<'_>, side: Side, element: Bytes) -> Outcome<()> {
         let bounds = self.runs.bounds();
         let (at, index) = if side == Side::Left { (0, bounds.start - 1) } else { (self.len(), bounds.end) };
@@ -24,7 +24,7 @@ impl Spilled {
     pub(super) fn insert(&mut self, ctx: &mut Ctx<'_>, at: u64, element: &Bytes) -> Outcome<()> {
         let (len, bounds) = (self.len(), self.runs.bounds());
         if !self.shifts(ctx, at.min(len - at)) {
-            // The merge comes first, because it can read only elements that have their record.
+            // Merge first: a merge can read only elements that already have a record.
             self.merge_runs(ctx, self.runs.clone())?;
             let index = self.runs.bounds().end;
             self.runs = self.runs.splice(at..at, index..index + 1);
@@ -41,13 +41,13 @@ impl Spilled {
         }
     }
 
-    /// Removes the elements at some positions, which ascend.
+    /// Removes the elements at `positions`, which ascend.
     pub(super) fn remove(&mut self, ctx: &mut Ctx<'_>, positions: &[u64]) -> Outcome<()> {
         let (Some(&first), Some(&last)) = (positions.first(), positions.last()) else { return Ok(()) };
         let (len, count, bounds) = (self.len(), positions.len() as u64, self.runs.bounds());
         let kept = self.runs.without(positions);
         if count == len {
-            // An emptied list leaves with its key, and its sub-records as garbage.
+            // An emptied list's key is deleted, and its sub-records become garbage.
             self.runs = kept;
             return Ok(());
         }
@@ -55,7 +55,7 @@ impl Spilled {
         let is_left = last < len - first;
         let moved = if is_left { 0..last + 1 - count } else { first..len - count };
         // A merge deletes and writes each element, where a shift only writes it.
-        let merge_costs_more = kept.crowded().is_some_and(|merged| 2 * size(&merged) >= size(&moved));
+        let merge_costs_more = kept.range_to_merge().is_some_and(|merged| 2 * size(&merged) >= size(&moved));
         if self.shifts(ctx, size(&moved)) || (self.runs.is_dense() && merge_costs_more) {
             let elements = self.read(ctx, &kept.slice(moved.clone()))?;
             let Range { start, end } = bounds;
@@ -81,15 +81,15 @@ impl Spilled {
         Ok(())
     }
 
-    /// Whether a change moves so many elements rather than split a run.
+    /// Whether to shift `moved` elements rather than split a run.
     fn shifts(&self, ctx: &Ctx<'_>, moved: u64) -> bool {
         let is_cheap = moved <= SHIFTED_MAX && moved * (self.bytes / self.len().max(1)) <= SHIFTED_BYTES_MAX;
         self.runs.is_dense() && (is_cheap || !ctx.env.extended_formats)
     }
 
-    /// Takes over `runs`, a part of the current ones. If they are too many, the shortest neighbours move to unused indexes.
+    /// Adopts `runs`, a subset of the current indexes. If there are too many, the shortest neighbours move to unused indexes.
     fn merge_runs(&mut self, ctx: &mut Ctx<'_>, mut runs: Runs) -> Outcome<()> {
-        if let Some(positions) = runs.crowded() {
+        if let Some(positions) = runs.range_to_merge() {
             let (old, start) = (runs.slice(positions.clone()), self.runs.bounds().end);
             let elements = self.read(ctx, &old)?;
             self.delete(ctx, old.iter().flatten())?;
@@ -100,7 +100,7 @@ impl Spilled {
         Ok(())
     }
 
-    /// The elements that are to be written again, if they fit into one entry.
+    /// Reads elements for rewriting. Fails if they exceed the effects limit of a log entry.
     fn read(&self, ctx: &Ctx<'_>, runs: &Runs) -> Outcome<Vec<Bytes>> {
         let (mut bytes, mut elements) = (0, Vec::new());
         self.each(ctx, runs, false, |element| {

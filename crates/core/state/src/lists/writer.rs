@@ -19,9 +19,9 @@ pub(super) struct Writer {
     /// Bytes of all elements.
     bytes: u64,
     changed: bool,
-    /// Whether the old sub-records are no longer this list's.
+    /// Whether the list was rebuilt, which makes the old sub-records garbage.
     rebuilt: bool,
-    /// Whether it takes the place of what was there, of whatever type.
+    /// Whether the list replaces the key's old value, of any type.
     replaces: bool,
 }
 
@@ -38,7 +38,7 @@ impl Writer {
         Ok(Writer { name, old, body, bytes, changed: false, rebuilt: false, replaces: false })
     }
 
-    /// An empty list that will replace whatever is under `user`, its expiry included.
+    /// An empty list that will replace the value and expiry of `user`.
     pub(super) fn replacing(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
         let name = ctx.name(user)?;
         let old = ctx.open(&name)?;
@@ -96,8 +96,8 @@ impl Writer {
         self.spill_if_large(ctx)
     }
 
-    /// Keeps the elements of a range; those outside have `dropped` bytes. What is written is the smaller of a deletion
-    /// for each element outside and a new list of those inside.
+    /// Keeps only the elements in `keep`; the others total `dropped` bytes. Either deletes each dropped element or
+    /// rebuilds the list from the kept ones, whichever logs less.
     pub(super) fn trim(&mut self, ctx: &mut Ctx<'_>, keep: Range<u64>, dropped: u64) -> Outcome<()> {
         let (len, kept) = (self.len(), keep.end.saturating_sub(keep.start));
         if kept == len {
@@ -119,7 +119,7 @@ impl Writer {
             let (left, right) = (s.runs.slice(0..keep.start), s.runs.slice(keep.end..len));
             s.delete(ctx, left.iter().chain(right.iter()).flatten())?;
         }
-        // An emptied list leaves with its key, and its sub-records as garbage.
+        // An emptied list's key is deleted, and its sub-records become garbage.
         s.runs = s.runs.slice(keep);
         self.bytes -= dropped.min(self.bytes);
         self.changed = true;
@@ -139,6 +139,7 @@ impl Writer {
 
     /// Removes the elements at some positions, ascending; each has `size` bytes.
     pub(super) fn remove(&mut self, ctx: &mut Ctx<'_>, positions: &[u64], size: u64) -> Outcome<()> {
+        debug_assert!(positions.is_sorted_by(|a, b| a < b), "the positions to remove strictly ascend");
         if positions.is_empty() {
             return Ok(());
         }
@@ -169,7 +170,7 @@ impl Writer {
         self.spill_if_large(ctx)
     }
 
-    /// Gives every element a record of its own once they are too many for the META record.
+    /// Moves the elements into sub-records once they exceed `INLINE_BYTES_MAX`.
     fn spill_if_large(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let Body::Inline(items) = &mut self.body else { return Ok(()) };
         if items.iter().map(packed::cost).sum::<usize>() <= INLINE_BYTES_MAX {
@@ -184,19 +185,19 @@ impl Writer {
         Ok(())
     }
 
-    /// The record that goes on.
+    /// The old record, unless the list replaces it.
     fn kept(&self) -> Option<&Record> {
         self.old.as_ref().filter(|_| !self.replaces)
     }
 
-    /// Whether OBJECT ENCODING names the large form. As in Redis a list that shrank goes back at half of the threshold.
+    /// Whether OBJECT ENCODING says `quicklist`. As in Redis, a shrinking list reverts at half the threshold.
     fn grew(&self) -> bool {
         let grew = self.kept().is_some_and(|r| r.head.flags.has(Flags::GREW));
         let size = self.bytes.saturating_add(self.len().saturating_mul(LISTPACK_ELEMENT_BYTES));
         size > if grew { LISTPACK_BYTES_MAX / 2 } else { LISTPACK_BYTES_MAX }
     }
 
-    /// Writes the META record, or removes the key when no element is left. `event` is what subscribers are told of the change.
+    /// Writes the META record, or deletes the key if the list is empty, and publishes `event`.
     pub(super) fn commit(mut self, ctx: &mut Ctx<'_>, event: Event) -> Outcome<()> {
         if !self.changed {
             return Ok(());
@@ -233,7 +234,7 @@ impl Writer {
     }
 }
 
-/// Stores `elements` under `user` in the place of whatever is there, and gives how many they are.
+/// Stores `elements` under `user`, replacing any value. Returns their number.
 pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], elements: Vec<Bytes>, event: Event) -> Outcome<i64> {
     let bytes: usize = elements.iter().map(|e| e.len() + EFFECT_BYTES as usize).sum();
     if bytes > EFFECTS_LIMIT_BYTES {

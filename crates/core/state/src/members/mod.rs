@@ -1,6 +1,8 @@
-//! What collections of names have in common: fields of hashes, members of sets and of sorted sets. In a larger one each
-//! name has a sub-record in the order of the names' hashes, which gives cursors that mean the same on every replica, and
-//! members at random.
+//! Code shared by collections of names: hash fields, and members of sets and sorted sets. A spilled collection has one
+//! sub-record per name, ordered by the name's hash (its *position*). That gives cursors that are valid on every
+//! replica, and random sampling.
+//!
+//! Invariant: names are distinct, and `Spilled::count` equals the number of Member records.
 
 mod random;
 mod scan;
@@ -18,26 +20,26 @@ use stdx::codec::{Put, Reader};
 pub(crate) use random::{draw, random};
 pub(crate) use scan::scan;
 
-/// Room is made in advance for so many members at most: whether all of them fit into a reply is not known yet.
+/// Most members for which `all` preallocates, before it knows whether they fit into a reply.
 const EXPECTED_MAX: u64 = 1 << 16;
 
-/// A name and what is kept with it; empty for a set.
+/// A name and its value, which is empty for a set.
 pub(crate) type Pair = (Bytes, Bytes);
 
-/// A collection of names as a reader sees it.
+/// A read view of a collection of names.
 pub(crate) trait Members {
-    /// How many there are.
+    /// The number of names.
     fn count(&self) -> Outcome<u64>;
 
-    /// Whether `count` says exactly how many `each` visits; it may say more otherwise.
+    /// Whether `count` is exactly the number of names that `each` visits. Otherwise it is an upper bound.
     fn is_counted(&self) -> bool {
         true
     }
 
-    /// Whether all are in the META record.
+    /// Whether all names are in the META record.
     fn is_inline(&self) -> bool;
 
-    /// Visits names in order, with their positions; those in a META record are all at 0. Others start at `from`.
+    /// Visits names in order with their positions, starting at `from`. Inline names are all visited, at position 0.
     fn each(
         &self,
         ctx: &Ctx<'_>,
@@ -45,7 +47,7 @@ pub(crate) trait Members {
         visit: &mut dyn FnMut(u32, Bytes, Bytes) -> ControlFlow<()>,
     ) -> Outcome<()>;
 
-    /// All of them, when they fit into a reply.
+    /// All names and values. Fails if they exceed the reply limit.
     fn all(&self, ctx: &Ctx<'_>) -> Outcome<Vec<Pair>> {
         let mut meter = ReplyMeter::default();
         let mut fits = true;
@@ -59,7 +61,7 @@ pub(crate) trait Members {
     }
 }
 
-/// The names of a collection without what is kept with them, for whoever does not answer that: it takes no room then.
+/// A collection without its values, for replies that omit them: the values then do not count towards the reply limit.
 pub(crate) struct Names<'m, M>(pub(crate) &'m M);
 
 impl<M: Members> Members for Names<'_, M> {
@@ -85,13 +87,13 @@ impl<M: Members> Members for Names<'_, M> {
     }
 }
 
-/// Where the names of a larger collection are: the body of its META record.
+/// The META body of a spilled collection.
 #[derive(Clone, Debug)]
 pub(crate) struct Spilled {
     pub(crate) home: Home,
-    /// What the names' records start with, the part included.
+    /// Key prefix of the Member records, including the part byte.
     prefix: KeyBuf,
-    /// Names.
+    /// The number of names.
     pub(crate) count: u64,
 }
 
@@ -108,7 +110,7 @@ impl Spilled {
         Ok(Some(Spilled::new(name, home, count)))
     }
 
-    /// The body.
+    /// Encodes the META body.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = self.home.encode().to_vec();
         out.put_varint(self.count);
@@ -122,7 +124,7 @@ impl Spilled {
         key
     }
 
-    /// Where the names of a hash value begin.
+    /// The key prefix of the names with this hash.
     fn position_key(&self, hash: u32) -> KeyBuf {
         let mut key = self.prefix.clone();
         key.extend_from_slice(&hash.to_be_bytes());

@@ -9,22 +9,21 @@ use command::{Command, Reply};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-/// Up to this many members are all read, so that the choice is exactly even.
+/// Collections up to this size are read in full, so that sampling is exactly uniform.
 const READ_ALL_MAX: u64 = 128;
 
 /// Members after a random position among which one draw chooses.
 const WINDOW: u64 = 32;
 
-/// Members that are read in the time in which one is sought: half a window, and the way to it.
+/// The cost of one seek, in members read sequentially: half a window, plus the seek itself.
 const SEEK_COST: u64 = WINDOW;
 
-/// Neighbours that one seek yields at most, when many members are wanted. Their order is that of a hash, so they are unrelated.
+/// Most neighbours taken per seek when many members are wanted. They are in hash order, so they are unrelated.
 const RUN_MAX: usize = 8;
 
 const _: () = assert!(WINDOW + RUN_MAX as u64 <= READ_ALL_MAX, "a window wraps around at most once");
 
-/// HRANDFIELD and ZRANDMEMBER: a name, or `count` of them and, if the word `with` says so, what `show` makes of what is
-/// kept with each.
+/// HRANDFIELD and ZRANDMEMBER: one name, or `count` names. The option named by `with` adds each name's value, formatted by `show`.
 pub(crate) fn random<M: Members>(
     ctx: &mut Ctx<'_>,
     cmd: &Command,
@@ -61,7 +60,7 @@ pub(crate) fn random<M: Members>(
     Ok(Reply::Array(out))
 }
 
-/// `count` members: different ones, at most all, or with `repeat` each drawn from all.
+/// Samples `count` members: with replacement if `repeat`, else distinct members, at most all.
 pub(crate) fn draw(ctx: &mut Ctx<'_>, members: &impl Members, count: u64, repeat: bool) -> Outcome<Vec<Pair>> {
     if count == 0 {
         return Ok(Vec::new());
@@ -77,7 +76,7 @@ pub(crate) fn draw(ctx: &mut Ctx<'_>, members: &impl Members, count: u64, repeat
     if is_sought(len) { seek(ctx, members, count as usize, repeat) } else { pick(ctx, members, len, count, repeat) }
 }
 
-/// How many members there are, by looking at them. It ends when so many are `enough`.
+/// Counts the members by scanning, and stops once `enough` accepts the count.
 fn visited(ctx: &Ctx<'_>, members: &impl Members, enough: impl Fn(u64) -> bool) -> Outcome<u64> {
     let mut len = 0;
     members.each(ctx, 0, &mut |_, _, _| {
@@ -87,22 +86,22 @@ fn visited(ctx: &Ctx<'_>, members: &impl Members, enough: impl Fn(u64) -> bool) 
     Ok(len)
 }
 
-/// Reads a collection of `len` members once and keeps those whose turn was drawn before, in random order.
+/// Draws indexes below `len`, collects those members in one scan, and shuffles them.
 fn pick(ctx: &mut Ctx<'_>, members: &impl Members, len: u64, count: u64, repeat: bool) -> Outcome<Vec<Pair>> {
-    let mut turns = if repeat { (0..count).map(|_| ctx.rng.below(len)).collect() } else { distinct(ctx, len, count) };
-    turns.sort_unstable();
-    let mut turns = turns.into_iter().peekable();
+    let mut indexes = if repeat { (0..count).map(|_| ctx.rng.below(len)).collect() } else { distinct(ctx, len, count) };
+    indexes.sort_unstable();
+    let mut indexes = indexes.into_iter().peekable();
     let mut meter = ReplyMeter::default();
     let mut fits = true;
-    let mut turn = 0;
+    let mut index = 0;
     let mut out = Vec::new();
     members.each(ctx, 0, &mut |_, name, value| {
-        while fits && turns.next_if_eq(&turn).is_some() {
+        while fits && indexes.next_if_eq(&index).is_some() {
             fits = meter.fits(name.len() + value.len());
             out.push((name.clone(), value.clone()));
         }
-        turn += 1;
-        if fits && turns.peek().is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        index += 1;
+        if fits && indexes.peek().is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     if !fits {
         return fail(REPLY_TOO_LARGE);
@@ -117,8 +116,9 @@ fn shuffled(ctx: &mut Ctx<'_>, mut pairs: Vec<Pair>) -> Vec<Pair> {
     pairs
 }
 
-/// `count` different numbers below `len`, each choice equally likely: every number is taken with the chance that is left to it.
+/// A uniform sample of `count` distinct numbers below `len` (selection sampling).
 fn distinct(ctx: &mut Ctx<'_>, len: u64, count: u64) -> Vec<u64> {
+    debug_assert!(count <= len, "a sample without replacement is no larger than its population");
     let mut wanted = count;
     let taken = |n: &u64| {
         let taken = ctx.rng.below(len - n) < wanted;
@@ -128,7 +128,7 @@ fn distinct(ctx: &mut Ctx<'_>, len: u64, count: u64) -> Vec<u64> {
     (0..len).filter(taken).collect()
 }
 
-/// Draws from a large collection by seeking to random positions. Chances are even up to how names happen to lie.
+/// Samples a large collection by seeking to random positions. It is only as uniform as the names' hashes are spaced.
 fn seek(ctx: &mut Ctx<'_>, members: &impl Members, count: usize, repeat: bool) -> Outcome<Vec<Pair>> {
     /// Draws per wanted member, repetitions included, before the search ends.
     const ATTEMPTS: usize = 32;
@@ -154,7 +154,7 @@ fn seek(ctx: &mut Ctx<'_>, members: &impl Members, count: usize, repeat: bool) -
     Ok(if run > 1 { shuffled(ctx, out) } else { out })
 }
 
-/// `len` neighbours, from a member of the window that follows a random position. The first members follow the last.
+/// `len` neighbours, starting in the window after a random position. Wraps around at the end.
 fn seek_run(ctx: &mut Ctx<'_>, members: &impl Members, len: usize) -> Outcome<Vec<Pair>> {
     let (mut skip, mut found) = (ctx.rng.below(WINDOW), Vec::with_capacity(len));
     for from in [ctx.rng.next_u64() as u32, 0] {
@@ -187,7 +187,7 @@ mod tests {
     use stdx::Rng;
     use storage::{EngineError, View};
 
-    /// So many members, evenly spread.
+    /// `len` evenly spaced members.
     struct Many {
         len: u64,
         is_counted: bool,

@@ -1,5 +1,5 @@
-//! HSCAN, SSCAN, ZSCAN. A small collection is answered whole, as Redis does; in a larger one the cursor is the hash of
-//! the next name.
+//! HSCAN, SSCAN and ZSCAN. An inline collection is returned whole, as in Redis. In a spilled collection, the cursor is
+//! the hash of the next name.
 
 use super::Members;
 use crate::ctx::Ctx;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use command::{Command, Reply};
 use std::ops::ControlFlow;
 
-/// One step over the collection that `open` finds; `show` gives the words of one element.
+/// One scan step over the collection that `open` finds. `show` formats one element.
 pub(crate) fn scan<M: Members, R: IntoIterator<Item = Reply>>(
     ctx: &mut Ctx<'_>,
     cmd: &Command,
@@ -19,7 +19,7 @@ pub(crate) fn scan<M: Members, R: IntoIterator<Item = Reply>>(
     let cursor = parse_cursor(&cmd.args[2])?;
     let Some(members) = open(ctx, &cmd.args[1])? else { return Ok(scan_reply(0, Vec::new())) };
     let options = ScanOptions::parse(&cmd.args[3..], cmd.name())?;
-    // A small collection is answered whole whatever the cursor, as in Redis.
+    // An inline collection ignores the cursor, as in Redis.
     let from = if members.is_inline() { Ok(0) } else { u32::try_from(cursor) };
     let Ok(from) = from else { return Ok(scan_reply(0, Vec::new())) };
     let mut step = Step::new(&options);

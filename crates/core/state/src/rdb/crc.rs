@@ -30,7 +30,7 @@ static SLICES: [[u64; 256]; 8] = {
     slices
 };
 
-/// The checksum of what `before` is the checksum of, and of `bytes` behind it; zero is that of nothing.
+/// Extends the checksum `before` by `bytes`. The checksum of no bytes is zero.
 #[must_use]
 pub fn crc64(before: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();

@@ -43,7 +43,7 @@ pub fn file_footer(crc: u64) -> Vec<u8> {
     [&[END][..], &crc64(crc, &[END]).to_le_bytes()].concat()
 }
 
-/// Writes what lies between header and footer. It holds about one chunk, however large a value is.
+/// Writes the body of a file, between header and footer. However large a value is, `buffer.len() < CHUNK_BYTES` between calls.
 pub struct ChunkWriter<'a> {
     buffer: Vec<u8>,
     sink: &'a mut dyn FnMut(Vec<u8>, ExportSummary),
@@ -118,7 +118,7 @@ impl<'a> ChunkWriter<'a> {
 
     fn flush_if_full(&mut self) {
         if self.buffer.len() >= CHUNK_BYTES {
-            // A length may end up to nine bytes behind the limit.
+            // A length may end up to nine bytes past the limit.
             let next = Vec::with_capacity(CHUNK_BYTES + 9);
             (self.sink)(std::mem::replace(&mut self.buffer, next), self.summary);
         }

@@ -41,7 +41,7 @@ pub(super) const FUNCTION_2: u8 = 245;
 /// Valkey 9 continued its format versions here, leaving the lower ones to Redis.
 pub(super) const VALKEY_VERSION: u16 = 80;
 
-/// Whose type numbers a payload or a file uses.
+/// The owner of the type numbers in a payload or a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialect {
     /// Redis, and Valkey up to 8.1.

@@ -1,5 +1,5 @@
-//! Writing listpacks: `bytes u32 | count u16 | entries | ff`, numbers little-endian; an entry is its bytes and its length, for those
-//! who read backwards.
+//! Writing listpacks: `bytes u32 | count u16 | entries | ff`, numbers little-endian. Each entry ends with its length,
+//! for backward traversal.
 
 use command::export::BackLengths;
 
@@ -24,7 +24,7 @@ pub(super) struct Listpack {
     back_lengths: BackLengths,
 }
 
-/// The two numbers in front, bytes.
+/// Size of the total-bytes and count fields.
 const HEADER_BYTES: usize = 6;
 
 impl Listpack {
@@ -62,7 +62,8 @@ impl Listpack {
         self.end(start);
     }
 
-    /// Writes how long the entry that began at `start` is: seven bits a byte, the highest first, and all but the first marked.
+    /// Appends the back length of the entry at `start`: seven bits per byte, highest first, with the top bit set in all
+    /// but the first byte.
     fn end(&mut self, start: usize) {
         let len = self.body.len() - start;
         let width = back_length_bytes(len, self.back_lengths);

@@ -34,22 +34,22 @@ pub use stream::{Consumer, Form as StreamForm, Group, Pending, Stream};
 pub(crate) use stream::{NODE_BYTES, NODE_ENTRIES, encode_node};
 pub use writer::{encode, encode_functions, payload, seal};
 
-/// A value of any type. Members, fields and elements are as many as there are, never none.
+/// A value of any type. Only strings and streams may be empty.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Value {
     /// A string.
     String(Bytes),
     /// Elements from left to right.
     List(Vec<Bytes>),
-    /// Different members.
+    /// Distinct members.
     Set(Vec<Bytes>),
-    /// Different members with their scores, none of them NaN.
+    /// Distinct members with their scores, none of them NaN.
     SortedSet(Vec<(f64, Bytes)>),
-    /// Different fields with their values.
+    /// Distinct fields with their values.
     Hash(Vec<(Bytes, Bytes)>),
-    /// Different fields, some of which expire.
+    /// Distinct fields, some of which expire.
     ExpiringHash(Vec<HashField>),
-    /// Entries and groups; either may be none.
+    /// Entries and groups; either may be empty.
     Stream(Stream),
 }
 
@@ -81,7 +81,7 @@ pub enum Malformed {
     TooLarge,
 }
 
-/// The version written: Redis 7.0's, but for streams.
+/// The default version written: Redis 7.0's.
 const VERSION: u16 = 10;
 
 /// The version of streams: Redis 7.2's.
@@ -90,7 +90,7 @@ const VERSION_STREAM: u16 = 11;
 /// The version of hashes whose fields expire: Redis 7.4's.
 const VERSION_FIELD_EXPIRY: u16 = 12;
 
-/// Version and checksum behind the value, bytes.
+/// Size of the version and checksum after the value.
 const FOOTER_BYTES: usize = 10;
 
 /// The value in a DUMP payload.
@@ -131,7 +131,7 @@ pub fn decode_functions(payload: &Bytes) -> Result<Vec<Bytes>, Malformed> {
     Ok(codes)
 }
 
-/// What is inside a payload that is whole.
+/// Verifies a payload's checksum, and returns a reader of its body and its dialect.
 fn open(payload: &Bytes) -> Result<(Reader, Dialect), Malformed> {
     let at = payload.len().checked_sub(FOOTER_BYTES).ok_or(Malformed::Envelope)?;
     let (body, footer) = (payload.slice(..at), &payload[at..]);
@@ -194,7 +194,7 @@ fn text_score(word: &[u8]) -> Result<f64, Malformed> {
     std::str::from_utf8(word).ok().and_then(|text| text.parse().ok()).ok_or(Malformed::Value)
 }
 
-/// Whether a value can exist: nothing empty but a string or a stream, nothing twice, no NaN.
+/// Whether a value is valid: no empty collection except a stream, no duplicates, no NaN.
 fn is_sound(value: &Value) -> bool {
     fn differ<'a>(names: impl ExactSizeIterator<Item = &'a Bytes>) -> bool {
         let count = names.len();

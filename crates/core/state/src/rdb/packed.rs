@@ -1,5 +1,5 @@
-//! Small collections that Redis keeps in one block of bytes: zipmaps (to 2.4), ziplists (to 6.2), listpacks (from 7.0), sets of integers.
-//! A small block may hold millions of elements, each of which takes many times its bytes in memory: `max` says how many there may be.
+//! Redis' packed encodings of small collections: zipmaps (to 2.4), ziplists (to 6.2), listpacks (from 7.0) and intsets.
+//! A small block may hold millions of elements, each many times larger in memory, so `max` limits their number.
 
 use super::Malformed;
 use super::listpack::back_length_bytes;
@@ -60,7 +60,7 @@ impl<'a> Block<'a> {
         Ok(())
     }
 
-    /// What was read, if the block ends here and is as long as it says.
+    /// The elements, if the block ends here and has its declared size.
     fn finish(self, size: usize) -> Read<Vec<Bytes>> {
         if size == self.body.len() && self.at == size { Ok(self.elements) } else { Err(Malformed::Value) }
     }
@@ -94,7 +94,7 @@ pub(super) fn listpack(body: &Bytes, max: usize) -> Read<Vec<Bytes>> {
             0xf4 => block.integer(8)?,
             _ => return Err(Malformed::Value),
         };
-        // Behind each entry stands its length, for those who read backwards.
+        // Each entry ends with its length, for backward traversal.
         let back_lengths = if body.get(block.at) == Some(&0) { BackLengths::Padded } else { BackLengths::Minimal };
         block.take(back_length_bytes(block.at - start, back_lengths))?;
         block.push(entry)?;
@@ -151,8 +151,7 @@ pub(super) fn intset(body: &Bytes, max: usize) -> Read<Vec<Bytes>> {
     block.finish(body.len())
 }
 
-/// `fields u8 | entries | ff`; an entry is the length of a field, the field, the length of a value, how many bytes behind it are unused,
-/// the value, and these.
+/// `fields u8 | entries | ff`, where an entry is `field length | field | value length | padding length | value | padding`.
 pub(super) fn zipmap(body: &Bytes, max: usize) -> Read<Vec<Bytes>> {
     let mut block = Block::new(body, max);
     block.take(1)?;

@@ -1,5 +1,5 @@
-//! Values that are too large to be decoded whole: what their bytes are made of, for those who read them from a stream, and a run of their
-//! items as a value of its own.
+//! Incremental decoding of values that are too large to decode whole: their layout, for streaming readers, and a run of
+//! their items as a separate value.
 
 use super::reader::{Read, Reader};
 use super::stream::Form;
@@ -7,7 +7,7 @@ use super::writer::put_length;
 use super::{Malformed, Stream, Value, ValueType, is_sound, kind, value};
 use bytes::Bytes;
 
-/// What an item of a value is made of.
+/// One component of an item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Atom {
     /// A number in the encoding of lengths.
@@ -16,22 +16,22 @@ pub enum Atom {
     String,
     /// Eight bytes: a score, or a time.
     Fixed,
-    /// A score as text behind its length in one byte, of which 253 to 255 have no text.
+    /// A score as text after a one-byte length. Lengths 253 to 255 have no text.
     TextDouble,
 }
 
-/// What a value's bytes are made of.
+/// The layout of an encoded value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Shape {
-    /// So many bytes, and one string: a string, or a small collection packed into one.
+    /// A header of this many bytes, then one string: a string value or a packed collection.
     One(u64),
-    /// So many bytes, how many items there are, and the items.
+    /// A header of this many bytes, the item count, and the items.
     Items(u64, &'static [Atom]),
-    /// The nodes of a stream as items of two strings, and what stands behind them.
+    /// A stream's nodes, as items of two strings, and its trailer.
     Stream(Form),
 }
 
-/// What the bytes behind a type are made of; `None` for a type that is not known.
+/// The layout of a type's values; `None` for an unknown type.
 #[must_use]
 pub fn shape(kind: ValueType) -> Option<Shape> {
     use Atom::{Fixed, Length, String, TextDouble};
@@ -52,7 +52,7 @@ pub fn shape(kind: ValueType) -> Option<Shape> {
         | kind::SET_LISTPACK
         | kind::HASH_EXPIRING_LISTPACK_EARLY => Shape::One(0),
         kind::HASH_EXPIRING_EARLY => Shape::Items(0, &[Length, String, String]),
-        // In front stands when the first field expires.
+        // The header is the earliest field expiry.
         kind::HASH_EXPIRING_LISTPACK => Shape::One(8),
         kind::HASH_EXPIRING => Shape::Items(8, &[Length, String, String]),
         kind::LIST | kind::SET | kind::QUICKLIST => Shape::Items(0, &[String]),
@@ -64,8 +64,8 @@ pub fn shape(kind: ValueType) -> Option<Shape> {
     })
 }
 
-/// A run of so many items of a value as a value: some of its elements, or of a stream's entries. `head` is what stands in front of the
-/// number of items.
+/// Decodes `count` items of a value as a separate value: some elements, or some of a stream's entries. `head` is the
+/// header before the item count.
 ///
 /// # Errors
 /// As `decode`.
@@ -87,7 +87,7 @@ pub fn decode_items(kind: ValueType, head: &[u8], count: u64, items: &Bytes) -> 
     if reader.is_empty() && is_sound(&value) { Ok(value) } else { Err(Malformed::Value) }
 }
 
-/// What stands behind the nodes of a stream, as a stream without entries.
+/// Decodes the trailer after a stream's nodes, as a stream without entries.
 ///
 /// # Errors
 /// As `decode`.

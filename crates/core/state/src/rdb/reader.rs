@@ -5,21 +5,20 @@ use crate::ctx::EFFECT_BYTES;
 use bytes::Bytes;
 use command::MAX_VALUE_BYTES;
 
-/// Bytes that one payload unpacks to at most, with [`EFFECT_BYTES`] for each element of a collection: what a log entry has
-/// room for.
+/// Most bytes that one payload unpacks to, with [`EFFECT_BYTES`] per element of a collection, so that it fits into a log entry.
 const UNPACKED_BYTES_MAX: usize = MAX_VALUE_BYTES;
 
 /// Containers of a quicklist.
 const PLAIN: u64 = 1;
 const PACKED: u64 = 2;
 
-/// What is left of a payload.
+/// The unread rest of a payload.
 pub(super) struct Reader {
     rest: Bytes,
     unpacked: usize,
 }
 
-/// A length, or how the string in its place is written.
+/// A length, or the special encoding of a string.
 enum Length {
     Plain(u64),
     Special(u8),
@@ -105,7 +104,7 @@ impl Reader {
     /// A count, and `width` times as many strings.
     pub(super) fn elements(&mut self, width: u64) -> Read<Vec<Bytes>> {
         let count = self.count()?.checked_mul(width).ok_or(Malformed::Value)?;
-        // A count can promise more than there is; each string takes a byte at least.
+        // A count may exceed the payload, in which each string takes at least one byte.
         let mut out = Vec::with_capacity(usize::try_from(count).unwrap_or(usize::MAX).min(self.rest.len()).min(1024));
         for _ in 0..count {
             let element = self.string()?;
@@ -152,7 +151,7 @@ impl Reader {
         Ok(elements)
     }
 
-    /// The nodes of a list; `marked` when each says what it contains.
+    /// The nodes of a list. If `marked`, each node starts with its container type.
     pub(super) fn quicklist(&mut self, marked: bool) -> Read<Vec<Bytes>> {
         let mut out = Vec::new();
         for _ in 0..self.count()? {
@@ -170,8 +169,7 @@ impl Reader {
     }
 }
 
-/// Undoes LZF (Marc Lehmann's liblzf): runs of bytes as they are, and references to what came before. `None` unless it
-/// gives exactly `len` bytes.
+/// Decompresses LZF (Marc Lehmann's liblzf): literal runs and back-references. `None` unless the result has exactly `len` bytes.
 fn decompress(mut input: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut out: Vec<u8> = Vec::new();
     while let Some((control, rest)) = input.split_first() {
@@ -192,7 +190,7 @@ fn decompress(mut input: &[u8], len: usize) -> Option<Vec<u8>> {
             input = rest;
             let back = ((control & 31) << 8 | usize::from(*low)) + 1;
             let from = out.len().checked_sub(back)?;
-            // The reference may overlap what it gives.
+            // A back-reference may overlap its own output.
             for at in from..from + run + 2 {
                 out.push(out[at]);
             }

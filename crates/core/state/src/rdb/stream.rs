@@ -1,5 +1,6 @@
-//! Streams. Entries lie in nodes of some hundred, each a listpack under the ID of its first entry, from which those of the others are
-//! counted; the fields of the first entry stand in front, so that entries with the same fields need only their values:
+//! Streams. Entries are grouped into nodes of about a hundred. Each node is a listpack keyed by its first entry's ID,
+//! to which the other IDs are relative. The first entry's fields lead the node, so entries with the same fields store
+//! only their values:
 //!
 //! ```text
 //! node     16 bytes of ID | entries, deleted, fields, field…, 0 | entry…
@@ -8,9 +9,9 @@
 //! group    name, last delivered ID, entries read | pending: ID, time, deliveries… | consumers: name, seen, active, ID…
 //! ```
 //!
-//! Redis 5 writes neither the numbers behind the last ID nor entries read, and consumers' active times begin with 7.2.
-//! Redis 8.6 adds the state of idempotent producers behind the groups, and 8.8 the IDs that XNACK released behind each
-//! group's consumers. Released entries have no consumer; here they belong to the one with the empty name.
+//! Redis 5 writes neither the numbers after the last ID nor entries read, and consumers' active times begin with 7.2.
+//! Redis 8.6 adds the state of idempotent producers after the groups, and 8.8 the IDs that XNACK released after each
+//! group's consumers. Released entries have no consumer; Polder assigns them to the consumer with the empty name.
 
 use super::listpack::Listpack;
 use super::reader::{Read, Reader};
@@ -25,9 +26,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A stream with its groups.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Stream {
-    /// Entries in order: their IDs, fields and values in turn.
+    /// Entries in order: each an ID with alternating fields and values.
     pub entries: Vec<(Id, Vec<Bytes>)>,
-    /// The last ID ever given.
+    /// The last ID ever assigned.
     pub last: Id,
     /// The greatest ID that was deleted.
     pub max_deleted: Id,
@@ -59,7 +60,7 @@ pub struct Consumer {
     pub name: Bytes,
     /// When it last asked for entries, milliseconds since the epoch.
     pub seen_ms: u64,
-    /// When it last got some.
+    /// When it last received entries.
     pub active_ms: Option<u64>,
     /// Its pending entries in order.
     pub pending: Vec<Pending>,
@@ -72,22 +73,22 @@ pub struct Pending {
     pub id: Id,
     /// When it was last delivered, milliseconds since the epoch.
     pub delivered_ms: u64,
-    /// How often.
+    /// The delivery count.
     pub count: u64,
 }
 
-/// How much of a stream is written.
+/// The version of the stream encoding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Debug)]
 pub enum Form {
-    /// That of Redis 5.
+    /// Redis 5.
     First,
-    /// That of Redis 7.0.
+    /// Redis 7.0.
     Counted,
-    /// That of Redis 7.2.
+    /// Redis 7.2.
     Active,
-    /// That of Redis 8.6.
+    /// Redis 8.6.
     Idempotent,
-    /// That of Redis 8.8.
+    /// Redis 8.8.
     Released,
 }
 
@@ -115,7 +116,7 @@ pub(crate) const NODE_ENTRIES: usize = 100;
 /// Bytes after which a node takes no further entry, as in Redis.
 pub(crate) const NODE_BYTES: usize = 4096;
 
-/// What a pending entry, or a consumer, costs once it is restored, bytes.
+/// The restored size of a pending entry or a consumer, in bytes.
 const MEMBER_BYTES: usize = 4 * EFFECT_BYTES as usize;
 
 // Reading.
@@ -126,7 +127,7 @@ impl Stream {
         Stream::read_rest(reader, form, entries)
     }
 
-    /// Entries that stand in so many nodes.
+    /// Reads the entries of `nodes` nodes.
     pub(super) fn read_nodes(reader: &mut Reader, nodes: u64) -> Read<Vec<(Id, Vec<Bytes>)>> {
         let mut entries = Vec::new();
         for _ in 0..nodes {
@@ -138,7 +139,7 @@ impl Stream {
         Ok(entries)
     }
 
-    /// What stands behind the nodes.
+    /// Reads the trailer after the nodes.
     fn read_rest(reader: &mut Reader, form: Form, entries: Vec<(Id, Vec<Bytes>)>) -> Read<Stream> {
         let mut stream = Stream { entries, ..Stream::default() };
         if stream.read_numbers(reader, form)? != stream.entries.len() as u64 {
@@ -148,7 +149,7 @@ impl Stream {
         Ok(stream)
     }
 
-    /// What stands behind the nodes, of a stream whose entries are not at hand: these are none here.
+    /// Reads only the trailer after the nodes, as a stream without entries.
     pub(super) fn read_without_entries(reader: &mut Reader, form: Form) -> Read<Stream> {
         let mut stream = Stream::default();
         stream.read_numbers(reader, form)?;
@@ -156,7 +157,7 @@ impl Stream {
         Ok(stream)
     }
 
-    /// The numbers behind the nodes; the first of them, how many entries there are.
+    /// Reads the IDs and counters after the nodes. Returns the entry count.
     fn read_numbers(&mut self, reader: &mut Reader, form: Form) -> Read<u64> {
         let count = reader.count()?;
         self.last = id(reader)?;
@@ -196,7 +197,7 @@ impl Stream {
         Ok(())
     }
 
-    /// How many entries of a stream whose deletions nobody counted were read up to an ID, where that can be said.
+    /// The number of entries read up to `id`, if known, for an encoding without deletion counters.
     fn read_up_to(&self, id: Id) -> Option<u64> {
         match (self.entries.first(), id) {
             (_, id) if id == self.last => Some(self.added),
@@ -208,7 +209,7 @@ impl Stream {
         }
     }
 
-    /// Whether IDs increase, and nothing is named twice.
+    /// Whether entry IDs increase and agree with the counters, and group names are distinct.
     pub(super) fn is_sound(&self) -> bool {
         let increase = self.entries.windows(2).all(|pair| pair[0].0 < pair[1].0);
         let last = self.entries.last().is_none_or(|(id, _)| *id <= self.last);
@@ -234,14 +235,14 @@ impl Node {
         std::str::from_utf8(&word).ok().and_then(|text| text.parse().ok()).ok_or(Malformed::Value)
     }
 
-    /// A number of words that follow, which cannot be more than there are.
+    /// A count of following words, at most the number that remain.
     fn count(&mut self) -> Read<usize> {
         let count = usize::try_from(self.number()?).map_err(|_| Malformed::Value)?;
         if count > self.words.len() { Err(Malformed::Value) } else { Ok(count) }
     }
 
     fn read(mut self, reader: &mut Reader, entries: &mut Vec<(Id, Vec<Bytes>)>) -> Read<()> {
-        let (mut living, mut deleted) = (self.count()?, self.count()?);
+        let (mut live, mut deleted) = (self.count()?, self.count()?);
         let fields = self.count()?;
         let fields = (0..fields).map(|_| self.word()).collect::<Read<Vec<_>>>()?;
         if self.number()? != 0 {
@@ -267,16 +268,16 @@ impl Node {
             if usize::try_from(self.number()?) != Ok(expected) {
                 return Err(Malformed::Value);
             }
-            let left = if flags & DELETED == 0 { &mut living } else { &mut deleted };
+            let left = if flags & DELETED == 0 { &mut live } else { &mut deleted };
             *left = left.checked_sub(1).ok_or(Malformed::Value)?;
             if flags & DELETED != 0 {
                 continue;
             }
-            // Fields that stand once in the node stand in each entry here.
+            // The node stores shared fields once, but Polder stores them in each entry.
             reader.charge(words.iter().map(|w| w.len() + 4).sum::<usize>() + EFFECT_BYTES as usize)?;
             entries.push((id, words));
         }
-        if living == 0 && deleted == 0 { Ok(()) } else { Err(Malformed::Value) }
+        if live == 0 && deleted == 0 { Ok(()) } else { Err(Malformed::Value) }
     }
 }
 
@@ -284,7 +285,7 @@ impl Group {
     /// Adds a pending entry that has no consumer. It goes to the consumer with the empty name, as XPENDING shows it.
     pub fn add_released(&mut self, pending: Pending) {
         match self.consumers.iter_mut().rfind(|consumer| consumer.name.is_empty()) {
-            Some(nobody) => nobody.pending.push(pending),
+            Some(unnamed) => unnamed.pending.push(pending),
             None => self.consumers.push(Consumer { pending: vec![pending], ..Consumer::default() }),
         }
     }
@@ -293,7 +294,7 @@ impl Group {
         let name = reader.string()?;
         reader.charge(name.len() + MEMBER_BYTES)?;
         let last = id(reader)?;
-        // Unknown is the greatest number.
+        // `u64::MAX` means unknown.
         let read = if form >= Form::Counted { Some(reader.count()?).filter(|n| *n != u64::MAX) } else { None };
         let mut pending = BTreeMap::new();
         for _ in 0..reader.count()? {
@@ -320,7 +321,7 @@ impl Group {
             }
             group.consumers.iter_mut().for_each(|consumer| consumer.pending.sort_by_key(|pending| pending.id));
         }
-        // Each pending entry is somebody's.
+        // Every pending entry must belong to a consumer.
         if pending.is_empty() { Ok(group) } else { Err(Malformed::Value) }
     }
 }

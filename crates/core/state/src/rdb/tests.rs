@@ -163,9 +163,9 @@ fn packed_forms_give_no_more_than_they_may() {
 
 #[test]
 fn a_small_payload_cannot_unpack_to_a_large_value() {
-    // It promises four gigabytes.
+    // It declares four gigabytes.
     assert_eq!(decode(&sealed(b"\x00\xc3\x05\x80\xff\xff\xff\xff\x00a\xe0\xff\x00")), Err(Malformed::TooLarge));
-    // Two million elements are too many, whatever stands behind them.
+    // Two million elements are too many, whatever follows them.
     let listpack = [&[0; 6][..], &b"\x01\x01".repeat(2_000_000)].concat();
     let body = [&[kind::SET_LISTPACK, 0x80], &(listpack.len() as u32).to_be_bytes()[..], &listpack].concat();
     assert_eq!(decode(&sealed(&body)), Err(Malformed::TooLarge));

@@ -55,7 +55,7 @@ pub fn encode_functions(codes: &[Bytes]) -> Vec<u8> {
     seal_as(out, VERSION)
 }
 
-/// The payload that holds a value which is encoded already: with version and checksum behind it.
+/// Makes a payload of an encoded value by appending the version and checksum.
 #[must_use]
 pub fn seal(body: Vec<u8>) -> Vec<u8> {
     seal_as(body, VERSION)

@@ -11,10 +11,10 @@ use command::{Command, Reply};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-/// What is computed from the sets of some keys; an absent key is an empty set.
+/// A set operation on the sets under some keys. An absent key is an empty set.
 type Operation = fn(&mut Ctx<'_>, &[Bytes]) -> Outcome<Vec<Bytes>>;
 
-/// The sets of distinct keys, for whoever needs all of them at once; `None` for an absent key.
+/// Opens the sets of all distinct keys at once; `None` for an absent key.
 fn open_all(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Vec<Option<Reader>>> {
     let mut meter = ReplyMeter::default();
     let mut sets = Vec::new();
@@ -29,7 +29,7 @@ fn open_all(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Vec<Option<Reader>>> {
     Ok(sets)
 }
 
-/// Visits the members that all sets have, from the smallest set.
+/// Visits the members of the intersection, iterating over the smallest set.
 fn intersect(ctx: &mut Ctx<'_>, keys: &[Bytes], mut visit: impl FnMut(Bytes) -> ControlFlow<()>) -> Outcome<()> {
     let sets: Option<Vec<Reader>> = open_all(ctx, keys)?.into_iter().collect();
     let Some(mut sets) = sets else { return Ok(()) };
@@ -76,7 +76,7 @@ fn union(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Vec<Bytes>> {
 
 fn difference(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Vec<Bytes>> {
     let Some((first, others)) = keys.split_first() else { return Ok(Vec::new()) };
-    // The first stays apart: named again, it takes away all that it has.
+    // Open the first key separately: if it is named again, it subtracts all of its own members.
     let (first, others) = (Reader::open(ctx, first)?, open_all(ctx, others)?);
     let mut found = Collected::default();
     if let Some(first) = first {
@@ -101,7 +101,7 @@ fn difference(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Vec<Bytes>> {
     found.finish()
 }
 
-/// Members of a result, as many as a reply may have.
+/// The members of a result, up to the reply limit.
 #[derive(Default)]
 struct Collected {
     members: Vec<Bytes>,

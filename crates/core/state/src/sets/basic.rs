@@ -1,4 +1,4 @@
-//! Members one by one and all together.
+//! Commands that add, remove, test and list set members.
 
 use super::reader::Reader;
 use super::writer::Writer;
@@ -9,7 +9,7 @@ use crate::reply::Outcome;
 use command::{Command, Reply};
 
 pub(super) fn sadd(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    // All before the first is written: a command that fails leaves nothing.
+    // Validate before the first write, so that a failed command has no effects.
     cmd.args[2..].iter().try_for_each(|m| check_member(ctx.env, "set member", m))?;
     let mut set = Writer::open(ctx, &cmd.args[1])?;
     let mut added = 0;

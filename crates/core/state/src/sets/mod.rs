@@ -1,5 +1,10 @@
-//! Sets. A small one is kept whole in its META record, in the order its members came; a larger one has a sub-record for
-//! each member, in the order of the members' hashes.
+//! Sets. A small set is inline in its META record, in insertion order. A spilled set has one sub-record per member,
+//! ordered by the member's hash.
+//!
+//! Invariants:
+//! - `count >= 1`: removing the last member deletes the key.
+//! - An inline set's members cost at most `INLINE_BYTES_MAX`. A spilled set stays spilled.
+//! - Without `GREW`, `count <= INTSET_ENTRIES_MAX`, and all members are integers if `count > LISTPACK_ENTRIES_MAX`.
 
 mod algebra;
 mod basic;
@@ -39,7 +44,7 @@ pub(crate) const ROWS: &[Row] = &[
     writes("sdiffstore", algebra::sdiffstore),
 ];
 
-/// Most bytes of a body kept in the META record: what one change of a member rewrites at most.
+/// Largest inline body, in bytes. It bounds what one change of a member rewrites.
 const INLINE_BYTES_MAX: usize = 1024;
 
 /// Redis' `set-max-listpack-entries`: beyond it OBJECT ENCODING says `hashtable`, unless all members are integers.
@@ -53,7 +58,7 @@ const INTSET_ENTRIES_MAX: u64 = 512;
 
 const _: () = assert!(LISTPACK_ENTRIES_MAX < INTSET_ENTRIES_MAX);
 
-/// Stores `members` under `user` in the place of whatever is there. Their lengths were checked.
+/// Stores `members` under `user`, replacing any value. The caller has checked their lengths.
 pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], members: &[Bytes], event: Event) -> Outcome<()> {
     let mut set = writer::Writer::replacing(ctx, user)?;
     for member in members {
@@ -67,7 +72,7 @@ pub(crate) fn len(name: &Name, record: &Record) -> Outcome<u64> {
     Reader::of(name, record)?.len()
 }
 
-/// What OBJECT ENCODING answers. A set that never grew has so few members that they can be looked at.
+/// The reply of OBJECT ENCODING. A set without `GREW` is small enough to scan.
 pub(crate) fn encoding(ctx: &Ctx<'_>, name: &Name, record: &Record) -> Outcome<&'static str> {
     if record.head.flags.has(Flags::GREW) {
         return Ok("hashtable");

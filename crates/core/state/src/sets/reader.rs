@@ -8,7 +8,7 @@ use crate::reply::Outcome;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
-/// A set as a reader sees it.
+/// A read view of a set.
 pub(crate) enum Reader {
     Inline(Vec<Bytes>),
     Spilled(Spilled),

@@ -18,7 +18,7 @@ pub(super) struct Writer {
     pub(super) body: Reader,
     grew: bool,
     changed: bool,
-    /// Whether it takes the place of what was there, of whatever type.
+    /// Whether the set replaces the key's old value, of any type.
     replaces: bool,
 }
 
@@ -32,7 +32,7 @@ impl Writer {
         Ok(Writer { name, old, body, grew, changed: false, replaces: false })
     }
 
-    /// An empty set that will replace whatever is under `user`, its expiry included.
+    /// An empty set that will replace the value and expiry of `user`.
     pub(super) fn replacing(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
         let name = ctx.name(user)?;
         let old = ctx.open(&name)?;
@@ -43,7 +43,7 @@ impl Writer {
         self.old.is_some()
     }
 
-    /// Adds a member and says whether it is new. Its length was checked.
+    /// Adds a member, whose length the caller has checked. Returns whether it is new.
     pub(super) fn add(&mut self, ctx: &mut Ctx<'_>, member: &Bytes) -> Outcome<bool> {
         if self.body.contains(ctx, member)? {
             return Ok(false);
@@ -65,8 +65,8 @@ impl Writer {
         Ok(true)
     }
 
-    /// Whether the set, to which `member` was just added, exceeds a threshold of Redis. One that never did and has more
-    /// members than a listpack may have consists of integers.
+    /// Whether the set exceeds an encoding threshold of Redis after `member` was added. A set that never did, and is
+    /// too large for a listpack, holds only integers.
     fn grows(&self, ctx: &Ctx<'_>, member: &Bytes) -> Outcome<bool> {
         let len = self.body.len()?;
         let is_integer = integer(member).is_some();
@@ -78,7 +78,7 @@ impl Writer {
         })
     }
 
-    /// Removes a member and says whether it was there.
+    /// Removes a member. Returns whether it existed.
     pub(super) fn remove(&mut self, ctx: &mut Ctx<'_>, member: &[u8]) -> Outcome<bool> {
         let found = match &mut self.body {
             Reader::Inline(members) => {
@@ -105,7 +105,7 @@ impl Writer {
         self.changed = true;
     }
 
-    /// Gives every member a record of its own. It stays so, even if members are removed later.
+    /// Moves every member into a sub-record. The set stays spilled even if it shrinks.
     fn spill(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let Reader::Inline(members) = &mut self.body else { return Ok(()) };
         let home = Home { slot: self.name.slot(), version: ctx.txn()?.allocate_version()? };
@@ -117,7 +117,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the META record, or removes the key when no member is left. `event` is what subscribers are told of the change.
+    /// Writes the META record, or deletes the key if the set is empty, and publishes `event`.
     pub(super) fn commit(self, ctx: &mut Ctx<'_>, event: Event) -> Outcome<()> {
         if !self.changed {
             return Ok(());
@@ -148,7 +148,7 @@ impl Writer {
             return ctx.replace(&self.name, self.old.as_ref(), head, &[&body]);
         }
         if kept.is_some_and(|old| old.head == head && old.body == body) {
-            // One member came and another went, each in its own record.
+            // Additions and removals cancelled out in the count, so only sub-records changed.
             return ctx.touch(&self.name);
         }
         ctx.update(&self.name, kept, head, &[&body])

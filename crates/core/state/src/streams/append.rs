@@ -16,7 +16,7 @@ enum NewId {
     Auto,
     /// The next one of this millisecond.
     At(u64),
-    /// As the client says.
+    /// Given by the client.
     Exact(Id),
 }
 
@@ -24,13 +24,13 @@ struct Append<'w> {
     only_existing: bool,
     trim: Option<Trim>,
     id: NewId,
-    /// Fields and values in turn.
+    /// Alternating fields and values.
     words: &'w [Bytes],
 }
 
 const SMALLER_ID: &str = "ERR The ID specified in XADD is equal or smaller than the target stream top item";
 
-/// What a word costs inside an entry besides its bytes, at most.
+/// Most overhead of a field or value inside an entry, in bytes.
 const WORD_BYTES: usize = 4;
 
 impl<'w> Append<'w> {

@@ -1,4 +1,4 @@
-//! How far the consumer groups of a stream are behind, for whoever watches over them.
+//! The backlog of a stream's consumer groups, for monitoring.
 
 use super::stream::Stream;
 use crate::ctx::Ctx;
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use stdx::Rng;
 use storage::{Op, View};
 
-/// What a consumer group has before it.
+/// The backlog of one consumer group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Backlog {
     /// The stream's database.
@@ -21,16 +21,16 @@ pub struct Backlog {
     pub stream: Bytes,
     /// The group's name.
     pub group: Bytes,
-    /// Entries that it has not delivered; `None` where that cannot be said.
+    /// Undelivered entries; `None` if unknown.
     pub lag: Option<u64>,
-    /// Entries that it has delivered and nobody acknowledged.
+    /// Delivered entries that are not acknowledged.
     pub pending: u64,
 }
 
-/// The key of the record that a change writes, if that is a stream's: XADD and XTRIM write it, reading does not.
+/// The key that `op` writes, if it is a stream's META record. XADD and XTRIM write that record; reading does not.
 #[must_use]
 pub fn stream_written(op: &Op) -> Option<&Bytes> {
-    /// The bits of a record's first byte that say its type.
+    /// The type bits of a record's first byte.
     const TYPE: u8 = 0x0f;
     match op {
         Op::Put(key, value) if key.first() == Some(&(Kind::Meta as u8)) => {
@@ -40,8 +40,8 @@ pub fn stream_written(op: &Op) -> Option<&Bytes> {
     }
 }
 
-/// The first `max` groups, by name, of the stream whose record has this key. None when it is gone, or cannot be read: then the worker meets
-/// the same failure.
+/// The backlogs of the first `max` groups, by name, of the stream with this META key. Empty if the stream is gone or
+/// unreadable; the worker then meets the same read error.
 #[must_use]
 pub fn backlogs(record: &[u8], view: &dyn View, directory: &Directory, env: Env, max: usize) -> Vec<Backlog> {
     let mut rng = Rng::new(0);

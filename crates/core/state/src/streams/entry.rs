@@ -10,7 +10,7 @@ use bytes::Bytes;
 use command::Reply;
 use std::ops::ControlFlow;
 
-/// An entry: its ID, and fields and values in turn.
+/// An entry: its ID, and alternating fields and values.
 pub(super) type Entry = (Id, Vec<Bytes>);
 
 /// An entry as every command shows it.
@@ -18,13 +18,12 @@ pub(super) fn shown((id, words): Entry) -> Reply {
     Reply::Array(vec![id.reply(), Reply::Array(words.into_iter().map(Reply::Bulk).collect())])
 }
 
-/// Whether an entry fits into a reply besides what was counted so far.
+/// Charges an entry to `meter`. Returns whether it fits into the reply.
 pub(super) fn fits(meter: &mut ReplyMeter, words: &[Bytes]) -> bool {
     meter.fits(words.iter().map(|w| w.len() + REPLY_ELEMENT_BYTES).sum::<usize>() + 2 * REPLY_ELEMENT_BYTES)
 }
 
-/// The entries between two IDs, both included, forwards or backwards, at most `count`; they end early when the reply
-/// is full, which is said.
+/// At most `count` entries in an inclusive range of IDs, forwards or backwards, and whether the reply limit cut them short.
 pub(super) fn up_to(
     stream: &Stream,
     ctx: &Ctx<'_>,
@@ -54,7 +53,7 @@ pub(super) fn up_to(
     bad.map_or(Ok((entries, full)), |e| Err(Stop::Engine(e)))
 }
 
-/// As `up_to`, but too many are an error.
+/// As `up_to`, but exceeding the reply limit is an error.
 pub(super) fn all(
     stream: &Stream,
     ctx: &Ctx<'_>,

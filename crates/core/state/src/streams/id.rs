@@ -9,16 +9,16 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Id(u128);
 
-/// How an incomplete ID, which says only milliseconds, goes on.
+/// The sequence number to assume for an incomplete ID, which has only milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Missing {
-    /// With the first ID of the millisecond.
+    /// The first of the millisecond.
     First,
-    /// With the last one.
+    /// The last of the millisecond.
     Last,
 }
 
-/// The longest word that Redis takes for an ID, bytes.
+/// The longest ID argument that Redis accepts, in bytes.
 const WORD_BYTES_MAX: usize = 127;
 
 pub(super) const INVALID_ID: &str = "ERR Invalid stream ID specified as stream command argument";
@@ -26,7 +26,7 @@ pub(super) const INVALID_ID: &str = "ERR Invalid stream ID specified as stream c
 impl Id {
     /// Before every entry; no entry has it.
     pub const MIN: Id = Id(0);
-    /// The last possible one.
+    /// The greatest possible ID.
     pub const MAX: Id = Id(u128::MAX);
 
     /// The ID `ms-seq`.
@@ -47,13 +47,13 @@ impl Id {
         self.0 as u64
     }
 
-    /// The one after it.
+    /// The next ID.
     #[must_use]
     pub fn next(self) -> Option<Id> {
         self.0.checked_add(1).map(Id)
     }
 
-    /// The one before it.
+    /// The previous ID.
     #[must_use]
     pub fn prev(self) -> Option<Id> {
         self.0.checked_sub(1).map(Id)
@@ -64,7 +64,7 @@ impl Id {
         self.0.to_be_bytes()
     }
 
-    /// Reads what `bytes` wrote.
+    /// The inverse of `bytes`.
     pub(crate) fn of_bytes(bytes: &[u8]) -> Option<Id> {
         Some(Id(u128::from_be_bytes(bytes.try_into().ok()?)))
     }
@@ -84,7 +84,7 @@ impl Id {
         Some(Id::new(number(ms)?, seq))
     }
 
-    /// A complete or incomplete ID, or the error Redis gives for another word.
+    /// A complete or incomplete ID, or Redis' error for an invalid ID.
     pub(super) fn arg(word: &[u8]) -> Outcome<Id> {
         Id::parse(word, Missing::First).map_or_else(|| fail(INVALID_ID), Ok)
     }
@@ -120,7 +120,7 @@ impl Id {
     }
 }
 
-/// The words around the first hyphen of an ID; the second is `None` for an incomplete one.
+/// Splits an ID at its first hyphen. The second part is `None` for an incomplete ID.
 fn split(word: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
     if word.len() > WORD_BYTES_MAX {
         return None;
@@ -131,7 +131,7 @@ fn split(word: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
     Some((parts.next()?, parts.next()))
 }
 
-/// The time of an ID `<ms>-*`, whose number is to be chosen.
+/// The time of an ID `<ms>-*`, whose sequence number the server chooses.
 pub(super) fn only_time(word: &[u8]) -> Option<u64> {
     match split(word)? {
         (ms, Some(b"*")) => number(ms),
@@ -139,8 +139,7 @@ pub(super) fn only_time(word: &[u8]) -> Option<u64> {
     }
 }
 
-/// An unsigned number as C's `strtoull` reads a whole word: blanks, a sign and zeros may lead. What is plainly negative
-/// is refused.
+/// Parses a whole argument like C's `strtoull`: whitespace, a sign and zeros may lead. A canonical negative integer is refused.
 fn number(word: &[u8]) -> Option<u64> {
     if let Some(n) = integer(word) {
         return u64::try_from(n).ok();

@@ -9,7 +9,7 @@ use crate::parse::{ReplyMeter, int_arg, is};
 use crate::reply::{NO_SUCH_KEY, Outcome, fail};
 use command::{Command, Reply};
 
-/// Entries, and pending entries, that FULL shows when no COUNT says otherwise.
+/// Entries, and pending entries, that FULL shows without a COUNT.
 const FULL_COUNT: u64 = 10;
 
 pub(super) fn open(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<Stream> {
@@ -35,7 +35,7 @@ pub(super) fn stream(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         _ => return groups::wrong_subcommand(cmd),
     };
     let meta = stream.meta;
-    // Entries are in no tree here: what Redis would have, more or less.
+    // There is no radix tree: approximate the numbers of Redis.
     let nodes = meta.count.div_ceil(NODE_ENTRIES);
     let mut facts = vec![
         ("length", number(meta.count)),
@@ -67,7 +67,7 @@ pub(super) fn stream(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     Ok(map(facts))
 }
 
-/// Facts by their names.
+/// A map reply from named values.
 pub(super) fn map(facts: Vec<(&'static str, Reply)>) -> Reply {
     Reply::Map(facts.into_iter().map(|(name, value)| (Reply::bulk(name.as_bytes()), value)).collect())
 }

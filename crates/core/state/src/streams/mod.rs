@@ -1,8 +1,15 @@
-//! Streams. The META record keeps the IDs and counters; each entry has a sub-record under its ID, so entries are in order and
-//! neither XADD nor a read at the end depends on how many there are. Each consumer group has a record of its own, one for
-//! each consumer, and two for each pending entry: by ID, and by consumer and ID.
+//! Streams. The META record holds the IDs and counters. Each entry has a sub-record keyed by its ID, so entries are in
+//! order, and the cost of XADD or of a read at the end does not depend on the length. Each consumer group has its own
+//! record, one per consumer, and two per pending entry: by ID, and by consumer and ID.
 //!
-//! Entries that are trimmed in large numbers, and what is left of a group that was destroyed, are deleted in the background.
+//! Large trims, and the records of a destroyed group, are deleted in the background.
+//!
+//! Invariants (see also `groups`):
+//! - A stream is always spilled, and may be empty.
+//! - `0-0 < first <= id <= last` for every entry, and `first == 0-0` if `count == 0`.
+//! - `count <= added`.
+//! - Entry records before `first`, or in an empty stream, are garbage: they are never returned, and their IDs are not
+//!   reused until they are deleted.
 
 mod append;
 mod backlog;
@@ -26,7 +33,7 @@ pub use backlog::{Backlog, backlogs, stream_written};
 pub(crate) use export::{ambiguous_length, export, may_have_ambiguous_length};
 pub(crate) use groups::ROWS as GROUP_ROWS;
 pub use id::Id;
-pub(crate) use whole::{all, check_names, retain_living, store};
+pub(crate) use whole::{all, check_names, retain_live, store};
 
 pub(crate) const ROWS: &[Row] = &[
     writes("xadd", append::xadd),

@@ -1,4 +1,4 @@
-//! XREAD and XREADGROUP: what their words say, and reading without a group.
+//! The arguments of XREAD and XREADGROUP, and reading without a group.
 
 use super::entry;
 use super::id::Id;
@@ -12,18 +12,18 @@ use bytes::Bytes;
 use command::{Command, Reply};
 use std::time::Duration;
 
-/// What XREAD or XREADGROUP asks for.
+/// A parsed XREAD or XREADGROUP.
 pub(super) struct Request<'w> {
-    /// Entries of each stream at most.
+    /// Most entries per stream.
     pub(super) count: u64,
-    /// How long to wait for entries, with `None` for ever; `None`: not at all.
+    /// How long to wait for entries: `None` not at all, `Some(None)` forever.
     pub(super) block: Option<Option<Duration>>,
     /// Group and consumer.
     pub(super) group: Option<(&'w Bytes, &'w Bytes)>,
     /// Whether entries count as acknowledged at once.
     pub(super) no_ack: bool,
     pub(super) keys: &'w [Bytes],
-    /// As many words as keys: the ID after which to read.
+    /// For each key, the ID after which to read.
     pub(super) after: &'w [Bytes],
 }
 
@@ -80,7 +80,7 @@ impl<'w> Request<'w> {
         Ok(request)
     }
 
-    /// What a request that found nothing waits for, if it may.
+    /// The wait for a request that found nothing, if it blocks.
     pub(super) fn wait(&self) -> Option<Wait> {
         Some(Wait::for_any(self.keys, Type::Stream, self.block?))
     }
@@ -121,7 +121,7 @@ b">" => {
         }
     }
     if let Some(wait) = request.wait().filter(|_| found.is_empty()) {
-        // The end of a stream is what it was when the client asked.
+        // Pin `$` and `+` to the IDs that they had when the client asked.
         let mut again = cmd.clone();
         let first = again.args.len() - after.len();
         for (word, id) in again.args[first..].iter_mut().zip(after) {
@@ -132,7 +132,7 @@ b">" => {
     Ok(by_stream(ctx, found))
 }
 
-/// Entries by the keys of their streams; without any, what a wait in vain answers.
+/// Entries by stream key. Without any, the reply of a timed-out wait.
 pub(super) fn by_stream(ctx: &Ctx<'_>, found: Vec<(Bytes, Vec<Reply>)>) -> Reply {
     if found.is_empty() {
         return Reply::NullArray;

@@ -10,14 +10,14 @@ use bytes::Bytes;
 use std::ops::ControlFlow;
 use stdx::codec::{Put, Reader};
 
-/// What a stream knows of its entries.
+/// A stream's IDs and counters.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Meta {
-    /// Entries.
+    /// The number of entries.
     pub(super) count: u64,
-    /// The last ID ever given, whether its entry is still there or not.
+    /// The last ID ever assigned, even if its entry was deleted.
     pub(super) last: Id,
-    /// The first entry's; zero when there is none. Records of entries before it wait for background deletion.
+    /// The first entry's ID; zero if there is none. Entry records before it await background deletion.
     pub(super) first: Id,
     /// The greatest ID that XDEL removed.
     pub(super) max_deleted: Id,
@@ -50,8 +50,8 @@ impl Meta {
         self.count > 0 && self.max_deleted != Id::MIN && from <= self.max_deleted
     }
 
-    /// How many entries were ever added up to an ID, where that can be said: for the last one, the first one if nothing
-    /// behind it was deleted, and those before it.
+    /// How many entries were ever added up to `id`, if known. It is known for the last ID and, if XDEL removed nothing
+    /// after the first entry, for that entry and earlier IDs.
     pub(super) fn added_up_to(&self, id: Id) -> Option<u64> {
         if self.added == 0 {
             return Some(0);
@@ -79,10 +79,10 @@ pub(super) struct Stream {
     name: Name,
     old: Option<Record>,
     home: Home,
-    /// What all its sub-records start with.
+    /// Key prefix of its sub-records.
     prefix: KeyBuf,
     pub(super) meta: Meta,
-    /// Whether it takes the place of what was there, of whatever type.
+    /// Whether the stream replaces the key's old value, of any type.
     replaces: bool,
 }
 
@@ -99,7 +99,7 @@ impl Stream {
         ctx.open(&name)?.map(|record| Stream::of(name, record)).transpose()
     }
 
-    /// A stream without entries for the key `user`, which is absent, or whatever it holds is replaced.
+    /// An empty stream that will replace any value under `user`.
     pub(super) fn create(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Stream> {
         let name = ctx.name(user)?;
         let old = ctx.open(&name)?;
@@ -117,12 +117,12 @@ impl Stream {
         Ok(Stream { name, old: Some(record), home, prefix, meta, replaces: false })
     }
 
-    /// The key that holds it, as the user calls it.
+    /// The client's key of the stream.
     pub(super) fn user_key(&self) -> &[u8] {
         self.name.user()
     }
 
-    /// The key of one of its sub-records, or what some of them start with.
+    /// The key, or a key prefix, of its sub-records.
     pub(super) fn key(&self, part: Part, suffix: &[&[u8]]) -> KeyBuf {
         records::sub_key(&self.prefix, part, suffix)
     }
@@ -131,7 +131,7 @@ impl Stream {
         self.key(Part::Entry, &[&id.bytes()])
     }
 
-    /// The words of an entry, fields and values in turn.
+    /// An entry's alternating fields and values.
     pub(super) fn entry(&self, ctx: &Ctx<'_>, id: Id) -> Outcome<Option<Vec<Bytes>>> {
         Ok(self.stored(ctx, id)?.map(|value| packed::decode(&value)).transpose()?)
     }
@@ -141,7 +141,7 @@ impl Stream {
         Ok(self.stored(ctx, id)?.is_some())
     }
 
-    /// Whether the record of an entry with this ID, if there is one, is an entry of the stream.
+    /// Whether an entry record with this ID would be live rather than garbage.
     pub(super) fn may_hold(&self, id: Id) -> bool {
         self.meta.count > 0 && (self.meta.first..=self.meta.last).contains(&id)
     }
@@ -153,7 +153,7 @@ impl Stream {
         Ok(ctx.get(&self.entry_key(id))?)
     }
 
-    /// Visits the entries between two IDs, both included, forwards or backwards: their IDs and what is stored.
+    /// Visits the IDs and stored values of the entries in an inclusive range, forwards or backwards.
     pub(super) fn each(
         &self,
         ctx: &Ctx<'_>,
@@ -214,7 +214,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Deletes entries that are there, and gives how many were.
+    /// Deletes the entries with these IDs. Returns how many existed.
     pub(super) fn delete(&mut self, ctx: &mut Ctx<'_>, ids: &[Id]) -> Outcome<u64> {
         let mut deleted = 0;
         for id in ids {
@@ -231,7 +231,7 @@ impl Stream {
         Ok(deleted)
     }
 
-    /// Trims entries behind the first one. Unlike after XDEL, the groups' counters stay valid: all have read them.
+    /// Trims entries after the first. Unlike XDEL, this keeps the groups' read counters valid: every group has read these entries.
     pub(super) fn drop_read(&mut self, ctx: &mut Ctx<'_>, ids: &[Id]) -> Outcome<()> {
         let max_deleted = self.meta.max_deleted;
         self.delete(ctx, ids)?;
@@ -239,8 +239,8 @@ impl Stream {
         Ok(())
     }
 
-    /// Deletes `count` entries at the front; `first` is the one that becomes the first. `ids` are those of the entries
-    /// that go, when they are few.
+    /// Deletes the first `count` entries; `first` is the new first entry. With `ids` they are deleted one by one, else
+    /// as a garbage span.
     pub(super) fn drop_front(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -268,7 +268,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Whether entries that were trimmed wait for background deletion: no ID among theirs may be given again before.
+    /// Whether trimmed entries await background deletion. Until then, their IDs must not be reused.
     pub(super) fn awaits_deletion(&self, ctx: &Ctx<'_>) -> Outcome<bool> {
         let spans = records::garbage_span(&self.key(Part::Entry, &[]));
         let mut found = false;
@@ -279,7 +279,7 @@ impl Stream {
         Ok(found)
     }
 
-    /// Tells subscribers what happened to it.
+    /// Publishes a keyspace event for the stream.
     pub(super) fn notify(&self, ctx: &mut Ctx<'_>, event: &'static str) -> Outcome<()> {
         ctx.notify(Event::stream(event), &self.name)
     }
@@ -300,7 +300,7 @@ impl Stream {
     }
 }
 
-/// Visits the records of IDs between two, both included, behind a prefix, forwards or backwards.
+/// Visits the records under `prefix` in an inclusive range of IDs, forwards or backwards.
 pub(super) fn each_id(
     ctx: &Ctx<'_>,
     prefix: &KeyBuf,
@@ -314,7 +314,7 @@ pub(super) fn each_id(
     let (mut start, mut end) = (prefix.clone(), prefix.clone());
     start.extend_from_slice(&from.bytes());
     end.extend_from_slice(&to.bytes());
-    // The smallest key behind it.
+    // The smallest key after `to`.
     end.push(0);
     let mut bad = false;
     let mut see = |key: &[u8], value: &Bytes| match key.get(prefix.len()..).and_then(Id::of_bytes) {

@@ -1,6 +1,6 @@
 //! XTRIM, and the options by which XADD trims.
 
-use super::groups::{References, check_effects, forget_up_to, is_referenced};
+use super::groups::{References, acknowledge_up_to, check_effects, is_referenced};
 use super::id::Id;
 use super::stream::Stream;
 use crate::ctx::Ctx;
@@ -10,16 +10,16 @@ use bytes::Bytes;
 use command::{Command, Reply};
 use std::ops::ControlFlow;
 
-/// Entries that a `~` removes at most when no LIMIT says otherwise: as many as Redis with its usual nodes.
+/// Most entries that `~` removes without a LIMIT, as in Redis with its default node size.
 const APPROXIMATE_LIMIT: u64 = 10_000;
 
-/// A `~` removes entries by as many as a node of Redis' tree has, so that most XADD that trim so have nothing to remove.
+/// `~` removes entries in units of a Redis radix-tree node, so most XADDs with `~` remove nothing.
 pub(super) const NODE_ENTRIES: u64 = 100;
 
 /// A node of Redis also ends before it reaches this size, so a `~` keeps fewer large entries than small ones.
 const NODE_BYTES: usize = 4096;
 
-/// What an entry adds to a node besides its words, about.
+/// Approximate overhead of an entry in a node, in bytes.
 const ENTRY_BYTES: usize = 8;
 
 /// IDs that `ACKED` reads at once.
@@ -28,21 +28,21 @@ const STEP: usize = 256;
 /// Up to this many entries are deleted one by one; more are left to background deletion as a span.
 const DELETED_AT_ONCE_MAX: u64 = 128;
 
-/// Which entries are too many.
+/// Which entries to trim.
 #[derive(Clone, Copy, Debug)]
 enum Strategy {
-    /// Those in front of the last so many.
+    /// All but the newest so many.
     MaxLen(u64),
-    /// Those before an ID.
+    /// All before an ID.
     MinId(Id),
 }
 
-/// What is to be trimmed, at most `limit` entries.
+/// A request to trim at most `limit` entries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Trim {
     strategy: Strategy,
     limit: u64,
-    /// Whether only whole nodes go.
+    /// Whether only whole nodes are removed.
     approximate: bool,
     references: References,
 }
@@ -57,7 +57,7 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// Takes an option from the front of `words`, and gives the words after it; `None` when it is none of them.
+    /// Consumes a leading trim option and returns the remaining arguments; `None` if `words` does not start with one.
     pub(super) fn take<'w>(&mut self, words: &'w [Bytes]) -> Outcome<Option<&'w [Bytes]>> {
         let [option, rest @ ..] = words else { return Ok(None) };
         if let Some(references) = References::named(option).filter(|_| self.references.is_none()) {
@@ -97,7 +97,7 @@ impl Options {
         Ok(Some(&rest[1..]))
     }
 
-    /// What they ask for together; `None`: no trimming, which is an error where it is what the command is for.
+    /// The combined request; `None` for no trimming, which is an error if `mandatory`.
     pub(super) fn finish(self, mandatory: bool) -> Outcome<Option<Trim>> {
         if self.strategy.is_none() && self.limit.is_some_and(|limit| limit > 0) {
             return fail("ERR syntax error, LIMIT cannot be used without specifying a trimming strategy");
@@ -170,7 +170,7 @@ impl Trim {
             Strategy::MaxLen(length) => stream.meta.count.saturating_sub(length).min(self.limit),
             Strategy::MinId(min) => from_front(ctx, stream, |id, seen| id < min && seen < self.limit)?.0,
         };
-        let by_count = self.whole(stream, too_many);
+        let by_count = self.round_to_nodes(stream, too_many);
         self.remove_front(ctx, stream, by_count)?;
         let by_size = full_nodes(ctx, stream, too_many - by_count, appended)?;
         self.remove_front(ctx, stream, by_size)?;
@@ -190,12 +190,12 @@ impl Trim {
             (first, ids)
         };
         if self.references == References::Delete {
-            forget_up_to(ctx, stream, first.and_then(Id::prev).unwrap_or(Id::MAX))?;
+            acknowledge_up_to(ctx, stream, first.and_then(Id::prev).unwrap_or(Id::MAX))?;
         }
         stream.drop_front(ctx, removed, first, (removed <= DELETED_AT_ONCE_MAX).then_some(&ids[..]))
     }
 
-    /// Removes the oldest entries that no group refers to, passing over the others.
+    /// Removes the oldest entries that no group refers to, skipping the others.
     fn remove_unreferenced(&self, ctx: &mut Ctx<'_>, stream: &mut Stream) -> Outcome<u64> {
         let groups = stream.groups(ctx)?;
         let delivered = groups.iter().map(|(_, group)| group.last).min().unwrap_or(Id::MAX);
@@ -230,9 +230,9 @@ impl Trim {
         Ok(leading + scattered.len() as u64)
     }
 
-    /// How many of the entries that are too many go. Nodes begin at every hundredth entry ever added, and the last one ends with the
-    /// stream.
-    fn whole(&self, stream: &Stream, too_many: u64) -> u64 {
+    /// Rounds `too_many` down to a node boundary for `~`. Nodes begin at every hundredth entry ever added, and the last
+    /// node ends with the stream.
+    fn round_to_nodes(&self, stream: &Stream, too_many: u64) -> u64 {
         if too_many == stream.meta.count {
             return too_many;
         }
@@ -274,8 +274,8 @@ fn from_end(ctx: &Ctx<'_>, stream: &Stream, count: u64) -> Outcome<Option<Id>> {
     Ok(found)
 }
 
-/// How many entries at the front go, as `goes` says of each, which becomes the first, and the IDs of those that go, when
-/// they are few.
+/// Scans the leading entries that `goes` selects for removal. Returns their number, the ID of the first entry that
+/// stays, and their IDs up to `DELETED_AT_ONCE_MAX`.
 fn from_front(ctx: &Ctx<'_>, stream: &Stream, goes: impl Fn(Id, u64) -> bool) -> Outcome<(u64, Option<Id>, Vec<Id>)> {
     let (mut seen, mut first, mut ids) = (0, None, Vec::new());
     stream.each(ctx, (Id::MIN, Id::MAX), false, |id, _| {

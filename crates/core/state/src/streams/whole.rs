@@ -14,12 +14,12 @@ use crate::reply::{Outcome, REPLY_TOO_LARGE, fail};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
-/// The stream that a record holds with its groups, when it fits into a reply.
+/// The stream in a record, with its groups. Fails if it exceeds the reply limit.
 pub(crate) fn all(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<rdb::Stream> {
     let stream = Stream::of(name.clone(), record)?;
     let mut meter = ReplyMeter::default();
     let entries = entry::all(&stream, ctx, (Id::MIN, Id::MAX), false, u64::MAX, &mut meter)?;
-    let mut whole = rdb::Stream {
+    let mut value = rdb::Stream {
         entries,
         last: stream.meta.last,
         max_deleted: stream.meta.max_deleted,
@@ -43,27 +43,27 @@ pub(crate) fn all(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<rdb::St
             let (seen_ms, active_ms) = (consumer.seen_ms, consumer.active_ms);
             consumers.push(rdb::Consumer { name, seen_ms, active_ms, pending });
         }
-        whole.groups.push(rdb::Group { name, last: group.last, read: group.read, consumers });
+        value.groups.push(rdb::Group { name, last: group.last, read: group.read, consumers });
     }
-    Ok(whole)
+    Ok(value)
 }
 
 /// Refuses names that are too long.
-pub(crate) fn check_names(env: Env, whole: &rdb::Stream) -> Outcome<()> {
-    whole.groups.iter().try_for_each(|group| {
+pub(crate) fn check_names(env: Env, value: &rdb::Stream) -> Outcome<()> {
+    value.groups.iter().try_for_each(|group| {
         check_name(env, "consumer group name", &group.name)?;
         group.consumers.iter().try_for_each(|consumer| check_name(env, "consumer name", &consumer.name))
     })
 }
 
-/// Stores a stream, whose names were checked, under `user` in the place of whatever is there.
-pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], whole: &rdb::Stream) -> Outcome<()> {
+/// Stores a stream under `user`, replacing any value. The caller has checked its names.
+pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], value: &rdb::Stream) -> Outcome<()> {
     let mut stream = Stream::create(ctx, user)?;
-    for (id, words) in &whole.entries {
+    for (id, words) in &value.entries {
         stream.append(ctx, *id, words)?;
     }
-    (stream.meta.last, stream.meta.max_deleted, stream.meta.added) = (whole.last, whole.max_deleted, whole.added);
-    for group in &whole.groups {
+    (stream.meta.last, stream.meta.max_deleted, stream.meta.added) = (value.last, value.max_deleted, value.added);
+    for group in &value.groups {
         let mut editor = Editor::create(&stream, ctx, &group.name, group.last, group.read)?;
         for consumer in &group.consumers {
             editor.create_consumer(ctx, &consumer.name)?;
@@ -71,7 +71,7 @@ pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], whole: &rdb::Stream) -> Outc
             for p in &consumer.pending {
                 let (delivered_ms, count) = (p.delivered_ms, p.count);
                 let pending = Pending { delivered_ms, count, consumer: consumer.name.clone() };
-                editor.give(ctx, p.id, None, &pending)?;
+                editor.put_pending(ctx, p.id, None, &pending)?;
             }
         }
         editor.commit(ctx)?;
@@ -79,17 +79,17 @@ pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], whole: &rdb::Stream) -> Outc
     stream.commit(ctx)
 }
 
-/// Keeps those of a stream's sub-records, given as what follows their prefix and in order, that do not wait for deletion.
-pub(crate) fn retain_living(name: &Name, record: &Record, parts: &mut Vec<(Bytes, Bytes)>) -> Outcome<()> {
+/// Drops the sub-records that await background deletion from `parts`, which are in order and keyed by suffix.
+pub(crate) fn retain_live(name: &Name, record: &Record, parts: &mut Vec<(Bytes, Bytes)>) -> Outcome<()> {
     let stream = Stream::of(name.clone(), record.clone())?;
-    let mut living = BTreeSet::new();
+    let mut live_groups = BTreeSet::new();
     for (_, value) in parts.iter().filter(|(suffix, _)| suffix.first() == Some(&(Part::Group as u8))) {
-        living.insert(groups::Group::decode(value)?.number.to_be_bytes());
+        live_groups.insert(groups::Group::decode(value)?.number.to_be_bytes());
     }
     parts.retain(|(suffix, _)| match suffix.split_first() {
         Some((part, id)) if *part == Part::Entry as u8 => Id::of_bytes(id).is_some_and(|id| stream.may_hold(id)),
         Some((part, _)) if *part == Part::Group as u8 => true,
-        Some((_, rest)) => rest.first_chunk().is_some_and(|number| living.contains(number)),
+        Some((_, rest)) => rest.first_chunk().is_some_and(|number| live_groups.contains(number)),
         None => false,
     });
     Ok(())

@@ -8,6 +8,12 @@
 //!
 //! A byte comes from its chunk if that has a record, else from its page, else it is zero. Records omit their trailing zeros. Each page
 //! sorts directly before its chunks, so a range is read with one scan.
+//!
+//! Invariants:
+//! - Every byte at an offset `>= len` is zero, so growing a string writes no sub-record.
+//! - `stored` is the total size of the keys and values of the sub-records.
+//! - A string has chunk records only if `patched` is set.
+//! - An all-zero page has no record. An all-zero chunk has a record only if its page has one.
 
 use crate::ctx::{Ctx, owned};
 use crate::records::{self, Flags, Head, Home, KeyBuf, Name, Part, Record, Type, damaged};
@@ -18,7 +24,7 @@ use stdx::codec::{DecodeError, Put, Reader};
 
 /// Bytes of a page. Persisted.
 pub(crate) const PAGE_BYTES: usize = 8 * 1024;
-/// Bytes of a chunk: what a small change logs. Persisted.
+/// Bytes of a chunk, the unit in which small changes are logged. Persisted.
 const CHUNK_BYTES: usize = 256;
 const CHUNKS_PER_PAGE: usize = PAGE_BYTES / CHUNK_BYTES;
 /// Record numbers reserved for each page: its own, then those of its chunks. Persisted.
@@ -40,7 +46,7 @@ pub(crate) struct Chunked {
     pub(crate) len: usize,
     /// Bytes of the keys and values of its sub-records.
     pub(crate) stored: usize,
-    /// Whether it ever had a chunk.
+    /// Whether the string ever had a chunk record.
     patched: bool,
 }
 
@@ -83,7 +89,7 @@ impl Chunked {
         Chunked { home, prefix, len: 0, stored: 0, patched: false }
     }
 
-    /// The string in a record, unless that is of another type or holds the bytes itself.
+    /// Decodes a META record; `None` for a plain string or another type.
     pub(crate) fn decode(name: &Name, record: &Record) -> Outcome<Option<Chunked>> {
         let Some(home) = record.home()?.filter(|_| record.head.kind == Type::String) else { return Ok(None) };
         let mut body = Reader::new(record.body.slice(Home::LEN..));
@@ -137,7 +143,7 @@ impl Chunked {
         Ok(())
     }
 
-    /// Visits those of `pages` that have records, with their chunks applied.
+    /// Visits the pages in `pages` that have records, with their chunks applied.
     fn each_page(&self, ctx: &Ctx<'_>, pages: Range<usize>, visit: Visit<'_>) -> Outcome<()> {
         let (mut current, mut bytes) = (pages.start, Vec::with_capacity(PAGE_BYTES));
         let mut flow = ControlFlow::Continue(());
@@ -184,6 +190,7 @@ impl Chunked {
 impl Chunked {
     /// Writes a page that has no records.
     pub(crate) fn add_page(&mut self, ctx: &mut Ctx<'_>, page: usize, bytes: &[u8]) -> Outcome<()> {
+        debug_assert!(bytes.len() <= PAGE_BYTES, "a page must not overlap the next page");
         let (key, value) = (self.page_key(page), trimmed(bytes));
         if !value.is_empty() {
             self.stored += key.len() + value.len();
@@ -192,13 +199,14 @@ impl Chunked {
         Ok(())
     }
 
-    /// Whether [`Chunked::overwrite`] may give it a value of `len` bytes. That leaves no garbage to be swept.
+    /// Whether [`Chunked::overwrite`] may reuse the pages for a value of `len` bytes, which leaves no garbage.
     pub(crate) fn is_reusable(&self, len: usize) -> bool {
         !self.patched && self.len <= 2 * len
     }
 
     /// Replaces the contents of a string that has no chunks.
     pub(crate) fn overwrite(&mut self, ctx: &mut Ctx<'_>, value: &[u8]) -> Outcome<()> {
+        debug_assert!(!self.patched, "old chunks must not override the new pages");
         let old_pages = if self.stored > 0 { self.len.div_ceil(PAGE_BYTES) } else { 0 };
         (self.len, self.stored) = (value.len(), 0);
         let mut pages = value.chunks(PAGE_BYTES);
@@ -214,11 +222,15 @@ impl Chunked {
 
     /// Writes `patch` at an offset. `old_len` is the length before this command.
     pub(crate) fn write(&mut self, ctx: &mut Ctx<'_>, mut at: usize, mut patch: &[u8], old_len: usize) -> Outcome<()> {
+        debug_assert!(
+            at + patch.len() <= self.len,
+            "the string is resized before a write, so bytes past its end stay zero"
+        );
         while !patch.is_empty() {
-            let room = PAGE_BYTES - at % PAGE_BYTES;
-            let (part, rest) = patch.split_at(room.min(patch.len()));
+            let page_left = PAGE_BYTES - at % PAGE_BYTES;
+            let (part, rest) = patch.split_at(page_left.min(patch.len()));
             // A page that appending completes is folded into one record.
-            if part.len() >= REWRITE_BYTES_MIN || (part.len() == room && at == old_len) {
+            if part.len() >= REWRITE_BYTES_MIN || (part.len() == page_left && at == old_len) {
                 self.rewrite_page(ctx, at, part, old_len)?;
             } else {
                 self.edit(ctx, at..at + part.len(), |bytes| bytes.copy_from_slice(part))?;
@@ -251,7 +263,7 @@ impl Chunked {
         self.add_page(ctx, page, &bytes)
     }
 
-    /// Lets `change` edit a short range, and says whether any byte changed.
+    /// Lets `change` edit a short range. Returns whether any byte changed.
     pub(crate) fn edit(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -10,7 +10,7 @@ use crate::reply::{INCREMENT_NOT_FINITE, INCREMENT_OVERFLOW, NOT_FLOAT, NOT_INTE
 use bytes::Bytes;
 use command::{Command, Reply};
 
-/// No number is this long.
+/// Longer than any valid number.
 const NUMBER_BYTES_MAX: usize = 8 * 1024;
 
 /// A string, or enough of it to see that it is not a number.

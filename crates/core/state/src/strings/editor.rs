@@ -8,7 +8,7 @@ use crate::records::{Name, Record};
 use crate::reply::{Outcome, STRING_TOO_LONG, fail};
 use std::ops::Range;
 
-/// A string that is edited stays in its META record up to this size, and is logged whole with each change.
+/// Largest edited string that stays in the META record, where each change logs all of it.
 const PLAIN_BYTES_MAX: usize = 4 * 1024;
 
 /// A string that is being changed. Its META record is written by `commit`.
@@ -33,7 +33,7 @@ impl Editor {
         Editor::of(ctx, name, old, len)
     }
 
-    /// As `open`, for a string that was looked up. A large plain string is converted.
+    /// As `open`, for a key that was already looked up. A large plain string is converted to the chunked form.
     pub(crate) fn of(ctx: &mut Ctx<'_>, name: Name, old: Option<Record>, len: usize) -> Outcome<Editor> {
         let chunked = old.as_ref().map(|old| Chunked::decode(&name, old)).transpose()?.flatten();
         let plain = old.as_ref().map_or(&[][..], |old| &old.body);
@@ -69,7 +69,7 @@ impl Editor {
         Ok(())
     }
 
-    /// Lets `change` edit a few bytes. It gets only those of `range` that lie inside the string.
+    /// Lets `change` edit a short range, clipped to the string's length.
     pub(crate) fn edit(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -87,7 +87,7 @@ impl Editor {
         Ok(())
     }
 
-    /// Writes the META record, and tells subscribers of `event` if the string changed.
+    /// Writes the META record, and publishes `event` if the string changed.
     pub(crate) fn commit(self, ctx: &mut Ctx<'_>, event: Event) -> Outcome<()> {
         let Editor { name, old, body, mut changed, .. } = self;
         let expire_ms = old.as_ref().and_then(|old| old.head.expire_ms);

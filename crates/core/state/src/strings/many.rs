@@ -1,4 +1,4 @@
-//! Several strings at once.
+//! MGET, MSET and MSETNX.
 
 use super::{Value, put};
 use crate::ctx::{Ctx, string_head};

@@ -1,4 +1,6 @@
 //! Strings. A small one is kept whole in its META record, a large one in sub-records (`chunked`).
+//!
+//! Invariant: a string is chunked if and only if its head has `SPILLED`. Below cluster version 15, no string becomes chunked.
 
 mod chunked;
 mod condition;
@@ -71,13 +73,13 @@ pub(crate) fn open_string(ctx: &mut Ctx<'_>, name: &Name) -> Outcome<Option<Reco
     if old.as_ref().is_some_and(|old| old.head.kind != Type::String) { fail(WRONG_TYPE) } else { Ok(old) }
 }
 
-/// Overwrites a string that is a fresh value, keeping the expiry.
+/// Overwrites a string with a fresh value, keeping the expiry.
 fn store(ctx: &mut Ctx<'_>, name: &Name, old: Option<&Record>, value: &[u8], event: Event) -> Outcome<()> {
     ctx.replace(name, old, string_head(old.and_then(|r| r.head.expire_ms)), &[value])?;
     ctx.notify(event, name)
 }
 
-/// The head of a string edited in place: OBJECT ENCODING calls it raw whatever it holds.
+/// The head of a string edited in place, which OBJECT ENCODING always reports as `raw`.
 pub(crate) fn edited(expire_ms: Option<u64>) -> Head {
     let plain = string_head(expire_ms);
     Head { flags: plain.flags.with(Flags::GREW), ..plain }

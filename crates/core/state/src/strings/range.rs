@@ -1,4 +1,4 @@
-//! Parts of strings.
+//! APPEND, SETRANGE and GETRANGE.
 
 use super::{Editor, Value, open_string, put};
 use crate::ctx::{Ctx, string_head};

@@ -7,7 +7,7 @@ use crate::reply::Outcome;
 use bytes::Bytes;
 use std::ops::{ControlFlow, Range};
 
-/// A value that is written whole stays in its META record up to this size: one lookup reads it, and the cache shares it with replies.
+/// Largest value that `put` keeps in the META record: one lookup reads it, and the cache shares it with replies.
 const PLAIN_BYTES_MAX: usize = 1 << 20;
 
 /// The value of a string key.
@@ -43,7 +43,7 @@ impl Value {
         }
     }
 
-    /// Visits parts of `range` in order. The bytes that are left out are zeros, as are those behind the end.
+    /// Visits parts of `range` in order. Omitted bytes are zeros, as are bytes past the end.
     pub(crate) fn each(&self, ctx: &Ctx<'_>, range: Range<usize>, visit: Visit<'_>) -> Outcome<()> {
         let range = range.start..range.end.min(self.len());
         match self {
@@ -64,7 +64,7 @@ impl Value {
         })
     }
 
-    /// A range that lies inside the string.
+    /// The bytes of `range`, which must lie inside the string.
     pub(crate) fn slice(&self, ctx: &Ctx<'_>, range: Range<usize>) -> Outcome<Bytes> {
         match self {
             Value::Plain(bytes) => return Ok(bytes.slice(range)),
@@ -98,7 +98,7 @@ pub(crate) fn read(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<Bytes>> {
     ctx.read(&name)?.map(|record| load(ctx, &name, record)).transpose()
 }
 
-/// Writes a whole string in the place of `old`, whatever its type.
+/// Writes a whole string, replacing `old` of any type.
 pub(crate) fn put(ctx: &mut Ctx<'_>, name: &Name, old: Option<&Record>, head: Head, value: &[u8]) -> Outcome<()> {
     if value.len() <= PLAIN_BYTES_MAX || !ctx.env.large_values {
         return ctx.replace(name, old, head, &[value]);

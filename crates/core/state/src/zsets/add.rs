@@ -9,12 +9,12 @@ use crate::reply::{Outcome, SYNTAX, fail};
 use bytes::Bytes;
 use command::{Command, Reply};
 
-/// What ZADD is told in front of the scores.
+/// The options of ZADD.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Options {
-    /// NX: leave members alone that exist.
+    /// NX: do not update existing members.
     pub(crate) absent: bool,
-    /// XX: add none.
+    /// XX: do not add members.
     pub(crate) present: bool,
     /// GT: raise scores only.
     greater: bool,
@@ -27,7 +27,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// The options in front of the scores, and how many words they are.
+    /// Parses the leading options. Also returns how many arguments they take.
     fn parse(words: &[Bytes]) -> (Options, usize) {
         let mut o = Options::default();
         let mut count = 0;
@@ -71,9 +71,9 @@ impl Options {
 
 const RESULT_NAN: &str = "ERR resulting score is not a number (NaN)";
 
-/// Adds members with their scores and gives the reply.
+/// Adds members with their scores, and returns the reply.
 pub(crate) fn add(ctx: &mut Ctx<'_>, key: &[u8], options: Options, pairs: Vec<(f64, Bytes)>) -> Outcome {
-    // All before the first is written: a command that fails leaves nothing.
+    // Validate before the first write, so that a failed command has no effects.
     pairs.iter().try_for_each(|(_, member)| check_member(ctx.env, "sorted set member", member))?;
     let mut set = Writer::open(ctx, key)?;
     let (mut added, mut updated) = (0, 0);
@@ -82,7 +82,7 @@ pub(crate) fn add(ctx: &mut Ctx<'_>, key: &[u8], options: Options, pairs: Vec<(f
         let score = *score;
         let old = set.body.score(ctx, member)?;
         let score = if options.increment { old.unwrap_or(0.0) + score } else { score };
-        // What is left alone has no result that could be wrong.
+        // A skipped member cannot cause the NaN error.
         if !options.allow(old, score) {
             continue;
         }
@@ -102,7 +102,7 @@ pub(crate) fn add(ctx: &mut Ctx<'_>, key: &[u8], options: Options, pairs: Vec<(f
     })
 }
 
-/// Redis reads options in front of the increment of ZINCRBY, too, so they are told apart in the same way.
+/// Redis also accepts ZADD's options before the increment of ZINCRBY, so both share this parser.
 fn parse_and_add(ctx: &mut Ctx<'_>, cmd: &Command, increment: bool) -> Outcome {
     let (mut options, words) = Options::parse(&cmd.args[2..]);
     options.increment |= increment;

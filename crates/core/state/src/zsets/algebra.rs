@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
-/// What is computed.
+/// A set operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Operation {
     Union,
@@ -66,7 +66,7 @@ impl Operand {
         Body::of(&name, &record).map(Operand::Sorted)
     }
 
-    /// Bytes that it takes in memory.
+    /// Its size in memory, in bytes.
     fn size(&self) -> usize {
         let members = match self {
             Operand::Sorted(Body::Inline(entries)) => size_of_val(entries.as_slice()),
@@ -110,14 +110,14 @@ impl Operand {
     }
 }
 
-/// The operands under `keys`, each with the weight 1. A key that is named again is not opened again. Where scores are
-/// `combined`, it is an operand again, whose members count as those of a reply do, for the time they take.
+/// The operands under `keys`, each with weight 1. A repeated key is opened once. If scores are `combined`, it is still
+/// a separate operand, and its members are charged like reply elements to bound the running time.
 fn open_all(ctx: &mut Ctx<'_>, keys: &[Bytes], combined: bool) -> Outcome<Vec<(Rc<Operand>, f64)>> {
     let mut meter = ReplyMeter::default();
     let mut opened: BTreeMap<(bool, &Bytes), Rc<Operand>> = BTreeMap::new();
     let mut operands = Vec::new();
     for key in keys {
-        // The first stays apart: named again in a difference, it takes away all that it has.
+        // Open the first key separately: if a difference names it again, it subtracts all of its own members.
         let place = (operands.is_empty(), key);
         let (operand, cost) = match opened.get(&place) {
             Some(_) if !combined => continue,
@@ -148,7 +148,7 @@ struct Query {
     limit: i64,
 }
 
-/// What the command does with its result, which decides about its options.
+/// What the command does with its result. This determines the valid options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Use {
     Answer,
@@ -157,7 +157,7 @@ enum Use {
 }
 
 impl Query {
-    /// Reads the words from the number of keys on.
+    /// Parses the arguments from `numkeys` on.
     fn parse(ctx: &mut Ctx<'_>, cmd: &Command, at: usize, operation: Operation, result: Use) -> Outcome<Query> {
         let keys = int_arg(&cmd.args[at])?;
         if keys < 1 {
@@ -172,7 +172,7 @@ impl Query {
         Ok(query)
     }
 
-    /// Reads the words behind the keys. Where scores are `combined`, how is said here.
+    /// Parses the options after the keys. WEIGHTS and AGGREGATE are valid only if scores are `combined`.
     fn options(&mut self, words: &[Bytes], result: Use, combined: bool) -> Outcome<()> {
         let mut rest = words;
         while let Some((word, more)) = rest.split_first() {
@@ -213,7 +213,7 @@ impl Query {
     /// The result, in order.
     fn entries(mut self, ctx: &Ctx<'_>) -> Outcome<Vec<Entry>> {
         if self.operation != Operation::Diff {
-            // As in Redis, which decides in which order scores are added.
+            // As in Redis. This determines the order in which scores are added.
             self.operands.sort_by_key(|(operand, _)| operand.len());
         }
         let mut entries = match self.operation {
@@ -248,7 +248,7 @@ impl Query {
         Ok(scores.into_iter().map(|(member, score)| Entry::new(score, member)).collect())
     }
 
-    /// Visits what all operands have, from the first, which is the smallest.
+    /// Visits the entries of the intersection, iterating over the first operand, which is the smallest.
     fn intersect(&self, ctx: &Ctx<'_>, mut visit: impl FnMut(Entry) -> ControlFlow<()>) -> Outcome<()> {
         let Some(((smallest, weight), others)) = self.operands.split_first() else { return Ok(()) };
         smallest.each(ctx, |score, member| {

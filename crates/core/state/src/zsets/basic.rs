@@ -1,4 +1,4 @@
-//! Members one by one, by cursor and by chance.
+//! ZCARD, ZSCORE, ZMSCORE, ZSCAN and ZRANDMEMBER.
 
 use super::body::{Body, stored_score};
 use crate::ctx::Ctx;

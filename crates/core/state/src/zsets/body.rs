@@ -14,7 +14,7 @@ use stdx::codec::{Put, Reader};
 
 /// A sorted set's entries.
 pub(crate) enum Body {
-    /// All of them, in order.
+    /// All entries, in order.
     Inline(Vec<Entry>),
     Spilled(Spilled, Order),
 }
@@ -70,8 +70,8 @@ impl Body {
         }
     }
 
-    /// Visits the entries of a span from that of a rank on, forwards or backwards, until `visit` breaks. The rank must not lie in
-    /// front of where the visit would begin without it.
+    /// Visits the entries of a span, forwards or backwards, starting at `rank`, until `visit` breaks. That rank must
+    /// not precede the span in the direction of the visit.
     pub(super) fn each_from(
         &self,
         ctx: &Ctx<'_>,
@@ -106,7 +106,7 @@ impl Body {
     }
 }
 
-/// Shows `visit` the entries at the places that `walk` visits.
+/// Decodes the places that `walk` yields, and passes the entries to `visit`.
 fn decoded(
     mut visit: impl FnMut(Entry) -> ControlFlow<()>,
     walk: impl FnOnce(&mut dyn FnMut(&[u8]) -> ControlFlow<()>) -> Outcome<()>,
@@ -131,7 +131,7 @@ impl Members for Body {
         matches!(self, Body::Inline(_))
     }
 
-    /// The score goes along as its eight bytes.
+    /// Each value is the score's eight bytes.
     fn each(
         &self,
         ctx: &Ctx<'_>,
@@ -152,7 +152,7 @@ impl Members for Body {
     }
 }
 
-/// A score as a member's record keeps it.
+/// A score as stored in a Member record.
 pub(super) fn score_bytes(score: f64) -> [u8; 8] {
     score.to_bits().to_be_bytes()
 }

@@ -1,6 +1,12 @@
-//! Sorted sets. A small one is kept whole in its META record, in order; a larger one has two sub-records for each
-//! member, one under the member's hash with the score and one in the order of scores, and records that count neighbours,
-//! so that a rank is found without counting members.
+//! Sorted sets. A small set is inline in its META record, in order. A spilled set has two sub-records per member: a
+//! Member record with the score, and a Score record in score order. Count records (`order`) give ranks without scanning
+//! members.
+//!
+//! Invariants:
+//! - `count >= 1`: removing the last member deletes the key.
+//! - Members are distinct, and ordered by *place*: score, then member bytes. No score is NaN or negative zero.
+//! - An inline set's entries cost at most `INLINE_BYTES_MAX`. A spilled set stays spilled.
+//! - Each member of a spilled set has exactly one Member and one Score record, with the same score.
 
 mod add;
 mod algebra;
@@ -67,7 +73,7 @@ pub(crate) const ROWS: &[Row] = &[
     writes("zdiffstore", algebra::zdiffstore),
 ];
 
-/// Most bytes of a body kept in the META record: what one change of a member rewrites at most.
+/// Largest inline body, in bytes. It bounds what one change of a member rewrites.
 const INLINE_BYTES_MAX: usize = 1024;
 
 /// Redis' `zset-max-listpack-entries`: beyond it OBJECT ENCODING says `skiplist`.
@@ -88,13 +94,13 @@ impl Entry {
         Entry { score: plain_zero(score), member }
     }
 
-    /// Where it stands among all entries: by score, then by the member's bytes.
+    /// The entry's sort key: by score, then by the member's bytes.
     pub(crate) fn place(&self) -> KeyBuf {
         place(self.score, &self.member)
     }
 }
 
-/// A place among all entries, as the suffix of a Score record: the score so that bytes sort as numbers do, the member.
+/// The sort key of an entry, and the suffix of its Score record: the order-preserving score, then the member.
 fn place(score: f64, member: &[u8]) -> KeyBuf {
     let mut out = KeyBuf::from_slice(&rank_of_score(score).to_be_bytes());
     out.extend_from_slice(member);
@@ -118,12 +124,12 @@ fn entry_at(place: &[u8]) -> Option<Entry> {
     Some(Entry { score: f64::from_bits(bits), member: Bytes::copy_from_slice(member) })
 }
 
-/// Two zeros would be two places for one number.
+/// Normalizes -0.0, which would give zero a second sort key.
 fn plain_zero(score: f64) -> f64 {
     if score == 0.0 { 0.0 } else { score }
 }
 
-/// All entries of the sorted set that a record holds, in order, when they fit into a reply.
+/// All entries of the sorted set in a record, in order. Fails if they exceed the reply limit.
 pub(crate) fn all(ctx: &Ctx<'_>, name: &Name, record: &Record) -> Outcome<Vec<Entry>> {
     let mut found = Collected::default();
     Body::of(name, record)?.each(ctx, &Span::all(), false, |entry| found.add(entry))?;

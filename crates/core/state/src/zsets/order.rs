@@ -1,4 +1,4 @@
-//! The order of a larger sorted set: a Score record for each entry, and above them two levels of records that count.
+//! The rank index of a spilled sorted set: one Score record per entry, and two levels of counts above them.
 //!
 //! ```text
 //!   Section   a ───────────────────────────── 5000 │ m ──────────────── 4700 │ …
@@ -6,10 +6,15 @@
 //!   Score     a b c d …
 //! ```
 //!
-//! A run is what one record counts: the entries from its fence, which is its key, to the next run of the level. So a rank is a sum
-//! over sections, one over blocks of one section, and a count inside one block. Sets that were written before there were sections
-//! have blocks only, until their next change (`outline`). Reading begins at the first runs, so what was deleted in front of them is
-//! not read over again.
+//! A *run* is the range of entries that one count record covers: from its *fence* key to the next fence of its level. A
+//! rank is thus a sum over sections, a sum over the blocks of one section, and a count inside one block. Sets from
+//! releases without sections have only blocks until their next change (`outline`). Scans start at the first run, which
+//! skips the tombstones before it.
+//!
+//! Invariants:
+//! - The counts of each level add up to the number of entries, and every count is at least 1.
+//! - `fence <= place` for every entry of a run, and `place < fence` for every entry of the runs before it.
+//! - `count <= ENTRIES_MAX[level]`. Only a section derived from a set without sections may be larger, until insertions split it.
 
 use super::Entry;
 use super::span::Span;
@@ -26,13 +31,13 @@ pub(super) const ENTRIES: usize = 0;
 pub(super) const BLOCKS: usize = 1;
 pub(super) const SECTIONS: usize = 2;
 
-/// Entries in a run of each level at most; one more, and it is split.
+/// Most entries in a run of each level. A larger run is split.
 pub(super) const ENTRIES_MAX: [u64; 3] = [1, 128, 8192];
 
-/// A fence is cut to this many bytes where that still separates its run from the one before: every change of a count logs the fence.
+/// Fences are truncated to this length if that still separates adjacent runs, because every count update logs its fence.
 const FENCE_BYTES: usize = 128;
 
-/// A short fence for a run that begins with the entry at `place`. `before` is a lower place that the fence must lie behind.
+/// A short fence for a run whose first entry is at `place`. The fence sorts after the lower place `before`.
 pub(super) fn fence<'p>(before: &[u8], place: &'p [u8]) -> &'p [u8] {
     if place.len() <= FENCE_BYTES {
         return place;
@@ -41,7 +46,7 @@ pub(super) fn fence<'p>(before: &[u8], place: &'p [u8]) -> &'p [u8] {
     &place[..(shared + 1).clamp(FENCE_BYTES, place.len())]
 }
 
-/// Where the entries of one collection are in order: what the keys of its records begin with.
+/// The rank index of one sorted set, identified by the key prefix of its records.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Order(KeyBuf);
 
@@ -65,7 +70,7 @@ impl Order {
         self.scan(ctx, ENTRIES, &span, backwards, |place, _| visit(place))
     }
 
-    /// Moves a place that lies in front of the first block there.
+    /// Advances `from` to the first block's fence if it lies before it.
     fn pass_deleted(&self, ctx: &Ctx<'_>, from: &mut KeyBuf) -> Outcome<()> {
         let mut section = None;
         let mut is_behind = false;
@@ -89,8 +94,8 @@ impl Order {
         })
     }
 
-    /// Visits the places of a span from that of a rank on, among `len` entries, forwards or backwards. It must not lie in front of
-    /// where the visit would begin without it.
+    /// Visits the places of a span, forwards or backwards, starting at `rank` among `len` entries. That rank must not
+    /// precede the span in the direction of the visit.
     pub(super) fn each_from(
         &self,
         ctx: &Ctx<'_>,
@@ -108,8 +113,7 @@ impl Order {
         self.scan(ctx, ENTRIES, &inside, backwards, |place, _| visit(place))
     }
 
-    /// From the place of the entry of a rank, among `len` entries, to before the next one. It is sought on each level from the nearer
-    /// end.
+    /// The span that holds only the entry at `rank` among `len` entries. Each level is searched from its nearer end.
     fn seek(&self, ctx: &Ctx<'_>, rank: u64, len: u64) -> Outcome<Option<Span>> {
         let (mut span, mut inside, mut before) = (Span::all(), len, rank);
         for level in (ENTRIES..=SECTIONS).rev() {
@@ -117,7 +121,7 @@ impl Order {
             let backwards = behind < before;
             let mut left = if backwards { behind } else { before };
             let mut found = None;
-            // Where the run ends that is found: at the next one, which comes first on the way backwards.
+            // The found run ends at the next fence, which a backward scan sees first.
             let mut end = span.to.clone();
             self.scan(ctx, level, &span, backwards, |fence, count| {
                 if found.is_some() {
@@ -177,7 +181,7 @@ impl Order {
             ctx.put_part(self.key(ENTRIES, &entry.place()), &[])?;
         }
         for (level, most) in ENTRIES_MAX.iter().enumerate().skip(BLOCKS) {
-            // Half full, so that they take more, and so that each begins where one of the level below does.
+            // Half full, to leave space for insertions and to start each section at a block's fence.
             let mut before = KeyBuf::new();
             for run in entries.chunks(*most as usize / 2) {
                 self.put_run(ctx, level, fence(&before, &run[0].place()), run.len() as u64)?;
@@ -234,13 +238,13 @@ impl Order {
     }
 }
 
-/// Makes a place another one, in the room that it has.
+/// Overwrites `place`, reusing its allocation.
 fn set(place: &mut KeyBuf, other: &[u8]) {
     place.clear();
     place.extend_from_slice(other);
 }
 
-/// The count in a run's record. A rank passes by a hundred of them, nearly all of one or two bytes.
+/// Decodes a run's count. A rank lookup reads about a hundred, nearly all of one or two bytes.
 fn count_of(value: &Bytes) -> Option<u64> {
     match value[..] {
         [low @ 0..=0x7f] => Some(low.into()),

@@ -1,8 +1,13 @@
-//! Changing the order of a larger sorted set.
+//! Updating the rank index of a spilled sorted set.
 //!
-//! Which run an entry belongs to would take a search in ordered records on each level. So the leader keeps an outline of sets that it
-//! changes: their sections, and the blocks of those sections that it came by. A command counts there, and writes the counts that are
-//! others than before when it is done.
+//! Finding an entry's runs would take a range scan on each level. So the leader caches an *outline* of each set that it
+//! changes: all sections, and the blocks of the sections that it has visited. A command updates the counts in the
+//! outline, and writes the changed counts when it commits.
+//!
+//! Invariants:
+//! - A command removes the outline from the cache while it changes the set, so a failed command leaves no stale outline.
+//! - A section has either all of its blocks loaded or none.
+//! - `Outlines::bytes` is the sum of the cached outlines' `bytes`.
 
 use super::order::{BLOCKS, ENTRIES, ENTRIES_MAX, Order, SECTIONS, fence};
 use super::span::Span;
@@ -12,26 +17,25 @@ use crate::reply::Outcome;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-/// Memory that a shard's outlines take at most, in bytes, but for the sections of the set that was changed last, one for some thousand
-/// members. It is enough for the blocks of a million members.
+/// Memory budget of a shard's outlines, in bytes: enough for the blocks of a million members. Only the sections of the
+/// last changed set (one per few thousand members) may exceed it.
 const OUTLINES_BYTES_MAX: usize = 2 << 20;
 
-/// The outlines of the sets that were changed lately, as of the last proposal. When they take too
-/// much, all are forgotten: they are read again as they are needed.
+/// The outlines of recently changed sets, as of the last proposal. Over budget, all are evicted and reloaded on demand.
 #[derive(Debug, Default)]
 pub(crate) struct Outlines {
-    /// Not by their versions alone: shards that were merged have given out the same ones.
+    /// Keyed by prefix, not by version alone: merged shards may have allocated the same versions.
     by_set: BTreeMap<Order, Outline>,
     bytes: usize,
 }
 
-/// What is known of the runs of one set.
+/// The cached runs of one set.
 #[derive(Debug, Default)]
 pub(crate) struct Outline {
     sections: Vec<Run>,
-    /// Levels and fences of runs that may count something else than their records say.
+    /// Levels and fences of the runs whose count may differ from the stored count.
     changed: Vec<(usize, KeyBuf)>,
-    /// Memory that it takes at most.
+    /// Upper bound of its memory use, in bytes.
     bytes: usize,
 }
 
@@ -40,9 +44,9 @@ pub(crate) struct Outline {
 struct Run {
     fence: KeyBuf,
     count: u64,
-    /// What its record says; 0 if it has none.
+    /// The count in its record; 0 if it has no record.
     stored: u64,
-    /// The runs of the level below in it. None are there when they are not known.
+    /// Its runs on the level below; empty if they are not loaded.
     below: Vec<Run>,
 }
 
@@ -64,25 +68,25 @@ impl Outlines {
             *self = Outlines::default();
         }
         if outline.bytes > OUTLINES_BYTES_MAX {
-            outline.forget_blocks();
+            outline.evict_blocks();
         }
         self.bytes += outline.bytes;
-        self.by_set.insert(set.clone(), outline);
+        let replaced = self.by_set.insert(set.clone(), outline);
+        debug_assert!(replaced.is_none(), "a set has no cached outline while a command changes it");
     }
 }
 
 impl Outline {
-    /// The outline of a set that is about to be changed. It is nobody else's until `close`, so a command that fails leaves none that
-    /// is wrong.
+    /// Takes the outline of a set out of the cache, or loads it. Only `close` puts it back.
     pub(super) fn open(ctx: &mut Ctx<'_>, order: &Order) -> Outcome<Outline> {
         if let Some(known) = ctx.txn()?.overlay.numbers.outlines.take(order) {
-            // A miss would lose it.
+            // A cache miss that aborted the command would lose the outline.
             storage::allow_waiting();
             return Ok(known);
         }
         let mut sections = read(ctx, order, SECTIONS, &Span::all())?;
         if sections.is_empty() {
-            // Nobody has summed up the blocks yet.
+            // The set has no sections yet.
             let below = read(ctx, order, BLOCKS, &Span::all())?;
             let count = below.iter().map(|run| run.count).sum();
             if let Some(fence) = below.first().map(|run| run.fence.clone()) {
@@ -130,7 +134,7 @@ impl Outline {
         runs.get_mut(at).filter(|run| run.fence[..] == *fence)
     }
 
-    fn forget_blocks(&mut self) {
+    fn evict_blocks(&mut self) {
         self.sections.iter_mut().for_each(|section| section.below = Vec::new());
         self.bytes = self.sections.iter().map(Run::bytes).sum();
     }
@@ -146,18 +150,18 @@ fn read(ctx: &Ctx<'_>, order: &Order, level: usize, span: &Span) -> Outcome<Vec<
     Ok(runs)
 }
 
-/// Which of neighbouring runs holds a place: the last one that does not begin behind it.
+/// The index of the run that holds `place`: the last run whose fence is not after it.
 fn holder(runs: &[Run], place: &[u8]) -> Option<usize> {
     runs.partition_point(|run| run.fence[..] <= *place).checked_sub(1)
 }
 
-/// One of neighbouring runs and where it ends, when all of them end at `end`.
+/// The run at `at` and its end, given that the last run ends at `end`.
 fn with_end<'r>(runs: &'r mut [Run], at: usize, end: &'r KeyBuf) -> (&'r mut Run, &'r KeyBuf) {
     let (before, behind) = runs.split_at_mut(at + 1);
     (&mut before[at], behind.first().map_or(end, |next| &next.fence))
 }
 
-/// An entry that comes or goes, on its way through the levels.
+/// The insertion or removal of one entry, applied level by level.
 struct Change<'c, 'a> {
     ctx: &'c mut Ctx<'a>,
     order: &'c Order,
@@ -176,14 +180,14 @@ impl Change<'_, '_> {
         }
         let at = holder(runs, self.place).unwrap_or(0);
         if self.place < &runs[at].fence[..] {
-            // There is none before it, so it begins earlier from here on.
+            // The entry precedes the first run, so that run's fence moves down.
             self.erase(&runs[at], level)?;
             (runs[at].fence, runs[at].stored) = (first(), 0);
             *self.bytes += runs[at].fence.len();
         }
         let (run, end) = with_end(runs, at, end);
         if level > BLOCKS {
-            self.know_below(run, end, level)?;
+            self.load_below(run, end, level)?;
             self.insert(&mut run.below, &run.fence, end, level - 1)?;
         }
         run.count += 1;
@@ -201,7 +205,7 @@ impl Change<'_, '_> {
         let Some(at) = holder(runs, self.place) else { return Err(damaged("an entry in no block").into()) };
         let (run, end) = with_end(runs, at, end);
         if level > BLOCKS {
-            self.know_below(run, end, level)?;
+            self.load_below(run, end, level)?;
             self.remove(&mut run.below, end, level - 1)?;
         }
         run.count = run.count.saturating_sub(1);
@@ -213,7 +217,7 @@ impl Change<'_, '_> {
         self.erase(&gone, level)
     }
 
-    /// Gives the upper half of a run to a new one.
+    /// Splits off the upper half of a run.
     fn split(&mut self, run: &mut Run, end: &KeyBuf, level: usize) -> Outcome<Run> {
         let half = run.count / 2;
         let (mut upper, mut begins) = (0, None);
@@ -248,8 +252,8 @@ impl Change<'_, '_> {
         Ok(self.created(fence, upper, below))
     }
 
-    /// Reads the runs of the next level in a run that ends at `end`, unless they are known.
-    fn know_below(&mut self, run: &mut Run, end: &KeyBuf, level: usize) -> Outcome<()> {
+    /// Loads the next level's runs inside a run that ends at `end`, unless they are loaded.
+    fn load_below(&mut self, run: &mut Run, end: &KeyBuf, level: usize) -> Outcome<()> {
         if run.below.is_empty() && run.count > 0 {
             run.below = read(self.ctx, self.order, level - 1, &Span { from: run.fence.clone(), to: end.clone() })?;
             *self.bytes += run.below.iter().map(Run::bytes).sum::<usize>();

@@ -52,9 +52,8 @@ pub(super) fn zpopmax(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     pop(ctx, cmd, true)
 }
 
-/// What ZMPOP and BZMPOP are asked for, from the word on that says how many keys there are: the keys, whether the highest
-/// scores are wanted, and how many entries.
-fn several(words: &[Bytes]) -> Outcome<(&[Bytes], bool, u64)> {
+/// Parses the arguments of ZMPOP and BZMPOP from `numkeys` on: keys, whether to pop the highest scores, and count.
+fn parse_mpop(words: &[Bytes]) -> Outcome<(&[Bytes], bool, u64)> {
     let keys = ranged(&words[0], 1, i64::MAX, "ERR numkeys should be greater than 0")?;
     let at = usize::try_from(keys).ok().and_then(|n| n.checked_add(1)).filter(|at| *at < words.len());
     let Some(at) = at else { return fail(SYNTAX) };
@@ -76,7 +75,7 @@ fn several(words: &[Bytes]) -> Outcome<(&[Bytes], bool, u64)> {
     Ok((&words[1..at], highest, count.unwrap_or(1)))
 }
 
-/// Takes up to `count` entries from the first set that has some, with its key.
+/// Pops up to `count` entries from the first non-empty set, and returns them with its key.
 fn take_first(ctx: &mut Ctx<'_>, keys: &[Bytes], highest: bool, count: u64) -> Outcome<Option<Reply>> {
     for key in keys {
         let taken = take(ctx, key, highest, count)?;
@@ -88,12 +87,12 @@ fn take_first(ctx: &mut Ctx<'_>, keys: &[Bytes], highest: bool, count: u64) -> O
 }
 
 pub(super) fn zmpop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let (keys, highest, count) = several(&cmd.args[1..])?;
+    let (keys, highest, count) = parse_mpop(&cmd.args[1..])?;
     Ok(take_first(ctx, keys, highest, count)?.unwrap_or(Reply::NullArray))
 }
 
 pub(super) fn bzmpop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let (keys, highest, count) = several(&cmd.args[2..])?;
+    let (keys, highest, count) = parse_mpop(&cmd.args[2..])?;
     let timeout = seconds(&cmd.args[1])?;
     if let Some(taken) = take_first(ctx, keys, highest, count)? {
         return Ok(taken);

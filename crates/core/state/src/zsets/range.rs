@@ -10,7 +10,7 @@ use bytes::Bytes;
 use command::{Command, Reply};
 use std::ops::ControlFlow;
 
-/// What the two ends of a range are.
+/// The type of a range's bounds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum By {
     Rank,
@@ -18,12 +18,12 @@ pub(super) enum By {
     Lex,
 }
 
-/// What a command leaves to its options.
+/// Which choices a command leaves to its options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Form {
     /// ZRANGE: the kind of range and the direction.
     Free,
-    /// ZRANGESTORE: the same, but no scores are asked for.
+    /// ZRANGESTORE: the same, without WITHSCORES.
     Store,
     /// The older commands: neither.
     Fixed { by: By, reverse: bool },
@@ -46,7 +46,7 @@ pub(super) struct Query {
     limit: i64,
 }
 
-/// The options behind the ends.
+/// The options after the bounds.
 struct Options {
     by: By,
     reverse: bool,
@@ -87,7 +87,7 @@ impl Options {
             return fail("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX");
         }
         if o.by == By::Rank {
-            // An unlimited LIMIT passes, and its offset means nothing.
+            // A LIMIT with count -1 is accepted, and its offset is ignored.
             o.offset = 0;
         }
         if o.with_scores && o.by == By::Lex {
@@ -98,7 +98,7 @@ impl Options {
 }
 
 impl Query {
-    /// Reads the two ends and the options behind them.
+    /// Parses the two bounds and the options after them.
     pub(super) fn parse(words: &[Bytes], form: Form) -> Outcome<Query> {
         let Options { by, reverse, with_scores, offset, limit } = Options::parse(&words[2..], form)?;
         let (first, second) = (&words[0], &words[1]);
@@ -116,7 +116,7 @@ impl Query {
         Query { ends: Ends::Ranks(first, last), reverse, with_scores: false, offset: 0, limit: -1 }
     }
 
-    /// Visits what the range holds.
+    /// Visits the entries in the range.
     pub(super) fn each(
         &self,
         ctx: &Ctx<'_>,
@@ -157,7 +157,7 @@ impl Query {
         }
     }
 
-    /// Whether every entry of a set lies between the two ends. It looks at two of them at most.
+    /// Whether the range covers every entry of the set. Reads only the first and the last entry.
     pub(super) fn holds_all(&self, ctx: &Ctx<'_>, set: &Body) -> Outcome<bool> {
         match &self.ends {
             Ends::Ranks(start, stop) => {
@@ -168,7 +168,7 @@ impl Query {
         }
     }
 
-    /// All of it, when it fits into a reply.
+    /// The entries in the range. Fails if they exceed the reply limit.
     pub(super) fn entries(&self, ctx: &Ctx<'_>, set: &Body) -> Outcome<Vec<Entry>> {
         let mut found = Collected::default();
         self.each(ctx, set, |entry| found.add(entry))?;
@@ -176,7 +176,7 @@ impl Query {
     }
 }
 
-/// The ranks that `start` and `stop`, from the end when negative, mean in a set of `len`; `None` when there are none.
+/// Clamps `start` and `stop`, counted from the end if negative, to the ranks of a set of `len`. `None` if the range is empty.
 fn clamp(len: u64, start: i64, stop: i64) -> Option<(u64, u64)> {
     let len = i64::try_from(len).unwrap_or(i64::MAX);
     let place = |n: i64| if n < 0 { n.saturating_add(len) } else { n };
@@ -184,7 +184,7 @@ fn clamp(len: u64, start: i64, stop: i64) -> Option<(u64, u64)> {
     (from <= to).then_some((from.unsigned_abs(), to.unsigned_abs()))
 }
 
-/// Entries of a result, as many as a reply may have.
+/// The entries of a result, up to the reply limit.
 #[derive(Default)]
 pub(crate) struct Collected {
     entries: Vec<Entry>,
@@ -204,7 +204,7 @@ impl Collected {
     }
 }
 
-/// Members, with their scores if asked for: in RESP3 a pair each, in RESP2 one after the other.
+/// Members, optionally with scores: as pairs if `nested` (RESP3), else interleaved (RESP2).
 pub(super) fn show(entries: Vec<Entry>, with_scores: bool, nested: bool) -> Reply {
     let mut out = Vec::with_capacity(entries.len() * (1 + usize::from(with_scores && !nested)));
     for Entry { score, member } in entries {

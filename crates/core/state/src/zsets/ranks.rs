@@ -1,4 +1,4 @@
-//! Ranks and counts: each is a difference of ranks, so its cost does not grow with what lies between.
+//! Ranks and counts. A count is a difference of ranks, so its cost does not grow with the range.
 
 use super::Entry;
 use super::body::Body;

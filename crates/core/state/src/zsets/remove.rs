@@ -35,7 +35,7 @@ fn remove_range(ctx: &mut Ctx<'_>, cmd: &Command, by: By) -> Outcome {
     Ok(Reply::Integer(i64::try_from(removed).unwrap_or(i64::MAX)))
 }
 
-/// The entries of a range, when an entry of the log has room for their removal.
+/// The entries of a range. Fails if their removal exceeds the effects limit of a log entry.
 fn removable(ctx: &Ctx<'_>, query: &Query, set: &Body) -> Outcome<Vec<Entry>> {
     let is_too_much = |entries: &[Entry], bytes| bytes > EFFECTS_LIMIT_BYTES && entries.len() > 1;
     let (mut entries, mut bytes) = (Vec::new(), 0);

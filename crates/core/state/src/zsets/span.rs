@@ -1,4 +1,4 @@
-//! Ranges of places, from the words of a client.
+//! Ranges of places (sort keys), parsed from a client's arguments.
 
 use super::body::Body;
 use super::{Entry, LISTPACK_ENTRIES_MAX, rank_of_score};
@@ -7,7 +7,7 @@ use crate::records::KeyBuf;
 use crate::reply::{Outcome, fail};
 use std::ops::ControlFlow;
 
-/// Places from `from` on and before `to`.
+/// The places `from..to`.
 #[derive(Clone, Debug)]
 pub(crate) struct Span {
     pub(super) from: KeyBuf,
@@ -72,8 +72,8 @@ impl Scores {
     }
 }
 
-/// A score, and whether it is excluded. Read as C's `strtod` does: blanks in front are skipped, nothing is zero, what is
-/// too large is infinite.
+/// A score, and whether it is excluded. Parsed like C's `strtod`: leading whitespace is skipped, an empty string is
+/// zero, and overflow gives infinity.
 fn bound(word: &[u8]) -> Option<(f64, bool)> {
     let (word, excluded) = match word {
         [b'(', rest @ ..] => (rest, true),
@@ -93,8 +93,8 @@ enum End {
     At { member: Vec<u8>, excluded: bool },
 }
 
-/// A range of members as ZRANGEBYLEX writes it. It has a meaning only where all scores are equal. Elsewhere a small set is walked
-/// in its order, as Redis does, and of a larger one the members of the lowest score are taken.
+/// A range of members as ZRANGEBYLEX writes it, meaningful only if all scores are equal. Otherwise a small set is
+/// walked in order, as in Redis, and in a larger set the range applies to the members with the lowest score.
 #[derive(Clone, Debug)]
 pub(super) struct Lex {
     min: End,
@@ -135,7 +135,7 @@ impl Lex {
         Ok(Span { from: place(&self.min, false), to: place(&self.max, true) })
     }
 
-    /// From the first member that is not too small up to the next that is too great.
+    /// From the first member that satisfies `min` up to the next member that exceeds `max`.
     fn walk(&self, ctx: &Ctx<'_>, set: &Body, last: &Entry) -> Outcome<Span> {
         let (mut from, mut to) = (None, None);
         set.each(ctx, &Span::all(), false, |entry| {

@@ -16,15 +16,15 @@ pub(super) struct Writer {
     name: Name,
     old: Option<Record>,
     pub(super) body: Body,
-    /// Where changed entries are counted.
+    /// The rank counts, opened by the first change of a spilled set.
     outline: Option<Outline>,
     grew: bool,
     changed: bool,
-    /// Whether it takes the place of what was there, of whatever type.
+    /// Whether the set replaces the key's old value, of any type.
     replaces: bool,
 }
 
-/// What an entry costs inside an inline body: its score, its bytes, and a length of at most two bytes.
+/// Inline size of an entry: its score, its member, and a length of at most two bytes.
 fn cost(entry: &Entry) -> usize {
     entry.member.len() + 10
 }
@@ -39,8 +39,9 @@ impl Writer {
         Ok(Writer { name, old, body, outline: None, grew, changed: false, replaces: false })
     }
 
-    /// Sets a member's score; `old` is the one it has.
+    /// Sets a member's score. `old` is its current score.
     pub(super) fn set(&mut self, ctx: &mut Ctx<'_>, member: &Bytes, score: f64, old: Option<f64>) -> Outcome<()> {
+        debug_assert!(!score.is_nan(), "a NaN score is refused before it is written");
         let entry = Entry::new(score, member.clone());
         if old == Some(entry.score) {
             return Ok(());
@@ -71,7 +72,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes a member and says whether it was there.
+    /// Removes a member. Returns whether it existed.
     pub(super) fn remove(&mut self, ctx: &mut Ctx<'_>, member: &Bytes) -> Outcome<bool> {
         let Some(score) = self.body.score(ctx, member)? else { return Ok(false) };
         self.remove_entry(ctx, &Entry { score, member: member.clone() })?;
@@ -91,7 +92,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes some of its entries; all of them leave with the key.
+    /// Removes `entries`, which are in the set. Removing all entries just deletes the key.
     pub(super) fn remove_all(&mut self, ctx: &mut Ctx<'_>, entries: &[Entry]) -> Outcome<()> {
         if entries.len() as u64 == self.body.len() {
             self.clear();
@@ -101,13 +102,13 @@ impl Writer {
         entries.iter().try_for_each(|entry| self.remove_entry(ctx, entry))
     }
 
-    /// Removes all entries without a look at them: the key leaves, and its sub-records as garbage.
+    /// Removes all entries without reading them: the key is deleted, and its sub-records become garbage.
     pub(super) fn clear(&mut self) {
         self.body = Body::Inline(Vec::new());
         self.changed = true;
     }
 
-    /// Gives every entry records of its own. It stays so, even if members are removed later.
+    /// Moves every entry into sub-records. The set stays spilled even if it shrinks.
     fn spill(&mut self, ctx: &mut Ctx<'_>, entries: &[Entry]) -> Outcome<()> {
         let home = Home { slot: self.name.slot(), version: ctx.txn()?.allocate_version()? };
         let spilled = Spilled::new(&self.name, home, entries.len() as u64);
@@ -120,7 +121,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the META record, or removes the key when no member is left. `event` is what subscribers are told of the change.
+    /// Writes the META record, or deletes the key if the set is empty, and publishes `event`.
     pub(super) fn commit(mut self, ctx: &mut Ctx<'_>, event: Event) -> Outcome<()> {
         if !self.changed {
             return Ok(());
@@ -161,7 +162,7 @@ impl Writer {
     }
 }
 
-/// The outline of a set that is changed, read when it is asked for first.
+/// The set's outline, opened on first use.
 fn opened<'o>(outline: &'o mut Option<Outline>, ctx: &mut Ctx<'_>, order: &Order) -> Outcome<&'o mut Outline> {
     Ok(match outline {
         Some(outline) => outline,
@@ -169,7 +170,7 @@ fn opened<'o>(outline: &'o mut Option<Outline>, ctx: &mut Ctx<'_>, order: &Order
     })
 }
 
-/// Stores `entries`, which are in order, under `user` in the place of whatever is there, and gives how many they are.
+/// Stores sorted `entries` under `user`, replacing any value. Returns their number.
 pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], entries: Vec<Entry>, event: Event) -> Outcome<i64> {
     check_effects(&entries)?;
     let name = ctx.name(user)?;
@@ -187,12 +188,12 @@ pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], entries: Vec<Entry>, event: 
     Ok(count as i64)
 }
 
-/// What writing or removing an entry adds to an entry of the log: it has two records.
+/// Bytes of effects for writing or removing an entry, which has two records.
 pub(super) fn effect_bytes(entry: &Entry) -> usize {
     2 * (entry.member.len() + EFFECT_BYTES as usize)
 }
 
-/// Refuses to change more entries than an entry of the log has room for. A single one always fits.
+/// Refuses changes that exceed the effects limit of a log entry. A single member always fits.
 fn check_effects(entries: &[Entry]) -> Outcome<()> {
     let bytes: usize = entries.iter().map(effect_bytes).sum();
     if bytes > EFFECTS_LIMIT_BYTES && entries.len() > 1 { fail(EFFECTS_TOO_LARGE) } else { Ok(()) }

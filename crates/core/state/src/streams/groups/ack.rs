@@ -26,21 +26,21 @@ pub(super) fn xack(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 }
 
 pub(super) fn xpending(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let question = match &cmd.args[3..] {
+    let query = match &cmd.args[3..] {
         [] => None,
-        words => Some(Question::parse(words)?),
+        words => Some(PendingQuery::parse(words)?),
     };
     let (stream, group) = {
         let stream = Stream::read(ctx, &cmd.args[1])?;
         existing(stream, ctx, cmd)?
     };
-    match question {
+    match query {
         None => summary(ctx, &stream, &group),
-        Some(question) => question.answer(ctx, &stream, &group),
+        Some(query) => query.answer(ctx, &stream, &group),
     }
 }
 
-/// How many there are, the first and the last, and how many each consumer has.
+/// The summary form of XPENDING: the count, the first and last ID, and the count per consumer.
 fn summary(ctx: &Ctx<'_>, stream: &Stream, group: &Group) -> Outcome {
     if group.pending == 0 {
         return Ok(Reply::Array(vec![Reply::Integer(0), Reply::Null, Reply::Null, Reply::NullArray]));
@@ -61,16 +61,16 @@ fn summary(ctx: &Ctx<'_>, stream: &Stream, group: &Group) -> Outcome {
     ]))
 }
 
-/// Which pending entries are asked for.
-struct Question<'w> {
+/// The filter of XPENDING's extended form.
+struct PendingQuery<'w> {
     idle_ms: u64,
     range: (Id, Id),
     count: u64,
     consumer: Option<&'w Bytes>,
 }
 
-impl<'w> Question<'w> {
-    fn parse(words: &'w [Bytes]) -> Outcome<Question<'w>> {
+impl<'w> PendingQuery<'w> {
+    fn parse(words: &'w [Bytes]) -> Outcome<PendingQuery<'w>> {
         if !(3..=6).contains(&words.len()) {
             return fail(SYNTAX);
         }
@@ -80,7 +80,7 @@ impl<'w> Question<'w> {
         };
         let [start, end, count, rest @ ..] = words else { return fail(SYNTAX) };
         let count = u64::try_from(int_arg(count)?).unwrap_or(0);
-        Ok(Question { idle_ms, range: (Id::start_arg(start)?, Id::end_arg(end)?), count, consumer: rest.first() })
+        Ok(PendingQuery { idle_ms, range: (Id::start_arg(start)?, Id::end_arg(end)?), count, consumer: rest.first() })
     }
 
     fn answer(&self, ctx: &Ctx<'_>, stream: &Stream, group: &Group) -> Outcome {
@@ -111,7 +111,7 @@ impl<'w> Question<'w> {
     }
 }
 
-/// Pending entries as they are shown.
+/// The reply of XPENDING's extended form, as it is collected.
 struct Found {
     now_ms: u64,
     meter: ReplyMeter,
@@ -120,9 +120,9 @@ struct Found {
 }
 
 impl Found {
-    fn see(&mut self, question: &Question<'_>, id: Id, pending: Pending) {
+    fn see(&mut self, query: &PendingQuery<'_>, id: Id, pending: Pending) {
         let idle_ms = pending.idle_ms(self.now_ms);
-        if idle_ms < question.idle_ms {
+        if idle_ms < query.idle_ms {
             return;
         }
         self.fits = self.meter.fits(pending.consumer.len() + 4 * REPLY_ELEMENT_BYTES);
@@ -130,7 +130,7 @@ impl Found {
         self.entries.push(Reply::Array(vec![id.reply(), Reply::Bulk(pending.consumer), number(idle_ms), count]));
     }
 
-    fn is_enough(&self, question: &Question<'_>) -> bool {
-        !self.fits || self.entries.len() as u64 >= question.count
+    fn is_enough(&self, query: &PendingQuery<'_>) -> bool {
+        !self.fits || self.entries.len() as u64 >= query.count
     }
 }

@@ -1,6 +1,6 @@
 //! XCLAIM and XAUTOCLAIM.
 
-use super::editor::{check_effects, effects_room};
+use super::editor::{check_effects, pending_changes_max};
 use super::record::Pending;
 use super::{editor, existing};
 use crate::ctx::Ctx;
@@ -13,15 +13,15 @@ use bytes::Bytes;
 use command::{Command, Reply};
 use std::ops::ControlFlow;
 
-/// What XCLAIM's words say behind the consumer.
+/// The arguments of XCLAIM after the consumer.
 struct Claim {
     idle_ms: u64,
     ids: Vec<Id>,
     /// When the entries count as delivered, milliseconds since the epoch.
     delivered_ms: u64,
-    /// How often they count as delivered, when that is to be set.
+    /// The delivery count to set (RETRYCOUNT).
     count: Option<u64>,
-    /// Whether entries become pending that were not.
+    /// Whether entries that are not pending are claimed too (FORCE).
     force: bool,
     only_ids: bool,
     last: Id,
@@ -87,14 +87,14 @@ pub(super) fn xclaim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let entries = entries(ctx, &stream, &claim)?;
     let mut group = editor(&stream, ctx, key, group, "")?;
     group.group.last = group.group.last.max(claim.last);
-    group.asking(ctx, name)?;
+    group.mark_seen(ctx, name)?;
     let mut claimed = Vec::new();
     for (id, entry) in claim.ids.iter().copied().zip(entries) {
         let old = group.pending(ctx, id)?;
         let Some(entry) = entry else {
-            // What was deleted is nobody's any more.
+            // A deleted entry is dropped from the pending list.
             if let Some(old) = old {
-                group.take(ctx, id, &old)?;
+                group.remove_pending(ctx, id, &old)?;
             }
             continue;
         };
@@ -105,25 +105,25 @@ pub(super) fn xclaim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         if !taken {
             continue;
         }
-        // One that is forced onto the list counts as delivered once before.
+        // An entry that FORCE makes pending counts as delivered once before.
         let before = old.as_ref().map_or(1, |old| old.count);
         let count = claim.count.unwrap_or(before.saturating_add(u64::from(!claim.only_ids)));
         if let Some(old) = old.as_ref().filter(|_| !claim.only_ids && !group.group.policy.allows(count)) {
-            group.bury(ctx, id, old)?;
+            group.dead_letter(ctx, id, old)?;
             continue;
         }
         let pending = Pending { delivered_ms: claim.delivered_ms, count, consumer: name.clone() };
-        group.give(ctx, id, old.as_ref(), &pending)?;
+        group.put_pending(ctx, id, old.as_ref(), &pending)?;
         claimed.push(entry);
     }
     if !claimed.is_empty() {
-        group.active(ctx, name)?;
+        group.mark_active(ctx, name)?;
     }
     group.commit(ctx)?;
     Ok(Reply::Array(claimed))
 }
 
-/// What is shown of each entry when it is claimed; `None` for those that are not there.
+/// The reply for each entry if it is claimed; `None` for a missing entry.
 fn entries(ctx: &Ctx<'_>, stream: &Stream, claim: &Claim) -> Outcome<Vec<Option<Reply>>> {
     let mut meter = ReplyMeter::default();
     let mut found = Vec::with_capacity(claim.ids.len());
@@ -173,14 +173,14 @@ pub(super) fn xautoclaim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         found.policy.check(ctx, key)?;
     }
     let mut group = editor(&stream, ctx, key, group, "")?;
-    group.asking(ctx, name)?;
-    let (mut left, mut looks) = (count.min(effects_room(name)), count.saturating_mul(LOOKS_PER_CLAIM));
+    group.mark_seen(ctx, name)?;
+    let (mut left, mut looks) = (count.min(pending_changes_max(name)), count.saturating_mul(LOOKS_PER_CLAIM));
     let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
     let mut meter = ReplyMeter::default();
     let mut next = Some(start);
     'all: while let Some(from) = next.take() {
         let mut step = Vec::new();
-        // One more than may be needed says where to go on.
+        // One extra entry provides the cursor.
         let step_max = left.min(looks).min(STEP) as usize + 1;
         stream.each_pending(ctx, &group.group, (from, Id::MAX), false, |id, pending| {
             step.push((id, pending));
@@ -194,7 +194,7 @@ pub(super) fn xautoclaim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
             }
             looks -= 1;
             let Some(words) = stream.entry(ctx, id)? else {
-                group.take(ctx, id, &old)?;
+                group.remove_pending(ctx, id, &old)?;
                 deleted.push(id.reply());
                 left -= 1;
                 continue;
@@ -204,7 +204,7 @@ pub(super) fn xautoclaim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
             }
             let count = old.count.saturating_add(u64::from(!only_ids));
             if !only_ids && !group.group.policy.allows(count) {
-                group.bury(ctx, id, &old)?;
+                group.dead_letter(ctx, id, &old)?;
                 continue;
             }
             if !only_ids && !entry::fits(&mut meter, &words) {
@@ -212,14 +212,14 @@ pub(super) fn xautoclaim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
                 break 'all;
             }
             let pending = Pending { delivered_ms: ctx.env.now_ms, count, consumer: name.clone() };
-            group.give(ctx, id, Some(&old), &pending)?;
+            group.put_pending(ctx, id, Some(&old), &pending)?;
             claimed.push(if only_ids { id.reply() } else { entry::shown((id, words)) });
             left -= 1;
         }
         next = more;
     }
     if !claimed.is_empty() {
-        group.active(ctx, name)?;
+        group.mark_active(ctx, name)?;
     }
     group.commit(ctx)?;
     let cursor = next.unwrap_or(Id::MIN);

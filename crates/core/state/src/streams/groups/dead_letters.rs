@@ -1,5 +1,5 @@
-//! Entries that a group has delivered as often as its policy allows: the group gives them up, and its dead-letter stream gets a copy that
-//! says where it comes from. Both happen with the command that would have delivered them again, in one entry of the log.
+//! Dead letters. An entry that has reached its group's delivery limit leaves the pending list, and the dead-letter
+//! stream gets a copy with its origin. The command that would have redelivered it does both, in one log entry.
 
 use super::editor::PENDING_EFFECT_BYTES;
 use super::policy::DeadLetters;
@@ -12,29 +12,29 @@ use bytes::Bytes;
 
 /// Entries on their way to a dead-letter stream.
 #[derive(Default)]
-pub(super) struct Buried {
-    /// Their fields and values in turn.
+pub(super) struct DeadLetterBatch {
+    /// Each entry's alternating fields and values.
     entries: Vec<Vec<Bytes>>,
-    /// About what they take in the log.
+    /// Their approximate size in the log.
     bytes: usize,
 }
 
 impl Editor<'_> {
-    /// Gives up a pending entry that may not be delivered again; `commit` appends it to the dead-letter stream. It stays pending when the
-    /// namespace is full, or the entry of the log: then a later command moves it.
-    pub(super) fn bury(&mut self, ctx: &mut Ctx<'_>, id: Id, old: &Pending) -> Outcome<()> {
-        if ctx.full || ctx.effects_bytes() + self.buried.bytes >= EFFECTS_LIMIT_BYTES {
+    /// Removes a pending entry that has reached its delivery limit; `commit` appends it to the dead-letter stream. If
+    /// the namespace or the log entry is full, it stays pending for a later command to move.
+    pub(super) fn dead_letter(&mut self, ctx: &mut Ctx<'_>, id: Id, old: &Pending) -> Outcome<()> {
+        if ctx.full || ctx.effects_bytes() + self.dead_letter_batch.bytes >= EFFECTS_LIMIT_BYTES {
             return Ok(());
         }
         let Some(mut words) = self.stream.entry(ctx, id)? else { return Ok(()) };
-        self.take(ctx, id, old)?;
+        self.remove_pending(ctx, id, old)?;
         words.extend(self.origin(id, old));
-        self.buried.bytes += PENDING_EFFECT_BYTES as usize + words.iter().map(Bytes::len).sum::<usize>();
-        self.buried.entries.push(words);
+        self.dead_letter_batch.bytes += PENDING_EFFECT_BYTES as usize + words.iter().map(Bytes::len).sum::<usize>();
+        self.dead_letter_batch.entries.push(words);
         Ok(())
     }
 
-    /// What a dead letter says besides what it was.
+    /// The fields that are added to a dead letter to record its origin.
     fn origin(&self, id: Id, old: &Pending) -> [Bytes; 10] {
         [
             Bytes::from_static(b"deadletter.stream"),
@@ -50,9 +50,9 @@ impl Editor<'_> {
         ]
     }
 
-    /// Appends what was buried, each entry as XADD would.
-    pub(super) fn send_buried(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
-        let entries = std::mem::take(&mut self.buried.entries);
+    /// Appends the collected dead letters, each as XADD would.
+    pub(super) fn append_dead_letters(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
+        let entries = std::mem::take(&mut self.dead_letter_batch.entries);
         let Some(DeadLetters { key, .. }) = self.group.policy.dead_letters.as_ref().filter(|_| !entries.is_empty())
         else {
             return Ok(());

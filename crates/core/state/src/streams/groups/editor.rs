@@ -1,6 +1,6 @@
-//! Changing a consumer group: its consumers and pending entries with all that counts them.
+//! Changing a consumer group: its consumers, its pending entries and their counts.
 
-use super::dead_letters::Buried;
+use super::dead_letters::DeadLetterBatch;
 use super::policy::Policy;
 use super::record::{Consumer, Group, Pending};
 use crate::ctx::{Ctx, EFFECT_BYTES, EFFECTS_LIMIT_BYTES, owned};
@@ -14,8 +14,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 
-/// What a change of a pending entry costs at most in an entry of the log, besides the consumer's name: its two records, and one that
-/// an earlier owner had, bytes.
+/// Most bytes of effects for changing a pending entry, besides the consumer's name: its two records, and the previous owner's record.
 pub(super) const PENDING_EFFECT_BYTES: u64 = 3 * (EFFECT_BYTES + 32);
 
 /// A group that is being changed. Its record and those of consumers are written by `commit`.
@@ -24,12 +23,12 @@ pub(in crate::streams) struct Editor<'s> {
     pub(super) name: Bytes,
     before: Option<Group>,
     pub(in crate::streams) group: Group,
-    /// Consumers that were looked at: as stored, and as they are to be.
+    /// Cached consumers: the stored and the updated state.
     consumers: BTreeMap<Bytes, (Option<Consumer>, Consumer)>,
-    /// Whether the first pending entry is only known not to be before what the group says.
-    lost_first: bool,
-    /// What leaves it for its dead-letter stream.
-    pub(super) buried: Buried,
+    /// Whether `group.first_pending` is only a lower bound, which `commit` must recompute.
+    first_pending_stale: bool,
+    /// Entries that `commit` appends to the dead-letter stream.
+    pub(super) dead_letter_batch: DeadLetterBatch,
 }
 
 impl<'s> Editor<'s> {
@@ -44,7 +43,7 @@ impl<'s> Editor<'s> {
         Ok(groups.map(|(name, group)| Editor::of(stream, name, Some(group.clone()), group)).collect())
     }
 
-    /// A group of a name that no other has, which has delivered what comes up to `last`.
+    /// A new group whose last delivered ID is `last`. The name must be unused.
     pub(in crate::streams) fn create(
         stream: &'s Stream,
         ctx: &mut Ctx<'_>,
@@ -60,8 +59,8 @@ impl<'s> Editor<'s> {
     }
 
     fn of(stream: &'s Stream, name: Bytes, before: Option<Group>, group: Group) -> Editor<'s> {
-        let (consumers, buried) = (BTreeMap::new(), Buried::default());
-        Editor { stream, name, before, group, consumers, lost_first: false, buried }
+        let (consumers, dead_letter_batch) = (BTreeMap::new(), DeadLetterBatch::default());
+        Editor { stream, name, before, group, consumers, first_pending_stale: false, dead_letter_batch }
     }
 
     pub(in crate::streams) fn consumer(&mut self, ctx: &Ctx<'_>, name: &Bytes) -> Outcome<Option<&mut Consumer>> {
@@ -74,7 +73,7 @@ impl<'s> Editor<'s> {
         })
     }
 
-    /// Makes a consumer unless there is one of this name, and says whether it did.
+    /// Creates a consumer unless it exists. Returns whether it was created.
     pub(in crate::streams) fn create_consumer(&mut self, ctx: &mut Ctx<'_>, name: &Bytes) -> Outcome<bool> {
         if self.consumer(ctx, name)?.is_some() {
             return Ok(false);
@@ -87,8 +86,8 @@ impl<'s> Editor<'s> {
         Ok(true)
     }
 
-    /// The consumer of this name, made if need be, who is asking for entries at this moment.
-    pub(in crate::streams) fn asking(&mut self, ctx: &mut Ctx<'_>, name: &Bytes) -> Outcome<()> {
+    /// Sets a consumer's seen time to the current time, creating the consumer if needed.
+    pub(in crate::streams) fn mark_seen(&mut self, ctx: &mut Ctx<'_>, name: &Bytes) -> Outcome<()> {
         if self.create_consumer(ctx, name)? {
             self.stream.notify(ctx, "xgroup-createconsumer")?;
         }
@@ -96,13 +95,13 @@ impl<'s> Editor<'s> {
         self.with(ctx, name, |consumer| consumer.seen_ms = now_ms)
     }
 
-    /// Notes that a consumer got entries.
-    pub(in crate::streams) fn active(&mut self, ctx: &Ctx<'_>, name: &Bytes) -> Outcome<()> {
+    /// Sets a consumer's active time to the current time.
+    pub(in crate::streams) fn mark_active(&mut self, ctx: &Ctx<'_>, name: &Bytes) -> Outcome<()> {
         let now_ms = ctx.env.now_ms;
         self.with(ctx, name, |consumer| consumer.active_ms = Some(now_ms))
     }
 
-    /// Sets when a consumer asked for entries and got some.
+    /// Sets a consumer's seen and active times.
     pub(in crate::streams) fn set_times(
         &mut self,
         ctx: &Ctx<'_>,
@@ -124,8 +123,8 @@ impl<'s> Editor<'s> {
         self.stream.pending(ctx, &self.group, id)
     }
 
-    /// Writes a pending entry, in the place of `old` if it was pending already. Its consumer exists.
-    pub(in crate::streams) fn give(
+    /// Writes a pending entry, replacing `old` if it was already pending. Its consumer must exist.
+    pub(in crate::streams) fn put_pending(
         &mut self,
         ctx: &mut Ctx<'_>,
         id: Id,
@@ -133,6 +132,10 @@ impl<'s> Editor<'s> {
         new: &Pending,
     ) -> Outcome<()> {
         if old.is_none_or(|old| old.consumer != new.consumer) {
+            debug_assert!(
+                self.consumers.contains_key(&new.consumer),
+                "a consumer is created before it gets a pending entry"
+            );
             if let Some(old) = old {
                 self.disown(ctx, id, &old.consumer)?;
             }
@@ -145,7 +148,7 @@ impl<'s> Editor<'s> {
         }
         if old.is_none() {
             if self.group.pending == 0 || id <= self.group.first_pending {
-                (self.group.first_pending, self.lost_first) = (id, false);
+                (self.group.first_pending, self.first_pending_stale) = (id, false);
             }
             self.group.pending += 1;
         }
@@ -153,19 +156,19 @@ impl<'s> Editor<'s> {
         Ok(())
     }
 
-    /// Takes an entry off the list of pending ones.
-    pub(in crate::streams) fn take(&mut self, ctx: &mut Ctx<'_>, id: Id, old: &Pending) -> Outcome<()> {
+    /// Removes an entry from the pending list.
+    pub(in crate::streams) fn remove_pending(&mut self, ctx: &mut Ctx<'_>, id: Id, old: &Pending) -> Outcome<()> {
         self.disown(ctx, id, &old.consumer)?;
         ctx.txn()?.delete(owned(&self.stream.pending_key(&self.group, id)));
         self.group.pending = self.group.pending.saturating_sub(1);
-        self.lost_first |= id == self.group.first_pending;
+        self.first_pending_stale |= id == self.group.first_pending;
         Ok(())
     }
 
-    /// Takes an entry off the pending list, and says whether it was on it.
+    /// Removes an entry from the pending list. Returns whether it was pending.
     pub(super) fn acknowledge(&mut self, ctx: &mut Ctx<'_>, id: Id) -> Outcome<bool> {
         let Some(pending) = self.pending(ctx, id)? else { return Ok(false) };
-        self.take(ctx, id, &pending)?;
+        self.remove_pending(ctx, id, &pending)?;
         Ok(true)
     }
 
@@ -179,14 +182,14 @@ impl<'s> Editor<'s> {
         Ok(())
     }
 
-    /// Removes a consumer with its pending entries, and gives how many those were.
+    /// Removes a consumer and its pending entries. Returns their number.
     pub(in crate::streams) fn remove_consumer(&mut self, ctx: &mut Ctx<'_>, name: &Bytes) -> Outcome<u64> {
         let Some(consumer) = self.consumer(ctx, name)?.copied() else { return Ok(0) };
         check_effects(consumer.pending, b"")?;
         let ids = self.stream.owned(ctx, &self.group, &consumer, (Id::MIN, Id::MAX), u64::MAX)?;
         for id in ids {
             if let Some(pending) = self.pending(ctx, id)? {
-                self.take(ctx, id, &pending)?;
+                self.remove_pending(ctx, id, &pending)?;
             }
         }
         ctx.txn()?.delete(owned(&self.stream.consumer_key(&self.group, name)));
@@ -195,7 +198,7 @@ impl<'s> Editor<'s> {
         Ok(consumer.pending)
     }
 
-    /// Removes the group. What belongs to it is deleted in the background: no other group ever has its number.
+    /// Removes the group. Its other records are deleted in the background, which is safe because group numbers are never reused.
     pub(in crate::streams) fn destroy(self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         ctx.txn()?.delete(owned(&self.stream.key(Part::Group, &[&self.name])));
         let pending = [Part::Pending, Part::Owned];
@@ -207,12 +210,12 @@ impl<'s> Editor<'s> {
         Ok(())
     }
 
-    /// Writes the records of the group and its consumers that changed, and what goes to the dead-letter stream.
+    /// Writes the changed group and consumer records, and the dead letters.
     pub(in crate::streams) fn commit(mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
-        self.send_buried(ctx)?;
+        self.append_dead_letters(ctx)?;
         if self.group.pending == 0 {
             self.group.first_pending = Id::MIN;
-        } else if self.lost_first {
+        } else if self.first_pending_stale {
             let mut first = self.group.first_pending;
             self.stream.each_pending(ctx, &self.group, (Id::MIN, Id::MAX), false, |id, _| {
                 first = id;
@@ -234,12 +237,12 @@ impl<'s> Editor<'s> {
     }
 }
 
-/// How many pending entries of a consumer one entry of the log has room for.
-pub(in crate::streams) fn effects_room(consumer: &[u8]) -> u64 {
+/// How many pending entries of a consumer one log entry can change.
+pub(in crate::streams) fn pending_changes_max(consumer: &[u8]) -> u64 {
     EFFECTS_LIMIT_BYTES as u64 / (PENDING_EFFECT_BYTES + consumer.len() as u64)
 }
 
-/// Refuses to change more pending entries than an entry of the log has room for.
+/// Refuses to change more pending entries than one log entry can hold.
 pub(in crate::streams) fn check_effects(entries: u64, consumer: &[u8]) -> Outcome<()> {
-    if entries > effects_room(consumer) { fail(EFFECTS_TOO_LARGE) } else { Ok(()) }
+    if entries > pending_changes_max(consumer) { fail(EFFECTS_TOO_LARGE) } else { Ok(()) }
 }

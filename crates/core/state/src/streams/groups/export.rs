@@ -83,7 +83,7 @@ impl Stream {
     }
 }
 
-/// Visits the records behind a prefix, each with the name that follows the prefix.
+/// Visits the records under a prefix, each with the name that follows the prefix.
 fn each_named(ctx: &Ctx<'_>, prefix: KeyBuf, mut visit: impl FnMut(&[u8], &Bytes) -> Outcome<()>) -> Outcome<()> {
     let (length, end) = (prefix.len(), successor(&prefix));
     each_record(ctx, (prefix, end), |key, value| visit(&key[length..], value).map(Continue)).map(drop)

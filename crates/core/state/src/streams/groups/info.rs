@@ -13,7 +13,7 @@ use command::{Command, Reply};
 use std::ops::ControlFlow;
 
 impl Group {
-    /// How many entries of its stream it has not delivered, where that can be said.
+    /// The number of entries that the group has not delivered, if known.
     pub(in crate::streams) fn lag(&self, meta: &Meta) -> Option<i64> {
         // Entries that were trimmed before the group read them are not waiting for it.
         if meta.count == 0 || (self.last < meta.first && meta.max_deleted < meta.first) {

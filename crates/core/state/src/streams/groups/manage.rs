@@ -64,7 +64,7 @@ pub(super) fn editor<'s>(stream: &'s Stream, ctx: &Ctx<'_>, cmd: &Command) -> Ou
 }
 
 pub(super) fn create(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    /// Words with every option once.
+    /// The argument count with every option given once.
     const WORDS_MAX: usize = 8;
     let options = Options::parse(cmd)?;
     let found = Stream::open(ctx, &cmd.args[2])?;

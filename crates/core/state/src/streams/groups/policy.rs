@@ -1,4 +1,4 @@
-//! What a consumer group does besides delivering each entry once, with XGROUP SETPOLICY and GETPOLICY.
+//! A consumer group's delivery delay and dead-letter settings: XGROUP SETPOLICY and GETPOLICY.
 
 use super::{manage, missing, number};
 use crate::ctx::Ctx;
@@ -12,29 +12,29 @@ use bytes::Bytes;
 use command::{Command, Reply};
 use stdx::codec::{Put, Reader};
 
-/// The policy of a group. By default it has none, and is a group as in Redis.
+/// The policy of a group. With the default, the group behaves as in Redis.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct Policy {
-    /// What becomes of entries that were delivered often enough.
+    /// The delivery limit and its dead-letter stream.
     pub(super) dead_letters: Option<DeadLetters>,
-    /// How old an entry is, by the time in its ID, when it may be delivered, milliseconds.
+    /// The age, by the time in its ID, that an entry must reach before delivery, in milliseconds.
     pub(super) delay_ms: u64,
 }
 
-/// Entries that were delivered often enough go to another stream.
+/// Entries that reach a delivery limit move to another stream.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct DeadLetters {
-    /// How often each is delivered at most; not 0.
+    /// Most deliveries per entry; not 0.
     pub(super) deliveries_max: u64,
     /// The other stream, of the same database.
     pub(super) key: Bytes,
 }
 
-/// How a policy is written behind the counters of its group.
+/// The format tag of a policy, which follows its group's counters.
 const FORM: u8 = 1;
 
 impl Policy {
-    /// Reads what `encode` wrote; `None` for anything else.
+    /// The inverse of `encode`; `None` for malformed bytes.
     pub(super) fn decode(r: &mut Reader) -> Option<Policy> {
         if r.remaining() == 0 {
             return Some(Policy::default());
@@ -48,7 +48,7 @@ impl Policy {
         Some(Policy { dead_letters, delay_ms })
     }
 
-    /// Nothing for a group without a policy.
+    /// Writes nothing for the default policy.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         if *self == Policy::default() {
             return;
@@ -89,13 +89,13 @@ impl Policy {
         Ok(Policy { dead_letters, delay_ms })
     }
 
-    /// Whether an entry may be delivered for this time, the first being 1.
+    /// Whether an entry may be delivered for the `time`th time, counted from 1.
     pub(super) fn allows(&self, time: u64) -> bool {
         self.dead_letters.as_ref().is_none_or(|to| time <= to.deliveries_max)
     }
 
-    /// Refuses a policy of the group of `source` that cannot be followed. To be asked before the first change of a command that may
-    /// have to.
+    /// Refuses a policy of a group of `source` whose dead-letter stream is unusable. A command that may write dead
+    /// letters calls this before its first change.
     pub(super) fn check(&self, ctx: &mut Ctx<'_>, source: &[u8]) -> Outcome<()> {
         let Some(DeadLetters { key, .. }) = &self.dead_letters else { return Ok(()) };
         let name = ctx.name(key)?;
@@ -119,13 +119,13 @@ impl Policy {
         }
     }
 
-    /// From when on an entry may be delivered, milliseconds since the epoch.
+    /// When an entry becomes deliverable, in milliseconds since the epoch.
     pub(super) fn due_ms(&self, id: Id) -> u64 {
         id.ms().saturating_add(self.delay_ms)
     }
 }
 
-/// XGROUP SETPOLICY: the words are the whole policy; without any there is none.
+/// XGROUP SETPOLICY. The options replace the whole policy; no options clear it.
 pub(super) fn set(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let policy = Policy::parse(&cmd.args[4..])?;
     let stream = manage::stream(ctx, cmd)?;
@@ -133,7 +133,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     policy.check(ctx, &cmd.args[2])?;
     group.group.policy = policy;
     group.commit(ctx)?;
-    // Something may be due for those who wait.
+    // Entries may have become due for blocked clients.
     ctx.signal(&cmd.args[2])?;
     stream.notify(ctx, "xgroup-setpolicy")?;
     Ok(Reply::OK)

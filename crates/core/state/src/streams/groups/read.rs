@@ -1,6 +1,6 @@
 //! XREADGROUP.
 
-use super::editor::effects_room;
+use super::editor::pending_changes_max;
 use super::{Editor, Pending, editor, no_group};
 use crate::ctx::Ctx;
 use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter};
@@ -15,28 +15,28 @@ use command::{Command, Reply};
 
 const IN_XREADGROUP: &str = " in XREADGROUP with GROUP option";
 
-/// What is read of a stream.
+/// Which entries of a stream to read.
 #[derive(Clone, Copy, Debug)]
 enum From {
-    /// What the group has not delivered.
+    /// Entries that the group has not delivered.
     New,
-    /// What the consumer has pending after an ID.
+    /// The consumer's pending entries after an ID.
     History(Id),
 }
 
-/// One XREADGROUP as it goes over its streams.
+/// The state of one XREADGROUP across its streams.
 struct Delivery<'w> {
     request: Request<'w>,
     consumer: &'w Bytes,
     meter: ReplyMeter,
-    /// Entries for which there is room among the effects.
-    room: u64,
-    /// When the first entry is due that is there and was held back, milliseconds since the epoch.
+    /// How many more pending entries fit into the effects limit.
+    changes_left: u64,
+    /// When the earliest entry that a delay held back is due, in milliseconds since the epoch.
     due_ms: Option<u64>,
 }
 
-/// After so many entries that may not be delivered again a consumer's history is read no further.
-const SPENT_MAX: usize = 10_000;
+/// Reading a consumer's history stops after this many entries that have reached their delivery limit.
+const EXHAUSTED_MAX: usize = 10_000;
 
 pub(super) fn xreadgroup(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let request = Request::parse(cmd)?;
@@ -53,11 +53,11 @@ pub(super) fn xreadgroup(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         }
         plan.push((place, key, from));
     }
-    // What is pending may be too much for the reply, which is an error: then nothing new may have been taken.
+    // Read histories first: they may exceed the reply limit, and a failed command must not have consumed new entries.
     plan.sort_by_key(|(_, _, from)| matches!(from, From::New));
-    let room = effects_room(consumer);
-    let mut delivery = Delivery { request, consumer, meter: ReplyMeter::default(), room, due_ms: None };
-    // When one history is too much, none of them counts as delivered.
+    let changes_left = pending_changes_max(consumer);
+    let mut delivery = Delivery { request, consumer, meter: ReplyMeter::default(), changes_left, due_ms: None };
+    // If one history exceeds a limit, none counts as delivered.
     let may_undo = plan.iter().filter(|(_, _, from)| matches!(from, From::History(_))).count() > 1;
     if may_undo {
         ctx.txn()?.save();
@@ -69,7 +69,7 @@ pub(super) fn xreadgroup(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     }
     let found = found?;
     if let Some(wait) = delivery.request.wait().filter(|_| found.is_empty()) {
-        // Without its stream there is no group either, and the client is told.
+        // Deleting the stream deletes the group, which ends the wait with an error.
         ctx.wait(Wait { ends_without_key: true, due_ms: delivery.due_ms, ..wait });
     }
     Ok(by_stream(ctx, found))
@@ -92,7 +92,7 @@ fn from_arg(word: &[u8]) -> Outcome<From> {
 }
 
 impl Delivery<'_> {
-    /// What is read of each stream, in the order of the words.
+    /// Reads each stream. The results are in argument order.
     fn read(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -103,7 +103,7 @@ impl Delivery<'_> {
         for (place, key, from) in plan {
             let Some(stream) = Stream::open(ctx, key)? else { continue };
             let mut group = editor(&stream, ctx, key, group, IN_XREADGROUP)?;
-            group.asking(ctx, self.consumer)?;
+            group.mark_seen(ctx, self.consumer)?;
             let entries = match from {
                 From::New => {
                     let entries = self.deliver(ctx, &stream, &mut group)?;
@@ -118,13 +118,12 @@ impl Delivery<'_> {
         Ok(found.into_iter().map(|(_, stream)| stream).collect())
     }
 
-    /// Entries that the group has not delivered, which become pending. As many as one entry of the log and one reply
-    /// have room for; what is left comes with the next call.
+    /// Delivers new entries, which become pending. Stops at the effects or reply limit; the next call delivers the rest.
     fn deliver(&mut self, ctx: &mut Ctx<'_>, stream: &Stream, group: &mut Editor<'_>) -> Outcome<Vec<Entry>> {
         let Some(from) = group.group.last.next() else { return Ok(Vec::new()) };
         let to = group.group.policy.due_up_to(ctx.env.now_ms);
         let keeps = !self.request.no_ack;
-        let count = if keeps { self.request.count.min(self.room) } else { self.request.count };
+        let count = if keeps { self.request.count.min(self.changes_left) } else { self.request.count };
         let (entries, _) = entry::up_to(stream, ctx, (from, to), false, count, &mut self.meter)?;
         if entries.is_empty() && to < Id::MAX && self.request.block.is_some() {
             let held_back = stream.first_from(ctx, from)?.map(|id| group.group.policy.due_ms(id));
@@ -143,28 +142,30 @@ impl Delivery<'_> {
             if keeps {
                 let old = group.pending(ctx, *id)?;
                 let pending = Pending { delivered_ms: ctx.env.now_ms, count: 1, consumer: self.consumer.clone() };
-                group.give(ctx, *id, old.as_ref(), &pending)?;
+                group.put_pending(ctx, *id, old.as_ref(), &pending)?;
             }
         }
         if keeps && !entries.is_empty() {
-            self.room -= entries.len() as u64;
-            group.active(ctx, self.consumer)?;
+            self.changes_left -= entries.len() as u64;
+            group.mark_active(ctx, self.consumer)?;
         }
         Ok(entries)
     }
 
-    /// The consumer's own pending entries behind an ID, delivered once more; of those that were deleted only the ID.
+    /// Redelivers the consumer's pending entries after an ID. Deleted entries are returned as IDs only.
     fn repeat(&mut self, ctx: &mut Ctx<'_>, stream: &Stream, group: &mut Editor<'_>, after: Id) -> Outcome<Vec<Reply>> {
-        let History { found, spent } = self.history(ctx, stream, group, after)?;
-        let Some(room) = self.room.checked_sub(found.len() as u64) else { return fail(EFFECTS_TOO_LARGE) };
-        self.room = room;
-        for (id, old) in spent {
-            group.bury(ctx, id, &old)?;
+        let History { found, exhausted } = self.history(ctx, stream, group, after)?;
+        let Some(changes_left) = self.changes_left.checked_sub(found.len() as u64) else {
+            return fail(EFFECTS_TOO_LARGE);
+        };
+        self.changes_left = changes_left;
+        for (id, old) in exhausted {
+            group.dead_letter(ctx, id, &old)?;
         }
         for (id, old, entry) in &found {
             if entry.is_some() {
                 let now = Pending { delivered_ms: ctx.env.now_ms, count: old.count.saturating_add(1), ..old.clone() };
-                group.give(ctx, *id, Some(old), &now)?;
+                group.put_pending(ctx, *id, Some(old), &now)?;
             }
         }
         let shown = found.into_iter().map(|(id, _, entry)| match entry {
@@ -174,23 +175,23 @@ impl Delivery<'_> {
         Ok(shown.collect())
     }
 
-    /// What the consumer has pending behind an ID: as many entries as are asked for, but no more than one above what there is room for.
+    /// The consumer's pending entries after an ID: up to COUNT, and at most one more than the effects limit allows.
     fn history(&mut self, ctx: &Ctx<'_>, stream: &Stream, group: &mut Editor<'_>, after: Id) -> Outcome<History> {
-        let mut history = History { found: Vec::new(), spent: Vec::new() };
+        let mut history = History { found: Vec::new(), exhausted: Vec::new() };
         let Some(consumer) = group.consumer(ctx, self.consumer)?.copied() else { return Ok(history) };
-        let count = self.request.count.min(self.room + 1);
+        let count = self.request.count.min(self.changes_left + 1);
         let mut next = after.next();
-        while let Some(from) = next.take().filter(|_| history.spent.len() < SPENT_MAX) {
+        while let Some(from) = next.take().filter(|_| history.exhausted.len() < EXHAUSTED_MAX) {
             let missing = count - history.found.len() as u64;
             let ids = stream.owned(ctx, &group.group, &consumer, (from, Id::MAX), missing)?;
-            // Those that are not to be delivered again leave room for others.
+            // Entries at their delivery limit do not count, so read on.
             next = ids.last().filter(|_| missing > 0 && ids.len() as u64 == missing).and_then(|id| id.next());
             for id in ids {
                 let Some(old) = group.pending(ctx, id)? else { continue };
                 let entry = stream.entry(ctx, id)?;
                 let fits = match &entry {
                     Some(_) if !group.group.policy.allows(old.count.saturating_add(1)) => {
-                        history.spent.push((id, old));
+                        history.exhausted.push((id, old));
                         continue;
                     }
                     Some(words) => entry::fits(&mut self.meter, words),
@@ -206,10 +207,10 @@ impl Delivery<'_> {
     }
 }
 
-/// Pending entries of a consumer that asks for them again.
+/// A consumer's pending entries, read for redelivery.
 struct History {
     /// To be delivered, with their fields and values unless they were deleted.
     found: Vec<(Id, Pending, Option<Vec<Bytes>>)>,
     /// Delivered as often as the group's policy allows.
-    spent: Vec<(Id, Pending)>,
+    exhausted: Vec<(Id, Pending)>,
 }

@@ -10,19 +10,19 @@ use stdx::codec::{Put, Reader};
 /// A consumer group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::streams) struct Group {
-    /// Unique in the shard: what the keys of its consumers and pending entries begin with.
+    /// Unique in the shard. Prefixes the keys of the group's consumers and pending entries.
     pub(in crate::streams) number: u64,
     /// The last entry it has delivered.
     pub(in crate::streams) last: Id,
     /// Its first pending entry; zero when there is none.
     pub(in crate::streams) first_pending: Id,
-    /// Entries it has delivered, where that is known.
+    /// The number of entries read, if known.
     pub(in crate::streams) read: Option<u64>,
-    /// Pending entries.
+    /// The number of pending entries.
     pub(in crate::streams) pending: u64,
-    /// Consumers.
+    /// The number of consumers.
     pub(in crate::streams) consumers: u64,
-    /// What it does besides delivering each entry once.
+    /// The delivery delay and dead-letter settings.
     pub(super) policy: Policy,
 }
 
@@ -33,9 +33,9 @@ pub(in crate::streams) struct Consumer {
     pub(in crate::streams) number: u64,
     /// When it last asked for entries, milliseconds since the epoch.
     pub(in crate::streams) seen_ms: u64,
-    /// When it last got some.
+    /// When it last received entries.
     pub(in crate::streams) active_ms: Option<u64>,
-    /// Pending entries.
+    /// The number of pending entries.
     pub(in crate::streams) pending: u64,
 }
 
@@ -44,7 +44,7 @@ pub(in crate::streams) struct Consumer {
 pub(in crate::streams) struct Pending {
     /// When it was last delivered, milliseconds since the epoch.
     pub(in crate::streams) delivered_ms: u64,
-    /// How often.
+    /// The delivery count.
     pub(in crate::streams) count: u64,
     /// The consumer's name.
     pub(in crate::streams) consumer: Bytes,
@@ -61,7 +61,7 @@ fn id(reader: &mut Reader) -> Option<Id> {
     Id::of_bytes(&reader.take(16).ok()?)
 }
 
-fn whole<T>(value: Option<T>) -> Outcome<T> {
+fn or_damaged<T>(value: Option<T>) -> Outcome<T> {
     value.ok_or_else(|| Stop::Engine(damaged("a record of a consumer group does not decode")))
 }
 
@@ -74,7 +74,7 @@ impl Group {
             let (read, policy) = (read.checked_sub(1), Policy::decode(r)?);
             Some(Group { number, last, first_pending, read, pending, consumers, policy })
         };
-        whole(read())
+        or_damaged(read())
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -97,7 +97,7 @@ impl Consumer {
             let active_ms = (active_ms != NEVER_ACTIVE).then_some(active_ms);
             Some(Consumer { number, seen_ms, active_ms, pending: r.varint().ok()? })
         };
-        whole(read())
+        or_damaged(read())
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -116,7 +116,7 @@ impl Pending {
             let (delivered_ms, count) = (fixed(r)?, r.varint().ok()?);
             Some(Pending { delivered_ms, count, consumer: r.take(r.remaining()).ok()? })
         };
-        whole(read())
+        or_damaged(read())
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {

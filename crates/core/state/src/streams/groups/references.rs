@@ -36,7 +36,7 @@ impl References {
 
 /// The reply for one ID.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Deletion {
     Missing = -1,
     Deleted = 1,
     Referenced = 2,
@@ -76,11 +76,11 @@ pub(super) fn xackdel(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     delete(ctx, &cmd.args[1], Some(&cmd.args[2]), &cmd.args[3..])
 }
 
-/// Deletes entries. With a group, only those that are pending in it, after acknowledging them.
+/// Deletes entries. With a group, acknowledges and deletes only the entries that are pending in it.
 fn delete(ctx: &mut Ctx<'_>, key: &[u8], group: Option<&Bytes>, words: &[Bytes]) -> Outcome {
     let stream = Stream::open(ctx, key)?;
     let (references, ids) = parse(words)?;
-    let all_missing = || Ok(Reply::Array(vec![Reply::Integer(Fate::Missing as i64); ids.len()]));
+    let all_missing = || Ok(Reply::Array(vec![Reply::Integer(Deletion::Missing as i64); ids.len()]));
     let Some(mut stream) = stream else { return all_missing() };
     if let Some(name) = group
         && stream.group(ctx, name)?.is_none()
@@ -88,20 +88,20 @@ fn delete(ctx: &mut Ctx<'_>, key: &[u8], group: Option<&Bytes>, words: &[Bytes])
         return all_missing();
     }
     let ids = ids.iter().map(|word| Id::arg(word)).collect::<Outcome<Vec<_>>>()?;
-    let mut fates = release(ctx, &stream, group, references, &ids)?;
+    let mut outcomes = release(ctx, &stream, group, references, &ids)?;
     let mut deleted = 0;
-    for (id, fate) in ids.iter().zip(&mut fates).filter(|(_, fate)| **fate == Fate::Deleted) {
+    for (id, outcome) in ids.iter().zip(&mut outcomes).filter(|(_, outcome)| **outcome == Deletion::Deleted) {
         let count = stream.delete(ctx, &[*id])?;
         deleted += count;
         if count == 0 && group.is_none() {
-            *fate = Fate::Missing;
+            *outcome = Deletion::Missing;
         }
     }
     stream.commit(ctx)?;
     if deleted > 0 {
         stream.notify(ctx, "xdel")?;
     }
-    Ok(Reply::Array(fates.into_iter().map(|fate| Reply::Integer(fate as i64)).collect()))
+    Ok(Reply::Array(outcomes.into_iter().map(|outcome| Reply::Integer(outcome as i64)).collect()))
 }
 
 /// Updates the pending lists, and decides which of the entries may be deleted.
@@ -111,7 +111,7 @@ fn release(
     acknowledger: Option<&Bytes>,
     references: References,
     ids: &[Id],
-) -> Outcome<Vec<Fate>> {
+) -> Outcome<Vec<Deletion>> {
     let mut editors = match references {
         References::Keep => {
             Vec::from_iter(acknowledger.map(|name| Editor::open(stream, ctx, name)).transpose()?.flatten())
@@ -121,12 +121,12 @@ fn release(
     let lists = if references == References::Delete { editors.len().max(1) } else { 1 };
     check_effects((ids.len() as u64).saturating_mul(lists as u64), b"")?;
     let own = editors.iter().position(|editor| Some(&editor.name) == acknowledger);
-    let mut fates = Vec::with_capacity(ids.len());
+    let mut outcomes = Vec::with_capacity(ids.len());
     for id in ids.iter().copied() {
         if let Some(own) = own
             && !editors[own].acknowledge(ctx, id)?
         {
-            fates.push(Fate::Missing);
+            outcomes.push(Deletion::Missing);
             continue;
         }
         if references == References::Delete {
@@ -134,10 +134,10 @@ fn release(
         }
         let groups = editors.iter().map(|editor| &editor.group);
         let stays = references == References::Respect && is_referenced(ctx, stream, groups, id)?;
-        fates.push(if stays { Fate::Referenced } else { Fate::Deleted });
+        outcomes.push(if stays { Deletion::Referenced } else { Deletion::Deleted });
     }
     editors.into_iter().try_for_each(|editor| editor.commit(ctx))?;
-    Ok(fates)
+    Ok(outcomes)
 }
 
 /// Whether one of the groups refers to an ID.
@@ -157,7 +157,7 @@ pub(in crate::streams) fn is_referenced<'g>(
 }
 
 /// Removes the stream's entries up to `last` from every pending list.
-pub(in crate::streams) fn forget_up_to(ctx: &mut Ctx<'_>, stream: &Stream, last: Id) -> Outcome<()> {
+pub(in crate::streams) fn acknowledge_up_to(ctx: &mut Ctx<'_>, stream: &Stream, last: Id) -> Outcome<()> {
     let mut changes = 0;
     for mut editor in Editor::all(stream, ctx)? {
         let mut ids = Vec::new();

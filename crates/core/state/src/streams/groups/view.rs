@@ -73,7 +73,7 @@ impl Stream {
         bad.map_or(Ok(()), Err)
     }
 
-    /// The IDs of a consumer's pending entries between two, both included, at most `count`.
+    /// At most `count` IDs of a consumer's pending entries in an inclusive range.
     pub(in crate::streams) fn owned(
         &self,
         ctx: &Ctx<'_>,
@@ -102,7 +102,7 @@ impl Stream {
         self.key(Part::Pending, &[&group.number.to_be_bytes(), &id.bytes()])
     }
 
-    /// What the keys of a consumer's own list begin with; `group` is the group's number.
+    /// Key prefix of a consumer's pending list. `group` is the group's number.
     fn owned_prefix(&self, group: u64, consumer: &Consumer) -> KeyBuf {
         self.key(Part::Owned, &[&group.to_be_bytes(), &consumer.number.to_be_bytes()])
     }
@@ -114,7 +114,7 @@ impl Stream {
     }
 }
 
-/// The first `max` records behind a prefix, by what follows it.
+/// The first `max` records under a prefix, each with its key's suffix as its name.
 fn named<T>(ctx: &Ctx<'_>, prefix: &KeyBuf, max: usize, decode: fn(&Bytes) -> Outcome<T>) -> Outcome<Vec<(Bytes, T)>> {
     let mut all = Vec::new();
     let mut bad: Option<Stop> = None;
