@@ -62,7 +62,7 @@ pub trait DiskFile: Send + Sync {
     /// Writes all of `buf` at `offset`, extending the file when needed. Not durable before `sync`.
     ///
     /// # Errors
-    /// As the operating system; `StorageFull` when there is no room.
+    /// As the operating system; `StorageFull` when the disk is full.
     fn write_at(&self, offset: u64, buf: &[u8]) -> io::Result<()>;
 
     /// Makes written data and the file's length durable (fdatasync).
@@ -74,7 +74,7 @@ pub trait DiskFile: Send + Sync {
     /// Reserves and zeroes space so that the file is `len` bytes long.
     ///
     /// # Errors
-    /// `StorageFull` when there is no room.
+    /// `StorageFull` when the disk is full.
     fn allocate(&self, len: u64) -> io::Result<()>;
 
     /// The file's length in bytes.

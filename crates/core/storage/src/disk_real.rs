@@ -11,12 +11,12 @@ use std::time::Duration;
 
 /// The file whose lock says that a process has the directory open.
 const LOCK_NAME: &str = "LOCK";
-/// Zeros written at once when a file is allocated. Linux keeps what is written at once as one piece of its page cache, and goes through all of that
-/// piece for each later write and sync: behind pieces of 1 MiB, a round of 9 KB took 75 µs of processor time on ext4, behind these 53.
+/// Zeros per write when a file is allocated. Linux caches each write as one folio, and walks the whole folio for each later write and
+/// sync: on ext4, a round of 9 KB took 75 µs of CPU time with chunks of 1 MiB, and 53 µs with this size.
 const ZERO_CHUNK_BYTES: usize = 16 << 10;
 /// A read that takes longer has waited for the device. Copying from the page cache may take a further nanosecond for each byte.
 const SLOW_READ: Duration = Duration::from_micros(100);
-/// Where the file system cannot tell what is cached, every read counts as a miss for so long after a slow one.
+/// Where the file system cannot report residency, every read counts as a miss for this long after a slow read.
 const SLOW_PERIOD: Duration = Duration::from_secs(1);
 
 /// A directory, locked for this process as long as the value lives.
@@ -25,7 +25,7 @@ pub struct RealDisk {
     directory: PathBuf,
     /// An open handle of the directory, for syncing it.
     handle: File,
-    /// Holds the lock; the system drops it with the process, however that ends.
+    /// Holds the lock, which the operating system releases when the process ends.
     _lock: File,
     read_speed: Arc<ReadSpeed>,
 }
@@ -70,7 +70,7 @@ impl RealDisk {
             TryLockError::Error(e) => e,
         })?;
         let handle = File::open(directory)?;
-        // The directory's own entry must survive a power cut like what is in it.
+        // The directory's own entry must survive a power failure, like its contents.
         if let Some(parent) = directory.parent().filter(|p| !p.as_os_str().is_empty()) {
             File::open(parent)?.sync_all()?;
         }

@@ -1,5 +1,5 @@
-//! What a node keeps: the replicated log (fsynced before a write is acknowledged) and the engine that holds applied
-//! state, over a `Disk` that the server makes real and the simulator makes cruel.
+//! A node's persistent state: the Raft log (fsynced before a write is acknowledged) and the engine that holds applied state. Both use a
+//! `Disk`: the file system in the server, memory with injected faults in the simulator.
 //!
 //! ```text
 //!   consensus side ─ WriteSet ─▶ log::LogWriter ─▶ segments on Disk          (durable: fsynced)
@@ -7,7 +7,7 @@
 //!   readers ─ View ──────▶ Replica: active, frozen, cache, Engine
 //! ```
 //!
-//! Invariants: knows nothing of commands or Raft; never decides, only keeps. Not here: who may read, what a key means.
+//! Invariant: it stores data, and knows nothing of commands or the Raft protocol. Not here: access control, the meaning of keys.
 
 mod batch;
 mod disk;

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// The lookups of a cache since it was created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Lookups {
-    /// Those that found their entry.
+    /// Lookups that found their entry.
     pub hits: u64,
-    /// The others.
+    /// Lookups that did not.
     pub misses: u64,
 }
 

@@ -1,5 +1,5 @@
-//! A disk in memory for tests and the simulator. It knows which sectors were synced, so a crash can lose or tear what
-//! was not; it rots, refuses, fills up and stalls on request. Deterministic: chance comes from the caller.
+//! An in-memory disk for tests and the simulator. It tracks synced sectors, so a crash can lose or tear unsynced writes. It injects bit
+//! rot, I/O errors, full disks and stalls. Deterministic: the caller supplies all randomness.
 
 use crate::disk::{Disk, DiskFile};
 use parking_lot::Mutex;
@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::Rng;
 
-/// What a disk writes as a whole or not at all.
+/// The unit of atomic writes.
 pub const SECTOR_BYTES: usize = 512;
-/// Copies of sectors kept for the next writes of a file, so that they need not be allocated again.
+/// Sector buffers that a file keeps for reuse.
 const SPARE_MAX: usize = 16;
-/// What an unlimited disk reports as free: more than any test writes.
+/// The free bytes that an unlimited disk reports: more than any test writes.
 const UNLIMITED_BYTES: u64 = 1 << 50;
 
 /// A disk. Clones are handles of the same one, so a node that restarts finds its files.
@@ -28,36 +28,36 @@ struct State {
     files: BTreeMap<u64, Data>,
     next_file: u64,
     names: BTreeMap<String, u64>,
-    /// The directory as a crash leaves it, and what happened to it since.
+    /// The durable directory, and the changes since its last sync.
     durable_names: BTreeMap<String, u64>,
     directory_changes: Vec<DirectoryChange>,
     capacity: Option<u64>,
     faults: Vec<Fault>,
     failing_syncs: u32,
-    /// Every nth sync of the directory fails, and so many have been tried.
+    /// `(n, attempts)`: every nth sync of the directory fails.
     failing_directory_syncs: Option<(u32, u32)>,
     halt_after: Option<u64>,
-    /// Handles of an earlier generation died in a crash.
+    /// Handles of an earlier generation were invalidated by a crash.
     generation: u64,
     sync_delay: Duration,
     stalled: Duration,
     stats: DiskStats,
 }
 
-/// What one sector holds.
+/// The contents of a sector.
 type Sector = Box<[u8; SECTOR_BYTES]>;
 
 /// One file's bytes.
 #[derive(Default)]
 struct Data {
     bytes: Vec<u8>,
-    /// What unsynced sectors held at the last sync; `None` for those that did not exist.
+    /// The contents of unsynced sectors at the last sync; `None` for sectors that did not exist.
     unsynced: BTreeMap<usize, Option<Sector>>,
     durable_length: usize,
     handles: u32,
-    /// Room for the next ones.
+    /// Buffers for reuse in `unsynced`.
     spare: Vec<Sector>,
-    /// The same of sectors whose sync failed: as on a real disk, later syncs succeed and do not write them.
+    /// As `unsynced`, for sectors whose sync failed: as on a real disk, later syncs succeed without writing them.
     abandoned: BTreeMap<usize, Option<Sector>>,
 }
 
@@ -74,7 +74,7 @@ struct Fault {
     on_read: bool,
 }
 
-/// What was done and what was refused: proof that a fault fired.
+/// Counts of operations and failures, which prove that a fault fired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DiskStats {
     /// Calls of `write_at`.
@@ -87,9 +87,9 @@ pub struct DiskStats {
     pub faults: u64,
     /// Calls refused because the disk was full.
     pub full: u64,
-    /// Sectors that crashes took back.
+    /// Sector writes lost in crashes.
     pub lost_sectors: u64,
-    /// Directory changes that crashes took back.
+    /// Directory changes lost in crashes.
     pub lost_names: u64,
 }
 
@@ -100,8 +100,8 @@ impl MemDisk {
         MemDisk::default()
     }
 
-    /// The power fails: of what was not synced, any part of the sectors and any part of the directory changes survives.
-    /// Open handles are dead afterwards. Faults stay, a halt ends.
+    /// Simulates a power failure: a random subset of the unsynced sectors and directory changes survives. Open handles become invalid.
+    /// Injected faults remain, and a halt ends.
     pub fn crash(&self, rng: &mut Rng) {
         let state = &mut *self.shared.lock();
         state.generation += 1;
@@ -138,7 +138,7 @@ impl MemDisk {
         }
     }
 
-    /// The process dies without the machine: written data stays, open handles are dead.
+    /// Simulates a process crash: written data remains, and open handles become invalid.
     pub fn kill(&self) {
         let mut state = self.shared.lock();
         state.generation += 1;
@@ -167,7 +167,7 @@ impl MemDisk {
         self.shared.lock().faults.push(Fault { name: name.to_owned(), range, on_read: false });
     }
 
-    /// The next `n` syncs of files fail. What they were about may be lost in a crash, unless it is written again.
+    /// The next `n` file syncs fail. Their data may be lost in a crash, unless it is written again.
     pub fn fail_syncs(&self, n: u32) {
         self.shared.lock().failing_syncs = n;
     }
@@ -201,12 +201,12 @@ impl MemDisk {
         self.shared.lock().sync_delay = delay;
     }
 
-    /// The time that calls since the last asking have taken: whoever owns the clock lets it pass.
+    /// The simulated latency since the last call. The caller advances its clock by it.
     pub fn take_stalled(&self) -> Duration {
         std::mem::take(&mut self.shared.lock().stalled)
     }
 
-    /// What was done and refused so far.
+    /// The counters so far.
     #[must_use]
     pub fn stats(&self) -> DiskStats {
         self.shared.lock().stats
@@ -219,7 +219,7 @@ impl MemDisk {
         state.names.get(name).and_then(|id| state.files.get(id)).map(|data| data.bytes.clone())
     }
 
-    /// Puts a file there, synced, as if it had always been so.
+    /// Creates or replaces a file, already synced.
     pub fn set_contents(&self, name: &str, bytes: Vec<u8>) {
         let state = &mut *self.shared.lock();
         let id = state.create();
@@ -228,7 +228,7 @@ impl MemDisk {
         state.files.insert(id, Data { durable_length: bytes.len(), bytes, ..Data::default() });
     }
 
-    /// Changes bits of one stored byte, synced or not, and says whether there was such a byte: bit rot.
+    /// Injects bit rot into one stored byte, synced or not. Returns whether the byte exists.
     pub fn rot(&self, name: &str, offset: u64, mask: u8) -> bool {
         let state = &mut *self.shared.lock();
         let Some(data) = state.names.get(name).and_then(|id| state.files.get_mut(id)) else { return false };
@@ -309,7 +309,7 @@ impl State {
 }
 
 impl Data {
-    /// Remembers what the sectors of this range hold before they change.
+    /// Saves the contents of the sectors in this range before they change.
     fn remember(&mut self, range: Range<usize>) {
         for sector in range.start / SECTOR_BYTES..range.end.div_ceil(SECTOR_BYTES) {
             let (bytes, spare, start) = (&self.bytes, &mut self.spare, sector * SECTOR_BYTES);
@@ -346,7 +346,7 @@ impl Data {
         self.abandoned.append(&mut self.unsynced);
     }
 
-    /// Takes back any part of what was not synced.
+    /// Reverts a random subset of the unsynced sectors.
     fn crash(&mut self, rng: &mut Rng) -> u64 {
         let mut lost = 0;
         let mut length = self.durable_length;

@@ -1,18 +1,18 @@
-//! Reading: one trait for every layer that can answer "what is stored under this key".
+//! `View`: the read interface of every storage layer.
 
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
-/// Why stored data could not be read. Always local to this node, never a client's fault: the replica is fenced.
+/// Why stored data could not be read. Always local to this node, never a client's fault: the replica is quarantined.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EngineError {
-    /// The operating system refused.
+    /// An operating system error.
     #[error("engine I/O: {0}")]
     Io(String),
     /// A checksum did not match or a record did not decode.
     #[error("engine data is damaged: {0}")]
     Damaged(String),
-    /// There is no room left to write; nothing changed, and the same call may succeed once space returns.
+    /// The disk is full. Nothing changed, and the same call may succeed once space is freed.
     #[error("engine has no room: {0}")]
     Full(String),
     /// A file is intact, but the key that sealed it is missing or wrong. This never starts a rebuild.
@@ -23,7 +23,7 @@ pub enum EngineError {
     Miss,
 }
 
-/// What [`View::get_abridged`] makes of a value.
+/// Shortens a value as [`View::get_abridged`] does.
 pub(crate) fn abridged(value: Bytes, tag: &'static u8) -> Bytes {
     if value.first() == Some(tag) { only(tag) } else { value }
 }

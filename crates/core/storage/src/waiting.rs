@@ -1,6 +1,6 @@
 //! Whether the current thread may wait for a table read.
 //!
-//! A *miss* is a read that neither the engine's caches nor the page cache can answer. What it leads to depends on the enclosing scope:
+//! A *miss* is a read that neither the engine's caches nor the page cache can answer. Its effect depends on the enclosing scope:
 //!
 //! | scope | on a miss |
 //! |---|---|
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::ops::ControlFlow;
 
-/// What a record costs a fetch besides its key and value.
+/// Bytes that a fetch charges for each record, besides its key and value.
 const RECORD_BYTES: usize = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ thread_local! {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Miss(Option<Box<Wanted>>);
 
-/// What a miss was looking for, in engine keys.
+/// The target of a missed read, in engine keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Wanted {
     Key(Vec<u8>),
@@ -57,8 +57,8 @@ impl Miss {
         without_waiting(|| engine.get(key)).is_err()
     }
 
-    /// Repeats the read, and of a range the first `range_bytes`. Returns the record of a lookup. The reader that tries again meets
-    /// any error itself.
+    /// Repeats the read, limited to `range_bytes` for a range. Returns the record of a point lookup. Errors are ignored: the reader's
+    /// retry reports them.
     pub(crate) fn fetch(&self, engine: &dyn View, range_bytes: usize) -> Option<(&[u8], Bytes)> {
         let mut left = range_bytes;
         let mut visit = |key: &[u8], value: &Bytes| {
@@ -123,7 +123,7 @@ pub fn counted_waits() -> u64 {
     WAITS.get()
 }
 
-/// What a view calls before it waits for the disk.
+/// A view calls this before it waits for the disk.
 ///
 /// # Errors
 /// `Miss` inside [`without_waiting`].
@@ -139,7 +139,7 @@ pub fn before_waiting() -> Result<(), EngineError> {
     Ok(())
 }
 
-/// Whether it matters to this thread that a read waits.
+/// Whether this thread counts or refuses waits.
 pub(crate) fn is_watched() -> bool {
     MODE.get() != Mode::Unwatched
 }
@@ -149,7 +149,7 @@ pub(crate) fn is_counted() -> bool {
     MODE.get() == Mode::Counted
 }
 
-/// Records what a read was looking for, if it is the first miss of its scope.
+/// Records the target of a read, if it is the first miss of its scope.
 pub(crate) fn note_miss(error: &EngineError, wanted: impl FnOnce() -> Wanted) {
     if *error == EngineError::Miss {
         MISS.set(MISS.take().or_else(|| Some(wanted())));

@@ -1,9 +1,7 @@
-//! One thread that reorganizes an engine's tables whenever it is told that there may be work, and looks for some by itself when it is told
-//! nothing.
+//! The compaction thread. It runs when it is signalled, and after a period without signals.
 //!
-//! fjall has a worker pool of its own, but a worker ends for good at its first error: a full disk would stop compaction
-//! until the process restarts. Here an error is remembered, reported to the next ingestion that finds tables piling up, and the
-//! work is tried again later.
+//! fjall has its own worker pool, but a worker exits at its first error: a full disk would stop compaction until the process restarts.
+//! Here an error is recorded, reported to the next ingestion that finds tables piling up, and the work is retried.
 
 use crate::EngineError;
 use parking_lot::{Condvar, Mutex};
@@ -13,15 +11,15 @@ use std::time::{Duration, Instant};
 
 /// Runs in the first level beyond which an ingestion waits for compaction: each one costs every read a filter probe.
 pub(super) const FREE_RUNS: usize = 10;
-/// From so many runs on, an ingestion fails when compaction does.
+/// From this many runs on, a compaction error fails the ingestion.
 pub(super) const FAILING_RUNS: usize = 16;
-/// The wait for the first run beyond those that are free, and the longest.
+/// The write stall for the first run beyond `FREE_RUNS`, and the longest stall.
 const DELAY_MIN: Duration = Duration::from_millis(10);
 const DELAY_MAX: Duration = Duration::from_secs(10);
-/// How often a wait looks at the first level, in case it has missed the end of a round.
+/// How often a stalled ingestion polls the first level, in case it has missed the end of a round.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Whether anybody writes.
+/// Whether the engine is being written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Pace {
     /// There was a signal.
@@ -30,10 +28,10 @@ pub(super) enum Pace {
     Calm,
 }
 
-/// What one round of work came to.
+/// The outcome of one round of compaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Round {
-    /// Something was reorganized; there may be more to do.
+    /// Tables were compacted; there may be more to do.
     Progress,
     /// A step of work that is sure to end. Any number of these may follow each other.
     Step,
@@ -45,13 +43,13 @@ pub(super) enum Round {
 
 /// Decides when the rounds of compaction run.
 pub(super) trait Scheduler: Send + Sync {
-    /// Says that there may be work.
+    /// Signals that there may be work.
     fn signal(&self);
 
     /// Delays an ingestion while compaction is behind. `backlog` gives the runs in the first level, and whether they need the longest delay.
     ///
     /// # Errors
-    /// That of compaction, if it fails while many runs wait.
+    /// The compaction error, if compaction fails while many runs wait.
     fn throttle(&self, backlog: &dyn Fn() -> Result<(usize, bool), EngineError>) -> Result<(), EngineError>;
 
     /// The error of the last round, if it failed.
@@ -147,8 +145,8 @@ impl Drop for Compactor {
     }
 }
 
-/// How long an ingestion waits while so many runs lie in the first level. It grows by degrees, so that writers find the pace that compaction
-/// keeps. Stopped at one threshold, they would stand still for all of a long compaction, and longer than their requests may take.
+/// The write stall for this many runs in the first level. It grows gradually, so that writers settle at the rate of compaction. A hard
+/// threshold would block them for all of a long compaction, beyond their requests' timeouts.
 fn delay(runs: usize) -> Duration {
     let excess = u32::try_from(runs.saturating_sub(FREE_RUNS)).unwrap_or(u32::MAX);
     DELAY_MIN.saturating_mul(excess.saturating_mul(excess)).min(DELAY_MAX)

@@ -15,9 +15,9 @@ const RESERVE_PART: u64 = 8;
 /// The format of an engine's files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EngineFormat {
-    /// That of [`FjallEngine`], which earlier releases read.
+    /// The format of [`FjallEngine`], which earlier releases read.
     Fjall,
-    /// That of [`TableEngine`].
+    /// The format of [`TableEngine`].
     Tables,
 }
 
@@ -44,10 +44,10 @@ impl EngineFormat {
         }
     }
 
-    /// Checks that `path` holds an engine of this format. Opening would create an empty one in place of one that was lost.
+    /// Checks that `path` holds an engine of this format. Opening would silently replace a lost engine with an empty one.
     ///
     /// # Errors
-    /// `Damaged` names what is missing; `Io`.
+    /// `Damaged` names the missing file; `Io`.
     pub fn check_exists(self, path: &Path) -> Result<(), EngineError> {
         if self == EngineFormat::Fjall {
             return FjallEngine::check_exists(path);

@@ -1,6 +1,6 @@
 //! The engine of data directories below cluster version 20: fjall 3, a log-structured merge tree, used through sorted ingestion only.
 //!
-//! What was checked in the sources of fjall 3.1.13 and lsm-tree 3.1.10, and what follows from it:
+//! The behaviour of fjall 3.1.13 and lsm-tree 3.1.10, checked in their sources, and its consequences:
 //!
 //! - **Ingestion is atomic and durable on return.** `Writer::finish` syncs each table file and then the folder;
 //!   `persist_version` writes the next manifest to its own file, syncs it and the folder, and then replaces `current` by
@@ -13,23 +13,23 @@
 //! - **Errors.** Blocks carry xxh3 checksums that are verified at every read from disk. Decoders behind them use
 //!   `expect`, and locks are poisoned by a panic inside, so every call here is contained by `catch_unwind` and a panic
 //!   becomes `Damaged`. The checksum of a manifest is written, and verified only here, before anything is opened.
-//! - **Opening deletes** what it takes for unfinished, so the files are checked before (see `check`).
-//! - **Compression** is chosen by level when a table is written, and a table that is only moved down stays as it is. That is the exception:
-//!   records of the node and of its replicas lie at both ends of nearly all tables' keys, so that levels overlap.
-//! - **Settings of a tree are kept with it**: one that exists goes on with the compression and the blocks that it was made with.
-//! - **Filters and indexes are in parts** of the size of a data block. As one block each, those of a table with a million
-//!   small records have megabytes, which a cache of ordinary size does not keep: every read would read and check them anew.
-//! - **A first opening that is killed** leaves files with which no later one succeeds. They are removed.
-//! - **A failed write leaves its tables behind until the next open.** On a full disk retries would eat the rest,
-//!   so free space is checked before each ingestion and each compaction. A merge may need more than that, and takes all
-//!   there is before it fails: what it wrote is deleted at once.
-//! - **Merged tables stay** while an older version of the tree names them, and the version before a merge is kept until
-//!   a later one, though nobody may read it. So old versions are let go after each merge, unless there is a snapshot,
-//!   and before the next one: what a snapshot kept may be the very room that a merge needs.
+//! - **Opening deletes** files that it considers unfinished, so they are checked first (see `check`).
+//! - **Compression** is chosen by level when a table is written, and a trivial move keeps it. Such moves are rare: records of the node
+//!   and its replicas lie at both ends of nearly every table's key range, so levels overlap.
+//! - **Settings are stored with a tree**: an existing tree keeps the compression and block size that it was created with.
+//! - **Filters and indexes are partitioned** to the size of a data block. Unpartitioned, they take megabytes for a table with a million
+//!   small records. An ordinary cache would not keep them, so every read would load and verify them again.
+//! - **A crash during the first open** leaves files that fail every later open. They are removed.
+//! - **A failed write leaves its tables behind until the next open.** On a full disk retries would use up the rest, so free space is
+//!   checked before each ingestion and compaction. A compaction may need more, and fills the disk before it fails: its output is
+//!   deleted at once.
+//! - **Compacted tables stay** while an older version of the tree names them, and fjall keeps the version before a compaction until a
+//!   later one, even without readers. So old versions are released after each compaction, unless there is a snapshot, and before the
+//!   next one, which may need the space that a snapshot pinned.
 //! - **Compaction** runs on a thread of ours (see `compactor`), with strategies of fjall (see `merger`), because fjall's
 //!   workers end at their first error. The two calls this needs (`AbstractTree::compact` and the tracker's watermark) are
-//!   public but hidden in fjall's documentation. A merge must never be interrupted by the tree's stop signal (it would install
-//!   what it had so far), so closing waits for the merge in progress.
+//!   public but hidden in fjall's documentation. The tree's stop signal must never interrupt a compaction (it would install its
+//!   partial output), so closing waits for the compaction in progress.
 
 mod check;
 mod files;
@@ -50,7 +50,7 @@ use fjall::config::{
 };
 use fjall::{AbstractTree, CompressionType, Database, Guard, Keyspace, KeyspaceCreateOptions, Readable, Snapshot};
 use large::{Ingested, WAIT_AT_TABLES};
-use merger::Merger;
+use merger::Compaction;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -73,8 +73,8 @@ const MEMTABLE_BYTES: u64 = 1024 * 1024;
 const JOURNAL_BYTES: u64 = 64 * 1024 * 1024;
 /// Open files kept by fjall.
 const MAX_OPEN_FILES: usize = 256;
-/// Compression by level. What lies in the first two is soon written again, and is 64 MiB and a few flushes at most: not worth the processors'
-/// time. Ingestion uses the second entry; the first is for memtables, which stay empty.
+/// Compression by level. The first two are soon rewritten and hold at most 64 MiB and a few flushes, so compressing them is not worth
+/// the CPU time. Ingestion uses the second entry; the first is for memtables, which stay empty.
 const COMPRESSION: [CompressionType; 3] = [CompressionType::None, CompressionType::None, CompressionType::Lz4];
 
 /// Settings of `FjallEngine`.
@@ -88,9 +88,9 @@ pub struct FjallOptions {
     pub reserve_bytes: u64,
     /// The reserve shrinks to this part (1/n) of the file system where that is less, so that small disks are usable.
     pub reserve_part: u64,
-    /// Free bytes below which tables are merged for the room that this gives back, whatever it costs. It refuses nothing.
+    /// Free bytes below which tables are compacted to free space, at any cost. It refuses no write.
     pub scarce_bytes: u64,
-    /// After so long without ingestion tables are merged for the readers' sake.
+    /// After this long without an ingestion, tables are compacted to speed up reads.
     pub calm_after: Duration,
 }
 
@@ -109,7 +109,7 @@ impl Default for FjallOptions {
 
 /// See the module.
 pub struct FjallEngine {
-    // Before the database: stopping waits for a merge that uses it.
+    // Dropped before the database: stopping waits for a compaction that uses it.
     compactor: Compactor,
     tree: Tree,
     reserve_bytes: u64,
@@ -125,20 +125,20 @@ struct Tree {
     ingesting: Arc<Mutex<()>>,
     /// The ingestions that may still have tables in the first level.
     ingested: Arc<Mutex<Vec<Ingested>>>,
-    /// When a part of a copy last came.
+    /// When a part of a snapshot was last ingested.
     copied_at: Arc<Mutex<Option<Instant>>>,
-    /// Every snapshot has a handle of what is inside. Locked while one is taken, and while old versions are let go.
+    /// Every snapshot holds a clone of the inner `Arc`. Locked while a snapshot is taken, and while old versions are released.
     snapshots: Arc<Mutex<Arc<()>>>,
-    /// Versions from before merges, each with the sequence number from which on nobody reads it. A table's file is deleted by whoever
-    /// holds it last: fjall would do so under the lock that every read takes, with all that was merged while a snapshot was open.
-    merged: Arc<Mutex<Vec<(u64, Version)>>>,
+    /// Versions from before compactions, each with the sequence number from which it has no readers. A table's last holder deletes its
+    /// file. fjall would do so under the lock that every read takes, for all tables compacted while a snapshot was open.
+    retired_versions: Arc<Mutex<Vec<(u64, Version)>>>,
     damage: Damage,
 }
 
 /// A version of the tree, whose type fjall does not name.
 type Version = Box<dyn Send>;
 
-/// The first damage that was found, for all who share it.
+/// The first damage that was found, shared by all clones.
 #[derive(Clone, Default)]
 struct Damage(Arc<OnceLock<String>>);
 
@@ -153,8 +153,8 @@ impl Damage {
         result
     }
 
-    /// As `contained`, for what only reads. A block that the disk cannot read is remembered as damage: it will hardly
-    /// come back. Who reads is told of `Io` all the same, because it may pass, and may come to all nodes at once.
+    /// As `contained`, for reads. An unreadable block is recorded as damage, because it rarely recovers. The reader still gets `Io`,
+    /// because the error may be transient and may hit all nodes at once.
     fn reading<T>(&self, f: impl FnOnce() -> Result<T, fjall::Error>) -> Result<T, EngineError> {
         self.contained(|| {
             f().inspect_err(|error| {
@@ -180,22 +180,22 @@ impl FjallEngine {
         }
         sync_entries(path).map_err(|e| EngineError::Io(format!("sync the engine's directories: {e}")))?;
         let reserve_bytes = options.reserve_bytes.min(tree.file_system()?.total / options.reserve_part.max(1));
-        let mut merger = Merger {
+        let mut compaction = Compaction {
             tree: tree.clone(),
             table_bytes: options.table_bytes,
             scarce_bytes: options.scarce_bytes,
             least_bytes: Purpose::Removal.reserve(reserve_bytes),
             failed: None,
         };
-        let compactor = Compactor::start(options.calm_after, move |pace| merger.round(pace))?;
+        let compactor = Compactor::start(options.calm_after, move |pace| compaction.round(pace))?;
         compactor.signal();
         Ok(FjallEngine { compactor, tree, reserve_bytes, table_bytes: options.table_bytes })
     }
 
-    /// Checks that the directory `path` holds an engine: `open` would create an empty one in place of one that was lost.
+    /// Checks that the directory `path` holds an engine: `open` would silently replace a lost engine with an empty one.
     ///
     /// # Errors
-    /// `Damaged` names what is missing; `Io`.
+    /// `Damaged` names the missing file; `Io`.
     pub fn check_exists(path: &Path) -> Result<(), EngineError> {
         check::check_exists(path).map_err(|e| translate_io(&e))
     }
@@ -233,7 +233,7 @@ impl FjallEngine {
     }
 }
 
-/// Makes the engine's own place durable: fjall syncs what is in its directories, but not every entry that leads there.
+/// Makes the engine's directories durable: fjall syncs their contents, but not every entry that leads to them.
 fn sync_entries(path: &Path) -> std::io::Result<()> {
     let parent = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
     [&path.join(KEYSPACES), path, parent].into_iter().try_for_each(|directory| File::open(directory)?.sync_all())
@@ -273,7 +273,7 @@ impl Tree {
             ingested: Arc::default(),
             copied_at: Arc::default(),
             snapshots: Arc::default(),
-            merged: Arc::default(),
+            retired_versions: Arc::default(),
             damage: Damage::default(),
         })
     }
@@ -293,27 +293,27 @@ impl Tree {
         Ok(())
     }
 
-    /// Lets go of all versions of the tree but the newest, and so of merged tables, unless a snapshot may need them.
-    fn forget_old_versions(&self) -> Result<(), fjall::Error> {
+    /// Releases all versions but the newest, and with them the compacted tables, unless a snapshot may need them.
+    fn release_old_versions(&self) -> Result<(), fjall::Error> {
         let snapshots = self.snapshots.lock();
         if Arc::strong_count(&snapshots) == 1 {
             let newest = self.database.visible_seqno();
             self.keyspace.tree.get_version_history_lock().maintenance(self.keyspace.path(), newest)?;
             drop(snapshots);
-            self.delete_merged(newest);
+            self.delete_retired(newest);
         }
         Ok(())
     }
 
-    /// Deletes the tables that were merged up to a sequence number, and that fjall has let go of.
-    fn delete_merged(&self, upto: u64) {
-        self.merged.lock().retain(|(unread_from, _)| *unread_from > upto);
+    /// Deletes the tables that were compacted up to a sequence number, and that fjall has released.
+    fn delete_retired(&self, upto: u64) {
+        self.retired_versions.lock().retain(|(unread_from, _)| *unread_from > upto);
     }
 
-    /// Deletes what a merge wrote before it failed: tables from `first` on that are not part of the tree.
+    /// Deletes the output of a failed compaction: tables from `first` on that are not part of the tree.
     fn remove_unfinished(&self, first: u64) -> std::io::Result<()> {
-        // Those of an ingestion are part of it only at its end.
-        let _nobody_ingests = self.ingesting.lock();
+        // An ingestion's tables join the tree only when it ends.
+        let _no_ingestion = self.ingesting.lock();
         let version = self.keyspace.tree.current_version();
         let is_part = |number| version.iter_tables().any(|table| table.id() == number);
         remove_tables(self.keyspace.path(), version.id(), |number| number >= first && !is_part(number))
@@ -387,7 +387,7 @@ impl Engine for FjallEngine {
         // Without the lock, which the compactor may want.
         self.wait_for_compaction()?;
         let _one_at_a_time = self.tree.ingesting.lock();
-        // The compactor may be able to make some.
+        // Compaction may be able to free space.
         self.check_room(purpose).inspect_err(|_| self.compactor.signal())?;
         let result = self.tree.damage.contained(|| self.tree.ingest(changes))?;
         if matches!(purpose, Purpose::Copy | Purpose::Repair) {
@@ -490,9 +490,8 @@ fn may_exist(key: &[u8]) -> bool {
 
 type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
-/// `start..end` as the tree takes it; `None` when nothing can lie there. Of a bound that is too long for a key only the beginning is
-/// used. No key lies between that and the whole bound but the beginning itself: it comes before the bound, so a range that starts
-/// there leaves it out, and one that ends there has it.
+/// `start..end` as the tree takes it; `None` when it is empty. A bound that is too long for a key is truncated. The truncated bound is
+/// the greatest possible key below the original, so it is excluded as a start and included as an end.
 fn bounds<'a>(start: &'a [u8], end: &'a [u8]) -> Option<Bounds<'a>> {
     let cut = |bound: &'a [u8]| bound.get(..MAX_ENGINE_KEY_BYTES).filter(|_| !may_exist(bound));
     match (cut(start), cut(end)) {
@@ -528,7 +527,7 @@ fn contained<T>(f: impl FnOnce() -> Result<T, fjall::Error>) -> Result<T, Engine
     }
 }
 
-/// What the disk says of a block that it cannot read, if the error is about that.
+/// The error's message, if it reports an unreadable block.
 fn unreadable(error: &fjall::Error) -> Option<String> {
     use fjall::{Error, LsmError};
     match error {
@@ -546,7 +545,7 @@ fn translate(error: fjall::Error) -> EngineError {
         Error::Locked => EngineError::Io("another process uses this data directory".into()),
         Error::Poisoned => EngineError::Io("an earlier write failed; the engine must be reopened".into()),
         Error::KeyspaceDeleted => EngineError::Io("the engine is closed".into()),
-        // What remains says that bytes were not what was written: checksums, tags, headers, versions, missing files.
+        // The remaining errors mean corruption: checksums, tags, headers, versions, missing files.
         other => EngineError::Damaged(other.to_string()),
     }
 }
@@ -567,7 +566,7 @@ fn translate_io(error: &std::io::Error) -> EngineError {
 mod tests {
     use super::*;
 
-    /// It would be met again by each process that only ended for it.
+    /// A process that merely exited on it would hit it again after each restart.
     #[test]
     fn a_block_that_cannot_be_read_is_remembered() {
         for (errno, is_remembered) in [(Errno::IO, true), (Errno::MFILE, false)] {

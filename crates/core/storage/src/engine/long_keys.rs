@@ -121,7 +121,7 @@ fn has_long_keys(view: &dyn View, start: &[u8], end: &[u8]) -> Result<bool, Engi
     Ok(found)
 }
 
-/// What [`LongKeys`] wraps.
+/// The engine or snapshot that [`LongKeys`] wraps.
 pub(crate) trait Inner {
     fn view(&self) -> &dyn View;
 
@@ -279,6 +279,10 @@ impl Engine for LongKeys<Arc<dyn Engine>> {
 
     fn stats(&self) -> Option<super::EngineStats> {
         self.inner.stats()
+    }
+
+    fn check_invariants(&self) {
+        self.inner.check_invariants();
     }
 
     fn compact(&self) {

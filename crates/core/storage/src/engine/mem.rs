@@ -1,5 +1,4 @@
-//! An engine in memory for tests and the simulator. Clones share the contents, so a clone kept aside plays the disk
-//! that survives when everything else is dropped.
+//! An in-memory engine for tests and the simulator. Clones share the contents, so a retained clone acts as the disk that survives a restart.
 
 use super::value::copied;
 use super::{Change, DamagedTable, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
@@ -11,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-/// What shall go wrong, until healed.
+/// An injected fault, active until `heal`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Every read fails with this error.
@@ -30,7 +29,7 @@ struct Contents {
     faults: Vec<Fault>,
     /// Keys that cannot be read until they are salvaged.
     corrupt: Vec<Vec<u8>>,
-    /// Whether copies are refused until then.
+    /// Whether snapshots are refused while there are corrupt keys.
     is_crowded: bool,
 }
 
@@ -67,7 +66,7 @@ impl MemEngine {
         self.contents.write().faults.clear();
     }
 
-    /// Number of keys, whoever they belong to.
+    /// The number of keys of all replicas and of the node.
     #[must_use]
     pub fn key_count(&self) -> usize {
         self.contents.read().map.len()

@@ -27,7 +27,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 pub const MIGRATION_EXTENSIONS: [&str; 2] = ["next", "fjall"];
 /// Tables' worth of records that are held in memory and ingested at once.
 const BATCH_TABLES: u64 = 2;
-/// What a record takes in memory beside its key and value.
+/// Memory overhead of a record beside its key and value.
 const RECORD_OVERHEAD_BYTES: u64 = 96;
 
 /// How far a migration has come.
@@ -55,7 +55,7 @@ pub enum MigrationStep {
     Switched,
 }
 
-/// Is told each step. `Break` stops the migration there, and leaves the files as a crash would.
+/// Called at each step. `Break` stops the migration there, and leaves the files as a crash would.
 type Observer<'a> = &'a mut dyn FnMut(MigrationStep) -> ControlFlow<()>;
 
 /// The migration of one engine directory. Nothing else may use the directory meanwhile.
@@ -77,7 +77,7 @@ impl Migration {
     /// Completes or undoes a migration that was interrupted. Call it before anything else looks at the engine's directory.
     ///
     /// # Errors
-    /// Of the file system.
+    /// File system errors.
     pub fn recover(&self) -> Result<(), EngineError> {
         if !exists(&self.copy)? {
             return Ok(());
@@ -91,7 +91,7 @@ impl Migration {
     /// Deletes fjall's files after a migration. Call it once the table engine has opened.
     ///
     /// # Errors
-    /// Of the file system.
+    /// File system errors.
     pub fn remove_source(&self) -> Result<(), EngineError> {
         remove(&self.old)
     }

@@ -44,7 +44,7 @@ pub const MAX_ENGINE_KEY_BYTES: usize = u16::MAX as usize;
 /// A change to be ingested. Its key comes in two parts, which the engine joins as it copies them.
 #[derive(Clone, Copy, Debug)]
 pub struct Change<'a> {
-    /// What the key begins with.
+    /// The key's prefix.
     pub prefix: &'a [u8],
     /// The rest of the key.
     pub key: &'a [u8],
@@ -66,16 +66,16 @@ impl<'a> Change<'a> {
     }
 }
 
-/// What an ingestion is for. The more easily it is done without, the more of the disk it leaves free for the others.
+/// The purpose of an ingestion. The less urgent it is, the more free space it must leave for the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
-    /// It only removes keys, so that room comes back.
+    /// It only removes keys, which frees space.
     Removal,
     /// Applied state and records: as long as these wait, the log cannot be freed.
     State,
-    /// A snapshot beside the state that it replaces. Should it not fit, there must be room to remove it again.
+    /// A snapshot beside the state that it replaces. If it does not fit, there must be space left to remove it.
     Copy,
-    /// A snapshot in place of state that was discarded. It must fit where that did, so also on a disk that counts as full.
+    /// A snapshot in place of discarded state. It must fit where that state did, even on a disk that counts as full.
     Repair,
 }
 
@@ -86,7 +86,7 @@ impl Purpose {
             Purpose::Removal => state_bytes / 4,
             Purpose::State => state_bytes,
             Purpose::Repair => state_bytes.saturating_add(state_bytes / 4),
-            // Tables must be compacted after a copy was given up.
+            // Tables must be compacted after a snapshot was abandoned.
             Purpose::Copy => state_bytes.saturating_mul(4),
         }
     }
@@ -130,10 +130,10 @@ impl DamagedTable {
 
 /// A durable ordered map. Reading (`View`) uses full engine keys and may go on during every other call.
 pub trait Engine: View + Send + Sync + 'static {
-    /// Whether there is room for an ingestion.
+    /// Checks that there is enough free space for an ingestion.
     ///
     /// # Errors
-    /// `Full` when there is not, `Io` when that cannot be found out.
+    /// `Full` when there is not, `Io` when it cannot be measured.
     fn check_room(&self, purpose: Purpose) -> Result<(), EngineError>;
 
     /// Free bytes that compaction needs beyond the configured reserve. Writers must treat them as used, or deletions on a full disk
@@ -145,14 +145,14 @@ pub trait Engine: View + Send + Sync + 'static {
     /// Applies `changes`, which ascend strictly by key, all or none. When it returns they survive a crash.
     ///
     /// # Errors
-    /// `Full` when there is no room, and `Damaged` for unsorted or oversized keys: then nothing changed. After `Io`
-    /// nothing is visible in this process, but a later open may find the changes in place.
+    /// `Full` when they do not fit, and `Damaged` for unsorted or oversized keys: then nothing changed. After `Io` nothing is visible
+    /// in this process, but a later open may find the changes in place.
     fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), EngineError>;
 
-    /// The state as of this moment, unaffected by later changes. It keeps the space of what it can see, so drop it soon.
+    /// A point-in-time view, unaffected by later changes. It pins the files that it reads, so drop it soon.
     ///
     /// # Errors
-    /// When the engine is beyond use.
+    /// When the engine is unusable.
     fn snapshot(&self) -> Result<Box<dyn View + Send + Sync>, EngineError>;
 
     /// Bytes on disk of `start..end`, roughly: tables that are only partly inside count half.
@@ -166,8 +166,7 @@ pub trait Engine: View + Send + Sync + 'static {
     /// Bytes on disk by the data key that seals them. A key that is not listed is not needed to read any of the engine's files.
     fn bytes_by_key(&self) -> BTreeMap<KeyId, u64>;
 
-    /// What was found damaged since it was opened, if anything: parts of the data cannot be read any more, and reorganization
-    /// has to stop at them.
+    /// The damage found since the engine was opened, if any: some data is unreadable, and compaction cannot get past it.
     fn damage(&self) -> Option<String> {
         None
     }
@@ -194,8 +193,8 @@ pub trait Engine: View + Send + Sync + 'static {
         self.damage().map_or(Ok(Vec::new()), |why| Err(EngineError::Damaged(why)))
     }
 
-    /// Durably replaces a damaged table by what can be read of it. Keys in its lost ranges are removed unless they were written
-    /// after the table, so no older value reappears.
+    /// Durably replaces a damaged table by its readable entries. Keys in its lost ranges are removed unless they were written after the
+    /// table, so no older value reappears.
     ///
     /// # Errors
     /// As `ingest`; `Damaged` if other ranges are lost than `table` says.
@@ -215,6 +214,12 @@ pub trait Engine: View + Send + Sync + 'static {
     fn stats(&self) -> Option<EngineStats> {
         None
     }
+
+    /// Checks the engine's in-memory structures, for the simulator. It does no I/O.
+    ///
+    /// # Panics
+    /// If an invariant of the engine is violated.
+    fn check_invariants(&self) {}
 
     /// Asks for compaction in the background, which also rewrites files that the active key does not seal. Returns at once.
     fn compact(&self);

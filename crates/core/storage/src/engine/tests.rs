@@ -83,7 +83,7 @@ fn keeps_its_promises(engine: &dyn Engine) {
     assert_eq!(engine.get(b"d").unwrap(), Some(b("2")));
 }
 
-/// Whoever reads may ask for keys that are too long to exist, and for ranges between such keys. `longest` is the only key from `k` on.
+/// Readers may ask for keys that are too long to exist, and for ranges between such keys. `longest` is the only key from `k` on.
 fn takes_any_key(view: &dyn View, longest: &Bytes) {
     let behind = |more: &[u8]| [longest, more].concat();
     assert_eq!(view.get(&behind(b"a")).unwrap(), None);
@@ -201,7 +201,7 @@ fn many_small_ingestions_do_not_pile_up() {
     assert!(files < 60, "{files} table files");
 }
 
-/// Nobody reads what was merged: on a full disk it would take the room that the next merge needs.
+/// Compacted tables have no readers, and on a full disk they would take the space that the next compaction needs.
 #[test]
 fn merged_tables_are_deleted_at_once() {
     let dir = tempfile::tempdir().unwrap();
@@ -244,7 +244,7 @@ fn a_snapshot_outlives_merges() {
     assert_eq!(engine.get(b"key042").unwrap(), Some(b("new")));
 }
 
-/// They may take all the room that there is, and then nothing can be merged any more.
+/// They may take all free space, and then nothing can be compacted any more.
 #[test]
 fn tables_that_only_a_snapshot_kept_are_deleted_without_a_merge() {
     let dir = tempfile::tempdir().unwrap();
@@ -304,7 +304,7 @@ fn what_stays_is_compressed() {
     eventually("the lower levels are compressed", || engine.disk_bytes() < plain / 3);
 }
 
-/// A disk that was filled by overwriting takes no writes, and nothing else would merge tables.
+/// A disk that was filled by overwriting takes no writes, and nothing else would trigger compaction.
 #[test]
 fn hidden_values_give_their_room_back_when_there_is_little_and_nobody_writes() {
     let dir = tempfile::tempdir().unwrap();
@@ -361,7 +361,7 @@ fn a_reserve_of_space_refuses_ingestion_and_changes_nothing() {
     ingest(&on_disk(dir.path()), &[("a", Some("2"))]).unwrap();
 }
 
-/// A snapshot that does not fit must leave room to remove it again, and a removal is possible when nothing else is.
+/// A snapshot that does not fit must leave space to remove it again, and a removal is possible when nothing else is.
 #[test]
 fn copies_end_before_state_and_state_before_removals() {
     let dir = tempfile::tempdir().unwrap();

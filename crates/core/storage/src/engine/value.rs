@@ -1,4 +1,4 @@
-//! Values as they are kept in memory, in the cache, by readers, and by tables where they are long: in allocations of their own.
+//! In-memory values in allocations of their own: for the cache, for readers, and for long values in memtables.
 //!
 //! Log entries carry many changes, and one small value must not keep its whole entry in memory, so values are copied out. A
 //! short one is copied beside its reference count, into one allocation: a reader that clones it misses the processor's

@@ -1,4 +1,4 @@
-//! Freeing space while entries wait for some.
+//! Truncating logs ahead of write sets that wait for free space.
 
 use super::writer::LogWriter;
 use super::{LogError, Record, WriteSet};
@@ -6,16 +6,15 @@ use crate::disk::Disk;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::ShardId;
 
-/// Starts of one shard that go ahead: how many, and the last one, which says it for all.
+/// The `Start` records of one shard that are written early: their count, and the last one, which supersedes the others.
 type Starts = (usize, Record);
 
 impl<D: Disk> LogWriter<D> {
-    /// For write sets that wait, in order, because the first one found no room: what frees some may stand behind it.
-    /// Writes and syncs the starts among them that only let go of old entries, and takes them out of the sets. Returns
-    /// what it wrote, which is nothing when there is no room for as much as that.
+    /// For a queue of write sets whose first one failed with `Full`: later sets may hold truncations that free space. Writes and syncs
+    /// the `Start` records that only drop old entries, and removes them from the sets. Returns the written records: none if even they
+    /// do not fit.
     ///
-    /// Such a start may overtake what waits: it names an entry that the log holds durably and that was applied, and
-    /// whatever waits of the same shard concerns later ones.
+    /// The reordering is safe: such a record names a durable, applied entry, and the shard's waiting records concern later entries.
     ///
     /// # Errors
     /// As `append` and `sync`, `Full` apart.
@@ -47,7 +46,7 @@ impl<D: Disk> LogWriter<D> {
         Ok(written)
     }
 
-    /// Of each shard the first starts, up to one that is about a snapshot, or the end of the shard's life.
+    /// Each shard's leading `Start` records, up to the first snapshot installation or `Remove`.
     fn starts_ahead<'r>(&self, records: impl Iterator<Item = &'r Record>) -> BTreeMap<ShardId, Starts> {
         let log = self.shared.read();
         let holds = |shard: ShardId, index: u64, term: u64| {

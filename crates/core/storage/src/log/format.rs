@@ -18,7 +18,7 @@ pub(crate) const FORMAT_ENCRYPTED: u32 = 2;
 pub(crate) const MAGIC: [u8; 8] = *b"POLDRLOG";
 /// Bytes before the first record: a page of its own, so that appending never rewrites the header's sectors.
 pub(crate) const SEGMENT_HEADER_BYTES: u32 = 4096;
-/// Bytes of the header that carry something; the rest of its page is zero.
+/// Used bytes of the header; the rest of its page is zero.
 pub(crate) const SEGMENT_HEADER_USED: usize = 64;
 /// Bytes before a record's payload.
 pub(crate) const RECORD_HEADER_BYTES: usize = 36;
@@ -38,11 +38,11 @@ pub(crate) const INDEX_LIMIT: u64 = 1 << 62;
 const _: () = assert!(SEGMENT_HEADER_BYTES.is_multiple_of(RECORD_ALIGN));
 const _: () = assert!(SEGMENT_HEADER_USED <= SEGMENT_HEADER_BYTES as usize);
 
-/// What a record is. Values are persisted: never reuse one. Zero is never a tag, so zeroed space holds no record.
+/// The type of a record. Values are persisted: never reuse one. Zero is never a tag, so zeroed space holds no record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub(crate) enum Tag {
-    /// Ends a round: everything since `round_start` counts, or nothing of it.
+    /// Ends a round: all records since `round_start` take effect, or none.
     Commit = 1,
     /// An entry; it replaces everything of its shard at or above its index.
     Entry = 2,
@@ -54,7 +54,7 @@ pub(crate) enum Tag {
     Start = 5,
     /// The log begins after this position; all entries are gone.
     Reset = 6,
-    /// Everything written before about this shard is void.
+    /// Voids all earlier records of this shard.
     Remove = 7,
     /// Start and hard state copied forward from a segment about to be freed.
     Group = 8,
@@ -76,7 +76,7 @@ impl Tag {
     }
 }
 
-/// What a record says of itself before its payload.
+/// The fixed fields before a record's payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct RecordHeader {
     pub checksum: u32,
@@ -92,12 +92,12 @@ pub(crate) struct RecordHeader {
 }
 
 impl RecordHeader {
-    /// Reads a header if these bytes are one of this segment.
+    /// Parses a header; `None` unless it verifies under this segment's seed.
     pub(crate) fn parse(b: &[u8], seed: u32) -> Option<RecordHeader> {
         if b.len() < RECORD_HEADER_BYTES {
             return None;
         }
-        // Cheap refusals first: a search looks at every eighth byte of a segment.
+        // Cheap checks first: a search tries every eighth byte of a segment.
         let tag = Tag::from_u8(b[32])?;
         if b[34] > 1 || b[35] != 0 {
             return None;
@@ -145,7 +145,7 @@ pub(crate) fn group_size() -> u64 {
     record_size(GROUP_PAYLOAD)
 }
 
-/// Where every checksum of a segment starts from.
+/// The initial value of every checksum in a segment.
 pub(crate) fn seed(identity: u64, sequence: u32) -> u32 {
     let mut b = Vec::with_capacity(16);
     b.put_u32(FORMAT_VERSION);
@@ -161,7 +161,7 @@ pub(crate) struct Commit {
     pub round_start: u32,
     /// Everything of this segment before this offset was synced when the round was written.
     pub synced: u32,
-    /// Rises with every opening of the log, so that the remains of a cut tail are never taken for a continuation.
+    /// Rises each time the log is opened, so that the remains of a torn tail are never taken for a continuation.
     pub epoch: u32,
     /// Segments below this one are free.
     pub base: u32,
@@ -205,14 +205,14 @@ impl Commit {
     }
 }
 
-/// What a record carries beyond its header, entries apart.
+/// The decoded payload of a record other than an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Body {
     /// Nothing, or an entry's data, which recovery does not keep.
     None,
     /// The vote.
     HardState(u64),
-    /// A moved hard state, and whether the group is fenced.
+    /// A moved hard state, and whether the group is quarantined.
     Group(HardState, bool),
 }
 
@@ -235,7 +235,7 @@ impl Body {
     }
 }
 
-/// Builds one round in a buffer that is used again and again.
+/// Builds one round in a reusable buffer.
 #[derive(Default)]
 pub(crate) struct Encoder {
     /// Encrypts entries, if they are to be encrypted.
@@ -247,7 +247,7 @@ pub(crate) struct Encoder {
     shards: Vec<(ShardId, u32)>,
 }
 
-/// What is left of the buffer after an unusually large round; one of ordinary size fits without allocating.
+/// The capacity that the buffer keeps after an unusually large round. An ordinary round fits without allocating.
 const BUFFER_KEEP_BYTES: usize = 4 << 20;
 
 impl Encoder {
@@ -279,13 +279,13 @@ impl Encoder {
         self.put(tag, shard, at.term, at.index, 0, &[]);
     }
 
-    /// A group's start, hard state and fence.
-    pub(crate) fn group(&mut self, shard: ShardId, start: Position, state: &HardState, fenced: bool) {
+    /// A group's start, hard state and quarantine flag.
+    pub(crate) fn group(&mut self, shard: ShardId, start: Position, state: &HardState, quarantined: bool) {
         let mut payload = Vec::with_capacity(GROUP_PAYLOAD);
         for v in [state.term, state.vote, state.commit] {
             payload.put_u64(v);
         }
-        payload.put_u8(u8::from(fenced));
+        payload.put_u8(u8::from(quarantined));
         self.put(Tag::Group, shard, start.term, start.index, 0, &payload);
     }
 
@@ -344,9 +344,9 @@ impl Encoder {
 /// The header of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SegmentHeader {
-    /// Its place in the order of segments.
+    /// Its sequence number.
     pub sequence: u32,
-    /// Whose log this is.
+    /// See `LogOptions::identity`.
     pub identity: u64,
     /// Bytes of the file.
     pub length: u32,
@@ -356,7 +356,7 @@ pub(crate) struct SegmentHeader {
     pub key: KeyId,
 }
 
-/// What the first bytes of a file turned out to be.
+/// The result of decoding a segment header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum HeaderRead {
     /// A header of this format.

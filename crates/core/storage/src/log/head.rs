@@ -1,7 +1,7 @@
-//! The head marker: an empty file whose name says which segment is the newest with a synced round in it.
+//! The head marker: an empty file whose name identifies the newest segment with a synced round.
 //!
-//! Segments vouch for their predecessors, but nothing in them vouches for the newest: without the marker, a log that lost it would look
-//! like one that ended earlier. The marker may lag behind, or be missing; then it proves less, and is brought up to date at the next sync.
+//! Each segment proves that its predecessor exists, but no segment proves the newest: without the marker, losing it would look like a
+//! shorter log. The marker may lag or be missing; then it proves less, and the next sync updates it.
 
 use super::LogError;
 use super::pool::Name;
@@ -15,7 +15,7 @@ impl Head {
     pub(crate) fn find<D: Disk>(disk: &D, names: &[Name]) -> Head {
         let markers = || names.iter().filter_map(|name| if let Name::Head(n) = name { Some(*n) } else { None });
         let newest = markers().max();
-        // One that stays is ignored the next time, too.
+        // If a removal fails, the next recovery ignores that marker too.
         markers().filter(|n| Some(*n) != newest).for_each(|older| drop(disk.remove(&Name::Head(older).text())));
         Head(newest)
     }
@@ -25,8 +25,7 @@ impl Head {
         self.0
     }
 
-    /// Durably records that the segment `sequence` holds a synced round. Where the disk has no room for that, the marker lags until a
-    /// later call.
+    /// Durably records that the segment `sequence` holds a synced round. On a full disk, the marker lags until a later call.
     ///
     /// # Errors
     /// `Poisoned` when the directory could not be synced.

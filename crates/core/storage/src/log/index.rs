@@ -1,4 +1,11 @@
-//! Where every live entry lies, and how much of every segment is alive. Readers share it; only a sync changes it.
+//! The in-memory index: the location of every live entry, and the live bytes of every segment. Readers share it, and see a change once
+//! it is synced.
+//!
+//! Invariants:
+//! - A group's entries are consecutive from `start.index + 1`. `start.index` never decreases, and `last_index < INDEX_LIMIT`.
+//! - A quarantined group has no entries.
+//! - Every entry, and every record that holds a group's state, is in an indexed segment.
+//! - Σ `Group::bytes` = Σ `Segment::live`.
 
 use super::format;
 use super::{Damage, HardState, LogError, Position};
@@ -37,18 +44,18 @@ impl Location {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Group {
     pub start: Position,
-    /// The segment of the record that says `start`; `None` while no record does.
+    /// The segment of the record that holds `start`, if any.
     pub start_at: Option<u32>,
     pub hard_state: HardState,
-    /// The segment of the record that says `hard_state`.
+    /// The segment of the record that holds `hard_state`, if any.
     pub hard_at: Option<u32>,
     /// The entries after `start`, in order.
     pub entries: VecDeque<Location>,
     /// Bytes of `entries` on disk.
     pub bytes: u64,
-    /// Set when something of this group is damaged: segment and offset.
+    /// The segment and offset of the damage for which this group is quarantined.
     pub fence: Option<(u32, u32)>,
-    /// The segment of the record that says so; `None` while only the damage itself does.
+    /// The segment of the record that persists the quarantine; `None` while the damage itself is the only evidence.
     pub fence_at: Option<u32>,
 }
 
@@ -76,7 +83,7 @@ impl Group {
     }
 
     /// # Errors
-    /// `Damaged` when the group is fenced.
+    /// `Damaged` when the group is quarantined.
     pub(crate) fn check(&self, shard: ShardId) -> Result<(), LogError> {
         match self.fence {
             Some((segment, offset)) => Err(LogError::Damaged(Damage { shard: Some(shard), segment, offset })),
@@ -84,8 +91,8 @@ impl Group {
         }
     }
 
-    /// The oldest segment that must stay for start, hard state or fence to be known; 0 for a fence that no record says: what
-    /// proves the damage may be anywhere.
+    /// The oldest segment that recovery needs for the start, hard state or quarantine. 0 for a quarantine that no record persists: the
+    /// evidence of the damage may be in any segment.
     pub(crate) fn state_at(&self) -> Option<u32> {
         match self.fence {
             Some(_) => Some(self.fence_at.unwrap_or(0)),
@@ -97,7 +104,7 @@ impl Group {
 /// A segment in use.
 pub(crate) struct Segment<F> {
     pub file: Arc<F>,
-    /// Where its checksums start from.
+    /// The seed of its checksums.
     pub seed: u32,
     /// Bytes of the file.
     pub length: u64,
@@ -137,13 +144,13 @@ pub(crate) enum Change {
     Remove {
         shard: ShardId,
     },
-    /// Start, hard state and fence were copied.
+    /// Start, hard state and quarantine flag were copied.
     State {
         shard: ShardId,
         segment: u32,
     },
     /// Damage was found while copying.
-    Fence {
+    Quarantine {
         shard: ShardId,
         segment: u32,
         offset: u32,
@@ -181,7 +188,7 @@ impl<F: DiskFile> Index<F> {
                 (group.start_at, group.hard_at) = (Some(segment), Some(segment));
                 group.fence_at = group.fence.map(|_| segment);
             }
-            Change::Fence { shard, segment, offset } => {
+            Change::Quarantine { shard, segment, offset } => {
                 let group = self.groups.entry(shard).or_default();
                 (group.fence, group.fence_at) = (Some((segment, offset)), Some(segment));
                 group.bytes = 0;
@@ -193,6 +200,11 @@ impl<F: DiskFile> Index<F> {
 
     fn append(&mut self, shard: ShardId, first: u64, locations: &[Location]) {
         let group = self.groups.entry(shard).or_default();
+        assert!(group.fence.is_none(), "a quarantined group takes no entries");
+        assert!(
+            group.start.index < first && first <= group.last_index() + 1,
+            "entries begin after the log's start and leave no gap"
+        );
         let keep = first.saturating_sub(group.start.index + 1) as usize;
         let replaced = if keep < group.entries.len() { group.entries.split_off(keep) } else { VecDeque::new() };
         group.bytes -= replaced.iter().map(Location::size).sum::<u64>();
@@ -220,6 +232,8 @@ impl<F: DiskFile> Index<F> {
 
     fn start(&mut self, shard: ShardId, start: Position, reset: bool, segment: u32) {
         let group = self.groups.entry(shard).or_default();
+        assert!(group.start.index <= start.index, "a log's start never moves back");
+        assert!(reset || start.index <= group.last_index(), "only a reset moves the start beyond the last entry");
         let gone = if reset { u64::MAX } else { start.index.saturating_sub(group.start.index) };
         let gone = gone.min(group.entries.len() as u64) as usize;
         let rest = group.entries.split_off(gone);
@@ -241,6 +255,30 @@ impl<F: DiskFile> Index<F> {
                 segment.live = segment.live.saturating_sub(bytes);
             }
         }
+    }
+
+    /// Asserts the module's invariants. Of each group's entries it looks at the first and the last.
+    pub(crate) fn check_invariants(&self) {
+        for (shard, group) in &self.groups {
+            assert!(group.last_index() < format::INDEX_LIMIT, "{shard}: indexes stay below the limit");
+            assert_eq!(
+                group.entries.is_empty(),
+                group.bytes == 0,
+                "{shard}: a group has bytes exactly if it has entries"
+            );
+            assert!(group.fence.is_none() || group.entries.is_empty(), "{shard}: a quarantined group has no entries");
+            for entry in group.entries.front().into_iter().chain(group.entries.back()) {
+                let live = self.segments.get(&entry.segment).map_or(0, |segment| segment.live);
+                assert!(entry.size() <= live, "{shard}: an entry counts as live in an indexed segment");
+            }
+            let state_at = if group.fence.is_some() { group.fence_at } else { group.state_at() };
+            assert!(
+                state_at.is_none_or(|at| self.segments.contains_key(&at)),
+                "{shard}: a group's state is copied forward before its segment is freed"
+            );
+        }
+        let live: u64 = self.segments.values().map(|segment| segment.live).sum();
+        assert_eq!(live, self.live_bytes(), "segments and groups count the same live bytes");
     }
 
     /// Bytes of all segment files in use.

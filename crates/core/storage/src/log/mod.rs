@@ -4,16 +4,17 @@
 //!   WriteSet ─ append ─▶ round: record record … commit ─ write_at ─▶ current segment ─ sync ─▶ visible to LogReader
 //!                                                                          │ full
 //!   00000004.log  00000005.log  00000006.log ◀──────── rotate ─────────────┘
-//!     └── reclaim: copy the small live rest into the current segment, raise `base`, recycle the file ──▶ 00000007.free
+//!     └── reclaim: copy the few live entries into the current segment, raise `base`, recycle the file ──▶ 00000007.free
 //! ```
 //!
 //! Invariants:
-//! - A round counts as a whole or not at all; it never spans segments. A segment is synced before the next one is written.
-//! - Segments are freed from the oldest on. So a record that voids others (a replaced suffix, a start, a removal) never
-//!   outlives what it voids, and never has to be kept for its own sake.
-//! - A file is called `NNNNNNNN.log` only after its header is durable, and no longer before it is overwritten.
+//! - A round is atomic and never spans segments. A segment is synced before the next one is written.
+//! - Segments are freed oldest first. So a record that voids others (a replaced suffix, a start, a removal) is never freed before them,
+//!   and need not be kept for its own sake.
+//! - `base` ≤ the segment of every live record ≤ the current segment.
+//! - A file is named `NNNNNNNN.log` only after its header is durable, and loses that name before it is overwritten.
 //! - Before a round counts as synced, the head marker names its segment: losing the newest segment is damage, not a shorter log.
-//! - Bytes are verified whenever they are read; what was synced and does not verify is damage, never a torn tail.
+//! - Every read verifies checksums. Synced bytes that do not verify are damage, never a torn tail.
 //! - New entries are encrypted with the active key. A file holds nothing under an older key than the one in its header, so it is
 //!   recycled only while that key is active. A key that is missing or wrong is never reported as damage.
 //!
@@ -51,16 +52,16 @@ use std::io;
 use std::sync::Arc;
 use stdx::ShardId;
 
-/// The door: opening a log.
+/// Opens logs.
 pub struct Log;
 
 impl Log {
-    /// Opens the log in `disk`, creating it when there is none, and recovers what was synced. The writer belongs to one
-    /// thread; readers may be cloned into any.
+    /// Opens the log in `disk`, creating it if absent, and recovers all synced rounds. The writer belongs to one thread; readers may be
+    /// cloned into any.
     ///
     /// # Errors
-    /// `Newer` and `Foreign` when a segment is not ours to read; `Full` when there is no room for the first segment; `Io`.
-    /// Damage is not an error here but part of `Recovered`: groups that it does not touch go on.
+    /// `Newer` and `Foreign` for a segment of a later format or another log; `Full` when the first segment does not fit; `Io`. Damage
+    /// is no error, but is reported in `Recovered`: unaffected groups continue.
     pub fn open<D: Disk>(disk: D, options: LogOptions) -> Result<(LogWriter<D>, LogReader<D>, Recovered), LogError> {
         Log::open_with_keys(disk, options, Arc::new(NoKeys))
     }
@@ -85,18 +86,18 @@ pub struct LogEntry {
     pub term: u64,
     /// Its position, from 1.
     pub index: u64,
-    /// What `data` is: the consensus side's tag, kept as it is.
+    /// The type of `data`: the consensus side's tag, opaque to the log.
     pub kind: u8,
     /// The payload.
     pub data: Bytes,
 }
 
-/// What a replica must never forget.
+/// Raft's persistent state of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HardState {
     /// The latest term seen.
     pub term: u64,
-    /// Whom this replica voted for in `term`; 0 for nobody.
+    /// The candidate that this replica voted for in `term`; 0 for none.
     pub vote: u64,
     /// The highest index known to be committed.
     pub commit: u64,
@@ -117,14 +118,14 @@ pub enum Record {
     /// Entries with consecutive indexes. The first may be at most one beyond the last entry; everything of the shard at or
     /// above it is replaced.
     Entries {
-        /// Whose log.
+        /// The shard.
         shard: ShardId,
         /// The entries.
         entries: Vec<LogEntry>,
     },
     /// Term, vote and commit index.
     HardState {
-        /// Whose.
+        /// The shard.
         shard: ShardId,
         /// The state.
         state: HardState,
@@ -133,22 +134,22 @@ pub enum Record {
     /// gone. Entries above it stay if the log holds exactly this position; otherwise (a snapshot beyond the last entry, or
     /// of another history) all are gone.
     Start {
-        /// Whose log.
+        /// The shard.
         shard: ShardId,
         /// The last entry that is gone.
         index: u64,
         /// Its term.
         term: u64,
     },
-    /// Everything about the shard is gone, its fence after damage included.
+    /// Removes all of the shard's state, its quarantine included.
     Remove {
-        /// Whose log.
+        /// The shard.
         shard: ShardId,
     },
 }
 
 impl Record {
-    /// Whose log it is about.
+    /// The shard that it applies to.
     #[must_use]
     pub fn shard(&self) -> ShardId {
         match self {
@@ -171,8 +172,8 @@ pub struct WriteSet {
 /// How a log is kept.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// Whose log this is (cluster, node and worker, hashed with a secret: whoever knows it can write entries that look like records).
-    /// A log of another identity is refused.
+    /// Identifies the log: cluster, node and worker, hashed with a secret, because knowing it allows forging records inside entries. A
+    /// log of another identity is refused.
     pub identity: u64,
     /// Bytes of a segment file. A larger round gets a segment of its own size.
     pub segment_bytes: u32,
@@ -188,7 +189,7 @@ impl Default for LogOptions {
     }
 }
 
-/// Smallest segment: the header's page and as much again three times.
+/// Smallest segment: four pages, one of them the header.
 pub const SEGMENT_BYTES_MIN: u32 = 16 << 10;
 /// Largest segment to configure; offsets are 32 bits and a large round must still fit beside.
 pub const SEGMENT_BYTES_MAX: u32 = 1 << 30;
@@ -197,10 +198,10 @@ pub const ENTRY_BYTES_MAX: usize = 256 << 20;
 /// Largest encoded write set.
 pub const ROUND_BYTES_MAX: u64 = 1 << 30;
 
-/// A place in the log whose bytes are not what was synced there.
+/// A place in the log whose synced bytes are corrupt or missing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Damage {
-    /// Whose records are hurt. `None` when that is lost too: every group of the log that was known is fenced then.
+    /// The affected shard. `None` if it cannot be determined: every known group of the log is then quarantined.
     pub shard: Option<ShardId>,
     /// The segment's sequence number.
     pub segment: u32,
@@ -225,26 +226,26 @@ impl fmt::Display for Damage {
     }
 }
 
-/// Why the log refused.
+/// Why a log operation failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LogError {
-    /// No room. Nothing was written and the log is as it was; it accepts again when space returns.
+    /// The disk is full. Nothing was written, and the log accepts writes again once space is freed.
     #[error("the log's disk is full")]
     Full,
-    /// A write or sync failed earlier: what is on the disk is unknown, so this process must stop.
+    /// A write or sync failed earlier. The disk's contents are unknown, so this process must stop.
     #[error("the log failed to write earlier and is stopped")]
     Poisoned,
-    /// The operating system refused.
+    /// An operating system error.
     #[error("log {operation}: {text}")]
     Io {
-        /// What was tried.
+        /// The failed operation.
         operation: &'static str,
         /// The system's class of error.
         kind: io::ErrorKind,
-        /// The system's words.
+        /// The system's message.
         text: String,
     },
-    /// The shard's log is not what was synced. The replica must be fenced and rebuilt: `Remove`, then a snapshot.
+    /// The shard's log is corrupt. The replica must be quarantined and rebuilt: `Remove`, then a snapshot.
     #[error("damaged {0}")]
     Damaged(Damage),
     /// Intact entries cannot be decrypted. Rebuilding the replica would destroy them, so this process must stop.
@@ -265,18 +266,18 @@ pub enum LogError {
         segment: u32,
         /// The identity it carries.
         found: u64,
-        /// Ours.
+        /// This log's identity.
         expected: u64,
     },
     /// The entry asked for is at or below the log's start.
     #[error("entries of {shard} begin at {first}")]
     Compacted {
-        /// Whose log.
+        /// The shard.
         shard: ShardId,
         /// The lowest index there may be.
         first: u64,
     },
-    /// A write set or an option that has no meaning. Nothing was written.
+    /// An invalid write set or option. Nothing was written.
     #[error("invalid request to the log: {0}")]
     Invalid(&'static str),
 }
@@ -287,14 +288,14 @@ impl LogError {
     }
 }
 
-/// What opening found.
+/// The result of recovery.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
     /// Healthy groups.
     pub groups: BTreeMap<ShardId, RecoveredGroup>,
-    /// What must be fenced and rebuilt: fenced groups, one line each, and places where the shard is unknown.
+    /// One item for each quarantined group, which must be rebuilt, and for each damaged place whose shard is unknown.
     pub damaged: Vec<Damage>,
-    /// What was cut, freed or repaired, for the operator.
+    /// Truncations, freed segments and repairs, for the operator.
     pub notes: Vec<Note>,
 }
 
@@ -309,7 +310,7 @@ pub struct RecoveredGroup {
     pub last: Position,
 }
 
-/// Something recovery did that loses nothing that was synced.
+/// A recovery action that loses no synced data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Note {
     /// A round that was being written when the process ended was cut.
@@ -329,7 +330,7 @@ pub enum Note {
         /// The segment.
         segment: u32,
     },
-    /// A round's commit did not verify, but everything it speaks of is there.
+    /// A round's commit did not verify, but all its records are intact.
     CommitDamaged {
         /// The segment.
         segment: u32,

@@ -1,4 +1,4 @@
-//! Segment files: their names, making them durable before they are used, keeping freed ones for later.
+//! Segment files: naming, durable creation, and recycling.
 
 use super::format::{HeaderRead, SEGMENT_HEADER_BYTES, SEGMENT_HEADER_USED, SegmentHeader};
 use super::{LogError, LogOptions, LogReader, ROUND_BYTES_MAX, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
@@ -27,7 +27,7 @@ pub(crate) enum Name {
 }
 
 impl Name {
-    /// The name this string says; `None` for what is not the log's.
+    /// Parses a file name; `None` for a file that is not the log's.
     pub(crate) fn parse(name: &str) -> Option<Name> {
         let (number, suffix) = name.split_once('.')?;
         if number.len() < 8 || !number.bytes().all(|b| b.is_ascii_digit()) {
@@ -64,7 +64,7 @@ struct Pool {
 /// A file that waits to become a segment.
 struct Spare {
     name: String,
-    /// The key of what its earlier lives left in it; `None` while it holds only zeros.
+    /// The key of the data left from its earlier use; `None` while it holds only zeros.
     key: Option<KeyId>,
 }
 
@@ -111,8 +111,8 @@ impl<D: Disk> Files<D> {
         Ok(Files { disk, options, pool: Arc::default() })
     }
 
-    /// Takes over what an earlier process left: spare files are kept when `keep`, in good shape and under `key`; unfinished
-    /// ones are removed.
+    /// Adopts the files of an earlier process. If `keep`, spare files are kept that have the full length and are under `key`. All other
+    /// spare and unfinished files are removed.
     ///
     /// # Errors
     /// `Io`.
@@ -126,8 +126,8 @@ impl<D: Disk> Files<D> {
             let text = name.text();
             let mut pool = self.pool.lock();
             pool.next = pool.next.max(number.saturating_add(1));
-            let has_room = pool.spare.len() < self.options.max_recycled;
-            if keep && spare && has_room && self.is_whole(&text) && self.is_under(&text, key) {
+            let has_capacity = pool.spare.len() < self.options.max_recycled;
+            if keep && spare && has_capacity && self.has_segment_length(&text) && self.is_under(&text, key) {
                 pool.spare.push(Spare { name: text, key: Some(key) });
             } else {
                 self.disk.remove(&text).map_err(LogError::io("remove a spare segment"))?;
@@ -136,7 +136,7 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    fn is_whole(&self, name: &str) -> bool {
+    fn has_segment_length(&self, name: &str) -> bool {
         let length = self.disk.open(name, false).and_then(|file| file.len());
         matches!(length, Ok(n) if n == u64::from(self.options.segment_bytes))
     }
@@ -199,23 +199,23 @@ impl<D: Disk> Files<D> {
         Some(pool.spare.remove(at).name)
     }
 
-    /// Whether a segment of ordinary size can be had without touching the reserve.
+    /// Whether a segment of ordinary size can be created without using the reserve.
     pub(crate) fn can_create(&self) -> bool {
         !self.pool.lock().spare.is_empty() || self.has_free(u64::from(self.options.segment_bytes), true)
     }
 
-    /// Bytes of records that fit into segments not made yet, the reserve left alone.
-    pub(crate) fn room(&self) -> u64 {
+    /// Bytes of records that fit into future segments, without using the reserve.
+    pub(crate) fn available_bytes(&self) -> u64 {
         let segment = u64::from(self.options.segment_bytes);
         let free = self.disk.free_bytes().unwrap_or(0).saturating_sub(self.options.reserve_bytes);
         let spares = self.pool.lock().spare.len() as u64;
         (spares + free / segment) * (segment - u64::from(SEGMENT_HEADER_BYTES))
     }
 
-    /// Makes the segment `sequence` with room for a round of `bytes`: durable, empty, under its name.
+    /// Durably creates the empty segment `sequence`, large enough for a round of `bytes`.
     ///
     /// # Errors
-    /// `Full`; `Io` when nothing is harmed; `Poisoned` when a sync failed.
+    /// `Full`; `Io`, which leaves the log intact; `Poisoned` when a sync failed.
     pub(crate) fn create(
         &self,
         sequence: u32,
@@ -243,7 +243,7 @@ impl<D: Disk> Files<D> {
             key,
         };
         if let Err(e) = file.write_at(0, &header.encode()) {
-            // Removing is best effort: opening the log removes or reuses what is left.
+            // Best effort: recovery removes or reuses a leftover file.
             let _ = self.disk.remove(&name);
             return Err(full_or(e, "write a segment's header"));
         }
@@ -322,7 +322,7 @@ impl<D: Disk> Preparer<D> {
         let (name, file) = files.allocate(u64::from(files.options.segment_bytes), true)?;
         let spare = Name::Spare(files.number()).text();
         if let Err(e) = file.sync().and_then(|()| files.disk.rename(&name, &spare)) {
-            // Tried again soon: what is left each time would fill the disk.
+            // The call is retried soon, and a leftover file from each attempt would fill the disk.
             let _ = files.disk.remove(&name);
             return Err(full_or(e, "make a spare segment"));
         }

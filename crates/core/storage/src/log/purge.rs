@@ -14,7 +14,7 @@ impl<D: Disk> LogWriter<D> {
     /// truncated, replaced or removed before it started. The work is done by [`LogWriter::reclaim`].
     ///
     /// # Errors
-    /// `Full` when there is no room for a new segment, and `Io`: call it again later. `Poisoned` is final.
+    /// `Full` when a new segment does not fit, and `Io`: call it again later. `Poisoned` is final.
     pub fn purge(&mut self, id: u64) -> Result<bool, LogError> {
         if self.purge_id != Some(id) {
             self.sync()?;

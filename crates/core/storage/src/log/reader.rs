@@ -12,9 +12,9 @@ use std::sync::Arc;
 use stdx::ShardId;
 use stdx::crc::crc32c_append;
 
-/// How often a read starts over because what it reads was moved meanwhile. Moving takes a sync, so twice is already rare.
+/// Attempts of a read whose entries are moved concurrently. A move takes a sync, so even two are rare.
 const ATTEMPTS_MAX: u32 = 16;
-/// Bytes read from a segment at once, an entry larger than that apart.
+/// Bytes per read from a segment, except for a single larger entry.
 const PIECE_BYTES_MAX: u64 = 4 << 20;
 
 /// The reading side of a log.
@@ -43,12 +43,10 @@ impl<F> Piece<F> {
 }
 
 impl<D: Disk> LogReader<D> {
-    /// Entries from `low` up to but without `high`, as far as there are any and until their data exceeds `max_bytes`;
-    /// at least one if there is one.
+    /// The entries in `low..high` that exist, until their data exceeds `max_bytes`; at least one if any exists.
     ///
     /// # Errors
-    /// `Compacted` when `low` is not above the log's start, `Damaged` when the group is fenced or an entry does not verify, `Key`,
-    /// `Io`.
+    /// `Compacted` when `low` is not above the log's start, `Damaged` when the group is quarantined or an entry does not verify, `Key`, `Io`.
     pub fn entries(&self, shard: ShardId, low: u64, high: u64, max_bytes: u64) -> Result<Vec<LogEntry>, LogError> {
         let keys = self.0.read().keys.clone();
         for _ in 0..ATTEMPTS_MAX {
@@ -67,10 +65,10 @@ impl<D: Disk> LogReader<D> {
         Err(LogError::io("read entries")(io::ErrorKind::Interrupted.into()))
     }
 
-    /// The term of the entry at `index`, or of the start when `index` is the start; `None` for what the log does not hold.
+    /// The term of the entry or start at `index`; `None` if the log does not hold it.
     ///
     /// # Errors
-    /// `Damaged` when the group is fenced.
+    /// `Damaged` when the group is quarantined.
     pub fn term(&self, shard: ShardId, index: u64) -> Result<Option<u64>, LogError> {
         let log = self.0.read();
         let Some(group) = log.groups.get(&shard) else { return Ok((index == 0).then_some(0)) };
@@ -90,7 +88,7 @@ impl<D: Disk> LogReader<D> {
         self.last(shard).index
     }
 
-    /// What the log begins after.
+    /// The position after which the log begins.
     #[must_use]
     pub fn start(&self, shard: ShardId) -> Position {
         self.0.read().groups.get(&shard).map_or(Position::default(), |g| g.start)
@@ -116,7 +114,7 @@ impl<D: Disk> LogReader<D> {
         self.0.read().groups.get(&shard).map_or(0, |g| g.bytes)
     }
 
-    /// Bytes on disk of the entries of all shards: what flushing and compacting could free.
+    /// Bytes on disk of the entries of all shards: the most that flushing and compacting could free.
     #[must_use]
     pub fn live_bytes(&self) -> u64 {
         self.0.read().live_bytes()
@@ -128,7 +126,15 @@ impl<D: Disk> LogReader<D> {
         self.0.read().file_bytes()
     }
 
-    /// Looks up what to read, holding the lock no longer than that.
+    /// Checks the index of groups and segments, for the simulator. It does no I/O.
+    ///
+    /// # Panics
+    /// If an invariant of the index is violated.
+    pub fn check_invariants(&self) {
+        self.0.read().check_invariants();
+    }
+
+    /// Looks up the locations to read. Only this holds the lock.
     fn locate(&self, shard: ShardId, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Piece<D::File>>, LogError> {
         let log = self.0.read();
         let Some(group) = log.groups.get(&shard) else {
@@ -166,7 +172,7 @@ impl<D: Disk> LogReader<D> {
     }
 }
 
-/// Reads and verifies all pieces; on failure also says which entry it was.
+/// Reads and verifies all pieces. An error names the failed entry.
 fn read_pieces<F: DiskFile>(
     shard: ShardId,
     pieces: &[Piece<F>],
@@ -223,7 +229,7 @@ fn read_range<F: DiskFile>(file: &F, range: &Range<u64>) -> Result<Bytes, Option
     }
 }
 
-/// The entry, if these bytes are the one that the index speaks of.
+/// Decodes an entry, and verifies that it matches the index.
 fn decode(
     record: &Bytes,
     seed: u32,

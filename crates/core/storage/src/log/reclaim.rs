@@ -1,5 +1,5 @@
-//! Freeing segments from the oldest on, copying forward what little of them still lives. Segments under another key than the
-//! active one, and those that a purge has retired, are freed however much of them lives.
+//! Log garbage collection: frees segments oldest first, after copying their few live entries forward. Segments under an inactive key,
+//! and those retired by a purge, are freed regardless of their live bytes.
 
 use super::format::{self, Tag};
 use super::index::{Change, Location};
@@ -16,12 +16,12 @@ use stdx::ShardId;
 const COPY_BYTES_MAX: u64 = 8 << 20;
 /// Bytes of one round of copies.
 const ROUND_BYTES: u64 = 1 << 20;
-/// A segment is copied when no more than one part in this many lives.
-const SMALL_REST: u64 = 4;
-/// Any segment is copied when less than one part in this many of all segments lives: the log's size is bounded by that.
+/// A segment is copied when at most this part (1/n) of it is live.
+const LIVE_PART_MAX: u64 = 4;
+/// Any segment is copied when less than this part (1/n) of all segments is live, which bounds the log's size.
 const WASTE: u64 = 2;
 
-/// What one call of `reclaim` did.
+/// The result of one call of `reclaim`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Reclaimed {
     /// Segments freed.
@@ -30,13 +30,13 @@ pub struct Reclaimed {
     pub bytes: u64,
     /// Bytes of entries copied forward.
     pub copied_bytes: u64,
-    /// Groups of which an entry did not verify while being copied: they are fenced.
+    /// Groups that were quarantined because an entry did not verify while being copied.
     pub damaged: Vec<Damage>,
     /// Whether calling again would free more.
     pub more: bool,
 }
 
-/// What to copy so that segments can be freed.
+/// The records to copy so that segments can be freed.
 #[derive(Default)]
 struct Plan {
     /// The oldest segment to keep.
@@ -49,17 +49,16 @@ struct Plan {
 }
 
 impl<D: Disk> LogWriter<D> {
-    /// Frees old segments that hold little or nothing alive, after copying that forward. Syncs. Call it after compacting
-    /// and now and then; without anything to free it costs nearly nothing.
+    /// Frees old segments with few or no live entries, after copying those forward. Syncs. Call it after compacting, and periodically;
+    /// it is nearly free when there is no work.
     ///
     /// # Errors
-    /// `Full` when there is no room for the copies and `Io` when something could not be read or renamed: the log goes on as
-    /// it was. `Poisoned` is final.
+    /// `Full` when the copies do not fit, and `Io` when a read or rename failed: the log remains usable. `Poisoned` is final.
     pub fn reclaim(&mut self) -> Result<Reclaimed, LogError> {
         self.sync()?;
         self.follow_active_key()?;
         if self.current.key != self.key() && self.files.can_create() {
-            self.ensure_room(format::commit_size(0), Need::Control)?;
+            self.ensure_space(format::commit_size(0), Need::Control)?;
         }
         let plan = self.plan();
         let mut done = Reclaimed { more: plan.more, ..Reclaimed::default() };
@@ -71,7 +70,7 @@ impl<D: Disk> LogWriter<D> {
         if copied.is_err() {
             self.base = before;
         }
-        // What was copied so far is valid by itself.
+        // The copies so far are valid by themselves.
         self.sync()?;
         copied?;
         self.release(&mut done)?;
@@ -91,11 +90,12 @@ impl<D: Disk> LogWriter<D> {
         let mut budget = COPY_BYTES_MAX;
         let mut partly = None;
         for (sequence, segment) in old {
-            if segment.live * SMALL_REST > segment.length && !wasteful && retired.is_none_or(|last| *sequence > last) {
+            if segment.live * LIVE_PART_MAX > segment.length && !wasteful && retired.is_none_or(|last| *sequence > last)
+            {
                 break;
             }
             if segment.live > budget {
-                // Copying a part frees nothing yet, so it must not use what was kept for emergencies.
+                // A partial copy frees nothing yet, so it must not use the reserve.
                 partly = (plan.base == self.base && self.files.can_create()).then_some(*sequence);
                 plan.more = true;
                 break;
@@ -147,7 +147,7 @@ impl<D: Disk> LogWriter<D> {
             self.copy_states(round)?;
         }
         if plan.base > self.base {
-            self.ensure_room(format::commit_size(0), Need::Control)?;
+            self.ensure_space(format::commit_size(0), Need::Control)?;
             let mark = self.begin();
             self.base = plan.base;
             self.write(mark)?;
@@ -160,7 +160,7 @@ impl<D: Disk> LogWriter<D> {
         let mut opener = Opener::new(&*keys);
         let size = |from: &Location| format::record_size(from.length as usize + seal_bytes);
         let bytes = round.iter().map(|(_, _, from)| size(from) + format::group_size()).sum::<u64>();
-        self.ensure_room(bytes + format::commit_size(round.len()), Need::Control)?;
+        self.ensure_space(bytes + format::commit_size(round.len()), Need::Control)?;
         let mark = self.begin();
         for (shard, index, from) in round {
             if self.tails.get(shard).is_none_or(|tail| tail.fence.is_some()) {
@@ -181,7 +181,7 @@ impl<D: Disk> LogWriter<D> {
                     done.copied_bytes += to.size();
                 }
                 Err(LogError::Damaged(damage)) => {
-                    self.fence(*shard);
+                    self.quarantine(*shard);
                     done.damaged.push(damage);
                 }
                 Err(e) => {
@@ -193,12 +193,12 @@ impl<D: Disk> LogWriter<D> {
         self.write(mark)
     }
 
-    /// Writes down that a group is damaged: the place that proves it is about to be freed.
-    fn fence(&mut self, shard: ShardId) {
+    /// Persists a group's quarantine, because the segment with the damage is about to be freed.
+    fn quarantine(&mut self, shard: ShardId) {
         let (segment, offset) = (self.current.sequence, self.current.tail);
         let (start, state) = self.state(shard);
         self.encoder.group(shard, start, &state, true);
-        self.pending.push(Change::Fence { shard, segment, offset });
+        self.pending.push(Change::Quarantine { shard, segment, offset });
         self.pending.push(Change::State { shard, segment });
         if let Some(mut tail) = self.tails.get(&shard).copied() {
             tail.fence = Some((segment, offset));
@@ -208,12 +208,12 @@ impl<D: Disk> LogWriter<D> {
 
     fn copy_states(&mut self, round: &[ShardId]) -> Result<(), LogError> {
         let bytes = round.len() as u64 * format::group_size();
-        self.ensure_room(bytes + format::commit_size(round.len()), Need::Control)?;
+        self.ensure_space(bytes + format::commit_size(round.len()), Need::Control)?;
         let mark = self.begin();
         for shard in round {
             let (start, state) = self.state(*shard);
-            let fenced = self.tails.get(shard).is_some_and(|tail| tail.fence.is_some());
-            self.encoder.group(*shard, start, &state, fenced);
+            let quarantined = self.tails.get(shard).is_some_and(|tail| tail.fence.is_some());
+            self.encoder.group(*shard, start, &state, quarantined);
             self.pending.push(Change::State { shard: *shard, segment: self.current.sequence });
         }
         self.write(mark)
@@ -229,6 +229,7 @@ impl<D: Disk> LogWriter<D> {
             let kept = log.segments.split_off(&self.base);
             std::mem::replace(&mut log.segments, kept)
         };
+        assert!(freed.values().all(|segment| segment.live == 0), "a freed segment holds no live entry");
         let freed = freed.into_iter().map(|(sequence, old)| Freed { sequence, length: old.length, key: old.key });
         let freed: Vec<_> = freed.collect();
         done.segments = freed.len() as u32;

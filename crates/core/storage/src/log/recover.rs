@@ -1,4 +1,4 @@
-//! Opening a log: finding its segments, replaying them, tidying what a crash left.
+//! Recovery: finds a log's segments, replays them, and cleans up after a crash.
 
 use super::format::{self, HeaderRead, SEGMENT_HEADER_BYTES, SEGMENT_HEADER_USED, SegmentHeader};
 use super::head::Head;
@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use stdx::ShardId;
 
-/// Stands for the end of a segment whose last rounds were lost. The next segment's header records it, and since no file is as long,
-/// every later opening finds the damage again.
+/// Stands for the end of a segment whose last rounds were lost. The next segment's header records it. No file is that long, so every
+/// later recovery finds the damage again.
 const END_LOST: u32 = u32::MAX;
 
 /// A segment file as found.
@@ -37,7 +37,7 @@ impl<F: DiskFile> Found<F> {
         self.header.map_or(KeyId::PLAINTEXT, |header| header.key)
     }
 
-    /// Whether the file is shorter than it was made.
+    /// Whether the file is shorter than it was created.
     fn is_cut(&self) -> bool {
         self.length < u64::from(self.header.map_or(SEGMENT_HEADER_BYTES, |header| header.length))
     }
@@ -55,25 +55,25 @@ pub(crate) fn open<D: Disk>(disk: D, options: LogOptions, keys: Arc<dyn Keys>) -
     let mut names = listed.iter().filter_map(|n| Name::parse(n)).collect::<Vec<_>>();
     names.sort_unstable_by_key(|n| n.text());
     let mut segments = load(&files, &names)?;
-    // Without segments the numbers begin again, and a spare file might hold records of an earlier life under the same number.
+    // Without segments the numbering restarts, and a spare file might hold an earlier log's records under the same number.
     files.adopt(&names, !segments.is_empty(), active)?;
     let head = Head::find(&*files.disk, &names);
     if segments.is_empty() && head.sequence().is_none() {
         return begin(files, head, keys, active);
     }
     let mut replay = Replay::default();
-    let (mut last, mut survey) = last_written(&segments)?;
-    let lost = head.sequence().filter(|head| survey.commits == 0 || *head > last);
+    let (mut last, mut scan) = last_written(&segments)?;
+    let lost = head.sequence().filter(|head| scan.commits == 0 || *head > last);
     if let Some(sequence) = lost {
         // An empty file takes the place of a missing one, so that its number is not used again.
         segments.insert(sequence, load_segment(&files, sequence, true)?);
-        (last, survey) = (sequence, SegmentScan::default());
+        (last, scan) = (sequence, SegmentScan::default());
     }
-    let base = find_base(&segments, last, &survey)?;
+    let base = find_base(&segments, last, &scan)?;
     for key in segments.range(base..=last).map(|(_, found)| found.key()).filter(|key| *key != KeyId::PLAINTEXT) {
         keys.get(key)?;
     }
-    let tail = replay_all(&segments, base, last, &survey, &mut replay)?;
+    let tail = replay_all(&segments, base, last, &scan, &mut replay)?;
     let is_cut = segments[&last].is_cut();
     let is_end_lost = lost.is_some() || (is_cut && !segments[&last].scanner().is_unused(tail)?);
     if is_end_lost {
@@ -82,9 +82,9 @@ pub(crate) fn open<D: Disk>(disk: D, options: LogOptions, keys: Arc<dyn Keys>) -
         replay.notes.push(Note::UnusedPartCut { segment: last });
     }
 
-    // The process before may have died between writing and syncing what was just read as valid, or because syncing failed.
+    // The previous process may have crashed, or failed to sync, after it wrote the rounds that were just read as valid.
     let newest = &segments[&last];
-    write_again(&*newest.file, survey.synced.max(SEGMENT_HEADER_BYTES), tail)?;
+    rewrite_range(&*newest.file, scan.synced.max(SEGMENT_HEADER_BYTES), tail)?;
     newest.file.sync().map_err(|_| LogError::Poisoned)?;
     tidy(&files, &mut segments, base, last, active, &mut replay)?;
 
@@ -97,30 +97,30 @@ pub(crate) fn open<D: Disk>(disk: D, options: LogOptions, keys: Arc<dyn Keys>) -
         length: u32::try_from(newest.length).unwrap_or(u32::MAX),
         tail,
         synced: tail,
-        closed: is_end_lost || is_cut || replay.wrecked == Some(last),
+        closed: is_end_lost || is_cut || replay.last_damaged == Some(last),
         key: newest.key(),
     };
-    let epoch = survey.epoch.max(replay.epoch).saturating_add(1);
+    let epoch = scan.epoch.max(replay.epoch).saturating_add(1);
     let mut opened = assemble(files, segments, current, head, (epoch, base), replay, keys);
-    settle_epoch(&mut opened.0)?;
+    persist_epoch(&mut opened.0)?;
     Ok(opened)
 }
 
-/// Makes the new epoch durable before anything relies on it. Of a round that was cut, parts may lie where the next one is written; if that
-/// is lost in part, too, and happens to agree with the cut one where it was not, the cut one would be whole again.
-fn settle_epoch<D: Disk>(writer: &mut LogWriter<D>) -> Result<(), LogError> {
+/// Makes the new epoch durable before anything relies on it. Remains of a torn round may lie where the next round is written. If that
+/// round tears too, and its surviving sectors happen to fill the gaps, the first round would become valid again.
+fn persist_epoch<D: Disk>(writer: &mut LogWriter<D>) -> Result<(), LogError> {
     // After a closed segment the next round goes to a new one.
     let appended = if writer.current.closed { Ok(()) } else { writer.append(&WriteSet::default()) };
     match appended {
-        // Also without a round: the head marker may lag behind what was recovered.
+        // Also without a round: the head marker may lag behind the recovered segments.
         Ok(()) | Err(LogError::Full) => writer.sync(),
         Err(error) => Err(error),
     }
 }
 
-/// Writes bytes back where they were read. A system that failed to write a page to the disk may keep it in memory as if it
-/// had succeeded: then a sync alone would promise what is not there.
-fn write_again<F: DiskFile>(file: &F, from: u32, to: u32) -> Result<(), LogError> {
+/// Rewrites bytes in place. After a failed write-back the kernel may keep the page cached as clean, and a sync alone would then not
+/// make it durable.
+fn rewrite_range<F: DiskFile>(file: &F, from: u32, to: u32) -> Result<(), LogError> {
     /// Bytes at a time.
     const STEP: u32 = 1 << 20;
     let mut at = from;
@@ -133,7 +133,7 @@ fn write_again<F: DiskFile>(file: &F, from: u32, to: u32) -> Result<(), LogError
     Ok(())
 }
 
-/// Opens every segment and refuses those that are not ours to read.
+/// Opens every segment, and refuses those of a later format or another log.
 fn load<D: Disk>(files: &Files<D>, names: &[Name]) -> Result<Segments<D::File>, LogError> {
     let sequences = names.iter().filter_map(|name| if let Name::Segment(n) = name { Some(*n) } else { None });
     sequences.map(|sequence| Ok((sequence, load_segment(files, sequence, false)?))).collect()
@@ -161,23 +161,23 @@ fn load_segment<D: Disk>(files: &Files<D>, sequence: u32, create: bool) -> Resul
     Ok(Found { file: Arc::new(file), length, header, seed })
 }
 
-/// The newest segment with a commit in it, the oldest of all if there is none. What comes after it was prepared but never written.
+/// The newest segment with a commit, or the oldest segment if none has one. Later segments were prepared but never written.
 fn last_written<F: DiskFile>(segments: &Segments<F>) -> Result<(u32, SegmentScan), LogError> {
     let mut oldest = (0, SegmentScan::default());
     for (sequence, found) in segments.iter().rev() {
-        let survey = found.scanner().survey()?;
-        oldest = (*sequence, survey);
-        if survey.commits > 0 {
+        let scan = found.scanner().scan_commits()?;
+        oldest = (*sequence, scan);
+        if scan.commits > 0 {
             break;
         }
     }
     Ok(oldest)
 }
 
-/// The oldest segment in use. It never goes back, so the newest rounds know it.
-fn find_base<F: DiskFile>(segments: &Segments<F>, last: u32, survey: &SegmentScan) -> Result<u32, LogError> {
+/// The oldest segment in use. The base never decreases, so the newest rounds record it.
+fn find_base<F: DiskFile>(segments: &Segments<F>, last: u32, scan: &SegmentScan) -> Result<u32, LogError> {
     for (sequence, found) in segments.range(..=last).rev() {
-        let synced = if *sequence == last { survey.synced } else { found.scanner().survey()?.synced };
+        let synced = if *sequence == last { scan.synced } else { found.scanner().scan_commits()?.synced };
         let mut trial = Replay::default();
         trial.segment(&mut found.scanner(), found.seed, *sequence, Extent::Synced(synced))?;
         if trial.base > 0 {
@@ -187,12 +187,12 @@ fn find_base<F: DiskFile>(segments: &Segments<F>, last: u32, survey: &SegmentSca
     Ok(segments.keys().next().copied().unwrap_or(last))
 }
 
-/// Replays from the base on and says where the last segment ends.
+/// Replays from the base on, and returns the end of the last segment.
 fn replay_all<F: DiskFile>(
     segments: &Segments<F>,
     base: u32,
     last: u32,
-    survey: &SegmentScan,
+    scan: &SegmentScan,
     replay: &mut Replay,
 ) -> Result<u32, LogError> {
     let mut tail = SEGMENT_HEADER_BYTES;
@@ -207,9 +207,9 @@ fn replay_all<F: DiskFile>(
         }
         let next = segments.get(&expected).and_then(|f| f.header).map(|h| h.previous_end);
         let extent = match next {
-            _ if *sequence == last => Extent::Synced(survey.synced),
+            _ if *sequence == last => Extent::Synced(scan.synced),
             Some(end) => Extent::End(end),
-            None => Extent::Synced(found.scanner().survey()?.synced),
+            None => Extent::Synced(found.scanner().scan_commits()?.synced),
         };
         tail = replay.segment(&mut found.scanner(), found.seed, *sequence, extent)?;
     }
@@ -227,7 +227,7 @@ fn tidy<D: Disk>(
 ) -> Result<(), LogError> {
     let unused = segments.keys().copied().filter(|sequence| *sequence > last).collect::<Vec<_>>();
     for sequence in unused {
-        // Removed, not recycled: its number will be used again, and with it the seed of whatever was half written there.
+        // Removed, not recycled: its number will be used again, and with it the seed of any torn records in the file.
         files.disk.remove(&Name::Segment(sequence).text()).map_err(LogError::io("remove a segment"))?;
         segments.remove(&sequence);
         replay.notes.push(Note::EmptyRemoved { segment: sequence });
@@ -239,7 +239,7 @@ fn tidy<D: Disk>(
     files.free(&freed.collect::<Vec<_>>(), active, 0)
 }
 
-/// A log that never was.
+/// Creates an empty log.
 fn begin<D: Disk>(files: Files<D>, head: Head, keys: Arc<dyn Keys>, key: KeyId) -> Result<Opened<D>, LogError> {
     const FIRST: u32 = 1;
     let made = files.create(FIRST, 0, 0, true, key)?;

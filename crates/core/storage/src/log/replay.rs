@@ -1,9 +1,9 @@
-//! Replaying segments in order: which rounds count, what was torn, what is damaged and whom it hurts.
+//! Replays segments in order: applies committed rounds, tells torn tails from damage, and attributes damage to shards.
 
 use super::format::{Body, Commit, INDEX_LIMIT, RECORD_ALIGN, SEGMENT_HEADER_BYTES, Tag, commit_size};
 use super::index::{Group, Location};
 use super::runs::Runs;
-use super::scan::{Parsed, Scanner, Seen};
+use super::scan::{Parsed, ScannedRecord, Scanner};
 use super::{Damage, HardState, LogError, Note, Position};
 use crate::disk::DiskFile;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,45 +13,45 @@ use stdx::crc::crc32c_append;
 /// How far a segment is known to have been synced.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Extent {
-    /// It ends exactly here: the next segment says so.
+    /// The exact end, from the next segment's header.
     End(u32),
-    /// At least up to here; then comes what was not synced, possibly torn.
+    /// A lower bound. Later bytes may be unsynced and torn.
     Synced(u32),
 }
 
 /// A shard's log while replaying.
 #[derive(Default)]
-struct Building {
+struct GroupBuilder {
     group: Group,
     runs: Runs,
     /// Where the shard was last removed: damage before that does not concern it.
-    born: (u32, u32),
+    removed_at: (u32, u32),
 }
 
 /// The state of a replay.
 #[derive(Default)]
 pub(crate) struct Replay {
-    groups: BTreeMap<ShardId, Building>,
+    groups: BTreeMap<ShardId, GroupBuilder>,
     unattributed: Vec<(u32, u32)>,
     pub notes: Vec<Note>,
-    /// The epoch of the last round that counted.
+    /// The epoch of the last committed round.
     pub epoch: u32,
     /// Segments below this are free.
     pub base: u32,
     /// The last segment in which a round that was synced did not verify.
-    pub wrecked: Option<u32>,
+    pub last_damaged: Option<u32>,
 }
 
 impl Replay {
-    /// Damage of which the shard is unknown.
+    /// Records damage whose shard is unknown.
     pub(crate) fn damaged(&mut self, segment: u32, offset: u32) {
         self.unattributed.push((segment, offset));
     }
 
-    /// Replays one segment and says where its rounds end.
+    /// Replays one segment, and returns the end of its rounds.
     ///
     /// # Errors
-    /// `Io` when the disk refuses.
+    /// `Io`.
     pub(crate) fn segment<F: DiskFile>(
         &mut self,
         scanner: &mut Scanner<'_, F>,
@@ -80,7 +80,7 @@ impl Replay {
             }
         }
         if at < synced {
-            // The file is shorter than what was synced to it.
+            // The file is shorter than its synced length.
             self.damaged(segment, at);
         }
         Ok(at)
@@ -91,7 +91,7 @@ impl Replay {
         self.base = self.base.max(commit.base);
     }
 
-    /// Reads the round at `start`; its commit is given only if the whole round is as it was written.
+    /// Reads the round at `start`. The result has a commit only if the entire round is intact.
     fn read_round<F: DiskFile>(&self, scanner: &mut Scanner<'_, F>, seed: u32, start: u32) -> Result<Round, LogError> {
         let mut round = Round { records: Vec::new(), commit: None };
         let (mut at, mut digest) = (start, seed);
@@ -115,8 +115,7 @@ impl Replay {
         }
     }
 
-    /// Takes what it can from a round that was synced and is damaged, finds out whom the rest belonged to, and says where
-    /// the next round begins.
+    /// Applies the intact records of a synced but damaged round, attributes the damage, and returns the offset of the next round.
     fn salvage<F: DiskFile>(
         &mut self,
         scanner: &mut Scanner<'_, F>,
@@ -124,8 +123,8 @@ impl Replay {
         start: u32,
         synced: u32,
     ) -> Result<u32, LogError> {
-        self.wrecked = Some(segment);
-        let mut rest = Wreck { start, records: Vec::new(), payloads: Vec::new(), first_bad: None };
+        self.last_damaged = Some(segment);
+        let mut rest = DamagedRound { start, records: Vec::new(), payloads: Vec::new(), first_bad: None };
         let mut at = start;
         while at < synced {
             match scanner.read(at)? {
@@ -157,12 +156,12 @@ impl Replay {
         Ok(synced)
     }
 
-    /// The commit is intact and says which shards the round was about.
-    fn attribute(&mut self, segment: u32, rest: &Wreck, commit: &Commit) {
+    /// Attributes damage by an intact commit, which lists the round's shards.
+    fn attribute(&mut self, segment: u32, rest: &DamagedRound, commit: &Commit) {
         let mut missing: BTreeMap<ShardId, u32> = commit.shards.iter().copied().collect();
-        let mut hurt: BTreeMap<ShardId, u32> = BTreeMap::new();
+        let mut affected: BTreeMap<ShardId, u32> = BTreeMap::new();
         for seen in &rest.payloads {
-            hurt.entry(seen.header.shard).or_insert(seen.offset);
+            affected.entry(seen.header.shard).or_insert(seen.offset);
         }
         for seen in rest.records.iter().chain(&rest.payloads) {
             if let Some(n) = missing.get_mut(&seen.header.shard) {
@@ -172,21 +171,21 @@ impl Replay {
         let at = rest.first_bad.unwrap_or(rest.start);
         let lost = missing.iter().filter(|(_, n)| **n > 0).map(|(shard, _)| *shard).collect::<Vec<_>>();
         for shard in lost {
-            hurt.entry(shard).or_insert(at);
+            affected.entry(shard).or_insert(at);
         }
-        if hurt.is_empty() {
+        if affected.is_empty() {
             // Every record verifies by itself, but they are not the ones that were committed.
-            hurt = commit.shards.iter().map(|(shard, _)| (*shard, at)).collect();
+            affected = commit.shards.iter().map(|(shard, _)| (*shard, at)).collect();
         }
-        // First apply, then fence: a removal in this round must not lift a fence that the rest of the round calls for.
+        // Apply before quarantining: a removal in this round must not lift a quarantine that the rest of the round requires.
         rest.records.iter().for_each(|seen| self.apply(segment, seen));
-        for (shard, offset) in &hurt {
-            self.fence(*shard, segment, *offset);
+        for (shard, offset) in &affected {
+            self.quarantine(*shard, segment, *offset);
         }
     }
 
-    /// The commit is lost. If it fills the gap before the next round exactly, nothing else can be.
-    fn without_commit(&mut self, segment: u32, mut rest: Wreck, next: u32) {
+    /// Handles a lost commit. If it exactly fills the gap before the next round, no other record was lost.
+    fn without_commit(&mut self, segment: u32, mut rest: DamagedRound, next: u32) {
         rest.records.retain(|seen| seen.offset < next);
         let end = rest.records.iter().try_fold(rest.start, |at, seen| (seen.offset == at).then(|| seen.end()));
         let shards = rest.records.iter().map(|seen| seen.header.shard).collect::<BTreeSet<_>>();
@@ -200,19 +199,19 @@ impl Replay {
         }
     }
 
-    fn fence(&mut self, shard: ShardId, segment: u32, offset: u32) {
-        let building = self.groups.entry(shard).or_default();
-        building.group.fence.get_or_insert((segment, offset));
-        building.runs.clear();
+    fn quarantine(&mut self, shard: ShardId, segment: u32, offset: u32) {
+        let builder = self.groups.entry(shard).or_default();
+        builder.group.fence.get_or_insert((segment, offset));
+        builder.runs.clear();
     }
 
-    fn apply(&mut self, segment: u32, seen: &Seen) {
+    fn apply(&mut self, segment: u32, seen: &ScannedRecord) {
         let header = &seen.header;
         let here = (segment, seen.offset);
-        let building = self.groups.entry(header.shard).or_default();
-        let group = &mut building.group;
+        let builder = self.groups.entry(header.shard).or_default();
+        let group = &mut builder.group;
         if header.tag == Tag::Remove {
-            *building = Building { born: here, ..Building::default() };
+            *builder = GroupBuilder { removed_at: here, ..GroupBuilder::default() };
             return;
         }
         if group.fence.is_some() {
@@ -229,47 +228,47 @@ impl Replay {
             Tag::HardState | Tag::Remove | Tag::Commit => true,
         };
         if !possible {
-            return self.fence(header.shard, segment, seen.offset);
+            return self.quarantine(header.shard, segment, seen.offset);
         }
         match (header.tag, seen.body) {
-            (Tag::Entry, _) => building.runs.append(at.index, location),
-            (Tag::Moved, _) => building.runs.place(at.index, location),
+            (Tag::Entry, _) => builder.runs.append(at.index, location),
+            (Tag::Moved, _) => builder.runs.place(at.index, location),
             (Tag::HardState, Body::HardState(vote)) => {
                 group.hard_state = HardState { term: header.term, vote, commit: header.index };
                 group.hard_at = Some(segment);
             }
             (Tag::Start, _) => {
                 (group.start, group.start_at) = (at, Some(segment));
-                building.runs.drop_through(at.index);
+                builder.runs.drop_through(at.index);
             }
             (Tag::Reset, _) => {
                 (group.start, group.start_at) = (at, Some(segment));
-                building.runs.clear();
+                builder.runs.clear();
             }
-            (Tag::Group, Body::Group(state, fenced)) => {
+            (Tag::Group, Body::Group(state, quarantined)) => {
                 (group.start, group.start_at) = (at, Some(segment));
                 (group.hard_state, group.hard_at) = (state, Some(segment));
-                building.runs.drop_through(at.index);
-                if fenced {
+                builder.runs.drop_through(at.index);
+                if quarantined {
                     group.fence_at = Some(segment);
-                    self.fence(header.shard, segment, seen.offset);
+                    self.quarantine(header.shard, segment, seen.offset);
                 }
             }
             _ => {}
         }
     }
 
-    /// The groups, and what is damaged.
+    /// The groups, and the damage found.
     pub(crate) fn finish(self) -> (BTreeMap<ShardId, Group>, Vec<Damage>) {
         let mut groups = BTreeMap::new();
         let mut damages = Vec::new();
-        for (shard, building) in self.groups {
-            let Building { mut group, runs, born } = building;
+        for (shard, builder) in self.groups {
+            let GroupBuilder { mut group, runs, removed_at } = builder;
             if group.state_at().is_none() && runs.is_empty() {
                 continue;
             }
             if group.fence.is_none() {
-                group.fence = self.unattributed.iter().copied().find(|at| born < *at);
+                group.fence = self.unattributed.iter().copied().find(|at| removed_at < *at);
             }
             if group.fence.is_none() {
                 match runs.into_consecutive(group.start.index + 1) {
@@ -290,15 +289,15 @@ impl Replay {
 
 /// A round as far as it could be read.
 struct Round {
-    records: Vec<Seen>,
+    records: Vec<ScannedRecord>,
     commit: Option<(Commit, u32)>,
 }
 
-/// What is left of a damaged round.
-struct Wreck {
+/// The readable remains of a damaged round.
+struct DamagedRound {
     start: u32,
-    records: Vec<Seen>,
+    records: Vec<ScannedRecord>,
     /// Records whose header is intact and whose payload is not.
-    payloads: Vec<Seen>,
+    payloads: Vec<ScannedRecord>,
     first_bad: Option<u32>,
 }

@@ -1,5 +1,4 @@
-//! Entry locations while the log is replayed: unlike afterwards there may be holes, because what was copied forward is
-//! met later than what follows it.
+//! Entry locations during replay. There may be temporary holes, because entries that were copied forward are read after their successors.
 
 use super::index::Location;
 use std::collections::VecDeque;
@@ -32,7 +31,7 @@ impl Runs {
         }
     }
 
-    /// An entry copied forward: it takes its own place only.
+    /// An entry copied forward: it replaces only its own index.
     pub(crate) fn place(&mut self, index: u64, location: Location) {
         let next = self.runs.partition_point(|run| run.first <= index);
         if let Some(run) = next.checked_sub(1).map(|i| &mut self.runs[i]) {

@@ -10,36 +10,36 @@ const WINDOW_BYTES: u32 = 1 << 20;
 
 /// An intact record, or one with an intact header.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct ScannedRecord {
     pub offset: u32,
     pub header: RecordHeader,
     pub body: Body,
 }
 
-impl Seen {
+impl ScannedRecord {
     /// Where the next record begins. Fits: the record lies within the file.
     pub(crate) fn end(&self) -> u32 {
         self.offset + self.header.size() as u32
     }
 }
 
-/// What lies at an offset.
+/// The result of parsing at an offset.
 #[derive(Debug)]
 pub(crate) enum Parsed {
     /// An intact record.
-    Record(Seen),
+    Record(ScannedRecord),
     /// An intact commit and where it ends.
     Commit(Commit, u32),
     /// An intact header before a payload that does not verify.
-    BadPayload(Seen),
+    BadPayload(ScannedRecord),
     /// No record of this segment.
     Nothing,
 }
 
-/// What all commits of a segment say together, the remains of cut rounds included.
+/// A summary of all commits in a segment, including those of torn rounds.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct SegmentScan {
-    /// How many there are.
+    /// Their number.
     pub commits: u64,
     /// Everything before this offset was synced.
     pub synced: u32,
@@ -68,17 +68,17 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
         self.length
     }
 
-    /// What lies at `offset`.
+    /// Parses the record at `offset`.
     ///
     /// # Errors
-    /// `Io` when the disk refuses.
+    /// `Io`.
     pub(crate) fn read(&mut self, offset: u32) -> Result<Parsed, LogError> {
         let seed = self.seed;
         let header = self.view(offset, RECORD_HEADER_BYTES as u32)?.and_then(|b| RecordHeader::parse(b, seed));
         let Some(header) = header.filter(|h| u64::from(offset) + h.size() <= u64::from(self.length)) else {
             return Ok(Parsed::Nothing);
         };
-        let mut seen = Seen { offset, header, body: Body::None };
+        let mut seen = ScannedRecord { offset, header, body: Body::None };
         let at = offset + RECORD_HEADER_BYTES as u32;
         if header.tag == Tag::Commit || Body::expected(header.tag) {
             let payload = self.collect(at, header.length)?;
@@ -97,42 +97,42 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
         Ok(Parsed::Record(seen))
     }
 
-    /// Whether the file shows that no record begins at `offset`. One that ends too early to tell does not.
+    /// Whether no record begins at `offset`. False if the file ends too early to tell.
     ///
     /// # Errors
-    /// `Io` when the disk refuses.
+    /// `Io`.
     pub(crate) fn is_unused(&mut self, offset: u32) -> Result<bool, LogError> {
         let seed = self.seed;
         Ok(self.view(offset, RECORD_HEADER_BYTES as u32)?.is_some_and(|b| RecordHeader::parse(b, seed).is_none()))
     }
 
-    /// Looks at every place where a commit may begin.
+    /// Summarizes the commits, trying every offset at which one may begin.
     ///
     /// # Errors
-    /// `Io` when the disk refuses.
-    pub(crate) fn survey(&mut self) -> Result<SegmentScan, LogError> {
-        let mut survey = SegmentScan::default();
+    /// `Io`.
+    pub(crate) fn scan_commits(&mut self) -> Result<SegmentScan, LogError> {
+        let mut scan = SegmentScan::default();
         let mut at = SEGMENT_HEADER_BYTES;
         while let Some(found) = self.next_header(at)? {
             at = match self.read(found)? {
                 Parsed::Record(seen) => seen.end(),
                 Parsed::Commit(commit, end) => {
-                    survey.commits += 1;
-                    survey.synced = survey.synced.max(commit.synced);
-                    survey.epoch = survey.epoch.max(commit.epoch);
+                    scan.commits += 1;
+                    scan.synced = scan.synced.max(commit.synced);
+                    scan.epoch = scan.epoch.max(commit.epoch);
                     end
                 }
                 Parsed::BadPayload(_) | Parsed::Nothing => found + RECORD_ALIGN,
             };
         }
-        Ok(survey)
+        Ok(scan)
     }
 
     /// The next offset with an intact record header.
     fn next_header(&mut self, mut at: u32) -> Result<Option<u32>, LogError> {
         let (seed, need) = (self.seed, RECORD_HEADER_BYTES);
         while self.view(at, need as u32)?.is_some() {
-            // As much as the window happens to hold: filling it anew for every record would read the file a thousand times.
+            // Search the rest of the window: refilling it for every record would read the file a thousand times.
             let bytes = &self.window[(at - self.window_at) as usize..];
             let places = (0..=bytes.len() - need).step_by(RECORD_ALIGN as usize);
             let mut next = 0;
@@ -158,7 +158,7 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
         Ok(sum)
     }
 
-    /// A payload of which recovery needs the bytes. It lies within the file, so its length is bounded by what exists.
+    /// Reads a payload that recovery decodes. It lies within the file, which bounds its length.
     fn collect(&mut self, at: u32, length: u32) -> Result<Vec<u8>, LogError> {
         let mut out = Vec::new();
         let mut done = 0;
@@ -179,7 +179,7 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
         let have = self.window_at..self.window_at + self.window.len() as u32;
         if offset < have.start || offset + n > have.end {
             let fill = (self.length - offset).min(WINDOW_BYTES.max(n));
-            // Nothing of a refused read may look like data afterwards.
+            // A failed read must leave no bytes in the window.
             self.window.clear();
             let mut bytes = std::mem::take(&mut self.window);
             bytes.resize(fill as usize, 0);

@@ -4,9 +4,9 @@
 //!   payload = key id (4) ‖ salt (16) ‖ counter (8) ‖ ciphertext ‖ tag (16)
 //! ```
 //!
-//! A writer draws a salt whenever it opens the log, starts a segment or changes its key, and counts its entries in memory. Nothing
-//! that is stored decides a nonce, so none repeats when a file is recycled, cut or copied. Each entry carries what it takes to open
-//! it, so damage elsewhere does not spread to it.
+//! A writer draws a salt whenever it opens the log, starts a segment or changes its key, and counts its entries in memory. No nonce
+//! depends on stored data, so none repeats when a file is recycled, truncated or copied. Each entry carries its own key id, salt and
+//! counter, so damage elsewhere does not spread to it.
 
 use bytes::Bytes;
 use encryption::{Cipher, DataKey, KeyError, KeyId, Keys, Salt, TAG_BYTES};
@@ -17,7 +17,7 @@ const PREFIX_BYTES: usize = 28;
 /// Bytes that encryption adds to an entry.
 pub(crate) const SEAL_BYTES: usize = PREFIX_BYTES + TAG_BYTES;
 
-/// What is authenticated with an entry's data.
+/// The associated data of an entry.
 #[derive(Clone, Copy)]
 pub(crate) struct Context {
     pub shard: ShardId,
@@ -77,7 +77,7 @@ impl<'a> Opener<'a> {
         Opener { keys, last: None }
     }
 
-    /// The data of a payload whose checksum is right. Since it is what was written, a failure is one of the key.
+    /// Decrypts a payload whose checksum has been verified, so a failure means a wrong or missing key.
     pub(crate) fn open(&mut self, context: Context, payload: &[u8]) -> Result<Bytes, KeyError> {
         let wrong = || {
             let Context { shard, index, .. } = context;

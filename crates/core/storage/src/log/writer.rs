@@ -1,4 +1,6 @@
 //! Writing: one round per append, one sync for any number of rounds.
+//!
+//! Invariants: `synced ≤ tail`; a round fits into the current segment; `tails` equals the index with `pending` applied.
 
 use super::format::{self, Encoder, INDEX_LIMIT, SEGMENT_HEADER_BYTES, Tag};
 use super::head::Head;
@@ -12,12 +14,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use stdx::ShardId;
 
-/// Share of a segment that entries leave to hard states, starts and reclaiming when no further segment can be had.
+/// The part (1/n) of a segment that is reserved for hard states, starts and reclaiming when no further segment can be created.
 const CONTROL_SHARE: u32 = 8;
-/// The most that is left to them.
+/// The upper limit of that reserve.
 const CONTROL_BYTES_MAX: u32 = 1 << 20;
 
-/// What the writer must know of a shard, what waits for a sync included.
+/// The writer's view of a shard's log, unsynced changes included.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tail {
     start: Position,
@@ -41,24 +43,24 @@ pub(crate) struct Current<F> {
     pub tail: u32,
     /// Everything before this is synced.
     pub synced: u32,
-    /// Nothing is written to a segment with damage in it: what lies behind may be all that tells of it.
+    /// A damaged segment takes no writes: the bytes after its tail may be the only evidence of the damage.
     pub closed: bool,
     /// The key in its header.
     pub key: KeyId,
 }
 
 impl<F> Current<F> {
-    fn room(&self) -> u64 {
+    fn available_bytes(&self) -> u64 {
         if self.closed { 0 } else { u64::from(self.length.saturating_sub(self.tail)) }
     }
 }
 
-/// Who asks for room.
+/// The kind of write that needs space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Need {
-    /// Entries: the reserve is not theirs.
+    /// Entries, which may not use the reserve.
     Entries,
-    /// What helps to free space.
+    /// Records that help to free space.
     Control,
 }
 
@@ -77,14 +79,14 @@ pub struct LogWriter<D: Disk> {
     pub(crate) keys: Arc<dyn Keys>,
     /// The latest purge.
     pub(crate) purge_id: Option<u64>,
-    /// Segments below this one are freed however much of them lives, and are not recycled.
+    /// Segments below this one are freed regardless of their live bytes, and are not recycled.
     pub(crate) purge_below: u32,
     /// Tails as they were before the round being encoded.
     undo: Vec<(ShardId, Option<Tail>)>,
     poisoned: bool,
 }
 
-/// How to take back a round that was not written.
+/// The rollback point of a round that is not yet written.
 pub(crate) struct Mark {
     pending: usize,
     locations: usize,
@@ -123,14 +125,14 @@ impl<D: Disk> LogWriter<D> {
     /// Writes the changes as one round. They are neither durable nor visible to readers before `sync`.
     ///
     /// # Errors
-    /// `Full`, `Invalid`, `Damaged` (the shard is fenced and the change is not its removal) and `Io` leave the log as it was.
+    /// `Full`, `Invalid`, `Damaged` (the shard is quarantined and the change is not its removal) and `Io` leave the log unchanged.
     /// `Poisoned` is final.
     pub fn append(&mut self, set: &WriteSet) -> Result<(), LogError> {
         self.check()?;
         self.follow_active_key()?;
         let bytes = measure(set, self.seal_bytes())?;
         let entries = set.records.iter().any(|r| matches!(r, Record::Entries { .. }));
-        self.ensure_room(bytes, if entries { Need::Entries } else { Need::Control })?;
+        self.ensure_space(bytes, if entries { Need::Entries } else { Need::Control })?;
         let mark = self.begin();
         for record in &set.records {
             if let Err(e) = self.encode(record) {
@@ -144,7 +146,7 @@ impl<D: Disk> LogWriter<D> {
     /// Makes every appended round durable, then visible to readers.
     ///
     /// # Errors
-    /// `Poisoned`, which is final: after a failed sync nobody knows what the disk holds, so the process must stop.
+    /// `Poisoned`, which is final: after a failed sync the disk's contents are unknown, so the process must stop.
     pub fn sync(&mut self) -> Result<(), LogError> {
         self.check()?;
         if self.current.synced < self.current.tail {
@@ -164,11 +166,11 @@ impl<D: Disk> LogWriter<D> {
         Ok(())
     }
 
-    /// Bytes of records that can still be appended before `Full`: in the current segment, in spare ones, and in those that
-    /// the file system has room for above the reserve. A round needs its own size and a few bytes for each record.
+    /// Bytes of records that can still be appended before `Full`: in the current segment, in spare ones, and in the file system's free
+    /// space above the reserve. A round needs its own size and a few bytes for each record.
     #[must_use]
     pub fn headroom(&self) -> u64 {
-        self.current.room().saturating_sub(self.control_bytes()) + self.files.room()
+        self.current.available_bytes().saturating_sub(self.control_bytes()) + self.files.available_bytes()
     }
 
     /// The free bytes of the file system; 0 if they cannot be measured.
@@ -180,7 +182,7 @@ impl<D: Disk> LogWriter<D> {
     /// The bytes that entries can take in the files that exist.
     #[must_use]
     pub fn preallocated_bytes(&self) -> u64 {
-        self.current.room().saturating_sub(self.control_bytes()) + self.files.spare_bytes()
+        self.current.available_bytes().saturating_sub(self.control_bytes()) + self.files.spare_bytes()
     }
 
     /// Gives all but `kept` spare segments back to the file system.
@@ -219,7 +221,7 @@ impl<D: Disk> LogWriter<D> {
         if self.encoder.sealer.is_some() { SEAL_BYTES } else { 0 }
     }
 
-    /// Makes the active key that of new entries.
+    /// Switches new entries to the active key.
     pub(crate) fn follow_active_key(&mut self) -> Result<(), LogError> {
         let active = self.keys.active();
         let id = active.as_ref().map_or(KeyId::PLAINTEXT, |key| key.id);
@@ -244,19 +246,19 @@ impl<D: Disk> LogWriter<D> {
     }
 
     /// Makes sure that a round of `bytes` fits into the current segment, which may be a fresh one afterwards.
-    pub(crate) fn ensure_room(&mut self, bytes: u64, need: Need) -> Result<(), LogError> {
-        let room = self.current.room();
-        if bytes > room {
+    pub(crate) fn ensure_space(&mut self, bytes: u64, need: Need) -> Result<(), LogError> {
+        let available_bytes = self.current.available_bytes();
+        if bytes > available_bytes {
             return self.rotate(bytes, need);
         }
         if self.current.key != self.key() {
-            // Without room for a segment under the new key, its entries go into this one, which is retired later.
+            // If a segment under the new key does not fit, entries go into this one, which is retired later.
             match self.rotate(bytes, Need::Entries) {
                 Err(LogError::Full) => {}
                 rotated => return rotated,
             }
         }
-        let spacious = need == Need::Control || bytes + self.control_bytes() <= room;
+        let spacious = need == Need::Control || bytes + self.control_bytes() <= available_bytes;
         if spacious || self.files.can_create() { Ok(()) } else { Err(LogError::Full) }
     }
 
@@ -265,7 +267,7 @@ impl<D: Disk> LogWriter<D> {
         let key = self.key();
         let made = self.files.create(sequence, self.current.tail, bytes, need == Need::Entries, key);
         let NewSegment { file, length } = made.map_err(|e| if e == LogError::Poisoned { self.poison() } else { e })?;
-        // The next segment's first commit proves to recovery that this one is whole.
+        // The next segment's first commit proves to recovery that this one is complete.
         if self.current.synced < self.current.tail {
             self.current.file.sync().map_err(|_| self.poison())?;
         }
@@ -302,14 +304,14 @@ impl<D: Disk> LogWriter<D> {
         let Current { tail, synced, .. } = self.current;
         self.encoder.commit(tail, synced, self.epoch, self.base);
         let bytes = self.encoder.bytes();
-        debug_assert!(bytes.len() as u64 <= self.current.room(), "measured before encoding");
+        assert!(bytes.len() as u64 <= self.current.available_bytes(), "a round fits into the space reserved for it");
         match self.current.file.write_at(u64::from(tail), bytes).map_err(|e| full_or(e, "write")) {
             Ok(()) => {
                 self.current.tail += bytes.len() as u32;
                 Ok(())
             }
             Err(LogError::Full) => {
-                // Part of the round may lie beyond the tail; a higher epoch tells it from what comes next.
+                // Part of the round may lie beyond the tail; a higher epoch distinguishes it from later rounds.
                 self.epoch = self.epoch.saturating_add(1);
                 self.roll_back(&mark);
                 Err(LogError::Full)
@@ -379,7 +381,7 @@ impl<D: Disk> LogWriter<D> {
         if start.index >= INDEX_LIMIT {
             return Err(LogError::Invalid("an index is out of range"));
         }
-        // Decided here and written down: at recovery the entry that decides may be in a segment that is gone.
+        // The decision is persisted: by recovery, the segment with the deciding entry may have been freed.
         let reset = self.term_at(shard, &tail, start.index) != Some(start.term);
         self.encoder.position(if reset { Tag::Reset } else { Tag::Start }, shard, start);
         self.pending.push(Change::Start { shard, start, reset, segment: self.current.sequence });
@@ -410,7 +412,7 @@ impl<D: Disk> LogWriter<D> {
         written.or_else(|| self.shared.read().groups.get(&shard).and_then(|group| group.term(index)))
     }
 
-    /// The shard's tail; an unknown shard begins here, with a record that voids whatever may lie before.
+    /// The shard's tail. An unknown shard starts with a `Remove` record, which voids any earlier records.
     fn tail(&mut self, shard: ShardId) -> Result<Tail, LogError> {
         match self.tails.get(&shard) {
             Some(Tail { fence: Some((segment, offset)), .. }) => {

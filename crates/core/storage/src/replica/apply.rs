@@ -11,7 +11,7 @@ use bytes::Bytes;
 use parking_lot::RwLockUpgradableReadGuard;
 use std::ops::ControlFlow;
 
-/// A change made ready outside the lock.
+/// A change prepared outside the lock.
 enum Ready<'b> {
     Set(Probe<'b>, Option<Incoming<'b>>),
     RemoveRange(&'b [u8], &'b [u8]),
@@ -34,8 +34,8 @@ impl Replica {
         self.apply_with(batches, applied, || {})
     }
 
-    /// As `apply`; `under_lock` runs at the instant of the change, so that what the caller keeps beside the replica
-    /// changes with it for every reader. It must be short.
+    /// As `apply`; `under_lock` runs under the write lock, so that readers see the caller's own state change atomically with the
+    /// replica. It must be short.
     ///
     /// # Errors
     /// As `apply`; then `under_lock` did not run.
@@ -48,7 +48,7 @@ impl Replica {
         let ready = self.prepare(batches);
         let ranges = ready.iter().any(|change| matches!(change, Ready::RemoveRange(..)));
         let (mut state, resolved) = if ranges {
-            // Others may read while the engine is scanned, and nobody else may change the state.
+            // An upgradable lock: readers continue while the engine is scanned, and writers are excluded.
             let state = self.state.upgradable_read();
             state.check()?;
             let resolved = self.resolve(&state, &ready)?;
@@ -83,7 +83,7 @@ impl Replica {
         Ok(resolved)
     }
 
-    /// Hashes and copies what can be hashed and copied outside the lock.
+    /// Hashes keys and copies long values, outside the lock.
     fn prepare<'b>(&self, batches: &'b [Batch]) -> Vec<Ready<'b>> {
         let mut ready = Vec::with_capacity(batches.iter().map(|b| b.ops.len()).sum());
         for op in batches.iter().flat_map(|batch| &batch.ops) {
@@ -105,7 +105,7 @@ impl Replica {
                 match change {
                     Ready::Set(probe, value) => table.insert(probe, value),
                     Ready::RemoveRange(start, end) => {
-                        // First what earlier changes of this call put there, then what was visible before it.
+                        // First the keys that this call has written, then those that were visible before it.
                         table.remove_range(start, end);
                         for key in resolved.next().into_iter().flatten() {
                             table.insert(self.shared.probe(&key), None);

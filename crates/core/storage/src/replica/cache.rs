@@ -1,10 +1,9 @@
 //! Hot values of the engine, shared by all replicas of a node.
 //!
-//! Coherence. The cache holds what the engine holds, so a table above always hides it. A reader fills it only while it holds
-//! its replica's read lock, and only for a key that no table has. Flushing freezes tables under the write lock: from then on no
-//! reader can fill a key that is being flushed, and the flush sets or removes those keys here before it takes the frozen
-//! table away. So no lock covers the cache and a table together. A fetch reads the engine without the lock, and fills only if no flush
-//! has ended meanwhile.
+//! Coherence. The cache mirrors the engine, so a memtable always hides it. A reader fills it only while it holds its replica's read
+//! lock, and only for a key that no memtable has. Flushing freezes memtables under the write lock: from then on no reader can fill a
+//! key that is being flushed, and the flush sets or removes those keys here before it drops the frozen memtable. So no lock covers the
+//! cache and a memtable together. A fetch reads the engine without the lock, and fills only if no flush has ended meanwhile.
 
 use super::prefetch::{Group, load};
 use super::sharded::{Sharded, allocated_bytes, slot_bytes};
@@ -26,7 +25,7 @@ const SLACK_PART: usize = 8;
 /// The entry size by which the ghost list is sized.
 const EXPECTED_ENTRY_BYTES: u64 = 1024;
 
-/// A value that takes more than this part of the cache is not worth what it would push out.
+/// A value larger than this part (1/n) of the cache is not worth the evictions.
 const LARGEST_PART: u64 = 64;
 
 /// Tags may take this part (1/n) of the capacity. Values get all that tags do not use.
@@ -141,7 +140,7 @@ impl Weighter<CacheKey, Bytes> for ByBytes {
 pub(crate) struct Cache {
     map: Sharded<CacheKey, Bytes, ByBytes, Carried>,
     pub(super) tags: TagCache,
-    /// Of values and tags together. Held while it is divided.
+    /// The capacity of values and tags together. Locked while it is divided.
     capacity: Mutex<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Checksums of what replicas hold, which are equal where the data is, however it lies in tables and engine.
+//! Checksums of replicas' data. They do not depend on how the data is divided between memtables and engine.
 
 use super::ReplicaSnapshot;
 use crate::EngineError;
@@ -15,7 +15,7 @@ pub struct Checksum {
     hash: Xxh3,
 }
 
-/// A span that is summed up.
+/// The result for a completed span.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Summed {
     /// The checksum of its pairs in order.
@@ -25,8 +25,8 @@ pub struct Summed {
 }
 
 impl Checksum {
-    /// Begins with the span behind the key `after`, which is empty at the beginning. It ends with the pair that completes
-    /// so many bytes of keys and values.
+    /// Starts the span after the key `after`, which is empty for the first span. The span ends with the pair that completes `bytes` of
+    /// keys and values.
     #[must_use]
     pub fn new(snapshot: ReplicaSnapshot, after: Bytes, bytes: u64) -> Checksum {
         Checksum { snapshot, after, left: bytes, hash: Xxh3::new() }
@@ -38,13 +38,13 @@ impl Checksum {
     /// When the engine cannot be read.
     pub fn step(&mut self, max_bytes: u64) -> Result<Option<Summed>, EngineError> {
         let Checksum { snapshot, after, left, hash } = self;
-        let (mut room, mut reached) = (max_bytes, None);
+        let (mut budget, mut reached) = (max_bytes, None);
         snapshot.walk(Some(&after[..]), &mut |key, value| {
             add_pair(hash, key, value);
             let bytes = (key.len() + value.len()) as u64;
             *left = left.saturating_sub(bytes);
-            room = room.saturating_sub(bytes);
-            if *left > 0 && room > 0 {
+            budget = budget.saturating_sub(bytes);
+            if *left > 0 && budget > 0 {
                 return ControlFlow::Continue(());
             }
             reached = Some(Bytes::copy_from_slice(key));
@@ -60,7 +60,7 @@ impl Checksum {
     }
 }
 
-/// Lengths keep apart what is in the key and what in the value.
+/// Length prefixes separate the key from the value.
 pub(super) fn add_pair(hash: &mut Xxh3, key: &[u8], value: &[u8]) {
     for part in [key, value] {
         hash.update(&(part.len() as u64).to_le_bytes());
@@ -75,7 +75,7 @@ mod tests {
     use std::sync::Arc;
     use stdx::ShardId;
 
-    /// Replicas may sum up in steps of their own, and flush when they like.
+    /// Replicas may use different step sizes, and flush at different times.
     #[test]
     fn spans_do_not_depend_on_steps_or_flushes() {
         let store = Store::open(Arc::new(MemEngine::new()), StoreOptions::default()).unwrap();

@@ -23,7 +23,7 @@ use stdx::ShardId;
 /// Why a discarded replica cannot be read.
 pub(super) const DISCARDED: &str = "its damaged data was discarded";
 
-/// What an operator should hear of. Each is reported once, with its error.
+/// An event to report to the operator. Each is reported once, with its error.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Finding {
     /// A file of the engine is damaged.
@@ -150,7 +150,7 @@ impl Store {
         // The records come first: the log may be truncated as soon as `flushed` moves.
         let mut changes = records.iter().map(|(key, value)| Change::put(key, value));
         self.inner.shared.engine.ingest(Purpose::Removal, &mut changes)?;
-        replicas.iter().for_each(|replica| replica.forget_data());
+        replicas.iter().for_each(|replica| replica.drop_data());
         Ok(())
     }
 }
@@ -195,14 +195,14 @@ impl Replica {
         self.state.read_recursive().integrity == Integrity::Discarded
     }
 
-    fn forget_data(&self) {
+    fn drop_data(&self) {
         let mut state = self.state.write();
         let mut discarded = State::new(state.incarnation, &self.shared, state.applied.clone());
         (discarded.integrity, discarded.cache) = (Integrity::Discarded, state.cache.clone());
         discarded.lacks_space = state.lacks_space;
         let old = std::mem::replace(&mut *state, discarded);
         drop(state);
-        self.shared.forget_tables(&old);
+        self.shared.release_tables(&old);
         self.shared.add_garbage(self.shard, old.incarnation);
     }
 

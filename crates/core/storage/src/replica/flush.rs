@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 /// A flush that removes keys may use the engine's reserve if its values have at most this many bytes.
 const REMOVAL_VALUE_BYTES_MAX: usize = 1 << 20;
 
-/// What a flush wrote.
+/// The result of a flush.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FlushReport {
     /// Replicas whose `flushed` moved.
@@ -26,11 +26,11 @@ pub struct FlushReport {
     pub bytes: u64,
 }
 
-/// What a flush takes from one replica.
+/// One replica's input to a flush.
 struct Portion {
     replica: Arc<Replica>,
     prefix: Prefix,
-    /// Key and value of the record that says what is applied.
+    /// Key and value of the replica's record, which holds the applied position.
     record: (Prefix, Bytes),
     owner: Owner,
     cache: Arc<Cache>,
@@ -41,11 +41,11 @@ struct Portion {
 }
 
 impl Store {
-    /// Writes everything that was applied when it began to the engine and releases its memory. Applying and reading go
-    /// on meanwhile; a second call waits for the first.
+    /// Writes all state applied before the call to the engine, and releases its memory. Applying and reading continue meanwhile; a
+    /// second call waits for the first.
     ///
     /// # Errors
-    /// Of the engine. Then nothing is lost: the tables stay in memory, readable, and the next call tries again.
+    /// Engine errors. Then nothing is lost: the tables stay in memory, readable, and the next call tries again.
     pub fn flush(&self) -> Result<FlushReport, EngineError> {
         let shared = &self.inner.shared;
         let _exclusive = shared.maintenance.lock();
@@ -86,7 +86,7 @@ fn is_removal(portions: &[Portion]) -> bool {
 }
 
 impl Portion {
-    /// Freezes what `replica` has in memory; `None` if the engine has it all.
+    /// Freezes the replica's active memtable; `None` if there is nothing to flush.
     fn take(replica: Arc<Replica>) -> Option<Portion> {
         let mut state = replica.state.write();
         let active = state.active.memory();
@@ -116,26 +116,31 @@ impl Portion {
         std::iter::once(Change::put(&self.record.0, &self.record.1)).chain(prefetched(data))
     }
 
-    /// Tells the caches what the engine now holds: values that were read while in memory stay, and those whose former ones were
-    /// kept (a command that changes a key reads it first). All others are forgotten. The tables still hide these keys from readers, so
-    /// nobody can put an older value back.
+    /// Updates the caches to the engine's new contents. A value is cached only if it was read in its memtable, or if its key was
+    /// cached (a command that changes a key reads it first). The memtables still hide these keys, so no reader can put an older
+    /// value back.
     fn update_cache(&self) {
         let shared = &self.replica.shared;
-        // Oldest table first, so that what a newer one says comes last.
+        // Oldest memtable first, so that newer entries win.
         for slot in self.tables.iter().flat_map(|frozen| frozen.table.slots()) {
             self.cache.update(self.owner, slot);
         }
         self.ranges.absorb(&shared.ranges, |span| self.layers(span));
     }
 
-    /// Takes the tables away from the readers.
+    /// Removes the flushed memtables from the replica.
     fn release(self) {
         let mut state = self.replica.state.write();
+        assert!(
+            state.frozen.len() >= self.tables.len()
+                && self.tables.iter().zip(&state.frozen).all(|(flushed, frozen)| Arc::ptr_eq(flushed, frozen)),
+            "a flush releases exactly the memtables that it wrote"
+        );
         // Snapshots may have frozen more since; those come later in the list.
         let released: Vec<Arc<Frozen>> = state.frozen.drain(..self.tables.len()).collect();
         state.flushed = self.applied;
         drop(state);
-        self.replica.shared.forget_frozen(released.iter().map(|f| f.table.memory()).sum());
+        self.replica.shared.release_frozen(released.iter().map(|f| f.table.memory()).sum());
         // The tables are freed here, outside the lock: a large one takes milliseconds.
         drop((released, self.tables));
     }

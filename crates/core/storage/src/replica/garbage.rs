@@ -1,7 +1,10 @@
-//! Removing incarnations that nobody will read again.
+//! Garbage collection of dead incarnations.
+//!
+//! Invariant: a replica's current incarnation is garbage only if its data was discarded.
 
 use super::Store;
-use super::keys::{PREFIX_BYTES, Prefix, prefix, prefix_end, record_key};
+use super::damage::Integrity;
+use super::keys::{PREFIX_BYTES, Prefix, prefix, prefix_end, record_key, split};
 use crate::EngineError;
 use crate::engine::{Change, Purpose, remove_long_keys};
 use bytes::Bytes;
@@ -12,7 +15,7 @@ use stdx::ShardId;
 /// A step ends early when its keys have this many bytes.
 const STEP_BYTES: usize = 16 << 20;
 
-/// What one step of garbage collection did.
+/// The result of one step of garbage collection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GarbageReport {
     /// Keys removed.
@@ -28,12 +31,16 @@ pub(super) struct Garbage {
     /// Snapshots that are being installed. Each may yet become garbage.
     pub(super) installs: usize,
     /// Incarnations whose installation failed at the switch, so that the engine may name them as live.
-    pub(super) in_doubt: Vec<(ShardId, u32)>,
+    pub(super) uncertain: Vec<(ShardId, u32)>,
 }
 
 impl Garbage {
     pub(super) fn add(&mut self, prefix: Prefix) {
         self.from.entry(prefix).or_insert_with(|| Bytes::copy_from_slice(&prefix));
+    }
+
+    pub(super) fn contains(&self, prefix: Prefix) -> bool {
+        self.from.contains_key(&prefix)
     }
 
     pub(super) fn has_shard(&self, shard: ShardId) -> bool {
@@ -42,48 +49,57 @@ impl Garbage {
 }
 
 impl Store {
-    /// Whether the engine holds only the live incarnations of replicas. Incarnations that were left in doubt become garbage.
+    /// Whether the engine holds only the live incarnations of replicas. Incarnations of uncertain installations become garbage.
     ///
     /// # Errors
-    /// Of the engine; the call may be repeated.
+    /// Engine errors; the call may be repeated.
     pub fn has_only_live_data(&self) -> Result<bool, EngineError> {
         let shared = &self.inner.shared;
-        if !shared.garbage.lock().in_doubt.is_empty() {
-            self.resolve_doubts()?;
+        if !shared.garbage.lock().uncertain.is_empty() {
+            self.resolve_uncertain_installs()?;
         }
         let garbage = shared.garbage.lock();
-        Ok(garbage.from.is_empty() && garbage.installs == 0 && garbage.in_doubt.is_empty())
+        Ok(garbage.from.is_empty() && garbage.installs == 0 && garbage.uncertain.is_empty())
+    }
+
+    /// Whether a replica reads its data under `prefix`.
+    fn is_live(&self, prefix: Prefix) -> bool {
+        split(&prefix).and_then(|(shard, _)| self.replica(shard)).is_some_and(|replica| {
+            let state = replica.state.read_recursive();
+            replica.prefix(&state) == prefix && state.integrity != Integrity::Discarded
+        })
     }
 
     /// Writes the record of the incarnation that is in use, after which the other one can be removed.
-    fn resolve_doubts(&self) -> Result<(), EngineError> {
+    fn resolve_uncertain_installs(&self) -> Result<(), EngineError> {
         let shared = &self.inner.shared;
         let _exclusive = shared.maintenance.lock();
-        let in_doubt = shared.garbage.lock().in_doubt.clone();
-        for (shard, incarnation) in in_doubt {
+        let uncertain = shared.garbage.lock().uncertain.clone();
+        for (shard, incarnation) in uncertain {
             if let Some(replica) = self.replica(shard) {
                 let record = replica.state.read().record();
                 shared.engine.ingest(Purpose::State, &mut std::iter::once(Change::put(&record_key(shard), &record)))?;
             }
             shared.add_garbage(shard, incarnation);
-            shared.garbage.lock().in_doubt.retain(|doubt| *doubt != (shard, incarnation));
+            shared.garbage.lock().uncertain.retain(|install| *install != (shard, incarnation));
         }
         Ok(())
     }
 
-    /// Removes up to `max_keys` keys of incarnations that are no longer, or never became, those of a replica. Call it in
-    /// the background while `more` is set.
+    /// Removes up to `max_keys` keys of dead incarnations: replaced, removed, or never completely installed. Call it in the background
+    /// while `more` is set.
     ///
     /// # Errors
-    /// Of the engine; the step may be repeated.
+    /// Engine errors; the step may be repeated.
     pub fn collect_garbage(&self, max_keys: usize) -> Result<GarbageReport, EngineError> {
         let shared = &self.inner.shared;
         let _exclusive = shared.maintenance.lock();
         let Some((prefix, from)) = shared.garbage.lock().from.first_key_value().map(|(p, f)| (*p, f.clone())) else {
             return Ok(GarbageReport::default());
         };
+        assert!(!self.is_live(prefix), "garbage collection never removes a replica's live data");
         let mut keys: Vec<Bytes> = Vec::new();
-        // One more than wanted tells whether that was all, and where to go on.
+        // One extra key shows whether more remain, and where to resume.
         let (mut next, mut bytes) = (None, 0);
         let scanned = shared.engine.scan(&from, &prefix_end(prefix), &mut |key, _| {
             debug_assert!(key.len() >= PREFIX_BYTES, "the range holds only keys with the prefix");

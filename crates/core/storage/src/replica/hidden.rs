@@ -1,6 +1,6 @@
 //! Spans in which a memtable hides everything beneath it. They act as range tombstones, but scans find them and nothing stores them.
 //!
-//! A span needs no invalidation: a memtable never drops an entry, and what is visible beneath it does not change.
+//! A span needs no invalidation: a memtable never drops an entry, and the data visible beneath it does not change.
 
 use super::merge::{Direction, Key};
 use parking_lot::Mutex;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 /// Bytes gathered before they are ingested: each ingestion costs a table and several syncs.
 const INGEST_BYTES: usize = 8 * 1024 * 1024;
 
-/// A snapshot on its way into a replica. The replica serves its old state until `finish`; dropping this instead leaves it so,
-/// and what was written becomes garbage.
+/// A snapshot that is being installed. The replica serves its old state until `finish`. Dropping this instead keeps the old state, and
+/// the written data becomes garbage.
 pub struct Install {
     replica: Arc<Replica>,
     incarnation: u32,
@@ -28,7 +28,7 @@ pub struct Install {
 
 #[derive(PartialEq, Eq)]
 enum Progress {
-    /// The incarnation belongs to nobody yet.
+    /// No record names the incarnation yet.
     Receiving,
     /// The switch was begun and did not end: which incarnation is live on disk is unknown until the next flush or open.
     Uncertain,
@@ -40,7 +40,7 @@ impl Replica {
     /// Begins to receive a snapshot that was taken at `applied`.
     ///
     /// # Errors
-    /// When the replica was removed; `Full` when there is no room for a copy.
+    /// When the replica was removed; `Full` when a snapshot does not fit.
     pub fn begin_install(self: &Arc<Self>, applied: Applied) -> Result<Install, EngineError> {
         self.state.read_recursive().check_exists()?;
         self.shared.engine.check_room(self.install_purpose())?;
@@ -61,23 +61,23 @@ impl Replica {
 }
 
 impl Install {
-    /// The last key written so far: where the sender goes on after an interruption.
+    /// The last key written so far, after which the sender resumes.
     #[must_use]
     pub fn last_key(&self) -> Option<&Bytes> {
         self.last.as_ref()
     }
 
-    /// What the snapshot was taken at.
+    /// The snapshot's applied position.
     #[must_use]
     pub fn applied(&self) -> &Applied {
         &self.applied
     }
 
-    /// Takes the next pairs, which ascend and lie behind `last_key`.
+    /// Takes the next pairs, which ascend and follow `last_key`.
     ///
     /// # Errors
-    /// `Damaged` when they do not ascend; `Full` when there is no room: then the same chunk may be
-    /// written again from `last_key`. Any other error of the engine is final.
+    /// `Damaged` when they do not ascend; `Full` when they do not fit: then the same chunk may be written again from `last_key`. Any
+    /// other engine error is final.
     pub fn write_chunk(&mut self, pairs: Vec<(Bytes, Bytes)>) -> Result<(), EngineError> {
         for (key, value) in pairs {
             if self.last.as_ref().is_some_and(|last| *last >= key) {
@@ -94,21 +94,21 @@ impl Install {
         Ok(())
     }
 
-    /// Writes what is left and makes the snapshot the replica's state, atomically and durably. What was applied to the
-    /// old state is gone, also what was applied during the installation.
+    /// Writes the remaining pairs and makes the snapshot the replica's state, atomically and durably. The old state is dropped,
+    /// including entries applied during the installation.
     ///
     /// # Errors
-    /// Of the engine; the replica keeps its old state in this process. After any but `Full`, a crash before the next successful
+    /// Engine errors; the replica keeps its old state in this process. After any but `Full`, a crash before the next successful
     /// flush may bring up either state.
     pub fn finish(self) -> Result<(), EngineError> {
         self.finish_with(|_| Ok(|| {}))
     }
 
-    /// As `finish`; `load` reads the new state before anybody else does. What it returns runs at the instant of the change, so
-    /// that what the caller keeps beside the replica changes with it for every reader. That must be short.
+    /// As `finish`; `load` reads the new state before any other reader. The closure that it returns runs under the write lock, so that
+    /// readers see the caller's own state change atomically with the replica. The closure must be short.
     ///
     /// # Errors
-    /// As `finish`, and those of `load`; then what it returns did not run.
+    /// As `finish`, and those of `load`; then the closure did not run.
     pub fn finish_with<F: FnOnce()>(
         mut self,
         load: impl FnOnce(&dyn View) -> Result<F, EngineError>,
@@ -125,7 +125,7 @@ impl Install {
         let result = replica.shared.engine.ingest(purpose, &mut changes);
         drop(changes);
         if let Err(error) = result {
-            // Without room nothing has changed, and what was written before goes back to the disk.
+            // After `Full` nothing has changed, and the earlier chunks become garbage.
             if !matches!(error, EngineError::Full(_)) {
                 self.state = Progress::Uncertain;
             }
@@ -147,7 +147,7 @@ impl Install {
             fresh.cache = state.cache.clone();
             std::mem::replace(&mut *state, fresh)
         };
-        shared.forget_tables(&old);
+        shared.release_tables(&old);
         shared.add_garbage(self.replica.shard, old.incarnation);
         // Dropped here, outside the lock: a large table takes milliseconds to free.
         drop(old);
@@ -171,7 +171,7 @@ impl Drop for Install {
         garbage.installs -= 1;
         match self.state {
             Progress::Receiving => garbage.add(self.prefix),
-            Progress::Uncertain => garbage.in_doubt.push((self.replica.shard, self.incarnation)),
+            Progress::Uncertain => garbage.uncertain.push((self.replica.shard, self.incarnation)),
             Progress::Done => {}
         }
     }

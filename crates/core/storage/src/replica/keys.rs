@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   [shard u32 BE][incarnation u32 BE][key]      data of a replica, incarnation >= 1
-//!   [shard u32 BE][0u32]                         the replica's record: which incarnation is live, what is applied
+//!   [shard u32 BE][0u32]                         the replica's record: live incarnation and applied position
 //!   [0xFFFF_FFFF][0u32][name]                    records of the node itself
 //!   [0xFFFF_FFFF][0xFFFF_FFFF]...                keys that are too long for the engine (`engine::long_keys`)
 //!
@@ -22,7 +22,7 @@ use stdx::codec::{DecodeError, Put, Reader};
 /// Bytes in front of each key in the engine.
 pub(crate) const PREFIX_BYTES: usize = 8;
 
-/// The number that stands for the node itself where others have a shard.
+/// The shard number in the keys of the node's own records.
 const NODE: u32 = u32::MAX;
 
 /// Incarnation of records that are not data.
@@ -33,10 +33,10 @@ pub(crate) const FIRST_INCARNATION: u32 = 1;
 
 /// Version of the replica's record.
 const RECORD_VERSION: u8 = 1;
-/// That of a replica whose data is discarded.
+/// Version of the record of a replica whose data is discarded.
 const DISCARDED_VERSION: u8 = 2;
 
-/// How far a replica's state has come, and what belongs to that point.
+/// The position of a replica's applied state, and the metadata at that position.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Applied {
     /// Index of the last log entry in the state; 0 before the first.
@@ -49,7 +49,7 @@ pub struct Applied {
     pub membership: Bytes,
 }
 
-/// What a replica's record says.
+/// A replica's decoded record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Record {
     pub(crate) incarnation: u32,
@@ -101,7 +101,7 @@ pub(crate) fn local_key(name: &str) -> Bytes {
     join_owned(prefix(ShardId(NODE), RECORDS), name.as_bytes())
 }
 
-/// Whether `shard` may have a replica; one number is taken.
+/// Whether `shard` may have a replica; one number is reserved.
 pub(crate) fn is_valid_shard(shard: ShardId) -> bool {
     shard.0 != NODE
 }

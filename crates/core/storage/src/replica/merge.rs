@@ -60,7 +60,7 @@ fn after(key: &[u8]) -> Key {
     next
 }
 
-/// What a walk covers: from `start` to before `end`, or to the last key when there is no end.
+/// The keys of a walk: `start..end`, unbounded above without an end.
 #[derive(Clone, Copy)]
 pub(crate) struct Span<'k> {
     pub(crate) start: &'k [u8],
@@ -82,16 +82,16 @@ pub(crate) type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 /// Entries of a table in one direction.
 pub(super) type Walk<'a> = Box<dyn Iterator<Item = (&'a [u8], Slot<'a>)> + 'a>;
 
-/// What lies below the tables of a replica: its part of the engine.
+/// The layer below a replica's memtables: its part of the engine.
 pub(crate) trait Below {
     /// Visits the pairs of a span in this direction until `visit` breaks.
     ///
     /// # Errors
-    /// Of the engine.
+    /// Engine errors.
     fn walk(&self, span: Span<'_>, direction: Direction, visit: Visit<'_>) -> Result<(), EngineError>;
 }
 
-/// Keys with a prefix, without it.
+/// The engine's keys with a prefix, which is stripped.
 pub(crate) struct Part<'a> {
     pub(crate) engine: &'a dyn View,
     pub(crate) prefix: Prefix,
@@ -110,7 +110,7 @@ impl Below for Part<'_> {
     }
 }
 
-/// The entries of several tables as one ascending run: of entries with equal keys only that of the newest table appears.
+/// The entries of several memtables as one ascending run. For equal keys, the newest memtable wins.
 pub(crate) struct Layers<'a> {
     // Newest first.
     walks: Vec<Peekable<Walk<'a>>>,
@@ -143,7 +143,7 @@ impl<'a> Iterator for Layers<'a> {
             }
         }
         let (newest, key) = first?;
-        // Older tables may hold the same key: what they say of it is hidden.
+        // Skip the hidden entries of this key in older memtables.
         for walk in &mut self.walks[newest + 1..] {
             walk.next_if(|(other, _)| *other == key);
         }

@@ -9,15 +9,20 @@
 //!
 //! - Applying inserts into the active table of a replica under a short write lock. A reader holds the read lock for one command, so it
 //!   sees one applied state.
-//! - A flush freezes the active tables of all replicas, ingests them sorted, together with how far each replica has applied,
-//!   and drops them. After a crash the log is applied again from there.
+//! - A flush freezes the active tables of all replicas, ingests them sorted, together with each replica's applied position, and drops
+//!   them. After a crash the log is replayed from there.
 //! - Data lies in the engine under an **incarnation** of its replica. A snapshot is installed under a new incarnation, and
 //!   the record that names the live one changes in the same ingestion as the last of its data. Old incarnations are garbage.
 //!
-//! Invariants: what a table says hides what lies below it; the engine's record of a replica and its data are always of
-//! the same applied index; a reader's state never changes under it.
+//! Invariants:
+//! - A memtable entry hides the same key in older memtables and in the engine. A reader's state never changes under it.
+//! - A replica's record and its data in the engine are at the same applied index.
+//! - By index, `flushed ≤ frozen[0].applied ≤ … ≤ applied`, given that the caller applies in log order.
+//! - `frozen.len() ≤ MAX_FROZEN_TABLES`, and no frozen memtable is empty. A discarded replica has no memtable entries.
+//! - `FIRST_INCARNATION ≤ incarnation ≤` the shard's highest allocated incarnation.
+//! - The store's active and frozen bytes are the sums over its replicas.
 //!
-//! Not here: who may read, what keys mean, when to flush. Threads and clocks belong to the caller.
+//! Not here: access control, the meaning of keys, when to flush. Threads and clocks belong to the caller.
 
 mod apply;
 mod cache;
@@ -80,7 +85,7 @@ pub struct Replica {
     shared: Arc<Shared>,
 }
 
-/// What the lock of a replica guards.
+/// A replica's mutable state.
 struct State {
     /// The live incarnation, in engine keys.
     incarnation: u32,
@@ -88,9 +93,9 @@ struct State {
     owner: Owner,
     /// Its partition of the value cache.
     cache: Arc<Cache>,
-    /// What is remembered of walks through it.
+    /// Its index into the range cache.
     ranges: Arc<Ranges>,
-    /// What was applied since the last freeze.
+    /// The changes applied since the last freeze.
     active: Table,
     /// Oldest first.
     frozen: Vec<Arc<Frozen>>,
@@ -102,7 +107,7 @@ struct State {
     lacks_space: bool,
 }
 
-/// A table that no longer changes, and how far it goes.
+/// An immutable memtable, and the applied position at which it was frozen.
 struct Frozen {
     table: Table,
     applied: Applied,
@@ -144,6 +149,22 @@ impl State {
         true
     }
 
+    /// Asserts the module's invariants for the state of a replica that is in its store.
+    fn check_invariants(&self, shard: ShardId) {
+        assert!(!self.removed, "{shard}: a removed replica has left its store");
+        assert!(self.frozen.len() <= MAX_FROZEN_TABLES, "{shard}: frozen memtables are bounded");
+        assert!(self.frozen.iter().all(|frozen| !frozen.table.is_empty()), "{shard}: no frozen memtable is empty");
+        let frozen = self.frozen.iter().map(|frozen| frozen.applied.index);
+        assert!(
+            std::iter::once(self.flushed.index).chain(frozen).chain([self.applied.index]).is_sorted(),
+            "{shard}: flushed, frozen and applied indexes ascend"
+        );
+        assert!(
+            self.integrity != Integrity::Discarded || self.tables().all(Table::is_empty),
+            "{shard}: a discarded replica has no memtable entries"
+        );
+    }
+
     fn check_exists(&self) -> Result<(), EngineError> {
         if self.removed {
             return Err(EngineError::Io("the replica was removed from this node".into()));
@@ -167,13 +188,13 @@ impl Replica {
         self.shard
     }
 
-    /// How far the state in memory has come. May be called while a `ReadGuard` of this replica is held.
+    /// The applied position. May be called while a `ReadGuard` of this replica is held.
     #[must_use]
     pub fn applied(&self) -> Applied {
         self.state.read_recursive().applied.clone()
     }
 
-    /// How far the engine has come: the log is needed only behind this. May be called while a `ReadGuard` is held.
+    /// The position that is durable in the engine: only later log entries are needed. May be called while a `ReadGuard` is held.
     #[must_use]
     pub fn flushed(&self) -> Applied {
         self.state.read_recursive().flushed.clone()

@@ -1,4 +1,4 @@
-//! The order of a table's keys: a B+ tree of two levels that holds no keys, only where they lie and how they begin.
+//! A memtable's ordered index: a B+ tree of two levels that holds only the keys' places and first bytes.
 //!
 //! ```text
 //!   fences             f               p
@@ -11,8 +11,8 @@
 use super::merge::Span;
 use std::cmp::Ordering;
 
-/// Marks at which a leaf of a table of ordinary size is split. An insertion moves half of them, and a split half of all fences: so leaves are
-/// larger where there are very many.
+/// Marks at which a leaf splits in a memtable of ordinary size. An insertion moves half of them, and a split half of all fences, so
+/// leaves grow when there are very many.
 const LEAF_MARKS: usize = if cfg!(test) { 4 } else { 64 };
 
 /// The first 24 bytes of a key as numbers, so that most comparisons need not look it up: keys of one shard differ within those (kind, keyspace,
@@ -33,7 +33,7 @@ pub(super) trait Keys {
     fn key(&self, place: u32) -> &[u8];
 }
 
-/// What stands for a key.
+/// A reference to a key.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     head: Head,
@@ -79,7 +79,7 @@ impl Order {
         if self.leaves[leaf].len() >= LEAF_MARKS.max(self.fences.len().isqrt()) {
             let half = self.leaves[leaf].len() / 2;
             let upper = self.leaves[leaf].split_off(half);
-            // Where keys come in order, nothing more comes to this one.
+            // With ascending keys, this leaf gets no more insertions.
             self.leaves[leaf].shrink_to_fit();
             self.fences.insert(leaf, upper[0]);
             self.leaves.insert(leaf + 1, upper);

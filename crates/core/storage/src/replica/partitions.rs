@@ -39,7 +39,7 @@ impl Partitions {
         self.resize();
     }
 
-    /// Evicts outside the lock, which metrics take too. Of two concurrent calls, the later one has the last word.
+    /// Evicts outside the lock, which metrics take too. Of two concurrent calls, the later one wins.
     fn resize(&self) {
         let mut applied = Vec::new();
         loop {
@@ -86,7 +86,7 @@ impl Store {
             let cache = by_shard.get(&replica.shard).unwrap_or(&shared.caches.common);
             let is_elsewhere = !Arc::ptr_eq(&replica.state.read().cache, cache);
             if is_elsewhere {
-                // Under a new owner, nothing that the replica once left in this cache can be found again.
+                // A new owner makes the replica's earlier entries in this cache unreachable.
                 let mut state = replica.state.write();
                 (state.owner, state.cache) = (shared.next_owner(), cache.clone());
             }

@@ -13,7 +13,7 @@ pub const PREFETCH_KEYS: usize = 64;
 const RECORD_BYTES_MAX: usize = 512;
 const CACHE_LINE_BYTES: usize = 64;
 
-/// Something for each key of a batch.
+/// One item for each key of a batch.
 pub(super) type Group<T> = SmallVec<[T; PREFETCH_KEYS]>;
 
 /// Loads the cache lines of some records.

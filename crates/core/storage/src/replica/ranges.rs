@@ -1,5 +1,5 @@
-//! Ranges of the engine that walks have read, kept in memory for the next walk over the same keys. To begin a walk in the engine
-//! costs a search in each of its tables, many times what reading a few neighbours costs then.
+//! The range cache: key ranges that walks have read from the engine. Starting a walk in the engine costs a seek in each of its tables,
+//! many times the cost of then reading a few neighbours.
 //!
 //! ```text
 //!   keys of a replica    ├──── range ────┤      ├─ range ─┤├──── range ────┤
@@ -7,12 +7,11 @@
 //!                                 memory   engine    memory
 //! ```
 //!
-//! A range holds every pair that the engine has between two keys. Only what a walk has visited is kept: reading ahead could cross any
-//! number of deleted keys. Neighbours grow together while they are small.
+//! A range holds every pair that the engine has between two keys. Only visited pairs are cached: reading ahead could cross any number
+//! of deleted keys. Small adjacent ranges are joined.
 //!
-//! Coherence. Ranges say what the engine says, so a table above hides what is out of date. A flush brings them up to date after the
-//! engine has its changes and before it takes the tables away. What a walk found in the engine meanwhile, or had begun
-//! to look for before, is not kept.
+//! Coherence. Ranges mirror the engine, so a memtable hides their stale pairs. A flush updates them after the ingestion, and before it
+//! drops the memtables. The results of a walk that overlaps this update are not cached.
 
 use super::merge::{Below, Direction, Key, Layers, Span, Visit};
 use super::sharded::{Sharded, allocated_bytes};
@@ -36,13 +35,13 @@ const RANGE_OVERHEAD_BYTES: usize = 480;
 /// The range size by which the ghost list is sized.
 const EXPECTED_RANGE_BYTES: u64 = 4096;
 
-/// A walk leaves at most this part of the cache behind, so that a long one does not push out all others.
+/// One walk fills at most this part (1/n) of the cache, so that a long one does not evict all other ranges.
 const LARGEST_PART: usize = 16;
 
-/// With fewer ranges nobody looks for those that left the cache.
+/// An index with fewer ranges is not pruned.
 const TIDY_MIN: usize = 64;
 
-/// A walk that has met so many gaps asks the engine for the rest at once.
+/// After this many gaps, a walk reads the rest from the engine at once.
 const GAPS_MAX: usize = 4;
 
 /// Every pair of the engine from `start` to before `end`.
@@ -66,14 +65,14 @@ struct Place {
     end: u32,
 }
 
-/// Pairs as they come.
+/// Pairs in the order of a walk.
 #[derive(Default)]
 struct Gathered {
     bytes: Vec<u8>,
     places: Vec<Place>,
 }
 
-/// All ranges of a node, whoever they belong to. The least useful ones leave when there are too many.
+/// The cached ranges of all replicas of a node. The least useful ones are evicted.
 pub(crate) struct RangeCache {
     map: Sharded<u64, Arc<Range>, ByBytes, BuildHasherDefault<Spread>>,
     next: AtomicU64,
@@ -85,9 +84,9 @@ pub(crate) struct Ranges(Mutex<Index>);
 
 #[derive(Default)]
 struct Index {
-    /// Numbers in the cache, by the first key. Some may be gone from there, as many as are left at most. Ranges do not overlap.
+    /// Cache keys of disjoint ranges, by their first key. Up to half of them may have been evicted.
     by_start: BTreeMap<Key, u64>,
-    /// How many were left when those that are gone were last forgotten.
+    /// The size of `by_start` after the last pruning.
     kept: usize,
     /// Counts the changes of the engine.
     changes: u64,
@@ -95,17 +94,17 @@ struct Index {
     changing: bool,
 }
 
-/// The engine below a replica, with what is remembered of it.
-pub(crate) struct Remembered<'a, E> {
+/// The engine below a replica, read through the range cache.
+pub(crate) struct CachedEngine<'a, E> {
     pub(crate) cache: &'a RangeCache,
     pub(crate) ranges: &'a Ranges,
     pub(crate) engine: E,
 }
 
-/// What is known at the near end of a walk.
+/// The cache's contents at the near end of a walk.
 enum Found {
     Range(Arc<Range>),
-    /// Nothing up to this key, and how often the engine had changed.
+    /// No range up to this key; with the current `Index::changes`.
     Gap(Key, u64),
 }
 
@@ -121,7 +120,7 @@ impl Weighter<u64, Arc<Range>> for ByBytes {
     }
 }
 
-/// Numbers are given in turn; the table wants them spread.
+/// Hashes the sequential numbers of ranges.
 #[derive(Default)]
 struct Spread(u64);
 
@@ -178,7 +177,7 @@ impl Gathered {
         });
     }
 
-    /// The pairs in ascending order, when they came in this one.
+    /// The pairs in ascending order, given that they were pushed in `direction`.
     fn finish(mut self, direction: Direction) -> Pairs {
         if direction == Direction::Descending {
             self.places.reverse();
@@ -243,7 +242,7 @@ impl RangeCache {
 }
 
 impl Index {
-    /// The last range that begins within `bounds`; forgets those that left the cache.
+    /// The last range that begins within `bounds`. Removes the index entries of evicted ranges on the way.
     fn last(&mut self, cache: &RangeCache, bounds: (Bound<&[u8]>, Bound<&[u8]>)) -> Option<Arc<Range>> {
         loop {
             let (start, number) = self.by_start.range::<[u8], _>(bounds).next_back()?;
@@ -255,7 +254,7 @@ impl Index {
         }
     }
 
-    /// Forgets all that left the cache when that may be half: whoever walks in one direction never meets them again.
+    /// Prunes when half of the ranges may have been evicted: walks that move in one direction never revisit them.
     fn tidy(&mut self, cache: &RangeCache) {
         if self.by_start.len() > 2 * self.kept.max(TIDY_MIN) {
             self.prune(cache);
@@ -273,13 +272,13 @@ impl Index {
         if let Some(before) =
             before.filter(|before| before.end == range.start && before.len() + range.len() <= RANGE_BYTES)
         {
-            self.forget(cache, &before.start);
+            self.remove(cache, &before.start);
             range = before.joined(&range);
         }
         self.by_start.insert(range.start.clone(), cache.add(range));
     }
 
-    fn forget(&mut self, cache: &RangeCache, start: &Key) {
+    fn remove(&mut self, cache: &RangeCache, start: &Key) {
         if let Some(number) = self.by_start.remove(start) {
             cache.map.remove(&number);
         }
@@ -287,7 +286,7 @@ impl Index {
 }
 
 impl Ranges {
-    /// What is known at the end of `from..to` where a walk in this direction begins.
+    /// The range or gap at the end of `from..to` where a walk in this direction begins.
     fn find(&self, cache: &RangeCache, from: &[u8], to: &[u8], direction: Direction) -> Found {
         let mut index = self.0.lock();
         match direction {
@@ -307,7 +306,7 @@ impl Ranges {
         }
     }
 
-    /// Keeps a range that was read when the engine had changed so often, unless it has changed since.
+    /// Caches a range that was read at `changes`, unless the engine has changed since.
     fn add(&self, cache: &RangeCache, mut range: Range, changes: u64) {
         let mut index = self.0.lock();
         if index.changing || index.changes != changes || range.start >= range.end {
@@ -320,7 +319,7 @@ impl Ranges {
         }
         let next = index.by_start.get(&range.end).and_then(|number| cache.map.get(number));
         if let Some(next) = next.filter(|next| next.len() + range.len() <= RANGE_BYTES) {
-            index.forget(cache, &next.start);
+            index.remove(cache, &next.start);
             range = range.joined(&next);
         }
         index.append(cache, range);
@@ -347,7 +346,7 @@ impl Ranges {
             {
                 let changed = range.changed(layers(Span { start: key, end: Some(&range.end) }));
                 let mut index = self.0.lock();
-                index.forget(cache, &range.start);
+                index.remove(cache, &range.start);
                 if changed.len() <= 2 * RANGE_BYTES {
                     // Joined, or a drained queue would leave a row of empty ranges. The next range is not up to date yet.
                     index.append(cache, changed);
@@ -360,56 +359,56 @@ impl Ranges {
     }
 }
 
-impl<E: Below> Remembered<'_, E> {
-    /// Visits what the engine has in a gap, and keeps it. Returns whether the walk goes on.
+impl<E: Below> CachedEngine<'_, E> {
+    /// Visits and caches the engine's pairs in a gap. Returns whether the walk continues.
     fn fill(&self, gap: Span<'_>, direction: Direction, changes: u64, visit: Visit<'_>) -> Result<bool, EngineError> {
         let (from, to) = (Key::from_slice(gap.start), Key::from_slice(gap.end.unwrap_or_default()));
-        let mut keeper = Keeper {
+        let mut builder = RangeBuilder {
             near: if direction == Direction::Ascending { from.clone() } else { to.clone() },
             gathered: Gathered::default(),
             direction,
-            room: Some(self.cache.map.capacity() as usize / LARGEST_PART),
+            budget: Some(self.cache.map.capacity() as usize / LARGEST_PART),
             keep: &mut |range| self.ranges.add(self.cache, range, changes),
         };
         let mut goes_on = true;
         self.engine.walk(gap, direction, &mut |key, value| {
-            keeper.see(key, value);
+            builder.see(key, value);
             let flow = visit(key, value);
             if flow.is_break() {
                 goes_on = false;
-                keeper.close(direction.behind(key));
+                builder.close(direction.behind(key));
             }
             flow
         })?;
         if goes_on {
-            keeper.close(if direction == Direction::Ascending { to } else { from });
+            builder.close(if direction == Direction::Ascending { to } else { from });
         }
         Ok(goes_on)
     }
 }
 
-/// Cuts what a walk reads into ranges.
-struct Keeper<'k> {
+/// Divides the pairs of a walk into ranges.
+struct RangeBuilder<'k> {
     /// Where the range that is being gathered begins, in the direction of the walk.
     near: Key,
     gathered: Gathered,
     direction: Direction,
-    /// Bytes that may still be kept; `None` when the walk has left enough behind.
-    room: Option<usize>,
+    /// Bytes that the walk may still cache; `None` once they are used up.
+    budget: Option<usize>,
     keep: &'k mut dyn FnMut(Range),
 }
 
-impl Keeper<'_> {
+impl RangeBuilder<'_> {
     fn see(&mut self, key: &[u8], value: &Bytes) {
-        let Some(room) = self.room else { return };
+        let Some(budget) = self.budget else { return };
         let bytes = key.len() + value.len();
-        if bytes > RANGE_BYTES || bytes > room || self.gathered.bytes.len() + bytes > RANGE_BYTES {
+        if bytes > RANGE_BYTES || bytes > budget || self.gathered.bytes.len() + bytes > RANGE_BYTES {
             self.close(self.direction.before(key));
         }
-        // What is too large stays outside, and costs the bounds of the ranges beside it.
+        // An oversized pair is not cached, and is charged the bounds of the ranges beside it.
         let is_outside = bytes > RANGE_BYTES;
-        self.room = room.checked_sub(if is_outside { RANGE_OVERHEAD_BYTES + 3 * key.len() } else { bytes });
-        if self.room.is_none() {
+        self.budget = budget.checked_sub(if is_outside { RANGE_OVERHEAD_BYTES + 3 * key.len() } else { bytes });
+        if self.budget.is_none() {
             return;
         }
         if is_outside {
@@ -421,7 +420,7 @@ impl Keeper<'_> {
 
     /// The range ends here, and the next one begins.
     fn close(&mut self, far: Key) {
-        if self.room.is_none() {
+        if self.budget.is_none() {
             return;
         }
         let pairs = std::mem::take(&mut self.gathered).finish(self.direction);
@@ -431,7 +430,7 @@ impl Keeper<'_> {
     }
 }
 
-impl<E: Below> Below for Remembered<'_, E> {
+impl<E: Below> Below for CachedEngine<'_, E> {
     fn walk(&self, span: Span<'_>, direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
         let Some(end) = span.end else { return self.engine.walk(span, direction, visit) };
         let (mut from, mut to) = (Key::from_slice(span.start), Key::from_slice(end));
@@ -487,7 +486,7 @@ mod tests {
     }
 
     /// The keys that a walk meets, and how often it asked the engine.
-    fn walked(below: &Remembered<'_, &Counted>, span: (&[u8], &[u8]), up: bool, most: usize) -> (Vec<u8>, usize) {
+    fn walked(below: &CachedEngine<'_, &Counted>, span: (&[u8], &[u8]), up: bool, most: usize) -> (Vec<u8>, usize) {
         let mut keys = Vec::new();
         let before = below.engine.walks.get();
         let direction = if up { Direction::Ascending } else { Direction::Descending };
@@ -534,7 +533,7 @@ mod tests {
         let pairs = (0..100u8).step_by(10).map(|k| (vec![k], Bytes::from(vec![k, 7]))).collect();
         let engine = Counted { pairs, walks: Cell::new(0) };
         let (cache, ranges) = (RangeCache::new(1 << 20), Ranges::default());
-        let below = Remembered { cache: &cache, ranges: &ranges, engine: &engine };
+        let below = CachedEngine { cache: &cache, ranges: &ranges, engine: &engine };
         assert_eq!(walked(&below, (&[15], &[200]), true, 2), (vec![20, 30], 1));
         assert_eq!(walked(&below, (&[15], &[200]), true, 2), (vec![20, 30], 0));
         assert_eq!(walked(&below, (&[17], &[31]), false, 9), (vec![30, 20], 1), "who knows what is behind 30?");
@@ -550,7 +549,7 @@ mod tests {
         let pairs = (0..=255u8).map(|k| (vec![k], Bytes::from(vec![k, 7]))).collect();
         let engine = Counted { pairs, walks: Cell::new(0) };
         let (cache, ranges) = (RangeCache::new(90 * LARGEST_PART as u64), Ranges::default());
-        let below = Remembered { cache: &cache, ranges: &ranges, engine: &engine };
+        let below = CachedEngine { cache: &cache, ranges: &ranges, engine: &engine };
         assert_eq!(walked(&below, (&[0], &[255]), true, 999).0.len(), 255);
         assert_eq!(walked(&below, (&[0], &[30]), true, 999).1, 0);
         assert_eq!(

@@ -3,7 +3,7 @@
 use super::keys::{Applied, join};
 use super::merge::{Direction, Span, Visit};
 use super::prefetch::Group;
-use super::ranges::Remembered;
+use super::ranges::CachedEngine;
 use super::scan::scan_merged;
 use super::table::Probe;
 use super::{Replica, State};
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::ops::ControlFlow;
 
-/// Pairs of a scan that a reader which takes long passes under one lock: some milliseconds.
+/// Pairs that a long reader scans under one lock: some milliseconds.
 const PIECE_PAIRS: usize = if cfg!(test) { 7 } else { 16_384 };
 /// Bytes of a range that such a reader fetches at its first miss, and at most. They double in between.
 const FETCH_BYTES: (usize, usize) = (4 << 10, 1 << 20);
@@ -34,8 +34,8 @@ impl Replica {
         ReadGuard::of(self, &self.state)
     }
 
-    /// The same for a reader that takes long, and is itself the only one who applies: it holds the lock for single reads and
-    /// pieces of scans, between which flushes have their turn. What it sees does not change by those.
+    /// A view for a long reader on the only thread that applies. It holds the lock for single reads and pieces of scans, so flushes can
+    /// run in between. Those do not change its results.
     ///
     /// Inside [`counting_waits`] it releases the lock while it waits for the disk.
     #[must_use]
@@ -43,13 +43,12 @@ impl Replica {
         Piecemeal(self)
     }
 
-    /// Brings what a read has missed into the caches: a record, or the first `range_bytes` of a range. It waits for the disk, and
-    /// holds no lock.
+    /// Loads a missed read into the caches: a record, or the first `range_bytes` of a range. It waits for the disk, and holds no lock.
     pub fn fetch(&self, miss: &Miss, range_bytes: usize) {
         self.fetch_with(|engine| miss.fetch(engine, range_bytes));
     }
 
-    /// Whether a miss from [`ReadGuard::possible_miss`] is one.
+    /// Whether a miss from [`ReadGuard::possible_miss`] really needs the disk.
     #[must_use]
     pub fn needs_disk(&self, miss: &Miss) -> bool {
         miss.needs_disk(self.shared.raw_engine.as_ref())
@@ -69,12 +68,12 @@ impl Replica {
 }
 
 impl<'a> ReadGuard<'a> {
-    /// A state of `replica`, which may be one that nobody else sees yet.
+    /// A state of `replica`, which may not be published yet.
     pub(super) fn of(replica: &'a Replica, state: &'a RwLock<State>) -> ReadGuard<'a> {
         ReadGuard { replica, state: state.read() }
     }
 
-    /// How far this state has come.
+    /// The applied position of this state.
     #[must_use]
     pub fn applied(&self) -> &Applied {
         &self.state.applied
@@ -107,12 +106,12 @@ impl<'a> ReadGuard<'a> {
     fn scan_in(&self, span: Span<'_>, direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
         self.state.check()?;
         let (cache, ranges) = (&self.replica.shared.ranges, &self.state.ranges);
-        let below = Remembered { cache, ranges, engine: self.replica.part(&self.state) };
+        let below = CachedEngine { cache, ranges, engine: self.replica.part(&self.state) };
         scan_merged(self.state.tables(), &below, span, direction, visit)
     }
 
-    /// The same for the rest of a long scan, which is not to push all other ranges out of the cache.
-    fn go_on(&self, span: Span<'_>, direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
+    /// As `scan_in`, but bypasses the range cache, so that the rest of a long scan does not evict all other ranges.
+    fn scan_uncached(&self, span: Span<'_>, direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
         self.state.check()?;
         scan_merged(self.state.tables(), &self.replica.part(&self.state), span, direction, visit)
     }
@@ -159,7 +158,7 @@ impl View for ReadGuard<'_> {
 struct Piecemeal<'a>(&'a Replica);
 
 impl Piecemeal<'_> {
-    /// Who visits the pairs of a scan may read, too: a writer that waits for the scan must not go first.
+    /// The lock is recursive: a scan's visitor may read too, and must not queue behind a writer that waits for the scan.
     fn read(&self) -> ReadGuard<'_> {
         ReadGuard { replica: self.0, state: self.0.state.read_recursive() }
     }
@@ -194,7 +193,7 @@ impl Piecemeal<'_> {
                 Err(miss) => {
                     self.fetch(&scan.rest_of(miss), fetch_bytes)?;
                     fetch_bytes = FETCH_BYTES.1.min(2 * fetch_bytes);
-                    // One pair may wait under the lock, so the scan advances even if no cache keeps what was fetched.
+                    // One pair may wait under the lock, so the scan advances even if no cache keeps the fetched data.
                     scan.piece(1, visit)?
                 }
             };
@@ -216,12 +215,12 @@ struct PieceScan<'a> {
 }
 
 impl PieceScan<'_> {
-    /// Visits up to `pairs` further pairs. Breaks when the scan is over. After an error it can go on behind what it has visited.
+    /// Visits up to `pairs` further pairs. Breaks when the scan is over. After an error it can resume after the last visited key.
     fn piece(&mut self, pairs: usize, visit: Visit<'_>) -> Result<ControlFlow<()>, EngineError> {
         let PieceScan { view, start, end, direction, .. } = *self;
         let (before, mut left) = (self.last.clone(), pairs);
         let piece: Visit<'_> = &mut |key, value| {
-            // Upwards a piece begins with the pair that the one before ended with.
+            // An ascending piece begins with the last pair of the previous one.
             if before.as_deref() == Some(key) {
                 return ControlFlow::Continue(());
             }
@@ -233,13 +232,13 @@ impl PieceScan<'_> {
         let view = view.read();
         match (before.as_deref(), direction) {
             (None, _) => view.scan_in(Span { start, end: Some(end) }, direction, piece),
-            (Some(start), Direction::Ascending) => view.go_on(Span { start, end: Some(end) }, direction, piece),
-            (end, Direction::Descending) => view.go_on(Span { start, end }, direction, piece),
+            (Some(start), Direction::Ascending) => view.scan_uncached(Span { start, end: Some(end) }, direction, piece),
+            (end, Direction::Descending) => view.scan_uncached(Span { start, end }, direction, piece),
         }?;
         Ok(if left == 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     }
 
-    /// A miss names the whole range of its piece. The next piece misses only what is still to come.
+    /// Narrows a miss, which names the entire range of its piece, to the part not yet visited.
     fn rest_of(&self, miss: Miss) -> Miss {
         let mut ahead = PieceScan { last: self.last.clone(), ..*self };
         without_waiting(|| ahead.piece(2, &mut |_, _| ControlFlow::Continue(()))).err().unwrap_or(miss)

@@ -17,7 +17,7 @@ const HIDDEN_RUN_MIN: usize = if cfg!(test) { 2 } else { 24 };
 /// Tombstones that are stepped over before a seek is cheaper.
 const STEPS_BEFORE_SEEK: usize = 4;
 
-/// Visits what is visible of `span` through `tables`, newest first, and what lies below them.
+/// Visits the visible pairs of `span` in `tables`, newest first, and in the layer below them.
 pub(crate) fn scan_merged<'a>(
     tables: impl Iterator<Item = &'a Table>,
     below: &impl Below,

@@ -46,7 +46,7 @@ struct Shard<K, V, W, H> {
 
 /// Bytes that an entry takes in the tables of a cache: its slot with state and links, and its bucket at the lowest load.
 pub(super) const fn slot_bytes<K, V>() -> usize {
-    // A slot also has room for a placeholder of 16 bytes in place of the value.
+    // A slot can also hold a placeholder of 16 bytes in place of the value.
     size_of::<K>() + if size_of::<V>() > 16 { size_of::<V>() } else { 16 } + 16 + 12
 }
 

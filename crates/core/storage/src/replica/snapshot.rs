@@ -1,4 +1,4 @@
-//! A stable copy of a replica, to send to another node or to compare with those of others.
+//! A stable copy of a replica, to send to another node or to compare with other replicas.
 
 use super::checksum::add_pair;
 use super::keys::{Applied, Prefix, join};
@@ -12,8 +12,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Everything of a replica at one applied index, unaffected by what is applied or flushed later. It keeps tables in
-/// memory and files on disk alive, so drop it soon.
+/// A replica's data at one applied index, unaffected by later applies and flushes. It pins memtables and files, so drop it soon.
 pub struct ReplicaSnapshot {
     applied: Applied,
     // Oldest first.
@@ -55,7 +54,7 @@ impl Replica {
 }
 
 impl ReplicaSnapshot {
-    /// How far the state in the snapshot has come.
+    /// The snapshot's applied position.
     #[must_use]
     pub fn applied(&self) -> &Applied {
         &self.applied

@@ -6,7 +6,7 @@ use super::garbage::Garbage;
 use super::keys::{Applied, FIRST_INCARNATION, Record, encode_record, is_valid_shard, local_key, prefix, record_key};
 use super::partitions::Partitions;
 use super::ranges::RangeCache;
-use super::survey::{Found, survey};
+use super::survey::{Found, scan_engine};
 use super::table::Probe;
 use super::{Replica, State};
 use crate::EngineError;
@@ -26,10 +26,10 @@ const LARGE_WRITE_BYTES: usize = 1 << 20;
 /// Settings of a `Store`.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
-    /// Bytes of what was read lately kept in memory, for all replicas together: three quarters for single values, the rest for
-    /// ranges of keys. [`Store::set_cache_bytes`] changes it, but not the number of locks, which is lower below 8 MiB.
+    /// Bytes of the read caches of all replicas together: three quarters for single values, the rest for ranges of keys.
+    /// [`Store::set_cache_bytes`] changes it, but not the number of locks, which is lower below 8 MiB.
     pub cache_bytes: u64,
-    /// Bytes of tables, for all replicas together, at which `Store::needs_flush` says so.
+    /// Bytes of memtables, for all replicas together, from which `Store::needs_flush` is true.
     pub flush_bytes: u64,
     /// Seed of the hash function of tables and cache. Give each process its own, so that clients cannot choose keys that collide.
     pub hash_seed: u64,
@@ -44,11 +44,11 @@ impl Default for StoreOptions {
 /// Memory of a store in bytes, overhead of its structures included.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct MemoryUse {
-    /// Active tables: what grows with each applied batch.
+    /// Active memtables, which grow with each applied batch.
     pub active: u64,
     /// Frozen tables: on their way to the engine.
     pub frozen: u64,
-    /// What was read lately.
+    /// The value and range caches.
     pub cache: u64,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct Inner {
     pub(super) replicas: RwLock<BTreeMap<ShardId, Arc<Replica>>>,
 }
 
-/// What replicas share.
+/// State shared by all replicas.
 pub(super) struct Shared {
     pub(super) engine: Arc<dyn Engine>,
     /// The same without the layer for long keys.
@@ -72,7 +72,7 @@ pub(super) struct Shared {
     pub(super) ranges: RangeCache,
     hash_seed: u64,
     flush_bytes: u64,
-    /// Held while records of replicas are written, so that what is in memory and what is in the engine change in step.
+    /// Held while records of replicas are written, so that memory and engine change in step.
     pub(super) maintenance: Mutex<()>,
     pub(super) garbage: Mutex<Garbage>,
     pub(super) damage: Mutex<Damage>,
@@ -91,10 +91,10 @@ impl Store {
     /// Opens the store in `engine` and finds its replicas.
     ///
     /// # Errors
-    /// Of the engine, or `Damaged` when a replica's record cannot be read.
+    /// Engine errors, or `Damaged` when a replica's record cannot be read.
     pub fn open(engine: Arc<dyn Engine>, options: StoreOptions) -> Result<Store, EngineError> {
         let wrapped: Arc<dyn Engine> = Arc::new(LongKeys::open(engine.clone())?);
-        let found = survey(engine.as_ref())?;
+        let found = scan_engine(engine.as_ref())?;
         Ok(Store { inner: Arc::new_cyclic(|store| Store::assemble(wrapped, engine, &options, found, store.clone())) })
     }
 
@@ -144,7 +144,7 @@ impl Store {
     /// Creates an empty replica at `applied`, durably. An existing replica is returned as it is.
     ///
     /// # Errors
-    /// Of the engine; `Damaged` for the one shard number that is taken (`u32::MAX`).
+    /// Engine errors; `Damaged` for the reserved shard number (`u32::MAX`).
     pub fn create_replica(&self, shard: ShardId, applied: Applied) -> Result<Arc<Replica>, EngineError> {
         self.create_replicas(&[(shard, applied)])?;
         self.replica(shard).ok_or_else(|| EngineError::Io("the replica was removed from this node".into()))
@@ -190,7 +190,7 @@ impl Store {
     /// Nothing happens when there is none.
     ///
     /// # Errors
-    /// Of the engine; the replica stays then.
+    /// Engine errors; the replica stays then.
     pub fn remove_replica(&self, shard: ShardId) -> Result<(), EngineError> {
         let shared = &self.inner.shared;
         let _exclusive = shared.maintenance.lock();
@@ -202,7 +202,7 @@ impl Store {
         let mut gone = State::new(FIRST_INCARNATION, shared, Applied::default());
         gone.removed = true;
         let old = std::mem::replace(&mut *replica.state.write(), gone);
-        shared.forget_tables(&old);
+        shared.release_tables(&old);
         shared.add_garbage(shard, old.incarnation);
         Ok(())
     }
@@ -210,7 +210,7 @@ impl Store {
     /// The record of the node under `name`.
     ///
     /// # Errors
-    /// Of the engine.
+    /// Engine errors.
     pub fn get_local(&self, name: &str) -> Result<Option<Bytes>, EngineError> {
         self.inner.shared.engine.get(&local_key(name))
     }
@@ -218,14 +218,13 @@ impl Store {
     /// Sets a record of the node, durably when it returns. It may use the reserve: deleting a namespace changes such a record.
     ///
     /// # Errors
-    /// Of the engine.
+    /// Engine errors.
     pub fn put_local(&self, name: &str, value: Bytes) -> Result<(), EngineError> {
         let key = local_key(name);
         self.inner.shared.engine.ingest(Purpose::Removal, &mut std::iter::once(Change::put(&key, &value)))
     }
 
-    /// Bytes of all tables: what the next flush will write, roughly. Snapshots freeze tables, too, and a flush that failed
-    /// leaves them behind.
+    /// Bytes of all memtables: roughly the size of the next flush. It includes those frozen by snapshots and by failed flushes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.inner.shared.table_bytes()
@@ -296,6 +295,34 @@ impl Store {
         self.memory_bytes() >= self.inner.shared.flush_bytes.saturating_mul(2)
     }
 
+    /// Checks the replicas, the memory accounting and the engine, for the simulator. It does no I/O. No other thread may use the
+    /// store meanwhile.
+    ///
+    /// # Panics
+    /// If an invariant is violated.
+    pub fn check_invariants(&self) {
+        let shared = &self.inner.shared;
+        let (mut active_bytes, mut frozen_bytes) = (0, 0);
+        for (shard, replica) in self.inner.replicas.read().iter() {
+            let state = replica.state.read_recursive();
+            state.check_invariants(*shard);
+            let highest = shared.incarnations.lock().get(shard).copied().unwrap_or(0);
+            assert!(
+                (FIRST_INCARNATION..=highest).contains(&state.incarnation),
+                "{shard}: the live incarnation cannot be allocated again"
+            );
+            assert!(
+                state.integrity == Integrity::Discarded || !shared.garbage.lock().contains(replica.prefix(&state)),
+                "{shard}: live data is not garbage"
+            );
+            active_bytes += state.active.memory();
+            frozen_bytes += state.frozen.iter().map(|frozen| frozen.table.memory()).sum::<usize>();
+        }
+        assert_eq!(shared.active_bytes.load(Relaxed), active_bytes, "the store counts its active memtables exactly");
+        assert_eq!(shared.frozen_bytes.load(Relaxed), frozen_bytes, "the store counts its frozen memtables exactly");
+        shared.engine.check_invariants();
+    }
+
     /// The engine below, for its own figures.
     #[must_use]
     pub fn engine(&self) -> &Arc<dyn Engine> {
@@ -319,8 +346,8 @@ impl Replica {
         self.shared.must_wait()
     }
 
-    /// Whether they take three times that limit. Whoever may accept writes waits before, so these come from elsewhere, and nothing
-    /// more may be taken from there.
+    /// Whether they take three times that limit. Local writes already stop at `must_wait`, so the excess comes from other nodes, and
+    /// the caller must accept no more from them.
     #[must_use]
     pub fn must_refuse(&self) -> bool {
         self.shared.limited_bytes() >= self.shared.flush_bytes.saturating_mul(3)
@@ -382,13 +409,13 @@ impl Shared {
     }
 
     /// Accounts for frozen tables that are gone.
-    pub(super) fn forget_frozen(&self, bytes: usize) {
+    pub(super) fn release_frozen(&self, bytes: usize) {
         self.frozen_bytes.fetch_sub(bytes, Relaxed);
     }
 
     /// Accounts for all tables of a state that is replaced.
-    pub(super) fn forget_tables(&self, old: &State) {
+    pub(super) fn release_tables(&self, old: &State) {
         self.active_bytes.fetch_sub(old.active.memory(), Relaxed);
-        self.forget_frozen(old.frozen.iter().map(|f| f.table.memory()).sum());
+        self.release_frozen(old.frozen.iter().map(|f| f.table.memory()).sum());
     }
 }

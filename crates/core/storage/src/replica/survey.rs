@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use stdx::ShardId;
 
-/// What lies in an engine.
+/// The replicas and garbage in an engine.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) records: BTreeMap<ShardId, Record>,
@@ -19,8 +19,8 @@ pub(super) struct Found {
     pub(super) garbage: Garbage,
 }
 
-/// Surveys the engine below the layer for long keys, so that fragments of those count too.
-pub(super) fn survey(engine: &dyn Engine) -> Result<Found, EngineError> {
+/// Scans the engine below the layer for long keys, so that fragments of those count too.
+pub(super) fn scan_engine(engine: &dyn Engine) -> Result<Found, EngineError> {
     let mut prefixes = prefixes_in(engine, &[])?;
     for region in long_key_regions() {
         prefixes.extend(prefixes_in(engine, &region)?);

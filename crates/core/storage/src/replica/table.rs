@@ -1,11 +1,12 @@
-//! A table in memory: what was applied and is not in the engine yet.
+//! The memtable: changes that are applied but not yet flushed.
 //!
-//! Entries lie in chunks in the order they came, with their keys and short values in one buffer per chunk: a small record costs no allocation, and
-//! the more of them a table holds, the less often the engine writes each again. Two indexes point at them: a hash table for single keys, which is most of
-//! the traffic, and an `Order` for walks. Nothing is ever taken out, since a removed key stays as a tombstone, so places never change.
+//! Entries lie in chunks in insertion order, with their keys and short values in one buffer per chunk. So a small record costs no
+//! allocation, and the more records a memtable holds, the less often the engine rewrites each. Two indexes point at them: a hash table
+//! for point reads, which are most of the traffic, and an `Order` for walks. A removed key stays as a tombstone, so places never
+//! change.
 //!
-//! The order is made when the first walk asks for it and kept up from then on. Most tables are walked once, when they are flushed: sorting
-//! then costs a fraction of what keeping them in order would.
+//! The first walk builds the order, which is maintained from then on. Most memtables are walked once, when they are flushed, and
+//! sorting then costs a fraction of maintaining the order.
 
 use super::hidden::HiddenSpans;
 use super::merge::Span;
@@ -22,12 +23,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// Memory of an entry beyond the bytes of its key and value: the entry itself (32), its share of the order (32 to 64, counted from the start:
 /// any walk may ask for it) and of the hash table (about 16).
 const ENTRY_OVERHEAD_BYTES: usize = 96;
-/// What a value takes beyond its bytes when it has an allocation of its own: its handle, its reference count, rounding.
+/// Overhead of a value in an allocation of its own: handle, reference count and rounding.
 const APART_OVERHEAD_BYTES: usize = 80;
 
 /// Entries of a chunk: few enough that growing never moves much.
 const CHUNK_ENTRIES: usize = 512;
-/// A chunk has more only for very long keys. So much may be copied under the lock, or set aside without being counted.
+/// A chunk exceeds this only with very long keys. This much may be copied under the lock, or reserved without being counted.
 const ORDINARY_CHUNK_BYTES: usize = 256 * 1024;
 
 /// The `key_bytes` of an entry whose key has at least this many bytes, and an allocation of its own.
@@ -47,7 +48,7 @@ impl<'a> Probe<'a> {
     }
 }
 
-/// A value on its way into a table. Who makes it holds no lock yet, so a long one is copied then.
+/// A value to be inserted. It is created before the lock is taken, so a long value is copied outside the lock.
 pub(crate) enum Incoming<'a> {
     /// Its length fits a byte.
     Short(&'a [u8]),
@@ -65,9 +66,9 @@ impl Incoming<'_> {
 enum Value {
     /// A tombstone.
     Removed,
-    /// So many bytes behind its key.
+    /// This many bytes, after its key.
     Beside(u8),
-    /// It is longer than the room there.
+    /// In its own allocation, because it does not fit after its key.
     Apart(Box<Bytes>),
 }
 
@@ -87,8 +88,8 @@ struct Entry {
     /// Where the key begins in the chunk's buffer; for a `LONG_KEY`, its index in `long_keys`.
     offset: u32,
     key_bytes: u16,
-    /// Bytes behind the key for values: what its first one needed.
-    room: u8,
+    /// Bytes reserved after the key for values: the length of its first value.
+    value_capacity: u8,
     /// Whether it was read.
     hot: AtomicBool,
     value: Value,
@@ -113,7 +114,7 @@ struct Chunk {
     long_keys: Vec<Bytes>,
 }
 
-/// What a table says of a key: a value, or that there is none.
+/// A memtable's entry for a key: a value or a tombstone.
 #[derive(Clone, Copy)]
 pub(crate) struct Slot<'a> {
     entry: &'a Entry,
@@ -130,9 +131,9 @@ impl<'a> Slot<'a> {
         Probe { hash: self.entry.hash, bytes }
     }
 
-    /// Its key and the room for its value, as far as they are in the chunk's buffer.
+    /// Its key and the space reserved for its value, as far as they are in the chunk's buffer.
     fn record(self) -> &'a [u8] {
-        let end = self.entry.key_end() + usize::from(self.entry.room);
+        let end = self.entry.key_end() + usize::from(self.entry.value_capacity);
         self.chunk.bytes.get(self.entry.offset as usize..end).unwrap_or_default()
     }
 
@@ -145,7 +146,7 @@ impl<'a> Slot<'a> {
         }
     }
 
-    /// The same for who keeps it longer than the table.
+    /// The same as an owned value, which may outlive the memtable.
     pub(crate) fn to_bytes(self) -> Option<Bytes> {
         match &self.entry.value {
             Value::Apart(value) => Some(Bytes::clone(value)),
@@ -184,14 +185,14 @@ impl Entries {
         !matches!(self.slot(place).entry.value, Value::Removed)
     }
 
-    /// Adds a tombstone with so much room for a value, and says where.
-    fn push(&mut self, probe: Probe<'_>, room: u8) -> u32 {
+    /// Adds a tombstone with `value_capacity` bytes reserved for a value, and returns its place.
+    fn push(&mut self, probe: Probe<'_>, value_capacity: u8) -> u32 {
         let place = self.len;
         self.len = place.checked_add(1).expect("four billion entries exceed any limit on memory");
         if (place as usize).is_multiple_of(CHUNK_ENTRIES) {
             // The first chunk grows as it fills: most replicas of a node are small. Later ones are much like the one before.
             let next = self.chunks.last_mut().map_or_else(Chunk::default, |full| {
-                // Allocators keep what is less than half empty as it is: only a copy gives the rest back.
+                // Allocators do not shrink a block that is at least half full: only a copy frees the rest.
                 if full.bytes.len() <= ORDINARY_CHUNK_BYTES {
                     full.bytes = full.bytes.clone();
                 }
@@ -207,7 +208,7 @@ impl Entries {
             hash: probe.hash,
             offset: u32::try_from(offset).expect("a chunk's buffer has at most 33 MB"),
             key_bytes,
-            room,
+            value_capacity,
             hot: AtomicBool::new(false),
             value: Value::Removed,
         });
@@ -215,9 +216,9 @@ impl Entries {
             long_keys.push(Bytes::copy_from_slice(probe.bytes));
         } else {
             bytes.extend_from_slice(probe.bytes);
-            bytes.resize(bytes.len() + usize::from(room), 0);
+            bytes.resize(bytes.len() + usize::from(value_capacity), 0);
         }
-        self.memory += probe.bytes.len() + usize::from(room) + ENTRY_OVERHEAD_BYTES;
+        self.memory += probe.bytes.len() + usize::from(value_capacity) + ENTRY_OVERHEAD_BYTES;
         place
     }
 
@@ -227,7 +228,9 @@ impl Entries {
         self.memory -= entry.value.memory();
         entry.value = match value {
             None => Value::Removed,
-            Some(Incoming::Short(value)) if value.len() <= usize::from(entry.room) && entry.key_bytes != LONG_KEY => {
+            Some(Incoming::Short(value))
+                if value.len() <= usize::from(entry.value_capacity) && entry.key_bytes != LONG_KEY =>
+            {
                 bytes[entry.key_end()..][..value.len()].copy_from_slice(value);
                 Value::Beside(value.len() as u8)
             }
@@ -256,7 +259,7 @@ fn doubled(half_hash: u32) -> u64 {
     u64::from(half_hash) << 32 | u64::from(half_hash)
 }
 
-/// A map of changes. Removed keys stay as tombstones, to hide what lies below.
+/// A map of changes. Removed keys stay as tombstones, to hide older values.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
     entries: Entries,
@@ -315,8 +318,8 @@ impl Table {
         if let Some(place) = self.find(probe) {
             return self.replace(place, value);
         }
-        let room = if let Some(Incoming::Short(value)) = &value { value.len() as u8 } else { 0 };
-        let place = self.entries.push(probe, room);
+        let value_capacity = if let Some(Incoming::Short(value)) = &value { value.len() as u8 } else { 0 };
+        let place = self.entries.push(probe, value_capacity);
         let bucket = Bucket { place, half_hash: probe.hash as u32 };
         self.by_hash.insert_unique(doubled(bucket.half_hash), bucket, |bucket| doubled(bucket.half_hash));
         self.leading.add(probe.bytes);
@@ -368,7 +371,7 @@ impl Table {
         (slot.probe().bytes, slot)
     }
 
-    /// All entries in the order their keys first came, which is the order they lie in memory.
+    /// All entries in insertion order, which is their order in memory.
     pub(crate) fn slots(&self) -> impl Iterator<Item = Slot<'_>> {
         (0..self.entries.len).map(|place| self.entries.slot(place))
     }
@@ -377,7 +380,7 @@ impl Table {
         self.entries.len == 0
     }
 
-    /// Whether a walk of `span` could meet an entry. Says so without the order, and for kinds of keys, not for single ones.
+    /// Whether a walk of `span` could meet an entry. It needs no order, and judges by kinds of keys, not by single keys.
     pub(crate) fn may_hold(&self, span: Span<'_>) -> bool {
         self.leading.may_begin(span.start, span.end)
     }
@@ -447,7 +450,7 @@ mod tests {
         };
         let before = walked(&table);
         assert!(before.len() == 3000 && before.is_sorted());
-        // The first walk made the order; what comes later finds its place in it.
+        // The first walk built the order; later keys are inserted into it.
         (3000..3100).for_each(|n| table.insert(Probe::new(&key(n), 7), None));
         let after = walked(&table);
         assert!(after.len() == 3100 && after.is_sorted());

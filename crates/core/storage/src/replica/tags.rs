@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// Digests in a bucket. A full bucket evicts one, which at the highest load loses a few percent.
 const WAYS: usize = 16;
-/// A shard grows by half when its buckets hold so many digests on average.
+/// A shard grows by half when its buckets hold this many digests on average.
 const LOAD_MAX: usize = 11;
 /// Shards are resized one at a time, which bounds the extra memory.
 const SHARDS_MAX: u64 = 64;
@@ -29,7 +29,7 @@ const VACANT: Digest = [0; 3];
 type Class = (Option<u8>, u8);
 
 pub(super) struct TagCache {
-    /// What is remembered. The first lookup sets it, so a node that has only followed pays nothing.
+    /// The class of keys that is cached. The first lookup sets it, so a node that has only followed pays nothing.
     class: OnceLock<Class>,
     shards: Box<[RwLock<Shard>]>,
     /// The limit of each shard.

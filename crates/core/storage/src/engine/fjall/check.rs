@@ -17,11 +17,11 @@ const TABLE_ENTRY_BYTES: usize = 33;
 /// Checks that every tree that holds data has its manifest as it was written, and every table that the manifest names.
 ///
 /// # Errors
-/// `InvalidData` names the file that is missing or damaged; of the file system.
+/// `InvalidData` names the file that is missing or damaged; file system errors.
 pub(super) fn check_trees(engine: &Path) -> Result<()> {
     let catalog = engine.join(KEYSPACES).join(CATALOG);
     for tree in trees(engine)? {
-        // Without tables it may be what an interrupted first opening left, and fjall makes it anew.
+        // A tree without tables may be left from an interrupted first open, and fjall recreates it.
         if has_tables(&tree)? {
             [&catalog, &tree].into_iter().try_for_each(|tree| require(&tree.join(CURRENT)))?;
         }
@@ -36,7 +36,7 @@ pub(super) fn check_trees(engine: &Path) -> Result<()> {
 /// Checks that there is a tree for data, where fjall would create an empty one.
 ///
 /// # Errors
-/// `InvalidData` names what is missing; of the file system.
+/// `InvalidData` names the missing file; file system errors.
 pub(super) fn check_exists(engine: &Path) -> Result<()> {
     let exists = trees(engine)?.iter().any(|tree| !tree.ends_with(CATALOG) && tree.join(CURRENT).exists());
     if exists { Ok(()) } else { require(&engine.join(KEYSPACES).join(FIRST_TREE).join(CURRENT)) }
@@ -77,7 +77,7 @@ fn take<const N: usize>(reader: &mut impl Read) -> Result<[u8; N]> {
     reader.read_exact(&mut bytes).map(|()| bytes)
 }
 
-/// Reads the table of contents at the end of a table or manifest, which a file that was cut has lost.
+/// Reads the table of contents at the end of a table or manifest. A truncated file lacks it.
 fn open_archive(path: &Path) -> Result<sfa::Reader> {
     require(path)?;
     sfa::Reader::new(path).map_err(|error| match error {

@@ -1,4 +1,4 @@
-//! What fjall leaves to others in its directories: openings that did not end, lost files that hold no data, tables without use.
+//! Cleanup that fjall does not do: interrupted first opens, lost files that hold no data, and orphaned tables.
 //!
 //! ```text
 //!   lock, keyspaces/, 0.jnl, version       made first, in this order
@@ -21,11 +21,10 @@ pub(super) const TABLES: &str = "tables";
 const LOCK: &str = "lock";
 /// Name of the first journal. Journals stay empty.
 const JOURNAL: &str = "0.jnl";
-/// Name of the file that says the format, and its contents. Each manifest says the format, too, and fjall checks that.
+/// Name and contents of the file with the format version. Each manifest has the version too, and fjall checks that one.
 const VERSION: &str = "version";
 const VERSION_BYTES: &[u8] = b"FJL\x03";
-/// What a first opening makes before anything can be stored. fjall takes one of these alone neither for an engine nor
-/// for a place to begin one.
+/// The files that a first open creates before anything can be stored. With only one of them, fjall neither opens nor creates an engine.
 const BEGINNINGS: [&str; 2] = [JOURNAL, VERSION];
 
 /// Whether an entry of this name shows that a directory is fjall's.
@@ -33,10 +32,10 @@ pub(in crate::engine) fn is_fjall_entry(name: &str) -> bool {
     name == KEYSPACES || BEGINNINGS.contains(&name)
 }
 
-/// Removes what a first opening left that did not come to its end.
+/// Removes the leftovers of an interrupted first open.
 ///
 /// # Errors
-/// Of the file system.
+/// File system errors.
 pub(super) fn clear_unfinished(engine: &Path) -> Result<()> {
     if !trees(engine)?.is_empty() {
         return Ok(());
@@ -47,11 +46,11 @@ pub(super) fn clear_unfinished(engine: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Makes the files of an existing engine anew that hold no data, if they were lost. The journal matters most: without one fjall
-/// starts its sequence numbers at 0, so that old values win over new ones at the next compaction and snapshots are empty.
+/// Recreates an existing engine's lost files that hold no data. The journal matters most: without one fjall starts its sequence numbers
+/// at 0, so that old values win over new ones at the next compaction and snapshots are empty.
 ///
 /// # Errors
-/// Of the file system.
+/// File system errors.
 pub(super) fn restore_dataless(engine: &Path) -> Result<()> {
     if trees(engine)?.is_empty() {
         return Ok(());
@@ -74,19 +73,19 @@ pub(super) fn restore_dataless(engine: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Deletes those tables of a tree that are of no use, provided that this is the number of its manifest: after an error
-/// the one on disk may be newer than the one in memory, and name them.
+/// Deletes a tree's orphaned tables, provided that `manifest` is the number of its manifest on disk: after an error that manifest may
+/// be newer than the one in memory, and name them.
 ///
 /// # Errors
-/// Of the file system.
-pub(super) fn remove_tables(tree: &Path, manifest: u64, is_useless: impl Fn(u64) -> bool) -> Result<()> {
+/// File system errors.
+pub(super) fn remove_tables(tree: &Path, manifest: u64, is_orphan: impl Fn(u64) -> bool) -> Result<()> {
     if std::fs::read(tree.join(CURRENT))?.first_chunk() != Some(&manifest.to_le_bytes()) {
         return Ok(());
     }
     for table in std::fs::read_dir(tree.join(TABLES))? {
         let table = table?;
         let number = table.file_name().to_str().and_then(|name| name.parse().ok());
-        if number.is_some_and(&is_useless) {
+        if number.is_some_and(&is_orphan) {
             std::fs::remove_file(table.path())?;
         }
     }
@@ -100,7 +99,7 @@ pub(super) fn trees(engine: &Path) -> Result<Vec<PathBuf>> {
     Ok(paths.into_iter().filter(|path| path.is_dir()).collect())
 }
 
-/// `None` for what does not exist.
+/// Maps `NotFound` to `None`.
 pub(super) fn if_there<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

@@ -22,7 +22,7 @@ pub(super) struct Ingested {
 }
 
 impl Tree {
-    /// Bytes of blocks that a compaction of the first level holds at once; 0 if there are no two runs to merge.
+    /// Bytes of blocks that a compaction of the first level holds at once; 0 with fewer than two runs.
     pub(super) fn compaction_bytes(&self) -> Result<u64, EngineError> {
         // Locked before the version is read, so that an ingestion that is noted is also part of the version.
         let mut ingested = self.ingested.lock();

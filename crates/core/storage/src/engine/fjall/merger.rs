@@ -1,21 +1,21 @@
-//! Which tables are merged, and when.
+//! The compaction policy for fjall: which tables are compacted, and when.
 //!
-//! | while | tables of the first level that start a merge | tables, and with them levels | because |
+//! | while | first-level tables that trigger compaction | table size, and with it level size | because |
 //! |---|---|---|---|
-//! | somebody writes | 8 | `table_bytes` | what a merge finds in the next level is written again: the more comes at once, the less often |
-//! | nobody does | 4 | the same levels | each table costs every read something |
-//! | values are large | 2 | the same levels | a merge holds a block of each run in memory: see `large` |
-//! | the disk is short of room | 2 | half as large | hidden values give their room back, and a merge writes before it deletes |
+//! | writes arrive | 8 | `table_bytes` | compaction rewrites the overlap in the next level: larger batches do so less often |
+//! | idle | 4 | the same levels | each table slows every read |
+//! | values are large | 2 | the same levels | compaction holds a block of each run in memory: see `large` |
+//! | free space is low | 2 | half as large | hidden values free their space, and compaction writes before it deletes |
 //!
-//! While a replica is copied here, merges wait as long as readers lose nothing by it: its parts come in order, so that all of them are one run, and
-//! merging each few of them anew would take as long as copying does.
+//! While a snapshot is installed, compaction waits as long as reads do not suffer: its parts arrive in order and form one run, and
+//! compacting every few of them would take as long as the transfer.
 //!
-//! The sizes of levels grow from the first one down, whatever the last one holds. So the level above that may be nearly as large, and hide as
-//! much. Where room is short, what exceeds an eighth of the last level goes down into it: more is not worth it, because the fewer tables there
-//! are, the more of the last level each one meets.
+//! Level targets grow from the first level down, regardless of the last level's size. So the level above the last may be nearly as
+//! large, and hide as much. When free space is low, its excess over an eighth of the last level is pushed down. More does not pay: the
+//! fewer tables remain, the more of the last level each overlaps.
 //!
-//! When that is done, or finds no room, and the disk is still short of room, all tables are merged into one run: whatever is hidden by later changes is gone
-//! then. This is tried when there may be enough of that, and what stays may fit into what is free. Nobody needs to write for it.
+//! If free space is still low after that, or that does not fit, a major compaction leaves one run without hidden entries. It is tried
+//! when enough may be hidden and the output may fit. It needs no writes to trigger it.
 
 use super::Tree;
 use super::large::COMPACT_AT_TABLES;
@@ -26,31 +26,30 @@ use fjall::compaction::Leveled;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Tables in the first level that start a merge while somebody writes.
+/// First-level tables that trigger compaction during writes.
 const BUSY_TABLES: u8 = 8;
-/// The same when nobody does.
+/// The same when idle.
 const CALM_TABLES: u8 = 4;
 /// The same when its values are large.
 const LARGE_TABLES: u8 = 2;
-/// The same when the disk is short of room.
+/// The same when free space is low.
 const SCARCE_TABLES: u8 = 2;
-/// A copy is over, or slow enough to be merged as it comes, when nothing of it came for so long.
+/// After this long without a part, a snapshot transfer is over, or slow enough to be compacted as it arrives.
 const COPY_PAUSE: Duration = Duration::from_secs(1);
-/// Bytes of a copy that may wait in the first level. They are merged in one step, behind which flushes pile up: for a few seconds.
+/// Bytes of a snapshot that may wait in the first level. They are compacted in one step, which delays flushes for a few seconds.
 const COPY_BYTES_MAX: u64 = 1 << 30;
 /// Growth from level to level.
 const LEVEL_RATIO: f32 = 8.0;
-/// With this one the lowest level that has another one below it is emptied first.
+/// With this ratio, the lowest level above the last one is emptied first.
 const SINKING_RATIO: f32 = 1.0 / 64.0;
-/// Where room is short, the last level but one holds this part (1/n) of the last one at most.
+/// When free space is low, the second-to-last level holds at most this part (1/n) of the last one.
 const HIDING_PART: u64 = 8;
-/// After a merge that found no room, none is tried for so long while somebody writes, unless there is a quarter more room before. Each may
-/// write as much as is free, in vain; but tables pile up meanwhile, and what they hide may be enough by then.
+/// The backoff during writes after a compaction ran out of space, unless free space grows by a quarter. Each attempt may fill the disk
+/// in vain; but tables pile up meanwhile, and may by then hide enough.
 const BUSY_PAUSE: Duration = Duration::from_secs(10);
-/// The same when nobody does: nothing changes by itself.
+/// The same when idle, because nothing changes by itself.
 const CALM_PAUSE: Duration = Duration::from_secs(1000);
-/// All tables are merged when more than this part (1/n) of them may be hidden by later changes: so each byte is written n times more for it at
-/// most.
+/// A major compaction runs when more than this part (1/n) of all bytes may be hidden, so it adds a write amplification of at most n.
 const WORTH_PART: u64 = 8;
 
 /// The strategy of a tree whose second level holds `tables` tables of `table_bytes`, and each further one `ratio` times as many.
@@ -61,39 +60,39 @@ fn leveled(tables: u8, table_bytes: u64, ratio: f32) -> Leveled {
         .with_level_ratio_policy(vec![ratio])
 }
 
-/// Merges the tables of a tree.
-pub(super) struct Merger {
+/// Compacts the tables of a tree.
+pub(super) struct Compaction {
     pub(super) tree: Tree,
     /// Bytes of one table.
     pub(super) table_bytes: u64,
-    /// Free bytes below which the disk is short of room.
+    /// Free bytes below which free space counts as low.
     pub(super) scarce_bytes: u64,
-    /// Free bytes below which nothing is merged: the attempt alone would fill the disk.
+    /// Free bytes below which nothing is compacted: the attempt alone would fill the disk.
     pub(super) least_bytes: u64,
-    /// The free bytes with which a merge failed, and when.
+    /// The free bytes with which a compaction failed, and when.
     pub(super) failed: Option<(u64, Instant)>,
 }
 
-impl Merger {
-    /// Merges once, if there is something to merge.
+impl Compaction {
+    /// Runs one compaction, if any is due.
     ///
     /// # Errors
-    /// Of the engine; `Full` when there is no room to merge in. Another round may succeed.
+    /// Engine errors; `Full` when the compaction does not fit. Another round may succeed.
     pub(super) fn round(&mut self, pace: Pace) -> Result<Round, EngineError> {
-        // Best effort: the merge says what is wrong.
-        let _ = self.tree.damage.contained(|| self.tree.forget_old_versions());
+        // Best effort: the compaction reports any lasting error.
+        let _ = self.tree.damage.contained(|| self.tree.release_old_versions());
         let free = self.tree.file_system()?.free;
         if free >= self.scarce_bytes {
             self.failed = None;
             if self.tree.compaction_bytes()? >= self.table_bytes.saturating_mul(COMPACT_AT_TABLES) {
                 let table_bytes = self.table_bytes * u64::from(BUSY_TABLES / LARGE_TABLES);
-                return self.tree.merge(leveled(LARGE_TABLES, table_bytes, LEVEL_RATIO));
+                return self.tree.compact(leveled(LARGE_TABLES, table_bytes, LEVEL_RATIO));
             }
             let is_copying = self.tree.copied_at.lock().is_some_and(|at| at.elapsed() < COPY_PAUSE);
             if is_copying && self.tree.first_level()?.can_wait(free - self.scarce_bytes) {
                 return Ok(Round::Idle);
             }
-            return self.tree.merge(match pace {
+            return self.tree.compact(match pace {
                 Pace::Busy => leveled(BUSY_TABLES, self.table_bytes, LEVEL_RATIO),
                 // Fewer tables that are larger: the levels stay as they are.
                 Pace::Calm => {
@@ -106,23 +105,23 @@ impl Merger {
             Pace::Busy => BUSY_PAUSE,
             Pace::Calm => CALM_PAUSE,
         };
-        if is_in_vain(self.failed, pause, free, Instant::now()) {
+        if is_backing_off(self.failed, pause, free, Instant::now()) {
             return Ok(Round::Idle);
         }
-        let result = self.make_room(free);
+        let result = self.free_space(free);
         if let Err(EngineError::Full(_)) = result {
             self.failed = Some((free, Instant::now()));
         }
         result
     }
 
-    fn make_room(&self, free: u64) -> Result<Round, EngineError> {
-        // Best effort: then what a snapshot kept is merged, but stays.
-        let _ = self.tree.raise_line();
+    fn free_space(&self, free: u64) -> Result<Round, EngineError> {
+        // Best effort: on failure, entries that a snapshot pinned are compacted but not dropped.
+        let _ = self.tree.raise_watermark();
         let runs = || self.tree.damage.contained(|| Ok(self.tree.runs()));
         let ratio = if hides_much(&runs()?) { SINKING_RATIO } else { LEVEL_RATIO };
         let table_bytes = self.table_bytes / 2;
-        let step = self.tree.merge(leveled(SCARCE_TABLES, table_bytes, ratio));
+        let step = self.tree.compact(leveled(SCARCE_TABLES, table_bytes, ratio));
         if !matches!(step, Ok(Round::Idle) | Err(EngineError::Full(_))) {
             return step;
         }
@@ -131,12 +130,12 @@ impl Merger {
         if least.saturating_add(self.least_bytes) > free || all - least <= all / WORTH_PART {
             return step;
         }
-        self.tree.watched(|watermark| Ok(self.tree.keyspace.tree.major_compact(table_bytes, watermark)?))
+        self.tree.run_compaction(|watermark| Ok(self.tree.keyspace.tree.major_compact(table_bytes, watermark)?))
     }
 }
 
-/// Whether a merge failed for lack of room less than a `pause` ago, and there is about as little as then.
-fn is_in_vain(failed: Option<(u64, Instant)>, pause: Duration, free: u64, now: Instant) -> bool {
+/// Whether a compaction ran out of space less than `pause` ago, and free space has hardly grown since.
+fn is_backing_off(failed: Option<(u64, Instant)>, pause: Duration, free: u64, now: Instant) -> bool {
     failed.is_some_and(|(then, at)| now.duration_since(at) < pause && free < then.saturating_add(then / 4))
 }
 
@@ -148,7 +147,7 @@ fn hides_much(runs: &[RunSize]) -> bool {
     matches!(runs, [.., (_, above), (_, last)] if *above > last / HIDING_PART)
 }
 
-/// The bytes that merging all runs, which come newest first, leaves at least: each entry hides at most one of every run below it.
+/// A lower bound of the bytes left by compacting all runs, given newest first: each entry hides at most one of every older run.
 fn least_left(runs: &[RunSize]) -> u64 {
     let (mut above, mut least) = (0u64, 0);
     for (entries, bytes) in runs {
@@ -159,7 +158,7 @@ fn least_left(runs: &[RunSize]) -> u64 {
     least
 }
 
-/// What lies in the first level.
+/// The size of the first level.
 #[derive(Clone, Copy)]
 pub(super) struct FirstLevel {
     /// Groups of tables that do not overlap.
@@ -168,7 +167,7 @@ pub(super) struct FirstLevel {
 }
 
 impl FirstLevel {
-    /// Whether it is cheap to read, and can be merged later with so many bytes to spare: a merge writes before it deletes.
+    /// Whether it is cheap to read, and can be compacted later within `spare_bytes`: compaction writes before it deletes.
     fn can_wait(self, spare_bytes: u64) -> bool {
         self.runs < usize::from(BUSY_TABLES) && self.bytes < COPY_BYTES_MAX.min(spare_bytes / 2)
     }
@@ -182,36 +181,36 @@ impl Tree {
         })
     }
 
-    /// Merges what a strategy chooses.
-    fn merge(&self, strategy: Leveled) -> Result<Round, EngineError> {
-        self.watched(|watermark| Ok(self.keyspace.tree.compact(Arc::new(strategy), watermark)?))
+    /// Compacts the tables that a strategy chooses.
+    fn compact(&self, strategy: Leveled) -> Result<Round, EngineError> {
+        self.run_compaction(|watermark| Ok(self.keyspace.tree.compact(Arc::new(strategy), watermark)?))
     }
 
-    /// Runs a merge, which is told up to where nobody reads older versions, and cleans up behind it.
-    fn watched(&self, merge: impl FnOnce(u64) -> Result<(), fjall::Error>) -> Result<Round, EngineError> {
+    /// Runs a compaction with the GC watermark, below which old versions have no readers, and cleans up after it.
+    fn run_compaction(&self, compact: impl FnOnce(u64) -> Result<(), fjall::Error>) -> Result<Round, EngineError> {
         let tree = &self.keyspace.tree;
         let (before, next_table) = self.damage.contained(|| Ok((tree.current_version(), tree.next_table_id())))?;
         let result = self.damage.contained(|| {
             let watermark = self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
-            merge(watermark)?;
+            compact(watermark)?;
             let moved = tree.current_version().id() != before.id();
             if moved {
-                self.merged.lock().push((self.database.visible_seqno(), Box::new(before)));
-                self.delete_merged(watermark);
-                self.forget_old_versions()?;
+                self.retired_versions.lock().push((self.database.visible_seqno(), Box::new(before)));
+                self.delete_retired(watermark);
+                self.release_old_versions()?;
             }
             Ok(if moved { Round::Progress } else { Round::Idle })
         });
         if let Err(EngineError::Full(_) | EngineError::Io(_)) = result {
-            // Best effort: the next opening deletes what stays.
+            // Best effort: the next open deletes any leftovers.
             let _ = self.damage.contained(|| Ok(self.remove_unfinished(next_table)?));
         }
         result
     }
 
-    /// Raises the line below which merges drop what is hidden. fjall does so only when an ingestion ends, and when the last one did, there
-    /// may have been a snapshot. One of nothing leaves an empty file.
-    fn raise_line(&self) -> Result<(), EngineError> {
+    /// Raises the watermark below which compaction drops hidden entries. fjall raises it only when an ingestion ends, and a snapshot
+    /// may have been open during the last one. The empty ingestion used here leaves an empty file.
+    fn raise_watermark(&self) -> Result<(), EngineError> {
         self.damage.contained(|| {
             let next_table = self.keyspace.tree.next_table_id();
             self.keyspace.start_ingestion()?.finish()?;
@@ -233,16 +232,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_found_no_room_is_tried_again_later_or_with_more_room() {
+    fn a_compaction_that_did_not_fit_is_retried_later_or_with_more_space() {
         let at = Instant::now();
-        let is_in_vain = |free, now| is_in_vain(Some((100, at)), BUSY_PAUSE, free, now);
+        let is_backing_off = |free, now| is_backing_off(Some((100, at)), BUSY_PAUSE, free, now);
         let soon = at + BUSY_PAUSE / 2;
-        assert!(is_in_vain(90, soon) && is_in_vain(124, soon) && !is_in_vain(125, soon));
-        assert!(!is_in_vain(90, at + BUSY_PAUSE));
+        assert!(is_backing_off(90, soon) && is_backing_off(124, soon) && !is_backing_off(125, soon));
+        assert!(!is_backing_off(90, at + BUSY_PAUSE));
     }
 
     #[test]
-    fn a_copy_is_merged_when_it_costs_readers_or_has_grown_large() {
+    fn a_copy_is_compacted_when_it_costs_readers_or_has_grown_large() {
         let can_wait = |runs, bytes, spare_bytes| FirstLevel { runs, bytes }.can_wait(spare_bytes);
         assert!(can_wait(3, 500 << 20, u64::MAX));
         assert!(!can_wait(8, 1, u64::MAX) && !can_wait(1, COPY_BYTES_MAX, u64::MAX));
@@ -250,13 +249,13 @@ mod tests {
     }
 
     #[test]
-    fn a_large_level_above_the_last_one_is_not_kept_where_room_is_short() {
+    fn a_large_level_above_the_last_one_is_not_kept_when_space_is_low() {
         assert!(hides_much(&[(1, 10), (9, 600), (9, 1000)]) && !hides_much(&[(9, 600), (1, 100), (9, 1000)]));
         assert!(!hides_much(&[(1, 10)]) && !hides_much(&[]));
     }
 
     #[test]
-    fn what_a_merge_leaves_is_at_least_what_nothing_can_hide() {
+    fn a_compaction_leaves_at_least_the_entries_that_cannot_be_hidden() {
         assert_eq!(least_left(&[]), 0);
         assert_eq!(least_left(&[(10, 1000)]), 1000);
         // Ten removals may hide ten large values, but not the eleventh.

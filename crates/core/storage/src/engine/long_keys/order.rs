@@ -23,7 +23,7 @@ pub(super) struct Bucket<'a> {
 }
 
 impl Bucket<'_> {
-    /// The whole key with this digest.
+    /// The full key with this digest.
     pub(super) fn load(&self, digest: &Digest) -> Result<Vec<u8>, EngineError> {
         let from = Part::Piece.key(self.head, digest);
         let to = [&from[..], &[0xff; size_of::<u32>()]].concat();

@@ -19,7 +19,7 @@ pub(super) struct Scan<'a> {
 
 /// The position among the long keys.
 struct Cursor {
-    /// The head of the next one; `None` at the end.
+    /// The head of the next long key; `None` at the end.
     head: Option<Vec<u8>>,
     /// The keys with that head that are left, the next one last; `None` until they are needed.
     left: Option<Vec<Digest>>,

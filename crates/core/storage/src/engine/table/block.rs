@@ -11,7 +11,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use stdx::codec::Put;
 
-/// What an entry holds. Persisted.
+/// The type of an entry. Persisted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     /// The key is removed.

@@ -24,7 +24,7 @@ const STEP_TABLES: u64 = 4;
 /// A step also ends when it has dropped this many times its size in tombstones.
 const DROPPED_FACTOR: u64 = 4;
 /// Every nth compaction serves a key rotation or a purge before all else, so that constant writes cannot starve them.
-const REWRITE_TURN: u64 = 2;
+const REWRITE_INTERVAL: u64 = 2;
 /// During writes, a compaction that found no space waits for this many ingestions, unless the tombstones double before.
 const RETRY_INGESTIONS: u64 = 64;
 
@@ -70,14 +70,14 @@ impl Compaction {
     /// Does one step, if there is work.
     ///
     /// # Errors
-    /// Of the engine; `Full` while work is due and finds no space. A later round may succeed.
+    /// Engine errors; `Full` while work is due and finds no space. A later round may succeed.
     pub(super) fn round(&mut self, pace: Pace) -> Result<Round, EngineError> {
         let tree = self.tree.clone();
         let mut is_plan_stale = tree.salvage.is_plan_stale.lock();
         if std::mem::take(&mut *is_plan_stale) {
             self.job = None;
         }
-        // What a snapshot has kept may be the very space that this step needs.
+        // This step may need the space that a snapshot has pinned until now.
         self.tree.files.delete_obsolete();
         let result = self.work(pace);
         self.tree.files.delete_obsolete();
@@ -156,8 +156,8 @@ impl Compaction {
         let is_scarce = self.is_scarce(free_bytes);
         let reasons = [
             (Reason::Space, is_scarce && !self.is_pinned()),
-            (Reason::Rewrite, self.jobs_started.is_multiple_of(REWRITE_TURN)),
-            (Reason::Purge, self.jobs_started.is_multiple_of(REWRITE_TURN)),
+            (Reason::Rewrite, self.jobs_started.is_multiple_of(REWRITE_INTERVAL)),
+            (Reason::Purge, self.jobs_started.is_multiple_of(REWRITE_INTERVAL)),
             (Reason::Size, true),
             (Reason::Rewrite, true),
             (Reason::Purge, true),
@@ -222,6 +222,10 @@ fn step(tree: &Tree, job: &mut Job, spare_bytes: u64) -> Result<bool, EngineErro
         }
     };
     job.written_key = outputs.last().map(|table| Bytes::copy_from_slice(table.last_key()));
+    assert!(
+        job.written_key.as_ref().zip(resume.as_ref()).is_none_or(|(written, resume)| written < resume),
+        "a step's output ends before the key at which the next step resumes"
+    );
     let Plan { inputs, level, .. } = &mut job.plan;
     let numbers: BTreeSet<u64> = inputs.iter().flatten().map(Table::number).collect();
     tree.commit(|version| version.replace(|number| numbers.contains(&number), resume.as_ref(), *level, outputs))?;
@@ -259,7 +263,7 @@ fn parts(job: &Job) -> Vec<Part> {
     parts
 }
 
-/// Merges a part, or about `step_bytes` of it. Returns the output, and the first key that it has left.
+/// Merges a part, or about `step_bytes` of it. Returns the output, and the first key that is not yet merged.
 fn merge(
     tree: &Tree,
     job: &Job,

@@ -91,7 +91,7 @@ pub(super) struct Cursor<'a> {
     is_at_entrance: bool,
 }
 
-/// Where and how the cursors of a merge go.
+/// The start key, direction and caching that the cursors of a merge share.
 #[derive(Clone, Copy)]
 struct Course<'a> {
     from: &'a [u8],
@@ -200,7 +200,7 @@ impl<'a> Merge<'a> {
         self.move_cursor(0, Cursor::advance)
     }
 
-    /// The table that begins with the current entry, if no other run has a key in its range. For a forward merge of whole runs.
+    /// The table that begins with the current entry, if no other run has a key in its range. For a forward merge of complete runs.
     pub(super) fn undisturbed_table(&self) -> Option<&'a Table> {
         let table = self.top().filter(|top| top.is_at_entrance)?.table;
         self.ranked(1).is_none_or(|next| next.key() > table.last_key()).then_some(table)

@@ -102,7 +102,7 @@ impl Hasher for NumberHasher {
 
 type NumberCache<K, V, W> = Cache<K, V, W, BuildHasherDefault<NumberHasher>>;
 
-/// What all tables of an engine share.
+/// State shared by all tables of an engine.
 pub(super) struct Files {
     pub(super) directory: Box<dyn Directory>,
     pub(super) keys: Arc<dyn Keys>,
@@ -114,7 +114,7 @@ pub(super) struct Files {
     next_number: AtomicU64,
     /// The key and size of every file, from before its first byte is written until its removal is durable.
     usage: Mutex<BTreeMap<u64, (KeyId, u64)>>,
-    /// Tables that nobody reads any more.
+    /// Tables without readers, to be deleted.
     obsolete: Mutex<Vec<u64>>,
     /// The first error of each damaged file, by its name.
     pub(super) damaged: Mutex<BTreeMap<String, String>>,
@@ -177,7 +177,11 @@ impl Files {
         self.usage.lock().insert(number, (key, bytes));
     }
 
-    pub(super) fn forget_usage(&self, number: u64) {
+    pub(super) fn usage_bytes(&self, number: u64) -> Option<u64> {
+        self.usage.lock().get(&number).map(|(_, bytes)| *bytes)
+    }
+
+    pub(super) fn remove_usage(&self, number: u64) {
         self.usage.lock().remove(&number);
     }
 
@@ -231,7 +235,7 @@ impl Files {
         self.open.insert(number, file);
     }
 
-    /// Deletes the tables that nobody reads any more. After a failure the next call tries again.
+    /// Deletes the obsolete tables. After a failure the next call tries again.
     pub(super) fn delete_obsolete(&self) {
         let numbers = std::mem::take(&mut *self.obsolete.lock());
         if numbers.is_empty() {
@@ -243,7 +247,7 @@ impl Files {
             is_done &= self.directory.remove(&table_name(*number)).is_ok();
         }
         if self.directory.sync().is_ok() && is_done {
-            numbers.into_iter().for_each(|number| self.forget_usage(number));
+            numbers.into_iter().for_each(|number| self.remove_usage(number));
         } else {
             self.obsolete.lock().extend(numbers);
         }
@@ -254,7 +258,7 @@ impl Files {
         self.damaged.lock().values().next().cloned()
     }
 
-    /// The error for a file that is missing or not as it was written. It is remembered.
+    /// Records that a file is missing or corrupt, and returns the error.
     pub(super) fn damaged(&self, name: &str, how: &str) -> EngineError {
         let why = format!("{} {how}", self.path.join(name).display());
         self.damaged.lock().entry(name.to_owned()).or_insert_with(|| why.clone());
@@ -282,8 +286,8 @@ impl Files {
             _ if is_bad_sector && self.is_repairable() => self.damaged(name, &format!("cannot be read: {error}")),
             _ => {
                 let why = format!("{}: {error}", self.path.join(name).display());
-                // A sector that the disk cannot read hardly comes back, so it is remembered as damage. The reader still gets `Io`,
-                // because the error may pass, and may come to all nodes at once.
+                // An unreadable sector rarely recovers, so it is recorded as damage. The reader still gets `Io`, because the error may
+                // be transient and may hit all nodes at once.
                 if is_bad_sector {
                     self.damaged.lock().entry(name.to_owned()).or_insert_with(|| why.clone());
                 }
@@ -311,6 +315,10 @@ pub(super) struct FileOwner {
 impl FileOwner {
     pub(super) fn new(files: &Arc<Files>, number: u64, is_in_manifest: bool) -> FileOwner {
         FileOwner { files: files.clone(), number, is_in_manifest: AtomicBool::new(is_in_manifest) }
+    }
+
+    pub(super) fn is_in_manifest(&self) -> bool {
+        self.is_in_manifest.load(SeqCst)
     }
 
     pub(super) fn set_in_manifest(&self, is_in_manifest: bool) {

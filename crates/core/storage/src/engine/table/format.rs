@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The version of tables, and of a manifest without records.
 pub(super) const FORMAT_VERSION: u32 = 1;
-/// That of a manifest with records. Higher versions are refused.
+/// The version of a manifest with records. Higher versions are refused.
 pub(super) const RECORDS_VERSION: u32 = 2;
 pub(super) const HEADER_BYTES: usize = 40;
 pub(super) const FOOTER_BYTES: usize = 32;
@@ -20,7 +20,7 @@ const UNCOMPRESSED: u8 = 0;
 const LZ4: u8 = 1;
 /// A block is stored compressed if that saves this part (1/n) of it.
 const SAVING_PART: usize = 8;
-/// After a block that did not compress, so many are stored without an attempt.
+/// After a block that did not compress, this many are stored without an attempt.
 const BLOCKS_SKIPPED: u32 = 7;
 /// LZ4 cannot compress by more than this factor.
 const LZ4_RATIO_MAX: usize = 256;
@@ -33,7 +33,7 @@ pub(super) const MANIFEST_MAGIC: Magic = *b"POLDRMAN";
 /// Why stored bytes cannot be decoded.
 #[derive(Debug)]
 pub(super) enum Flaw {
-    /// They are not what was written.
+    /// They are corrupt.
     Damaged,
     /// They are intact, and of this later format version.
     Newer(u32),
@@ -102,7 +102,7 @@ impl Codec {
         })
     }
 
-    /// The codec of a file of which nothing is ever decoded.
+    /// A placeholder codec for a file that is never decoded.
     pub(super) fn unusable(key: KeyId) -> Codec {
         Codec { key, ..Codec::PLAINTEXT }
     }

@@ -1,4 +1,4 @@
-//! The manifest: the one file that says which tables there are. It is replaced as a whole, by a rename.
+//! The manifest: the file that lists the current tables. It is replaced atomically, by a rename.
 //!
 //! ```text
 //!   file    header | one stored block
@@ -33,13 +33,13 @@ const GAP_BYTES: usize = 4096;
 const COMPRESSED: u8 = 1;
 const TRIMMED: u8 = 2;
 
-/// What is known about the manifest on disk.
+/// The known state of the manifest on disk.
 #[derive(Default)]
 pub(super) struct Manifest {
     /// The numbers and keys of the manifests that a restart may find. There are several after a failed rename or sync.
     candidates: Vec<(u64, KeyId)>,
-    /// The versions of those that failed. Their tables stay until another manifest is durable.
-    in_doubt: Vec<Version>,
+    /// The versions of the failed stores, one for each candidate after the first. Their tables stay until another manifest is durable.
+    uncertain: Vec<Version>,
 }
 
 impl Manifest {
@@ -67,7 +67,7 @@ impl Manifest {
         let mut ingested = runs.collect::<Result<Vec<Run>, _>>()?;
         let levels = ingested.split_off(ingested.len().saturating_sub(LEVELS));
         let levels = levels.try_into().map_err(|_| flawed(Flaw::Damaged))?;
-        Ok((Manifest { candidates: vec![(number, key)], in_doubt: Vec::new() }, Version { ingested, levels, records }))
+        Ok((Manifest { candidates: vec![(number, key)], uncertain: Vec::new() }, Version { ingested, levels, records }))
     }
 
     /// Whether a restart is sure to find the last version that was stored, sealed with `key`.
@@ -83,6 +83,14 @@ impl Manifest {
         }
     }
 
+    pub(super) fn check_invariants(&self) {
+        assert_eq!(
+            self.candidates.len(),
+            self.uncertain.len() + 1,
+            "every manifest that a restart may find keeps its tables"
+        );
+    }
+
     /// Durably replaces version `old` by `new`. The tables that `new` lacks become obsolete with their last reader.
     ///
     /// # Errors
@@ -94,24 +102,24 @@ impl Manifest {
         if let Err(error) = write_unfinished(files, &bytes) {
             // If this fails, too, the next attempt or the next start removes it.
             let _ = files.directory.remove(UNFINISHED);
-            files.forget_usage(number);
+            files.remove_usage(number);
             return Err(files.write_error(UNFINISHED, &error));
         }
         new.tables().for_each(|table| table.file.owner.set_in_manifest(true));
         if let Err(error) = files.directory.rename(UNFINISHED, MANIFEST).and_then(|()| files.directory.sync()) {
             self.candidates.push((number, codec.key));
-            self.in_doubt.push(new.clone());
-            // Never `Full`, which promises that nothing has changed.
+            self.uncertain.push(new.clone());
+            // Never `Full`, which guarantees that nothing has changed.
             return Err(files.write_error(MANIFEST, &io::Error::other(error)));
         }
         let live: BTreeSet<u64> = new.tables().map(Table::number).collect();
-        let former = self.in_doubt.iter().chain([old]).flat_map(Version::tables);
+        let former = self.uncertain.iter().chain([old]).flat_map(Version::tables);
         former
             .filter(|table| !live.contains(&table.number()))
             .for_each(|table| table.file.owner.set_in_manifest(false));
-        self.in_doubt.clear();
+        self.uncertain.clear();
         for (replaced, _) in std::mem::replace(&mut self.candidates, vec![(number, codec.key)]) {
-            files.forget_usage(replaced);
+            files.remove_usage(replaced);
         }
         Ok(())
     }

@@ -9,6 +9,8 @@
 //! Invariants:
 //! - A table is synced, name included, before a manifest lists it. It is deleted only after a manifest without it is durable.
 //! - The position of a run decides which entry of a key is the newest. There are no sequence numbers.
+//! - In a run, `first_key ≤ last_key < next.first_key`. A table has entries, and appears once in a version.
+//! - No ingested run is empty, and the last level has no tombstones.
 //! - Memory and open files are bounded by the caches, plus about 1 KiB for each table.
 
 mod block;
@@ -81,7 +83,7 @@ pub struct TableOptions {
     pub reserve_bytes: u64,
     /// Free bytes below which tables are compacted for the space that this frees. It refuses nothing.
     pub scarce_bytes: u64,
-    /// After so long without an ingestion, tables are compacted for the readers' sake.
+    /// After this long without an ingestion, tables are compacted to speed up reads.
     pub calm_after: Duration,
     /// Whether other nodes have all of its data. With protected records, a table that cannot be opened or read then counts as
     /// damaged, and the engine goes on without it.
@@ -137,7 +139,7 @@ impl TableEngine {
     /// Opens or creates the engine on `disk`, which messages call `path`. See [`TableEngine::open`] for a real directory.
     ///
     /// # Errors
-    /// `Damaged` names a file that is missing or broken, `Key` says that a key is; otherwise `Io` or `Full`.
+    /// `Damaged` names a missing or broken file, `Key` a missing or wrong key; otherwise `Io` or `Full`.
     pub fn open_on<D: Disk + 'static>(
         disk: D,
         path: &Path,
@@ -205,7 +207,7 @@ impl Engine for TableEngine {
 
     fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), EngineError> {
         match self.compactor.throttle(&|| Ok((self.first_level_runs(), false))) {
-            // Removals are what lets a compaction fit again.
+            // Removals make space for compaction.
             Err(EngineError::Full(_)) if purpose == Purpose::Removal => {}
             // Intact replicas go on, and a repair needs ingestions itself.
             Err(EngineError::Damaged(_)) => {}
@@ -270,6 +272,10 @@ impl Engine for TableEngine {
             block_cache_bytes: files.blocks.weight(),
             block_lookups: files.block_lookups.add_to(Lookups::default()),
         })
+    }
+
+    fn check_invariants(&self) {
+        self.tree.check_invariants();
     }
 
     fn compact(&self) {

@@ -11,7 +11,7 @@ use encryption::KeyId;
 const LAST: usize = LEVELS - 1;
 /// Growth from level to level.
 const LEVEL_RATIO: u64 = 8;
-/// The base size, in tables: about what one compaction of the first level brings. A level in use aims at twice that or more.
+/// The base size, in tables: about the output of one compaction of the first level. A level in use aims at twice that or more.
 const BASE_TABLES: u64 = 8;
 /// Ingested runs that start a compaction during writes. The more come at once, the less often the level below is rewritten.
 pub(super) const BUSY_RUNS: usize = 8;
@@ -23,7 +23,7 @@ const LARGE_ENTRY_BYTES: u64 = 4 * 1024;
 const CALM_RUNS: usize = 4;
 /// Small ingested tables that start a compaction, even if they form few runs.
 const SMALL_TABLES: usize = 32;
-/// A compaction that only frees space must be able to drop this part (1/n) of what it reads.
+/// A compaction that only frees space must be able to drop this part (1/n) of its input.
 const WORTH_PART: u64 = 8;
 /// Fewer tombstones than this are not worth a compaction of their own.
 const TOMBSTONES_MIN: u64 = 256;
@@ -39,7 +39,7 @@ pub(super) enum Reason {
     Size,
     /// A table is not sealed with the active key, or an interrupted compaction left it trimmed.
     Rewrite,
-    /// Tombstones hide much of what lies below them.
+    /// Tombstones hide many entries below them.
     Tombstones,
     /// Newer entries hide a large part of all bytes.
     Waste,
@@ -85,7 +85,7 @@ impl Policy<'_> {
             || plan.inputs.iter().flatten().any(|table| table.summary().is_compressed)
     }
 
-    /// The ingested runs if their compaction is due, plus what the levels hold beyond their targets.
+    /// The ingested runs if their compaction is due, plus the levels' excess over their targets.
     pub(super) fn debt_bytes(&self) -> u64 {
         let ingested = self.version.ingested.iter().map(|run| bytes_of(run)).sum();
         let excess = |level: usize| bytes_of(&self.version.levels[level]).saturating_sub(self.target_bytes(level));
@@ -218,8 +218,7 @@ impl Policy<'_> {
     }
 }
 
-/// The bytes that are left at least when runs of these entries and bytes, newest first, are merged. Each entry hides at most one of every
-/// older run.
+/// A lower bound of the bytes left by compacting runs of these entries and bytes, newest first. Each entry hides at most one of every older run.
 fn least_left(runs: &[(u64, u64)]) -> u64 {
     let (mut above, mut least) = (0u64, 0);
     for &(entries, bytes) in runs {

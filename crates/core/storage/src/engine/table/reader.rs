@@ -18,7 +18,7 @@ use encryption::KeyId;
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
-/// What the manifest records of a table file.
+/// The manifest's metadata of a table file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Summary {
     pub(super) number: u64,

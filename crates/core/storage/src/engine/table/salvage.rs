@@ -32,7 +32,7 @@ pub(super) struct Salvage {
     pub(super) is_plan_stale: Mutex<bool>,
 }
 
-/// What a walk through a table meets.
+/// An item of a walk through a table.
 enum Found<'a> {
     Entry(&'a [u8], Option<Bytes>),
     Lost(Keys),
@@ -53,7 +53,7 @@ impl Tree {
             match version.tables().enumerate().find(|(_, table)| table.number() == number) {
                 Some((age, table)) => drop(found.insert(age, DamagedTable { number, why, lost: self.examine(table)? })),
                 // Only a snapshot can still read it.
-                None => self.forget_damage(number),
+                None => self.clear_damage(number),
             }
         }
         Ok(found.into_values().rev().collect())
@@ -74,7 +74,7 @@ impl Tree {
         Ok(lost)
     }
 
-    fn forget_damage(&self, number: u64) {
+    fn clear_damage(&self, number: u64) {
         self.files.damaged.lock().remove(&table_name(number));
         self.salvage.examined.lock().remove(&number);
     }
@@ -108,10 +108,10 @@ impl Tree {
         });
         // A purge takes new files for purged ones, so it has to start again.
         *self.purge.lock() = None;
-        committed.map(|()| self.forget_damage(damaged.number))
+        committed.map(|()| self.clear_damage(damaged.number))
     }
 
-    /// Copies the readable entries, and writes tombstones for what `older` runs have in the lost ranges.
+    /// Copies the readable entries, and writes tombstones for the keys of `older` runs in the lost ranges.
     fn rewrite(&self, table: &Table, older: &[Run], damaged: &DamagedTable) -> Result<Run, EngineError> {
         let mut writer = RunWriter::new(&self.files, self.options.layout());
         let mut confirmed = 0;
@@ -131,7 +131,7 @@ impl Tree {
             Found::Lost(_) => Err(self.examine_again(damaged)),
         })?;
         if confirmed < damaged.lost.len() {
-            // A read error has passed.
+            // A read error was transient.
             return Err(self.examine_again(damaged));
         }
         writer.finish()
@@ -181,7 +181,7 @@ fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
-/// Reads a table from its file in key order, and goes on behind damage.
+/// Reads a table from its file in key order, and continues after damage.
 fn walk(table: &Table, visit: Visit<'_>) -> Result<(), EngineError> {
     walk_block(table, table.file.root, INDEX_LEVELS, table.first_key.to_vec()..successor(table.last_key()), visit)
 }

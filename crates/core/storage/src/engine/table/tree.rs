@@ -26,7 +26,7 @@ pub(super) struct Tree {
     /// Held during an ingestion.
     pub(super) ingesting: Mutex<()>,
     ingestions: AtomicU64,
-    /// Of the current version.
+    /// Cached for the current version.
     compaction_reserve_bytes: AtomicU64,
     pub(super) purge: Mutex<Option<Purge>>,
     pub(super) salvage: Salvage,
@@ -46,7 +46,7 @@ impl Tree {
         } else {
             Manifest::load(&files, &options)?
         };
-        // A process that was killed may have renamed the manifest without a sync. The previous one may name what is deleted next.
+        // A process that was killed may have renamed the manifest without a sync. The previous one may name the tables deleted next.
         files.directory.sync().map_err(failed)?;
         let live: BTreeSet<u64> = version.tables().map(Table::number).collect();
         numbers.iter().for_each(|number| files.skip_number(*number));
@@ -97,6 +97,20 @@ impl Tree {
         self.compaction_reserve_bytes.store(compaction_reserve(&new, &self.options), Relaxed);
         *self.current.write() = Arc::new(new);
         Ok(())
+    }
+
+    /// See [`crate::Engine::check_invariants`].
+    pub(super) fn check_invariants(&self) {
+        // The lock excludes commits, during which the current version lags behind the manifest.
+        let manifest = self.manifest.lock();
+        manifest.check_invariants();
+        let version = self.current();
+        version.check_invariants();
+        for table in version.tables() {
+            let number = table.number();
+            assert!(table.file.owner.is_in_manifest(), "table {number} is current, so it is protected from deletion");
+            assert_eq!(self.files.usage_bytes(number), Some(table.bytes()), "table {number} counts with its size");
+        }
     }
 
     /// See [`crate::Engine::check_room`].
@@ -160,7 +174,7 @@ impl Tree {
             if is_record(&key) && version.records.is_some() {
                 records.push((Bytes::copy_from_slice(&key), change.value.map(Bytes::copy_from_slice)));
             }
-            // A key that came and went between two flushes, as most of a queue's do, needs no tombstone.
+            // A key that was created and deleted between two flushes, as is typical of queues, needs no tombstone.
             if change.value.is_some() || older.may_contain(&key) {
                 writer.cut_before(&key)?;
                 writer.add(&key, change.value)?;
@@ -171,7 +185,7 @@ impl Tree {
     }
 }
 
-/// An input table keeps its space until all of it is merged, so each level needs space for what its tables exceed the basic size by.
+/// An input table keeps its space until all of it is merged, so each level needs space for its tables' excess over the basic size.
 fn compaction_reserve(version: &Version, options: &TableOptions) -> u64 {
     version.levels.iter().map(|level| 2 * (options.level_table_bytes(level) - options.table_bytes)).sum()
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Levels below the first one.
 pub(super) const LEVELS: usize = 6;
 
-/// A table file, or what a compaction has left of it.
+/// A table file, or the part of it that a compaction has not yet consumed.
 #[derive(Clone)]
 pub(super) struct Table {
     pub(super) file: Arc<TableFile>,
@@ -40,7 +40,7 @@ impl Table {
         &self.summary().last_key
     }
 
-    /// What is left when all keys below `start` are taken away; nothing for `None`.
+    /// The table without the keys below `start`; `None` if no key remains, or if `start` is `None`.
     pub(super) fn trimmed_to(&self, start: Option<&Bytes>) -> Option<Table> {
         let start = start.filter(|start| &start[..] <= self.last_key())?;
         if *start <= self.first_key {
@@ -85,6 +85,23 @@ impl Version {
 
     pub(super) fn tables(&self) -> impl Iterator<Item = &Table> {
         self.runs().flatten()
+    }
+
+    /// Asserts the invariants of runs and tables that the engine's header states.
+    pub(super) fn check_invariants(&self) {
+        assert!(self.ingested.iter().all(|run| !run.is_empty()), "no ingested run is empty");
+        assert!(self.runs().all(|run| is_disjoint(run)), "the tables of a run are sorted and disjoint");
+        assert!(
+            self.tables().all(|table| &table.first_key[..] <= table.last_key()),
+            "a table that is trimmed beyond its last key leaves the version"
+        );
+        assert!(
+            self.levels[LEVELS - 1].iter().all(|table| table.summary().tombstones == 0),
+            "the last level has no tombstones"
+        );
+        let mut numbers = Vec::from_iter(self.tables().map(Table::number));
+        numbers.sort_unstable();
+        assert!(numbers.is_sorted_by(|a, b| a < b), "a table appears once in a version");
     }
 
     /// Adds an ingestion. It joins the oldest run that it reaches without passing a table that it overlaps, so the parts of a copy form one run.
@@ -172,10 +189,15 @@ impl Version {
     }
 }
 
+/// Whether each table ends before the next one begins.
+fn is_disjoint(run: &[Table]) -> bool {
+    run.is_sorted_by(|a, b| a.last_key() < &b.first_key[..])
+}
+
 fn insert(run: &mut Run, tables: Run) {
     run.extend(tables);
     run.sort_by(|a, b| a.first_key.cmp(&b.first_key));
-    assert!(run.is_sorted_by(|a, b| a.last_key() < &b.first_key[..]), "the tables of a run must not overlap");
+    assert!(is_disjoint(run), "the tables of a run must not overlap");
 }
 
 impl View for Version {

@@ -114,6 +114,7 @@ impl TableWriter {
     }
 
     fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> io::Result<()> {
+        debug_assert!(self.entries == 0 || &self.last_key[..] < key, "the keys of a table ascend strictly");
         let location;
         let (kind, value) = match value {
             None => (Kind::Tombstone, &[][..]),
@@ -186,6 +187,7 @@ impl TableWriter {
 
     /// Completes and syncs the file.
     fn finish(mut self) -> Result<Table, EngineError> {
+        assert!(self.entries > 0, "a table has at least one entry");
         let footer = self.write_end().map_err(|error| self.error(&error))?;
         let summary = Summary {
             number: self.owner.number,

@@ -42,7 +42,7 @@ fn hurt(damaged: &[Damage]) -> (BTreeSet<ShardId>, bool) {
     (damaged.iter().filter_map(|d| d.shard).collect(), damaged.iter().any(|d| d.shard.is_none()))
 }
 
-/// Asserts that healthy groups are as they were, and fenced ones refuse; returns what was hurt.
+/// Asserts that healthy groups are unchanged and quarantined ones fail; returns the damage.
 fn check(opened: &Open, model: &Model) -> (BTreeSet<ShardId>, bool) {
     let (_, reader, recovered) = opened;
     let (hurt, unknown) = hurt(&recovered.damaged);
@@ -151,7 +151,7 @@ fn a_fence_lasts_until_the_group_is_removed() {
     assert_eq!(reader.entries(shard(1), 71, 99, 99).unwrap().len(), 2);
 }
 
-/// What proves the damage may be freed before the group is removed: the fence is written down first. Nothing is written
+/// The damaged segment may be freed before the group is removed: the quarantine is persisted first. Nothing is written
 /// behind the damage in its own segment.
 #[test]
 fn a_fence_outlives_the_segment_that_proves_it() {
@@ -174,7 +174,7 @@ fn small_log_with_rot() -> MemDisk {
     disk
 }
 
-/// After damage whose shard is unknown, a shard that begins later is not fenced at the next opening.
+/// After damage whose shard is unknown, a shard that begins later is not quarantined by the next recovery.
 #[test]
 fn damage_of_unknown_shards_does_not_reach_what_begins_after_it() {
     let (disk, _, _) = small_log();

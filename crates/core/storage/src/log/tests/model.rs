@@ -24,7 +24,7 @@ enum Step {
     CrashAfter(u64, u64),
     /// The process is killed.
     Kill,
-    /// Bytes of room, from now on.
+    /// Sets the free bytes.
     Capacity(Option<u64>),
     /// A new key becomes active. The first one turns encryption on.
     RotateKey,
@@ -234,7 +234,7 @@ impl Life {
     }
 
     fn reopen(&mut self) {
-        // Opening the first time needs room for a segment.
+        // The first open needs space for a segment.
         self.log = None;
         let opened = self.open();
         let (writer, reader, recovered) = match opened {

@@ -1,4 +1,4 @@
-//! What the log does, told one case at a time.
+//! The log's behaviour, one case at a time.
 
 use super::super::Note;
 use super::{HardState, LogEntry, LogError, Position, Record, SEGMENT, WriteSet};

@@ -1,4 +1,4 @@
-//! A store over damaged files keeps every record, never returns a wrong value, and is whole again after snapshots.
+//! A store over damaged files keeps every record, never returns a wrong value, and is intact again after snapshots.
 
 use super::*;
 use crate::{Applied, Batch, Finding, Op, Replica, Store, StoreOptions};
