@@ -1,4 +1,4 @@
-//! Access to the records of kind [`Kind::Audit`] in the system shard. Crate `audit` defines what they hold.
+//! Access to the records of kind [`Kind::Audit`] in the system shard. Crate `audit` defines their contents.
 
 use crate::env::Env;
 use crate::proposal::{Evaluated, Leading, ProposalBuilder};

@@ -1,12 +1,15 @@
-//! Keys that clients wait for on a shard's leader, and which of them were touched: those who wait are then asked again.
+//! Keys that blocked clients wait for on a shard's leader. Touching a key queues it, so that its blocked commands are
+//! evaluated again.
+//!
+//! Invariants: every waiter count is ≥ 1, and `queued` holds exactly the keys in `touched`.
 
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Which keys somebody waits for. Kept in memory for one reign.
+/// The keys that have blocked clients. Kept in memory for one leader term.
 #[derive(Debug, Default)]
 pub struct Awaited {
-    /// database → user key → how many wait for it.
+    /// database → user key → number of blocked clients.
     keys: BTreeMap<u16, BTreeMap<Bytes, usize>>,
     /// In the order of their first touch, each once.
     touched: VecDeque<(u16, Bytes)>,
@@ -14,12 +17,12 @@ pub struct Awaited {
 }
 
 impl Awaited {
-    /// One more waits for `key`.
+    /// Adds a waiter for `key`.
     pub fn add(&mut self, db: u16, key: &Bytes) {
         *self.keys.entry(db).or_default().entry(key.clone()).or_default() += 1;
     }
 
-    /// One less waits for `key`.
+    /// Removes a waiter for `key`.
     pub fn remove(&mut self, db: u16, key: &Bytes) {
         let Some(keys) = self.keys.get_mut(&db) else { return };
         let Some(count) = keys.get_mut(key) else { return };
@@ -36,16 +39,17 @@ impl Awaited {
     pub fn next_touched(&mut self) -> Option<(u16, Bytes)> {
         let next = self.touched.pop_front()?;
         self.queued.remove(&next);
+        debug_assert_eq!(self.queued.len(), self.touched.len(), "a touched key is queued exactly once");
         Some(next)
     }
 
-    /// How many touched keys are to be returned.
+    /// The number of queued keys.
     #[must_use]
     pub fn touched(&self) -> usize {
         self.touched.len()
     }
 
-    /// Forgets keys touched since there were `before` of them.
+    /// Truncates the queue to its first `before` keys.
     pub fn forget_touched(&mut self, before: usize) {
         while self.touched.len() > before
             && let Some(last) = self.touched.pop_back()
@@ -54,7 +58,7 @@ impl Awaited {
         }
     }
 
-    /// The key was changed: written, removed or replaced; or something that it holds is due.
+    /// Queues `key` if it has waiters: it was written, removed or replaced, or one of its elements became due.
     pub fn touch(&mut self, db: u16, key: &[u8]) {
         let Some((key, _)) = self.keys.get(&db).and_then(|keys| keys.get_key_value(key)) else { return };
         if self.queued.insert((db, key.clone())) {
@@ -62,7 +66,7 @@ impl Awaited {
         }
     }
 
-    /// All that is awaited in a database may have changed.
+    /// Queues every awaited key of a database.
     pub(crate) fn touch_all(&mut self, db: u16) {
         let keys: Vec<Bytes> = self.keys.get(&db).map(|keys| keys.keys().cloned().collect()).unwrap_or_default();
         keys.iter().for_each(|key| self.touch(db, key));

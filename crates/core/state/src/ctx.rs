@@ -1,5 +1,5 @@
-//! What a command works on: located keys, decoded records, and the bookkeeping every change of a key entails (counts,
-//! expiry index, subject index, retention, garbage, watches), so that no command can forget it.
+//! A command's evaluation context: key lookup, record decoding, and the bookkeeping that every change of a key entails
+//! (counts, expiry index, subject index, retention, garbage, watches), so that no command can omit it.
 
 use crate::directory::Directory;
 use crate::env::{Env, Layout};
@@ -29,34 +29,34 @@ const ENTRY_LIMIT_BYTES: usize = 240 << 20;
 /// The same below cluster version 15, where the frames between nodes are smaller.
 const OLD_ENTRY_LIMIT_BYTES: usize = 132 << 20;
 
-/// What the change of a sub-record costs in an entry besides its name and value, in bytes: its key's prefix and lengths.
+/// The overhead of one sub-record change in an entry, in bytes: its key's prefix and lengths.
 pub(crate) const EFFECT_BYTES: u64 = 40;
 
 type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
-/// One command's world.
+/// The evaluation context of one command.
 pub(crate) struct Ctx<'a> {
     pub(crate) env: Env,
     pub(crate) rng: &'a mut Rng,
     pub(crate) access: Access<'a>,
-    /// What runs scripts; a leader has it, except while a script runs.
+    /// The script runtime. `None` on the read path and while a script runs.
     pub(crate) scripts: Option<&'a mut Scripts>,
     /// Set while a script runs.
     pub(crate) deadline: Option<Deadline>,
     /// Whether a key was found expired at a time that the log does not prove yet.
     pub(crate) unproven: Cell<bool>,
-    /// What a blocking command that found nothing waits for.
+    /// The wait condition of a blocking command that found nothing.
     pub(crate) wait: Option<Box<Wait>>,
-    /// Whether the keys that it looks up count as used.
+    /// Whether lookups count as accesses for LRU and LFU.
     pub(crate) touches: bool,
-    /// The namespace has no room, and nothing makes any: what needs room is refused in scripts, too.
+    /// The shard is over its memory limit or quota and eviction cannot help: `denyoom` commands fail in scripts, too.
     pub(crate) full: bool,
 }
 
 pub(crate) enum Access<'a> {
     /// Applied state only.
     Read { view: &'a dyn View, directory: &'a Directory },
-    /// A leader's state with everything proposed.
+    /// A leader's applied state plus all proposed effects.
     Write(Txn<'a>),
 }
 
@@ -125,7 +125,7 @@ impl<'a> Ctx<'a> {
         }
     }
 
-    /// Refuses `more` bytes of effects if the log entry has no room for them.
+    /// Fails if `more` bytes of effects would exceed the size limit of a log entry.
     pub(crate) fn check_entry_room(&self, more: usize) -> Outcome<()> {
         let limit = if self.env.large_values { ENTRY_LIMIT_BYTES } else { OLD_ENTRY_LIMIT_BYTES };
         if self.effects_bytes() + more <= limit {
@@ -179,7 +179,8 @@ impl Ctx<'_> {
         Ok(Name::new(db, self.keyspace(db)?, user))
     }
 
-    /// The slots that the shard holds; `None` for all in which it has anything. What it gave away may wait for deletion still.
+    /// The slots that the shard owns; `None` means every slot in which it has records. Slots that a split gave away may
+    /// still have records that await deletion.
     pub(crate) fn held(&self) -> Outcome<Option<SlotRange>> {
         match (&self.access, self.env.layout) {
             (_, Layout::Colocated) => Ok(None),
@@ -188,7 +189,7 @@ impl Ctx<'_> {
         }
     }
 
-    /// Where the keys of a keyspace lie from a SCAN position on, in slots that the shard holds.
+    /// The range of a keyspace's keys from a SCAN position on, limited to the shard's slots.
     pub(crate) fn keys_from(&self, keyspace: u32, position: u64) -> Outcome<(KeyBuf, KeyBuf)> {
         let (start, end) = records::meta_range(keyspace, position);
         let end = match self.held()? {
@@ -198,7 +199,7 @@ impl Ctx<'_> {
         Ok((start.min(end.clone()), end))
     }
 
-    /// Whether a time is past, for a reply that says so.
+    /// Whether a time has passed. Marks the reply as unproven if the log does not prove that yet.
     pub(crate) fn is_past(&self, at_ms: u64) -> bool {
         let past = self.env.now_ms > at_ms;
         if past && self.env.proven_ms <= at_ms {
@@ -207,7 +208,7 @@ impl Ctx<'_> {
         past
     }
 
-    /// Whether a key has expired, for a reply that says so.
+    /// Whether a key has expired. May mark the reply as unproven, like `is_past`.
     pub(crate) fn is_gone(&self, record: &Record) -> bool {
         record.head.gone_ms().is_some_and(|at| self.is_past(at))
     }
@@ -238,7 +239,7 @@ impl Ctx<'_> {
         Ok(Some(record))
     }
 
-    /// The record of a key for a command that may write it: the remains of an expired key are removed first.
+    /// The record of a key for a command that may write it. An expired key is deleted first.
     pub(crate) fn open(&mut self, name: &Name) -> Outcome<Option<Record>> {
         self.open_value(name, self.get(name.record())?)
     }
@@ -260,7 +261,7 @@ impl Ctx<'_> {
         Ok(None)
     }
 
-    /// When keys were last used, as far as this node knows.
+    /// This node's record of key accesses.
     pub(crate) fn accesses(&self) -> &Accesses {
         match &self.access {
             Access::Read { directory, .. } => directory.accesses(),
@@ -278,7 +279,7 @@ impl Ctx<'_> {
         (self.env.layout == Layout::Sharded).then(|| name.slot())
     }
 
-    /// Writes a key, whatever was there; sub-records of the old value become garbage.
+    /// Overwrites a key. The sub-records of the old value become garbage.
     pub(crate) fn replace(&mut self, name: &Name, old: Option<&Record>, head: Head, body: &[&[u8]]) -> Outcome<()> {
         if let Some(old) = old {
             self.discard(name, old)?;
@@ -286,7 +287,7 @@ impl Ctx<'_> {
         self.update(name, old, head, body)
     }
 
-    /// Writes a key whose sub-records, if any, stay its own.
+    /// Writes a key and keeps its sub-records, if any.
     pub(crate) fn update(&mut self, name: &Name, old: Option<&Record>, mut head: Head, body: &[&[u8]]) -> Outcome<()> {
         let (slot, now_ms) = (self.counted_slot(name), self.env.now_ms);
         if old.is_none() {
@@ -329,25 +330,25 @@ impl Ctx<'_> {
         Ok(())
     }
 
-    /// Tells watchers that a key changed which is otherwise written in sub-records alone.
+    /// Signals the change of a key when only its sub-records were written.
     pub(crate) fn touch(&mut self, name: &Name) -> Outcome<()> {
         self.txn()?.touch(name.db(), name.user());
         Ok(())
     }
 
-    /// Tells subscribers what happened to a key.
+    /// Emits a keyspace notification.
     pub(crate) fn notify(&mut self, event: Event, name: &Name) -> Outcome<()> {
         Ok(self.txn()?.notify(event, name.db(), name.user())?)
     }
 
-    /// Deletes a key and everything of it.
+    /// Deletes a key and its sub-records, and emits `del`.
     pub(crate) fn remove(&mut self, name: &Name, record: &Record) -> Outcome<()> {
         self.discard(name, record)?;
         self.detach(name, record)?;
         self.notify(Event::generic("del"), name)
     }
 
-    /// Removes a key and everything of it; what subscribers are told is the caller's: a copy lives on, or it made room.
+    /// Like `remove`, but the caller emits the notification: the key was moved or evicted.
     pub(crate) fn vacate(&mut self, name: &Name, record: &Record) -> Outcome<()> {
         self.discard(name, record)?;
         self.detach(name, record)
@@ -360,7 +361,7 @@ impl Ctx<'_> {
         Ok(())
     }
 
-    /// Removes what is left of an expired key.
+    /// Deletes an expired key.
     pub(crate) fn remove_expired(&mut self, name: &Name, record: &Record) -> Outcome<()> {
         self.discard(name, record)?;
         self.erase(name, record)?;
@@ -418,7 +419,7 @@ impl Ctx<'_> {
         Ok(slots.values().sum())
     }
 
-    /// The keys of a database where one record counts them. A sharded one counts by slot, and gives 1.
+    /// A database's key count if one record holds it. A sharded namespace counts by slot, and returns 1.
     pub(crate) fn size_hint(&mut self, db: u16) -> Outcome<u64> {
         if self.env.layout == Layout::Colocated { self.count_keys(db) } else { Ok(1) }
     }
@@ -471,7 +472,7 @@ pub(crate) fn string_head(expire_ms: Option<u64>) -> Head {
     Head::new(Type::String, Flags::NONE, expire_ms)
 }
 
-/// A key copied for keeping.
+/// An owned copy of a key.
 pub(crate) fn owned(key: &KeyBuf) -> Bytes {
     Bytes::copy_from_slice(key)
 }

@@ -17,7 +17,7 @@ const EXPONENT_MAX: i64 = 4932;
 /// A magnitude below 10^-5000 is less than the smallest `long double`.
 const EXPONENT_MIN: i64 = -5000;
 
-/// A number as text spelled it.
+/// A parsed number.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Decimal {
     Finite(Finite),
@@ -44,8 +44,8 @@ pub(crate) enum Sum {
 impl Decimal {
     pub(crate) const ZERO: Decimal = Decimal::Finite(Finite { negative: false, digits: Vec::new(), exponent: 0 });
 
-    /// Reads what C's `strtold` reads as a whole and Redis accepts, except hexadecimal: digits with a point and an
-    /// exponent, or an infinity. `None` for anything else, NaN and numbers out of range included.
+    /// Parses the inputs that C's `strtold` consumes entirely and Redis accepts, except hexadecimal: digits with a
+    /// point and an exponent, or an infinity. `None` for anything else, including NaN and numbers out of range.
     pub(crate) fn parse(text: &[u8]) -> Option<Decimal> {
         if text.len() >= TEXT_MAX {
             return None;
@@ -126,7 +126,7 @@ impl Finite {
             || self.magnitude() == EXPONENT_MAX && self.digits.iter().take(LARGEST.len()).gt(LARGEST.iter())
     }
 
-    /// The digit that stands at 10^`power`.
+    /// The digit at 10^`power`.
     fn digit(&self, power: i64) -> u8 {
         let at = self.digits.len() as i64 - 1 - (power - self.exponent);
         usize::try_from(at).ok().and_then(|at| self.digits.get(at).copied()).unwrap_or(0)
@@ -192,7 +192,7 @@ impl Finite {
     }
 }
 
-/// A written exponent, clamped to what matters.
+/// Parses an exponent, clamped to `±CLAMP`.
 fn exponent(text: &[u8]) -> Option<i64> {
     /// Beyond this every number is out of range, whatever its digits: they are fewer than `TEXT_MAX`.
     const CLAMP: i64 = 1_000_000;

@@ -1,4 +1,4 @@
-//! Which keyspace a database uses, and which slots the shard holds, for readers: a read must not pay a second lookup for it.
+//! An in-memory copy of the database-to-keyspace mapping and the shard's slots, which saves every read a second lookup.
 
 use crate::eviction::Accesses;
 use crate::records::{FIRST_FLUSH_KEYSPACE, directory_key, directory_range};
@@ -13,13 +13,13 @@ use storage::{Batch, EngineError, Op, View};
 
 /// Databases that every co-located namespace has, as Redis does by default. Earlier releases know no others.
 pub const DATABASES: u16 = 16;
-/// The most that the setting `databases` allows. One above `DATABASES` gets its directory record with its first key, so that
-/// work on all databases finds it whatever the setting is, and does not pay for those that nobody uses.
+/// The maximum of the setting `databases`. A database from `DATABASES` up gets its directory record with its first key,
+/// so work on all databases finds it whatever the setting is, and skips unused ones.
 pub const DATABASES_MAX: u16 = 256;
 const _: () = assert!(DATABASES_MAX as u32 <= FIRST_FLUSH_KEYSPACE);
 
-/// The applied mapping from database to keyspace of one shard. Kept beside the replica: loaded when it opens or
-/// installs a snapshot, and shown every batch while it is applied. Both happen under the lock that keeps readers out.
+/// One shard's applied mapping from database to keyspace. It is loaded when the replica opens or installs a snapshot,
+/// and observes every batch as it is applied. Both happen under the lock that excludes readers.
 #[derive(Debug)]
 pub struct Directory {
     keyspaces: [AtomicU32; DATABASES_MAX as usize],
@@ -34,7 +34,7 @@ pub struct Directory {
     draws: AtomicU64,
 }
 
-/// What no range of slots is.
+/// The sentinel for a shard that was never split. No slot range packs to it.
 const UNSPLIT: u32 = u32::MAX;
 
 fn pack(held: Option<SlotRange>) -> u32 {
@@ -54,7 +54,7 @@ impl Default for Directory {
     }
 }
 
-/// The keyspace of each database. One that was never flushed uses the keyspace of its own number. A clone is cheap.
+/// The keyspace of each database. A database that was never flushed uses its own number. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Keyspaces(Arc<Vec<u32>>);
 
@@ -91,7 +91,7 @@ impl Directory {
         Directory::default()
     }
 
-    /// Replaces the mapping with what `view` holds.
+    /// Reloads the mapping from `view`.
     ///
     /// # Errors
     /// When the engine cannot read, or a record is malformed.
@@ -101,8 +101,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Reads what `view` holds. The mapping is replaced with it when the function that this returns is called, which cannot fail
-    /// and takes no time.
+    /// Reads the mapping from `view`, and returns a function that installs it. That function is fast and cannot fail.
     ///
     /// # Errors
     /// As `load`.
@@ -119,7 +118,7 @@ impl Directory {
         })
     }
 
-    /// Takes over what a batch that is being applied says about the mapping.
+    /// Updates the mapping from a batch that is being applied.
     pub fn observe(&self, batch: &Batch) {
         for op in &batch.ops {
             let Op::Put(key, value) = op else { continue };
@@ -138,7 +137,7 @@ impl Directory {
         }
     }
 
-    /// The slots that the shard holds; `None` when that is what the cluster map says, because it was never split.
+    /// The slots that the shard owns; `None` if it was never split, so that the cluster map applies.
     #[must_use]
     pub fn held(&self) -> Option<SlotRange> {
         let held = self.held.load(Ordering::Acquire);
@@ -151,13 +150,13 @@ impl Directory {
         Some(self.sealed_by.load(Ordering::Acquire)).filter(|restore| *restore != 0)
     }
 
-    /// Where readers note which keys they use, for `Overlay::sharing`.
+    /// The table in which readers record key accesses, for `Overlay::sharing`.
     #[must_use]
     pub fn accesses(&self) -> &Arc<Accesses> {
         &self.accesses
     }
 
-    /// The seed of a read. Those with a random reply each get their own, even if a whole pipeline shares `seed`.
+    /// The seed of a read. Each read with a random reply gets its own, even if a whole pipeline shares `seed`.
     #[must_use]
     pub fn seed_for(&self, read: &Command, seed: u64) -> u64 {
         match read.spec.name {
@@ -179,7 +178,7 @@ impl Directory {
     }
 }
 
-/// The mapping in `view`. Records of databases that do not exist mean nothing: a shard must not become unreadable by them.
+/// The mapping in `view`. Records of out-of-range databases are ignored, so that they cannot make a shard unreadable.
 pub(crate) fn read_directory(view: &dyn View) -> Result<Keyspaces, EngineError> {
     let mut out = Keyspaces(Arc::new((0..DATABASES.into()).collect()));
     let (start, end) = directory_range();

@@ -9,8 +9,8 @@ use command::SHORT_NAME_BYTES;
 use command::{COMMAND_COUNT, Command, Reply, specs};
 use std::sync::LazyLock;
 
-/// One command's evaluation. It checks everything before its first change: a command that ends in an error has changed
-/// nothing but the remains of expired keys.
+/// One command's evaluation. It validates everything before its first change: a command that fails has changed nothing,
+/// except for deleting expired keys.
 pub(crate) type Run = fn(&mut Ctx<'_>, &Command) -> Outcome;
 
 /// How a command of the table is evaluated.
@@ -22,7 +22,7 @@ pub(crate) struct Row {
     pub(crate) writes: bool,
     /// Whether only a leader evaluates it, even if it writes nothing.
     pub(crate) led: bool,
-    /// Whether the keys that it looks up do not count as used.
+    /// Whether its lookups leave LRU and LFU state unchanged.
     pub(crate) quiet: bool,
     pub(crate) run: Run,
 }
@@ -37,12 +37,12 @@ pub(crate) const fn writes(name: &'static str, run: Run) -> Row {
     Row { name, writes: true, led: false, quiet: false, run }
 }
 
-/// A command that may write, whatever the table says, and needs what only a leader has.
+/// A command that only a leader can evaluate. It may write, whatever its flags in the command table say.
 pub(crate) const fn led(name: &'static str, run: Run) -> Row {
     Row { name, writes: true, led: true, quiet: false, run }
 }
 
-/// As `reads`, for a question about a key that is no use of it.
+/// Like `reads`, but its lookups do not count as accesses.
 pub(crate) const fn asks(name: &'static str, run: Run) -> Row {
     Row { name, writes: false, led: false, quiet: true, run }
 }
@@ -78,7 +78,7 @@ pub(crate) fn find(cmd: &Command) -> Option<&'static Row> {
     BY_ID.get(cmd.id().index()).and_then(Option::as_ref)
 }
 
-/// Evaluates one command. Its database came with the request: what is written into one that does not exist would be lost.
+/// Evaluates one command. The request's database is checked first: writes to a nonexistent one would be lost.
 pub(crate) fn run(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if ctx.env.db >= DATABASES_MAX {
         return fail(BAD_DB);
@@ -106,19 +106,19 @@ fn run_large(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcome {
     if !ctx.env.large_values {
         cmd.check_keys(SHORT_NAME_BYTES).map_err(Stop::Reply)?;
     }
-    // The commands of a script come here one by one.
+    // A script's commands are checked here one by one.
     if !row.writes || row.led || cmd.size_bytes() < GUARDED_BYTES {
         return (row.run)(ctx, cmd);
     }
     ctx.txn()?.save();
     let outcome = (row.run)(ctx, cmd);
-    let room = ctx.check_entry_room(0);
-    if room.is_ok() {
+    let fits = ctx.check_entry_room(0);
+    if fits.is_ok() {
         ctx.txn()?.keep()
     } else {
         ctx.txn()?.undo()
     }
-    outcome.and_then(|reply| room.map(|()| reply))
+    outcome.and_then(|reply| fits.map(|()| reply))
 }
 
 const EFFECTS_TOO_LARGE: &str =
@@ -126,10 +126,10 @@ const EFFECTS_TOO_LARGE: &str =
 const REPLIES_TOO_LARGE: &str =
     "ERR the replies of the transaction exceed Polder's limit of 256 MiB; nothing was written";
 
-/// Evaluates the commands of one EXEC and gives their replies in order. When all of them together exceed what one command
-/// may write or answer, none has happened: whoever took something with the first must not lose it by the last.
+/// Evaluates the commands of one EXEC and returns their replies in order. If together they exceed one command's limits
+/// on effects or replies, all are undone: a client must not lose an element that an earlier command popped.
 pub(crate) fn run_all(ctx: &mut Ctx<'_>, commands: &[Command]) -> Outcome {
-    // One command alone keeps to its own limits, and what only reads leaves nothing to take back.
+    // A single command enforces its own limits, and reads leave nothing to undo.
     if commands.len() < 2 || !commands.iter().any(|cmd| find(cmd).is_some_and(|row| row.writes)) {
         return run_each(ctx, commands);
     }
@@ -164,7 +164,7 @@ fn run_each(ctx: &mut Ctx<'_>, commands: &[Command]) -> Outcome {
     Ok(Reply::Array(replies))
 }
 
-/// What a reply takes, bytes.
+/// The size of a reply, in bytes.
 fn weight(reply: &Reply) -> usize {
     match reply {
         Reply::Bulk(b) | Reply::Verbatim(_, b) => b.len(),
@@ -189,7 +189,7 @@ mod tests {
             let spec = specs().iter().find(|s| s.name == row.name);
             let spec = spec.unwrap_or_else(|| panic!("{} is not in the command table", row.name));
             assert!(spec.served, "{} is evaluated but not served", row.name);
-            // SELECT and the like carry no write flag; what writes must.
+            // SELECT and the like carry no write flag; commands that write must.
             assert!(row.led || spec.is_write() == row.writes, "{}", row.name);
         }
         let found = BY_ID.iter().flatten().count();

@@ -1,4 +1,4 @@
-//! What surrounds a command: the connection's database and protocol, the shard's layout, the frozen time.
+//! A command's environment: the connection's database and protocol, the shard's layout, and the frozen time.
 
 /// How a namespace spreads its keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -9,15 +9,15 @@ pub enum Layout {
     Sharded,
 }
 
-/// The surroundings of one evaluation. Everything a command may depend on besides state and randomness.
+/// The inputs of one evaluation besides state and randomness.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Env {
     /// The connection's database, below `DATABASES_MAX`.
     pub db: u16,
     /// Wall-clock milliseconds since the epoch; never goes back here.
     pub now_ms: u64,
-    /// The newest time stamped into the log and applied: no later leader's time lies before it. That a key has expired
-    /// at a later time than this is known here only, until an entry carries it.
+    /// The newest timestamp in the applied log: no later leader's time is earlier. An expiry after this time is known
+    /// only to this node until an entry carries a later stamp.
     pub proven_ms: u64,
     /// The namespace's layout.
     pub layout: Layout,

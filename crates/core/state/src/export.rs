@@ -1,8 +1,8 @@
 //! Encodes a snapshot of a shard as a section of an RDB file.
 //!
-//! Invariants: memory is bounded by the largest single record, not by a collection or a string. Every count that is written
-//! in front of elements is checked against the elements that follow. What a format cannot hold is counted in the summary or
-//! is an error.
+//! Invariants: memory is bounded by the largest single record, not by a collection or a string. Every count that is
+//! written in front of elements is checked against the elements that follow. Data that a format cannot hold is counted
+//! in the summary or is an error.
 
 use crate::ctx::Ctx;
 use crate::directory::Directory;
@@ -101,7 +101,7 @@ impl<'a> ShardExport<'a> {
     /// Checks that the target can hold the data. Returns the number of keys, including expired ones that are still stored.
     ///
     /// # Errors
-    /// Also those that name what the target cannot hold.
+    /// Also if the target cannot hold the data.
     pub fn check(&self) -> Result<u64, ExportError> {
         if self.options.target.format != RdbFormat::Valkey80 {
             let needs_valkey =
@@ -232,7 +232,7 @@ fn find_field_expiry(ctx: &mut Ctx<'_>) -> Outcome<Option<Name>> {
     Ok(found)
 }
 
-/// A stream with a field or value that servers encode differently, and the length of that.
+/// A stream with a field or value that servers encode differently, and its length.
 fn find_ambiguous_length(ctx: &mut Ctx<'_>) -> Outcome<Option<(Name, usize)>> {
     let (mut is_possible, mut found) = (false, None);
     for db in ctx.databases()? {

@@ -12,11 +12,12 @@
 //! Only a leader evaluates; followers apply the batch's bytes. Time, randomness and the database mapping are inputs, so
 //! the same inputs give the same bytes.
 //!
-//! Invariants: no clock, no I/O, no iteration over unordered maps; a command that answers an error has left no effect
-//! a client could see; an `EngineError` is never a reply (it is local to this node, whose replica is then fenced).
+//! Invariants: no clock, no I/O, no iteration over unordered maps; a command that replies with an error has left no
+//! effect that a client could see; an `EngineError` is never a reply (it is local to this node, whose replica is then
+//! quarantined).
 //!
-//! Not here: who may run a command, sessions and MULTI's queue (crate `node`), the table of commands (crate
-//! `command`), when an entry is committed. The bytes of every record are drawn in docs/internals/keyspace-layout.md.
+//! Not here: ACL checks, connection state and MULTI's queue (crate `node`), the command table (crate `command`), and
+//! when an entry is committed. The bytes of every record are drawn in docs/internals/keyspace-layout.md.
 
 pub mod coordination;
 pub mod export;

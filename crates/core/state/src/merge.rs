@@ -1,12 +1,19 @@
-//! Merging a small shard into its neighbour: what of its records goes there, and the one entry of each log that says so.
+//! Merging a small shard into its neighbour: the records that move, and the one entry that each shard logs.
 //!
 //! ```text
-//!   the shard that ends                              its neighbour
-//!     "it holds no slot"; nothing changes any more
-//!     its estate: the records of its slots ────────▶ the same records in the keyspace that is in use there, and "it holds these slots, too"
+//!   source                                       target (its neighbour)
+//!     retire: owns no slot, accepts no change
+//!     merge payload: its slots' records ───────▶ absorb: the records in its own keyspace, and the joint slot range
 //! ```
 //!
-//! Scripts and functions stay behind: every shard has those that were loaded. Not here: when which of it happens (crate `node`).
+//! Scripts and functions do not move: every shard already has the loaded ones.
+//!
+//! Invariants:
+//! - The source owns no slot before its payload is absorbed, so no slot has two owners.
+//! - The target's next collection version is ≥ the source's, so it never allocates the version of an absorbed
+//!   collection.
+//!
+//! Not here: the sequencing of these steps (crate `node`).
 
 use crate::directory::read_directory;
 use crate::eviction::{BUDGET_KEY, Budget};
@@ -21,7 +28,7 @@ use std::ops::ControlFlow;
 use stdx::ShardId;
 use storage::{Batch, EngineError, Op, View};
 
-/// Everything that the neighbour needs of a shard with these slots; `None` when the shard holds more than `max_bytes`, garbage included.
+/// The merge payload of a shard with these slots; `None` if the shard holds more than `max_bytes`, garbage included.
 ///
 /// # Errors
 /// When the engine cannot read, as everywhere here.
@@ -30,7 +37,7 @@ pub fn estate(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Result<Opt
     let keyspace = read_directory(view)?.get(0);
     let (mut ops, mut bytes) = (Vec::new(), 0);
     view.scan(&[], &records::REDIS_END, &mut |key, value| {
-        let goes = match slot_of_record(key) {
+        let moves = match slot_of_record(key) {
             Some(slot) => {
                 bytes += key.len() + value.len();
                 slots.contains(slot) && keyspace_of_record(key) == Some(keyspace)
@@ -41,13 +48,13 @@ pub fn estate(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Result<Opt
             }
             None => *key == records::system_key(System::NextVersion) || *key == BUDGET_KEY || *key == POLICY_KEY,
         };
-        ops.extend(goes.then(|| Op::Put(Bytes::copy_from_slice(key), value.clone())));
+        ops.extend(moves.then(|| Op::Put(Bytes::copy_from_slice(key), value.clone())));
         if bytes > max_bytes { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     Ok((bytes <= max_bytes).then_some(Batch { ops }))
 }
 
-/// The effects of the entry from which on a shard holds no slot.
+/// The effects of the entry after which a shard owns no slot.
 #[must_use]
 pub fn retire() -> Batch {
     Batch { ops: vec![split::hold(SlotRange::NONE)] }
@@ -59,7 +66,8 @@ pub fn close(number: u32) -> Batch {
     split::withhold(ShardId(number))
 }
 
-/// Whether the shard's log has closed the merge of this number: by declining it, or, in the neighbour, by taking the estate.
+/// Whether the shard's log has closed the merge of this number: by declining it or, in the target, by absorbing the
+/// payload.
 ///
 /// # Errors
 /// As `estate`.
@@ -67,7 +75,7 @@ pub fn is_closed(view: &dyn View, number: u32) -> Result<bool, EngineError> {
     split::is_withheld(view, ShardId(number))
 }
 
-/// Whether a shard can take slots: nothing is left of those that it gave away, which might be the same ones.
+/// Whether a shard can absorb slots: no garbage is left of slots that it gave away, which might be the same ones.
 ///
 /// # Errors
 /// As `estate`.
@@ -81,21 +89,21 @@ pub fn can_absorb(view: &dyn View) -> Result<bool, EngineError> {
     Ok(is_clear)
 }
 
-/// The effects of the entry by which a shard takes its neighbour's estate, and holds the slots `held` from there on.
+/// The effects of the entry by which a shard absorbs its neighbour's merge payload and then owns the slots `held`.
 ///
 /// # Errors
 /// As `estate`.
-pub fn absorb(view: &dyn View, number: u32, held: SlotRange, estate: Batch) -> Result<Batch, EngineError> {
+pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> Result<Batch, EngineError> {
     let keyspace = read_directory(view)?.get(0);
     let mut budget = Budget::read(view)?;
     let mut ops = [vec![split::hold(held)], close(number).ops, split::forget_given().ops].concat();
     let mut policy = None;
-    for op in estate.ops {
+    for op in payload.ops {
         let Op::Put(key, value) = op else { continue };
         if *key == BUDGET_KEY {
             budget.add_share(Budget::decode(value)?.shards);
         } else if *key == records::system_key(System::NextVersion) {
-            // No collection that is made here from now on may have the number of one that came.
+            // New collections must not reuse the version of an absorbed one.
             let own = view.get(&key)?.map_or(Ok(0), |own| decode_number(&own))?;
             ops.extend((decode_number(&value)? > own).then_some(Op::Put(key, value)));
         } else if *key == POLICY_KEY {
@@ -105,7 +113,7 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, estate: Batch) -> R
         } else {
             let is_span =
                 key.starts_with(&[Kind::Garbage as u8]) && matches!(Garbage::of_key(&key), Some(Garbage::Span(_)));
-            // A span of garbage ends at the key that is its value.
+            // The value of a garbage span is its end key.
             let value = if is_span { in_keyspace(&value, keyspace) } else { value };
             ops.push(Op::Put(in_keyspace(&key, keyspace), value));
         }
@@ -118,8 +126,8 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, estate: Batch) -> R
     Ok(Batch { ops })
 }
 
-/// The effects of the entry by which a shard that went on from one survivor holds the slots that the cluster map says, and closes the
-/// recovery of this number. What it has behind them it gave away in an entry that was lost.
+/// The effects of the entry by which a shard that was recovered from one replica adopts its slots from the cluster map,
+/// and closes the recovery of this number. Records in higher slots become garbage: a lost entry had given them away.
 ///
 /// # Errors
 /// As `estate`.

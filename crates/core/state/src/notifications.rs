@@ -1,16 +1,15 @@
-//! Keyspace notifications: what subscribers are told of changed keys, in the words of Redis.
+//! Keyspace notifications, with the event names of Redis.
 //!
-//! Which events are told is a number of the shard itself (`System::Notifications`), so every leader knows it, and a change of it
-//! has its place among the writes. What is to be told is collected beside the entry under construction and leaves when that is
-//! applied: nothing is told of what was not committed.
+//! The enabled events are a record of the shard (`System::Notifications`), so every leader knows them and a change is
+//! ordered among the writes. Notifications are collected beside the entry under construction and published when it is
+//! applied, so uncommitted changes are never announced.
 
 use crate::records::{System, system_key};
 use crate::txn::decode_number;
 use bytes::Bytes;
 use storage::{EngineError, View};
 
-/// A kind of event, with its letter in `notify-keyspace-events`. The numbers are bits of what is stored: none is given another
-/// meaning.
+/// An event class, with its letter in `notify-keyspace-events`. The bits are persisted: never reuse one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u64)]
 pub(crate) enum Class {
@@ -28,15 +27,15 @@ pub(crate) enum Class {
     SortedSet = 1 << 5,
     /// `x`: an expired key was deleted.
     Expired = 1 << 6,
-    /// `e`: a key made room.
+    /// `e`: a key was evicted.
     Evicted = 1 << 7,
     /// `t`
     Stream = 1 << 8,
-    /// `n`: there is a key that was not there.
+    /// `n`: a key was created.
     New = 1 << 10,
 }
 
-/// What happened to a key, in the word of Redis.
+/// A keyspace event, with its Redis name.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Event {
     pub(crate) class: Class,
@@ -72,11 +71,11 @@ impl Event {
         Event { class: Class::Stream, name }
     }
 
-    /// There is a key that was not there.
+    /// A key was created.
     pub(crate) const NEW: Event = Event { class: Class::New, name: "new" };
-    /// A key whose time had come was deleted.
+    /// An expired key was deleted.
     pub(crate) const EXPIRED: Event = Event { class: Class::Expired, name: "expired" };
-    /// A key was removed to make room.
+    /// A key was evicted.
     pub(crate) const EVICTED: Event = Event { class: Class::Evicted, name: "evicted" };
 }
 
@@ -91,23 +90,23 @@ const LETTERS: [(u8, u64); 11] = [
     (b'x', Class::Expired as u64),
     (b'e', Class::Evicted as u64),
     (b't', Class::Stream as u64),
-    // Events of modules: there are none.
+    // Module events, which never occur.
     (b'd', 1 << 9),
     (b'n', Class::New as u64),
 ];
 /// `A`: all but `n`.
 const ALL: u64 = (1 << 10) - 1;
-/// `K`: on a channel of the key.
+/// `K`: publish on the key's channel.
 const BY_KEY: u64 = 1 << 16;
-/// `E`: on a channel of the event.
+/// `E`: publish on the event's channel.
 const BY_EVENT: u64 = 1 << 17;
 
-/// Which events are told, and where: the value of `notify-keyspace-events`.
+/// The enabled event classes and channels: the value of `notify-keyspace-events`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Notified(pub(crate) u64);
 
 impl Notified {
-    /// The events that a shard tells.
+    /// Reads a shard's setting.
     pub(crate) fn read(view: &dyn View) -> Result<Notified, EngineError> {
         let stored = view.get(&system_key(System::Notifications))?;
         Ok(Notified(stored.map(|v| decode_number(&v)).transpose()?.unwrap_or(0)))
@@ -116,7 +115,7 @@ impl Notified {
     /// Reads the letters of the setting.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// The reason, if a letter is invalid or unsupported.
     pub fn parse(letters: &str) -> Result<Notified, &'static str> {
         letters.bytes().try_fold(Notified(0), |Notified(bits), letter| {
             let bit = match letter {
@@ -142,11 +141,11 @@ impl Notified {
         all.then_some('A').into_iter().chain(classes.chain(forms).map(|(letter, _)| letter.into())).collect()
     }
 
-    pub(crate) fn tells(self, class: Class) -> bool {
+    pub(crate) fn is_enabled(self, class: Class) -> bool {
         self.0 & class as u64 != 0 && self.0 & (BY_KEY | BY_EVENT) != 0
     }
 
-    /// What is published of an event.
+    /// The messages to publish for an event.
     pub(crate) fn notices(self, event: Event, db: u16, key: &[u8]) -> impl Iterator<Item = Notice> {
         let notice = |bit: u64, form: &str, name: &[u8], payload: Bytes| {
             (self.0 & bit != 0).then(|| {
@@ -165,18 +164,18 @@ impl Notified {
 /// A message for the subscribers of a channel of the shard's namespace.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Notice {
-    /// Of an event `__keyspace@DB__:KEY` or `__keyevent@DB__:EVENT`.
+    /// For an event, `__keyspace@DB__:KEY` or `__keyevent@DB__:EVENT`.
     pub channel: Bytes,
-    /// Of an event its name, or the key.
+    /// For an event, its name or the key.
     pub payload: Bytes,
-    /// What led to it.
+    /// The message's source.
     pub origin: Origin,
 }
 
-/// What leads to a message.
+/// The source of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
-    /// Something happened to a key.
+    /// A keyspace event.
     Event,
     /// PUBLISH in a script.
     Publish,
@@ -206,9 +205,9 @@ mod tests {
     }
 
     #[test]
-    fn without_a_form_nothing_is_told() {
-        assert!(!Notified::parse("A").unwrap().tells(Class::List));
-        assert!(Notified::parse("AK").unwrap().tells(Class::List));
-        assert!(!Notified::parse("AK").unwrap().tells(Class::New));
+    fn without_a_channel_no_event_is_enabled() {
+        assert!(!Notified::parse("A").unwrap().is_enabled(Class::List));
+        assert!(Notified::parse("AK").unwrap().is_enabled(Class::List));
+        assert!(!Notified::parse("AK").unwrap().is_enabled(Class::New));
     }
 }

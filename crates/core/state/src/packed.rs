@@ -6,7 +6,7 @@ use bytes::Bytes;
 use stdx::codec::{DecodeError, Put, Reader};
 use storage::EngineError;
 
-/// How many pieces a body says it has.
+/// The piece count in a body's header.
 pub(crate) fn count(body: &Bytes) -> Result<u64, EngineError> {
     Reader::new(body.clone()).varint().map_err(cut)
 }
@@ -15,7 +15,7 @@ pub(crate) fn count(body: &Bytes) -> Result<u64, EngineError> {
 pub(crate) fn decode(body: &Bytes) -> Result<Vec<Bytes>, EngineError> {
     let mut reader = Reader::new(body.clone());
     let count = reader.varint().map_err(cut)?;
-    // A count can promise more than there is, so room is made only for what the bytes could hold.
+    // A damaged count can be too large, so the allocation is capped by the body's length.
     let mut pieces = Vec::with_capacity(usize::try_from(count).unwrap_or(usize::MAX).min(body.len()));
     for _ in 0..count {
         pieces.push(reader.bytes().map_err(cut)?);
@@ -33,7 +33,7 @@ pub(crate) fn encode<'a>(pieces: impl ExactSizeIterator<Item = &'a Bytes>) -> Ve
     out
 }
 
-/// What a piece costs inside a body: its bytes, and a length of at most two bytes.
+/// The encoded size of a piece: its bytes, and a length of at most two bytes.
 pub(crate) fn cost(piece: &Bytes) -> usize {
     piece.len() + 2
 }

@@ -4,10 +4,10 @@ use crate::reply::{NOT_FLOAT, NOT_IN_LONG, NOT_INTEGER, Outcome, fail};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
-/// The largest reply that one command may build, bytes of its parts: what a node's memory can bear a few times.
+/// The largest reply that one command may build, in bytes of its parts. A node's memory can hold a few of them.
 pub const REPLY_LIMIT_BYTES: usize = 256 << 20;
 
-/// What a reply element costs besides its bytes, so that many tiny ones are limited as well.
+/// The overhead of a reply element, so that many tiny ones are limited as well.
 pub(crate) const REPLY_ELEMENT_BYTES: usize = 64;
 
 /// A 64-bit integer in its one canonical form: no spaces, no plus sign, no leading zeros, no `-0`.
@@ -36,8 +36,7 @@ pub(crate) fn int_arg(word: &[u8]) -> Outcome<i64> {
     integer(word).map_or_else(|| fail(NOT_INTEGER), Ok)
 }
 
-/// A double as C's `strtod` reads the whole word, but without hexadecimal: neither what is too large nor what is too small
-/// for a double, and not NaN.
+/// Parses a whole word as C's `strtod` does, but rejects hexadecimal, overflow, underflow and NaN.
 pub(crate) fn float(word: &[u8]) -> Option<f64> {
     let value: f64 = std::str::from_utf8(word).ok()?.parse().ok()?;
     let has_digit = |digits: std::ops::RangeInclusive<u8>| {
@@ -57,7 +56,7 @@ pub(crate) fn float_arg(word: &[u8]) -> Outcome<f64> {
     float(word).map_or_else(|| fail(NOT_FLOAT), Ok)
 }
 
-/// An integer argument whose magnitude is an integer as well.
+/// An integer argument whose absolute value fits an `i64`.
 pub(crate) fn magnitude_arg(word: &[u8]) -> Outcome<i64> {
     match int_arg(word)? {
         i64::MIN => fail(NOT_IN_LONG),
@@ -75,13 +74,13 @@ pub(crate) fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
 }
 
-/// Each key once, in the order of first mention: for whom one that is named again changes nothing.
+/// Each key once, in order of first mention, for commands on which a repeated key has no effect.
 pub(crate) fn distinct(keys: &[Bytes]) -> impl Iterator<Item = &Bytes> {
     let mut seen = BTreeSet::new();
     keys.iter().filter(move |key| seen.insert(*key))
 }
 
-/// Adds up what a reply costs and stops at the limit.
+/// Sums the size of a reply and enforces the limit.
 #[derive(Default)]
 pub(crate) struct ReplyMeter {
     bytes: usize,

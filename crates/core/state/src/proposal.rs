@@ -1,4 +1,9 @@
 //! Building the next log entry: commands that arrive together are evaluated one after another into one batch.
+//!
+//! Invariants:
+//! - Within one overlay, a builder's sequence is greater than that of every earlier non-empty builder.
+//! - Every savepoint is kept or undone before the entry is finished.
+//! - `Evaluated::observed` ≤ the builder's sequence.
 
 use crate::awaited::Awaited;
 use crate::ctx::{Access, Ctx};
@@ -20,37 +25,37 @@ use std::cell::Cell;
 use stdx::Rng;
 use storage::{Batch, EngineError, View};
 
-/// What a shard's leader evaluates with. Entries may be applied to `base` between two calls, each together with
-/// `Overlay::retire`, but not during one.
+/// The leader state that evaluation uses. Entries may be applied to `base` between two calls, each together with
+/// `Overlay::retire`, but not during a call.
 pub struct Leading<'a> {
     /// Applied state.
     pub base: &'a dyn View,
-    /// What is proposed above it.
+    /// Effects that are proposed but not applied.
     pub overlay: &'a mut Overlay,
-    /// Who watches which keys.
+    /// The keys under WATCH.
     pub watches: &'a mut Watches,
-    /// Which keys are waited for.
+    /// The keys that blocked clients wait for.
     pub awaited: &'a mut Awaited,
     /// Randomness.
     pub rng: &'a mut Rng,
-    /// What runs scripts.
+    /// The script runtime.
     pub scripts: &'a mut Scripts,
 }
 
 /// One evaluated unit of work.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Evaluated {
-    /// What to tell the client, once the entry is applied.
+    /// The reply to send once the entry is applied.
     pub reply: Reply,
     /// Whether the entry under construction holds effects of this work.
     pub effects: bool,
-    /// The newest proposal whose effects the reply depends on. A reply without effects of its own may leave once that
-    /// proposal is applied; `None`: at once, if the leader's lease is valid.
+    /// The newest proposal whose effects the reply depends on. A reply without effects of its own may be sent once that
+    /// proposal is applied; `None`: at once, if the leader lease is valid.
     pub observed: Option<u64>,
-    /// Whether the reply rests on a key's having expired at a time that no applied entry proves: it may leave only with
-    /// an entry stamped no earlier. See `ProposalBuilder::prove_time`.
+    /// Whether the reply depends on a key's expiry at a time that no applied entry proves. It may then be sent only
+    /// after an entry stamped no earlier. See `ProposalBuilder::prove_time`.
     pub unproven: bool,
-    /// A blocking command found nothing: it may wait, or be answered `reply`, which stands for nothing.
+    /// Set if a blocking command found nothing. It may wait, or get the empty `reply`.
     pub wait: Option<Box<Wait>>,
 }
 
@@ -70,14 +75,14 @@ pub struct ProposalBuilder {
 }
 
 impl ProposalBuilder {
-    /// A builder for the proposal numbered `sequence`, greater than every earlier one of this reign. A number whose
-    /// builder stayed empty may be used again.
+    /// A builder for the proposal numbered `sequence`, which must exceed every earlier one of this term. The number of
+    /// a builder that stayed empty may be reused.
     #[must_use]
     pub fn new(sequence: u64) -> ProposalBuilder {
         ProposalBuilder { draft: Draft::new(sequence) }
     }
 
-    /// Whether there is nothing to propose: nothing was changed, nothing is to be told, and no time is to be proven.
+    /// Whether there is nothing to propose: no change, no notification, and no time to prove.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.draft.is_empty()
@@ -94,27 +99,27 @@ impl ProposalBuilder {
         self.draft.size()
     }
 
-    /// It also notes which keys it changes.
+    /// Also records the changed keys, for client-side caching.
     #[must_use]
     pub fn noting_changes(mut self) -> ProposalBuilder {
         self.draft.touched = Some(Touched::new());
         self
     }
 
-    /// What follows is done on behalf of a session.
+    /// Attributes the following changes to a client connection.
     pub fn on_behalf_of(&mut self, session: SessionId) {
         if let Some(touched) = &mut self.draft.touched {
             touched.by = session;
         }
     }
 
-    /// Takes the keys that it changes; `None` when that was not noted: then any key may be changed.
+    /// Takes the changed keys; `None` if they were not recorded, so that any key may have changed.
     #[must_use]
     pub fn take_changes(&mut self) -> ChangedKeys {
         self.draft.touched.take().and_then(|touched| touched.keys)
     }
 
-    /// Takes what is to be told when the entry is applied, in order.
+    /// Takes the messages to publish when the entry is applied, in order.
     #[must_use]
     pub fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.draft.notices)
@@ -123,19 +128,18 @@ impl ProposalBuilder {
     /// Evaluates one command.
     ///
     /// # Errors
-    /// When the engine cannot read; the replica is then to be fenced and the builder dropped.
+    /// When the engine cannot read. The caller must then quarantine the replica and drop the builder.
     pub fn evaluate(&mut self, on: &mut Leading<'_>, env: Env, cmd: &Command) -> Result<Evaluated, EngineError> {
         let evaluated = self.run(on, env, |ctx| {
             eviction::admit(ctx, cmd)?;
             dispatch::run(ctx, cmd)
         })?;
-        // A script does not wait, whatever it calls.
+        // A script never blocks, even if it calls a blocking command.
         let wait = evaluated.wait.filter(|_| cmd.spec.flags.has(Flag::Blocking));
         Ok(Evaluated { wait, ..evaluated })
     }
 
-    /// Evaluates what EXEC runs: one unit at one time. A command that fails answers its error in its place and undoes
-    /// nothing.
+    /// Evaluates an EXEC as one unit at one time. A command that fails has its error as its reply, and undoes nothing.
     ///
     /// # Errors
     /// As `evaluate`.
@@ -168,7 +172,7 @@ impl ProposalBuilder {
         Ok(evaluated)
     }
 
-    /// The type of the value that a key holds, as far as it is proposed.
+    /// The type of a key's value, including proposed effects.
     ///
     /// # Errors
     /// As `evaluate`.
@@ -182,8 +186,8 @@ impl ProposalBuilder {
         Ok(kind)
     }
 
-    /// Files a session's watch on `keys`. The reply must wait for `observed`: a read that follows it must not see less
-    /// than what the watch starts from.
+    /// Registers a connection's watch on `keys`. The reply must wait for `observed`: a later read must not see an older
+    /// state than the watch starts from.
     ///
     /// # Errors
     /// As `evaluate`.
@@ -199,7 +203,7 @@ impl ProposalBuilder {
                 let name = ctx.name(key)?;
                 let record = ctx.get(name.record())?.map(|value| Record::decode(&value)).transpose()?;
                 if record.as_ref().is_some_and(|record| record.head.flags.has(Flags::SPILLED)) {
-                    // What is under way may change its sub-records alone.
+                    // A pending proposal may have changed only its sub-records.
                     ctx.txn()?.observe_all();
                 }
                 let expire_ms = record.and_then(|record| record.head.gone_ms());
@@ -211,7 +215,7 @@ impl ProposalBuilder {
         })
     }
 
-    /// Ends the entry: logs the numbers that changed and gives the batch.
+    /// Logs the changed counters and returns the entry's batch.
     #[must_use]
     pub fn finish(self, on: &mut Leading<'_>) -> Batch {
         self.finish_with(on, Vec::new())
@@ -254,7 +258,7 @@ impl ProposalBuilder {
             draft: &mut self.draft,
             observed: Cell::new(None),
         };
-        // Changes are weighed from the first one on.
+        // Load the budget, so that size accounting covers the first change.
         txn.budget()?;
         let access = Access::Write(txn);
         let mut ctx = Ctx {
@@ -278,6 +282,7 @@ impl ProposalBuilder {
         };
         let unproven = ctx.unproven.get();
         let wait = ctx.wait;
+        debug_assert!(observed <= Some(self.draft.sequence), "a reply never depends on a later proposal");
         Ok(Evaluated { reply, effects: self.draft.writes > before, observed, unproven, wait })
     }
 }

@@ -12,16 +12,15 @@ use std::cell::Cell;
 use stdx::Rng;
 use storage::{EngineError, Miss, ReadGuard, View};
 
-/// Answers a command that writes nothing, from `view` alone. `directory` is the replica's, at the same applied index.
-/// The caller has made sure that the view is recent enough for the level of consistency asked for.
+/// Evaluates a read-only command on `view` alone. `directory` is the replica's, at the same applied index. The caller
+/// has checked that the view is fresh enough for the requested consistency level.
 ///
-/// `None` when the reply rests on a key's having expired at a time that the log does not prove yet: the next leader's
-/// clock may be behind, and the key would come back; or when it needs what only a leader has (scripts), or may wait for what it did not
-/// find. Then the command belongs
-/// to the leader's `ProposalBuilder`.
+/// Returns `None` if the leader's `ProposalBuilder` must evaluate the command: it is leader-only (scripts), it may
+/// block, or its reply depends on an expiry that the log does not prove yet. In the last case the next leader's clock
+/// may be behind, and the key would reappear.
 ///
 /// # Errors
-/// When the engine cannot read; the replica is then to be fenced.
+/// When the engine cannot read. The caller must then quarantine the replica.
 pub fn evaluate_read(
     cmd: &Command,
     view: &dyn View,
@@ -59,7 +58,7 @@ pub fn possible_misses<'a>(
     cmd.keys().filter_map(move |key| view.possible_miss(Name::new(db, keyspace, key).record(), tag))
 }
 
-/// What a command that only reads works on.
+/// The context of a read-only command.
 pub(crate) fn reader<'a>(view: &'a dyn View, directory: &'a Directory, env: Env, rng: &'a mut Rng) -> Ctx<'a> {
     let access = Access::Read { view, directory };
     Ctx {
@@ -75,13 +74,12 @@ pub(crate) fn reader<'a>(view: &'a dyn View, directory: &'a Directory, env: Env,
     }
 }
 
-/// Whether the script or function that a command runs says of itself that it does not write. One that `view` does not know says
-/// nothing.
+/// Whether the script or function that a command runs has the flag `no-writes`. False if `view` does not have it.
 ///
 /// # Errors
 /// When the engine cannot read.
 pub fn declares_no_writes(cmd: &Command, view: &dyn View, directory: &Directory) -> Result<bool, EngineError> {
-    // What a script says depends on nothing around it.
+    // A script's flags do not depend on the environment.
     let env = Env {
         db: 0,
         now_ms: 0,

@@ -6,13 +6,13 @@ use storage::EngineError;
 /// Why a command ended before its normal reply.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// The client is told this.
+    /// An error reply for the client.
     Reply(Reply),
     /// This node cannot read its own data.
     Engine(EngineError),
 }
 
-/// What a step of a command gives.
+/// The result of a step of a command.
 pub(crate) type Outcome<T = Reply> = Result<T, Stop>;
 
 impl From<EngineError> for Stop {

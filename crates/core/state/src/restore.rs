@@ -1,7 +1,7 @@
 //! The records of a restore: loading a hidden shard part by part, making it a shard of this cluster, and sealing the shard that it
 //! replaces.
 //!
-//! Not here: when each of these happens (crate `node`).
+//! Not here: the sequencing of these steps (crate `node`).
 
 pub mod checkpoint;
 mod derive;
@@ -36,7 +36,7 @@ const LEFT_BEHIND: [Kind; 7] =
 /// so none ever overtakes the clock. The result stays below 2^53 until the year 2255.
 const REVISIONS_PER_MS: i64 = 1_000;
 
-/// What a shard's log says about restores.
+/// A shard's replicated restore state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Progress {
     /// How many parts were loaded.
@@ -56,7 +56,7 @@ impl Progress {
         view.get(&PROGRESS_KEY)?.map_or(Ok(Progress::default()), Progress::decode)
     }
 
-    /// What a change sets the record to, if it is about this record.
+    /// The value that a put writes, if its key is this record's.
     pub(crate) fn after(key: &[u8], value: &Bytes) -> Option<Progress> {
         if *key == PROGRESS_KEY { Progress::decode(value.clone()).ok() } else { None }
     }
@@ -115,7 +115,7 @@ pub fn uncounted_budget(record: Bytes) -> Result<Bytes, EngineError> {
     Ok(budget.encode())
 }
 
-/// What the first revision of a restored etcd namespace depends on.
+/// The inputs for the first revision of a restored etcd namespace.
 #[derive(Clone, Copy, Debug)]
 pub struct RevisionClock {
     /// The present, in milliseconds since the epoch.

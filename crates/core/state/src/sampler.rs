@@ -1,8 +1,8 @@
 //! Even samples of a range of records, however their keys cluster.
 //!
-//! A seek to a random position favours the records behind large gaps, and hash tags and TTLs leave huge ones. So a survey walks the
-//! range, a little with each draw, and keeps a reservoir sample of positions (Vitter's algorithm R). These become the cursors that draws
-//! read from. A draw advances its cursor, so that all records are reached.
+//! A seek to a random position favours the records behind large gaps, and hash tags and TTLs leave huge ones. So a pass
+//! scans the range, a little with each draw, and keeps a reservoir sample of positions (Vitter's algorithm R). These
+//! become the cursors that draws read from. A draw advances its cursor, so that all records are reached.
 //!
 //! Invariants: memory is constant, and a draw reads a bounded amount. A sampler is local to a replica, and only ever a hint.
 
@@ -14,14 +14,14 @@ use std::ops::ControlFlow;
 use stdx::Rng;
 use storage::EngineError;
 
-/// With so many, the share of draws that a cluster of keys gets has a standard error of at most 3 %.
+/// With this many cursors, the share of draws that a cluster of keys gets has a standard error of at most 3 %.
 const CURSORS: usize = 256;
 
-/// Records that the survey earns with each draw, and with each millisecond.
-const SURVEY_RATE: u64 = 4;
-/// It saves up for a step of at least so many, because a seek costs more than a record.
+/// The scan credit, in records, that each draw and each millisecond adds.
+const SCAN_RATE: u64 = 4;
+/// The credit needed for a step, because a seek costs more than a record.
 const STEP_MIN: u64 = 256;
-/// The largest step, of about a millisecond. Every draw takes one until the first survey is complete.
+/// The largest step, of about a millisecond. Every draw takes one until the first pass is complete.
 const STEP_MAX: u64 = 4096;
 /// Bytes that count as one more record.
 const RECORD_BYTES: usize = 1024;
@@ -48,18 +48,18 @@ pub(crate) struct Population<'a> {
 pub(crate) struct Sampler {
     range: (KeyBuf, KeyBuf),
     size: u64,
-    /// From the last complete survey, and the records that it met.
+    /// The sample of the last complete pass, and the number of records that it saw.
     cursors: Vec<Position>,
-    surveyed: u64,
-    survey: Census,
-    /// Records that the survey may read.
+    counted: u64,
+    pass: Pass,
+    /// Records that the current pass may read.
     credit: u64,
     drawn_at_ms: u64,
 }
 
 #[derive(Debug, Default)]
-struct Census {
-    /// Where it goes on; `None` at the start of the range.
+struct Pass {
+    /// Where the pass resumes; `None` at the start of the range.
     next: Option<KeyBuf>,
     seen: u64,
     reservoir: Vec<Position>,
@@ -69,14 +69,14 @@ struct Census {
 pub(crate) struct Cursor<'a> {
     position: &'a mut Position,
     range: &'a (KeyBuf, KeyBuf),
-    /// Whether the whole range had a chance, and not only what the first survey has reached.
+    /// Whether the sample covers the whole range, rather than the part that the first pass has reached.
     pub(crate) is_even: bool,
 }
 
 impl Sampler {
     /// About how many records the population has.
     pub(crate) fn records(&self) -> u64 {
-        self.surveyed.max(self.survey.seen)
+        self.counted.max(self.pass.seen)
     }
 
     /// A random cursor; `None` while no record was found.
@@ -90,21 +90,21 @@ impl Sampler {
             *self = Sampler { range: population.range.clone(), size: population.size, ..Sampler::default() };
         }
         let elapsed_ms = ctx.env.now_ms.abs_diff(std::mem::replace(&mut self.drawn_at_ms, ctx.env.now_ms));
-        let earned = if self.cursors.is_empty() { STEP_MAX } else { SURVEY_RATE * (1 + elapsed_ms.min(STEP_MAX)) };
+        let earned = if self.cursors.is_empty() { STEP_MAX } else { SCAN_RATE * (1 + elapsed_ms.min(STEP_MAX)) };
         self.credit = STEP_MAX.min(self.credit + earned);
-        if self.credit >= STEP_MIN && self.survey.step(ctx, population, std::mem::take(&mut self.credit), rng)? {
-            self.surveyed = self.survey.seen;
-            (self.cursors, self.size) = (std::mem::take(&mut self.survey).reservoir, population.size);
+        if self.credit >= STEP_MIN && self.pass.step(ctx, population, std::mem::take(&mut self.credit), rng)? {
+            self.counted = self.pass.seen;
+            (self.cursors, self.size) = (std::mem::take(&mut self.pass).reservoir, population.size);
         }
         let is_even = !self.cursors.is_empty();
-        let cursors = if is_even { &mut self.cursors } else { &mut self.survey.reservoir };
+        let cursors = if is_even { &mut self.cursors } else { &mut self.pass.reservoir };
         let chosen = rng.below(cursors.len().max(1) as u64) as usize;
         Ok(cursors.get_mut(chosen).map(|position| Cursor { position, range: &self.range, is_even }))
     }
 }
 
-impl Census {
-    /// Reads up to `credit` records. Returns whether the survey is complete.
+impl Pass {
+    /// Reads up to `credit` records. Returns whether the pass is complete.
     fn step(
         &mut self,
         ctx: &Ctx<'_>,
@@ -139,12 +139,12 @@ impl Cursor<'_> {
         self.position
     }
 
-    /// Moves behind a record that the caller has read.
+    /// Moves past a record that the caller has read.
     pub(crate) fn pass(self, key: &[u8]) {
         *self.position = position(&crate::records::successor(&position(key)));
     }
 
-    /// Visits the records from here on, as [`scan_around`] does, and moves behind the one at which `visit` breaks.
+    /// Visits the records from here on, as [`scan_around`] does, and moves past the record at which `visit` breaks.
     pub(crate) fn advance(
         self,
         ctx: &Ctx<'_>,
@@ -161,7 +161,7 @@ impl Cursor<'_> {
     }
 }
 
-/// Visits the records of a range once each: those at `from` and behind it, and then the others.
+/// Visits each record of a range once, starting at `from` and wrapping around.
 pub(crate) fn scan_around(
     ctx: &Ctx<'_>,
     (start, end): &(KeyBuf, KeyBuf),

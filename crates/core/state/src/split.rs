@@ -1,13 +1,18 @@
-//! Splitting a shard: what of its records goes with the slots that it gives away, and how the logs of both shards say so.
+//! Splitting a shard: the records that move with a slot range, and the entries that both shards log.
 //!
 //! ```text
-//!   the old shard                                        the new one
-//!     records up to a key, and what changed of them ───▶ the same records, and how many parts came
-//!     "it holds s slots less, and who has them"          …
-//!     (what is left of them is garbage)            ───▶  "it holds s slots"
+//!   source                                               new shard
+//!     records in key order, and their later changes ───▶ take: the same records, and the last part's mark
+//!     give: its remaining slots, and the new owner       …
+//!     (the moved records are garbage)               ───▶ open: owns the slots
 //! ```
 //!
-//! Not here: when which of it happens (crate `node`).
+//! Invariants:
+//! - The copy cursor never moves back. Every change of a record below the cursor is queued, in log order.
+//! - `changed_bytes` is the total size of the queued changes.
+//! - The slots that the source keeps lie below those that it gives away.
+//!
+//! Not here: the sequencing of these steps (crate `node`).
 
 use crate::directory::read_directory;
 use crate::eviction::{BUDGET_KEY, Budget};
@@ -28,29 +33,29 @@ const GIVEN: u8 = 0x02;
 const WITHHELD: u8 = 0x03;
 const TAKEN: u8 = 0x04;
 
-/// Which slots the shard holds; without it all that the cluster map says: it was never split.
+/// The key of the shard's slot range. Without the record, the shard was never split and the cluster map applies.
 pub(crate) const HELD_KEY: [u8; 2] = [Kind::Split as u8, HELD];
 const GIVEN_KEY: [u8; 2] = [Kind::Split as u8, GIVEN];
 const WITHHELD_KEY: [u8; 2] = [Kind::Split as u8, WITHHELD];
 const TAKEN_KEY: [u8; 2] = [Kind::Split as u8, TAKEN];
 
-/// Records that are looked at for one part of a copy at most, those that stay behind included: some milliseconds.
-const PASSED_MAX: usize = 20_000;
+/// The most records that one part of a copy scans, including skipped ones: a few milliseconds.
+const SCANNED_MAX: usize = 20_000;
 /// Records that one step of emptying a shard deletes.
 const CLEARED_MAX: usize = 10_000;
 
-/// Slots that were given away, until everybody asks the shard that has them.
+/// Slots that a split gave away. The record stays until all nodes route them to the new shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Given {
-    /// To whom.
+    /// The new shard.
     pub to: ShardId,
     /// The last part of the copy.
     pub last: Mark,
-    /// Which.
+    /// The slots.
     pub slots: SlotRange,
 }
 
-/// How much of a copy a shard has that is being formed.
+/// The progress of a copy in the shard that is being formed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Taken {
     /// The latest part.
@@ -68,7 +73,7 @@ fn read_record<T>(
     read(&mut Reader::new(value)).map(Some).map_err(|_| damaged("a record about a split does not decode"))
 }
 
-/// The slots that a shard holds; `None` when that is what the cluster map says.
+/// The slots that a shard owns; `None` if the cluster map applies.
 ///
 /// # Errors
 /// When the engine cannot read, as everywhere here.
@@ -76,7 +81,7 @@ pub fn held(view: &dyn View) -> Result<Option<SlotRange>, EngineError> {
     read_record(view, &HELD_KEY, read_slots)
 }
 
-/// What the shard gave away, and not everybody may know yet.
+/// The slots that the shard gave away, while some nodes may still route them here.
 ///
 /// # Errors
 /// As `held`.
@@ -87,7 +92,7 @@ pub fn given(view: &dyn View) -> Result<Option<Given>, EngineError> {
     })
 }
 
-/// Whether the shard has said that it will never give anything to this one.
+/// Whether the shard has logged that it will never give slots to shard `from`.
 ///
 /// # Errors
 /// As `held`.
@@ -96,7 +101,7 @@ pub fn is_withheld(view: &dyn View, from: ShardId) -> Result<bool, EngineError> 
     Ok(latest.is_some_and(|latest| u64::from(from.0) <= latest))
 }
 
-/// How much a shard that is being formed has.
+/// The progress of the copy into a shard that is being formed.
 ///
 /// # Errors
 /// As `held`.
@@ -104,12 +109,12 @@ pub fn taken(view: &dyn View) -> Result<Option<Taken>, EngineError> {
     read_record(view, &TAKEN_KEY, |r| Ok(Taken { mark: Mark::read(r)?, is_last: r.u8()? != 0 }))
 }
 
-/// Reads which slots a change says that the shard holds.
+/// The slot range that a put writes, if its key is `HELD_KEY`.
 pub(crate) fn held_after(key: &[u8], value: &Bytes) -> Option<SlotRange> {
     if *key == HELD_KEY { read_slots(&mut Reader::new(value.clone())).ok() } else { None }
 }
 
-/// Whether a record goes with these slots: what lies in them, what every shard of a namespace has, and all stored replies.
+/// Whether a record is copied with these slots: their own records, namespace-wide records, and all stored replies.
 #[must_use]
 pub fn goes_with(key: &[u8], slots: SlotRange) -> bool {
     if let Some(slot) = slot_of_record(key) {
@@ -120,12 +125,12 @@ pub fn goes_with(key: &[u8], slots: SlotRange) -> bool {
         [Kind::System, Kind::Directory, Kind::Script, Kind::Library, Kind::Budget, Kind::Replies, Kind::Privacy]
             .into_iter()
             .any(is);
-    // A database that was flushed left something in every slot.
+    // A flushed database leaves garbage in every slot.
     is_shared || is(Kind::Garbage) && matches!(records::Garbage::of_key(key), Some(records::Garbage::Keyspace(_)))
 }
 
-/// Where records go on that may go with the slots, behind one that does not.
-fn next_of(key: &[u8], slots: SlotRange) -> Option<KeyBuf> {
+/// The key to seek to after a record outside `slots`, if its kind is ordered by slot.
+fn seek_target(key: &[u8], slots: SlotRange) -> Option<KeyBuf> {
     let by_slot =
         [Kind::Count, Kind::Meta, Kind::Sub, Kind::Tag].into_iter().find(|kind| key.first() == Some(&(*kind as u8)))?;
     let (slot, keyspace) = (slot_of_record(key)?, key.get(1..5)?);
@@ -136,36 +141,36 @@ fn next_of(key: &[u8], slots: SlotRange) -> Option<KeyBuf> {
     Some(slots_range(by_slot, keyspace, slots).0)
 }
 
-/// What a shard has in some slots, on its way to another one, while it changes: its records in the order of their keys, and every change of
-/// those that left already. All parts together, in order, make what the slots held when the last one was made.
+/// An online copy of some slots to another shard: their records in key order, plus every later change of a record that
+/// was already sent. Applying all parts in order gives the slots' state as of the last part.
 #[derive(Debug)]
 pub struct Copying {
     slots: SlotRange,
-    /// Records from this key on did not leave yet; `None` when all have.
+    /// The first key that was not sent yet; `None` when all were.
     next: Option<Bytes>,
-    /// What changed of the others since the last part.
+    /// Changes of records that were already sent.
     changes: VecDeque<Op>,
     changed_bytes: usize,
 }
 
 impl Copying {
-    /// Nothing has left.
+    /// A copy that has sent nothing.
     #[must_use]
     pub fn new(slots: SlotRange) -> Copying {
         Copying { slots, next: Some(Bytes::new()), changes: VecDeque::new(), changed_bytes: 0 }
     }
 
-    /// Takes note of batches that were applied to the shard; all are to come here, in order.
+    /// Queues the relevant changes of applied batches. The caller must pass every batch, in order.
     pub fn note(&mut self, batches: &[Batch]) {
         for op in batches.iter().flat_map(|batch| &batch.ops) {
-            let concerns = match op {
+            let is_relevant = match op {
                 Op::Put(key, _) | Op::Delete(key) => {
                     self.next.as_ref().is_none_or(|next| key < next) && goes_with(key, self.slots)
                 }
-                // It deletes in the copy what it deleted here: there are no other records.
+                // The copy holds a subset of this shard's records, so any range delete is safe to replay.
                 Op::DeleteRange(..) => true,
             };
-            if concerns {
+            if is_relevant {
                 self.changed_bytes += size(op);
                 self.changes.push_back(op.clone());
             }
@@ -185,22 +190,24 @@ impl Copying {
             ops.push(op);
         }
         self.changed_bytes -= bytes;
-        // What is read now is newer than every change that was noted.
+        assert!(!self.changes.is_empty() || self.changed_bytes == 0, "an empty change queue counts no bytes");
+        // The scan sees newer state than any queued change, so the queue is sent first.
         if self.changes.is_empty()
             && let Some(next) = self.next.take()
         {
-            self.next = read_on(view, self.slots, &next, max_bytes.saturating_sub(bytes), &mut ops)?;
+            self.next = read_records(view, self.slots, &next, max_bytes.saturating_sub(bytes), &mut ops)?;
+            assert!(self.next.as_ref().is_none_or(|resume| *resume >= next), "the copy cursor never moves back");
         }
         Ok(Batch { ops })
     }
 
-    /// Whether every record has left, so that only changes are left to come.
+    /// Whether every record was sent, so that only changes remain.
     #[must_use]
     pub fn is_through(&self) -> bool {
         self.next.is_none()
     }
 
-    /// Bytes of changes that did not leave yet.
+    /// The size of the queued changes, in bytes.
     #[must_use]
     pub fn changed_bytes(&self) -> usize {
         self.changed_bytes
@@ -214,9 +221,9 @@ fn size(op: &Op) -> usize {
     }
 }
 
-/// Reads the next records that go with the slots, from the key `from` on, until they have `max_bytes`. Gives where to go on; `None` when
-/// these were the last ones.
-fn read_on(
+/// Appends about `max_bytes` of the records that move with `slots`, starting at `from`. Returns the key to resume at;
+/// `None` at the end.
+fn read_records(
     view: &dyn View,
     slots: SlotRange,
     from: &[u8],
@@ -224,22 +231,22 @@ fn read_on(
     ops: &mut Vec<Op>,
 ) -> Result<Option<Bytes>, EngineError> {
     let end = records::REDIS_END;
-    let (mut from, mut bytes, mut passed) = (KeyBuf::from_slice(from), 0, 0);
+    let (mut from, mut bytes, mut scanned) = (KeyBuf::from_slice(from), 0, 0);
     loop {
         let (mut next, mut is_full) = (None, false);
         view.scan(&from, &end, &mut |key, value| {
-            is_full = bytes >= max_bytes || passed >= PASSED_MAX;
+            is_full = bytes >= max_bytes || scanned >= SCANNED_MAX;
             if is_full {
                 next = Some(KeyBuf::from_slice(key));
                 return ControlFlow::Break(());
             }
-            passed += 1;
+            scanned += 1;
             if goes_with(key, slots) {
                 bytes += key.len() + value.len();
                 ops.push(Op::Put(Bytes::copy_from_slice(key), value.clone()));
                 return ControlFlow::Continue(());
             }
-            next = next_of(key, slots);
+            next = seek_target(key, slots);
             if next.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         match next {
@@ -249,11 +256,12 @@ fn read_on(
     }
 }
 
-/// The effects of an entry by which a shard that holds `left` from there on gives slots away. What it has in them is garbage.
+/// The effects of the entry by which a shard gives slots away and keeps `left`. Their records become garbage.
 ///
 /// # Errors
 /// As `held`.
 pub fn give(view: &dyn View, left: SlotRange, given: &Given) -> Result<Batch, EngineError> {
+    assert!(left.end < given.slots.start, "a shard keeps no slot that it gives away");
     let mut record = Vec::new();
     record.put_varint(u64::from(given.to.0));
     given.last.put(&mut record);
@@ -264,25 +272,25 @@ pub fn give(view: &dyn View, left: SlotRange, given: &Given) -> Result<Batch, En
         vec![hold(left), put(&GIVEN_KEY, record), Op::Put(records::garbage_slots(keyspace, given.slots), Bytes::new())];
     let mut budget = Budget::read(view)?;
     if budget.is_counting() {
-        let (mut part, mut whole) = (0, 0);
+        let (mut part, mut total) = (0, 0);
         for (slot, keys) in keys_by_slot(view)? {
-            whole += keys;
+            total += keys;
             part += if given.slots.contains(slot) { keys } else { 0 };
         }
         budget.halve();
-        budget.discard_part(part, whole);
+        budget.discard_part(part, total);
         ops.push(Op::Put(Bytes::from_static(&BUDGET_KEY), budget.encode()));
     }
     Ok(Batch { ops })
 }
 
-/// Everybody asks the shard that has the slots.
+/// Deletes the `Given` record, once all nodes route the slots to the new shard.
 #[must_use]
 pub fn forget_given() -> Batch {
     Batch { ops: vec![Op::Delete(Bytes::from_static(&GIVEN_KEY))] }
 }
 
-/// The shard will never give anything to this one, nor to earlier ones.
+/// Records that the shard will never give slots to shard `from`, nor to any with a lower number.
 #[must_use]
 pub fn withhold(from: ShardId) -> Batch {
     let mut latest = Vec::new();
@@ -290,7 +298,7 @@ pub fn withhold(from: ShardId) -> Batch {
     Batch { ops: vec![put(&WITHHELD_KEY, latest)] }
 }
 
-/// A part of a copy, with the note that it came.
+/// A part of a copy, plus the record of its arrival.
 #[must_use]
 pub fn take(mut part: Batch, taken: Taken) -> Batch {
     let mut record = Vec::new();
@@ -317,7 +325,7 @@ pub fn clear(view: &dyn View) -> Result<Option<Batch>, EngineError> {
     Ok((records > 0).then(|| Batch { ops: vec![Op::DeleteRange(Bytes::new(), end)] }))
 }
 
-/// The effects of an entry from which on a shard that was being formed holds its slots.
+/// The effects of the entry after which a newly formed shard owns its slots.
 ///
 /// # Errors
 /// As `held`.
@@ -332,7 +340,7 @@ pub fn open(view: &dyn View, slots: SlotRange) -> Result<Batch, EngineError> {
     Ok(Batch { ops })
 }
 
-/// The shard holds these slots from here on.
+/// The change that sets the shard's slot range.
 pub(crate) fn hold(slots: SlotRange) -> Op {
     let mut held = Vec::new();
     put_slots(slots, &mut held);
@@ -358,7 +366,7 @@ pub fn keys_by_slot(view: &dyn View) -> Result<Vec<(Slot, u64)>, EngineError> {
     Ok(all)
 }
 
-/// Where the keys of some slots lie, and the parts of their values.
+/// The ranges of the Meta and Sub records in some slots.
 ///
 /// # Errors
 /// As `held`.
@@ -367,7 +375,7 @@ pub fn ranges(view: &dyn View, slots: SlotRange) -> Result<[(KeyBuf, KeyBuf); 2]
     Ok([Kind::Meta, Kind::Sub].map(|kind| slots_range(kind, keyspace, slots)))
 }
 
-/// Whether a shard that holds these slots has a key.
+/// Whether a key's slot is among `held`.
 pub(crate) fn holds(held: Option<SlotRange>, name: &Name) -> bool {
     held.is_none_or(|held| held.contains(Slot(name.slot())))
 }

@@ -22,8 +22,7 @@ const STEP_ENTRIES: usize = 1_000;
 /// entries are checked.
 const CHECKED_ENTRIES_MAX: u64 = 10_000;
 
-/// What commands have found on one replica since it was opened. It has a cache line of its own, because every read
-/// writes to it.
+/// Lookup counters of one replica since it was opened. They have their own cache line, because every read writes them.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 pub struct KeyCounters {
@@ -33,7 +32,7 @@ pub struct KeyCounters {
     pub misses: AtomicU64,
     /// Keys that were deleted because they expired.
     pub expired: AtomicU64,
-    /// Tells one series of counts from the next. The reader of the counters sets it.
+    /// Distinguishes one series of counts from the next. The reader of the counters sets it.
     pub series: AtomicU64,
 }
 
@@ -44,7 +43,7 @@ pub struct DatabaseStats {
     pub db: u16,
     /// Its keys.
     pub keys: u64,
-    /// Those with a time to live.
+    /// Its keys with a time to live.
     pub expires: u64,
     /// Their mean time to live.
     pub avg_ttl_ms: u64,

@@ -1,5 +1,5 @@
-//! The leader's background work: deleting keys whose time has come, and what dropped collections and flushed databases
-//! left behind. Both are proposed like any write, in bounded steps.
+//! The leader's background work: active expiry, and garbage collection of dropped collections and flushed databases.
+//! Both are proposed like any write, in bounded steps.
 
 use crate::ctx::{Ctx, owned};
 use crate::env::Env;
@@ -22,7 +22,7 @@ const RECORD_BYTES: usize = 8 * 1024;
 /// A key that is logged to mark a position is cut to this many bytes.
 pub(crate) const POSITION_BYTES: usize = 1024;
 
-/// What a step of expiry did.
+/// The result of one step of expiry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Expired {
     /// Keys and fields deleted, and expiry records of flushed keys: at most the number asked for.
@@ -39,7 +39,7 @@ pub struct Deadline {
     index: Bytes,
 }
 
-/// What a step of background deletion did.
+/// The result of one step of garbage collection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Collected {
     /// Records deleted, about at most the number asked for. A large one counts as several.
@@ -88,7 +88,7 @@ impl ProposalBuilder {
         Ok(found)
     }
 
-    /// Proposes what the passing of a deadline would delete, up to `max` fields, unless the deadline has changed since.
+    /// Proposes the deletions that are due at a deadline, up to `max` fields, unless the deadline has changed since.
     ///
     /// # Errors
     /// When the engine cannot read.
@@ -108,7 +108,8 @@ impl ProposalBuilder {
         Ok(())
     }
 
-    /// Proposes the deletion of about `max` records of garbage. When there is none, keys make room in a namespace that holds too much.
+    /// Proposes the deletion of about `max` garbage records. If there are none, evicts keys while the shard is over its
+    /// limit.
     ///
     /// # Errors
     /// When the engine cannot read.
@@ -156,7 +157,7 @@ fn expire_due(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Expired> {
     Ok(Expired { removed, next_due_ms })
 }
 
-/// Deletes what is due of one key: the key, or at most `max` fields of a hash. Gives how many they were.
+/// Deletes an expired key, or at most `max` expired fields of a hash. Returns how many.
 fn expire_one(ctx: &mut Ctx<'_>, index: &Bytes, max: usize) -> Outcome<usize> {
     if let Some((at, locator)) = records::locator_of_expiry(index)
         && let Some(name) = living(ctx, locator)?
@@ -176,7 +177,7 @@ fn expire_one(ctx: &mut Ctx<'_>, index: &Bytes, max: usize) -> Outcome<usize> {
     Ok(1)
 }
 
-/// The name behind a locator, when its keyspace still belongs to a database, and its slot to the shard.
+/// The name for a locator, if its keyspace still belongs to a database and its slot to the shard.
 pub(crate) fn living(ctx: &mut Ctx<'_>, locator: &[u8]) -> Outcome<Option<Name>> {
     let name = records::meta_of_locator(0, locator);
     if !split::holds(ctx.held()?, &name) {
@@ -241,7 +242,7 @@ fn collect(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Collected> {
     Ok(Collected { removed, more: true })
 }
 
-/// Whether something waits for background deletion.
+/// Whether any garbage awaits deletion.
 pub(crate) fn has_garbage(ctx: &mut Ctx<'_>) -> Outcome<bool> {
     Ok(next_task(ctx)?.is_some())
 }
@@ -261,15 +262,15 @@ fn next_task(ctx: &mut Ctx<'_>) -> Outcome<Option<(Bytes, Bytes)>> {
     Ok(first)
 }
 
-/// What one range delete did.
+/// The result of one range delete.
 struct Step {
     records: usize,
-    /// Where more may be; `None` when the range is empty. It is kept in the garbage record, so that neither the next step nor the
-    /// next leader reads over what was just deleted.
+    /// Where to resume; `None` when the range is empty. It is stored in the garbage record, so that neither the next
+    /// step nor the next leader scans the new tombstones.
     reached: Option<Bytes>,
 }
 
-/// Deletes what lies in these ranges.
+/// Deletes up to `max` records of these ranges, resuming at `reached`.
 fn sweep_ranges(ctx: &mut Ctx<'_>, ranges: &[(KeyBuf, KeyBuf); 4], reached: &[u8], max: usize) -> Outcome<Step> {
     let begun = ranges.iter().position(|(start, end)| &start[..] <= reached && reached <= &end[..]);
     let mut records = 0;

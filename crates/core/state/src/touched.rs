@@ -1,15 +1,15 @@
-//! Which keys an entry under construction changes, for those who keep copies of them.
+//! The keys that an entry under construction changes, for invalidating client-side cache entries.
 
 use bytes::Bytes;
 use command::SessionId;
 
-/// Keys of one entry that are told one by one, in bytes: some 20,000 of usual length. With more, any key may have changed.
+/// The size of one entry's key list, in bytes: about 20,000 typical keys. Beyond it, all keys count as changed.
 const KEYS_BYTES_MAX: usize = 2 << 20;
 
-/// What a key takes besides its own bytes.
+/// The overhead of a listed key, in bytes.
 const KEY_BYTES: usize = 64;
 
-/// Keys that were changed, each with the session that did it; `None`: any key may have been.
+/// Changed keys, each with the connection that changed it; `None`: any key may have changed.
 pub type ChangedKeys = Option<Vec<(Bytes, SessionId)>>;
 
 /// See the module.
@@ -17,7 +17,7 @@ pub type ChangedKeys = Option<Vec<(Bytes, SessionId)>>;
 pub(crate) struct Touched {
     pub(crate) keys: ChangedKeys,
     bytes: usize,
-    /// On whose behalf the next changes are made; nobody's by default.
+    /// The connection that makes the next changes; none by default.
     pub(crate) by: SessionId,
 }
 
@@ -48,8 +48,8 @@ impl Touched {
 mod tests {
     use super::Touched;
 
-    /// How many of `count` keys are told one by one, each of `length` bytes; `None` for any.
-    fn told(count: u32, length: usize) -> Option<usize> {
+    /// How many of `count` keys of `length` bytes are listed; `None` if the list overflowed.
+    fn listed(count: u32, length: usize) -> Option<usize> {
         let mut touched = Touched::new();
         for n in 0..count {
             let mut key = n.to_be_bytes().to_vec();
@@ -61,9 +61,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_of_an_entry_is_bounded_in_bytes() {
-        assert_eq!(told(16_384, 30), Some(16_384));
-        assert_eq!(told(30, 60_000), Some(30));
-        assert_eq!(told(40, 60_000), None);
+    fn the_key_list_of_an_entry_is_bounded_in_bytes() {
+        assert_eq!(listed(16_384, 30), Some(16_384));
+        assert_eq!(listed(30, 60_000), Some(30));
+        assert_eq!(listed(40, 60_000), None);
     }
 }

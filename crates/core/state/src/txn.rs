@@ -1,6 +1,10 @@
 //! Reading and writing on a leader: the applied base, the overlay above it, and the batch that is being built.
 //!
-//! Invariant: every change calls `allow_waiting` first. An evaluation that ends with a miss has changed nothing, and can start again.
+//! Invariants:
+//! - Every change calls `allow_waiting` first. An evaluation that ends with a miss has changed nothing, and can
+//!   restart.
+//! - Savepoints nest: each `keep` or `undo` ends the innermost `save`.
+//! - `sealed` ≤ the batch's length, and only changes from `sealed` on are replaced in place.
 
 use crate::awaited::Awaited;
 use crate::directory::{DATABASES, Keyspaces, read_directory};
@@ -19,7 +23,7 @@ use storage::{Batch, EngineError, Op, View, allow_waiting};
 /// The entry under construction.
 #[derive(Debug, Default)]
 pub(crate) struct Draft {
-    sequence: u64,
+    pub(crate) sequence: u64,
     batch: Batch,
     size: usize,
     /// Changes written so far, coalesced ones included: tells whether a command had effects.
@@ -28,20 +32,20 @@ pub(crate) struct Draft {
     pub(crate) wrote_sub: bool,
     /// Whether a script has called a command that adds data since this was last reset.
     pub(crate) script_adds: bool,
-    /// Changes before this one precede a range delete and may not be replaced in place.
+    /// Changes before this index precede a range delete or a savepoint, and may not be replaced in place.
     sealed: usize,
     counts: BTreeSet<(u32, Option<u16>)>,
     version: bool,
     keyspace: bool,
-    /// What is told when the entry is applied.
+    /// Messages to publish when the entry is applied.
     pub(crate) notices: Vec<Notice>,
     /// The budget changed.
     pub(crate) budget: bool,
-    /// Which keys it changes, if anybody keeps copies of some.
+    /// The changed keys, recorded only while client tracking is on.
     pub(crate) touched: Option<Touched>,
-    /// The entry is wanted for its stamp, also without changes.
+    /// The entry is needed for its timestamp, even without changes.
     pub(crate) proves_time: bool,
-    /// The latest last.
+    /// Open savepoints, innermost last.
     saved: Vec<Saved>,
 }
 
@@ -77,15 +81,15 @@ impl Draft {
         self.batch.ops.push(op);
     }
 
-    /// Adds what is to be told. It counts as if it were logged, so that the messages of an entry are bounded as its changes are.
-    fn tell(&mut self, notice: Notice) {
+    /// Queues a message. It counts towards the entry's size, so that messages are bounded like changes.
+    fn push_notice(&mut self, notice: Notice) {
         allow_waiting();
         self.size += OP_OVERHEAD + notice.channel.len() + notice.payload.len();
         self.notices.push(notice);
     }
 
-    /// Puts a change where an earlier one of the same key stands: a counter that is incremented a hundred times in one
-    /// entry is logged once. False when a range delete came in between.
+    /// Overwrites an earlier change of the same key: a counter that is incremented a hundred times in one entry is
+    /// logged once. False if a range delete or a savepoint lies between them.
     fn replace(&mut self, at: usize, op: &Op) -> bool {
         let Some(slot) = self.batch.ops.get_mut(at).filter(|_| at >= self.sealed) else { return false };
         self.size = self.size - cost(slot) + cost(op);
@@ -114,7 +118,7 @@ pub(crate) struct Txn<'a> {
 }
 
 impl Txn<'_> {
-    /// A key was changed: those who watch it and those who wait for it are concerned.
+    /// Signals a changed key to WATCH, blocked clients and client tracking.
     pub(crate) fn touch(&mut self, db: u16, key: &[u8]) {
         allow_waiting();
         self.watches.touch(db, key);
@@ -122,7 +126,7 @@ impl Txn<'_> {
         self.note(key);
     }
 
-    /// The remains of an expired key were removed.
+    /// Like `touch`, for the deletion of an expired key.
     pub(crate) fn touch_expired(&mut self, db: u16, key: &[u8]) {
         allow_waiting();
         self.watches.touch_expired(db, key);
@@ -130,7 +134,7 @@ impl Txn<'_> {
         self.note(key);
     }
 
-    /// Any key of a database may change: those who wait for some and those who keep copies are concerned.
+    /// Signals to blocked clients and client tracking that any key of a database may change.
     pub(crate) fn touch_all(&mut self, db: u16) {
         allow_waiting();
         self.awaited.touch_all(db);
@@ -145,22 +149,22 @@ impl Txn<'_> {
         }
     }
 
-    /// Something happened to a key, of which subscribers are told if they are to be.
+    /// Queues a keyspace notification, if its class is enabled.
     pub(crate) fn notify(&mut self, event: Event, db: u16, key: &[u8]) -> Result<(), EngineError> {
         let notified = self.notified()?;
-        if notified.tells(event.class) {
-            notified.notices(event, db, key).for_each(|notice| self.draft.tell(notice));
+        if notified.is_enabled(event.class) {
+            notified.notices(event, db, key).for_each(|notice| self.draft.push_notice(notice));
         }
         Ok(())
     }
 
-    /// A script publishes something, which is told when the entry is applied, even if that changes nothing.
+    /// Queues a script's message. It is published when the entry is applied, even if the entry has no changes.
     pub(crate) fn publish(&mut self, notice: Notice) {
         self.draft.writes += 1;
-        self.draft.tell(notice);
+        self.draft.push_notice(notice);
     }
 
-    /// Which events are told.
+    /// The value of `notify-keyspace-events`.
     pub(crate) fn notified(&mut self) -> Result<Notified, EngineError> {
         if let Some(known) = self.overlay.numbers.notified {
             return Ok(known);
@@ -170,7 +174,7 @@ impl Txn<'_> {
         Ok(known)
     }
 
-    /// Tells other events from here on.
+    /// Sets `notify-keyspace-events`.
     pub(crate) fn set_notified(&mut self, notified: Notified) {
         self.put_number(&records::system_key(System::Notifications), notified.0);
         self.overlay.numbers.notified = Some(notified);
@@ -194,12 +198,12 @@ impl Txn<'_> {
         }
     }
 
-    /// Everything proposed counts as observed.
+    /// Makes the reply depend on all pending proposals.
     pub(crate) fn observe_all(&self) {
         self.observed.set(self.observed.get().max(self.overlay.newest()));
     }
 
-    /// Everything proposed counts as observed: a scan depends on what is absent, too.
+    /// Makes the reply depend on all pending proposals, because a scan also depends on absent keys.
     pub(crate) fn scan(
         &self,
         start: &[u8],
@@ -221,20 +225,21 @@ impl Txn<'_> {
         Merged::new(self.base, self.overlay).scan_reverse(start, end, visit)
     }
 
-    /// From here on changes can be taken back, with `undo`, or stay, with `keep`. Both are about the latest savepoint.
+    /// Opens a savepoint, which `undo` rolls back to and `keep` releases.
     pub(crate) fn save(&mut self) {
         let draft = &mut *self.draft;
         let ops = draft.batch.ops.len();
         let counts = std::mem::take(&mut draft.counts);
         let notices = draft.notices.len();
         draft.saved.push(Saved { ops, size: draft.size, sealed: draft.sealed, writes: draft.writes, notices, counts });
-        // What was written before is not replaced in place, so that it is still there.
+        // Earlier changes must survive a rollback, so they are not replaced in place.
         draft.sealed = ops;
         self.overlay.save(ops);
     }
 
-    /// What was changed since `save` stays.
+    /// Releases the innermost savepoint and keeps its changes.
     pub(crate) fn keep(&mut self) {
+        debug_assert!(!self.draft.saved.is_empty(), "only an open savepoint is released");
         if let Some(saved) = self.draft.saved.pop() {
             let fresh = std::mem::replace(&mut self.draft.counts, saved.counts);
             self.draft.counts.extend(fresh);
@@ -246,8 +251,9 @@ impl Txn<'_> {
         self.overlay.keep();
     }
 
-    /// Puts changes since the latest savepoint where earlier ones of the same keys stand, as `write` does without one. No range delete
-    /// lies between them, so the order of the others does not matter: the last one takes the place that becomes free.
+    /// Coalesces the changes since the innermost savepoint with earlier changes of the same keys, as `write` does
+    /// without a savepoint. No range delete lies between them, so order does not matter: the last change fills each
+    /// gap.
     fn fold(&mut self) {
         let draft = &mut *self.draft;
         for (key, earlier) in self.overlay.superseded(draft.sequence, draft.sealed) {
@@ -261,10 +267,11 @@ impl Txn<'_> {
         }
     }
 
-    /// Everything is as it was at `save`, except that sessions which watch keys changed since will find them changed.
+    /// Rolls back to the innermost savepoint. Watches on keys that were changed since stay dirty.
     pub(crate) fn undo(&mut self) {
+        debug_assert!(!self.draft.saved.is_empty(), "only an open savepoint is rolled back");
         self.overlay.undo();
-        // Nobody waits for changes that will never be applied.
+        // The reply must not wait for changes that will never be applied.
         self.observed.set(self.observed.get().min(self.overlay.newest()));
         let draft = &mut *self.draft;
         if let Some(saved) = draft.saved.pop() {
@@ -311,7 +318,7 @@ impl Txn<'_> {
 
     /// The keyspace of `db` as of the last proposal.
     pub(crate) fn keyspace(&mut self, db: u16) -> Result<u32, EngineError> {
-        // What is read under a keyspace that a proposed flush has given depends on that flush.
+        // Reads in a keyspace that a pending flush allocated depend on that flush.
         if let Hit::Decided(sequence, _) = self.overlay.get(&records::directory_key(db)) {
             self.observed.set(self.observed.get().max(Some(sequence)));
         }
@@ -352,7 +359,7 @@ impl Txn<'_> {
         self.set_keyspace(db, next)?;
         self.put_garbage(records::garbage_keyspace(old));
         // Counts of the old keyspace go with its records; none may be written again.
-        self.overlay.forget_counts(old);
+        self.overlay.remove_counts(old);
         self.draft.counts.retain(|(keyspace, _)| *keyspace != old);
         Ok(())
     }
@@ -364,17 +371,17 @@ impl Txn<'_> {
         self.set_keyspace(b, of_a)
     }
 
-    /// Asks for background deletion of a keyspace or a collection.
+    /// Schedules background deletion of a keyspace or a collection.
     pub(crate) fn put_garbage(&mut self, key: Bytes) {
         self.put_garbage_until(key, Bytes::new());
     }
 
-    /// Asks for background deletion of the sub-records from `start` to `end`, which nobody reads or writes again.
+    /// Schedules background deletion of the sub-records from `start` to `end`, which are never accessed again.
     pub(crate) fn put_garbage_span(&mut self, start: &[u8], end: Bytes) {
         self.put_garbage_until(records::garbage_span(start), end);
     }
 
-    /// Asks for what a garbage record's key and value say.
+    /// Writes a garbage record.
     pub(crate) fn put_garbage_until(&mut self, key: Bytes, end: Bytes) {
         let head = &mut self.overlay.numbers.garbage_head;
         if key < *head {
@@ -383,7 +390,8 @@ impl Txn<'_> {
         self.put(key, end);
     }
 
-    /// A number that no collection of this shard has or had. Those that a merge brings may share theirs with one in another slot.
+    /// A version that no collection of this shard has or had. Collections that a merge brings may share theirs with a
+    /// collection in another slot.
     pub(crate) fn allocate_version(&mut self) -> Result<u64, EngineError> {
         let version = match self.overlay.numbers.next_version {
             Some(v) => v,
@@ -411,13 +419,13 @@ impl Txn<'_> {
         Ok(n)
     }
 
-    /// The counts of slots that were changed or read in this reign.
+    /// The key counts of the slots that were read or changed in this term.
     pub(crate) fn known_counts(&self, keyspace: u32) -> impl Iterator<Item = (u16, u64)> {
         let counts = self.overlay.numbers.counts.range((keyspace, None)..=(keyspace, Some(u16::MAX)));
         counts.filter_map(|((_, slot), n)| Some(((*slot)?, *n)))
     }
 
-    /// Counts keys that came (`by` > 0) or went. Logged once per entry, by `seal`.
+    /// Adds `by` to a key count. `seal` logs it once per entry.
     pub(crate) fn adjust(&mut self, keyspace: u32, slot: Option<u16>, by: i64) -> Result<(), EngineError> {
         let n = match self.overlay.numbers.counts.get(&(keyspace, slot)) {
             Some(n) => *n,
@@ -430,8 +438,9 @@ impl Txn<'_> {
         Ok(())
     }
 
-    /// Writes the numbers that changed, as absolute values.
+    /// Writes the changed counters and the budget, as absolute values.
     pub(crate) fn seal(&mut self) {
+        assert!(self.draft.saved.is_empty(), "every savepoint ends before its entry is sealed");
         for (keyspace, slot) in std::mem::take(&mut self.draft.counts) {
             if let Some(n) = self.overlay.numbers.counts.get(&(keyspace, slot)).copied() {
                 self.put_number(&records::count_key(keyspace, slot), n);
@@ -483,7 +492,7 @@ impl View for Txn<'_> {
     }
 }
 
-/// Reads one of the shard's numbers.
+/// Decodes an eight-byte big-endian counter.
 pub(crate) fn decode_number(value: &[u8]) -> Result<u64, EngineError> {
     let bytes: [u8; 8] = value.try_into().map_err(|_| records::damaged("a number is not eight bytes long"))?;
     Ok(u64::from_be_bytes(bytes))

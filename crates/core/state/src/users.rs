@@ -1,8 +1,7 @@
 //! ACL SETUSER and ACL DELUSER: changes of the users in the system shard.
 //!
-//! The reply to a change is what Redis answers together with all users as they are then, so that the node that was asked
-//! can put them in force before it tells its client. ACL LIST, which nodes answer by themselves, is here how a node asks that
-//! may have missed a change.
+//! The reply holds Redis' reply and all users after the change, so that the receiving node can enforce them before it
+//! answers its client.
 
 use crate::coordination::Document;
 use crate::ctx::Ctx;

@@ -1,4 +1,4 @@
-//! What a blocking command waits for when it finds nothing.
+//! The wait condition of a blocking command that found nothing.
 
 use crate::ctx::Ctx;
 use crate::parse::float;
@@ -8,21 +8,20 @@ use bytes::Bytes;
 use command::Command;
 use std::time::Duration;
 
-/// The outcome of a blocking command that found nothing: it is to be evaluated again when one of its keys was touched, or
-/// when something is due.
+/// The wait condition of a blocking command. It is evaluated again when one of its keys is touched, or at `due_ms`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Wait {
     /// The keys, in the order of the arguments, as the client sent them.
     pub keys: Vec<Bytes>,
-    /// The type of value it waits for: a key that holds another one does not end the wait.
+    /// The awaited type. A key of another type does not end the wait.
     pub kind: Type,
-    /// Whether it is to be evaluated also when a key is gone or holds another type: its group went with the stream.
+    /// Whether to evaluate it also when a key is deleted or changes type: its consumer group is gone with the stream.
     pub ends_without_key: bool,
-    /// When something is due that is there and was held back, milliseconds since the epoch: it is to be evaluated again then, too.
+    /// When a held-back entry becomes due, in milliseconds since the epoch. The command is evaluated again then, too.
     pub due_ms: Option<u64>,
-    /// How long after the client asked; `None` for ever.
+    /// The timeout, counted from the request; `None` waits forever.
     pub timeout: Option<Duration>,
-    /// The command to evaluate instead of the one that was sent, where that is relative to the time of the call.
+    /// The command to evaluate on a retry, if the original is relative to the time of the call.
     pub again: Option<Command>,
 }
 
@@ -34,13 +33,13 @@ impl Wait {
 }
 
 impl Ctx<'_> {
-    /// The command found nothing. It answers what follows for the case that it must not wait: in a transaction or a
-    /// script, or because its time is up.
+    /// Records that the command found nothing. Its reply is used if it must not block: in a transaction or a script, or
+    /// after its timeout.
     pub(crate) fn wait(&mut self, wait: Wait) {
         self.wait = Some(Box::new(wait));
     }
 
-    /// Something about a key changed that those who wait for it have to know, though its value was not written.
+    /// Wakes the clients that are blocked on a key whose value was not written.
     pub(crate) fn signal(&mut self, key: &[u8]) -> Outcome<()> {
         let db = self.env.db;
         self.txn()?.awaited.touch(db, key);

@@ -1,4 +1,7 @@
-//! What sessions WATCH on a shard's leader: kept in memory for one reign, cleared with the overlay.
+//! The WATCH table of a shard's leader. It is kept in memory for one term, and cleared with the overlay.
+//!
+//! Invariants: `keys` and `sessions` hold the same `total` watches; `total` ≤ `SHARD_LIMIT`; one session has at most
+//! `SESSION_LIMIT` watches.
 
 use bytes::Bytes;
 use command::SessionId;
@@ -10,7 +13,7 @@ const SESSION_LIMIT: usize = 16_384;
 /// Watched keys of all sessions of one shard; about 100 bytes each.
 const SHARD_LIMIT: usize = 262_144;
 
-/// Who watches what.
+/// Watches, indexed by key and by session.
 #[derive(Debug, Default)]
 pub struct Watches {
     /// database → user key → sessions, in the order they came.
@@ -30,18 +33,18 @@ struct Session {
 enum Watched {
     /// Absent, or present without expiry.
     Steady,
-    /// It expires then, which counts as a change.
+    /// It expires at this time, which counts as a change.
     Expires(u64),
-    /// It was logically gone already: removing its remains changes nothing.
+    /// It had already expired, so its deletion is no change.
     Gone,
 }
 
-/// What became of a session's watches.
+/// The outcome of a session's watches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// Nothing it watched changed.
+    /// No watched key changed.
     Clean,
-    /// Something changed: EXEC must abort.
+    /// A watched key changed: EXEC must abort.
     Dirty,
     /// This leader does not know the session: when it watched anything, EXEC must abort.
     Unknown,
@@ -59,46 +62,48 @@ impl Watches {
         Watches::default()
     }
 
-    /// Forgets everything: the next EXEC of every session that watched is `Unknown` and aborts.
+    /// Drops all watches: the next EXEC of every session that watched is `Unknown` and aborts.
     pub fn clear(&mut self) {
         *self = Watches::default();
     }
 
-    /// Makes every watch dirty: what it started from is not what will be.
+    /// Marks every watch dirty, because it may have started from effects that will never be applied.
     pub fn spoil(&mut self) {
         self.sessions.values_mut().for_each(|s| s.dirty = true);
     }
 
-    /// `session` adds to what it watches already. When that is not known here, another leader knew it: some of it may have
-    /// changed since.
+    /// Prepares `session` to add to its earlier watches. If this leader does not know them, an earlier leader did, and
+    /// the session is marked dirty: its keys may have changed since.
     pub fn resume(&mut self, session: SessionId) {
         self.sessions.entry(session).or_insert_with(|| Session { dirty: true, ..Session::default() });
     }
 
-    /// Forgets what `session` watches: UNWATCH, DISCARD, or the connection closed.
+    /// Drops a session's watches: UNWATCH, DISCARD, or the connection closed.
     pub fn unwatch(&mut self, session: SessionId) {
         let Some(gone) = self.sessions.remove(&session) else { return };
         for (db, key) in gone.keys.into_keys() {
             self.total -= 1;
             let Some(keys) = self.keys.get_mut(&db) else { continue };
-            if let Some(who) = keys.get_mut(&key) {
-                who.retain(|s| *s != session);
-                if who.is_empty() {
+            if let Some(watchers) = keys.get_mut(&key) {
+                watchers.retain(|s| *s != session);
+                if watchers.is_empty() {
                     keys.remove(&key);
                 }
             }
         }
         self.keys.retain(|_, keys| !keys.is_empty());
+        debug_assert_eq!(self.total == 0, self.keys.is_empty(), "the index by key holds exactly the counted watches");
     }
 
-    /// Forgets what the sessions of a node watch: it is gone, and cannot say which of them ended. A session that lives on aborts.
+    /// Drops the watches of an unreachable node, which cannot report closed connections. A surviving session's EXEC
+    /// aborts.
     pub fn forget_node(&mut self, node: NodeId) {
         let theirs = self.sessions.range(SessionId { node, client: 0 }..);
         let theirs: Vec<SessionId> = theirs.map(|(session, _)| *session).take_while(|s| s.node == node).collect();
         theirs.into_iter().for_each(|session| self.unwatch(session));
     }
 
-    /// Ends what `session` watches and says whether any of it changed; keys that expired meanwhile count as changed.
+    /// Drops a session's watches and returns whether a key changed. An expiry in the meantime counts as a change.
     pub fn take(&mut self, session: SessionId, now_ms: u64) -> Outcome {
         let Some(s) = self.sessions.get(&session) else { return Outcome::Unknown };
         let expired = s.keys.values().any(|w| matches!(w, Watched::Expires(at) if now_ms > *at));
@@ -107,7 +112,7 @@ impl Watches {
         outcome
     }
 
-    /// Files a watch on `key`. `expire_ms` is the key's expiry if it exists.
+    /// Registers a watch on `key`. `expire_ms` is the key's expiry if it exists.
     pub(crate) fn add(
         &mut self,
         session: SessionId,
@@ -129,7 +134,7 @@ impl Watches {
             Some(at) if now_ms > at => Watched::Gone,
             Some(at) => Watched::Expires(at),
         };
-        // The client's word would keep the whole buffer in which it came.
+        // A slice of the request would keep its whole buffer alive.
         let key = Bytes::copy_from_slice(key);
         s.keys.insert((db, key.clone()), watched);
         self.keys.entry(db).or_default().entry(key).or_default().push(session);
@@ -144,20 +149,20 @@ impl Watches {
         }
     }
 
-    /// The remains of an expired key were removed: a change only for those who watched it while it lived.
+    /// An expired key was deleted. That is a change only for watches that began before it expired.
     pub(crate) fn touch_expired(&mut self, db: u16, key: &[u8]) {
         if self.total > 0 {
             self.mark(db, key, true);
         }
     }
 
-    fn mark(&mut self, db: u16, key: &[u8], remains: bool) {
-        let Some(who) = self.keys.get(&db).and_then(|keys| keys.get(key)) else { return };
-        let filed = (db, Bytes::copy_from_slice(key));
-        for session in who {
+    fn mark(&mut self, db: u16, key: &[u8], is_expiry: bool) {
+        let Some(watchers) = self.keys.get(&db).and_then(|keys| keys.get(key)) else { return };
+        let watched_key = (db, Bytes::copy_from_slice(key));
+        for session in watchers {
             let Some(s) = self.sessions.get_mut(session) else { continue };
-            match s.keys.get_mut(&filed) {
-                Some(watched @ Watched::Gone) if remains => *watched = Watched::Steady,
+            match s.keys.get_mut(&watched_key) {
+                Some(watched @ Watched::Gone) if is_expiry => *watched = Watched::Steady,
                 _ => s.dirty = true,
             }
         }
@@ -233,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_lost_node_watched_is_forgotten() {
+    fn the_watches_of_a_lost_node_are_dropped() {
         let mut w = watching(None, 5);
         let other = SessionId { node: NodeId(2), client: 0 };
         w.add(other, 0, &K, None, 5).unwrap();

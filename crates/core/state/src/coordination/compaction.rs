@@ -1,4 +1,5 @@
-//! Compaction: a request draws the line at once; what lies behind it is deleted in steps, each as cheap as what it deletes.
+//! Compaction. A request sets the compacted revision at once. Older history is then deleted in steps, each with a cost
+//! proportional to the records that it deletes.
 
 use super::keyspace::Keyspace;
 use super::revision::size;
@@ -17,7 +18,7 @@ use storage::EngineError;
 /// A key counts as one more record for every so many bytes, which bounds a step in bytes.
 const KEY_BYTES: usize = 256;
 
-/// Draws the line: nothing before the revision can be read from here on.
+/// Sets the compacted revision: earlier revisions become unreadable.
 pub(crate) fn compact(txn: &mut Txn<'_>, request: &CompactionRequest) -> Outcome<CompactionResponse> {
     let mut head = Keyspace::open(txn)?.head;
     match request.revision {
@@ -29,32 +30,33 @@ pub(crate) fn compact(txn: &mut Txn<'_>, request: &CompactionRequest) -> Outcome
     Ok(CompactionResponse { header: header(head.revision) })
 }
 
-/// Deletes what compaction made superfluous, up to about `max` records. Whether more is left.
+/// Deletes about `max` records of compacted history. Returns whether more are left.
 ///
-/// A revision's changes name what they replaced, so nothing is searched for. The changes of the line itself stay: watchers may
-/// begin there. So does what the line's revision wrote and deleted again, until the line moves on.
+/// A revision's changes name the versions that they replaced, so no search is needed. The changes of the compacted
+/// revision itself stay, because watchers may start there. So do the versions that it wrote and deleted again, until
+/// the next compaction.
 pub(crate) fn collect(txn: &mut Txn<'_>, max: usize) -> Result<bool, EngineError> {
     let mut head = Keyspace::open(txn)?.head;
     let mut deleted = 0;
-    let mut passing = passing(txn, head.collected)?;
+    let mut transient_keys = transient_keys(txn, head.collected)?;
     while head.collected < head.compacted && deleted < max {
         let (revision, record) = revision_after(txn, head.collected)?;
         let changes = Change::decode_all(&record)?;
-        passing.drain(..).for_each(|key| txn.delete(former_key(&key, head.collected)));
+        transient_keys.drain(..).for_each(|key| txn.delete(former_key(&key, head.collected)));
         let written: BTreeSet<Bytes> = changes.iter().filter(|c| !c.deleted).map(|c| c.key.clone()).collect();
         for Change { key, deleted: gone, replaced, freed } in changes {
             if replaced == revision {
-                passing.push(key.clone());
+                transient_keys.push(key.clone());
             } else if replaced != 0 {
                 txn.delete(former_key(&key, replaced));
             }
             if gone {
-                // A transaction may have written the key again: then this place is that version's.
+                // If a transaction wrote the key again, this record belongs to the new version.
                 if !written.contains(&key) {
                     txn.delete(former_key(&key, revision));
                 }
                 let at = deleted_key(&key);
-                // A later deletion of the same key has taken the place.
+                // A later deletion of the same key may have overwritten the record.
                 if txn.get(&at)?.as_deref() == Some(&revision.to_be_bytes()) {
                     txn.delete(at);
                 }
@@ -87,7 +89,7 @@ fn revision_after(txn: &Txn<'_>, revision: i64) -> Result<(i64, Bytes), EngineEr
 }
 
 /// The keys that a revision wrote and deleted again.
-fn passing(txn: &Txn<'_>, revision: i64) -> Result<Vec<Bytes>, EngineError> {
+fn transient_keys(txn: &Txn<'_>, revision: i64) -> Result<Vec<Bytes>, EngineError> {
     let Some(record) = txn.get(&revision_key(revision))? else { return Ok(Vec::new()) };
     let changes = Change::decode_all(&record)?;
     Ok(changes.into_iter().filter(|change| change.replaced == revision).map(|change| change.key).collect())

@@ -40,7 +40,7 @@ pub(crate) fn oldest_changes(txn: &Txn<'_>) -> Result<(i64, Vec<Bytes>), EngineE
     Ok((revision, changes.into_iter().map(|change| change.key).collect()))
 }
 
-/// Compacts so that nothing of a revision stays. If it is the newest, a revision without changes is added to compact at.
+/// Compacts past a revision, so that none of its records stay. If it is the newest, an empty revision is added first.
 pub(crate) fn compact_past(txn: &mut Txn<'_>, revision: i64) -> Result<(), EngineError> {
     let mut head = Keyspace::open(txn)?.head;
     assert!(revision <= head.revision, "only the past is compacted");

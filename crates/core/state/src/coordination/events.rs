@@ -1,4 +1,4 @@
-//! What watchers are told: the changes of whole revisions, in order.
+//! Watch events: the changes of whole revisions, in order.
 
 use super::keyspace::Keyspace;
 
@@ -10,9 +10,9 @@ use etcd::mvccpb::event::EventType;
 use etcd::mvccpb::{Event, KeyValue};
 use storage::EngineError;
 
-/// Events of the revisions after `after`, whole revisions until they take `max_bytes`; at least one if there is any. The header
-/// names the last revision whose events are all told. Beyond `inline_bytes`, events leave out what their keys held before. The
-/// answer says up to which revision the history is compacted, and is canceled when some of the events are.
+/// The events after revision `after`, in whole revisions until they reach `max_bytes`, and at least one revision if
+/// there is any. The header names the last revision that is included. Beyond `inline_bytes`, events omit `prev_kv`. The
+/// response carries the compacted revision, and is canceled if some of the events were compacted.
 pub(crate) fn events(
     space: &Keyspace<'_>,
     after: i64,
@@ -26,13 +26,13 @@ pub(crate) fn events(
         answer.header = header(space.head.revision);
         return Ok(answer);
     }
-    let (mut told, mut bytes) = (after.min(space.head.revision), 0);
-    // The first revision is that of the empty keyspace.
+    let (mut last, mut bytes) = (after.min(space.head.revision), 0);
+    // Revision 1 is the empty keyspace, and has no record.
     for revision in first..=space.head.revision {
         if bytes > 0 && bytes >= max_bytes {
             break;
         }
-        told = revision;
+        last = revision;
         let Some(changes) = space.view.get(&revision_key(revision))? else {
             if revision == 1 {
                 continue;
@@ -45,11 +45,11 @@ pub(crate) fn events(
             answer.events.push(event);
         }
     }
-    answer.header = header(told);
+    answer.header = header(last);
     Ok(answer)
 }
 
-/// One event; `with_prev` says whether there is room for what the key held before.
+/// One event; `with_prev` says whether `prev_kv` fits.
 fn event(space: &Keyspace<'_>, revision: i64, change: Change, with_prev: bool) -> Result<Event, EngineError> {
     let Change { key, deleted, replaced, .. } = change;
     let before = if replaced == 0 || !with_prev { None } else { space.written(&key, replaced)? };

@@ -1,4 +1,4 @@
-//! A checksum of what can be read: members that agree on it hold the same keys.
+//! HashKV: a checksum of the readable keys. Members with equal checksums hold the same keys.
 
 use super::keyspace::Keyspace;
 use super::range::revision_at;
@@ -11,12 +11,12 @@ use etcd::mvccpb::KeyValue;
 use std::ops::ControlFlow;
 use xxhash_rust::xxh3::Xxh3;
 
-/// The checksum of keys that are given to it in their order.
+/// A running checksum of keys, which are added in key order.
 #[derive(Default)]
 pub struct KeyHash(Xxh3);
 
 impl KeyHash {
-    /// Takes in a key and all that it holds.
+    /// Adds a key with its value and metadata.
     pub fn add(&mut self, kv: &KeyValue) {
         for number in [kv.key.len() as i64, kv.mod_revision, kv.create_revision, kv.version, kv.lease] {
             self.0.update(&number.to_le_bytes());
@@ -25,14 +25,14 @@ impl KeyHash {
         self.0.update(&kv.value);
     }
 
-    /// The checksum of all so far.
+    /// The checksum of the keys added so far.
     #[must_use]
     pub fn sum(&self) -> u32 {
         self.0.digest() as u32
     }
 }
 
-/// Hashes every key as it was at a revision, so that neither later writes nor how far compaction has come make a difference.
+/// Hashes every key as of a revision, so that neither later writes nor the progress of compaction affect the result.
 pub(crate) fn hash_kv(space: &Keyspace<'_>, request: &HashKvRequest) -> Outcome<HashKvResponse> {
     let revision = revision_at(space, request.revision).or_else(refuse)?;
     let mut hash = KeyHash::default();

@@ -1,4 +1,4 @@
-//! Reading a coordination keyspace: keys as they are, and as they were at any revision that compaction left.
+//! MVCC reads of an etcd namespace, at the current revision or any uncompacted one.
 
 use super::span::Span;
 use crate::records::Kind;
@@ -11,19 +11,19 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use storage::{EngineError, View};
 
-/// Keys that a walk through the past looks up together.
+/// Keys that a scan at a past revision looks up together.
 const PAGE_KEYS: usize = 256;
 
-/// What a walk is shown: the key, and what it holds.
+/// A scan's callback, which receives each key and its version.
 pub(crate) type Visit<'v> = &'v mut dyn FnMut(&[u8], Stored) -> ControlFlow<()>;
 
-/// A coordination keyspace at one state of its shard.
+/// An etcd namespace at one state of its shard.
 #[derive(Clone, Copy)]
 pub(crate) struct Keyspace<'a> {
     pub(crate) view: &'a dyn View,
-    /// Its numbers.
+    /// Its revisions and counters.
     pub(crate) head: Head,
-    /// Whether values that lie outside of their keys' records are wanted, too.
+    /// Whether to read large values, which are stored outside their Current records.
     pub(crate) values: bool,
 }
 
@@ -34,23 +34,23 @@ impl<'a> Keyspace<'a> {
         Ok(Keyspace::at(view, head))
     }
 
-    /// The keyspace in `view`, whose numbers are known.
+    /// The keyspace in `view`, with a head that is already read.
     pub(crate) fn at(view: &'a dyn View, head: Head) -> Keyspace<'a> {
         Keyspace { view, head, values: true }
     }
 
-    /// The same for who does not look at values: large ones are not read, and appear empty.
+    /// The same keyspace for callers that ignore values: large ones are not read, and appear empty.
     pub(crate) fn without_values(self) -> Keyspace<'a> {
         Keyspace { values: false, ..self }
     }
 
-    /// What a key holds.
+    /// A key's current version.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Stored>, EngineError> {
         let record = self.view.get(&current_key(key))?;
         record.map(|record| self.resolve(key, &record)).transpose()
     }
 
-    /// What the Current record of a key means.
+    /// Decodes a key's Current record, and reads a large value if `values` is set.
     pub(crate) fn resolve(&self, key: &[u8], record: &Bytes) -> Result<Stored, EngineError> {
         match Current::decode(record)? {
             Current::Inline(stored) => Ok(stored),
@@ -62,13 +62,13 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// What `revision` wrote under a key, when that is not what the key holds at present.
+    /// The version of a key that `revision` wrote, from its Former record.
     fn version(&self, key: &[u8], revision: i64) -> Result<Option<Stored>, EngineError> {
         let former = self.view.get(&former_key(key, revision))?;
         Ok(former.map(|record| Former::decode(&record)).transpose()?.and_then(|former| former.stored))
     }
 
-    /// What `revision` wrote under a key, if compaction left it.
+    /// The version of a key that `revision` wrote, unless compaction has deleted it.
     pub(crate) fn written(&self, key: &[u8], revision: i64) -> Result<Option<Stored>, EngineError> {
         match self.get(key)?.filter(|stored| stored.modified == revision) {
             Some(stored) => Ok(Some(stored)),
@@ -76,7 +76,7 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// What a key held at `revision`; `record` is its Current record, if it exists.
+    /// A key's version as of `revision`. `record` is its Current record, if it exists.
     fn held_at(&self, key: &[u8], record: Option<&Bytes>, revision: i64) -> Result<Option<Stored>, EngineError> {
         if let Some(record) = record {
             let (Current::Inline(stored) | Current::Outside(stored, _)) = Current::decode(record)?;
@@ -94,7 +94,7 @@ impl<'a> Keyspace<'a> {
         Ok(former.filter(|former| !former.deleted).and_then(|former| former.stored))
     }
 
-    /// Shows the keys of a span at `revision`, in order, until `visit` breaks.
+    /// Visits the keys of a span at `revision`, in order, until `visit` breaks.
     pub(crate) fn walk(&self, span: &Span, revision: i64, visit: Visit<'_>) -> Result<(), EngineError> {
         match span {
             Span::One(key) => {
@@ -128,7 +128,7 @@ impl<'a> Keyspace<'a> {
         damage.map_or(Ok(()), Err)
     }
 
-    /// The keys of the past are those that exist and those that were deleted since; both lie in order.
+    /// Merges the current keys with the deleted ones, which are both stored in key order.
     fn walk_past(
         &self,
         mut start: Bytes,
@@ -138,7 +138,7 @@ impl<'a> Keyspace<'a> {
     ) -> Result<(), EngineError> {
         loop {
             let mut page: BTreeMap<Bytes, Option<Bytes>> = BTreeMap::new();
-            let mut whole_until: Option<Bytes> = None;
+            let mut complete_until: Option<Bytes> = None;
             for kind in [Kind::Current, Kind::Deleted] {
                 let mut seen = 0;
                 self.scan(kind, &start, end, &mut |record, value| {
@@ -149,12 +149,12 @@ impl<'a> Keyspace<'a> {
                     if seen < PAGE_KEYS {
                         return ControlFlow::Continue(());
                     }
-                    whole_until = Some(whole_until.take().map_or(key.clone(), |until| until.min(key)));
+                    complete_until = Some(complete_until.take().map_or(key.clone(), |until| until.min(key)));
                     ControlFlow::Break(())
                 })?;
             }
             for (key, record) in &page {
-                if whole_until.as_ref().is_some_and(|until| key > until) {
+                if complete_until.as_ref().is_some_and(|until| key > until) {
                     break;
                 }
                 if let Some(stored) = self.held_at(key, record.as_ref(), revision)?
@@ -163,7 +163,7 @@ impl<'a> Keyspace<'a> {
                     return Ok(());
                 }
             }
-            match whole_until {
+            match complete_until {
                 Some(until) => start = [&until[..], b"\0"].concat().into(),
                 None => return Ok(()),
             }

@@ -1,4 +1,4 @@
-//! Leases: granted, renewed and revoked; a lease takes its keys with it.
+//! Granting, renewing and revoking leases. Revoking a lease deletes its keys.
 
 use super::keyspace::Keyspace;
 use super::leases::Leases;
@@ -19,14 +19,14 @@ use etcd::etcdserverpb::{
 use std::ops::ControlFlow;
 use storage::{EngineError, View};
 
-/// The longest time a lease may have, in seconds, as in etcd.
+/// The maximum TTL of a lease, in seconds, as in etcd.
 const TTL_S_MAX: i64 = 9_000_000_000;
 /// Bytes of effects after which the rest of a lease's keys is left to another revision: some 10,000 keys.
 pub(crate) const REVOKED_BYTES_MAX: usize = 8 << 20;
 /// Bytes of keys that are read for one revision: deleting a key writes it at least five times, so more would not fit.
 const REVOKED_KEYS_BYTES_MAX: usize = REVOKED_BYTES_MAX / 2;
 
-/// The leader's times of leases, read when first asked for.
+/// The leader's lease deadlines, loaded on first use.
 pub(crate) fn leases<'c>(ctx: &'c mut Ctx<'_>) -> Outcome<&'c mut Leases> {
     let txn = ctx.txn()?;
     if txn.overlay.numbers.leases.is_none() {
@@ -61,7 +61,7 @@ pub(crate) fn grant(ctx: &mut Ctx<'_>, request: &LeaseGrantRequest, limits: &Lim
     Ok(LeaseGrantResponse { header: header(head.revision), id, ttl, error: String::new() })
 }
 
-/// Gives a lease its whole time again. An unknown one has none.
+/// Resets a lease to its full TTL. The response for an unknown lease has a TTL of 0.
 pub(crate) fn renew(ctx: &mut Ctx<'_>, id: i64) -> Outcome<LeaseKeepAliveResponse> {
     let revision = Keyspace::open(ctx.txn()?)?.head.revision;
     let ttl = leases(ctx)?.renew(id).unwrap_or(0);
@@ -81,8 +81,8 @@ pub(crate) fn time_to_live(ctx: &mut Ctx<'_>, request: &LeaseTimeToLiveRequest) 
     if let Some(lease) = space.view.get(&lease_key(request.id))? {
         answer.granted_ttl = Lease::decode(&lease)?.ttl_s;
         if request.keys {
-            let (keys, whole) = attached(&space, request.id, ANSWER_BYTES_MAX)?;
-            if !whole {
+            let (keys, is_complete) = attached(&space, request.id, ANSWER_BYTES_MAX)?;
+            if !is_complete {
                 return refuse(Error::RequestTooLarge);
             }
             answer.keys = keys;
@@ -91,7 +91,7 @@ pub(crate) fn time_to_live(ctx: &mut Ctx<'_>, request: &LeaseTimeToLiveRequest) 
     Ok(answer)
 }
 
-/// All leases: their numbers, in the order of these as unsigned ones, and what was granted.
+/// All leases with their granted TTLs, ordered by ID as an unsigned number.
 pub(crate) fn granted(view: &dyn View) -> Result<Vec<(i64, Lease)>, EngineError> {
     let mut leases = Vec::new();
     let mut damage = None;
@@ -112,7 +112,7 @@ pub(crate) fn list(space: &Keyspace<'_>) -> Result<LeaseLeasesResponse, EngineEr
     Ok(LeaseLeasesResponse { header: header(space.head.revision), leases })
 }
 
-/// The keys of a lease, in their order, as far as an answer of `bytes_max` would hold them; and whether these are all.
+/// The keys of a lease, in order, that fit a response of `bytes_max`, and whether the list is complete.
 fn attached(space: &Keyspace<'_>, id: i64, bytes_max: usize) -> Result<(Vec<Bytes>, bool), EngineError> {
     let (mut keys, mut bytes) = (Vec::new(), 0);
     let first = attached_key(id, b"");
@@ -129,18 +129,18 @@ fn attached(space: &Keyspace<'_>, id: i64, bytes_max: usize) -> Result<(Vec<Byte
     Ok((keys, bytes <= bytes_max))
 }
 
-/// Ends a lease and deletes its keys, in their order and in one revision. Of one with very many keys the rest follows: the lease is
-/// over at once, and whoever tends the keyspace comes back to it.
+/// Revokes a lease and deletes its keys, in order and in one revision. If they do not fit, the lease stays with a TTL
+/// of 0, and `tend` deletes the rest in later revisions.
 pub(crate) fn revoke(ctx: &mut Ctx<'_>, id: i64) -> Outcome<LeaseRevokeResponse> {
     if ctx.get(&lease_key(id))?.is_none() {
         return refuse(Error::LeaseNotFound);
     }
     let mut revision = Revision::begin(ctx.txn()?)?;
     let limit = revision.effects_bytes() + REVOKED_BYTES_MAX;
-    let (keys, mut whole) = attached(&revision.keyspace(), id, REVOKED_KEYS_BYTES_MAX)?;
+    let (keys, mut is_complete) = attached(&revision.keyspace(), id, REVOKED_KEYS_BYTES_MAX)?;
     for key in keys {
         if revision.effects_bytes() >= limit {
-            whole = false;
+            is_complete = false;
             break;
         }
         if let Some(before) = revision.present(&key)? {
@@ -151,7 +151,7 @@ pub(crate) fn revoke(ctx: &mut Ctx<'_>, id: i64) -> Outcome<LeaseRevokeResponse>
     leases(ctx)?.remove(id);
     let txn = ctx.txn()?;
     let at = Bytes::copy_from_slice(&lease_key(id));
-    if whole {
+    if is_complete {
         let mut head = Keyspace::open(txn)?.head;
         head.leases = head.leases.saturating_sub(1);
         txn.delete(at);

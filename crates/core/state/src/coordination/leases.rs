@@ -1,7 +1,12 @@
-//! When leases end. The leader keeps this in memory: renewing a lease writes nothing.
+//! Lease deadlines. The leader keeps them in memory, so renewing a lease writes nothing.
 //!
-//! The clock here runs only while the leader could serve those who renew: a leader that was stopped, or cut off, finds no lease
-//! expired that its holder had no chance to renew. A new leader gives every lease its whole time again, so a lease never ends early.
+//! The lease clock runs only while the leader can serve renewals: a leader that was paused or partitioned expires no
+//! lease that its holder had no chance to renew. A new leader resets every lease to its full TTL, so a lease never
+//! expires early.
+//!
+//! Invariants, for every lease:
+//! - `(due_ms, id)` is in `due`, and `due_ms` ≤ `until_ms`.
+//! - A renewal never decreases `until_ms`.
 
 use super::keyspace::Keyspace;
 use super::lease;
@@ -14,7 +19,7 @@ use storage::EngineError;
 pub(crate) struct Leases {
     now_ms: u64,
     held: BTreeMap<i64, Held>,
-    /// When to look at each lease again: not after its end. Renewing leaves this as it is.
+    /// When to check each lease next, never after its deadline. A renewal does not update this.
     due: BTreeSet<(u64, i64)>,
 }
 
@@ -22,12 +27,12 @@ pub(crate) struct Leases {
 struct Held {
     ttl_s: i64,
     until_ms: u64,
-    /// Its place in `due`.
+    /// Its time in `due`.
     due_ms: u64,
 }
 
 impl Leases {
-    /// Every lease of the keyspace, with its whole time before it.
+    /// Loads every lease, each with its full TTL.
     pub(crate) fn load(space: &Keyspace<'_>) -> Result<Leases, EngineError> {
         let mut leases = Leases::default();
         lease::granted(space.view)?.into_iter().for_each(|(id, lease)| leases.insert(id, lease.ttl_s));
@@ -44,14 +49,17 @@ impl Leases {
     /// A lease was revoked.
     pub(crate) fn remove(&mut self, id: i64) {
         if let Some(held) = self.held.remove(&id) {
-            self.due.remove(&(held.due_ms, id));
+            let was_scheduled = self.due.remove(&(held.due_ms, id));
+            debug_assert!(was_scheduled, "a lease is scheduled at its `due_ms`");
         }
     }
 
-    /// Gives a lease its whole time again, and says how much that is in seconds.
+    /// Resets a lease to its full TTL, and returns the TTL in seconds.
     pub(crate) fn renew(&mut self, id: i64) -> Option<i64> {
         let held = self.held.get_mut(&id)?;
-        held.until_ms = end(self.now_ms, held.ttl_s);
+        let until_ms = end(self.now_ms, held.ttl_s);
+        debug_assert!(until_ms >= held.until_ms, "a renewal never shortens a lease");
+        held.until_ms = until_ms;
         Some(held.ttl_s)
     }
 
@@ -60,12 +68,13 @@ impl Leases {
         self.held.get(&id).map(|held| (held.until_ms.saturating_sub(self.now_ms) / 1000) as i64)
     }
 
-    /// Time went by in which leases could be renewed.
+    /// Advances the lease clock by time in which renewals were possible.
     pub(crate) fn advance(&mut self, ms: u64) {
+        assert!(self.held.len() <= self.due.len(), "every lease is scheduled for an expiry check");
         self.now_ms += ms;
     }
 
-    /// The next lease whose time is over; it stays until it is removed.
+    /// The next expired lease. It is returned again until it is removed.
     pub(crate) fn expired(&mut self) -> Option<i64> {
         while let Some((at, id)) = self.due.first().copied().filter(|(at, _)| *at <= self.now_ms) {
             self.due.remove(&(at, id));
@@ -81,8 +90,8 @@ impl Leases {
     }
 }
 
-/// When a lease ends that gets its whole time now. The clock goes in steps, so now may be later than it says, by one step at most.
-/// One without time has ended already.
+/// The deadline of a lease that gets its full TTL now. The lease clock may lag by one step, which is added. A lease
+/// with a TTL of 0 has already expired.
 fn end(now_ms: u64, ttl_s: i64) -> u64 {
     const STEP_MS_MAX: u64 = STEP_MAX.as_millis() as u64;
     match u64::try_from(ttl_s) {
@@ -114,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_revoked_takes_no_room_until_its_time_is_over() {
+    fn a_revoked_lease_frees_its_memory_at_once() {
         let mut leases = Leases::default();
         for id in 1..=100 {
             leases.insert(id, 1);

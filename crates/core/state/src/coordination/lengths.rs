@@ -6,7 +6,7 @@ use etcd::Error;
 use etcd::etcdserverpb::request_op::Request;
 use etcd::etcdserverpb::{RequestOp, TxnRequest};
 
-/// Refuses a request that looks up what is too long to exist. Keys of watches and permissions are only compared.
+/// Refuses a request that looks up a key or name too long to exist. Keys of watches and permissions are only compared.
 pub(super) fn check(work: &Coordinate) -> Result<(), Error> {
     let fits = match work {
         Coordinate::Range { request, .. } => span_fits(&request.key, &request.range_end),
@@ -24,7 +24,7 @@ fn fits(key: &[u8]) -> bool {
     key.len() <= SHORT_NAME_BYTES
 }
 
-/// Who reads in pages goes on behind the last key, which is that key and a zero byte.
+/// A paging client resumes at the last key plus a zero byte.
 fn span_fits(key: &Bytes, range_end: &Bytes) -> bool {
     let bound_fits = |bound: &Bytes| fits(bound.strip_suffix(b"\0").unwrap_or(bound));
     if range_end.is_empty() { fits(key) } else { bound_fits(key) && bound_fits(range_end) }

@@ -1,15 +1,20 @@
-//! A coordination keyspace: etcd's data model as the state of a shard.
+//! An etcd namespace: etcd's data model as the state of a shard.
 //!
 //! ```text
 //!   Coordinate ─▶ evaluate ─▶ Revision: put, delete ─▶ records 40 to 46 ─▶ one entry, one revision for each request
 //!       └ reads ─▶ read ─▶ Keyspace: get, walk at any revision ─▶ answer        (applied state alone)
 //! ```
 //!
-//! Every request that changes keys is one revision, a number that rises by one. What was before stays readable until compaction.
-//! The answer is the message of etcd's API, encoded; a refusal is the text of an `etcd::Error`.
+//! Every request that changes keys increments the revision by one. Earlier revisions stay readable until compaction.
+//! The reply is the encoded etcd response; a refusal is the text of an `etcd::Error`.
 //!
-//! Invariants: a request that is refused has left nothing; nothing is held in memory for a key that exists; nothing is answered to
-//! someone who may not know it. Not here: which member answers, and the streams of watchers.
+//! Invariants:
+//! - 1 ≤ `collected` ≤ max(`compacted`, 1) ≤ `revision` in the head, and none of them decreases.
+//! - A refused request has no effects.
+//! - No memory is held per key.
+//! - Every request is authorized before it reads or changes keys.
+//!
+//! Not here: which member answers, and watch streams.
 
 mod auth;
 mod compaction;
@@ -59,22 +64,22 @@ use revision::Revision;
 use std::time::Duration;
 use storage::{EngineError, View};
 
-/// What a coordination keyspace accepts.
+/// The limits of an etcd namespace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
     /// Bytes of a request, as it is encoded.
     pub request_bytes: usize,
-    /// Operations of a transaction; those inside another one count against what that leaves over.
+    /// Operations of a transaction. A nested transaction may use the remainder of the enclosing one's limit.
     pub operations: usize,
-    /// Bytes of keys, values and history at which nothing more is added; what was begun below may end above.
+    /// Bytes of keys, values and history at which additions are refused. A request that starts below may end above.
     pub quota_bytes: u64,
-    /// The shortest time a lease gets, in seconds.
+    /// The minimum TTL of a lease, in seconds.
     pub lease_ttl_s_min: i64,
     /// Leases at once: the leader keeps about 100 bytes for each.
     pub leases: u64,
-    /// History that is kept, in revisions; older ones are compacted. `None`: whatever their number.
+    /// History that is kept, in revisions; older ones are compacted. `None`: no limit by count.
     pub keep_revisions: Option<u64>,
-    /// History that is kept, in time; older revisions are compacted. `None`: whatever their age.
+    /// History that is kept, in time; older revisions are compacted. `None`: no limit by age.
     pub keep_history: Option<Duration>,
 }
 
@@ -93,8 +98,8 @@ impl Default for Limits {
     }
 }
 
-/// Answers from applied state alone; `None` for what only the leader's evaluation can answer. The caller has made sure that the view is
-/// recent enough for the level of consistency asked for.
+/// Answers from applied state alone; `None` if the leader must evaluate the request. The caller has checked that the
+/// view is fresh enough for the requested consistency level.
 ///
 /// # Errors
 /// When the engine cannot read.
@@ -167,7 +172,7 @@ pub fn stored_bytes(view: &dyn View) -> Result<u64, EngineError> {
     Ok(Keyspace::open(view)?.head.bytes)
 }
 
-/// Every lease by its number, with the seconds that it was granted. One that has ended, and whose keys are being deleted, has none.
+/// The ID and granted TTL in seconds of every lease. The TTL is 0 while a revoked lease's keys are being deleted.
 ///
 /// # Errors
 /// When the engine cannot read.
@@ -186,10 +191,10 @@ fn status(space: &Keyspace<'_>) -> StatusResponse {
 }
 
 impl ProposalBuilder {
-    /// Evaluates a request to a coordination keyspace.
+    /// Evaluates a request to an etcd namespace.
     ///
     /// # Errors
-    /// When the engine cannot read; the replica is then to be fenced and the builder dropped.
+    /// When the engine cannot read. The caller must then quarantine the replica and drop the builder.
     pub fn coordinate(
         &mut self,
         on: &mut Leading<'_>,
@@ -197,7 +202,10 @@ impl ProposalBuilder {
         limits: &Limits,
         work: &Coordinate,
     ) -> Result<Evaluated, EngineError> {
-        self.run(on, env, |ctx| evaluate(ctx, limits, work))
+        let evaluated = self.run(on, env, |ctx| evaluate(ctx, limits, work))?;
+        let is_refused = matches!(evaluated.reply, Reply::Error(_));
+        debug_assert!(!(is_refused && evaluated.effects), "a refused etcd request has no effects");
+        Ok(evaluated)
     }
 }
 
@@ -227,7 +235,7 @@ fn evaluate(ctx: &mut Ctx<'_>, limits: &Limits, asked: &Coordinate) -> Outcome {
         Coordinate::LeaseRevoke(request) => lease::revoke(ctx, request.id).map(encode),
         Coordinate::LeaseRenew(id) => lease::renew(ctx, *id).map(encode),
         Coordinate::LeaseTimeToLive(request) => lease::time_to_live(ctx, request).map(encode),
-        Coordinate::Auth(request) if !request.is_read() => whole(ctx, |txn| auth::change(txn, request)),
+        Coordinate::Auth(request) if !request.is_read() => atomically(ctx, |txn| auth::change(txn, request)),
         Coordinate::Auth(_)
         | Coordinate::As { .. }
         | Coordinate::Outline { .. }
@@ -256,7 +264,7 @@ pub fn validate(work: &Coordinate, limits: &Limits) -> Result<(), Error> {
     }
 }
 
-/// What can be refused before it is looked at what the keyspace holds. Gives the keyspace's numbers.
+/// Checks a request's form, the quota and the caller's permissions. Returns the keyspace's head.
 fn check(ctx: &mut Ctx<'_>, limits: &Limits, caller: Option<&Caller>, work: &Coordinate) -> Outcome<Head> {
     if !ctx.env.large_values {
         lengths::check(work).or_else(refuse)?;
@@ -270,9 +278,9 @@ fn check(ctx: &mut Ctx<'_>, limits: &Limits, caller: Option<&Caller>, work: &Coo
     Ok(space.head)
 }
 
-/// Carries out changes as one revision, or none of them when their effects turn out too large.
+/// Runs `changes` as one revision, and undoes them if they fail, as when their effects are too large.
 fn revise<T>(ctx: &mut Ctx<'_>, changes: impl FnOnce(&mut Revision<'_, '_>) -> Outcome<T>) -> Outcome<T> {
-    whole(ctx, |txn| {
+    atomically(ctx, |txn| {
         let mut revision = Revision::begin(txn)?;
         let answer = changes(&mut revision)?;
         revision.commit();
@@ -280,8 +288,8 @@ fn revise<T>(ctx: &mut Ctx<'_>, changes: impl FnOnce(&mut Revision<'_, '_>) -> O
     })
 }
 
-/// Carries out changes, or none of them when they are refused.
-fn whole<T>(ctx: &mut Ctx<'_>, changes: impl FnOnce(&mut Txn<'_>) -> Outcome<T>) -> Outcome<T> {
+/// Runs `changes`, and undoes them if they fail.
+fn atomically<T>(ctx: &mut Ctx<'_>, changes: impl FnOnce(&mut Txn<'_>) -> Outcome<T>) -> Outcome<T> {
     let txn = ctx.txn()?;
     txn.save();
     let outcome = changes(txn);
@@ -302,7 +310,7 @@ fn encode(message: impl prost::Message) -> Reply {
     Reply::Bulk(message.encode_to_vec().into())
 }
 
-/// The header of an answer, as far as the keyspace knows it.
+/// A response header with only the revision set.
 fn header(revision: i64) -> Option<ResponseHeader> {
     Some(ResponseHeader { revision, ..ResponseHeader::default() })
 }

@@ -32,7 +32,7 @@ pub(crate) struct Outline {
     base: i64,
     /// The operations that have ended.
     operations: u32,
-    /// What they wrote. Kept only if lists may be left out.
+    /// The key ranges that they wrote. Kept only if lists may be left out.
     changed: Vec<KeyRange>,
     deferred: Listings,
     deferred_bytes: usize,

@@ -40,8 +40,8 @@ fn size(kv: &KeyValue) -> usize {
 
 fn in_key_order(space: &Keyspace<'_>, request: &PageRequest) -> Result<Vec<KeyValue>, EngineError> {
     let PageRequest { listing, after, bytes: bytes_max } = request;
-    let whole = Span::new(&listing.range.key, &listing.range.range_end);
-    let Some(span) = after.as_ref().map_or(Some(whole.clone()), |after| whole.behind(&after.key)) else {
+    let full = Span::new(&listing.range.key, &listing.range.range_end);
+    let Some(span) = after.as_ref().map_or(Some(full.clone()), |after| full.behind(&after.key)) else {
         return Ok(Vec::new());
     };
     let space = if listing.range.keys_only { space.without_values() } else { *space };

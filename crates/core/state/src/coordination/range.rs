@@ -14,12 +14,12 @@ use etcd::mvccpb::KeyValue;
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
-/// What a key takes in an answer besides its name and value, in bytes, roughly.
+/// The approximate overhead of a key in a response, in bytes.
 const KEY_OVERHEAD_BYTES: usize = 32;
 
 /// The revision that a request asks for: 0 or less is the present.
 ///
-/// Errors when it does not exist yet, or any more.
+/// Fails for a future or compacted revision.
 pub(crate) fn revision_at(space: &Keyspace<'_>, revision: i64) -> Result<i64, Error> {
     match revision {
         ..=0 => Ok(space.head.revision),
@@ -29,7 +29,7 @@ pub(crate) fn revision_at(space: &Keyspace<'_>, revision: i64) -> Result<i64, Er
     }
 }
 
-/// Whether a request is one that can be answered, whatever the keyspace holds.
+/// Validates a request, independently of the stored state.
 pub(crate) fn check(request: &RangeRequest) -> Result<(), Error> {
     if request.key.is_empty() {
         return Err(Error::EmptyKey);
@@ -38,8 +38,8 @@ pub(crate) fn check(request: &RangeRequest) -> Result<(), Error> {
     if known { Ok(()) } else { Err(Error::InvalidSortOption) }
 }
 
-/// Answers a request. With `page_bytes` the answer ends after about so many bytes with `more` set, and counts only what it
-/// passed; without, it is whole, or its keys are left to `outline`.
+/// Answers a request. With `page_bytes`, the response ends after about that many bytes with `more` set, and counts only
+/// the keys visited. Without it, the response is complete, or `outline` defers its keys.
 pub(crate) fn range(
     space: &Keyspace<'_>,
     request: &RangeRequest,
@@ -71,7 +71,7 @@ pub(crate) fn range(
                 return ControlFlow::Break(());
             }
             if space.values && found.is_full() {
-                // What lies behind is only counted: its values may be more than fit into memory.
+                // The remaining keys are only counted: their values might not fit in memory.
                 next = span.behind(key).map(|rest| (space.without_values(), rest));
                 return ControlFlow::Break(());
             }
@@ -115,7 +115,7 @@ pub(super) fn candidates_max(request: &RangeRequest) -> usize {
     match Order::of(request) {
         _ if limit == 0 => usize::MAX,
         None => limit,
-        // A quirk of etcd: without a direction, it orders only what the limit and one more let through.
+        // A quirk of etcd: without a direction, it sorts only the first `limit + 1` keys.
         Some(_) if request.sort_order() == SortOrder::None && !is_filtered(request) => limit + 1,
         Some(_) => usize::MAX,
     }
@@ -145,7 +145,7 @@ pub(super) fn passes(request: &RangeRequest, modified: i64, created: i64) -> boo
         && within(created, request.min_create_revision, request.max_create_revision)
 }
 
-/// An order other than that of the keys.
+/// A sort order other than ascending by key.
 #[derive(Clone, Copy)]
 pub(super) struct Order {
     by: SortTarget,
@@ -175,24 +175,24 @@ impl Order {
     }
 }
 
-/// What an answer will hold: never more than twice the limit at once.
+/// The candidate keys of a response: at most twice the limit, or `PRUNED_MIN`, at once.
 struct Found {
     kvs: Vec<KeyValue>,
     bytes: usize,
     /// 0 for none.
     limit: usize,
-    /// Keys that are looked at before they are put into order.
+    /// The most keys that are considered for sorting.
     most: usize,
     order: Option<Order>,
 }
 
 impl Found {
-    /// Whether no key that comes can be part of the answer.
+    /// Whether no further key can be part of the response.
     fn is_full(&self) -> bool {
         self.kvs.len() >= self.most
     }
 
-    /// Takes a key in; false when the limit left it out.
+    /// Adds a key. Returns false if the limit dropped any key.
     fn take(&mut self, key: &[u8], mut stored: Stored, keys_only: bool) -> bool {
         let by_value = self.order.is_some_and(Order::is_by_value);
         if keys_only && !by_value {
@@ -209,7 +209,7 @@ impl Found {
         true
     }
 
-    /// Brings what was found into order and leaves out what exceeds the limit; whether there was any.
+    /// Sorts the keys and truncates them to the limit. Returns whether any were dropped.
     fn cut(&mut self) -> bool {
         if let Some(order) = self.order {
             self.kvs.sort_by(|a, b| order.compare(a, b));
@@ -223,10 +223,10 @@ impl Found {
     }
 }
 
-/// Keys that are collected at least before they are put into order to leave some out.
+/// The fewest keys that are collected before they are sorted and truncated.
 const PRUNED_MIN: usize = 64;
 
-/// What keys and values of so many bytes count in an answer.
+/// The size that `bytes` of key and value count as in a response.
 pub(crate) fn weight(bytes: usize) -> usize {
     bytes + KEY_OVERHEAD_BYTES
 }

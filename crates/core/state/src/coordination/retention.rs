@@ -15,7 +15,7 @@ use privacy::Selector;
 use std::ops::ControlFlow;
 use storage::EngineError;
 
-/// Notes within the longest life. A key outlives its rule by up to one interval between them.
+/// Notes per maximum age. A key outlives its rule by up to one interval between notes.
 const NOTES: u64 = 32;
 /// How long notes may lie in the future, in milliseconds.
 const FUTURE_NOTES_MS: u64 = 3_600_000;
@@ -77,7 +77,7 @@ fn redate_future_notes(notes: &mut [Vec<Note>], since_ms: &mut Option<u64>, now_
     }
 }
 
-/// Takes one step of a pass, and returns the key at which it goes on.
+/// Takes one step of a pass, and returns the key to resume at.
 fn delete_old_keys(txn: &mut Txn<'_>, pass: &RetentionPass, max: usize) -> Result<Option<Bytes>, EngineError> {
     let end = Some(Bytes::copy_from_slice(&successor(pass.selector.prefix()))).filter(|end| !end.is_empty());
     let (mut old, mut visited, mut next) = (Vec::new(), 0, None);

@@ -1,4 +1,4 @@
-//! Writing a coordination keyspace: all changes of one request become one revision.
+//! Writing an etcd namespace: all changes of one request become one revision.
 
 use super::keyspace::Keyspace;
 use crate::records::coordination::{
@@ -9,19 +9,19 @@ use crate::txn::Txn;
 use bytes::Bytes;
 use storage::EngineError;
 
-/// The revision that a request writes, as it grows. One without changes leaves no trace.
+/// The revision that a request is building. A revision without changes writes nothing.
 pub(crate) struct Revision<'t, 'a> {
     txn: &'t mut Txn<'a>,
-    /// As before this revision, but for the count of bytes.
+    /// The head before this revision, except for the byte count.
     head: Head,
     /// The value of the revision's record.
     changes: Vec<u8>,
 }
 
-/// What a key holds, as it is stored.
+/// A key's Current record.
 pub(crate) struct Present {
     record: Bytes,
-    /// All but the value, when that lies outside.
+    /// The version, without its value if that is stored outside the record.
     head: Stored,
     outside: Option<u64>,
 }
@@ -33,22 +33,22 @@ impl<'t, 'a> Revision<'t, 'a> {
         Ok(Revision::after(txn, head))
     }
 
-    /// The same for who knows the keyspace's numbers.
+    /// Like `begin`, with a head that is already read.
     pub(crate) fn after(txn: &'t mut Txn<'a>, head: Head) -> Revision<'t, 'a> {
         Revision { txn, head, changes: Vec::new() }
     }
 
-    /// The number it will have.
+    /// This revision's number.
     fn number(&self) -> i64 {
         self.head.revision + 1
     }
 
-    /// The number that an answer names: this revision's if it changed something.
+    /// The revision for a response header: this one if it has changes, else the previous one.
     pub(crate) fn reached(&self) -> i64 {
         if self.changes.is_empty() { self.head.revision } else { self.number() }
     }
 
-    /// The keyspace with what was changed so far.
+    /// The keyspace including the changes so far.
     pub(crate) fn keyspace(&self) -> Keyspace<'_> {
         let head = Head { revision: self.reached(), ..self.head };
         Keyspace::at(&*self.txn, head)
@@ -59,7 +59,7 @@ impl<'t, 'a> Revision<'t, 'a> {
         self.txn.draft.size() + self.changes.len()
     }
 
-    /// What a key holds.
+    /// A key's Current record, if it exists.
     pub(crate) fn present(&self, key: &[u8]) -> Result<Option<Present>, EngineError> {
         let Some(record) = self.txn.get(&current_key(key))? else { return Ok(None) };
         let (head, outside) = match Current::decode(&record)? {
@@ -69,8 +69,8 @@ impl<'t, 'a> Revision<'t, 'a> {
         Ok(Some(Present { record, head, outside }))
     }
 
-    /// The same with its value, wherever that lies.
-    pub(crate) fn whole(&self, key: &[u8], present: &Present) -> Result<Stored, EngineError> {
+    /// A key's version with its value, wherever that is stored.
+    pub(crate) fn with_value(&self, key: &[u8], present: &Present) -> Result<Stored, EngineError> {
         self.keyspace().resolve(key, &present.record)
     }
 
@@ -102,7 +102,7 @@ impl<'t, 'a> Revision<'t, 'a> {
         let (replaced, mut freed) = self.retire(key, before);
         let at = former_key(key, number);
         if replaced == number {
-            // A transaction inside wrote the key in this very revision: watchers are to see that, too.
+            // A nested transaction wrote the key in this same revision, and watchers must see that put, too.
             let record = Former::encode_deleted(self.txn.get(&at)?.as_ref());
             self.txn.put(at, record);
         } else {
@@ -117,12 +117,12 @@ impl<'t, 'a> Revision<'t, 'a> {
         Ok(())
     }
 
-    /// Keeps what a key held for readers of the past. Says which revision had written it and how much compaction will free.
+    /// Moves a key's version into history. Returns its revision, and the bytes that compacting it will free.
     fn retire(&mut self, key: &[u8], before: &Present) -> (i64, u64) {
         let at = former_key(key, before.head.modified);
         self.head.bytes = self.head.bytes.saturating_sub(size(&current_key(key), &before.record));
         let freed = match before.outside {
-            // It lies there already.
+            // A large value already has its Former record.
             Some(bytes) => size(&at, &before.head.encode()) + bytes,
             None => {
                 let freed = size(&at, &before.record);
@@ -150,7 +150,7 @@ impl<'t, 'a> Revision<'t, 'a> {
         }
     }
 
-    /// Ends it, and says which revision the keyspace has reached.
+    /// Writes the revision if it has changes, and returns the keyspace's revision.
     pub(crate) fn commit(mut self) -> i64 {
         let reached = self.reached();
         if !self.changes.is_empty() {
@@ -163,7 +163,7 @@ impl<'t, 'a> Revision<'t, 'a> {
     }
 }
 
-/// What a record counts against the quota, bytes.
+/// A record's size for the quota, in bytes.
 pub(crate) fn size(key: &[u8], value: &[u8]) -> u64 {
     (key.len() + value.len()) as u64
 }

@@ -1,9 +1,9 @@
-//! Which keys a request means, as etcd's clients say it.
+//! Key ranges, as etcd's `key` and `range_end` express them.
 
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// One key, or all from one key on up to another.
+/// A single key or a key range.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Span {
     /// This key.
@@ -12,11 +12,11 @@ pub(crate) enum Span {
     Range { start: Bytes, end: Option<Bytes> },
 }
 
-/// The end of a range that has none.
+/// The `range_end` of an unbounded range.
 const TO_THE_LAST: &[u8] = b"\0";
 
 impl Span {
-    /// What `key` and `range_end` mean together.
+    /// The span of a request's `key` and `range_end`.
     pub(crate) fn new(key: &Bytes, range_end: &Bytes) -> Span {
         match &range_end[..] {
             b"" => Span::One(key.clone()),
@@ -25,7 +25,7 @@ impl Span {
         }
     }
 
-    /// What of it lies behind one of its keys, unless that is all there is.
+    /// The rest of a range after `key`; `None` for a single key.
     pub(crate) fn behind(&self, key: &[u8]) -> Option<Span> {
         let Span::Range { end, .. } = self else { return None };
         Some(Span::Range { start: [key, b"\0"].concat().into(), end: end.clone() })
@@ -49,7 +49,7 @@ impl Span {
         }
     }
 
-    /// The first key, and the first one behind it if there is any.
+    /// The inclusive start and the exclusive end, if any.
     fn into_range(self) -> (Bytes, Option<Bytes>) {
         match self {
             Span::One(key) => {
@@ -60,7 +60,7 @@ impl Span {
         }
     }
 
-    /// Whether others, taken together, hold every key that this one may hold.
+    /// Whether the union of `others` contains this span.
     pub(crate) fn is_covered_by(&self, mut others: impl Iterator<Item = Span>) -> bool {
         let (start, end) = match self {
             Span::One(key) => return others.any(|span| span.has(key)),
@@ -86,14 +86,14 @@ impl Span {
     }
 }
 
-/// Keys that deletions of a transaction cover: disjoint ranges by where they start. However many there are, asking stays cheap.
+/// The keys that a transaction deletes, as disjoint ranges ordered by start. A lookup is logarithmic.
 ///
-/// A deletion up to the last key covers nothing: etcd lets a transaction put behind it, and so do we.
+/// An unbounded deletion covers nothing, because etcd lets a transaction put keys into it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cover(BTreeMap<Bytes, Bytes>);
 
 impl Cover {
-    /// Takes a span in.
+    /// Adds a span.
     pub(crate) fn add(&mut self, span: Span) {
         match span {
             Span::Range { end: None, .. } => {}
@@ -123,7 +123,7 @@ impl Cover {
         self.0.insert(start, end);
     }
 
-    /// Takes in all that another one covers.
+    /// Adds all ranges of `other`.
     pub(crate) fn extend(&mut self, other: Cover) {
         other.0.into_iter().for_each(|(start, end)| self.add_range(start, end));
     }

@@ -6,9 +6,9 @@
 //!   users      users/NAME   …          their format and version, and each of them
 //! ```
 //!
-//! Nodes decide on, and hand each other, the whole of either. A change writes the keys that differ, as one revision.
+//! Nodes evaluate and exchange each document as a whole. A change writes the keys that differ, as one revision.
 //!
-//! Until its level allows this keyspace, a cluster keeps each of the two as one plain record, which earlier versions read.
+//! Until the cluster version allows this keyspace, each document is one plain record, which earlier releases read.
 
 use super::keyspace::Keyspace;
 use super::revision::Revision;
@@ -26,16 +26,16 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use storage::{EngineError, View};
 
-/// What the keys of the cluster map begin with. No client reads any others.
+/// The prefix of the cluster map's keys. Clients can read no other keys.
 pub(super) const MAP_PREFIX: &str = "/";
-/// What the keys of the users begin with, and the key of what they have in common.
+/// The prefix of the users' keys, and the key of their common header.
 const USERS_PREFIX: &str = "users";
-/// A longer name of a user stands in its key as its SHA-256.
+/// A longer user name is replaced in its key by its SHA-256.
 const NAME_BYTES_MAX: usize = 256;
 
 type Keys = BTreeMap<Bytes, Bytes>;
 
-/// What the system shard holds.
+/// A document of the system shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Document {
     /// The cluster map, as JSON.
@@ -45,7 +45,7 @@ pub enum Document {
 }
 
 impl Document {
-    /// All of it; `None` until it is written.
+    /// Reads the whole document; `None` until it is written.
     ///
     /// # Errors
     /// When the engine cannot read.
@@ -61,21 +61,21 @@ impl Document {
         self.join(&keys).map(Some).ok_or_else(|| damaged("the keys of the system shard do not fit together"))
     }
 
-    /// Replaces it.
-    pub(crate) fn write(self, txn: &mut Txn<'_>, whole: Bytes) -> Result<(), EngineError> {
+    /// Replaces the document.
+    pub(crate) fn write(self, txn: &mut Txn<'_>, encoded: Bytes) -> Result<(), EngineError> {
         let head = Keyspace::open(txn)?.head;
         if !is_in_use(&head) {
-            txn.put(Bytes::from_static(self.plain_key()), whole);
+            txn.put(Bytes::from_static(self.plain_key()), encoded);
             return Ok(());
         }
         let mut revision = Revision::after(txn, head);
-        self.revise(&mut revision, &whole)?;
+        self.revise(&mut revision, &encoded)?;
         revision.commit();
         Ok(())
     }
 
-    fn revise(self, revision: &mut Revision<'_, '_>, whole: &Bytes) -> Result<(), EngineError> {
-        let wanted = self.split(whole).ok_or_else(|| damaged("a record of the system shard does not decode"))?;
+    fn revise(self, revision: &mut Revision<'_, '_>, encoded: &Bytes) -> Result<(), EngineError> {
+        let wanted = self.split(encoded).ok_or_else(|| damaged("a record of the system shard does not decode"))?;
         let held = self.keys(&revision.keyspace())?;
         for key in held.keys().filter(|key| !wanted.contains_key(*key)) {
             if let Some(before) = revision.present(key)? {
@@ -102,11 +102,11 @@ impl Document {
         Ok(keys)
     }
 
-    fn split(self, whole: &Bytes) -> Option<Keys> {
+    fn split(self, encoded: &Bytes) -> Option<Keys> {
         match self {
-            Document::Map => split_json(whole),
+            Document::Map => split_json(encoded),
             Document::Users => {
-                let users = Users::decode(whole).ok()?;
+                let users = Users::decode(encoded).ok()?;
                 let each = users.parts().map(|(name, user)| (key_of_user(&name), user));
                 Some(each.chain([(USERS_PREFIX.into(), users.head())]).collect())
             }
@@ -123,7 +123,7 @@ impl Document {
         }
     }
 
-    /// Where it stands as one record.
+    /// The key of its plain record.
     fn plain_key(self) -> &'static [u8] {
         match self {
             Document::Map => b"/polder/map",
@@ -132,7 +132,7 @@ impl Document {
     }
 }
 
-/// Whether the documents are keys.
+/// Whether the documents are stored as etcd keys rather than plain records.
 fn is_in_use(head: &Head) -> bool {
     head.revision > Head::default().revision
 }
@@ -145,7 +145,7 @@ fn key_of_user(name: &[u8]) -> Bytes {
     [USERS_PREFIX.as_bytes(), b"/", name].concat().into()
 }
 
-/// Knows no field by name, so that those of later versions are kept like all others.
+/// Uses no field names, so that the fields of later releases are preserved.
 fn split_json(json: &[u8]) -> Option<Keys> {
     let is_table = |rows: &Map<_, _>| !rows.is_empty() && rows.keys().all(|row| row.parse::<u64>().is_ok());
     let mut keys = Keys::new();
@@ -192,7 +192,8 @@ fn push_field(json: &mut Vec<u8>, name: &str, value: &[u8]) -> Option<()> {
 }
 
 impl ProposalBuilder {
-    /// Replaces the cluster map by what `change` makes of it; `None` leaves it as it is, and an error is the line of the reply.
+    /// Replaces the cluster map with the result of `change`. `None` leaves it unchanged, and an error becomes the
+    /// reply.
     ///
     /// # Errors
     /// As `evaluate`.
@@ -213,7 +214,8 @@ impl ProposalBuilder {
         })
     }
 
-    /// Turns the plain records into the first revision of the keyspace, once there is a map. For a cluster whose level allows that.
+    /// Turns the plain records into the keyspace's first revision, once there is a map. The cluster version must allow
+    /// it.
     ///
     /// # Errors
     /// As `evaluate`.
@@ -222,12 +224,12 @@ impl ProposalBuilder {
             let txn = ctx.txn()?;
             let mut plain = Vec::new();
             for document in [Document::Map, Document::Users] {
-                plain.extend(txn.get(document.plain_key())?.map(|whole| (document, whole)));
+                plain.extend(txn.get(document.plain_key())?.map(|encoded| (document, encoded)));
             }
             if matches!(plain[..], [(Document::Map, _), ..]) {
                 plain.iter().for_each(|(document, _)| txn.delete(Bytes::from_static(document.plain_key())));
                 let mut revision = Revision::begin(txn)?;
-                plain.iter().try_for_each(|(document, whole)| document.revise(&mut revision, whole))?;
+                plain.iter().try_for_each(|(document, encoded)| document.revise(&mut revision, encoded))?;
                 revision.commit();
             }
             Ok(Reply::Null)

@@ -1,5 +1,5 @@
-//! What the leader does by itself: it ends leases whose time is over, draws the line of compaction as the settings say, and deletes
-//! what lies behind it.
+//! The leader's background work on an etcd namespace: lease expiry, automatic compaction, and deletion of compacted
+//! history.
 
 use super::keyspace::Keyspace;
 use super::{Limits, compaction, lease};
@@ -15,46 +15,47 @@ use etcd::etcdserverpb::CompactionRequest;
 use std::time::Duration;
 use storage::EngineError;
 
-/// Records that one step of compaction deletes, about, while nobody writes.
+/// About how many records one step of compaction deletes without concurrent writes.
 const COLLECTED_MIN: usize = 2_000;
-/// And at most, however much is written: some tens of milliseconds of the shard's time.
+/// The most that it deletes under any write load: some tens of milliseconds of the shard's time.
 const COLLECTED_MAX: usize = 50_000;
-/// Leases that one step ends.
-const ENDED_MAX: usize = 200;
-/// Parts of the time that history is kept, after each of which the revision is noted.
+/// The most leases that one step expires.
+const EXPIRED_MAX: usize = 200;
+/// How often the revision is noted per period of kept history.
 const NOTES: u64 = 10;
-/// The longest time between two steps that counts as time in which the holders of leases were served: after a longer one this process
-/// was stopped, or evaluated nothing, and nobody could renew.
+/// The most that one step advances the lease clock. A longer gap means that this process was paused or evaluated
+/// nothing, so holders could not renew.
 pub(crate) const STEP_MAX: Duration = Duration::from_millis(500);
 
-/// Since when the leader may count time, and what it knows of itself.
+/// The leader's inputs to one step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Watched {
     /// Time since the last step.
     pub elapsed: Duration,
-    /// Whether it is certain to lead at this moment: else no lease ends.
+    /// Whether its leadership is certain right now. Otherwise no lease expires.
     pub leads: bool,
     /// Records that were written since the last step.
     pub written: usize,
 }
 
-/// What a step left.
+/// The work that remains after a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Tended {
     /// There is more to delete.
     pub more: bool,
-    /// A lease is over, and the leader has to prove that it leads before it may end it.
+    /// A lease has expired, and the leader must confirm its leadership before revoking it.
     pub doubt: bool,
 }
 
-/// Which revision the keyspace had when, the oldest first. It is kept with the keyspace and told by the shard's time, which both go on
-/// whoever leads: however short each reign is, history grows old.
+/// Timestamped revisions, oldest first. They are stored in the keyspace and use the shard's time, so history ages
+/// however often the leader changes.
 struct History(Vec<Note>);
 
 impl History {
-    /// Notes the revision of the moment, unless one was noted a moment ago, and forgets what is at least `keep` old. The newest revision of
-    /// that. Time since the last note counts as two parts of `keep` at most: a leader whose clock is far ahead ends no history.
-    fn go_on(&mut self, present: Note, keep: Duration) -> Option<i64> {
+    /// Notes the current revision unless the last note is recent, drops the notes that are at least `keep` old, and
+    /// returns the newest dropped revision. Time since the last note counts as at most two intervals, so that a leader
+    /// whose clock is far ahead compacts nothing early.
+    fn advance(&mut self, present: Note, keep: Duration) -> Option<i64> {
         let keep_ms = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
         let part_ms = keep_ms / NOTES;
         let unseen = self.0.last().map_or(0, |last| present.time_ms.saturating_sub(last.time_ms));
@@ -70,7 +71,7 @@ impl History {
 }
 
 impl ProposalBuilder {
-    /// Takes one step of the keyspace's own work.
+    /// Takes one step of background work.
     ///
     /// # Errors
     /// When the engine cannot read.
@@ -83,9 +84,9 @@ impl ProposalBuilder {
     ) -> Result<Tended, EngineError> {
         let mut tended = Tended::default();
         self.run(on, env, |ctx| {
-            tended.doubt = end_leases(ctx, watched)?;
-            draw_line(ctx, limits)?;
-            // Twice what was written, so that history which is compacted is gone sooner than more comes.
+            tended.doubt = expire_leases(ctx, watched)?;
+            auto_compact(ctx, limits)?;
+            // Twice the write rate, so that deletion outpaces new history.
             let budget = (COLLECTED_MIN + 2 * watched.written).min(COLLECTED_MAX);
             tended.more = compaction::collect(ctx.txn()?, budget)?;
             Ok(Reply::Null)
@@ -94,11 +95,10 @@ impl ProposalBuilder {
     }
 }
 
-/// Ends leases whose time is over; whether it had to leave them because leadership is in doubt. What does not fit one entry is left to
-/// the next step.
-fn end_leases(ctx: &mut Ctx<'_>, watched: Watched) -> Outcome<bool> {
+/// Revokes expired leases, as far as they fit one entry. Returns whether unconfirmed leadership prevented that.
+fn expire_leases(ctx: &mut Ctx<'_>, watched: Watched) -> Outcome<bool> {
     lease::leases(ctx)?.advance(watched.elapsed.min(STEP_MAX).as_millis() as u64);
-    for _ in 0..ENDED_MAX {
+    for _ in 0..EXPIRED_MAX {
         let Some(id) = lease::leases(ctx)?.expired() else { return Ok(false) };
         if !watched.leads {
             return Ok(true);
@@ -108,7 +108,7 @@ fn end_leases(ctx: &mut Ctx<'_>, watched: Watched) -> Outcome<bool> {
         }
         match lease::revoke(ctx, id) {
             Ok(_) => {}
-            // It is gone already.
+            // The lease is already deleted.
             Err(Stop::Reply(_)) => lease::leases(ctx)?.remove(id),
             Err(stop) => return Err(stop),
         }
@@ -116,7 +116,7 @@ fn end_leases(ctx: &mut Ctx<'_>, watched: Watched) -> Outcome<bool> {
     Ok(false)
 }
 
-fn draw_line(ctx: &mut Ctx<'_>, limits: &Limits) -> Outcome<()> {
+fn auto_compact(ctx: &mut Ctx<'_>, limits: &Limits) -> Outcome<()> {
     let time_ms = ctx.env.now_ms;
     let txn = ctx.txn()?;
     let head = Keyspace::open(txn)?.head;
@@ -136,16 +136,16 @@ fn draw_line(ctx: &mut Ctx<'_>, limits: &Limits) -> Outcome<()> {
     Ok(())
 }
 
-/// Revisions that automatic compaction by count forgets at once, at least.
+/// The fewest revisions that automatic compaction by count removes at once.
 const COMPACTED_MIN: i64 = 1_000;
 
-/// The newest revision that is as old as history may become. It is told once.
+/// The newest revision that is at least `keep` old. Each is returned once.
 fn outdated(txn: &mut Txn<'_>, head: &Head, time_ms: u64, keep: Duration) -> Outcome<Option<i64>> {
     let stored = txn.get(&NOTES_KEY)?.unwrap_or_else(|| Note::encode_all(&[]));
     let mut history = History(Note::decode_all(&stored)?);
     // Without any history that could grow old, an idle keyspace writes nothing.
     let found = if head.revision > head.compacted.max(1) {
-        history.go_on(Note { time_ms, revision: head.revision }, keep)
+        history.advance(Note { time_ms, revision: head.revision }, keep)
     } else {
         history.0.clear();
         None
@@ -168,7 +168,7 @@ mod tests {
         let mut found = Vec::new();
         for second in 0..250 {
             let present = Note { time_ms: second * 1000, revision: second as i64 };
-            found.extend(history.go_on(present, Duration::from_secs(100)).map(|revision| (second, revision)));
+            found.extend(history.advance(present, Duration::from_secs(100)).map(|revision| (second, revision)));
             assert!(history.0.len() <= 11);
         }
         assert_eq!(found[..3], [(100, 0), (110, 10), (120, 20)]);
@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn a_clock_that_jumps_ahead_ends_no_history() {
         let (mut history, keep) = (History(Vec::new()), Duration::from_secs(100));
-        let mut at = |second: u64| history.go_on(Note { time_ms: second * 1000, revision: second as i64 }, keep);
+        let mut at = |second: u64| history.advance(Note { time_ms: second * 1000, revision: second as i64 }, keep);
         assert_eq!([0, 10, 20].map(&mut at), [None; 3]);
         let day = 86_400;
         let found = (0..=8).map(|n| at(day + 10 * n)).collect::<Vec<_>>();

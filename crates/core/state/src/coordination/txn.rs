@@ -1,7 +1,7 @@
 //! Txn: compares decide which operations run; all of them are one revision, or nothing happens.
 //!
-//! Compares of transactions inside are decided on the state before any write, as etcd does: the path through the tree is known,
-//! and everything on it is checked, before the first change.
+//! As in etcd, the compares of nested transactions see the state before any write. The path through the tree is
+//! decided, and all its operations are checked, before the first change.
 
 use super::keyspace::Keyspace;
 use super::outline::Outline;
@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use storage::EngineError;
 
-/// Whether a transaction can be run, whatever the keyspace holds.
+/// Validates a transaction, independently of the stored state.
 pub(crate) fn check(request: &TxnRequest, limits: &Limits) -> Result<(), Error> {
     check_ops(request, limits.operations)?;
     writes_of(&request.success)?;
@@ -30,7 +30,7 @@ pub(crate) fn check(request: &TxnRequest, limits: &Limits) -> Result<(), Error> 
     Ok(())
 }
 
-/// The operations of a level count against what the level above left over.
+/// A nested transaction may use the remainder of the enclosing one's limit.
 fn check_ops(request: &TxnRequest, allowed: usize) -> Result<(), Error> {
     let most = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = allowed.checked_sub(most).ok_or(Error::TooManyOps)?;
@@ -46,8 +46,8 @@ fn check_ops(request: &TxnRequest, allowed: usize) -> Result<(), Error> {
     })
 }
 
-/// What a branch puts and deletes. No key may be put twice in one, nor put where the branch deletes; what excludes each other may
-/// name the same keys.
+/// The keys that a branch puts and deletes. It may not put a key twice, nor put a key that it deletes. Mutually
+/// exclusive branches may name the same keys.
 fn writes_of(branch: &[RequestOp]) -> Result<(BTreeSet<Bytes>, Cover), Error> {
     let (mut puts, mut deletes) = (BTreeSet::new(), Cover::default());
     for op in branch {
@@ -78,7 +78,7 @@ fn add_put(puts: &mut BTreeSet<Bytes>, deletes: &Cover, key: Bytes) -> Result<()
     if deletes.has(&key) || !puts.insert(key) { Err(Error::DuplicateKey) } else { Ok(()) }
 }
 
-/// The branch that a transaction takes, and those of the transactions in it, in order.
+/// The branch that a transaction takes, and the paths of its nested transactions, in order.
 struct Path {
     succeeded: bool,
     inner: Vec<Path>,
@@ -130,7 +130,7 @@ fn read_one(space: &Keyspace<'_>, op: &Request, outline: &mut Outline) -> Outcom
 /// Decides the path, and checks the operations on it.
 fn plan(space: &Keyspace<'_>, request: &TxnRequest) -> Outcome<Path> {
     let path = decide(space, request)?;
-    // As etcd does: what is wrong with a put is told before what is wrong with a range.
+    // As in etcd, errors of puts take precedence over errors of ranges.
     check_taken(space, request, &path, &|space, op| match op {
         Request::RequestPut(request) => match write::check_kept(space, request)? {
             Ok(()) => write::check_lease(space, request),
@@ -197,8 +197,7 @@ fn run_path(
     Ok(TxnResponse { header: header(0), succeeded: path.succeeded, responses })
 }
 
-/// Whether a compare holds for every key it names. A key that does not exist is all zeros, but no value equals, or does not
-/// equal, that of one.
+/// Whether a compare holds for every key in its range. A missing key has all numbers 0, and fails every value compare.
 fn holds(space: &Keyspace<'_>, compare: &Compare) -> Result<bool, EngineError> {
     let by_value = compare.target == CompareTarget::Value as i32;
     let space = if by_value { *space } else { space.without_values() };
@@ -221,7 +220,7 @@ fn holds_for(compare: &Compare, stored: &Stored) -> bool {
         | (CompareTarget::Create, Some(TargetUnion::CreateRevision(n)))
         | (CompareTarget::Mod, Some(TargetUnion::ModRevision(n)))
         | (CompareTarget::Lease, Some(TargetUnion::Lease(n))) => *n,
-        // What is left out is zero.
+        // A missing operand is zero.
         _ => 0,
     };
     let order = match (target, &compare.target_union) {

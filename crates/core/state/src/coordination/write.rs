@@ -14,11 +14,11 @@ use etcd::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse, PutRequest, Pu
 use std::ops::ControlFlow;
 use storage::EngineError;
 
-/// Effects of one request, in bytes: with its last change they fit one log entry. A key that is deleted stands in four records, and
-/// `etcdctl check perf` deletes 60,000 long ones at once.
+/// The limit on one request's effects, in bytes: with its last change they fit one log entry. A deleted key appears in
+/// four records, and `etcdctl check perf` deletes 60,000 long keys at once.
 const REVISION_BYTES_MAX: usize = 96 << 20;
 
-/// Whether a put can be carried out, whatever the keyspace holds.
+/// Validates a put, independently of the stored state.
 pub(crate) fn check_put(request: &PutRequest) -> Result<(), Error> {
     match request {
         _ if request.key.is_empty() => Err(Error::EmptyKey),
@@ -28,24 +28,24 @@ pub(crate) fn check_put(request: &PutRequest) -> Result<(), Error> {
     }
 }
 
-/// Whether a deletion can be carried out, whatever the keyspace holds.
+/// Validates a deletion, independently of the stored state.
 pub(crate) fn check_delete(request: &DeleteRangeRequest) -> Result<(), Error> {
     if request.key.is_empty() { Err(Error::EmptyKey) } else { Ok(()) }
 }
 
-/// Whether the key exists from which a put keeps something.
+/// Checks that the key exists if a put keeps its value or lease.
 pub(crate) fn check_kept(space: &Keyspace<'_>, request: &PutRequest) -> Result<Result<(), Error>, EngineError> {
     let missing = (request.ignore_value || request.ignore_lease) && space.get(&request.key)?.is_none();
     Ok(if missing { Err(Error::KeyNotFound) } else { Ok(()) })
 }
 
-/// Whether the lease exists on which a put hangs its key.
+/// Checks that a put's lease exists.
 pub(crate) fn check_lease(space: &Keyspace<'_>, request: &PutRequest) -> Result<Result<(), Error>, EngineError> {
     if request.lease == 0 {
         return Ok(Ok(()));
     }
     let lease = space.view.get(&lease_key(request.lease))?.map(|lease| Lease::decode(&lease)).transpose()?;
-    // One without time has ended, and its keys are being deleted.
+    // A lease with a TTL of 0 is revoked, and its keys are being deleted.
     Ok(lease.filter(|lease| lease.ttl_s > 0).map(drop).ok_or(Error::LeaseNotFound))
 }
 
@@ -57,13 +57,13 @@ pub(crate) fn put(
 ) -> Outcome<PutResponse> {
     let before = revision.present(&request.key)?;
     if before.is_none() && (request.ignore_value || request.ignore_lease) {
-        // It was there when the transaction began, and the transaction itself deleted it.
+        // The key existed when the transaction began, and the transaction deleted it.
         return refuse(Error::KeyNotFound);
     }
-    // What was there is read whole only where it is needed: large values lie elsewhere.
+    // Read the old value only if needed: a large one costs another lookup.
     let old = match &before {
         Some(before) if request.prev_kv || request.ignore_value || request.ignore_lease => {
-            Some(revision.whole(&request.key, before)?)
+            Some(revision.with_value(&request.key, before)?)
         }
         _ => None,
     };
@@ -117,7 +117,7 @@ pub(crate) fn delete_range(
     Ok(DeleteRangeResponse { header: header(revision.reached()), deleted: keys.len() as i64, prev_kvs })
 }
 
-/// One log entry holds all effects of a request.
+/// Refuses a request whose effects do not fit one log entry.
 pub(crate) fn bounded(revision: &Revision<'_, '_>) -> Outcome<()> {
     if revision.effects_bytes() > REVISION_BYTES_MAX { refuse(Error::RequestTooLarge) } else { Ok(()) }
 }

@@ -1,7 +1,6 @@
 //! When keys were last used, and how often. This is local to the process, and not replicated.
 //!
-//! The table is a set-associative cache of key hashes that forgets the least recently used. A key that it does not know counts as older
-//! than all that it does.
+//! The table is a set-associative LRU cache of key hashes. An unknown key counts as older than all known ones.
 
 use crate::sampler::Sampler;
 use crate::stats::KeyCounters;
@@ -23,7 +22,7 @@ const LOG_FACTOR: u64 = 10;
 const DECAY_SECONDS: u64 = 60;
 const FIRST_COUNT: u64 = 5;
 
-/// A use of a key: `key's mark, 20 bits | tick, 36 bits | counter, 8 bits`. 0 is an empty place.
+/// An access: `key's mark, 20 bits | tick, 36 bits | counter, 8 bits`. 0 is an empty way.
 type Packed = u64;
 const MARK_SHIFT: u32 = 44;
 const TICK_MASK: u64 = (1 << 36) - 1;
@@ -32,13 +31,13 @@ const TICK_MASK: u64 = (1 << 36) - 1;
 #[repr(align(32))]
 struct Set([AtomicU64; WAYS]);
 
-/// What the readers and the leader of one replica know about its keys.
+/// Access statistics of one replica's keys, shared by its readers and its leader.
 #[derive(Debug, Default)]
 pub struct Accesses {
     /// One for each size, allocated when it is first used.
     tables: [OnceLock<Box<[Set]>>; SETS.len()],
     /// The table in use.
-    level: AtomicUsize,
+    size_class: AtomicUsize,
     /// The first tick in which a key was used.
     since: AtomicU64,
     /// By database.
@@ -47,7 +46,7 @@ pub struct Accesses {
     pub counters: KeyCounters,
 }
 
-/// What is known of a key.
+/// A key's LRU and LFU state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Usage {
     /// Seconds since the last use.
@@ -70,7 +69,7 @@ fn mix(keyspace: u32, hash: u32) -> u64 {
 }
 
 impl Set {
-    /// A key's place and last use. For an unknown key, the place that it would take.
+    /// A key's way and last access. For an unknown key, the way that it would take.
     #[inline]
     fn find(&self, mixed: u64) -> (&AtomicU64, Option<Packed>) {
         let mut oldest = (&self.0[0], u64::MAX);
@@ -88,7 +87,7 @@ impl Set {
 }
 
 impl Accesses {
-    /// A key was used.
+    /// Records an access.
     pub(crate) fn note(&self, keyspace: u32, hash: u32, now_ms: u64) {
         let (mixed, tick) = (mix(keyspace, hash), now_ms / TICK_MS);
         let (place, old) = set_of(self.table(), mixed).find(mixed);
@@ -103,37 +102,38 @@ impl Accesses {
 
     /// Loads the sets of keys that are about to be used into the CPU cache.
     pub(crate) fn prefetch(&self, keys: impl Iterator<Item = (u32, u32)>) {
-        let Some(table) = self.tables[self.level.load(Relaxed)].get() else { return };
+        let Some(table) = self.tables[self.size_class.load(Relaxed)].get() else { return };
         let sets = keys.map(|(keyspace, hash)| set_of(table, mix(keyspace, hash)));
         std::hint::black_box(sets.fold(0, |sum, set| sum ^ set.0[0].load(Relaxed)));
     }
 
-    /// A key is taken to have been used like this: RESTORE says so.
+    /// Sets a key's usage, for RESTORE's IDLETIME and FREQ.
     pub(crate) fn assume(&self, keyspace: u32, hash: u32, now_ms: u64, usage: Usage) {
         let mixed = mix(keyspace, hash);
         let tick = (now_ms / TICK_MS).saturating_sub(usage.idle_s.saturating_mul(TICKS_PER_SECOND));
         set_of(self.table(), mixed).find(mixed).0.store(pack(mixed, tick, usage.frequency.min(255)), Relaxed);
     }
 
-    /// Grows the table if it has fewer places than `keys`.
+    /// Grows the table if its capacity is below `keys`.
     pub(super) fn reserve(&self, keys: u64) {
-        let level = SETS.iter().position(|sets| (sets * WAYS) as u64 >= keys).unwrap_or(SETS.len() - 1);
-        if level > self.level.load(Relaxed) {
-            // Each set is copied to all that its keys may now belong to. The surplus copies age out.
+        let size_class = SETS.iter().position(|sets| (sets * WAYS) as u64 >= keys).unwrap_or(SETS.len() - 1);
+        if size_class > self.size_class.load(Relaxed) {
+            // Each set is copied to all sets that its keys may map to. The surplus copies age out.
             let copy = |set: &Set| Set(set.0.each_ref().map(|place| AtomicU64::new(place.load(Relaxed))));
-            self.tables[level].get_or_init(|| self.table().iter().cycle().take(SETS[level]).map(copy).collect());
-            self.level.store(level, Relaxed);
+            self.tables[size_class]
+                .get_or_init(|| self.table().iter().cycle().take(SETS[size_class]).map(copy).collect());
+            self.size_class.store(size_class, Relaxed);
         }
     }
 
     fn table(&self) -> &[Set] {
-        let level = self.level.load(Relaxed);
-        self.tables[level].get_or_init(|| (0..SETS[level]).map(|_| Set::default()).collect())
+        let size_class = self.size_class.load(Relaxed);
+        self.tables[size_class].get_or_init(|| (0..SETS[size_class]).map(|_| Set::default()).collect())
     }
 
     fn last_use(&self, keyspace: u32, hash: u32) -> Option<Packed> {
         let mixed = mix(keyspace, hash);
-        set_of(self.tables[self.level.load(Relaxed)].get()?, mixed).find(mixed).1
+        set_of(self.tables[self.size_class.load(Relaxed)].get()?, mixed).find(mixed).1
     }
 
     /// Orders keys by their last use; 0 for an unknown one.
@@ -141,7 +141,7 @@ impl Accesses {
         self.last_use(keyspace, hash).map_or(0, tick_of)
     }
 
-    /// What is known of a key. An unknown one has been idle since the first use of any key.
+    /// A key's usage. An unknown key has been idle since the first access of any key.
     pub(crate) fn usage(&self, keyspace: u32, hash: u32, now_ms: u64) -> Usage {
         let (tick, since) = (now_ms / TICK_MS, self.since.load(Relaxed));
         usage(self.last_use(keyspace, hash).unwrap_or(pack(0, if since == 0 { tick } else { since }, 0)), tick)

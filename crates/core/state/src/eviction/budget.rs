@@ -1,8 +1,11 @@
-//! How much a namespace may hold, and how much a shard of it does: one record of the shard.
+//! A namespace's memory limit and one shard's usage, stored in one record of the shard.
 //!
-//! What is counted is the logical size: keys and values of Meta and Sub records. It is counted only while there is a limit or a storage quota. When one
-//! is set, the shard is read through once in bounded steps; what is written before the place reached is counted with each change, and
-//! what lies behind it when the reading comes there. Every replica knows the sum, so the next leader goes on with it.
+//! Usage is the logical size: the keys and values of Meta and Sub records. It is counted only while there is a limit or
+//! a storage quota. When one is set, the shard is scanned once in bounded steps. Records below the scan position are
+//! counted with each change, and the others when the scan reaches them. The record is replicated, so a new leader
+//! continues.
+//!
+//! Invariant: `bytes` is the size of the counted records below `reached` (see `Budget::recount`).
 
 use super::policy::Policy;
 use crate::records::{Kind, damaged};
@@ -12,7 +15,7 @@ use std::ops::ControlFlow;
 use stdx::codec::{Put, Reader};
 use storage::{EngineError, View};
 
-/// What an empty shard counts as, bytes: a limit below it admits no write.
+/// The size of an empty shard, in bytes: a limit below it admits no write.
 const SHARD_BYTES: u64 = 1024;
 
 /// `maxmemory-samples` of Redis.
@@ -29,11 +32,11 @@ pub struct Budget {
     pub policy: Policy,
     /// `maxmemory-samples`.
     pub samples: u8,
-    /// Keys that made room so far.
+    /// Keys evicted so far.
     pub evicted: u64,
     /// Records counted so far, bytes.
     bytes: u64,
-    /// Of those, about how many wait for background deletion.
+    /// The estimated part of `bytes` that awaits background deletion.
     waste: u64,
     /// Records before this key are counted.
     reached: Bytes,
@@ -60,7 +63,7 @@ impl Default for Budget {
 /// The record's key.
 pub(crate) const BUDGET_KEY: [u8; 1] = [Kind::Budget as u8];
 
-/// Where the records that are counted begin and end.
+/// The range of the counted records.
 const FIRST: [u8; 1] = [Kind::Meta as u8];
 const END: [u8; 1] = [Kind::Expiry as u8];
 
@@ -121,7 +124,7 @@ impl Budget {
         self.limit > 0 && self.size() > self.limit / u64::from(self.shards)
     }
 
-    /// Whether the shard holds more than its share and no key makes room.
+    /// Whether the shard exceeds its share under the policy `noeviction`.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.is_exceeded() && self.policy == Policy::NoEviction
@@ -165,18 +168,18 @@ impl Budget {
         Ok((self.bytes, bytes as u64))
     }
 
-    /// The shard is one of two that share what it had alone.
+    /// Halves the shard's share, after a split.
     pub(crate) fn halve(&mut self) {
         self.shards = self.shards.saturating_mul(2);
     }
 
-    /// The shard has the share of another one, too, which was one in so many; rather less than more.
+    /// Adds the share (1/`one_in`) of an absorbed shard, rounding the sum down.
     pub(crate) fn add_share(&mut self, one_in: u16) {
         let (own, other) = (u32::from(self.shards), u32::from(one_in));
         self.shards = u16::try_from((own * other).div_ceil(own + other)).unwrap_or(self.shards);
     }
 
-    /// What was counted is not what the shard holds.
+    /// Restarts the count, because the shard's contents were replaced.
     pub(crate) fn count_anew(&mut self) {
         (self.evicted, self.bytes, self.waste, self.reached) = (0, 0, 0, Bytes::new());
     }
@@ -191,40 +194,41 @@ impl Budget {
         !self.is_counting() || self.reached == END[..]
     }
 
-    /// Records of `old` bytes became `new` ones.
+    /// Accounts for a record whose size changes from `old` to `new` bytes.
     pub(crate) fn change(&mut self, old: usize, new: usize) {
         self.bytes = (self.bytes + new as u64).saturating_sub(old as u64);
     }
 
-    /// About so many bytes are left to background deletion.
+    /// Marks about `bytes` as garbage.
     pub(crate) fn discard(&mut self, bytes: u64) {
         self.waste += bytes;
     }
 
-    /// Part `of` a whole of the living bytes are.
-    pub(crate) fn discard_part(&mut self, part: u64, whole: u64) {
-        let living = u128::from(self.bytes.saturating_sub(self.waste));
-        self.waste += u64::try_from(living * u128::from(part) / u128::from(whole.max(1))).unwrap_or(u64::MAX);
+    /// Marks the fraction `part / total` of the live bytes as garbage.
+    pub(crate) fn discard_part(&mut self, part: u64, total: u64) {
+        let live = u128::from(self.bytes.saturating_sub(self.waste));
+        self.waste += u64::try_from(live * u128::from(part) / u128::from(total.max(1))).unwrap_or(u64::MAX);
     }
 
-    /// Background deletion removed so many bytes.
+    /// Accounts for `bytes` of deleted garbage.
     pub(crate) fn swept(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_sub(bytes);
         self.waste = self.waste.saturating_sub(bytes);
     }
 
-    /// Nothing waits for background deletion: what was thought to was an estimate.
+    /// Resets the garbage estimate, once no garbage is left.
     pub(crate) fn all_swept(&mut self) {
         self.waste = 0;
     }
 
-    /// Counts the next `max` records of `view` and gives how many there were.
+    /// Counts the next `max` records of `view`, and returns how many there were.
     pub(crate) fn count(&mut self, view: &dyn View, max: usize) -> Result<usize, EngineError> {
         let start = if self.reached.is_empty() { Bytes::from_static(&FIRST) } else { self.reached.clone() };
         let (mut records, mut bytes, mut reached) = (0, 0, Bytes::from_static(&END));
         let mut previous = Vec::new();
         view.scan(&start, &END, &mut |key, value| {
-            // The position is logged with every entry, so it is cut short, and keys that it cannot tell apart are counted together.
+            // The position is logged with every entry, so it is truncated. Keys with the same truncation are counted
+            // together.
             let position = &key[..key.len().min(POSITION_BYTES)];
             if records == max && position != previous {
                 reached = Bytes::copy_from_slice(position).max(start.clone());

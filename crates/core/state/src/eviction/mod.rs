@@ -1,13 +1,13 @@
-//! Namespaces that hold a limited amount of data: caches, which remove keys to make room, and others, which refuse to grow.
+//! Memory limits and storage quotas. At its limit, a namespace evicts keys or refuses to grow.
 //!
 //! ```text
 //!   CONFIG SET ─▶ Budget, a record of the shard ◀─ each change of a record (Txn::weigh)
 //!                   │ exceeded
-//!   a command that needs room ─▶ victims: a sample of keys, the least worth first ─▶ deletes in the same log entry
+//!   a command that may write ─▶ victims: a sample of keys, least valuable first ─▶ deletes in the same log entry
 //! ```
 //!
-//! Invariants: only a leader evicts, and what it evicts is logged as deletes; one command removes a bounded number of keys; without a
-//! limit or a storage quota nothing is counted.
+//! Invariants: only a leader evicts, and evictions are logged as deletes; one command evicts a bounded number of keys;
+//! without a limit or a storage quota nothing is counted.
 
 mod accesses;
 mod budget;
@@ -37,24 +37,24 @@ use bytes::Bytes;
 use command::{Command, Flag, Reply};
 use storage::EngineError;
 
-/// Keys that one command removes at most to make room. When that is not enough it is carried out all the same, and the next one goes on.
+/// The most keys that one command evicts. If that is not enough, the command still runs, and the next one continues.
 const EVICTED_MAX: usize = 64;
 
 /// The same bound in bytes of effects, which keys with long names reach first.
 const EVICTED_BYTES_MAX: usize = 4 << 20;
 
-/// Records of the expiry index that one command passes by at most because their keys do not expire: hashes stand there for their fields.
-/// The next search goes on behind them. A command that removed a key before is carried out all the same, as beyond `EVICTED_MAX`; any other
-/// is refused, because there may be none to remove.
-const PASSED_MAX: usize = 200;
+/// The most records of the expiry index that one command skips: those of hashes in which only fields expire. The next
+/// search resumes after them. At this limit a command still runs if it has evicted a key, as at `EVICTED_MAX`.
+/// Otherwise it is refused, because there may be no key to evict.
+const SKIPPED_MAX: usize = 200;
 
-/// Records that are counted at once when a limit is set: a small namespace knows its size from then on.
+/// Records that are counted at once when a limit is set, so that a small namespace knows its size immediately.
 const COUNTED_AT_ONCE: usize = 10_000;
 
-/// Parts of a collection that are read to say how much goes with it.
+/// Sub-records that are sampled to estimate a collection's size.
 const PARTS_READ: usize = 16;
 
-/// What a command that needs room is told when there is none.
+/// The error for a `denyoom` command when the namespace is at `maxmemory`.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// The same when the namespace is at its storage quota.
@@ -73,8 +73,8 @@ impl Ctx<'_> {
         txn.overlay.numbers.budget.as_ref()?.size().checked_sub(limit)
     }
 
-    /// The reply to a command that needs room while the shard is full. `usual` is that for `maxmemory`.
-    pub(crate) fn no_room(&self, usual: &'static str) -> &'static str {
+    /// The error line for a `denyoom` command while the shard is full. `usual` is the line for `maxmemory`.
+    pub(crate) fn oom_error(&self, usual: &'static str) -> &'static str {
         if self.over_quota().is_some() { OVER_QUOTA } else { usual }
     }
 
@@ -86,7 +86,7 @@ impl Ctx<'_> {
 }
 
 impl Txn<'_> {
-    /// The shard's budget, which is read once in a reign.
+    /// The shard's budget, which is read once per term.
     pub(crate) fn budget(&mut self) -> Result<&mut Budget, EngineError> {
         let budget = &mut self.overlay.numbers.budget;
         match budget {
@@ -102,14 +102,15 @@ impl Txn<'_> {
         self.budget()
     }
 
-    /// Logs the budget where no other change may be.
+    /// Writes the budget now, because the entry may have no other change.
     fn log_budget(&mut self) -> Result<(), EngineError> {
         let record = self.change_budget()?.encode();
         self.put(Bytes::from_static(&BUDGET_KEY), record);
         Ok(())
     }
 
-    /// Counts what the change of a record does to the size of the data. (A read that fails here fails again where it matters.)
+    /// Updates the data size for the change of a record. A read error is ignored here: it recurs where the value
+    /// matters.
     pub(crate) fn weigh(&mut self, key: &Bytes, value: Option<&Bytes>) {
         if !self.overlay.numbers.budget.as_ref().is_some_and(|budget| budget.counts(key)) {
             return;
@@ -157,14 +158,14 @@ impl ProposalBuilder {
 /// Sets the budget, and counts a small namespace at once.
 pub(crate) fn set_budget(ctx: &mut Ctx<'_>, budget: Budget) -> Outcome<()> {
     *ctx.txn()?.change_budget()? = budget;
-    // What waits for deletion is not to be counted: then the background counts after it.
+    // Garbage must not be counted. If there is any, the background count starts after its deletion.
     if !has_garbage(ctx)? {
         ctx.txn()?.count_more(COUNTED_AT_ONCE)?;
     }
     Ok(ctx.txn()?.log_budget()?)
 }
 
-/// The shard's budget, for whoever only asks.
+/// A copy of the shard's budget.
 pub(crate) fn budget(ctx: &mut Ctx<'_>) -> Outcome<Budget> {
     Ok(match &mut ctx.access {
         Access::Read { view, .. } => Budget::read(*view)?,
@@ -172,10 +173,10 @@ pub(crate) fn budget(ctx: &mut Ctx<'_>) -> Outcome<Budget> {
     })
 }
 
-/// Makes room where there is too much, before a command is carried out that may write. One that needs room when there is none is refused.
+/// Evicts keys if needed before a command that may write. Refuses a `denyoom` command if the shard stays full.
 pub(crate) fn admit(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
-    if !cmd.spec.is_readonly() && lacks_room(ctx)? && cmd.spec.flags.has(Flag::DenyOom) {
-        fail(ctx.no_room(OUT_OF_MEMORY))
+    if !cmd.spec.is_readonly() && is_full_after_eviction(ctx)? && cmd.spec.flags.has(Flag::DenyOom) {
+        fail(ctx.oom_error(OUT_OF_MEMORY))
     } else {
         Ok(())
     }
@@ -184,23 +185,24 @@ pub(crate) fn admit(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
 /// As `admit`, for the commands of one EXEC.
 pub(crate) fn admit_all(ctx: &mut Ctx<'_>, commands: &[Command]) -> Outcome<()> {
     if !commands.iter().all(|cmd| cmd.spec.is_readonly())
-        && lacks_room(ctx)?
+        && is_full_after_eviction(ctx)?
         && commands.iter().any(|cmd| cmd.spec.flags.has(Flag::DenyOom))
     {
-        return fail_with(format!("EXECABORT Transaction discarded because of: {}", ctx.no_room(OUT_OF_MEMORY)));
+        return fail_with(format!("EXECABORT Transaction discarded because of: {}", ctx.oom_error(OUT_OF_MEMORY)));
     }
     Ok(())
 }
 
-fn lacks_room(ctx: &mut Ctx<'_>) -> Outcome<bool> {
-    ctx.full = ctx.txn()?.budget()?.is_exceeded() && !make_room(ctx, EVICTED_MAX)?;
+fn is_full_after_eviction(ctx: &mut Ctx<'_>) -> Outcome<bool> {
+    ctx.full = ctx.txn()?.budget()?.is_exceeded() && !evict(ctx, EVICTED_MAX)?;
     ctx.full |= ctx.over_quota().is_some();
     Ok(ctx.full)
 }
 
-/// Removes at most `max` keys while there is too much; whether there is room, or will be when this goes on.
-fn make_room(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
-    let (mut left, effects_before) = (PASSED_MAX, ctx.effects_bytes());
+/// Evicts at most `max` keys while the shard is over its limit. Returns whether it is within the limit, or further
+/// eviction can get it there.
+fn evict(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
+    let (mut left, effects_before) = (SKIPPED_MAX, ctx.effects_bytes());
     for evicted in 0..max {
         let budget = ctx.txn()?.budget()?.clone();
         if !budget.is_exceeded() || ctx.effects_bytes().saturating_sub(effects_before) >= EVICTED_BYTES_MAX {
@@ -216,8 +218,8 @@ fn make_room(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
     Ok(true)
 }
 
-/// A step in the background, when nothing waits for deletion: counts what a new limit has to know, and makes room. Gives how many
-/// records it dealt with.
+/// One background step, run when there is no garbage: continues the size count, and evicts. Returns how many records it
+/// processed.
 pub(crate) fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<usize> {
     let (before, has_quota) = (ctx.txn()?.budget()?.clone(), ctx.env.storage_limit.is_some());
     if !before.is_counting() && !has_quota {
@@ -226,7 +228,7 @@ pub(crate) fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<usize> {
     ctx.txn()?.budget()?.set_has_quota(has_quota);
     ctx.txn()?.budget()?.all_swept();
     let counted = ctx.txn()?.count_more(max)?;
-    make_room(ctx, EVICTED_MAX.min(max))?;
+    evict(ctx, EVICTED_MAX.min(max))?;
     let after = ctx.txn()?.budget()?.clone();
     if after != before {
         ctx.txn()?.log_budget()?;
@@ -234,7 +236,7 @@ pub(crate) fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<usize> {
     Ok(counted + (after.evicted - before.evicted) as usize)
 }
 
-/// A collection is left to background deletion.
+/// Accounts for a collection that became garbage.
 pub(crate) fn discarded(ctx: &mut Ctx<'_>, name: &Name, record: &Record) -> Outcome<()> {
     if ctx.txn()?.budget()?.counts(name.record()) {
         let bytes = parts_bytes(ctx, name, record, PARTS_READ)?;
@@ -243,7 +245,7 @@ pub(crate) fn discarded(ctx: &mut Ctx<'_>, name: &Name, record: &Record) -> Outc
     Ok(())
 }
 
-/// A database is left to background deletion: its part of the data is taken to be its part of the keys.
+/// Accounts for a flushed database. Its share of the bytes is estimated from its share of the keys.
 pub(crate) fn flushed(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
     if !ctx.txn()?.budget()?.is_counting() {
         return Ok(());

@@ -1,10 +1,10 @@
-//! Which keys make room, by the names of Redis.
+//! Eviction policies, with the names of Redis.
 
 /// `maxmemory-policy`. The numbers are persisted: none is given a second meaning.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[repr(u8)]
 pub enum Policy {
-    /// None: a write that needs room is refused.
+    /// No eviction: `denyoom` commands are refused.
     #[default]
     NoEviction = 0,
     /// The least recently used.
@@ -19,7 +19,7 @@ pub enum Policy {
     VolatileLfu = 5,
     /// Any of those that expire.
     VolatileRandom = 6,
-    /// The one that expires next.
+    /// The key that expires next.
     VolatileTtl = 7,
 }
 
@@ -51,7 +51,7 @@ impl Policy {
         Policy::ALL.iter().map(|(policy, _)| *policy).find(|policy| *policy as u8 == number)
     }
 
-    /// Whether only keys that expire make room.
+    /// Whether only keys with a TTL are evicted.
     pub(super) fn is_volatile(self) -> bool {
         matches!(self, Policy::VolatileLru | Policy::VolatileLfu | Policy::VolatileRandom | Policy::VolatileTtl)
     }

@@ -13,7 +13,7 @@ use stdx::Rng;
 
 /// Cursors that one draw tries. They fail among hashes that are in the expiry index only for their fields.
 const CURSOR_ATTEMPTS: usize = 4;
-/// Such hashes that one cursor passes by.
+/// The most such hashes that one cursor skips.
 const CURSOR_PASSES_MAX: usize = 16;
 /// A round of `volatile-ttl` evicts this percentage of the keys. New keys then last about as long as under Redis' sampling.
 const ROUND_PERCENT: u64 = 60;
@@ -21,16 +21,17 @@ const ROUND_PERCENT: u64 = 60;
 /// The leader's state between draws.
 #[derive(Debug, Default)]
 pub(super) struct Samples {
-    /// Of the expiry index.
+    /// The sampler of the expiry index.
     volatile: Sampler,
     /// Where to search when the cursors fail: at a key that was found, or where the last search gave up.
     resume: Option<KeyBuf>,
-    /// Of `volatile-ttl`: where in the index its round goes on, and the evictions that are left of it.
+    /// For `volatile-ttl`: the index key at which the round resumes, and its remaining evictions.
     round: Option<(KeyBuf, u64)>,
 }
 
 impl Samples {
-    /// About `maxmemory-samples` keys that the policy may evict. `left` counts down the index records that searches pass by.
+    /// About `maxmemory-samples` keys that the policy may evict. `left` counts down the index records that searches
+    /// skip.
     pub(super) fn draw(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -39,7 +40,7 @@ impl Samples {
     ) -> Outcome<Vec<(Name, Record)>> {
         let count = usize::from(budget.samples);
         if budget.policy == Policy::VolatileTtl {
-            // Unless too many others stand before them.
+            // Falls back to sampling if half of `left` is skipped without finding a key with a TTL.
             let mut half = *left / 2;
             *left -= half;
             let next = self.next_to_expire(ctx, &mut half)?;
@@ -125,7 +126,7 @@ fn any(ctx: &mut Ctx<'_>, count: usize) -> Outcome<Vec<(Name, Record)>> {
     Ok(found.into_iter().collect::<Result<_, _>>()?)
 }
 
-/// Like [`expiring`], but the start of the index follows its end.
+/// Like [`expiring`], but wraps around at the end of the index.
 fn expiring_around(
     ctx: &mut Ctx<'_>,
     at: &mut KeyBuf,
@@ -142,8 +143,8 @@ fn expiring_around(
     Ok(found)
 }
 
-/// The first keys in a part of the expiry index that expire themselves, at most `max`; of the others at most about `left` are passed by.
-/// Moves `from` to where it ends.
+/// The first `max` keys with their own TTL in a range of the expiry index. Skips at most about `left` other records.
+/// Advances `from` to where it stopped.
 fn expiring(
     ctx: &mut Ctx<'_>,
     from: &mut KeyBuf,
@@ -153,7 +154,7 @@ fn expiring(
 ) -> Outcome<Vec<(Name, Record)>> {
     let (mut found, mut passed) = (Vec::new(), 0);
     while found.len() < max && *left > 0 {
-        // The more were passed by, the more are read at once.
+        // The batch grows with the number of skipped records.
         let wanted = max - found.len() + passed;
         let keys = first_keys(ctx, from, to, wanted)?;
         for key in &keys {
@@ -176,12 +177,12 @@ fn expiring(
     Ok(found)
 }
 
-/// The key that a record of the expiry index stands for, if it expires itself.
+/// The key of a record of the expiry index, if the key itself has a TTL.
 fn expiring_key(ctx: &mut Ctx<'_>, index: &[u8]) -> Outcome<Option<(Name, Record)>> {
     let Some((_, locator)) = records::locator_of_expiry(index) else { return Ok(None) };
     let Some(value) = ctx.get(records::meta_of_locator(0, locator).record())? else { return Ok(None) };
     let record = Record::decode(&value)?;
-    // A hash may stand there for a field of it.
+    // A hash may be in the index only for its fields.
     if record.head.expire_ms.is_none() {
         return Ok(None);
     }

@@ -22,14 +22,14 @@ type Worth = (u64, u64);
 #[derive(Debug, Default)]
 pub(crate) struct Victims {
     samples: Samples,
-    /// With their worth when they were last seen, the least last.
+    /// Candidates with their worth when last seen, in descending order.
     pool: Vec<(Worth, Name)>,
     /// The policy by which the pool is ordered.
     policy: Option<Policy>,
 }
 
-/// The key that goes next. `None` when the policy lets none go, or when `left` keys that do not expire were passed by and none that does was
-/// found: then `left` is 0.
+/// The next key to evict. `None` if the policy allows none, or if `left` keys without a TTL were skipped before finding
+/// one: then `left` is 0.
 pub(super) fn choose(ctx: &mut Ctx<'_>, budget: &Budget, left: &mut usize) -> Outcome<Option<(Name, Record)>> {
     // Another attempt would draw other keys.
     storage::allow_waiting();

@@ -1,7 +1,7 @@
-//! The changes of an overlay by key: a hash table, and an order of the keys that is made when the first scan asks for it.
+//! An overlay's effects by key: a hash table, and an ordered index that the first scan builds.
 //!
-//! Nearly every command looks single keys up, several times each; few scan. The order is kept up while it is used: once that has taken
-//! as many changes without a scan as there are keys, making it anew is cheaper than what lies ahead, and it is forgotten.
+//! Nearly every command looks up single keys, several times each; few scan. The index is maintained while scans use it.
+//! After as many changes without a scan as there are keys, rebuilding is cheaper, and the index is dropped.
 
 use bytes::Bytes;
 use hashbrown::HashTable;
@@ -11,7 +11,7 @@ use std::ops::Bound;
 use stdx::LeadingBytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// What the newest proposal that changed a key made of it.
+/// The newest proposed change of a key.
 #[derive(Clone, Debug)]
 pub(super) struct Effect {
     pub(super) sequence: u64,
@@ -28,7 +28,7 @@ struct Row {
     effect: Effect,
 }
 
-/// Room for so many changes is kept when there are none. What a large command took beyond that is given back.
+/// The capacity that an empty table keeps. Memory that a large command took beyond it is freed.
 pub(super) const KEPT: usize = 1 << 16;
 
 /// See the module.
@@ -38,12 +38,12 @@ pub(super) struct Effects {
     rows: HashTable<Row>,
     leading: LeadingBytes,
     ordered: OnceCell<BTreeSet<Bytes>>,
-    /// Changes of the order since it was last used.
+    /// Updates of the ordered index since the last scan.
     unused: Cell<usize>,
 }
 
 impl Effects {
-    /// None; keys are hashed with `seed`.
+    /// An empty table that hashes keys with `seed`.
     pub(super) fn new(seed: u64) -> Effects {
         Effects { seed, ..Effects::default() }
     }
@@ -103,7 +103,7 @@ impl Effects {
         Some(row)
     }
 
-    /// The order, for one more change of it.
+    /// The ordered index for an update, unless it is absent or no longer worth maintaining.
     fn order_in_use(&mut self) -> Option<&mut BTreeSet<Bytes>> {
         *self.unused.get_mut() += 1;
         if self.unused.get() > self.rows.len() {
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_room_of_many_changes_is_given_back() {
+    fn the_capacity_of_many_changes_is_freed() {
         let mut effects = Effects::new(1);
         let key = |n: usize| Bytes::copy_from_slice(&n.to_be_bytes());
         for n in 0..3 * KEPT {

@@ -1,5 +1,11 @@
-//! What a leader has proposed and not yet applied, seen as if it were applied: the next command on a key is evaluated
-//! against it instead of waiting for a round trip.
+//! A leader's proposed but unapplied effects, readable as if they were applied: the next command on a key is evaluated
+//! against them instead of waiting for a round trip.
+//!
+//! Invariants:
+//! - Sequences in `order` and `tombstones` never decrease, and all are ≤ `newest`.
+//! - Every effect has an element in `order`, so retiring all proposals leaves no effect.
+//! - `bytes` is the total size of the effects' keys and values.
+//! - An effect inside a tombstone's range is newer than the tombstone.
 
 mod effects;
 mod savepoint;
@@ -19,10 +25,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use storage::{EngineError, View};
 
-/// Effects proposed but not applied, and the shard's numbers as of the last proposal.
+/// Effects proposed but not applied, and the shard's cached metadata as of the last proposal.
 ///
-/// It belongs to one reign: dropped with `clear` when leadership is lost, or when a proposal is given up before it
-/// reached the log, because everything evaluated after that proposal counted on it.
+/// It belongs to one leader term. `clear` it when leadership is lost, or when a proposal is abandoned before it reaches
+/// the log, because all later evaluations depend on that proposal.
 #[derive(Debug, Default)]
 pub struct Overlay {
     effects: Effects,
@@ -32,11 +38,11 @@ pub struct Overlay {
     newest: u64,
     bytes: usize,
     pub(crate) numbers: Numbers,
-    /// When keys were last used, as readers of the same replica note it, too. It outlives a reign.
+    /// Key accesses, shared with the replica's readers. They outlive a term.
     pub(crate) accesses: Arc<Accesses>,
     /// The command being evaluated was tried on applied state before, which counted its hits and misses.
     pub repeats_read: bool,
-    /// The latest last.
+    /// Open savepoints, innermost last.
     savepoints: Vec<Savepoint>,
 }
 
@@ -48,7 +54,8 @@ struct Tombstone {
     end: Bytes,
 }
 
-/// Numbers the leader keeps in memory between proposals; each is read once per reign and logged as an absolute value.
+/// Metadata that the leader caches between proposals. Each counter is read once per term and logged as an absolute
+/// value.
 #[derive(Debug, Default)]
 pub(crate) struct Numbers {
     pub(crate) keyspaces: Option<Keyspaces>,
@@ -56,35 +63,35 @@ pub(crate) struct Numbers {
     pub(crate) next_keyspace: Option<u32>,
     /// Keys per keyspace, or per slot of it.
     pub(crate) counts: BTreeMap<(u32, Option<u16>), u64>,
-    /// No record of the expiry index is below this key, so that deleted ones at its head are not read again.
+    /// No record of the expiry index is below this key, so that scans skip the tombstones at its head.
     pub(crate) expiry_head: Bytes,
     /// Candidates for eviction.
     pub(crate) victims: Option<Box<crate::eviction::Victims>>,
     /// No garbage record is below this key.
     pub(crate) garbage_head: Bytes,
-    /// Which events of keys are told.
+    /// The value of `notify-keyspace-events`.
     pub(crate) notified: Option<Notified>,
-    /// What the shard may hold and does.
+    /// The shard's memory limit and usage.
     pub(crate) budget: Option<Budget>,
-    /// Which scripts are kept.
+    /// The index of the script cache.
     pub(crate) scripts: Option<ScriptIndex>,
-    /// When the leases of a coordination keyspace end.
+    /// The lease deadlines of an etcd namespace.
     pub(crate) leases: Option<Leases>,
-    /// How the entries of sorted sets are counted.
+    /// The cached outlines of sorted sets, which count their entries.
     pub(crate) outlines: Outlines,
     /// The privacy rules.
     pub(crate) matcher: Option<crate::subjects::Matcher>,
     /// Whether the shard has had a tag in this term.
     pub(crate) has_tags: Option<bool>,
-    /// How far a retention rule has come in deleting old etcd keys.
+    /// The progress of a retention rule in deleting old etcd keys.
     pub(crate) retention_pass: Option<crate::coordination::RetentionPass>,
     /// When this leader first found retention notes that lie in the future.
     pub(crate) future_notes_since_ms: Option<u64>,
 }
 
-/// What the overlay knows of a key.
+/// The result of an overlay lookup.
 pub(crate) enum Hit<'a> {
-    /// Nothing: the base decides.
+    /// No pending change: read the base.
     Miss,
     /// The value, or its absence, and the proposal that decided it.
     Decided(u64, Option<&'a Bytes>),
@@ -103,7 +110,7 @@ impl Overlay {
         Overlay { effects: Effects::new(seed), ..Overlay::default() }
     }
 
-    /// Notes in `accesses` when keys are used.
+    /// Records key accesses in `accesses`.
     #[must_use]
     pub fn sharing(self, accesses: Arc<Accesses>) -> Overlay {
         Overlay { accesses, ..self }
@@ -119,6 +126,8 @@ impl Overlay {
             }
         }
         if self.order.is_empty() {
+            assert!(self.effects.is_empty(), "no effect outlives its proposal");
+            assert_eq!(self.bytes, 0, "an overlay without effects holds no bytes");
             self.order.shrink_to(KEPT);
         }
         while self.tombstones.front().is_some_and(|t| t.sequence <= sequence) {
@@ -126,7 +135,7 @@ impl Overlay {
         }
     }
 
-    /// Forgets everything, the numbers too.
+    /// Drops all effects and cached metadata.
     pub fn clear(&mut self) {
         *self = Overlay::with_hash_seed(self.effects.seed()).sharing(Arc::clone(&self.accesses));
     }
@@ -169,9 +178,10 @@ impl Overlay {
         self.tombstones.iter().rev().find(|t| t.start <= key && key < t.end).map(|t| t.sequence)
     }
 
-    /// Records a change of proposal `sequence`, made by its batch's change number `op`. When the same proposal changed
-    /// the key before, the number of that change is returned and stays the key's.
+    /// Records a change of proposal `sequence` at index `op` of its batch. If the same proposal changed the key before,
+    /// the key keeps the index of that change, which is returned.
     pub(crate) fn insert(&mut self, sequence: u64, op: usize, key: Bytes, value: Option<Bytes>) -> Option<usize> {
+        debug_assert!(sequence >= self.newest, "proposals change the overlay in sequence order");
         self.newest = sequence;
         self.bytes += weight(&key, value.as_ref());
         if let Some(savepoint) = self.savepoints.last_mut() {
@@ -193,13 +203,14 @@ impl Overlay {
         None
     }
 
-    /// Moves the change of `key` to the batch's change number `op`, and gives the number it had.
+    /// Sets the batch index of `key`'s change to `op`, and returns the old index.
     pub(crate) fn renumber(&mut self, key: &[u8], op: usize) -> Option<usize> {
         self.effects.get_mut(self.effects.hash(key), key).map(|e| std::mem::replace(&mut e.op, op))
     }
 
     /// Records that proposal `sequence` deletes `start..end`.
     pub(crate) fn insert_range(&mut self, sequence: u64, start: Bytes, end: Bytes) {
+        debug_assert!(sequence >= self.newest, "proposals change the overlay in sequence order");
         self.newest = sequence;
         let inside: Vec<Bytes> = self.effects.range(&start, &end).map(|(k, _)| k.clone()).collect();
         for key in inside {
@@ -232,7 +243,7 @@ impl<'a> Merged<'a> {
         Merged { base, overlay }
     }
 
-    /// Both directions: `before` says which order an overlay key has to a base key.
+    /// Merges pending effects into a scan in either direction. `before` is how a key compares with a later one.
     fn merge<'e>(
         &self,
         mut pending: std::iter::Peekable<impl Iterator<Item = (&'e Bytes, &'e Effect)>>,

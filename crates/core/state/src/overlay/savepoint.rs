@@ -1,6 +1,6 @@
-//! Taking back what a part of an entry under construction changed: a script that is ended for its limits leaves nothing, nor does an
-//! EXEC that exceeds them, with all the scripts in it. So savepoints nest: the latest one notes each change, and hands its notes to
-//! the one before when its changes stay.
+//! Savepoints, which roll back part of an entry under construction: a script or an EXEC that exceeds its limits leaves
+//! no effects. An EXEC may contain scripts, so savepoints nest. The innermost one keeps an undo log, and passes it to
+//! the enclosing one when it is released.
 
 use super::Overlay;
 use super::effects::Effect;
@@ -10,12 +10,12 @@ use crate::notifications::Notified;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// What the overlay was like, as far as it has changed since.
+/// The undo log and the overlay's counters at a savepoint.
 #[derive(Debug)]
 pub(super) struct Savepoint {
-    /// The number of the first change of the batch that came later.
+    /// The batch index of the first change after the savepoint.
     op: usize,
-    /// The effects of keys as they were, each once.
+    /// The previous effect of each changed key.
     effects: Vec<(Bytes, Option<Effect>)>,
     counts: BTreeMap<(u32, Option<u16>), Option<u64>>,
     keyspaces: Option<Keyspaces>,
@@ -28,9 +28,9 @@ pub(super) struct Savepoint {
 }
 
 impl Savepoint {
-    /// `key` is about to be changed by proposal `sequence`; this is its effect so far.
+    /// Logs the current `effect` of `key` before proposal `sequence` changes it.
     pub(super) fn note(&mut self, sequence: u64, key: &Bytes, effect: Option<&Effect>) {
-        // Changes before the savepoint are not replaced in place, so this one was made after it and is noted already.
+        // Changes before the savepoint are not replaced in place, so a change from `op` on is already in the undo log.
         if effect.is_none_or(|e| e.sequence != sequence || e.op < self.op) {
             self.effects.push((key.clone(), effect.cloned()));
         }
@@ -38,7 +38,7 @@ impl Savepoint {
 }
 
 impl Overlay {
-    /// From here on changes can be taken back; the next one has the number `op` in its batch.
+    /// Opens a savepoint. The next change has index `op` in its batch.
     pub(crate) fn save(&mut self, op: usize) {
         self.savepoints.push(Savepoint {
             op,
@@ -54,15 +54,15 @@ impl Overlay {
         });
     }
 
-    /// The keys changed since the latest `save` that proposal `sequence` had changed before, with the numbers of those changes, from
-    /// `first` on.
+    /// The keys changed since the innermost savepoint that proposal `sequence` had already changed at index `first` or
+    /// later, with those indexes.
     pub(crate) fn superseded(&self, sequence: u64, first: usize) -> Vec<(Bytes, usize)> {
         let noted = self.savepoints.last().into_iter().flat_map(|saved| &saved.effects);
         let before = noted.filter_map(|(key, effect)| Some((key, effect.as_ref()?)));
         before.filter(|(_, e)| e.sequence == sequence && e.op >= first).map(|(key, e)| (key.clone(), e.op)).collect()
     }
 
-    /// What was changed since the latest `save` stays, as far as an earlier one is not undone.
+    /// Releases the innermost savepoint. An enclosing one can still undo its changes.
     pub(crate) fn keep(&mut self) {
         let Some(kept) = self.savepoints.pop() else { return };
         let Some(outer) = self.savepoints.last_mut() else { return };
@@ -74,7 +74,7 @@ impl Overlay {
         }
     }
 
-    /// Everything is as it was at the latest `save`. Numbers that are only ever allocated stay allocated.
+    /// Rolls back to the innermost savepoint. Allocated versions and keyspaces stay allocated.
     pub(crate) fn undo(&mut self) {
         let Some(saved) = self.savepoints.pop() else { return };
         for (key, effect) in saved.effects.into_iter().rev() {
@@ -94,7 +94,7 @@ impl Overlay {
         self.numbers.keyspaces = saved.keyspaces;
         self.numbers.budget = saved.budget;
         self.numbers.notified = saved.notified;
-        // These are made from the records again when they are needed.
+        // These are rebuilt from the records on demand.
         (self.numbers.scripts, self.numbers.outlines) = Default::default();
         self.order.truncate(saved.order);
         self.tombstones.truncate(saved.tombstones);
@@ -110,8 +110,8 @@ impl Overlay {
         }
     }
 
-    /// Forgets the counts of a keyspace.
-    pub(crate) fn forget_counts(&mut self, keyspace: u32) {
+    /// Drops the cached counts of a keyspace.
+    pub(crate) fn remove_counts(&mut self, keyspace: u32) {
         let gone = self.numbers.counts.range((keyspace, None)..=(keyspace, Some(u16::MAX)));
         let gone: Vec<_> = gone.map(|(at, n)| (*at, *n)).collect();
         for (at, n) in gone {

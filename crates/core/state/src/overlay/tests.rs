@@ -1,4 +1,4 @@
-//! The merged view against the plain meaning of it: all changes made to one map.
+//! Checks the merged view against a model: one map with all changes applied.
 
 use super::{Merged, Overlay};
 use bytes::Bytes;

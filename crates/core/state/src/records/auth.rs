@@ -1,24 +1,24 @@
-//! Records of who may use a coordination keyspace.
+//! The users and roles of an etcd namespace.
 
-use super::coordination::{prefixed, whole};
+use super::coordination::{decode_exact, prefixed};
 use super::{Kind, damaged};
 use bytes::Bytes;
 use etcd::authpb::Permission;
 use stdx::codec::{DecodeError, Put, Reader};
 use storage::EngineError;
 
-/// The key of what concerns all users.
+/// The key of [`Authority`].
 pub const AUTH_KEY: [u8; 1] = [Kind::Auth as u8];
 
 /// Version of all three records. Another one is refused.
 const VERSION: u8 = 1;
 
-/// What concerns all users.
+/// The namespace-wide auth state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Authority {
-    /// How often users, roles and whether they matter have changed; begins with 1.
+    /// The auth revision, which counts changes of users, roles and the enabled flag. It starts at 1.
     pub revision: u64,
-    /// Signs tokens. Another one with each time that authentication is enabled, so that no earlier token is valid.
+    /// Signs auth tokens. It is replaced whenever authentication is enabled, which invalidates earlier tokens.
     pub secret: Bytes,
 }
 
@@ -42,7 +42,7 @@ pub struct User {
 /// A role.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Role {
-    /// What it permits, in the order of first keys.
+    /// Its permissions, ordered by start key.
     pub permissions: Vec<Permission>,
 }
 
@@ -129,7 +129,9 @@ fn read<T>(
     what: &str,
     fields: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
 ) -> Result<T, EngineError> {
-    whole(value, what, |r| if r.u8()? == VERSION { fields(r) } else { Err(DecodeError::Malformed("unknown version")) })
+    decode_exact(value, what, |r| {
+        if r.u8()? == VERSION { fields(r) } else { Err(DecodeError::Malformed("unknown version")) }
+    })
 }
 
 /// The key of a user.

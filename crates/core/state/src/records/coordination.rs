@@ -1,41 +1,41 @@
-//! Records of a coordination keyspace: what stands under a key, what stood there before, and what each revision changed.
+//! The records of an etcd namespace: current versions, earlier versions, and the changes of each revision.
 //!
-//! A key's present value is one record under the key itself, so reading it is one lookup. When it is replaced, that record moves, as it
-//! is, to a place under key and revision. A revision names the keys it changed and which older version each change made superfluous, so
-//! that compaction walks revisions and never searches keys.
+//! A key's current version is one record under the key itself, so reading it is one lookup. When it is replaced, that
+//! record moves unchanged to a Former record under key and revision. A revision lists the keys that it changed and the
+//! version that each change replaced, so compaction walks revisions and never searches keys.
 
 use super::{Kind, damaged};
 use bytes::Bytes;
 use stdx::codec::{DecodeError, Put, Reader};
 use storage::EngineError;
 
-/// The key of the keyspace's own numbers.
+/// The key of [`Head`].
 pub const HEAD_KEY: [u8; 1] = [Kind::Head as u8];
 
-/// The key of what says which revision the keyspace had when.
+/// The key of the [`Note`]s.
 pub const NOTES_KEY: [u8; 1] = [Kind::Notes as u8];
 
-/// Version of the keyspace's numbers. Another one is refused.
+/// The format version of the head. Unknown versions are refused.
 const HEAD_VERSION: u8 = 1;
-/// The same numbers of a keyspace that is for its users alone: whoever does not know of users must not serve it.
+/// The head's version while authentication is enabled, so that a release without users refuses to serve the keyspace.
 const GUARDED_VERSION: u8 = 2;
-/// Version of what says which revision the keyspace had when. Another one is refused.
+/// The format version of the notes. Unknown versions are refused.
 const NOTES_VERSION: u8 = 1;
 
-/// The keyspace's own numbers.
+/// The keyspace's revisions and counters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Head {
     /// The revision of the last change; 1 in an empty keyspace.
     pub revision: i64,
     /// Nothing before this revision can be read; -1 until the first compaction.
     pub compacted: i64,
-    /// What compaction makes superfluous is deleted up to this revision.
+    /// Compacted history is deleted up to this revision.
     pub collected: i64,
-    /// Bytes of values and history, keys included: what the quota counts.
+    /// The size for the quota: bytes of keys, values and history.
     pub bytes: u64,
     /// Leases that exist.
     pub leases: u64,
-    /// Whether only users may do anything.
+    /// Whether authentication is enabled.
     pub guarded: bool,
 }
 
@@ -71,7 +71,7 @@ impl Head {
             let (revision, compacted, collected) = (number(r)?, number(r)? - 1, number(r)?);
             Ok(Head { revision, compacted, collected, bytes: r.varint()?, leases: r.varint()?, guarded })
         };
-        whole(value, "the head of a coordination keyspace", read)
+        decode_exact(value, "the head of a coordination keyspace", read)
     }
 }
 
@@ -80,18 +80,18 @@ impl Head {
 pub struct Stored {
     /// The revision that wrote it.
     pub modified: i64,
-    /// The revision in which the key came to be.
+    /// The revision that created the key.
     pub created: i64,
-    /// How often the key was written since, that time included.
+    /// The number of writes since the key's creation, inclusive.
     pub version: i64,
-    /// The lease it hangs on; 0 for none.
+    /// The lease that it is attached to; 0 for none.
     pub lease: i64,
     /// The value.
     pub value: Bytes,
 }
 
-/// A value of more bytes than this lies in a Former record from the start, so that it need not move when it is replaced: a request may
-/// then delete hundreds of thousands of keys, and still fit into an entry of the log.
+/// A larger value is stored in a Former record from the start, so that it need not move when it is replaced. A request
+/// can then delete hundreds of thousands of keys and still fit one log entry.
 pub const INLINE_BYTES_MAX: usize = 256;
 
 // The first byte of Current and Former records. Persisted.
@@ -99,17 +99,17 @@ const VALUE: u8 = 0;
 const OUTSIDE: u8 = 1;
 const DELETED_HERE: u8 = 2;
 
-/// What a Current record says.
+/// A decoded Current record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Current {
-    /// Everything.
+    /// The version with its value.
     Inline(Stored),
-    /// All but the value, of which it has the length: it is in the Former record of that revision.
+    /// The version and its value's length. The value is in the Former record of the same revision.
     Outside(Stored, u64),
 }
 
 impl Stored {
-    /// The value of a record that holds all of it.
+    /// Encodes the version with its value.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = self.encode_head(VALUE, self.value.len());
@@ -125,8 +125,8 @@ impl Stored {
         out.into()
     }
 
-    fn encode_head(&self, form: u8, room: usize) -> Vec<u8> {
-        let mut out = Vec::with_capacity(room + 24);
+    fn encode_head(&self, form: u8, capacity: usize) -> Vec<u8> {
+        let mut out = Vec::with_capacity(capacity + 24);
         out.put_u8(form);
         for n in [self.modified, self.created, self.version, self.lease] {
             out.put_varint(n as u64);
@@ -139,7 +139,7 @@ impl Stored {
         Ok(Stored { modified, created, version, lease, value: Bytes::new() })
     }
 
-    fn read_whole(r: &mut Reader) -> Result<Stored, DecodeError> {
+    fn read_with_value(r: &mut Reader) -> Result<Stored, DecodeError> {
         let head = Stored::read(r)?;
         Ok(Stored { value: r.take(r.remaining())?, ..head })
     }
@@ -151,25 +151,25 @@ impl Current {
     /// # Errors
     /// When it does not decode.
     pub fn decode(value: &Bytes) -> Result<Current, EngineError> {
-        whole(value, "a key of a coordination keyspace", |r| match r.u8()? {
-            VALUE => Stored::read_whole(r).map(Current::Inline),
+        decode_exact(value, "a key of a coordination keyspace", |r| match r.u8()? {
+            VALUE => Stored::read_with_value(r).map(Current::Inline),
             OUTSIDE => Ok(Current::Outside(Stored::read(r)?, r.varint()?)),
             _ => Err(DecodeError::Malformed("unknown form")),
         })
     }
 }
 
-/// What a Former record says.
+/// A decoded Former record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Former {
     /// Whether the key was deleted in this revision.
     pub deleted: bool,
-    /// What the revision wrote, unless it did nothing but delete.
+    /// The version that the revision wrote, unless it only deleted the key.
     pub stored: Option<Stored>,
 }
 
 impl Former {
-    /// The record of a deletion; `written` is that of the same revision, if it wrote the key before.
+    /// The record of a deletion. `written` is the Former record of a put in the same revision, if any.
     #[must_use]
     pub fn encode_deleted(written: Option<&Bytes>) -> Bytes {
         let rest = written.and_then(|w| w.get(1..)).unwrap_or_default();
@@ -181,13 +181,13 @@ impl Former {
     /// # Errors
     /// When it does not decode.
     pub fn decode(value: &Bytes) -> Result<Former, EngineError> {
-        whole(value, "an earlier version in a coordination keyspace", |r| {
+        decode_exact(value, "an earlier version in a coordination keyspace", |r| {
             let deleted = match r.u8()? {
                 VALUE => false,
                 DELETED_HERE => true,
                 _ => return Err(DecodeError::Malformed("unknown form")),
             };
-            let stored = (r.remaining() > 0).then(|| Stored::read_whole(r)).transpose()?;
+            let stored = (r.remaining() > 0).then(|| Stored::read_with_value(r)).transpose()?;
             Ok(Former { deleted, stored })
         })
     }
@@ -196,7 +196,7 @@ impl Former {
 /// A lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lease {
-    /// How long it lives without being renewed, in seconds. 0: it has ended, and its keys are being deleted.
+    /// Its TTL in seconds. 0: it is revoked, and its keys are being deleted.
     pub ttl_s: i64,
 }
 
@@ -214,11 +214,11 @@ impl Lease {
     /// # Errors
     /// When it does not decode.
     pub fn decode(value: &Bytes) -> Result<Lease, EngineError> {
-        whole(value, "a lease", |r| Ok(Lease { ttl_s: number(r)? }))
+        decode_exact(value, "a lease", |r| Ok(Lease { ttl_s: number(r)? }))
     }
 }
 
-/// A revision that the keyspace had, and when.
+/// A timestamped revision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Note {
     /// The shard's time, in milliseconds since the epoch.
@@ -244,7 +244,7 @@ impl Note {
     /// # Errors
     /// When it does not decode.
     pub fn decode_all(value: &Bytes) -> Result<Vec<Note>, EngineError> {
-        whole(value, "which revision a coordination keyspace had when", |r| {
+        decode_exact(value, "which revision a coordination keyspace had when", |r| {
             if r.u8()? != NOTES_VERSION {
                 return Err(DecodeError::Malformed("unknown version"));
             }
@@ -257,14 +257,14 @@ impl Note {
     }
 }
 
-/// What a revision did to one key.
+/// One key's change in a revision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
     /// The key.
     pub key: Bytes,
     /// Whether it was deleted.
     pub deleted: bool,
-    /// The revision of the version that this ended; 0 for none.
+    /// The revision of the replaced version; 0 for none.
     pub replaced: i64,
     /// Bytes of the records that compaction deletes for it.
     pub freed: u64,
@@ -287,7 +287,7 @@ impl Change {
     /// # Errors
     /// When it does not decode.
     pub fn decode_all(value: &Bytes) -> Result<Vec<Change>, EngineError> {
-        whole(value, "a revision of a coordination keyspace", |r| {
+        decode_exact(value, "a revision of a coordination keyspace", |r| {
             let mut out = Vec::new();
             while r.remaining() > 0 {
                 let deleted = match r.u8()? {
@@ -302,12 +302,12 @@ impl Change {
     }
 }
 
-/// A revision or a version: a number that fits the positive half of its type.
+/// Reads a revision or a version, which must fit 63 bits.
 fn number(r: &mut Reader) -> Result<i64, DecodeError> {
     i64::try_from(r.varint()?).map_err(|_| DecodeError::Malformed("a revision beyond 63 bits"))
 }
 
-pub(super) fn whole<T>(
+pub(super) fn decode_exact<T>(
     value: &Bytes,
     what: &str,
     read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
@@ -331,20 +331,19 @@ pub fn current_key(key: &[u8]) -> Bytes {
     prefixed(Kind::Current, &[key])
 }
 
-/// The key of the record that says in which revision a key was deleted last.
+/// The key of the record that holds the revision of a key's last deletion.
 #[must_use]
 pub fn deleted_key(key: &[u8]) -> Bytes {
     prefixed(Kind::Deleted, &[key])
 }
 
-/// The key of the version of `key` that `revision` wrote, once it is replaced or deleted. The length stands in front, so that the
-/// versions of one key lie together and no other's between them.
+/// The key of the Former record of `key` at `revision`. The length prefix keeps the versions of one key contiguous.
 #[must_use]
 pub fn former_key(key: &[u8], revision: i64) -> Bytes {
     prefixed(Kind::Former, &[&(key.len() as u32).to_be_bytes(), key, &revision.to_be_bytes()])
 }
 
-/// The key of what a revision changed.
+/// The key of a revision's changes.
 #[must_use]
 pub fn revision_key(revision: i64) -> [u8; 9] {
     numbered(Kind::Revision, revision)
@@ -362,13 +361,13 @@ pub fn lease_key(id: i64) -> [u8; 9] {
     numbered(Kind::Lease, id)
 }
 
-/// The number in the key of a lease.
+/// The ID in the key of a lease.
 #[must_use]
 pub fn lease_of(key: &[u8]) -> Option<i64> {
     Some(i64::from_be_bytes(key.get(1..)?.try_into().ok()?))
 }
 
-/// The key of the record that hangs `key` on a lease; with an empty key, where those of the lease begin.
+/// The key of the record that attaches `key` to a lease. With an empty key, the prefix of the lease's records.
 #[must_use]
 pub fn attached_key(id: i64, key: &[u8]) -> Bytes {
     prefixed(Kind::Attached, &[&id.to_be_bytes(), key])

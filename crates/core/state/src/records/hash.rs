@@ -1,4 +1,4 @@
-//! Where a key lies within its cluster slot: 32 bits of hash that spread the keys of one slot.
+//! The 32-bit hash that orders the keys of one slot.
 
 // Odd constants with well-spread bits (the golden ratio and the square root of two, as 64-bit fractions).
 const SEED: u64 = 0x6a09_e667_f3bc_c908;

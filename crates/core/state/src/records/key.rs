@@ -1,4 +1,4 @@
-//! Keys of records: building them, and reading back what they hold.
+//! Building and parsing the keys of records.
 
 use super::{Kind, System, key_hash};
 use bytes::Bytes;
@@ -70,7 +70,7 @@ impl Name {
     }
 }
 
-/// What a sub-record holds, one byte after the version: it lets one collection have several orders. Persisted.
+/// The kind of a sub-record, one byte after the version. It lets one collection have several orders. Persisted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Part {
@@ -90,7 +90,7 @@ pub enum Part {
     Pending = 0x07,
     /// A page or a chunk of a large string: `number u32`.
     Fragment = 0x08,
-    /// How many of a sorted set's entries lie from a place on: `score u64 | member`, as a [`Part::Score`].
+    /// The number of a sorted set's entries in the block that starts at `score u64 | member`, as in a [`Part::Score`].
     Block = 0x09,
     /// A pending entry by its consumer: `group u64 | consumer u64 | ms u64 | seq u64`, empty value.
     Owned = 0x0a,
@@ -161,7 +161,7 @@ fn keyspace_range(kind: Kind, keyspace: u32) -> (KeyBuf, KeyBuf) {
     (start, end)
 }
 
-/// The records of one kind that a keyspace has in some slots. Of kinds whose keys go on with keyspace and slot.
+/// A keyspace's records of one kind in some slots. The kind's keys must continue with keyspace and slot.
 #[must_use]
 pub fn slots_range(kind: Kind, keyspace: u32, slots: SlotRange) -> (KeyBuf, KeyBuf) {
     let edge = |slot: u16| {
@@ -174,8 +174,7 @@ pub fn slots_range(kind: Kind, keyspace: u32, slots: SlotRange) -> (KeyBuf, KeyB
     (edge(slots.start), edge(slots.end + 1))
 }
 
-/// The slot in which a record lies; `None` for what belongs to the shard as a whole. A keyspace that is counted as a whole is in none that
-/// exists.
+/// The slot of a record; `None` for shard-wide records. The count of a whole keyspace has a nonexistent slot.
 #[must_use]
 pub fn slot_of_record(key: &[u8]) -> Option<Slot> {
     place_of_slot(key).map(|at| Slot(u16_at(key, at)))
@@ -197,7 +196,7 @@ pub fn in_keyspace(key: &[u8], keyspace: u32) -> Bytes {
     moved.into()
 }
 
-/// Where the slot stands in a record's key; its keyspace stands before it.
+/// The offset of the slot in a record's key. The keyspace precedes it.
 fn place_of_slot(key: &[u8]) -> Option<usize> {
     let at = match *key.first()? {
         kind if kind == Kind::Count as u8 || kind == Kind::Meta as u8 || kind == Kind::Sub as u8 => 1 + 4,
@@ -270,7 +269,7 @@ pub fn meta_of_locator(db: u16, locator: &[u8]) -> Name {
     Name { db, record }
 }
 
-/// What all sub-records of one collection start with.
+/// The key prefix of one collection's sub-records.
 #[must_use]
 pub fn sub_prefix(keyspace: u32, home: u16, version: u64) -> KeyBuf {
     let mut out = KeyBuf::new();
@@ -334,7 +333,7 @@ pub fn library_range() -> ([u8; 2], [u8; 2]) {
     ([Kind::Library as u8, LIBRARY], [Kind::Library as u8, LIBRARY + 1])
 }
 
-/// The key under which the library of a function is found, in whatever case the function is called.
+/// The key of the record that maps a function, in any case, to its library.
 #[must_use]
 pub fn function_key(name: &[u8]) -> Bytes {
     [&[Kind::Library as u8, FUNCTION], name.to_ascii_lowercase().as_slice()].concat().into()
@@ -346,7 +345,7 @@ const GARBAGE_COLLECTION: u8 = 0x02;
 const GARBAGE_SPAN: u8 = 0x03;
 const GARBAGE_SLOTS: u8 = 0x04;
 
-/// Says that everything of `keyspace` is to be deleted. Empty value.
+/// The garbage record for all of `keyspace`. Empty value.
 #[must_use]
 pub fn garbage_keyspace(keyspace: u32) -> Bytes {
     let mut out = vec![Kind::Garbage as u8, GARBAGE_KEYSPACE];
@@ -354,7 +353,7 @@ pub fn garbage_keyspace(keyspace: u32) -> Bytes {
     out.into()
 }
 
-/// Says that the collection whose sub-records start with `prefix` is to be deleted. Empty value.
+/// The garbage record for the collection whose sub-records start with `prefix`. Empty value.
 #[must_use]
 pub fn garbage_collection(prefix: &[u8]) -> Bytes {
     let mut out = vec![Kind::Garbage as u8, GARBAGE_COLLECTION];
@@ -362,8 +361,7 @@ pub fn garbage_collection(prefix: &[u8]) -> Bytes {
     out.into()
 }
 
-/// Says that the sub-records from the key `start` on are to be deleted; the value is the key where that ends. Nobody reads
-/// or writes a record of the span again.
+/// The garbage record for the sub-records from `start` on. Its value is the end key. The span is never accessed again.
 #[must_use]
 pub fn garbage_span(start: &[u8]) -> Bytes {
     let mut out = vec![Kind::Garbage as u8, GARBAGE_SPAN];
@@ -371,7 +369,7 @@ pub fn garbage_span(start: &[u8]) -> Bytes {
     out.into()
 }
 
-/// Says that what a keyspace has in some slots is to be deleted: another shard holds them. The value is as for a keyspace.
+/// The garbage record for a keyspace's records in slots that another shard owns. The value is as for a keyspace.
 #[must_use]
 pub fn garbage_slots(keyspace: u32, slots: SlotRange) -> Bytes {
     let mut out = vec![Kind::Garbage as u8, GARBAGE_SLOTS];
@@ -381,16 +379,16 @@ pub fn garbage_slots(keyspace: u32, slots: SlotRange) -> Bytes {
     out.into()
 }
 
-/// All garbage records, and what one of them asks for.
+/// All garbage records.
 #[must_use]
 pub fn garbage_range() -> ([u8; 1], [u8; 1]) {
     ([Kind::Garbage as u8], [Kind::Garbage as u8 + 1])
 }
 
-/// Keyspace, home slot and version: what a sub-record's key begins with after its kind, bytes.
+/// The length of keyspace, home slot and version, which follow the kind in a sub-record's key.
 const SUB_LOCATOR: usize = 4 + 2 + 8;
 
-/// The key of a sub-record, or a prefix of one, from what follows its kind.
+/// The key of a sub-record, or a prefix of one, from the bytes after its kind.
 fn sub_record(rest: &[u8]) -> KeyBuf {
     let mut key = KeyBuf::new();
     key.push(Kind::Sub as u8);
@@ -398,7 +396,7 @@ fn sub_record(rest: &[u8]) -> KeyBuf {
     key
 }
 
-/// What a garbage record asks to delete.
+/// The records that a garbage record schedules for deletion.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Garbage {
     /// Everything of a keyspace.
@@ -407,7 +405,7 @@ pub enum Garbage {
     Collection(KeyBuf),
     /// The sub-records from this key on, up to the one that the record's value names.
     Span(KeyBuf),
-    /// What a keyspace has in these slots.
+    /// A keyspace's records in these slots.
     Slots(u32, SlotRange),
 }
 

@@ -1,7 +1,7 @@
-//! The records of a shard, byte by byte: what kinds there are, how their keys sort, how their values are read.
+//! The records of a shard: their kinds, key order and value encodings.
 //!
-//! Drawn in docs/internals/keyspace-layout.md; the golden bytes in `tests.rs` hold both to the same truth. All numbers
-//! in keys are big-endian, so that byte order is numeric order.
+//! They are drawn in docs/internals/keyspace-layout.md, and pinned by the golden bytes in `tests.rs`. All numbers in
+//! keys are big-endian, so that byte order is numeric order.
 
 pub mod auth;
 pub mod coordination;
@@ -35,17 +35,17 @@ pub enum Kind {
     Directory = 0x02,
     /// How many keys a keyspace, or a slot of it, holds.
     Count = 0x03,
-    /// What is to be deleted in the background.
+    /// A task for background deletion.
     Garbage = 0x04,
     /// A script that EVALSHA finds.
     Script = 0x05,
     /// A library of functions, or which library a function is in.
     Library = 0x06,
-    /// How much the namespace may hold, and how much this shard does.
+    /// The namespace's memory limit and this shard's usage.
     Budget = 0x07,
-    /// What the log says while replicas are compared. No shard holds one: the entry that writes it removes it.
+    /// A log marker of a replica comparison. No shard stores one: the entry that writes it removes it.
     Check = 0x08,
-    /// Which slots the shard holds, and what it gives to another one or takes from it; see `crate::split`.
+    /// The shard's slots, and the state of a split or merge; see `crate::split`.
     Split = 0x09,
     /// Replies to forwarded requests, kept in case those are resent; see [`replies`].
     Replies = 0x0a,
@@ -65,27 +65,27 @@ pub enum Kind {
     Subject = 0x31,
     /// Tags by their subject.
     Tagged = 0x32,
-    /// A coordination keyspace's own numbers.
+    /// An etcd namespace's revisions and counters.
     Head = 0x40,
-    /// A key of a coordination keyspace: what it holds.
+    /// The current version of an etcd key.
     Current = 0x41,
-    /// A version that a coordination keyspace's key had before.
+    /// An earlier version of an etcd key.
     Former = 0x42,
-    /// What one revision of a coordination keyspace changed.
+    /// The changes of one etcd revision.
     Revision = 0x43,
-    /// In which revision a key of a coordination keyspace was deleted last.
+    /// The revision of an etcd key's last deletion.
     Deleted = 0x44,
     /// A lease.
     Lease = 0x45,
-    /// A key that hangs on a lease.
+    /// A key that is attached to a lease.
     Attached = 0x46,
-    /// What concerns all users of a coordination keyspace.
+    /// The auth revision and token secret of an etcd namespace.
     Auth = 0x47,
-    /// A user of a coordination keyspace.
+    /// A user of an etcd namespace.
     User = 0x48,
-    /// What users with a role may do.
+    /// A role's permissions.
     Role = 0x49,
-    /// Which revision a coordination keyspace had when.
+    /// Timestamped revisions, for automatic compaction.
     Notes = 0x4a,
     /// The audit log, in the system shard; see `audit::log`.
     Audit = 0x50,
@@ -102,7 +102,7 @@ pub enum System {
     NextVersion = 0x01,
     /// The keyspace the next flush allocates; starts at [`FIRST_FLUSH_KEYSPACE`].
     NextKeyspace = 0x02,
-    /// Which events of keys subscribers are told of; 0 or absent: of none.
+    /// The bits of `notify-keyspace-events`; 0 or absent: no events.
     Notifications = 0x03,
 }
 

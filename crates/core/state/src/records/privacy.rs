@@ -52,7 +52,7 @@ impl Tag {
     }
 }
 
-/// What a subject's records of the kind Subject or Tagged begin with.
+/// The key prefix of a subject's Subject or Tagged records.
 #[must_use]
 pub fn index_prefix(kind: Kind, subject: &[u8]) -> [u8; INDEX_HEADER] {
     let mut prefix = [kind as u8; INDEX_HEADER];

@@ -56,7 +56,7 @@ impl Sender {
     }
 }
 
-/// Whether a key is that of one of these records.
+/// Whether a key belongs to one of these records.
 #[must_use]
 pub fn is_key(key: &[u8]) -> bool {
     key.first() == Some(&(Kind::Replies as u8))
@@ -88,7 +88,7 @@ impl StoredReply {
         out.put_bytes(scratch);
     }
 
-    /// Reads what calls of `put` wrote.
+    /// Decodes a sequence of stored replies.
     ///
     /// # Errors
     /// When the bytes are malformed, as everywhere here.

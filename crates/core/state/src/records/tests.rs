@@ -1,4 +1,4 @@
-//! Golden bytes: what is on disk does not change by accident. The layout is drawn in docs/internals/keyspace-layout.md.
+//! Golden bytes, so that the disk format does not change by accident. It is drawn in docs/internals/keyspace-layout.md.
 
 use super::{
     Flags, Garbage, Head, Home, Kind, Name, Part, Record, System, Type, auth, coordination, count_key, directory_key,
@@ -122,7 +122,7 @@ fn bodies() {
     for cut in [&b""[..], b"\x01", b"\x01\x02a", b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"] {
         assert!(packed::decode(&Bytes::copy_from_slice(cut)).is_err(), "{cut:?}");
     }
-    // What the commands leave: a small list and a small set, then each with its parts in records of their own.
+    // The records of a small list and a small set, and then of each with sub-records.
     let mut shard = Bench::new();
     shard.run(&["RPUSH", "l", "a", "bc"]);
     shard.run(&["SADD", "s", "a", "12"]);
@@ -191,7 +191,7 @@ fn slot(key: &str) -> String {
     format!("{:04x}", slot_of(key.as_bytes()).0)
 }
 
-/// A shard that applies at once, to look at what commands leave.
+/// A shard that applies at once, for inspecting the records that commands write.
 struct Bench {
     view: BTreeMap<Bytes, Bytes>,
     sequence: u64,

@@ -22,7 +22,7 @@ pub enum Type {
 }
 
 impl Type {
-    /// What the TYPE command answers.
+    /// The reply of the TYPE command.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -83,7 +83,7 @@ impl Flags {
     }
 }
 
-/// What precedes a body: type, flags, expiry.
+/// The header of a value: type, flags, expiry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Head {
     /// The type.
@@ -92,7 +92,7 @@ pub struct Head {
     pub flags: Flags,
     /// When the key expires, milliseconds since the epoch; it is expired once the time is past it.
     pub expire_ms: Option<u64>,
-    /// When its fields do, if it is a hash and some do.
+    /// The expiry times of its fields, if it is a hash with expiring fields.
     pub fields: Option<FieldTimes>,
 }
 
@@ -112,14 +112,14 @@ impl Head {
         Head { kind, flags, expire_ms, fields: None }
     }
 
-    /// The time that is past when nothing is left of the key.
+    /// The time after which the whole key has expired.
     #[must_use]
     pub fn gone_ms(&self) -> Option<u64> {
         let last = self.fields.map(|f| f.last_ms).filter(|last| *last < u64::MAX);
         [self.expire_ms, last].into_iter().flatten().min()
     }
 
-    /// The time past which there is something of the key to delete: where it stands in the expiry index.
+    /// The time after which the key or its first field has expired: its time in the expiry index.
     #[must_use]
     pub fn due_ms(&self) -> Option<u64> {
         [self.expire_ms, self.fields.map(|f| f.next_ms)].into_iter().flatten().min()
@@ -131,7 +131,7 @@ impl Head {
 pub struct Record {
     /// Type, flags, expiry.
     pub head: Head,
-    /// The rest, sharing the stored allocation: a string's bytes, or what the type keeps.
+    /// The rest, sharing the stored allocation: a string's bytes, or type-specific data.
     pub body: Bytes,
 }
 

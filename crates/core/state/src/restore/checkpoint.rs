@@ -20,7 +20,7 @@ const PAYLOAD_KEYS: [&[u8]; 2] = [&[Kind::Restore as u8, 2], &[Kind::Restore as 
 
 const SUPERSEDED: Reply = Reply::error("ERR another follower has taken over the standby");
 
-/// Who wrote a checkpoint, and how far it reaches. A checkpoint is replaced only by a greater one.
+/// A checkpoint's writer and position. A checkpoint is replaced only by a greater one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Header {
     /// The standby's restore.
@@ -56,7 +56,7 @@ impl Header {
     }
 }
 
-/// What to do with the checkpoint. Payloads travel as two length-prefixed strings.
+/// An operation on the checkpoint. Payloads travel as two length-prefixed strings.
 pub enum Action {
     /// Refuses earlier followers from now on, and replies with the payloads.
     Fence(Header),

@@ -15,7 +15,7 @@ use storage::{Batch, EngineError, Op, View};
 
 /// The records that an etcd namespace's quota counts.
 const ETCD_COUNTED: [Kind; 4] = [Kind::Current, Kind::Former, Kind::User, Kind::Role];
-/// The other records that something is derived from or for.
+/// The other records that are a source or a target of derivation.
 const TRACKED: [Kind; 3] = [Kind::Meta, Kind::Tag, Kind::Head];
 /// Kind, keyspace, slot and hash.
 const META_KEY_BYTES_MIN: usize = 11;

@@ -9,7 +9,7 @@ use stdx::codec::{DecodeError, Put, Reader};
 use storage::{EngineError, View};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// The records that hold what clients wrote, in key order. A restore may derive or drop the others.
+/// The kinds that hold client data, in key order. A restore may derive or drop the others.
 const COMPARED: [Kind; 9] = [
     Kind::Directory,
     Kind::Library,

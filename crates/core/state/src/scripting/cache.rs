@@ -1,4 +1,4 @@
-//! The scripts that EVALSHA finds: records of the shard, so that they are there after a failover and on every replica.
+//! The script cache for EVALSHA. Scripts are records of the shard, so they are on every replica and survive a failover.
 //!
 //! The cache is bounded, and evicts the oldest scripts. Those that only `EVAL` brought go first, so that a client that generates
 //! scripts cannot evict loaded ones. They keep a reserved share, so that loaded ones cannot crowd them out either.
@@ -19,7 +19,7 @@ const BYTES_MAX: usize = 16 << 20;
 /// Scripts from `EVAL` are evicted first only while they take more than one part in this many of either limit.
 const EVAL_SHARE: usize = 4;
 
-/// How a script came.
+/// The command that cached a script.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Origin {
     Eval,
@@ -32,7 +32,7 @@ const FROM_LOAD: u8 = 0x01;
 /// The record's first byte and the script's number.
 const HEADER: usize = 1 + 8;
 
-/// Which scripts there are, in the order in which they came.
+/// The cached scripts, in insertion order.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptIndex {
     scripts: BTreeMap<u64, Kept>,
@@ -129,7 +129,7 @@ pub(super) fn keep(ctx: &mut Ctx<'_>, sha: Sha, body: &[u8], loaded: bool) -> Ou
     Ok(())
 }
 
-/// Forgets every script.
+/// Deletes every script.
 pub(super) fn flush(ctx: &mut Ctx<'_>) -> Outcome<()> {
     let index = take_index(ctx)?;
     let txn = ctx.txn()?;
@@ -140,7 +140,7 @@ pub(super) fn flush(ctx: &mut Ctx<'_>) -> Outcome<()> {
     Ok(())
 }
 
-/// The index, out of its place: made from the records when this leader has not needed it before.
+/// Takes the index out of the overlay. A leader builds it from the records on first use.
 fn take_index(ctx: &mut Ctx<'_>) -> Outcome<ScriptIndex> {
     if let Some(index) = ctx.txn()?.overlay.numbers.scripts.take() {
         return Ok(index);

@@ -25,7 +25,7 @@ pub(super) const ROWS: [Row; 9] = [
 ];
 
 impl Scripts {
-    /// The library of this text. What it registers is kept by the interpreter, whatever becomes of the library.
+    /// Compiles a library. The interpreter keeps its functions even if the library is not stored.
     fn load(&mut self, code: &Bytes, left: &mut u64) -> Outcome<Library> {
         if code.len() > BODY_BYTES_MAX {
             return fail("ERR the library exceeds Polder's limit of 1 MiB");
@@ -69,23 +69,23 @@ fn load(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let new = with_scripts(ctx, |_, scripts| scripts.load(code, &mut LOAD_INSTRUCTIONS.clone()))?;
     let old = library::find(ctx, new.name.as_bytes())?;
     let name = Reply::bulk(new.name.as_bytes());
-    if comes_again(ctx) && old.as_ref().is_some_and(|old| old.sha == new.sha) {
+    if tolerates_repeats(ctx) && old.as_ref().is_some_and(|old| old.sha == new.sha) {
         return Ok(name);
     }
     library::replace(ctx, old.filter(|_| replaces).as_slice(), &[new])?;
     Ok(name)
 }
 
-/// Clients of a Redis Cluster send what concerns libraries to every master, and each tells every shard here: what was done already is
-/// no error.
-fn comes_again(ctx: &Ctx<'_>) -> bool {
+/// Whether a repeated command succeeds. Redis Cluster clients send library commands to every master, and here each
+/// master forwards them to every shard.
+fn tolerates_repeats(ctx: &Ctx<'_>) -> bool {
     ctx.env.layout == Layout::Sharded
 }
 
 fn delete(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let old = match library::find(ctx, &cmd.args[2])? {
         Some(old) => old,
-        None if comes_again(ctx) => return Ok(Reply::OK),
+        None if tolerates_repeats(ctx) => return Ok(Reply::OK),
         None => return fail("ERR Library not found"),
     };
     library::replace(ctx, &[old], &[])?;
@@ -128,7 +128,7 @@ fn restore(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         codes.iter().map(|code| scripts.load(code, &mut left)).collect::<Outcome<Vec<Library>>>()
     })?;
     let mut old = library::all(ctx)?;
-    if policy == "append" && comes_again(ctx) {
+    if policy == "append" && tolerates_repeats(ctx) {
         new.retain(|n| !old.iter().any(|l| l.sha == n.sha));
     }
     if policy != "flush" {
@@ -192,7 +192,7 @@ fn described(library: &Library, with_code: bool) -> Reply {
     Reply::Map(fields)
 }
 
-/// No function runs while this is evaluated: each is over before anything else is, at its limits at the latest.
+/// `running_script` is always null: a function ends, at the latest at its limits, before the next command is evaluated.
 fn stats(ctx: &mut Ctx<'_>, _: &Command) -> Outcome {
     let libraries = library::all(ctx)?;
     let count = |n: usize| Reply::Integer(n as i64);

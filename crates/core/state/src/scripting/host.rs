@@ -1,4 +1,4 @@
-//! What a script's commands work on: the transaction of the command that runs the script.
+//! The host of a script: runs its commands in the transaction of the calling command.
 
 use super::server::Served;
 use crate::ctx::{Ctx, EFFECTS_LIMIT_BYTES};
@@ -17,17 +17,18 @@ use storage::EngineError;
 /// The most entries of the expiry index that `INFO` visits in a script.
 const EXPIRY_ENTRIES_MAX: u64 = 200_000;
 
-/// Carries out commands of one run.
+/// Runs the commands of one script invocation.
 pub(super) struct Caller<'c, 'a> {
     pub(super) ctx: &'c mut Ctx<'a>,
     pub(super) served: Option<Served>,
-    /// Whose permissions the script has; `None`: it may everything.
+    /// The user whose ACL applies to the script's commands; `None` is unrestricted.
     pub(super) user: Option<Arc<User>>,
     /// Whether the script may write.
     pub(super) writes: bool,
-    /// Whether the script may call what needs room when there is none.
+    /// Whether the script may call `denyoom` commands while the shard is full.
     pub(super) allow_oom: bool,
-    /// Whether it has called a command that writes. From then on none is refused for want of room: the script would end half way.
+    /// Whether it has called a write command. After that, a full shard refuses none of its commands, since that would
+    /// stop the script halfway.
     pub(super) wrote: bool,
     pub(super) sharded: bool,
     /// In a sharded namespace, the slot of the script's keys; without keys it may use none.
@@ -68,7 +69,7 @@ impl Host for Caller<'_, '_> {
 }
 
 impl Caller<'_, '_> {
-    /// The command that a script asks for, if it may.
+    /// Parses a script's command, and checks that the script may run it.
     fn check(&mut self, words: Args) -> Result<Command, Reply> {
         let refuse = |line| Err(Reply::error(line));
         let Some(spec) = named(&words) else { return refuse("ERR Unknown Redis command called from script") };
@@ -89,7 +90,7 @@ impl Caller<'_, '_> {
         }
         let is_full = self.ctx.full && !self.allow_oom && !self.wrote;
         if spec.flags.has(Flag::DenyOom) && (is_full || self.ctx.is_overdrawn()) {
-            return refuse(self.ctx.no_room(OUT_OF_MEMORY));
+            return refuse(self.ctx.oom_error(OUT_OF_MEMORY));
         }
         let command = Command::parse(words)?;
         if self.sharded {

@@ -1,5 +1,5 @@
-//! The libraries of functions that FCALL finds: records of the shard, so that they are there after a failover and on every
-//! replica.
+//! The function libraries for FCALL. They are records of the shard, so they are on every replica and survive a
+//! failover.
 //!
 //! Bounded: a library that does not fit is refused.
 
@@ -16,7 +16,7 @@ const LIBRARIES_MAX: usize = 1_024;
 /// Bytes of their code.
 const BYTES_MAX: usize = 16 << 20;
 
-/// A library as it is kept.
+/// A stored library.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Library {
     pub(super) name: String,
@@ -24,7 +24,7 @@ pub(super) struct Library {
     pub(super) sha: Sha,
     /// In the order in which it registers them.
     pub(super) functions: Vec<FunctionInfo>,
-    /// With the first line.
+    /// The code, including its shebang line.
     pub(super) code: Bytes,
 }
 
@@ -107,10 +107,10 @@ pub(super) fn all(ctx: &Ctx<'_>) -> Outcome<Vec<Library>> {
     found.into_iter().collect()
 }
 
-/// Keeps `new` libraries in place of those in `old`, which are in the state.
+/// Replaces the stored libraries `old` with `new`.
 ///
 /// # Errors
-/// Nothing is changed when a name is taken or there is no room.
+/// When a name is taken or a limit is exceeded. Nothing is changed then.
 pub(super) fn replace(ctx: &mut Ctx<'_>, old: &[Library], new: &[Library]) -> Outcome<()> {
     let stay: Vec<Library> = all(ctx)?.into_iter().filter(|l| !old.contains(l)).collect();
     let mut there: Vec<&Library> = stay.iter().collect();

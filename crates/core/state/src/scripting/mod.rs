@@ -1,8 +1,8 @@
-//! EVAL, EVALSHA, FCALL, SCRIPT and FUNCTION: a script is one evaluation, like EXEC. Its commands work on the same transaction, one after
-//! another, and nothing of it is replicated but their effects.
+//! EVAL, EVALSHA, FCALL, SCRIPT and FUNCTION. A script is one evaluation, like EXEC: its commands run in one
+//! transaction, and only their effects are replicated.
 //!
-//! A script that fails keeps what it wrote before, as in Redis. One that is ended for its limits is undone: nothing of it was
-//! proposed yet.
+//! A script that fails keeps its earlier writes, as in Redis. A script that exceeds its limits is undone, which is safe
+//! because none of its effects were proposed yet.
 
 mod cache;
 mod deadline;
@@ -47,7 +47,7 @@ pub(crate) const ROWS: &[Row] = &[
 /// The longest body of a script, bytes: it is compiled in one go.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Runs the scripts of one shard. It holds nothing that a script could find in the next run: only compiled code.
+/// Runs the scripts of one shard. Only compiled code survives from one run to the next.
 pub struct Scripts {
     limits: ScriptLimits,
     interpreter: Option<Interpreter>,
@@ -68,12 +68,12 @@ impl Scripts {
         Scripts { served: server.map(|server| Served { server, namespace }), ..self }
     }
 
-    /// Scripts from here on may only what `user` may; everything without one.
+    /// Sets the user whose ACL applies to the following scripts; `None` is unrestricted.
     pub fn act_for(&mut self, user: Option<&Arc<User>>) {
         self.user = user.cloned();
     }
 
-    /// Gives back the interpreter's memory.
+    /// Frees the interpreter's memory.
     pub fn rest(&mut self) {
         self.interpreter = None;
     }
@@ -108,7 +108,7 @@ impl fmt::Debug for Scripts {
     }
 }
 
-/// What a script is run on.
+/// The keys and arguments of a script invocation.
 struct Call<'a> {
     keys: &'a [Bytes],
     arguments: &'a [Bytes],
@@ -154,7 +154,7 @@ fn evalsha(ctx: &mut Ctx<'_>, cmd: &Command, writes: bool) -> Outcome {
     })
 }
 
-/// Whether what a command runs says of itself that it does not write.
+/// Whether the script or function that a command runs has the flag `no-writes`.
 pub(crate) fn declares_no_writes(ctx: &Ctx<'_>, cmd: &Command) -> Outcome<bool> {
     let name = &cmd.args[1];
     let body = match cmd.spec.name {
@@ -189,7 +189,7 @@ fn with_scripts<'a, T>(ctx: &mut Ctx<'a>, work: impl FnOnce(&mut Ctx<'a>, &mut S
     outcome
 }
 
-/// What is run: a script, or a function of a library.
+/// A script, or a function of a library.
 #[derive(Clone, Copy)]
 struct Target<'a> {
     sha: Sha,
@@ -208,7 +208,7 @@ fn run(ctx: &mut Ctx<'_>, scripts: &mut Scripts, target: Target<'_>, call: &Call
     }
     if ctx.full && call.writes && !(flags.undeclared || flags.allow_oom || flags.no_writes) {
         return fail(
-            ctx.no_room("OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"),
+            ctx.oom_error("OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"),
         );
     }
     let env = ctx.env;

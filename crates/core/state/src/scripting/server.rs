@@ -1,4 +1,4 @@
-//! What scripts can ask of the server that runs them.
+//! The interface from scripts to the server that runs them.
 
 use crate::stats::DataStats;
 use access::User;

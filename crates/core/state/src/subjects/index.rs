@@ -77,7 +77,8 @@ fn remove_if_stale(ctx: &mut Ctx<'_>, index_key: Bytes) -> Outcome<()> {
     Ok(())
 }
 
-/// Compares a shard's whole index with its keys, unless a backfill is running. Returns the size of the index, or what is wrong.
+/// Compares a shard's whole index with its keys, unless a backfill is running. Returns the size of the index, or a
+/// description of the mismatch.
 ///
 /// # Errors
 /// When the engine cannot read.

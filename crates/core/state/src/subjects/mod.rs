@@ -34,7 +34,7 @@ use privacy::{Action, Answer, Request, Rules};
 use search::Search;
 use storage::EngineError;
 
-/// What the cluster map says of a shard's namespace.
+/// A namespace's privacy settings in the cluster map.
 #[derive(Clone, Debug, Default)]
 pub struct Published {
     /// The version of the privacy policy; 0 if there has never been one.
@@ -115,8 +115,8 @@ impl ProposalBuilder {
     }
 }
 
-/// Logs the Meta records of a command's large keys again, after it wrote Sub records. Those do not name their key, and a backup must
-/// know whose they are even if the key is gone when it archives the entry.
+/// Logs the Meta records of a command's large keys again, after it wrote Sub records. Sub records do not name their
+/// key, and a backup must know their subject even if the key is gone when it archives the entry.
 pub(crate) fn log_owners(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
     let txn = ctx.txn()?;
     let has_tags = match txn.overlay.numbers.has_tags {

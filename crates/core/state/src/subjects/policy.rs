@@ -15,7 +15,7 @@ pub(crate) struct Policy {
     /// A leader with an older cluster map leaves the rules alone.
     pub version: u64,
     pub rules: Rules,
-    /// The record at which applying the rules to existing keys goes on.
+    /// The record at which the backfill of existing keys resumes.
     pub backfill: Option<Vec<u8>>,
     /// For each retention rule of an etcd namespace, the revisions that are not old enough yet, the oldest first.
     pub notes: Vec<Vec<Note>>,
@@ -43,7 +43,7 @@ impl Policy {
         Ok(())
     }
 
-    /// Takes over rules that are newer and differ. Returns whether it did.
+    /// Adopts rules that are newer and differ. Returns whether it did.
     pub fn adopt(&mut self, published: &Published) -> bool {
         if published.version <= self.version || published.rules == self.rules {
             return false;
@@ -82,7 +82,7 @@ impl Policy {
 #[derive(Clone, Debug)]
 pub(crate) struct Matcher {
     pub subjects: Vec<Pattern>,
-    /// With the longest life in milliseconds.
+    /// Each with its maximum age in milliseconds.
     pub retention: Vec<(Selector, u64)>,
 }
 

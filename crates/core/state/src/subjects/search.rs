@@ -16,7 +16,7 @@ const PAGE_RECORDS: usize = 256;
 /// A page of etcd values ends once they have this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// What the keys of a subject's sessions begin with. The two keys of a session go on alike.
+/// The key prefixes of a subject's sessions. The two keys of a session have the same suffix.
 #[derive(Debug)]
 pub struct SessionKeys {
     /// The prefix of their records.
@@ -184,7 +184,7 @@ impl Search<'_> {
         if record[0] == Kind::Tagged as u8 { self.tagged_key(ctx, record) } else { Ok(Some(record.slice(1..))) }
     }
 
-    /// The key of a session's data, if `key` is that of its record.
+    /// The key of a session's data, if `key` is the key of its record.
     fn data_key(&self, key: &[u8]) -> Option<Bytes> {
         let SessionKeys { records, data } = self.sessions?;
         Some([data.as_bytes(), key.strip_prefix(records.as_bytes())?].concat().into())

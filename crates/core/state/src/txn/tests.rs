@@ -1,4 +1,4 @@
-//! Savepoints against the plain meaning of them: copies of a map.
+//! Checks savepoints against a model: a stack of map copies.
 
 use super::{Draft, Txn, cost};
 use crate::awaited::Awaited;
@@ -95,7 +95,7 @@ proptest! {
                     twice |= !changed.insert(k);
                 }
                 Op::DeleteRange(a, b) => {
-                    // What precedes it stays as it is.
+                    // Changes before a range delete are not coalesced.
                     (changed, twice) = (BTreeSet::new(), false);
                     made.retain(|k, _| *k < a || *k >= b);
                 }

@@ -1,7 +1,8 @@
-//! The one who asks, and what that one may do.
+//! Authorization: identifies the caller and checks its permissions.
 //!
-//! As in etcd, a transaction is checked with both of its branches, whichever is taken: what it does must not tell what its user may not
-//! read. Previous values are reads, and a lease takes its keys with it, so that whoever uses one must be allowed to write them all.
+//! As in etcd, both branches of a transaction are checked, so that its outcome cannot reveal keys that the user may not
+//! read. Returning previous values needs read permission. Revoking a lease deletes its keys, so using a lease needs
+//! write permission on all of them.
 
 use super::super::keyspace::Keyspace;
 use super::super::refuse;
@@ -26,41 +27,41 @@ use storage::{EngineError, View};
 /// As a key and as the end of a range, it names all keys.
 static EVERY_KEY: Bytes = Bytes::from_static(b"\0");
 
-/// Refuses what the caller may not do. While authentication is disabled, only users of the cluster are restricted.
+/// Refuses a request that the caller may not make. While authentication is disabled, only cluster users are restricted.
 pub(in super::super) fn permit(space: &Keyspace<'_>, caller: Option<&Caller>, work: &Coordinate) -> Outcome<()> {
     let is_permitted = match caller {
         _ if is_open(work) => true,
         Some(Caller::Granted(grants)) => grants.is_root || is_granted(space, &grants.permissions, work)?,
         _ if !space.head.guarded => true,
         Some(Caller::Token(token)) => {
-            let asker = Asker::identify(space, token)?;
-            asker.is_root() || asker.may(work)?
+            let rights = Rights::identify(space, token)?;
+            rights.is_root() || rights.may(work)?
         }
         None => return refuse(Error::UserEmpty),
     };
     if is_permitted { Ok(()) } else { refuse(Error::PermissionDenied) }
 }
 
-/// A user of the cluster who may write every key may also compact, as a Kubernetes API server does.
+/// A cluster user with write permission on every key may also compact, as a Kubernetes API server does.
 fn is_granted(space: &Keyspace<'_>, permissions: &[Permission], work: &Coordinate) -> Result<bool, EngineError> {
-    let asker = Asker { leases: Some(space.view), name: None, roles: Vec::new(), permissions: permissions.into() };
+    let rights = Rights { leases: Some(space.view), name: None, roles: Vec::new(), permissions: permissions.into() };
     match work {
-        Coordinate::Compact(_) => Ok(asker.has(Type::Write, &EVERY_KEY, &EVERY_KEY)),
-        _ => asker.may(work),
+        Coordinate::Compact(_) => Ok(rights.has(Type::Write, &EVERY_KEY, &EVERY_KEY)),
+        _ => rights.may(work),
     }
 }
 
-/// Whether a client may ask this of the cluster's own keyspace: it reads the cluster map, and nothing else.
+/// Whether a client may send this request to the system keyspace: it may only read the cluster map.
 #[must_use]
 pub fn is_for_onlookers(work: &Coordinate) -> bool {
     let (key, range_end) = (MAP_PREFIX.into(), Bytes::copy_from_slice(&successor(MAP_PREFIX.as_bytes())));
     let permissions = vec![Permission { perm_type: Type::Read as i32, key, range_end }];
-    let onlooker = Asker { leases: None, name: None, roles: Vec::new(), permissions: permissions.into() };
+    let reader = Rights { leases: None, name: None, roles: Vec::new(), permissions: permissions.into() };
     let (_, work) = work.asked();
-    work.is_read() && (is_open(work) || onlooker.may(work).unwrap_or(false))
+    work.is_read() && (is_open(work) || reader.may(work).unwrap_or(false))
 }
 
-/// What needs no user: how one becomes one, and what nodes ask for themselves.
+/// Whether a request needs no user: logins, status, and internal requests of nodes.
 fn is_open(work: &Coordinate) -> bool {
     matches!(
         work,
@@ -71,32 +72,32 @@ fn is_open(work: &Coordinate) -> bool {
     )
 }
 
-struct Asker<'s> {
-    /// Where it is read which keys hang on leases; `None` for a keyspace that has none.
+struct Rights<'s> {
+    /// The view from which the keys attached to leases are read; `None` for a keyspace without leases.
     leases: Option<&'s dyn View>,
     /// `None` unless it is a user of the keyspace.
     name: Option<String>,
     roles: Vec<String>,
-    /// Of all roles; none for who may do everything.
+    /// The permissions of all its roles; empty for root.
     permissions: Cow<'s, [Permission]>,
 }
 
-impl<'s> Asker<'s> {
+impl<'s> Rights<'s> {
     /// A token is valid until its user gets another password, is deleted, or authentication is enabled anew.
-    fn identify(space: &'s Keyspace<'s>, token: &Bytes) -> Outcome<Asker<'s>> {
+    fn identify(space: &'s Keyspace<'s>, token: &Bytes) -> Outcome<Rights<'s>> {
         let Some(token) = Token::open(token, &authority(space.view)?.secret) else {
             return refuse(Error::InvalidAuthToken);
         };
         let user = user(space.view, &token.name)?.filter(|user| user.since <= token.revision);
         let Some(user) = user else { return refuse(Error::InvalidAuthToken) };
-        let mut asker =
-            Asker { leases: Some(space.view), name: Some(token.name), roles: user.roles, permissions: Cow::default() };
-        if !asker.is_root() {
-            for name in &asker.roles {
-                asker.permissions.to_mut().extend(role(space.view, name)?.unwrap_or_default().permissions);
+        let mut rights =
+            Rights { leases: Some(space.view), name: Some(token.name), roles: user.roles, permissions: Cow::default() };
+        if !rights.is_root() {
+            for name in &rights.roles {
+                rights.permissions.to_mut().extend(role(space.view, name)?.unwrap_or_default().permissions);
             }
         }
-        Ok(asker)
+        Ok(rights)
     }
 
     fn is_root(&self) -> bool {
@@ -157,7 +158,7 @@ impl<'s> Asker<'s> {
         Ok(true)
     }
 
-    /// Whether permissions cover every key that hangs on a lease, or on any.
+    /// Whether the permissions cover every key attached to `lease`, or to any lease if that is `None`.
     fn has_attached(&self, wanted: Type, lease: Option<i64>) -> Result<bool, EngineError> {
         let Some(view) = self.leases else { return Ok(true) };
         let first = lease.map_or_else(|| Bytes::from_static(&[Kind::Attached as u8]), |id| attached_key(id, b""));

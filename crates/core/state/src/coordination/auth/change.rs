@@ -1,4 +1,4 @@
-//! Changes of users and roles. Each raises the revision of all users by one. The caller takes back what a refused one has written.
+//! Changes of users and roles. Each increments the auth revision. The caller undoes the writes of a refused change.
 
 use super::super::keyspace::Keyspace;
 use super::super::revision::size;
@@ -18,7 +18,7 @@ use etcd::etcdserverpb::AuthEnableResponse;
 
 /// The shortest secret that signs tokens, in bytes: as long as the signature.
 const SECRET_BYTES_MIN: usize = 32;
-/// A user with all roles and a role with all permissions take at most so many bytes: requests read them.
+/// The size limit of a user or role record, in bytes. Requests read these records.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
 struct Change<'t, 'a> {
@@ -27,11 +27,11 @@ struct Change<'t, 'a> {
     authority: Authority,
 }
 
-/// Carries out a change. The answers of etcd's methods that change something hold a header alone, so that one stands for all.
+/// Applies a change. All of etcd's mutating auth methods respond with only a header, so one response type serves all.
 pub(in super::super) fn change(txn: &mut Txn<'_>, request: &Auth) -> Outcome {
     let (head, authority) = (Keyspace::open(txn)?.head, authority(txn)?);
     let mut change = Change { txn, head, authority };
-    // What a change is part of.
+    // Incremented first, because user records store the revision of their change.
     change.authority.revision += 1;
     let changed = match request {
         Auth::Enable { secret } => change.enable(secret)?,

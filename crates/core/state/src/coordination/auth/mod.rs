@@ -1,16 +1,18 @@
-//! Who may use the keyspace: users with passwords and roles, roles with permissions on ranges of keys.
+//! etcd's access control: users with passwords and roles, and roles with permissions on key ranges.
 //!
 //! ```text
-//!   token ─▶ Asker: user ─▶ roles ─▶ permissions ─┬▶ Coordinate: allowed, or the error that etcd gives
+//!   token ─▶ Rights: user ─▶ roles ─▶ permissions ┬▶ Coordinate: allowed, or the error that etcd gives
 //!   Auth  ─▶ change: records 47 to 49 ────────────┘
 //! ```
 //!
-//! Users are part of the keyspace's state. A request is checked on the state that it is evaluated on, so that no change of users can
-//! come between. Until authentication is enabled none of this is looked at but a bit that every request has at hand.
+//! Users are part of the keyspace's state. A request is authorized and evaluated on the same state, so no change of
+//! users can intervene. While authentication is disabled, the only cost is a flag in the head, which every request
+//! reads.
 //!
-//! A user of the cluster brings its permissions along (`Caller::Granted`). They apply whether or not authentication is enabled.
+//! A cluster user's permissions come with the request (`Caller::Granted`). They apply whether or not authentication is
+//! enabled.
 //!
-//! Not here: comparing passwords, which takes long, and how long a token lasts (crate `server`).
+//! Not here: password verification, which is slow, and token expiry (crate `server`).
 
 mod asker;
 mod change;
@@ -35,7 +37,7 @@ use etcd::etcdserverpb::{
 use std::ops::ControlFlow;
 use storage::{EngineError, View};
 
-/// The user that has to exist, and the role whose users may do everything.
+/// The name of the required user, and of the role that permits everything.
 const ROOT: &str = "root";
 
 fn authority(view: &dyn View) -> Result<Authority, EngineError> {
@@ -63,7 +65,7 @@ fn names(view: &dyn View, kind: Kind) -> Result<Vec<String>, EngineError> {
     damage.map_or(Ok(names), Err)
 }
 
-/// Answers what changes nothing; `None` for a change. Whoever asks may know it.
+/// Answers a read-only auth request; `None` for a change. The request is already authorized.
 pub(super) fn read(space: &Keyspace<'_>, request: &Auth) -> Outcome<Option<Reply>> {
     let (view, header) = (space.view, header(space.head.revision));
     Ok(Some(match request {
@@ -95,7 +97,7 @@ pub(super) fn read(space: &Keyspace<'_>, request: &Auth) -> Outcome<Option<Reply
     }))
 }
 
-/// What the password of a user is compared with.
+/// A user's password hash.
 fn hash(view: &dyn View, name: &str) -> Outcome<String> {
     match user(view, name)? {
         Some(User { hash: Some(hash), .. }) => Ok(hash),
