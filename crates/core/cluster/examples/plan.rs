@@ -1,4 +1,4 @@
-//! Measures how long it takes to say where replicas should be: `cargo run --release -p cluster --example plan -- [shards]`.
+//! Measures the time that placement takes to plan: `cargo run --release -p cluster --example plan -- [shards]`.
 //!
 //! Nine nodes in three zones hold three replicas of each shard. Then one of them dies, or a tenth joins. A *round* is what the
 //! leader of the system shard looks for each time: the next few changes. *All* is every change that the event leads to.
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 const SHARDS: u32 = 10_000;
 const NODES: u64 = 9;
 const ZONES: [&str; 3] = ["a", "b", "c"];
-/// Measured so many times; the median counts.
+/// Runs per measurement; the median counts.
 const RUNS: usize = 11;
 
 fn main() {

@@ -1,5 +1,5 @@
-//! Changes of the cluster map that somebody asks for. They travel as JSON to the leader of the system shard, which carries each out
-//! against the map as it stands there, or refuses it.
+//! Admin commands: requested changes of the cluster map. They travel as JSON to the leader of the system shard, which applies
+//! each to its current map or refuses it.
 
 mod refusal;
 
@@ -23,69 +23,69 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use stdx::WallMs;
 
-/// Nodes of a cluster at most: each speaks with each.
+/// Limit on the nodes of a cluster, which form a full mesh.
 pub const NODES_MAX: usize = 128;
-/// Replicas of a shard at most.
+/// Limit on the replication factor.
 pub const REPLICAS_MAX: u8 = 7;
 
 /// One change of the map.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum AdminCommand {
-    /// These nodes shall hold the replicas of a shard; the first is to lead it.
+    /// Assigns the replicas of a shard. The first is the preferred leader.
     Place {
         /// The shard.
         shard: u32,
         /// The nodes.
         replicas: Vec<u64>,
-        /// The epoch of the record that this replaces: another change that came first refuses it.
+        /// The epoch of the record that this replaces. The command is refused if another change came first.
         epoch: u64,
     },
-    /// The members of a shard's group are those of its record of this epoch, says its leader.
+    /// From a shard's leader: the group's members match its record of this epoch.
     Placed {
         /// The shard.
         shard: u32,
         /// The epoch.
         epoch: u64,
     },
-    /// A node shall hold nothing any more, so that it can be switched off.
+    /// Moves all replicas off a node, so that it can be switched off.
     Drain {
         /// The node.
         node: u64,
     },
-    /// A node that was to be drained stays.
+    /// Cancels a drain.
     #[serde(rename = "keep")]
     Undrain {
         /// The node.
         node: u64,
     },
-    /// A node belongs to the cluster, and is reached so: a new one, or one whose addresses changed.
+    /// Adds a node, or updates its record.
     Admit {
         /// The node.
         node: u64,
-        /// How others reach it.
+        /// Its record.
         record: NodeRecord,
     },
-    /// As `Admit`, for a new node that shows a token.
+    /// As `Admit`, for a new node with a join token.
     Join {
         /// The node.
         node: u64,
-        /// How others reach it.
+        /// Its record.
         record: NodeRecord,
         /// The number of its data directory, never 0.
         directory: u64,
         /// The token, which is used up.
         token: Token,
     },
-    /// Whoever shows a token becomes this node.
+    /// Registers a join token for a new node.
     Invite {
         /// The number of the new node.
         node: u64,
         /// The SHA-256 of the token, in hexadecimal digits.
         digest: String,
-        /// For how long it is good.
+        /// For how long it is valid.
         ttl_ms: u64,
-        /// Whether it takes the place of another token for the same number.
+        /// Whether it replaces another token for the same node.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         renew: bool,
         /// The pin of the CAs whose certificate it gets. Needs `Feature::Identity`.
@@ -111,28 +111,28 @@ pub enum AdminCommand {
         /// The SHA-256 of the public key, in hexadecimal digits.
         key: String,
     },
-    /// Says whether a new node has to show a token.
+    /// Sets whether new nodes need a join token.
     Admission {
-        /// Whether it has to.
+        /// Whether they need one.
         by_token: bool,
     },
-    /// A node that holds nothing belongs to the cluster no more.
+    /// Removes a node that holds no replicas.
     #[serde(rename = "forget")]
     RemoveNode {
         /// The node.
         node: u64,
     },
-    /// Shards shall have so many replicas.
+    /// Sets the replication factor.
     Replicate {
-        /// Of which namespace; all of them without.
+        /// The namespace; `None` for all.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         namespace: Option<String>,
         /// Replicas of each shard.
         replicas: u8,
     },
-    /// Placement takes no step, also none to repair or to drain. Moves that have begun go on.
+    /// Pauses placement, including repairs and drains. Moves in progress continue.
     Pause,
-    /// Replicas are placed by the rules again.
+    /// Resumes placement.
     Resume,
     /// Stops the backup schedule, and remembers its options.
     PauseBackups,
@@ -145,51 +145,51 @@ pub enum AdminCommand {
     Split {
         /// The shard.
         shard: u32,
-        /// The first slot that goes. Without it, whoever passes the order on asks the shard where its middle is.
+        /// The first slot of the new shard. If `None`, the forwarding node asks the shard for its middle slot.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         at: Option<u16>,
     },
-    /// A shard that was being formed has its slots, says its leader.
+    /// From a forming shard's leader: it has its slots.
     Formed {
         /// The shard.
         shard: u32,
     },
-    /// A shard that was being formed is not wanted any more, says the leader of the one that would have given it slots, and never will.
-    /// One that begins empty, and found no leader, is founded anew by this.
+    /// From the parent's leader: the forming shard will never get its slots. A shard that begins empty and has elected no leader
+    /// is bootstrapped again.
     Abandon {
         /// The shard.
         shard: u32,
     },
-    /// A small shard of a sharded namespace gives all its slots to the one that has those before them, and ends.
+    /// Merges a small shard of a sharded namespace into the shard with the preceding slots.
     Merge {
-        /// The shard that ends.
+        /// The shard that is merged away.
         shard: u32,
     },
-    /// A merge is over, says the leader of the shard whose log decided it.
+    /// From the leader of the shard whose log decided a merge: the merge has ended.
     EndMerge {
-        /// The shard that was to end.
+        /// The shard that was to be merged away.
         shard: u32,
         /// Which merge it was (`Merging::number`).
         number: u32,
         /// Whether the neighbour has its slots. Otherwise it keeps them.
         merged: bool,
     },
-    /// There shall be another coordination keyspace, on a shard of its own.
+    /// Creates an etcd keyspace on a shard of its own.
     CreateKeyspace {
-        /// What clients choose it by.
+        /// The name by which clients select it.
         name: String,
-        /// How much it keeps.
+        /// Its limits.
         #[serde(default)]
         retention: Retention,
     },
-    /// A coordination keyspace shall keep so much; what this does not say stays as it is.
+    /// Changes the given limits of an etcd keyspace.
     LimitKeyspace {
         /// The keyspace.
         name: String,
-        /// How much it keeps.
+        /// The limits to change.
         retention: Retention,
     },
-    /// A coordination keyspace ends, with its keys, leases and users.
+    /// Deletes an etcd keyspace with its keys, leases and users.
     DeleteKeyspace {
         /// The keyspace.
         name: String,
@@ -219,7 +219,7 @@ pub enum AdminCommand {
         /// The namespace.
         name: String,
     },
-    /// The replicas of a namespace shall be on nodes of these regions; without any, anywhere.
+    /// Restricts the replicas of a namespace to these regions. An empty set lifts the constraint.
     #[serde(rename = "reside")]
     ConstrainRegions {
         /// The namespace.
@@ -227,16 +227,16 @@ pub enum AdminCommand {
         /// The regions.
         regions: BTreeSet<String>,
     },
-    /// Nodes are gone for good with whatever they held: the last step of a recovery (`crate::recovery`).
+    /// Removes permanently lost nodes with their replicas: the last step of a recovery (`crate::recovery`).
     Lose {
         /// The nodes.
         nodes: BTreeSet<u64>,
-        /// Shards that go on from one survivor.
+        /// Shards that are recovered from one survivor.
         inherited: BTreeSet<u32>,
-        /// Shards of which nothing is left. Empty ones take their place.
+        /// Shards without a surviving replica. Empty shards replace them.
         emptied: BTreeSet<u32>,
     },
-    /// The number of nodes follows this policy; without one it is a person's decision.
+    /// Sets the autoscaling policy. `None` turns autoscaling off.
     Scale {
         /// The policy.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -267,24 +267,23 @@ pub enum AdminCommand {
         /// The change.
         change: RestoreChange,
     },
-    /// The cluster shall rise to a level, once every node has promised to know it. One that it has reached ends a rise that is
-    /// under way.
+    /// Raises the cluster version once every node has acknowledged it. A version that is already reached cancels a pending raise.
     Raise {
-        /// The level.
+        /// The cluster version.
         level: ClusterVersion,
     },
-    /// A node has noted for good that whatever program runs it has to know a level.
+    /// A node has durably recorded that it may only run releases that support this cluster version.
     #[serde(rename = "promise")]
     AcknowledgeVersion {
         /// The node.
         node: u64,
-        /// The level.
+        /// The cluster version.
         level: ClusterVersion,
     },
 }
 
 impl AdminCommand {
-    /// Whether it tells what a shard's log says: from anybody but the shard's leader it could be untrue.
+    /// Whether it reports the state of a shard's log, so that only the shard's leader may send it.
     #[must_use]
     pub fn is_for_leaders(&self) -> bool {
         matches!(
@@ -296,25 +295,25 @@ impl AdminCommand {
         )
     }
 
-    /// The form in which it travels.
+    /// The wire encoding.
     #[must_use]
     pub fn to_json(&self) -> Bytes {
         serde_json::to_vec(self).expect("numbers and lists always have a JSON form").into()
     }
 }
 
-/// Carries out an admin command against the map as it is stored: the new record, or `None` when nothing changes. `known` is the map
-/// that this node acts by. It counts where it is newer: the system shard may have lost that one with its majority.
+/// Applies an admin command to the stored map. Returns the new encoded map, or `None` if nothing changes. `known` is this node's
+/// map, which is used if it is newer: the system shard may have lost it with its majority.
 ///
 /// # Errors
-/// The line that answers whoever ordered it (`Refused::of_line`).
+/// The error reply for the sender (`Refused::of_line`).
 pub fn carry_out(
     stored: Option<&[u8]>,
     known: Option<&ClusterMap>,
-    order: &AdminCommand,
+    command: &AdminCommand,
     now: WallMs,
 ) -> Result<Option<Bytes>, String> {
-    let after = latest(stored, known).and_then(|map| Ok(map.after_at(order, now)?));
+    let after = latest(stored, known).and_then(|map| Ok(map.after_at(command, now)?));
     after.map(|map| map.map(|map| map.to_json())).map_err(|refused| refused.line())
 }
 
@@ -325,13 +324,13 @@ pub fn carry_out(
 pub fn carry_out_all(
     stored: Option<&[u8]>,
     known: Option<&ClusterMap>,
-    orders: &[AdminCommand],
+    commands: &[AdminCommand],
     now: WallMs,
 ) -> Result<Option<Bytes>, String> {
     let mut map = latest(stored, known).map_err(|refused| refused.line())?;
     let version = map.version;
-    for order in orders {
-        map = map.after_at(order, now).map_err(|refusal| Refused::from(refusal).line())?.unwrap_or(map);
+    for command in commands {
+        map = map.after_at(command, now).map_err(|refusal| Refused::from(refusal).line())?.unwrap_or(map);
     }
     Ok((map.version != version).then(|| map.to_json()))
 }
@@ -344,26 +343,26 @@ pub(crate) fn latest(stored: Option<&[u8]>, known: Option<&ClusterMap>) -> Resul
 }
 
 impl ClusterMap {
-    /// The map after an order for which the time does not matter: tokens have all expired.
+    /// The map after a command that does not depend on the time. All join tokens count as expired.
     ///
     /// # Errors
     /// As `after_at`.
-    pub fn after(&self, order: &AdminCommand) -> Result<Option<ClusterMap>, Refusal> {
-        self.after_at(order, WallMs(u64::MAX))
+    pub fn after(&self, command: &AdminCommand) -> Result<Option<ClusterMap>, Refusal> {
+        self.after_at(command, WallMs(u64::MAX))
     }
 
-    /// The map after `order`; `None` when that changes nothing.
+    /// The map after `command`; `None` if that changes nothing.
     ///
     /// # Errors
     /// Why it is refused.
-    pub fn after_at(&self, order: &AdminCommand, now: WallMs) -> Result<Option<ClusterMap>, Refusal> {
-        self.permits(order)?;
+    pub fn after_at(&self, command: &AdminCommand, now: WallMs) -> Result<Option<ClusterMap>, Refusal> {
+        self.permits(command)?;
         let mut map = self.clone();
-        match order {
+        match command {
             AdminCommand::Place { shard, replicas, epoch } => map.place(*shard, replicas, *epoch)?,
             AdminCommand::Placed { shard, epoch } => {
                 let record = record(&mut map, *shard)?;
-                // What was reached for an earlier placement says nothing about this one.
+                // A report for an earlier epoch says nothing about this placement.
                 if record.epoch == *epoch {
                     (record.moving, record.from) = (false, Vec::new());
                 }
@@ -411,7 +410,7 @@ impl ClusterMap {
             }
             AdminCommand::SetNamespace { name, settings } => map.set_namespace(name, settings)?,
             AdminCommand::DeleteNamespace { name } => map.delete_namespace(name)?,
-            AdminCommand::ConstrainRegions { namespace, regions } => map.reside(namespace, regions)?,
+            AdminCommand::ConstrainRegions { namespace, regions } => map.constrain_regions(namespace, regions)?,
             AdminCommand::Lose { nodes, inherited, emptied } => map.lose(nodes, inherited, emptied)?,
             AdminCommand::Pause => map.placement_paused = true,
             AdminCommand::Backup { change } => map.change_backups(change, now)?,
@@ -435,10 +434,10 @@ impl ClusterMap {
             AdminCommand::Raise { level } => map.raise(*level)?,
             AdminCommand::AcknowledgeVersion { node, level } => {
                 self.known(*node)?;
-                map.promise(*node, *level);
+                map.acknowledge_version(*node, *level);
             }
         }
-        map.settle_level();
+        map.settle_cluster_version();
         map.settle_namespaces(self);
         map.settle_quotas();
         map.settle_privacy();
@@ -452,7 +451,7 @@ impl ClusterMap {
         Ok(Some(map))
     }
 
-    /// How many shards have a replica on a node, or may have one because their members are changing: at zero it can be switched off.
+    /// How many shards have a replica on a node, or may have one because they are moving. At zero the node can be switched off.
     #[must_use]
     pub fn held(&self, node: u64) -> usize {
         if self.is_gateway(node) {
@@ -471,13 +470,13 @@ impl ClusterMap {
         if !self.nodes.contains_key(&node) && self.nodes.len() >= NODES_MAX {
             return Err(Refusal::TooManyNodes);
         }
-        // A node whose version does not know this number does not say it.
+        // An earlier release does not report `joined`.
         let before = self.nodes.get(&node).map_or(0, |known| known.joined);
         let joined = before.max(record.joined);
         if joined > before
             && let Some(rise) = &mut self.rise
         {
-            // Another data directory has promised nothing.
+            // A new data directory has not acknowledged the pending cluster version.
             rise.promised.remove(&node);
         }
         self.nodes.insert(node, NodeRecord { joined, ..record.clone() });
@@ -514,7 +513,7 @@ impl ClusterMap {
         Ok(())
     }
 
-    fn reside(&mut self, name: &str, regions: &BTreeSet<String>) -> Result<(), Refusal> {
+    fn constrain_regions(&mut self, name: &str, regions: &BTreeSet<String>) -> Result<(), Refusal> {
         self.namespace(name).ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
         self.namespaces.values_mut().filter(|n| is_meant(n, name)).for_each(|n| n.regions.clone_from(regions));
         for (id, namespace) in self.namespaces.iter().filter(|(_, n)| is_meant(n, name) && !regions.is_empty()) {
@@ -548,14 +547,15 @@ impl ClusterMap {
         if self.nodes.contains_key(&node) { Ok(()) } else { Err(Refusal::NoNode(node)) }
     }
 
-    /// The most replicas that a namespace wants.
+    /// The largest replication factor of any namespace.
     #[must_use]
     pub fn largest_factor(&self) -> usize {
         self.namespaces.values().map(|n| usize::from(n.replication_factor)).max().unwrap_or(1)
     }
 }
 
-/// Whether `Replicate` or `Reside` with this name applies to a namespace. For them `coordination` stands for all etcd keyspaces.
+/// Whether `Replicate` or `ConstrainRegions` with this name applies to a namespace. For them `coordination` means all etcd
+/// keyspaces.
 fn is_meant(namespace: &NamespaceRecord, name: &str) -> bool {
     namespace.name == name || (name == "coordination" && namespace.layout == Layout::Coordination)
 }

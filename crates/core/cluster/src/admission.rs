@@ -1,7 +1,7 @@
-//! Who becomes a node of the cluster: tokens, each of which lets one new node in, and one reusable token for gateways.
+//! Admission of new nodes: single-use join tokens, and one reusable join token for gateways.
 //!
-//! The cluster map keeps what is known of a token besides its secret, so that the entry that makes somebody a node is the one that uses
-//! his token up: of two who show the same one, the log has one first.
+//! The cluster map stores a token's digest and state, so one log entry both admits a node and uses up its token. If two nodes
+//! present the same token, the log orders them.
 
 use crate::admin_command::{AdminCommand, NODES_MAX, Refusal};
 use crate::identity::IdentityError;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use stdx::WallMs;
 
-/// Random bytes of a token: 160 bits, which nobody guesses.
+/// Random bytes of a token: 160 bits, too many to guess.
 pub const TOKEN_SECRET_BYTES: usize = 20;
 
 /// The highest number that a node can have.
@@ -25,7 +25,7 @@ const GATEWAYS: &str = "gateways";
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Token {
-    /// The number of the node that it lets in; 0 in the token for gateways.
+    /// The node that it admits; 0 in the token for gateways.
     pub node: u64,
     /// The name of the cluster.
     pub cluster: String,
@@ -34,7 +34,7 @@ pub struct Token {
 }
 
 impl Token {
-    /// A token with a secret that nobody can guess.
+    /// A token for one node. `secret` must be random.
     #[must_use]
     pub fn new(node: u64, cluster: &str, secret: [u8; TOKEN_SECRET_BYTES]) -> Token {
         let mut hex = String::with_capacity(2 * secret.len());
@@ -45,7 +45,7 @@ impl Token {
         Token { node, cluster: cluster.to_owned(), secret: hex }
     }
 
-    /// A token for gateways, with a secret that nobody can guess.
+    /// A token for gateways. `secret` must be random.
     #[must_use]
     pub fn for_gateways(cluster: &str, secret: [u8; TOKEN_SECRET_BYTES]) -> Token {
         Token::new(0, cluster, secret)
@@ -78,7 +78,7 @@ impl Token {
         (is_secret && !cluster.is_empty()).then_some(token)
     }
 
-    /// What the cluster keeps of it: the SHA-256 of all of it.
+    /// The SHA-256 of the whole token, which the cluster stores instead of it.
     #[must_use]
     pub fn digest(&self) -> String {
         Digest::of(self.to_string().as_bytes()).to_string()
@@ -91,7 +91,7 @@ impl fmt::Display for Token {
     }
 }
 
-/// Without the secret: what is printed for debugging ends up in logs.
+/// Omits the secret, because debug output ends up in logs.
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Token({}.{}.…)", self.subject(), self.cluster)
@@ -112,10 +112,10 @@ impl TryFrom<String> for Token {
     }
 }
 
-/// Who is let in besides the nodes that the cluster knows.
+/// The rules and join tokens for new nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Admission {
-    /// Whether a new node has to show a token.
+    /// Whether a new node needs a join token.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_token: bool,
     /// The latest token for each number.
@@ -126,14 +126,14 @@ pub struct Admission {
     pub gateways: Option<Invitation>,
 }
 
-/// What is kept of a token.
+/// The stored state of a join token.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Invitation {
     /// Its SHA-256, in hexadecimal digits.
     pub digest: String,
-    /// When it ends, in milliseconds since the Unix epoch by the clock of the system shard.
+    /// When it expires, in milliseconds since the Unix epoch by the clock of the system shard.
     pub until_ms: u64,
-    /// The number of the data directory that it let in; 0 as long as it let nobody in.
+    /// The number of the data directory that it admitted; 0 while it is unused.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub used_by: u64,
     /// The SHA-256 of the public key that was certified for it, if any.
@@ -149,25 +149,25 @@ pub(crate) fn is_zero<N: PartialEq + Default>(number: &N) -> bool {
 }
 
 impl Invitation {
-    /// An unused one.
+    /// An unused token.
     pub(crate) fn new(digest: &str, until_ms: u64, ca: &Option<String>) -> Invitation {
         Invitation { digest: digest.to_owned(), until_ms, used_by: 0, key: None, ca: ca.clone() }
     }
 
-    /// Whether somebody may still come with it.
+    /// Whether it is unused and has not expired.
     fn is_open(&self, now: WallMs) -> bool {
         self.used_by == 0 && now.0 < self.until_ms
     }
 }
 
 impl Admission {
-    /// Whether it says nothing, as in the map of a cluster that knows no tokens.
+    /// Whether it is the default, as in a cluster that uses no join tokens.
     #[must_use]
     pub fn is_plain(&self) -> bool {
         *self == Admission::default()
     }
 
-    /// Keeps a token. With `renew` it takes the place of another one that is still good.
+    /// Stores a token. With `renew` it replaces a token that is still open.
     fn invite(&mut self, node: u64, invitation: Invitation, renew: bool, now: WallMs) -> Result<(), Refusal> {
         // A repeated command must not reset the token's key, use or expiry.
         if self.tokens.get(&node).is_some_and(|known| known.digest == invitation.digest) {
@@ -176,7 +176,7 @@ impl Admission {
         if !renew && self.tokens.get(&node).is_some_and(|earlier| earlier.is_open(now)) {
             return Err(Refusal::NumberTaken(node));
         }
-        // Those that have ended are kept only to say so to whoever still shows them.
+        // Used and expired tokens are kept only for a more precise refusal.
         if self.tokens.len() >= NODES_MAX {
             self.tokens.retain(|_, token| token.is_open(now));
         }
@@ -215,7 +215,7 @@ impl Admission {
         if bound == key { Ok(()) } else { Err(Refusal::TokenCertified(node)) }
     }
 
-    /// Uses a token up for a data directory. `false` if that one has used it before: it did not hear the answer.
+    /// Uses up a token for a data directory. `false` on a retry by the directory that has used it.
     fn redeem(&mut self, node: u64, token: &Token, directory: u64, now: WallMs) -> Result<bool, Refusal> {
         let known = self.tokens.get_mut(&node).filter(|known| token.node == node && known.digest == token.digest());
         let Some(known) = known else { return Err(Refusal::TokenUnknown(node)) };
@@ -230,31 +230,33 @@ impl Admission {
     }
 }
 
-/// A node with an empty data directory that wants to take part: a new one, or one that lost what it had.
+/// A node with an empty data directory that asks to join: a new node, or a member that lost its data.
 #[derive(Clone, Debug)]
 pub struct Applicant {
     /// Its number.
     pub node: u64,
-    /// How others are to reach it.
+    /// Its addresses, zone and role.
     pub record: NodeRecord,
     /// The number of its data directory, never 0.
     pub directory: u64,
-    /// What it shows.
+    /// Its join token.
     pub token: Option<Token>,
 }
 
 impl Applicant {
-    /// What a member orders that it applies to: nothing where the cluster has such a node, `known`. `runs`: that one is heard.
+    /// The admin command that admits the applicant; `None` if the map's record of it, `known`, has its addresses. `runs` says
+    /// whether a process of that node is reachable.
     ///
     /// # Errors
-    /// When it cannot be the node whose number it has.
+    /// When another process runs as that node.
     pub fn order(self, known: Option<&NodeRecord>, runs: bool) -> Result<Option<AdminCommand>, IdentityError> {
         let Applicant { node, record, directory, token } = self;
         // A reusable token says nothing about whether the applicant is new.
         let claims_new = token.as_ref().is_some_and(|token| !token.is_for_gateways());
         match (token, known.filter(|_| !claims_new)) {
             (_, Some(_)) if runs => Err(IdentityError::Runs(node)),
-            // It needs nobody's leave, and the cluster may need it to elect a leader. Its zone and region it tells when there is one.
+            // It needs no admission, and the cluster may need it to elect a leader. It reports its zone and region once there is
+            // one.
             (_, Some(known)) if known.addresses().eq(record.addresses()) => Ok(None),
             (None, _) => Ok(Some(AdminCommand::Admit { node, record })),
             (Some(token), _) => Ok(Some(AdminCommand::Join { node, record, directory, token })),
@@ -263,7 +265,7 @@ impl Applicant {
 }
 
 impl ClusterMap {
-    /// The number for the next new node: above those of all nodes but gateways, and of all that may still come.
+    /// The number for the next new node: above those of all nodes but gateways, and of all open join tokens.
     #[must_use]
     pub fn next_node(&self, now: WallMs) -> u64 {
         let invited = self.admission.tokens.iter().filter(|(_, token)| token.is_open(now)).map(|(node, _)| *node);
@@ -283,7 +285,7 @@ impl ClusterMap {
         Ok(())
     }
 
-    /// Keeps a token for a node that is to come.
+    /// Stores the join token of a future node.
     pub(crate) fn invite(
         &mut self,
         node: u64,
@@ -303,7 +305,7 @@ impl ClusterMap {
         self.admission.invite(node, invitation, renew, now)
     }
 
-    /// Lets in whoever shows a token, which is used up by that unless it is the one for gateways.
+    /// Admits a node with a join token, and uses up the token unless it is for gateways.
     pub(crate) fn join(
         &mut self,
         node: u64,
@@ -466,7 +468,7 @@ mod tests {
         assert_eq!(later.admission.tokens.len(), 1);
     }
 
-    /// A leader of an earlier version would let in whoever comes.
+    /// A leader of an earlier release would admit any node.
     #[test]
     fn tokens_wait_until_every_node_knows_them() {
         let early = ClusterMap { cluster_version: ClusterVersion(Feature::Tokens as u32 - 1), ..map(&["", "", ""]) };
@@ -493,7 +495,7 @@ mod tests {
         assert!(admit(&closed.after(&AdminCommand::Admission { by_token: false }).unwrap().unwrap(), 4).is_ok());
     }
 
-    /// Founders that know only their own zone would otherwise wait for a leader, which cannot be elected without them.
+    /// Initial members that know only their own zone would otherwise wait for a leader, which cannot be elected without them.
     #[test]
     fn a_member_at_its_addresses_needs_no_leader_to_take_part() {
         let order = |record| Applicant { node: 2, record, directory: 7, token: None }.order(Some(&node(2, "")), false);

@@ -13,7 +13,7 @@ use stdx::WallMs;
 
 /// Ended jobs that the map remembers.
 const ENDED_MAX: usize = 10;
-/// Destinations of forgotten jobs that the map remembers.
+/// Limit on the remembered destinations of evicted jobs.
 const FORMER_DESTINATIONS_MAX: usize = 16;
 const TEXT_BYTES_MAX: usize = 2_048;
 const RATE_MIN: u64 = 64 << 10;
@@ -36,7 +36,7 @@ pub struct Backups {
     /// The URL of the subject keys: the latest that a job has named.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject_keys: Option<String>,
-    /// Where the latest of the forgotten jobs have written, oldest first. Erasures report on these too.
+    /// The destinations of the most recently evicted jobs, oldest first. Erasures report on these too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub former_destinations: Vec<String>,
     /// By job, the grace period after its retention was shortened. Needs `Feature::Resilience`.
@@ -212,7 +212,7 @@ impl Backups {
                 RetentionGrace { keep_ms: self.keep_ms(id, old, now.0), until_ms }
             }
             Some((id, _)) => *self.grace.get(&id)?,
-            // The retention of a forgotten job is unknown.
+            // The retention of an evicted job is unknown.
             None if self.former_destinations.iter().any(is_same) => {
                 RetentionGrace { keep_ms: *PERIOD_MS.end(), until_ms }
             }
@@ -247,8 +247,8 @@ impl Backups {
     fn end(&mut self, id: u32, end: &BackupEnd) -> Result<(), Refusal> {
         self.jobs.get_mut(&id).ok_or(Refusal::NoBackupJob(id))?.end.get_or_insert_with(|| end.clone());
         let others = self.jobs.iter().rev().filter(|(other, job)| **other != id && job.end.is_some());
-        let forgotten: Vec<u32> = others.skip(ENDED_MAX - 1).map(|(id, _)| *id).collect();
-        for job in forgotten.iter().filter_map(|id| self.jobs.remove(id)) {
+        let evicted: Vec<u32> = others.skip(ENDED_MAX - 1).map(|(id, _)| *id).collect();
+        for job in evicted.iter().filter_map(|id| self.jobs.remove(id)) {
             self.former_destinations.retain(|known| *known != job.spec.destination);
             self.former_destinations.push(job.spec.destination);
         }
@@ -266,7 +266,7 @@ impl BackupSpec {
         })
     }
 
-    /// Those of its schedule, or the defaults.
+    /// The archive settings of its schedule, or the defaults.
     #[must_use]
     pub fn archive_settings(&self) -> ArchiveSettings {
         self.schedule.unwrap_or_default().archive
@@ -379,7 +379,7 @@ pub enum CutStep {
     },
 }
 
-/// Where a leader stood at a mark.
+/// A leader's log position at a mark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Marked {
     /// The last applied entry.

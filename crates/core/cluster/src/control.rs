@@ -154,8 +154,8 @@ const PING: &[u8] = b"{}";
 const CLUSTER_VIEW: &[u8] = &[tag::CLUSTER_VIEW, 1];
 
 impl From<AdminCommand> for Control {
-    fn from(order: AdminCommand) -> Control {
-        Control::Admin(Box::new(order))
+    fn from(command: AdminCommand) -> Control {
+        Control::Admin(Box::new(command))
     }
 }
 
@@ -185,7 +185,7 @@ impl Control {
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.size_bytes() + 64);
         match self {
-            Control::Admin(order) => return order.to_json(),
+            Control::Admin(command) => return command.to_json(),
             Control::Restore(message) => {
                 out.put_u8(tag::RESTORE);
                 message.put(&mut out);

@@ -3,6 +3,8 @@
 //! A delta edits the map's JSON form, so it also carries the fields that this release does not know. It holds the latest value of
 //! every record that changed, and so usually applies to the versions in between as well, including those that its sender skipped.
 //! The checksum of the resulting map decides.
+//!
+//! Invariants of a history: its changes ascend by version, and each has a path, with at most `HISTORY_PATHS_MAX` in all.
 
 use crate::map::ClusterMap;
 use crate::unknown::Unknown;

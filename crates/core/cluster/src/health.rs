@@ -1,5 +1,5 @@
-//! Who is slow, and who does not reach whom, judged from what every node measured. All nodes judge by the same rules and by nearly the
-//! same figures, so they agree without a word about it.
+//! Detects slow nodes and partial partitions from the health samples of all nodes. Every node applies the same rules to nearly
+//! the same samples, so they agree without coordination.
 //!
 //! | trouble | seen by | when |
 //! |---|---|---|
@@ -7,69 +7,69 @@
 //! | a slow network | a majority of those that measure it | a round trip to it takes four times as long as their median to the others, and 50 ms |
 //! | a cut | a third node | one of two nodes is not answered by the other, though the third is answered by both |
 //!
-//! Where most nodes are slow, the median is: then nobody is slower than the others, and none of them is called slow.
+//! If most nodes are slow, so is the median, and no node counts as slow.
 //!
-//! Not here: for how long something must be seen before it counts (`node::Liveness`).
+//! Not here: how long a symptom must last before it counts (`node::Liveness`).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use stdx::NodeId;
 
-/// Below so many microseconds neither a sync nor a round trip is slow, whatever the others take: clients hardly notice who leads.
+/// A sync or round trip below this many microseconds is never slow: clients hardly notice which node leads.
 pub const SLOW_US_MIN: u64 = 50_000;
-/// From so many times the median of the others on it is.
+/// A node is slow from this multiple of the other nodes' median.
 const TIMES_SLOWER: u64 = 4;
 
 /// The nodes that answer a node, with the microseconds of a round trip where they are known.
 pub type RoundTrips = BTreeMap<NodeId, Option<u64>>;
 
-/// What a node measured lately, as it tells the others.
+/// A node's recent measurements, which it sends to its peers.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct HealthSample {
     /// How long a sync of its slowest log takes, in microseconds; `None` before the first.
     pub sync_us: Option<u64>,
-    /// Bytes of entries for which its fullest log has room.
+    /// Free space of its fullest log, in bytes of entries.
     pub free_bytes: u64,
     /// The nodes that answer it.
     pub reaches: Arc<RoundTrips>,
 }
 
-/// What may be wrong with a node that is alive.
+/// A fault of a live node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Trouble {
     /// Syncs of its log take long.
     SlowDisk,
     /// Round trips to it take long.
     SlowNetwork,
-    /// One of the two does not reach the other, though somebody else reaches both.
+    /// A partial partition: one of the two nodes does not reach the other, though a third reaches both.
     CutFrom(NodeId),
 }
 
-/// A time, in microseconds, and from which one on it is too long.
+/// A duration and its threshold, in microseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Measured {
-    /// What it takes.
+    /// The measured duration.
     pub us: u64,
-    /// From here on it is slow; never zero.
+    /// The duration from which it counts as slow; never zero.
     pub bound_us: u64,
 }
 
-/// How a node stands in one respect.
+/// The evidence for or against one fault of one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sign {
-    /// Whose it is.
+    /// The node.
     pub node: NodeId,
-    /// In which respect.
+    /// The fault.
     pub trouble: Trouble,
-    /// The figures; without any, the sign itself is the trouble.
+    /// The measurement. Without one, the sign itself shows the fault.
     pub measured: Option<Measured>,
-    /// Who says so, in order.
+    /// The observing nodes, sorted.
     pub by: Vec<NodeId>,
 }
 
 impl Sign {
-    /// Whether it means trouble. What was in trouble `already` must be twice as good as others to be out of it.
+    /// Whether it shows a fault. A node that `already` has the fault must fall below half the threshold to clear it.
     #[must_use]
     pub fn is_bad(&self, already: bool) -> bool {
         self.measured.is_none_or(|m| m.us >= if already { m.bound_us / 2 } else { m.bound_us })
@@ -84,7 +84,7 @@ pub fn network_signs(views: &BTreeMap<NodeId, &HealthSample>) -> Vec<Sign> {
     all
 }
 
-/// Each node's syncs beside those of the others, if most nodes of the cluster have told theirs.
+/// Compares each node's sync time with the others', if a majority of the cluster has reported one.
 #[must_use]
 pub fn disk_signs(views: &BTreeMap<NodeId, &HealthSample>, nodes: usize) -> Vec<Sign> {
     let times = Times::new(views.iter().filter_map(|(id, view)| Some((*id, view.sync_us?))));
@@ -95,7 +95,7 @@ pub fn disk_signs(views: &BTreeMap<NodeId, &HealthSample>, nodes: usize) -> Vec<
     times.measured().map(sign).collect()
 }
 
-/// The round trips to each node beside those to the others, as most of those see it that measure them.
+/// Compares the round trips to each node with those to the others, as a majority of its observers measure them.
 fn networks(views: &BTreeMap<NodeId, &HealthSample>) -> Vec<Sign> {
     let mut seen: BTreeMap<NodeId, Vec<(NodeId, Measured)>> = BTreeMap::new();
     for (observer, view) in views {
@@ -103,7 +103,7 @@ fn networks(views: &BTreeMap<NodeId, &HealthSample>) -> Vec<Sign> {
         times.measured().for_each(|(node, measured)| seen.entry(node).or_default().push((*observer, measured)));
     }
     let sign = |(node, mut seen): (NodeId, Vec<(NodeId, Measured)>)| {
-        // The last one of the majority that sees it slowest: what all of that majority see at least.
+        // Take the majority that measures it slowest, and the lowest of their measurements.
         seen.sort_by_key(|(_, m)| Reverse(m.us.saturating_mul(1_000) / m.bound_us));
         seen.truncate(seen.len() / 2 + 1);
         let measured = seen.last().map(|(_, measured)| *measured)?;
@@ -114,7 +114,7 @@ fn networks(views: &BTreeMap<NodeId, &HealthSample>) -> Vec<Sign> {
     seen.into_iter().filter_map(sign).collect()
 }
 
-/// Both ends of each pair of which one does not reach the other, though somebody reaches both.
+/// Both ends of each partial partition.
 fn cuts(views: &BTreeMap<NodeId, &HealthSample>) -> Vec<Sign> {
     let reached = views.values().flat_map(|view| view.reaches.keys());
     let known: BTreeSet<NodeId> = views.keys().chain(reached).copied().collect();
@@ -134,7 +134,7 @@ fn cuts(views: &BTreeMap<NodeId, &HealthSample>) -> Vec<Sign> {
     pairs.into_iter().map(sign).collect()
 }
 
-/// Times of several nodes, to hold each against the others.
+/// The durations of several nodes, for comparing each with the rest.
 struct Times {
     all: Vec<(NodeId, u64)>,
     sorted: Vec<u64>,
@@ -148,12 +148,12 @@ impl Times {
         Times { all, sorted }
     }
 
-    /// Each with its bound; nothing where there is nobody to compare with.
+    /// Each duration with its threshold; empty if there is no other node to compare with.
     fn measured(&self) -> impl Iterator<Item = (NodeId, Measured)> + '_ {
         self.all.iter().filter_map(|(id, us)| Some((*id, Measured { us: *us, bound_us: self.bound(*us)? })))
     }
 
-    /// From where on one of the times would be slow beside the rest. Of two medians the longer one counts.
+    /// The threshold for one of the durations, from the median of the rest. Of two medians the longer one counts.
     fn bound(&self, us: u64) -> Option<u64> {
         let own = self.sorted.partition_point(|other| *other < us);
         let middle = self.sorted.len().checked_sub(1)? / 2;

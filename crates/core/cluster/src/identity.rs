@@ -1,7 +1,7 @@
-//! Whether a node is who it says it is. What one knows of the other is in the introduction that opens every connection between them.
+//! Checks a peer's identity, from the introduction that opens every connection between nodes.
 //!
-//! Two processes that act as one node would vote twice, and one that goes on from an old copy of its data has forgotten what it
-//! confirmed. Either can lose acknowledged writes, so the one that comes second, or from an older copy, is not spoken with.
+//! Two processes that act as one node would vote twice, and a node that starts from an old copy of its data has lost acknowledged
+//! entries. Either can lose writes, so the second process, or the stale copy, is rejected.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,28 +10,28 @@ use stdx::WallMs;
 /// One process of a node, as it introduces itself.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Incarnation {
-    /// Drawn when the process started; 0: it does not speak as one, and only asks.
+    /// Drawn when the process started; 0 for a caller that only asks, and does not act as the node.
     pub boot: u64,
     /// The number of its data directory.
     pub directory: u64,
-    /// The version of the cluster map with which that directory joined; 0 for a founder's. The higher one took the other's place.
+    /// The map version at which that directory joined; 0 for an initial member. A directory with a higher one has replaced it.
     pub joined: u64,
     /// How many processes the directory has had, this one included; 0 where that is not known.
     pub number: u64,
 }
 
-/// Why a node is not believed to be who it says it is. Written for both sides.
+/// Why a node's identity is rejected. The messages suit both sides.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// There are two.
+    /// Another process runs as the node.
     #[error(
         "another process runs as node {0}: stop one of the two, or give this one an ID and an empty data_dir of its own"
     )]
     Runs(u64),
-    /// The node lost its data, or was taken for lost, and began again.
+    /// The node has since joined with a new data directory.
     #[error("node {0} has since run with another data_dir, and this one is out of date: start it with an empty one")]
     Replaced(u64),
-    /// Somebody brought a copy back.
+    /// The data directory is a stale copy.
     #[error(
         "node {0} has run since this copy of its data_dir was made, and the copy lacks acknowledged writes: start it \
          with its latest data_dir, or with an empty one"
@@ -39,11 +39,11 @@ pub enum IdentityError {
     Copied(u64),
 }
 
-/// What speaks against a process of a node. `joined` is when the node's directory joined by the cluster map, `last` the process that was
-/// spoken with last, and `runs` says whether that one is still heard.
+/// Checks the incarnation `theirs` of a node. `joined` is from the node's record in the cluster map, `last` is the incarnation
+/// that was last accepted, and `runs` says whether that is still reachable.
 ///
 /// # Errors
-/// The doubt.
+/// Why it is rejected.
 pub fn believe(
     node: u64,
     joined: u64,
@@ -67,12 +67,12 @@ pub fn believe(
 /// Wall clocks that differ by more are set wrong: synchronised ones differ by milliseconds.
 pub const CLOCKS_APART_MAX: Duration = Duration::from_secs(60);
 
-/// By how many seconds a wall clock is off, as another one sees it.
+/// The offset between two wall clocks, in seconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Skew(i64);
 
 impl Skew {
-    /// Of `theirs` against `ours`. `None` when they agree, or one of them is not known.
+    /// The offset of `theirs` from `ours`. `None` if they agree, or either is unknown.
     #[must_use]
     pub fn between(ours: WallMs, theirs: WallMs) -> Option<Skew> {
         let apart = ours.0.abs_diff(theirs.0);

@@ -13,33 +13,33 @@ use stdx::ShardId;
 pub const DEFAULT_KEYSPACE: &str = "default";
 /// The cluster's own keyspace, that of the system shard. No other can have a dot in its name.
 pub const SYSTEM_KEYSPACE: &str = "polder.system";
-/// Keyspaces of a cluster at most: the leader of each looks after its leases ten times a second.
+/// Limit on the keyspaces of a cluster: the leader of each checks its leases ten times a second.
 pub(crate) const KEYSPACES_MAX: usize = 1_024;
-/// The longest name, as that of a label in DNS.
+/// The longest name, as for a DNS label.
 pub(crate) const NAME_BYTES_MAX: usize = 63;
 const NAMESPACE: &str = "coordination";
 
-/// How much a keyspace keeps. What is not said is as the nodes are configured.
+/// The limits of a keyspace. Unset ones follow the nodes' configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Retention {
-    /// Bytes of keys, values and history at which nothing more is added.
+    /// Bytes of keys, values and history at which further growth is refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
-    /// Older revisions are compacted; 0: none is for its age.
+    /// Older revisions are compacted; 0 turns compaction by age off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_ms: Option<u64>,
-    /// All but so many of the latest revisions are compacted; 0: none is for their number.
+    /// All but this many of the latest revisions are compacted; 0 turns compaction by count off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revisions: Option<u64>,
 }
 
 impl Retention {
-    pub(crate) fn is_unsaid(&self) -> bool {
+    pub(crate) fn is_default(&self) -> bool {
         *self == Retention::default()
     }
 
-    /// This, and `other` where this says nothing.
+    /// Fills the unset limits from `other`.
     pub(crate) fn or(self, other: Retention) -> Retention {
         Retention {
             quota_bytes: self.quota_bytes.or(other.quota_bytes),
@@ -55,7 +55,7 @@ pub(crate) fn is_name(name: &str) -> bool {
 }
 
 impl ClusterMap {
-    /// Every keyspace with its name, the oldest first. Those that are being formed are among them, and serve nobody.
+    /// Every keyspace with its name, the oldest first. It includes forming keyspaces, which do not serve yet.
     pub fn keyspaces(&self) -> impl Iterator<Item = (&str, ShardId, &ShardRecord)> {
         let all = self
             .shards
@@ -73,7 +73,7 @@ impl ClusterMap {
         found.map(|(_, id, record)| (id, record)).ok_or_else(|| Refusal::NoKeyspace(name.to_owned()))
     }
 
-    /// The keyspace that clients reach under a name: one that is formed, or the cluster's own.
+    /// The keyspace that clients reach under a name: a formed keyspace, or the cluster's own.
     #[must_use]
     pub fn served_keyspace(&self, name: &str) -> Option<(ShardId, &ShardRecord)> {
         if name == SYSTEM_KEYSPACE && self.cluster_version.allows(Feature::SystemKeyspace) {
@@ -97,14 +97,14 @@ impl ClusterMap {
         if self.keyspaces().count() >= KEYSPACES_MAX {
             return Err(Refusal::TooManyKeyspaces);
         }
-        // The map does not say who lives, but placement keeps other shards on such nodes. It spreads this one later.
+        // The map does not say which nodes are live, but placement keeps other shards on live nodes. It spreads this shard later.
         let beside = self.keyspaces().map(|(.., record)| record).chain(self.shards.values()).next();
         let replicas = beside.ok_or(Refusal::NoShard(ShardId::SYSTEM.0))?.replicas.clone();
         let record = ShardRecord::new(self.coordination_namespace(), SlotRange::ALL, replicas);
         self.form(ShardRecord { keyspace: Some(name.to_owned()), retention, ..record }, None)
     }
 
-    /// The namespace of keyspaces; a cluster that was founded without one gets it here.
+    /// The namespace of keyspaces, which is added if the cluster was bootstrapped without it.
     fn coordination_namespace(&mut self) -> NamespaceId {
         if let Some((id, _)) = self.namespace(NAMESPACE) {
             return id;

@@ -1,4 +1,4 @@
-//! Whether the cluster can do without a node.
+//! Whether a node can be drained or removed.
 
 use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
@@ -6,8 +6,8 @@ use crate::namespace::NamespaceId;
 use std::collections::BTreeSet;
 
 impl ClusterMap {
-    /// The data node that is missed least, if any can go without costing a shard a replica or a zone: one of the zone that has most nodes,
-    /// and of those the one with the highest number.
+    /// The best data node to remove, if any can go without costing a shard a replica or a zone: the node with the highest number
+    /// in the zone with most nodes.
     #[must_use]
     pub fn first_to_leave(&self) -> Option<u64> {
         let data_nodes = || self.staying().filter(|node| self.role(*node).holds_data());
@@ -16,7 +16,7 @@ impl ClusterMap {
         spare.max_by_key(|node| (in_zone(*node), *node))
     }
 
-    /// Makes sure that what a node may hold has somewhere else to go.
+    /// Checks that enough other nodes can take a node's replicas.
     pub(crate) fn may_drain(&self, node: u64) -> Result<(), Refusal> {
         self.known(node)?;
         if self.is_gateway(node) {
@@ -50,7 +50,7 @@ impl ClusterMap {
         })
     }
 
-    /// What fails together with a node: its zone, or without one the node alone.
+    /// A node's failure domain: its zone, or without one the node alone.
     pub(crate) fn zone(&self, node: u64) -> (&str, Option<u64>) {
         let zone = self.nodes.get(&node).map_or("", |record| record.zone.as_str());
         (zone, zone.is_empty().then_some(node))
@@ -61,17 +61,17 @@ impl ClusterMap {
         self.stateful_nodes().filter(|node| !self.draining.contains(node))
     }
 
-    /// Those of them that could hold a namespace if other nodes left: `holders`, and for the system shard the storage nodes too.
+    /// The staying nodes that could hold a namespace if others left: `holders`, and for the system shard the storage nodes too.
     pub(crate) fn candidates(&self, namespace: NamespaceId) -> impl Iterator<Item = u64> {
         self.staying().filter(move |node| self.role_suits(*node, namespace) && self.is_in_regions(*node, namespace))
     }
 
-    /// Those of them whose role and region allow them a replica of a namespace.
+    /// The staying nodes whose role and region allow them a replica of a namespace.
     pub(crate) fn holders(&self, namespace: NamespaceId) -> impl Iterator<Item = u64> {
         self.staying().filter(move |node| self.may_hold(*node, namespace))
     }
 
-    /// Makes sure that nothing is lost with a node that is forgotten.
+    /// Checks that removing a node loses no replica.
     pub(crate) fn spare(&self, node: u64) -> Result<(), Refusal> {
         let holds = || self.shards.iter().filter(|(_, shard)| shard.replicas.contains(&node));
         let only: Vec<u32> = holds().filter(|(_, shard)| shard.replicas.len() == 1).map(|(id, _)| *id).collect();
@@ -134,7 +134,7 @@ mod tests {
         assert!(refused.to_string().contains("the only replica of s3, which would be lost"), "{refused}");
     }
 
-    /// Each order is carried out against what the ones before it left.
+    /// Each command applies to the result of the previous ones.
     #[test]
     fn of_two_operators_the_second_is_told_what_the_first_has_done() {
         let map = map(&["", "", "", ""]);

@@ -1,19 +1,18 @@
-//! What the cluster is made of: slots, namespaces, the shard map, and what nodes say to each other.
+//! The cluster's data model: slots, namespaces, the cluster map, and the messages between nodes.
 //!
 //! Invariants: pure data and pure functions; no I/O, no clock. A `ClusterMap` is a value: nodes replace theirs only by one
 //! with a higher version.
 //!
 //! ```text
-//!   operator, planner, shards' leaders ─ Order ─▶ ClusterMap::after ─▶ the next map, in the system shard ─▶ every node
-//!                      ▲                                                      │
-//!                      └──────── placement::plan ◀── who is silent ───────────┘
+//!   operator, planner, shards' leaders ─ AdminCommand ─▶ ClusterMap::after ─▶ the next map, in the system shard ─▶ every node
+//!                      ▲                                                             │
+//!                      └──────── placement::plan ◀── unreachable nodes ──────────────┘
 //! ```
 //!
-//! How many nodes there should be is another such function (`scaling`), which a controller outside of the nodes asks; so is
-//! which node may be restarted with a later version (`upgrade`), who is slow (`health_sample`), and how shards go on that lost their majority
-//! (`recovery`).
+//! Other pure functions compute the number of nodes for an external controller (`scaling`), the restart order of a rolling
+//! upgrade (`upgrade`), slow nodes (`health`), and the recovery of shards that lost their majority (`recovery`).
 //!
-//! Not here: Raft itself (`consensus`), how frames are encoded (`protocol`), who executes a change (`node`).
+//! Not here: Raft itself (`consensus`), how frames are encoded (`protocol`), the execution of changes (`node`).
 
 mod admin_command;
 mod admission;
@@ -26,6 +25,7 @@ mod delta;
 mod export;
 pub mod health;
 mod identity;
+mod invariants;
 mod keyspace;
 mod leaving;
 mod map;

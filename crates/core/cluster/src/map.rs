@@ -1,4 +1,5 @@
-//! The cluster map: nodes, namespaces and shards, as one versioned value held in the system shard.
+//! The cluster map: nodes, namespaces and shards, as one versioned value held in the system shard. The module `invariants` states
+//! what holds for every map.
 
 use crate::admission::{Admission, is_zero};
 use crate::alerts::AlertPolicy;
@@ -32,20 +33,20 @@ pub struct NodeRecord {
     pub redis_cluster: String,
     /// Health, readiness and status over HTTP.
     pub http: String,
-    /// etcd's protocol; empty in maps of clusters that were founded without it.
+    /// etcd's protocol; empty in maps of clusters that were bootstrapped without it.
     #[serde(default)]
     pub etcd: String,
     /// Failure domain; empty when unknown.
     #[serde(default)]
     pub zone: String,
-    /// Where its data is, as far as rules of residency care; empty when unknown.
+    /// Its region, for region constraints; empty when unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub region: String,
-    /// The version of the map with which its data directory joined; 0 for an initial member's. A directory with a lower one was replaced.
+    /// The map version at which its data directory joined; 0 for an initial member. A directory with a lower one was replaced.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub joined: u64,
-    /// Drawn when the node's engine was created, so that it tells whether the node still knows what it promised in groups that were
-    /// founded since. 0 where that was not heard yet.
+    /// A random ID of the node's engine, which shows whether the node still has its Raft state of groups bootstrapped since the
+    /// engine was created. 0 until it is reported.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub engine: u64,
     /// Which replicas it may hold.
@@ -54,7 +55,7 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
-    /// An initial member in no known zone, which is reached at these ports of one host: for peers, Redis, Redis Cluster, HTTP and etcd.
+    /// An initial member without a zone, at these ports of one host: peer, Redis, Redis Cluster, HTTP and etcd.
     #[must_use]
     pub fn at(host: &str, ports: [u16; 5]) -> NodeRecord {
         let [peer, redis, redis_cluster, http, etcd] = ports.map(|port| format!("{host}:{port}"));
@@ -72,7 +73,7 @@ impl NodeRecord {
         }
     }
 
-    /// The form in which it travels.
+    /// The wire encoding.
     #[must_use]
     pub fn to_json(&self) -> Bytes {
         serde_json::to_vec(self).expect("strings always have a JSON form").into()
@@ -81,7 +82,7 @@ impl NodeRecord {
     /// Reads what `to_json` wrote.
     ///
     /// # Errors
-    /// What is wrong with it, in words.
+    /// The reason why it does not decode.
     pub fn from_json(json: &[u8]) -> Result<NodeRecord, String> {
         serde_json::from_slice(json).map_err(|e| format!("the record of a node does not decode: {e}"))
     }
@@ -105,13 +106,14 @@ pub(crate) struct SlotRangeForm {
     end: u16,
 }
 
-/// How a shard comes to be in a cluster that runs.
+/// The state of a shard that is being created in a running cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Forming {
-    /// The shard that holds the slots until then; `None` where the new one begins empty, and is formed as soon as it has a leader.
+    /// The shard that holds the slots until then; `None` if the new shard begins empty, and is formed once it has a leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<u32>,
-    /// The nodes that may found the group, with the numbers of their engines. Each does so once: one that lost its engine has another.
+    /// The nodes that may bootstrap the group, with their engine IDs. Each does so once: a node that lost its engine has another
+    /// ID.
     #[serde(rename = "founders")]
     pub initial_members: BTreeMap<u64, u64>,
 }
@@ -128,35 +130,35 @@ pub struct ShardRecord {
     pub replicas: Vec<u64>,
     /// Rises with every change of `replicas`.
     pub epoch: u64,
-    /// Whether other nodes may still belong to the group: until its leader has said that the members are those of `replicas`.
+    /// Whether other nodes may still be members: set until the leader reports that the members equal `replicas`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub moving: bool,
-    /// The members when the move began, while it lasts: without a majority of them nobody can carry it out.
+    /// During a move, the members at its start. The move needs a majority of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub from: Vec<u64>,
     /// Set until it serves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forming: Option<Forming>,
-    /// It comes of another shard: a replica whose state does not say which slots it holds has not got them yet.
+    /// Whether a split created it. A replica whose state records no slots has then not received them yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub split_off: bool,
-    /// It began empty after the cluster was founded.
+    /// Whether it was created empty after the cluster's bootstrap.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub created: bool,
-    /// Another shard was merged into it: a replica whose state does not say which slots it holds lacks some.
+    /// Whether another shard was merged into it. A replica whose state records no slots then lacks some.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub grown: bool,
-    /// Set while it gives all its slots to its neighbour.
+    /// Set while it is being merged into its neighbour.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub merging: Option<Merging>,
-    /// The number of the latest recovery in which it went on from one survivor: after that it holds what the map says, whatever its log did.
+    /// The number of its latest recovery from a single survivor. After that, the map overrides its log on which slots it holds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered: Option<u32>,
-    /// The name of the coordination keyspace that it is; the default one needs none.
+    /// Its name as an etcd keyspace; `None` for the default one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keyspace: Option<String>,
-    /// How much it keeps as a coordination keyspace.
-    #[serde(default, skip_serializing_if = "Retention::is_unsaid")]
+    /// Its limits as an etcd keyspace.
+    #[serde(default, skip_serializing_if = "Retention::is_default")]
     pub retention: Retention,
     /// The restore that is loading it. Until that is published, the shard is hidden from clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -166,22 +168,22 @@ pub struct ShardRecord {
     pub restored_index: u64,
 }
 
-/// What is remembered of a shard whose slots another one has.
+/// The record of a shard whose slots have passed to another shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Retired {
     /// The namespace that it belonged to.
     pub namespace: NamespaceId,
     /// The first of its slots.
     pub first_slot: u16,
-    /// Whether the cluster was founded with it.
+    /// Whether it was created at the cluster's bootstrap.
     pub founded: bool,
 }
 
-/// Of the shards that came and went, so many are remembered: requests that name one are under way for seconds.
+/// Limit on retired shards, besides those of the bootstrap. Requests that name one are in flight for only seconds.
 const RETIRED_MAX: usize = 64;
 
 impl ShardRecord {
-    /// A shard as a cluster is founded with it.
+    /// A shard as it is at the cluster's bootstrap.
     #[must_use]
     pub fn new(namespace: NamespaceId, slots: SlotRange, replicas: Vec<u64>) -> ShardRecord {
         ShardRecord {
@@ -216,11 +218,11 @@ impl ShardRecord {
         self.forming.as_ref()?.from
     }
 
-    fn is_founded(&self) -> bool {
+    fn is_bootstrapped(&self) -> bool {
         !self.split_off && !self.created
     }
 
-    /// Whether a node with this engine, which holds nothing of the shard, may found its group. Any other one joins it.
+    /// Whether a node with this engine and no state of the shard may bootstrap its group. Any other node joins it.
     #[must_use]
     pub fn may_bootstrap(&self, node: NodeId, engine: u64) -> bool {
         engine != 0
@@ -239,28 +241,28 @@ pub struct ClusterMap {
     pub namespaces: BTreeMap<NamespaceId, NamespaceRecord>,
     /// Shards by number.
     pub shards: BTreeMap<u32, ShardRecord>,
-    /// Nodes that shall hold nothing any more.
+    /// Nodes that are being drained of all replicas.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub draining: BTreeSet<u64>,
     /// Whether placement takes no step, also none to repair or to drain.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub placement_paused: bool,
-    /// What the number of nodes follows, if it is not a person.
+    /// The autoscaling policy; `None` if an operator chooses the number of nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scaling: Option<Policy>,
-    /// Who may become a node.
+    /// Join tokens, and whether they are required.
     #[serde(default, skip_serializing_if = "Admission::is_plain")]
     pub admission: Admission,
-    /// What all nodes can read, and so may be written and said.
+    /// Determines the formats and messages that may be used, because all nodes can read them.
     #[serde(rename = "level", default, skip_serializing_if = "ClusterVersion::is_first")]
     pub cluster_version: ClusterVersion,
-    /// Where the level is to rise, until it is there.
+    /// The pending raise of the cluster version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rise: Option<Rise>,
-    /// The number of the next shard or merge; 0 where shards never changed. No number is used twice, because its nodes may remember it.
+    /// The number of the next shard or merge; 0 if shards never changed. No number is reused, because nodes may remember it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub next_shard: u32,
-    /// Shards whose slots others have, by number.
+    /// Shards whose slots have passed to other shards, by number.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub retired: BTreeMap<u32, Retired>,
     /// The latest steps of placement, by the version that each led to.
@@ -296,22 +298,22 @@ pub struct ClusterMap {
     /// The running restores. Their numbers are drawn from those of shards.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restores: BTreeMap<u32, RestoreRecord>,
-    /// What a later version wrote and this one has no field for.
+    /// Fields of a later release, which are preserved.
     #[serde(skip)]
     pub(crate) unknown: Unknown,
 }
 
 impl ClusterMap {
-    /// The form in which it is stored and travels.
+    /// The stored and wire encoding.
     #[must_use]
     pub fn to_json(&self) -> Bytes {
         self.unknown.encode_with(self).expect("numbers, strings and lists always have a JSON form").into()
     }
 
-    /// Reads what `to_json` wrote, here or in another version: what this one does not know stays in the map.
+    /// Decodes the `to_json` of any release, and preserves unknown fields.
     ///
     /// # Errors
-    /// What is wrong with it, in words.
+    /// The reason why it does not decode.
     pub fn from_json(json: &[u8]) -> Result<ClusterMap, String> {
         let (mut map, unknown): (ClusterMap, Unknown) =
             Unknown::decode(json).map_err(|e| format!("the cluster map does not decode: {e}"))?;
@@ -331,21 +333,21 @@ impl ClusterMap {
         self.shards.iter().find(|(_, s)| s.parent() == Some(shard.0)).map(|(id, s)| (ShardId(*id), s))
     }
 
-    /// Whether a shard is no more: it was given up, merged or deleted, and nobody needs its replicas.
+    /// Whether a shard was abandoned, merged or deleted, so that its replicas are not needed.
     #[must_use]
     pub fn is_gone(&self, shard: ShardId) -> bool {
         shard.0 < self.next_shard && !self.shards.contains_key(&shard.0)
     }
 
-    /// The shards with which the cluster was founded, each with its namespace and its first slot, which stay as they are.
+    /// The shards of the cluster's bootstrap, each with its namespace and first slot, which never change.
     pub fn founded(&self) -> impl Iterator<Item = (u32, NamespaceId, u16)> {
         let present =
-            self.shards.iter().filter(|(_, s)| s.is_founded()).map(|(id, s)| (*id, s.namespace, s.slots.start));
+            self.shards.iter().filter(|(_, s)| s.is_bootstrapped()).map(|(id, s)| (*id, s.namespace, s.slots.start));
         let retired = self.retired.iter().filter(|(_, s)| s.founded).map(|(id, s)| (*id, s.namespace, s.first_slot));
         present.chain(retired).collect::<BTreeSet<_>>().into_iter()
     }
 
-    /// The namespace of a shard, also of one that retired lately.
+    /// The namespace of a shard, even if it has recently retired.
     #[must_use]
     pub fn namespace_of(&self, shard: ShardId) -> Option<NamespaceId> {
         self.shards.get(&shard.0).map(|s| s.namespace).or_else(|| self.retired.get(&shard.0).map(|s| s.namespace))
@@ -369,7 +371,7 @@ impl ClusterMap {
         regions.is_none_or(|regions| self.nodes.get(&node).is_some_and(|node| regions.contains(&node.region)))
     }
 
-    /// A number that no shard and no merge has had.
+    /// Allocates a number that no shard or merge has had.
     pub(crate) fn next_number(&mut self) -> u32 {
         let number = self.peek_number();
         self.next_shard = number + 1;
@@ -381,7 +383,7 @@ impl ClusterMap {
         self.shards.last_key_value().map_or(0, |(last, _)| last + 1).max(self.next_shard)
     }
 
-    /// Takes a shard off the map whose slots another one has.
+    /// Removes a shard whose slots have passed to another shard.
     pub(crate) fn retire(&mut self, shard: u32) {
         let Some(record) = self.shards.remove(&shard) else { return };
         let passing: Vec<u32> = self.retired.iter().filter(|(_, s)| !s.founded).map(|(id, _)| *id).collect();
@@ -389,7 +391,7 @@ impl ClusterMap {
             self.retired.remove(&passing[0]);
         }
         let (namespace, first_slot) = (record.namespace, record.slots.start);
-        self.retired.insert(shard, Retired { namespace, first_slot, founded: record.is_founded() });
+        self.retired.insert(shard, Retired { namespace, first_slot, founded: record.is_bootstrapped() });
     }
 
     /// The namespace with this name.
@@ -405,9 +407,9 @@ impl ClusterMap {
     }
 }
 
-/// Number of replicas of every shard of a new cluster that has at least so many nodes.
+/// The replication factor of a new cluster, if it has that many nodes.
 const REPLICATION_FACTOR: usize = 3;
-/// Shards of the sharded namespace of a new cluster, unless it is told otherwise.
+/// The default number of shards of a sharded namespace.
 pub const SHARDS_DEFAULT: u16 = 16;
 /// The most shards of a namespace: four slots each.
 pub const SHARDS_MAX: u16 = SLOT_COUNT / 4;
@@ -418,12 +420,12 @@ pub(crate) fn even_slots(count: u16) -> impl Iterator<Item = SlotRange> {
     (0..count).map(move |i| SlotRange { start: first_slot(i), end: first_slot(i + 1) - 1 })
 }
 
-/// The map of a new cluster of `nodes`: the system shard, namespace `default` (co-located, one shard), namespace
-/// `cluster` (sharded over `sharded`, at least one and at most `SHARDS_MAX`) and namespace `coordination` (one keyspace), replicas and preferred leaders spread round-robin. A pure function, so that every node
-/// of a statically configured cluster starts from the same map. Its level is the latest one.
+/// The map of a new cluster of `nodes`, at the latest cluster version: the system shard and the namespaces `default` (one shard),
+/// `cluster` (`sharded` shards, clamped to `1..=SHARDS_MAX`) and `coordination` (one keyspace). Replicas and preferred leaders
+/// are spread round-robin. A pure function, so every node of a statically configured cluster starts from the same map.
 ///
-/// It does not look at zones or roles, which an initial member may know of itself only: two that differed about the voters of a shard could each elect
-/// a leader. Placement moves the replicas as soon as the cluster runs.
+/// It ignores zones and roles, because an initial member may know only its own: two nodes that disagreed on a shard's voters
+/// could each elect a leader. Placement moves the replicas as soon as the cluster runs.
 #[must_use]
 pub fn bootstrap(nodes: BTreeMap<u64, NodeRecord>, sharded: u16) -> ClusterMap {
     let sharded = sharded.clamp(1, SHARDS_MAX);

@@ -1,44 +1,44 @@
-//! Merging a shard into its neighbour, as the cluster map tells it.
+//! Merging a shard into its neighbour, as the cluster map records it.
 //!
 //! ```text
-//!   Merge ─▶ the shard is merging ─┬─ its log: it holds nothing ─▶ the neighbour's log: it holds all that ─▶ EndMerge, merged
+//!   Merge ─▶ the shard is merging ─┬─ its log: it owns no slots ─▶ the neighbour's log: it owns those too ─▶ EndMerge, merged
 //!                                  └─ its log: it keeps everything ────────────────────────────────────────▶ EndMerge
 //! ```
 //!
-//! Until the end both have their own slots on the map, and neither is split or merged otherwise.
+//! Until `EndMerge` both shards keep their slots in the map, and neither takes part in another split or merge.
 
 use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
 use serde::{Deserialize, Serialize};
 
-/// Where a shard's slots are to go.
+/// A merge in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Merging {
-    /// The shard that has the slots before its own.
+    /// The shard with the preceding slots.
     pub into: u32,
-    /// Tells this merge from earlier ones, and from splits: it is drawn from the numbers of shards.
+    /// Identifies the merge among merges and splits. It is drawn from the numbers of shards.
     pub number: u32,
 }
 
 impl ClusterMap {
-    /// A shard is to give its slots to the one before it.
+    /// Begins to merge a shard into the shard with the preceding slots.
     pub(crate) fn merge(&mut self, shard: u32) -> Result<(), Refusal> {
-        let record = self.unengaged(shard)?;
+        let record = self.reshardable(shard)?;
         let before = self.shards_of(record.namespace).find(|(_, other)| other.slots.end + 1 == record.slots.start);
         let (into, _) = before.ok_or(Refusal::NoNeighbour(shard))?;
-        self.unengaged(into.0)?;
+        self.reshardable(into.0)?;
         let merging = Merging { into: into.0, number: self.next_number() };
         self.shards.entry(shard).and_modify(|record| record.merging = Some(merging));
         Ok(())
     }
 
-    /// The merge of this number is over. What is said of an earlier one changes nothing.
+    /// Ends the merge with this number. A report about an earlier merge changes nothing.
     pub(crate) fn end_merge(&mut self, shard: u32, number: u32, merged: bool) {
         let Some(record) = self.shards.get_mut(&shard) else { return };
         let Some(merging) = record.merging.take_if(|merging| merging.number == number) else { return };
         let end = record.slots.end;
-        if merged && let Some(heir) = self.shards.get_mut(&merging.into) {
-            (heir.slots.end, heir.grown) = (end, true);
+        if merged && let Some(neighbour) = self.shards.get_mut(&merging.into) {
+            (neighbour.slots.end, neighbour.grown) = (end, true);
             self.retire(shard);
         }
     }

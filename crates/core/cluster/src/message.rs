@@ -1,4 +1,4 @@
-//! What nodes say to each other. The encoding lives in `protocol::peer`.
+//! The messages between nodes. The encoding lives in `protocol::peer`.
 
 use crate::{ClientMessage, HealthSample, NamespaceId, Request};
 use bytes::Bytes;
@@ -12,24 +12,24 @@ use stdx::{NodeId, ShardId};
 pub enum ForwardedReply {
     /// It was carried out. The reply reflects no entry after this log index, which is 0 from a release that does not report it.
     Done(Reply, u64),
-    /// It was not, or nobody knows.
+    /// It failed, or its outcome is unknown.
     Failed(Fault),
-    /// Not the answer: it waits for what it did not find, for as long as it wants to. Should it be sent elsewhere later,
-    /// it is to be sent as this command, if one is given.
+    /// An interim reply: the command blocks, for up to its own timeout. If it is later sent elsewhere, it must be sent as this
+    /// command, if one is given.
     Waits(Option<Command>),
 }
 
-/// Why a wait ends before what it waits for is there.
+/// Why a blocked command ends early.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Unblock {
-    /// The client is gone: nobody will read the answer.
+    /// The client has disconnected, and will not read the reply.
     Gone = 1,
-    /// CLIENT UNBLOCK: as if its time were up.
+    /// CLIENT UNBLOCK, as a timeout.
     Timeout = 2,
     /// CLIENT UNBLOCK with an error.
     Error = 3,
-    /// The client's node ends.
+    /// The client's node is shutting down.
     Forced = 4,
 }
 
@@ -40,7 +40,7 @@ impl Unblock {
         [Unblock::Gone, Unblock::Timeout, Unblock::Error, Unblock::Forced].into_iter().find(|u| *u as u8 == number)
     }
 
-    /// What the client is told.
+    /// The reply to the client.
     ///
     /// # Errors
     /// The fault, when the node and not a client ends the wait.
@@ -74,46 +74,46 @@ pub enum Eligibility {
     /// It can.
     #[default]
     Eligible,
-    /// Its disk has no room for entries: it had better lead nothing, and soon it will not follow either.
+    /// Its disk has no free space for entries: it should not lead, and soon cannot follow either.
     Full,
-    /// It had better lead nothing: it shuts down. Nodes of earlier versions say so whatever their reason is.
+    /// It is shutting down, and should not lead. Earlier releases send this for every reason.
     Ineligible,
-    /// It had better lead nothing: a write to its log stands still.
+    /// A write to its log has stalled: it should not lead.
     Stalled,
-    /// Others lead better, where there are any: it is slow, or does not reach everybody.
+    /// It is slow or partially partitioned: other nodes should lead if they can.
     Impaired,
 }
 
-/// A message of pub/sub on its way to those who subscribe. It is delivered at most once and kept nowhere.
+/// A pub/sub message on its way to subscribers. It is delivered at most once and never stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Publication {
-    /// Whose channel it is.
+    /// The channel's namespace.
     pub namespace: NamespaceId,
     /// Whether it is for a shard channel, whose names are apart from those of other channels.
     pub sharded: bool,
     /// The channel.
     pub channel: Bytes,
-    /// What is said.
+    /// The message.
     pub payload: Bytes,
 }
 
-/// What was said last about whether commands of clients wait (CLIENT PAUSE).
+/// The latest state of CLIENT PAUSE.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pause {
     /// The namespace whose clients wait. `None` stands for both `default` and `cluster`.
     pub namespace: Option<NamespaceId>,
-    /// Of two, the one with the higher stamp was said later.
+    /// The pause with the higher stamp wins.
     pub stamp: u64,
-    /// Whether those wait, too, that change nothing.
+    /// Whether reads are paused too.
     pub everything: bool,
-    /// For how many milliseconds from receipt on; 0: nobody waits.
+    /// The remaining milliseconds, from receipt; 0 ends the pause.
     pub left_ms: u64,
 }
 
-/// Keys were changed, of which clients may keep copies.
+/// Changed keys, for invalidating client-side cache entries.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Changes {
-    /// Whose keys.
+    /// The keys' namespace.
     pub namespace: NamespaceId,
     /// The keys, each with the session that changed it; `None`: any key may have been changed.
     pub keys: Option<Vec<(Bytes, SessionId)>>,
@@ -160,13 +160,13 @@ pub enum PeerMessage {
         full: bool,
         /// Version of the sender's cluster map.
         map_version: u64,
-        /// Version of the users it knows.
+        /// Version of the sender's users.
         users_version: u64,
         /// Whether the sender can lead.
         eligibility: Eligibility,
-        /// For how many microseconds `echo` lay with the sender; `None` from a node that does not say.
+        /// Microseconds that the sender held `echo` before this message; `None` if it does not report that.
         held_us: Option<u64>,
-        /// What the sender measured lately; `None` from a node that does not say.
+        /// The sender's recent measurements; `None` if it does not report them.
         health_sample: Option<Arc<HealthSample>>,
         /// Whether the receiver keeps the sender's previous `HealthSample::reaches`. The list is then empty on the wire. Below protocol
         /// version 4 the list is always sent, and this arrives as false.
@@ -212,8 +212,7 @@ pub enum PeerMessage {
         /// The work.
         request: Request,
     },
-    /// A `Forward` as it arrives where its work is not understood: a later version serves more than this one. Whoever sent it is
-    /// to be answered.
+    /// A `Forward` from a later release, whose work this release cannot decode. Its sender still needs an answer.
     Strange {
         /// As in the request.
         id: u64,
@@ -230,31 +229,31 @@ pub enum PeerMessage {
         /// The shard.
         shard: ShardId,
     },
-    /// Forget a session's watches (its connection closed).
+    /// Drops the watches of a closed connection.
     SessionClosed {
         /// The session.
         session: SessionId,
     },
-    /// End a wait of a session, if it still waits.
+    /// Ends a session's blocked command, if it is still blocked.
     Unblock {
         /// The shard it waits on.
         shard: ShardId,
         /// The session.
         session: SessionId,
-        /// Which of its waits.
+        /// The number of the blocked command (`Work::Blocking`).
         number: u64,
         /// Why.
         how: Unblock,
     },
     /// For the subscribers on the receiver.
     Publish(Publication),
-    /// Who waits on the receiver, as on the sender.
+    /// Applies the sender's CLIENT PAUSE on the receiver.
     Pause(Pause),
-    /// Clients of the sender keep copies: from here on it is to hear which keys change where the receiver leads.
+    /// The sender has tracking clients, and subscribes to the changed keys of the shards that the receiver leads.
     Listen,
-    /// No client of the sender keeps copies any more.
+    /// Ends `Listen`: the sender has no tracking clients left.
     Deaf,
-    /// What a node that listens is told.
+    /// Changed keys, for a node that sent `Listen`.
     Changed(Changes),
     /// An encoded `backup::Message`.
     Backup(Bytes),
@@ -266,7 +265,7 @@ pub enum PeerMessage {
         shard: ShardId,
         /// The snapshot on the sender.
         id: SnapshotId,
-        /// Where it stands.
+        /// Its log position and membership.
         meta: Box<SnapshotMeta>,
         /// The shard's time stamp at `meta.index`, in wall-clock milliseconds.
         stamp_ms: u64,
@@ -302,13 +301,13 @@ pub enum PeerMessage {
         /// The snapshot.
         id: SnapshotId,
     },
-    /// The receiver of an offer says how it ended.
+    /// The receiver of an offer reports the outcome.
     SnapshotDone {
         /// The group.
         shard: ShardId,
         /// The snapshot.
         id: SnapshotId,
-        /// Who reports.
+        /// The reporting node.
         node: NodeId,
         /// Whether it was installed.
         installed: bool,

@@ -1,31 +1,31 @@
-//! Where replicas should be: a pure function from the cluster map, who has not been heard for how long, and whose disk takes nothing, to
-//! the next few changes, each with its reason.
+//! Replica placement: a pure function from the cluster map and a view of unreachable nodes, disks and loads to the next few
+//! changes, each with its reason.
 //!
-//! The rules, in this order; a later one is looked at only when the earlier ones have nothing to say:
+//! The rules, by priority. A rule applies only if the earlier ones yield no step:
 //!
-//! 1. *repair*: no replica on a node that has been silent for `Rules::repair_after`;
-//! 2. *drain*: none on a node that is to be switched off;
-//! 3. *factor*: as many replicas as the namespace wants; of the system shard three and five, as nodes come;
+//! 1. *repair*: no replica on a node that has been unreachable for `Rules::repair_after`;
+//! 2. *drain*: no replica on a draining node;
+//! 3. *factor*: as many replicas as the replication factor; the system shard grows to three and five as nodes join;
 //! 4. *roles and regions*: no replica on a node whose role or region does not allow it (placement/roles.rs);
 //! 5. *zones*: no two replicas in one zone where another zone has a node;
-//! 6. *balance*: of each namespace, nodes hold as many replicas as each other, give or take one, and are to lead as many shards;
-//! 7. *split*: no shard holds, or is asked, more than `Rules` say (placement/split.rs);
-//! 8. *weight*: no node holds far more bytes, or answers far more requests, than another one (placement/weight.rs);
-//! 9. *merge*: no two neighbours that are both small and quiet (placement/merge.rs).
+//! 6. *balance*: per namespace, the nodes' counts of replicas and of preferred leaders differ by at most one;
+//! 7. *split*: no shard exceeds the size or request rate in `Rules` (placement/split.rs);
+//! 8. *weight*: no node holds far more bytes, or serves far more requests, than another (placement/weight.rs);
+//! 9. *merge*: no two neighbouring shards are both cold (placement/merge.rs).
 //!
-//! While a node is silent and may still come back, only the first two apply: nothing is evened out that a restart undoes.
+//! While an unreachable node may still return, only the first two apply, so that a restart causes no rebalancing.
 //!
-//! Gateways are outside of these rules. One that is unreachable delays nothing, and is removed after `Rules::repair_after`.
+//! Gateways are outside of these rules. An unreachable gateway delays nothing, and is removed after `Rules::repair_after`.
 //!
-//! A node whose disk is full or stands still is given nothing. A replica that is on its way there goes elsewhere if it takes the place
-//! of one that is lost or is to go; any other move waits for that disk, and keeps no other one waiting. Only a repair crowds a zone
-//! because a node of another one is silent or stands still for the moment. A replica that has proved too large for its new node
-//! goes elsewhere, whatever the reason for its move (placement/space.rs).
+//! A node with a full or stalled disk gets no replicas. A move to it is redirected if it replaces a dead or draining replica; any
+//! other move waits for that disk, without blocking other moves. Only a repair crowds a zone because a node of another zone is
+//! briefly unreachable or stalled. A replica that has proved too large for its new node is always redirected
+//! (placement/space.rs).
 //!
-//! One replica of a shard changes at a time, and `Rules::moves_max` shards move at a time: a move costs a snapshot. Repairs wait for
-//! each other only, so as many of them may begin beside other moves. Carrying a change out is for the shard's own leader, which makes
-//! members of the newcomers before it lets anybody go. A shard without a majority has no leader: it is left as it is until enough of
-//! its nodes are back, and keeps no other one waiting.
+//! One replica of a shard changes at a time, and `Rules::moves_max` shards move at a time, because a move costs a snapshot.
+//! Repairs wait only for each other, so that many may begin beside other moves. The shard's leader executes a change, and adds
+//! the new members before it removes any. A shard without a majority has no leader: it is left alone until enough of its nodes
+//! return, and blocks no other shard.
 
 mod merge;
 mod roles;
@@ -49,31 +49,31 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The rule that comes first.
+/// The index of the repair rule.
 const REPAIR: usize = 0;
-/// Rules that apply while a node may still come back, and to shards that move: repair and drain.
+/// The number of rules that also apply to moving shards, and while a node may still return: repair and drain.
 const URGENT: usize = 2;
-/// A smaller reported size may be that of other shards in the same tables.
+/// A smaller reported size may come from other shards in the same tables.
 const LARGE_SHARD_BYTES: u64 = 256 << 20;
 
 /// How placement behaves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rules {
-    /// A node that was silent for so long is replaced. Shorter, and a restart moves data for nothing; longer, and another failure
-    /// finds fewer replicas.
+    /// How long a node is unreachable before its replicas are replaced. Shorter, and a restart moves data for nothing; longer,
+    /// and another failure finds fewer replicas.
     pub repair_after: Duration,
-    /// Shards that move at a time, and that are repaired at a time; 0: none moves by itself, and none is split.
+    /// Limit on concurrent moves, and separately on concurrent repairs; 0 turns automatic moves and splits off.
     pub moves_max: usize,
-    /// A shard of a sharded namespace that holds more bytes is split; 0: none is for that.
+    /// A shard of a sharded namespace that holds more bytes is split; 0 means no limit.
     pub split_above: u64,
-    /// One that answers more requests in a second, over a minute, is split; 0: none is for that.
+    /// A shard that serves more requests per second, over a minute, is split; 0 means no limit.
     pub split_above_rate: u64,
-    /// Whether neighbours that are both cold are merged, down to as many shards as the namespace was founded with.
+    /// Whether cold neighbours are merged, down to the namespace's initial number of shards.
     pub merge: bool,
 }
 
 impl Rules {
-    /// Whether any shard is to be split by itself.
+    /// Whether shards are split automatically.
     #[must_use]
     pub fn may_split(&self) -> bool {
         self.moves_max > 0 && (self.split_above > 0 || self.split_above_rate > 0)
@@ -86,7 +86,7 @@ impl Default for Rules {
     }
 }
 
-/// The next changes, none that depends on another.
+/// The next changes, which are independent of each other.
 #[must_use]
 pub fn plan<'a>(map: &'a ClusterMap, seen: impl Into<Seen<'a>>, rules: &'a Rules) -> Vec<Step> {
     let seen = seen.into();
@@ -97,33 +97,34 @@ pub fn plan<'a>(map: &'a ClusterMap, seen: impl Into<Seen<'a>>, rules: &'a Rules
 
 fn plan_replicas<'a>(map: &'a ClusterMap, seen: Seen<'a>, rules: &'a Rules) -> Vec<Step> {
     let mut planner = Planner::new(map, seen, rules);
-    // Who founds a shard is settled: it moves once it is formed.
+    // A shard's initial members are fixed, so it moves only once it is formed.
     let may_move = |s: &ShardRecord| s.forming.is_none() && planner.has_majority(s);
     let led: Vec<(u32, &ShardRecord)> =
         map.shards.iter().map(|(id, s)| (*id, s)).filter(|(_, s)| may_move(s)).collect();
     let moving =
         || led.iter().filter(|(id, s)| s.moving && planner.held_up(s).is_none() && planner.too_small(*id, s).is_none());
-    let (repairing, moving) = (moving().filter(|(_, s)| planner.has_lost_one(s)).count(), moving().count());
+    let (repairing, moving) = (moving().filter(|(_, s)| planner.has_dead_replica(s)).count(), moving().count());
     let mut steps = Vec::new();
-    let in_doubt = seen.silent.iter().any(|(node, silent)| *silent < rules.repair_after && !map.is_gateway(*node));
+    let awaits_node =
+        seen.unreachable.iter().any(|(node, unreachable)| *unreachable < rules.repair_after && !map.is_gateway(*node));
     let look: [Rule<'a>; 7] = [
         Planner::repair,
         Planner::drain,
         Planner::factor,
         Planner::roles,
-        Planner::reside,
+        Planner::constrain_regions,
         Planner::spread,
         Planner::balance,
     ];
-    for (rule, look) in look.into_iter().enumerate().take(if in_doubt { URGENT } else { look.len() }) {
-        let mut room = rules.moves_max.saturating_sub(if rule == REPAIR { repairing } else { moving });
+    for (rule, look) in look.into_iter().enumerate().take(if awaits_node { URGENT } else { look.len() }) {
+        let mut moves_left = rules.moves_max.saturating_sub(if rule == REPAIR { repairing } else { moving });
         for (id, shard) in &led {
-            // A shard on its way to a node that died or is to go is placed anew; any other one is left to finish.
-            if room == 0 && !shard.moving || shard.moving && rule >= URGENT {
+            // Only repair and drain redirect a moving shard. Other moves are left to finish.
+            if moves_left == 0 && !shard.moving || shard.moving && rule >= URGENT {
                 continue;
             }
             if let Some(step) = look(&mut planner, *id, shard) {
-                room = room.saturating_sub(usize::from(!shard.moving));
+                moves_left = moves_left.saturating_sub(usize::from(!shard.moving));
                 steps.push(step);
             }
         }
@@ -131,10 +132,11 @@ fn plan_replicas<'a>(map: &'a ClusterMap, seen: Seen<'a>, rules: &'a Rules) -> V
             return steps;
         }
     }
-    if moving > 0 || in_doubt {
+    if moving > 0 || awaits_node {
         return Vec::new();
     }
-    // Who leads is changed when everything is in its place: it costs no data. A split makes a copy, and what it leaves is placed anew.
+    // Leaders are balanced once all replicas are in place, which moves no data. A split copies data, and its result is placed
+    // again.
     if let Some(step) = planner.lead().or_else(|| planner.split()) {
         return vec![step];
     }
@@ -145,7 +147,7 @@ fn plan_replicas<'a>(map: &'a ClusterMap, seen: Seen<'a>, rules: &'a Rules) -> V
     planner.weigh().map_or_else(|| planner.merge().into_iter().collect(), Vec::from)
 }
 
-/// What `plan` would say if placement were not paused, and the shards that move had arrived.
+/// The result of `plan` if placement were not paused, and the moves in progress had finished.
 #[must_use]
 pub fn foresee<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>, rules: &Rules) -> Vec<Step> {
     let seen = seen.into();
@@ -157,7 +159,7 @@ pub fn foresee<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>, rules: &Rules) -
     plan(&then, seen, rules)
 }
 
-/// Namespaces in whose regions too few nodes can hold replicas, by name: how many there are, and how many it takes.
+/// The namespaces with too few usable nodes in their regions, by name, as (usable, needed).
 #[must_use]
 pub fn regional_shortages<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> BTreeMap<String, (usize, usize)> {
     let usable = usable(map, seen.into());
@@ -170,7 +172,7 @@ pub fn regional_shortages<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> BT
     .collect()
 }
 
-/// What is missing when there are fewer nodes to hold replicas than shards want: how many there are, and how many it takes.
+/// The largest shortfall of usable nodes against a replication factor, as (usable, needed).
 #[must_use]
 pub fn shortage<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> Option<(usize, usize)> {
     let usable = usable(map, seen.into());
@@ -181,23 +183,23 @@ pub fn shortage<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> Option<(usiz
     counts.filter(|(able, wanted)| able < wanted).max_by_key(|(able, wanted)| wanted - able)
 }
 
-/// Shards that lost their majority for the same reason: nobody leads them, and nothing moves them, before nodes are back.
+/// Shards that lost their majority to the same nodes. They have no leader and cannot move until nodes return.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Stuck {
     /// The shards.
     pub shards: Vec<u32>,
-    /// The nodes with replicas of theirs that are not heard.
+    /// Their unreachable voters.
     pub missing: BTreeSet<u64>,
-    /// How many of `missing` have to come back, with what they stored.
+    /// How many of `missing` must return with their data.
     pub needed: usize,
 }
 
-/// Shards of which no majority is heard.
+/// The shards without a reachable majority.
 #[must_use]
-pub fn stuck(map: &ClusterMap, silent: &BTreeMap<u64, Duration>) -> Vec<Stuck> {
+pub fn stuck(map: &ClusterMap, unreachable: &BTreeMap<u64, Duration>) -> Vec<Stuck> {
     let mut stuck: BTreeMap<(BTreeSet<u64>, usize), Vec<u32>> = BTreeMap::new();
     for (id, shard) in &map.shards {
-        let (missing, needed) = absent(map, shard, |node| silent.contains_key(&node));
+        let (missing, needed) = absent(map, shard, |node| unreachable.contains_key(&node));
         if needed > 0 {
             stuck.entry((missing, needed)).or_default().push(*id);
         }
@@ -205,7 +207,7 @@ pub fn stuck(map: &ClusterMap, silent: &BTreeMap<u64, Duration>) -> Vec<Stuck> {
     stuck.into_iter().map(|((missing, needed), shards)| Stuck { shards, missing, needed }).collect()
 }
 
-/// Who votes in a shard and is away, and how many of them it takes for a majority.
+/// A shard's absent voters, and how many of them a majority needs.
 fn absent(map: &ClusterMap, shard: &ShardRecord, is_away: impl Fn(u64) -> bool) -> (BTreeSet<u64>, usize) {
     let voters = if shard.from.is_empty() { &shard.replicas } else { &shard.from };
     let is_missing = |n: &u64| !map.nodes.contains_key(n) || is_away(*n);
@@ -219,19 +221,19 @@ fn usable(map: &ClusterMap, seen: Seen<'_>) -> BTreeSet<u64> {
     map.stateful_nodes().filter(|id| stays(map, seen, *id) && !seen.disks.contains_key(id)).collect()
 }
 
-/// Whether a node is heard and not to be switched off.
+/// Whether a node is reachable and not draining.
 fn stays(map: &ClusterMap, seen: Seen<'_>, node: u64) -> bool {
-    !seen.silent.contains_key(&node) && !map.draining.contains(&node)
+    !seen.unreachable.contains_key(&node) && !map.draining.contains(&node)
 }
 
-/// Looks whether a shard breaks it, and what to do then.
+/// Checks a shard against one rule, and returns the step that corrects it.
 type Rule<'a> = fn(&mut Planner<'a>, u32, &ShardRecord) -> Option<Step>;
 
 struct Planner<'a> {
     map: &'a ClusterMap,
     seen: Seen<'a>,
     rules: &'a Rules,
-    /// Replicas by node and pool (`ClusterMap::pool`), with what is planned.
+    /// Replica counts by node and pool (`ClusterMap::pool`), including the planned steps.
     load: BTreeMap<(u64, NamespaceId), usize>,
     /// Nodes that may be given replicas.
     usable: BTreeSet<u64>,
@@ -250,21 +252,21 @@ impl<'a> Planner<'a> {
     }
 
     fn is_dead(&self, node: u64) -> bool {
-        let silent = self.seen.silent.get(&node);
-        !self.map.nodes.contains_key(&node) || silent.is_some_and(|d| *d >= self.rules.repair_after)
+        let unreachable = self.seen.unreachable.get(&node);
+        !self.map.nodes.contains_key(&node) || unreachable.is_some_and(|d| *d >= self.rules.repair_after)
     }
 
-    /// Whether the shard can decide anything: most of those who vote in it are heard, and write.
+    /// Whether the shard can commit: a majority of its voters is reachable and not stalled.
     fn has_majority(&self, shard: &ShardRecord) -> bool {
         absent(self.map, shard, |node| self.seen.is_away(node)).1 == 0
     }
 
     /// Whether a replica of the shard is on a dead node, or was when its move began.
-    fn has_lost_one(&self, shard: &ShardRecord) -> bool {
+    fn has_dead_replica(&self, shard: &ShardRecord) -> bool {
         shard.replicas.iter().chain(&shard.from).any(|node| self.is_dead(*node))
     }
 
-    /// The node that a shard is on its way to and whose disk takes nothing.
+    /// The target of a shard's move, if its disk is full or stalled.
     fn held_up(&self, shard: &ShardRecord) -> Option<(u64, Disk)> {
         shard.newcomers().find_map(|node| Some((node, *self.seen.disks.get(&node)?)))
     }
@@ -278,7 +280,7 @@ impl<'a> Planner<'a> {
             let reason = |to: u64| format!("node {node} lacks the disk space; node {to} takes the replica instead");
             return self.replace(id, shard, node, reason);
         }
-        // Only where a replica is missing, or is to be: what is merely evened out would come back as soon as the disk is well.
+        // Only if it replaces a dead or draining replica: a balancing move would be undone as soon as the disk recovers.
         let (node, disk) = self.held_up(shard)?;
         let is_needed = shard.from.iter().any(|n| self.is_dead(*n) || self.map.draining.contains(n));
         let reason = |to: u64| format!("the disk of node {node} {disk}; node {to} takes the replica instead");
@@ -290,8 +292,8 @@ impl<'a> Planner<'a> {
         self.replace(id, shard, leaving, |to| format!("node {leaving} is being drained; node {to} takes its replica"))
     }
 
-    /// How many replicas a shard should have. Nothing is repaired without the system shard, so that one has more where they bear more
-    /// failures: five take five zones, or one zone could be a majority.
+    /// How many replicas a shard should have. Every repair needs the system shard, so it gets more where they tolerate more
+    /// failures. Five replicas need five zones, or one zone could be a majority.
     fn wanted(&self, shard: &ShardRecord) -> usize {
         let map = self.map;
         let factor = map.namespaces.get(&shard.namespace).map_or(1, |n| usize::from(n.replication_factor));
@@ -307,7 +309,7 @@ impl<'a> Planner<'a> {
         })
     }
 
-    fn reside(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
+    fn constrain_regions(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
         let outside = shard.replicas.iter().copied().find(|n| !self.map.is_in_regions(*n, shard.namespace))?;
         let reason =
             |to: u64| format!("node {outside} is outside of the namespace's regions; node {to} takes its replica");
@@ -323,8 +325,7 @@ impl<'a> Planner<'a> {
             return Some(self.step(id, shard, replicas, reason));
         }
         if shard.replicas.len() > wanted {
-            // The least useful goes: a dead one, one that is to go anyway, one of several in a zone, and the one that is to lead last of
-            // all.
+            // Drop the least useful replica: dead, then due to leave, then in a crowded zone. The preferred leader goes last.
             let first = *shard.replicas.first()?;
             let is_crowded = |n: u64| self.conflicts(n, &shard.replicas) > 1;
             let is_to_go = |n: u64| self.map.draining.contains(&n) || !self.map.may_hold(n, shard.namespace);
@@ -343,7 +344,7 @@ impl<'a> Planner<'a> {
         None
     }
 
-    /// Two replicas in one zone, though a zone without any has a node.
+    /// Moves one of two replicas in a zone to a zone without any.
     fn spread(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
         let crowded = shard.replicas.iter().copied().rev().find(|n| self.conflicts(*n, &shard.replicas) > 1)?;
         let others: Vec<u64> = shard.replicas.iter().copied().filter(|n| *n != crowded).collect();
@@ -358,7 +359,7 @@ impl<'a> Planner<'a> {
         let fewest = self.usable.iter().map(|n| self.held(namespace, *n)).min()?;
         let mut loaded = shard.replicas.clone();
         loaded.retain(|n| self.held(namespace, *n) >= fewest + 2 && !self.is_pinned(id, shard, *n));
-        // The one that holds most comes first; where zones tie it to its place, another one may move.
+        // Try the fullest node first. If zones pin its replica, another replica may move.
         loaded.sort_by_key(|n| Reverse((self.held(namespace, *n), *n)));
         let (from, to) = loaded.into_iter().find_map(|from| Some((from, self.lighter(shard, from)?)))?;
         let (has, gets) = (self.held(namespace, from), self.held(namespace, to));
@@ -382,7 +383,7 @@ impl<'a> Planner<'a> {
         (is_lighter && self.conflicts(to, &others) <= self.conflicts(from, &others)).then_some(to)
     }
 
-    /// Evens out how many shards of a namespace each node is to lead.
+    /// Evens out the preferred leaders of each namespace.
     fn lead(&self) -> Option<Step> {
         let mut leads: BTreeMap<(NamespaceId, u64), usize> = BTreeMap::new();
         for (namespace, first) in self.map.shards.values().filter_map(|s| Some((s.namespace, *s.replicas.first()?))) {
@@ -390,7 +391,7 @@ impl<'a> Planner<'a> {
         }
         let led =
             |shard: &ShardRecord, node: u64| leads.get(&(self.map.pool(shard.namespace), node)).copied().unwrap_or(0);
-        let turn = |(id, shard): (&u32, &ShardRecord)| {
+        let transfer = |(id, shard): (&u32, &ShardRecord)| {
             let first = *shard.replicas.first()?;
             let able = shard.replicas.iter().copied().filter(|n| self.usable.contains(n));
             let to = able.min_by_key(|n| (led(shard, *n), *n))?;
@@ -402,14 +403,14 @@ impl<'a> Planner<'a> {
                 place(*id, shard, led_by(shard, to), reason)
             })
         };
-        let may_turn = |shard: &ShardRecord| shard.forming.is_none() && self.has_majority(shard);
-        self.map.shards.iter().filter(|(_, shard)| may_turn(shard)).find_map(turn)
+        let may_transfer = |shard: &ShardRecord| shard.forming.is_none() && self.has_majority(shard);
+        self.map.shards.iter().filter(|(_, shard)| may_transfer(shard)).find_map(transfer)
     }
 
     fn replace(&mut self, id: u32, shard: &ShardRecord, from: u64, reason: impl FnOnce(u64) -> String) -> Option<Step> {
         let others: Vec<u64> = shard.replicas.iter().copied().filter(|n| *n != from).collect();
         let to = self.best_or_last_resort(id, shard.namespace, &others)?;
-        if !self.has_lost_one(shard) && self.is_worth_waiting(shard.namespace, &others, to) {
+        if !self.has_dead_replica(shard) && self.is_worth_waiting(shard.namespace, &others, to) {
             return None;
         }
         Some(self.step(id, shard, swapped(shard, from, to), reason(to)))
@@ -426,7 +427,8 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Where one more replica is best: in a zone of its own, then on a node meant for it, then where there are fewest of the namespace, then fewest of all.
+    /// The best node for one more replica: by an unused zone, then a suitable role, then fewest replicas of the namespace, then
+    /// of all.
     fn best(&self, namespace: NamespaceId, others: &[u64]) -> Option<u64> {
         self.best_of(self.usable.iter().copied(), namespace, others)
     }

@@ -45,12 +45,12 @@ pub struct PrivacyRule {
     pub since_ms: u64,
 }
 
-/// Limits the life of keys in a namespace.
+/// Limits the age of keys in a namespace.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RetentionRule {
     /// The namespace.
     pub namespace: NamespaceId,
-    /// The keys and their longest life.
+    /// The keys and their maximum age.
     pub limit: Retention,
 }
 
@@ -78,7 +78,7 @@ pub enum PrivacyChange {
     SetRetention {
         /// The name of the namespace.
         namespace: String,
-        /// The keys and their longest life.
+        /// The keys and their maximum age.
         limit: Retention,
     },
     /// Adds a hold unless an equal one exists.
@@ -158,7 +158,7 @@ impl PrivacyPolicy {
             Some((_, known)) if known == pattern => {}
             Some((id, _)) => return Err(format!("the pattern overlaps rule {id}, {:?}", self.rules[&id].pattern)),
             None => {
-                check_room(self.patterns(rule.namespace).count())?;
+                check_rule_limit(self.patterns(rule.namespace).count())?;
                 let id = self.next_id()?;
                 self.rules.insert(id, rule);
             }
@@ -174,7 +174,7 @@ impl PrivacyPolicy {
         let is_same = |rule: &RetentionRule| rule.namespace == namespace && rule.limit.pattern == limit.pattern;
         let id = match self.retention.iter().find(|(_, rule)| is_same(rule)) {
             Some((id, _)) => *id,
-            None => check_room(self.rules_of(namespace).retention.len()).and_then(|()| self.next_id())?,
+            None => check_rule_limit(self.rules_of(namespace).retention.len()).and_then(|()| self.next_id())?,
         };
         self.retention.insert(id, RetentionRule { namespace, limit: limit.clone() });
         Ok(())
@@ -202,7 +202,7 @@ impl PrivacyPolicy {
     }
 }
 
-fn check_room(rules: usize) -> Result<(), String> {
+fn check_rule_limit(rules: usize) -> Result<(), String> {
     if rules >= NAMESPACE_RULES_MAX {
         return Err(format!("a namespace can have at most {NAMESPACE_RULES_MAX} such rules"));
     }

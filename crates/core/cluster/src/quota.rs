@@ -14,7 +14,7 @@ const USER_BYTES_MAX: usize = 300;
 /// The percentage of the value cache that namespaces may reserve together. All others share the rest.
 const CACHE_PERCENT_MAX: u64 = 90;
 
-/// What a quota can limit or set.
+/// A resource that a quota limits or sets.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Resource {
@@ -73,7 +73,7 @@ impl Resource {
 /// The limits of one namespace or user. A missing resource is unlimited.
 pub type Quota = BTreeMap<Resource, u64>;
 
-/// Who has a quota.
+/// The holder of a quota.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum QuotaHolder {
@@ -133,7 +133,7 @@ impl Quotas {
 pub enum QuotaChange {
     /// Changes the listed limits, and keeps the others.
     Set {
-        /// Whose they are.
+        /// The holder of the limits.
         holder: QuotaHolder,
         /// `None` removes a limit.
         limits: Vec<(Resource, Option<u64>)>,

@@ -1,11 +1,11 @@
-//! Going on without a majority: what an operator does when most replicas of some shards are gone for good.
+//! Recovery from quorum loss: an operator's action when most replicas of some shards are permanently lost.
 //!
 //! ```text
-//!   the survivors' logs ─ assess ─▶ an heir for each such shard ─ it decides alone ─▶ Order::Lose ─▶ placement makes replicas anew
+//!   survivors' logs ─ assess ─▶ a recovery source per shard ─ it becomes sole voter ─▶ Lose ─▶ placement adds replicas
 //! ```
 //!
-//! This is outside of the promise about acknowledged writes: what only the lost nodes had is gone, and what an heir has counts as decided
-//! whether it was or not. So nothing here happens by itself.
+//! This can lose acknowledged writes: entries that only the lost nodes had are gone, and all entries of a recovery source count
+//! as committed. So it never happens automatically.
 
 use crate::admin_command::Refusal;
 use crate::map::{ClusterMap, ShardRecord};
@@ -15,10 +15,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{NodeId, ShardId};
 
-/// By so much the version of the map rises: should lost nodes come back with changes of their own, theirs is still the older one, and they end.
+/// A recovery raises the map version by this much. If lost nodes return with changes of their own, their map is still older, and
+/// they stop.
 const VERSION_LEAP: u64 = 1 << 20;
 
-/// The last entry of a log. Of two logs the one with the greater end has everything of the other that was decided (Raft, 5.4.1).
+/// The last entry of a log. Of two logs, the one with the greater end has all committed entries of the other (Raft, 5.4.1).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct LogEnd {
     /// Its term.
@@ -27,22 +28,22 @@ pub struct LogEnd {
     pub index: u64,
 }
 
-/// Where the logs of a node's whole replicas end, by shard.
+/// The log ends of a node's intact replicas, by shard.
 pub type Logs = BTreeMap<u32, LogEnd>;
 
-/// What becomes of the shards that have no majority without the lost nodes.
+/// The recovery plan for the shards that have no majority without the lost nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Recovery {
-    /// Shards that go on from one survivor: its node, and where its log ends.
+    /// Shards that are recovered from one survivor, with its node and log end.
     pub recovery_sources: BTreeMap<u32, (u64, LogEnd)>,
-    /// Shards of which nothing is left.
+    /// Shards without a surviving replica.
     pub emptied: BTreeSet<u32>,
 }
 
-/// What it takes to go on with these survivors alone.
+/// Plans a recovery with only these survivors.
 ///
 /// # Errors
-/// When nothing is left of the system shard, or of one in the middle of a split or a merge: then nobody can tell which of the two has the slots.
+/// When no replica survives of the system shard, or of a shard in a split or merge, whose slots would have no known owner.
 pub fn assess(map: &ClusterMap, survivors: &BTreeMap<u64, Logs>) -> Result<Recovery, Refusal> {
     let mut recovery = Recovery::default();
     for (shard, record) in &map.shards {
@@ -53,10 +54,10 @@ pub fn assess(map: &ClusterMap, survivors: &BTreeMap<u64, Logs>) -> Result<Recov
         }
         let members = record.replicas.iter().chain(&record.from);
         // A replica that lacks part of a restore has no consistent state.
-        let is_whole = |end: &LogEnd| end.index >= record.restored_index;
-        match members.filter_map(|node| Some((end(node).filter(is_whole)?, Reverse(*node)))).max() {
+        let is_intact = |end: &LogEnd| end.index >= record.restored_index;
+        match members.filter_map(|node| Some((end(node).filter(is_intact)?, Reverse(*node)))).max() {
             Some((end, Reverse(node))) => drop(recovery.recovery_sources.insert(*shard, (node, end))),
-            None if *shard == ShardId::SYSTEM.0 || map.trades_slots(*shard) => {
+            None if *shard == ShardId::SYSTEM.0 || map.is_resharding(*shard) => {
                 return Err(Refusal::NothingLeft(*shard));
             }
             None => drop(recovery.emptied.insert(*shard)),
@@ -66,7 +67,7 @@ pub fn assess(map: &ClusterMap, survivors: &BTreeMap<u64, Logs>) -> Result<Recov
 }
 
 impl ClusterMap {
-    /// Takes nodes off the map with whatever they hold.
+    /// Removes lost nodes and their replicas from the map.
     pub(crate) fn lose(
         &mut self,
         lost: &BTreeSet<u64>,
@@ -78,8 +79,8 @@ impl ClusterMap {
         self.nodes.retain(|node, _| !lost.contains(node));
         self.draining.retain(|node| !lost.contains(node));
         emptied.iter().try_for_each(|shard| self.begin_empty(*shard))?;
-        // An heir may have missed a split or a merge. Where shards never changed, it cannot have. Backups must learn that logs
-        // were rewritten.
+        // A recovery source may have missed a split or a merge, unless shards never changed. Backups must learn that logs were
+        // rewritten.
         let is_noted = self.next_shard > 0 || self.backups.running().next().is_some();
         let recovered = (is_noted && self.cluster_version.allows(Feature::Merges)).then(|| self.next_number());
         for shard in inherited {
@@ -97,23 +98,24 @@ impl ClusterMap {
             }
             record.moving = true;
             record.epoch += 1;
-            // Whoever founds a group must do so with the same members as the others did.
+            // All nodes that bootstrap a group must use the same members.
             record.forming.iter_mut().for_each(|forming| forming.initial_members.clear());
         }
         Ok(())
     }
 
-    /// An empty shard takes the place of another one. It has another number, so that nothing of the old one is taken for its own.
+    /// Replaces a shard with an empty one. That has a new number, so that no state of the old shard is mistaken for its own.
     pub(crate) fn begin_empty(&mut self, shard: u32) -> Result<(), Refusal> {
         let old = self.shards.get(&shard).ok_or(Refusal::NoShard(shard))?.clone();
-        // Placement keeps the system shard on nodes that live. Where no node that is left may hold the shard, it begins elsewhere, and is moved later.
+        // Placement keeps the system shard on live nodes. If no remaining node may hold the shard, it begins elsewhere and moves
+        // later.
         let mut replicas: Vec<u64> = self.stateful_nodes().collect();
         if replicas.iter().any(|node| self.may_hold(*node, old.namespace)) {
             replicas.retain(|node| self.may_hold(*node, old.namespace));
         }
         replicas.sort_by_key(|node| (!self.role(*node).holds_data(), !self.hosts(NodeId(*node), ShardId::SYSTEM)));
         replicas.truncate(old.replicas.len());
-        if shard == ShardId::SYSTEM.0 || self.trades_slots(shard) || replicas.is_empty() {
+        if shard == ShardId::SYSTEM.0 || self.is_resharding(shard) || replicas.is_empty() {
             return Err(Refusal::NothingLeft(shard));
         }
         let record = ShardRecord::new(old.namespace, old.slots, replicas);

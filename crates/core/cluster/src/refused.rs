@@ -1,41 +1,41 @@
-//! A refusal on its way: from the leader that refused an order to whoever asked for it, and from there to a node that is not let in.
+//! A refusal on the wire: from the leader that refused an admin command to its sender, and from there to a joining node.
 
 use crate::admin_command::Refusal;
 
-/// Begins the answer to an order that is refused as the cluster is at present.
-const FOR_NOW: &str = "ERR ";
-/// The same for one that would be refused again, whatever the cluster does meanwhile. Earlier versions begin these with `ERR`, too.
-const FOR_GOOD: &str = "REFUSED ";
+/// The prefix of a refusal that depends on the cluster's current state.
+const RETRYABLE: &str = "ERR ";
+/// The prefix of a refusal that no change of the cluster lifts. Earlier releases begin these with `ERR` too.
+const FINAL: &str = "REFUSED ";
 
-/// Why an order is refused, or a node is not spoken with or not let in. Written for whoever runs it.
+/// Why an admin command, a peer connection or a join is refused. Worded for the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refused {
-    /// Whether asking again is in vain, as long as nobody changes how the node is started.
+    /// Whether a retry is futile until the node is started differently.
     pub is_final: bool,
     /// What is wrong, and what to do.
     pub why: String,
 }
 
 impl Refused {
-    /// One that may not last.
+    /// A refusal that may be retried.
     #[must_use]
     pub fn for_now(why: impl ToString) -> Refused {
         Refused { is_final: false, why: why.to_string() }
     }
 
-    /// The line that answers an order.
+    /// The error reply to an admin command.
     #[must_use]
     pub fn line(&self) -> String {
-        let code = if self.is_final { FOR_GOOD } else { FOR_NOW };
+        let code = if self.is_final { FINAL } else { RETRYABLE };
         format!("{code}{}", self.why)
     }
 
-    /// Reads the line that answered an order.
+    /// Parses the error reply to an admin command.
     #[must_use]
     pub fn of_line(line: &str) -> Refused {
-        match line.strip_prefix(FOR_GOOD) {
+        match line.strip_prefix(FINAL) {
             Some(why) => Refused { is_final: true, why: why.to_owned() },
-            None => Refused::for_now(line.strip_prefix(FOR_NOW).unwrap_or(line)),
+            None => Refused::for_now(line.strip_prefix(RETRYABLE).unwrap_or(line)),
         }
     }
 }
@@ -54,7 +54,7 @@ mod tests {
     use crate::testing::{map, node};
     use stdx::WallMs;
 
-    /// The map of whoever is asked may be behind the leader's, and refuse the same node for another reason.
+    /// The asked node's map may be behind the leader's, and refuse the same node for another reason.
     #[test]
     fn the_leader_says_whether_a_refusal_lasts() {
         let open = map(&["", "", ""]);

@@ -18,7 +18,7 @@ pub struct Request {
     pub db: u16,
     /// RESP version of the client, 2 or 3: a few commands nest differently.
     pub resp: u8,
-    /// Milliseconds from receipt after which nobody waits for the answer.
+    /// Milliseconds from receipt after which the sender stops waiting for the answer.
     pub timeout_ms: u32,
     /// Which replicas may answer a read.
     pub freshness: Freshness,
@@ -128,15 +128,15 @@ pub enum Work {
     Everywhere {
         /// The command.
         command: Command,
-        /// The slots that the shard holds as far as the gateway knows: one that holds others does not carry it out, because the
-        /// gateway has asked the wrong shards.
+        /// The shard's slots according to the gateway. A shard with other slots refuses, because the gateway has asked the wrong
+        /// shards.
         slots: SlotRange,
     },
-    /// One command that waits when it finds nothing.
+    /// One blocking command.
     Blocking {
         /// The command.
         command: Command,
-        /// Counts the waits of the session: what ends one must not end a later one.
+        /// Counts the session's blocking commands, so that an unblock of one cannot end a later one.
         number: u64,
         /// Milliseconds since the client asked, when it was sent here.
         waited_ms: u64,
@@ -155,7 +155,7 @@ pub enum Work {
         /// Whether the session watches others already: a leader that does not know them must abort the transaction.
         continues: bool,
     },
-    /// Forget what the session watches.
+    /// Drops the session's watches.
     Unwatch,
     /// A request to a coordination keyspace.
     Coordinate(Coordinate),
@@ -177,7 +177,7 @@ impl Work {
         }
     }
 
-    /// What it is about. Keys of different slots do not come together.
+    /// The slots that it touches. Keys of different slots never come together.
     #[must_use]
     pub fn scope(&self) -> Scope {
         match self {

@@ -89,7 +89,7 @@ pub fn gateway_number(peer_address: &str) -> u64 {
 }
 
 impl ClusterMap {
-    /// The role of a node; the default for one that the map does not list.
+    /// The role of a node; the default if the map does not list it.
     #[must_use]
     pub fn role(&self, node: u64) -> Role {
         self.nodes.get(&node).map_or(Role::All, |record| record.role)

@@ -1,51 +1,50 @@
-//! How many nodes a cluster should have: a pure function from a policy, what the nodes have to do, and the time, to a
-//! number with its reason.
+//! Autoscaling: a pure function from a policy, the nodes' loads and the time to a number of nodes, with its reason.
 //!
 //! ```text
-//!   load of all nodes ÷ target of one = nodes it takes ── more than there are ─▶ so many at once
+//!   load of all nodes ÷ target of one = nodes it takes ── more than there are ─▶ add them at once
 //!                                                      └─ fewer, with a margin, for a whole cool-down ─▶ one leaves
 //! ```
 //!
-//! Growing is quick because overload hurts at once. Shrinking is slow because it moves data: one node at a time, one
-//! that zones and regions can spare, and only while every node tells its load, nobody else is leaving, and what is left
-//! would stay below the targets, hold all data, and be at least as many as the policy and the shards' replicas want.
-//! The margin between the two keeps a steady load from moving nodes in and out.
+//! Scaling out is immediate, because overload hurts at once. Scaling in moves data, so it removes one node at a time, which zones
+//! and regions can spare. It requires that every node reports its load and none is draining, and that the rest would stay below
+//! the targets, hold all data, and satisfy the policy's minimum and the replication factors. The margin between the two keeps a
+//! steady load from causing flapping.
 //!
-//! A dead node carries nothing and counts for nothing: where it is missed, another one comes. It is the first to leave.
+//! A dead node does not count: it is replaced if its capacity is needed, and is removed first.
 //!
 //! Only nodes that hold data are counted and scaled. Requests that gateways and control nodes receive end up on them, and add to their load.
 //!
-//! Loads are taken as if nodes were alike and shared them evenly, which placement sees to.
+//! Nodes are assumed to be alike and evenly loaded, which placement ensures.
 
 use crate::admin_command::NODES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A node leaves only when the others would be at so much of their targets at most.
+/// A node is removed only if the others would be at no more than this fraction of their targets.
 const REMOVAL_MARGIN: f64 = 0.9;
-/// Share of a disk that may be used after a node has left, where the policy says nothing of disks.
+/// The share of a disk that may be used after a removal, if the policy has no disk target.
 const DISK_PERCENT_MAX: u32 = 80;
-/// A whole number of nodes may come out so much above it when shares are added up.
+/// Tolerance for rounding errors in sums of shares.
 const ROUNDING: f64 = 1e-9;
 
-/// What a cluster is scaled by. A target of 0 is not looked at.
+/// The autoscaling policy. A target of 0 is ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Policy {
-    /// Never fewer nodes.
+    /// The minimum number of nodes.
     pub nodes_min: usize,
-    /// Never more nodes.
+    /// The maximum number of nodes.
     pub nodes_max: usize,
-    /// Target: how much of its processors a node uses.
+    /// Target CPU use of a node.
     pub cpu_percent: u32,
-    /// Target: how much of its main memory a node uses.
+    /// Target memory use of a node.
     pub memory_percent: u32,
-    /// Target: how much of its disk a node's data take.
+    /// Target disk use of a node.
     pub disk_percent: u32,
-    /// Target: commands of Redis' protocol that a node gets each second.
+    /// Target rate of Redis commands per node.
     pub requests_per_second: u64,
-    /// A node leaves when fewer have been enough for so long, counted from the last change of their number.
+    /// How long fewer nodes must suffice before one is removed. A change of their number restarts it.
     pub cool_down_seconds: u64,
 }
 
@@ -64,10 +63,10 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// Reads a policy that a person wrote as JSON; what is left out has its default.
+    /// Parses a policy in JSON. Omitted fields have their defaults.
     ///
     /// # Errors
-    /// Everything that is wrong with it.
+    /// All problems with it.
     pub fn read(text: &str) -> Result<Policy, Vec<String>> {
         let wrong = |error: serde_json::Error| vec![error.to_string()];
         let fields: BTreeMap<String, serde_json::Value> = serde_json::from_str(text).map_err(wrong)?;
@@ -86,7 +85,7 @@ impl Policy {
         }
     }
 
-    /// Everything that is wrong with it for a cluster whose shards have up to so many replicas.
+    /// All problems with it, for a cluster whose largest replication factor is `replicas`.
     #[must_use]
     pub fn errors(&self, replicas: usize) -> Vec<String> {
         let mut errors = Vec::new();
@@ -115,7 +114,7 @@ impl Policy {
     }
 }
 
-/// What a node has to do, and with what.
+/// A node's load and capacity.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Load {
     /// Share of its processors that it uses, from 0 to 1.
@@ -130,24 +129,24 @@ pub struct Load {
     pub disk_total: u64,
 }
 
-/// The nodes by number, each with its load as far as that is known.
+/// The nodes by number, each with its load if that is known.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Fleet {
-    /// Those that stay, and are not dead.
+    /// Live nodes that are not draining.
     pub nodes: BTreeMap<u64, Option<Load>>,
-    /// Those that are being drained. Their load comes to the others; of their data counts what has arrived there.
+    /// Draining nodes. Their load counts towards the others; their data counts once it has arrived there.
     pub draining: BTreeMap<u64, Option<Load>>,
-    /// Those that are dead, and are not being drained.
+    /// Dead nodes that are not draining.
     pub dead: BTreeSet<u64>,
-    /// Which one zones and regions can spare best (`ClusterMap::first_to_leave`).
+    /// The node that zones and regions can spare best (`ClusterMap::first_to_leave`).
     pub spare: Option<u64>,
-    /// The most replicas that a shard has: there are never fewer nodes.
+    /// The largest replication factor, which is a minimum for the number of nodes.
     pub replicas: usize,
     /// Requests each second that nodes without data receive and forward to these.
     pub forwarded_requests: f64,
 }
 
-/// What has to be remembered from one decision to the next. Begins as its default, with a cool-down.
+/// The state kept between decisions. The default begins with a cool-down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct History {
     /// How many nodes there were.
@@ -159,15 +158,15 @@ pub struct History {
 /// How many nodes there should be.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Decision {
-    /// So many, without those that are dead or being drained.
+    /// The number, without dead and draining nodes.
     pub nodes: usize,
-    /// The one that is to leave, if one is.
+    /// The node to remove, if any.
     pub remove: Option<u64>,
-    /// For whoever asks.
+    /// The reason, for operators.
     pub reason: String,
 }
 
-/// Decides. `now` is the time since any moment that stays the same.
+/// Decides the number of nodes. `now` is the time since any fixed moment.
 pub fn decide(policy: &Policy, history: &mut History, fleet: &Fleet, now: Duration) -> Decision {
     let size = fleet.nodes.len();
     let least = policy.nodes_min.max(fleet.replicas);
@@ -230,14 +229,14 @@ fn leaver(policy: &Policy, fleet: &Fleet, least: usize) -> Result<u64, String> {
     Ok(spare)
 }
 
-/// Something that the nodes have to do.
+/// The demand for one resource.
 struct Demand {
     what: &'static str,
-    /// By all nodes together.
+    /// The sum over all nodes.
     total: f64,
-    /// By each, at most; 0 when it is not looked at.
+    /// The target per node; 0 if it is ignored.
     limit: f64,
-    /// Whether it is a share of what a node has, or else a number each second.
+    /// Whether it is a share of a node's capacity, or else a rate per second.
     is_share: bool,
 }
 
@@ -252,7 +251,7 @@ impl Demand {
         ((self.size() - ROUNDING).ceil() as usize).max(1)
     }
 
-    /// What it means for each of so many nodes.
+    /// Describes the demand per node in a cluster of this size.
     fn on(&self, nodes: usize) -> String {
         let (what, each) = (self.what, self.total / nodes.max(1) as f64);
         if self.is_share {
@@ -263,14 +262,14 @@ impl Demand {
     }
 }
 
-/// What takes the most nodes; with a margin when it is asked for one that may leave.
+/// The demand that needs the most nodes; with a margin if `leaver` is to be removed.
 fn hardest(policy: &Policy, fleet: &Fleet, leaver: Option<u64>) -> Demand {
     let loads = || fleet.nodes.values().chain(fleet.draining.values()).flatten();
     let sum = |of: fn(&Load) -> f64| loads().fold(0.0, |sum, load| sum + of(load));
     let stays = fleet.nodes.iter().filter(|(id, _)| Some(**id) != leaver);
     // Where disks differ, the smallest one has to do.
     let disk = stays.filter_map(|(_, load)| load.map(|load| load.disk_total)).filter(|total| *total > 0).min();
-    // What has left a drained node stays on its disk for a while: it counts where it arrived, and not twice.
+    // Moved data stays on a drained node's disk for a while, so it counts only at its destination.
     let data = fleet.nodes.values().flatten().fold(0.0, |data, load| data + load.disk_used as f64);
     let disks = disk.map_or(0.0, |total| data / total as f64);
     let margin = if leaver.is_some() { REMOVAL_MARGIN } else { 1.0 };

@@ -1,13 +1,13 @@
-//! Splitting a shard, as the cluster map tells it.
+//! Splitting a shard, as the cluster map records it.
 //!
 //! ```text
-//!   Split ─▶ a new shard, forming: its nodes found a group that holds nothing ─▶ the old one copies its slots there, and gives them away
+//!   Split ─▶ a new shard, forming: its nodes bootstrap an empty Raft group ─▶ the old one copies its slots there, and gives them away
 //!                     └── Abandon ◀── that takes too long ◀──────────────────────────────┤
 //!                                                       Formed ◀── the new one has them ◀┘
 //! ```
 //!
-//! Until a shard is formed the old one has all slots on the map, and everybody asks it. Which of the two serves a slot is not decided
-//! here but in the log of the old one.
+//! Until the new shard is formed, the map gives all slots to the old shard, and requests go there. The old shard's log, not the
+//! map, decides which of the two serves a slot.
 
 use crate::admin_command::Refusal;
 use crate::map::{ClusterMap, Forming, SHARDS_MAX, ShardRecord};
@@ -15,41 +15,41 @@ use crate::namespace::Layout;
 use crate::{Slot, SlotRange};
 
 impl ClusterMap {
-    /// A new shard, on the nodes of `shard`, is to take its slots from `at` on.
+    /// Begins a split: a new shard on the same nodes is to take the slots from `at` on.
     pub(crate) fn split(&mut self, shard: u32, at: Option<u16>) -> Result<(), Refusal> {
-        let old = self.unengaged(shard)?;
+        let old = self.reshardable(shard)?;
         let at = at.filter(|at| *at > old.slots.start && old.slots.contains(Slot(*at)));
         let Some(start) = at else { return Err(Refusal::Slot { shard, slots: old.slots }) };
         if self.shards.values().filter(|s| s.namespace == old.namespace).count() >= usize::from(SHARDS_MAX) {
             return Err(Refusal::TooManyShards);
         }
         let mut record = ShardRecord::new(old.namespace, SlotRange { start, ..old.slots }, old.replicas.clone());
-        // Another node is to lead it.
+        // The new shard gets another preferred leader.
         record.replicas.rotate_left(1);
         self.form(record, Some(shard))
     }
 
     /// The record of a shard that can be split or merged now.
-    pub(crate) fn unengaged(&self, shard: u32) -> Result<&ShardRecord, Refusal> {
+    pub(crate) fn reshardable(&self, shard: u32) -> Result<&ShardRecord, Refusal> {
         let record = self.shards.get(&shard).ok_or(Refusal::NoShard(shard))?;
         if !self.has_layout(record, Layout::Sharded) {
             return Err(Refusal::NotSharded(shard));
         }
-        if record.forming.is_some() || record.is_hidden() || self.trades_slots(shard) {
+        if record.forming.is_some() || record.is_hidden() || self.is_resharding(shard) {
             return Err(Refusal::Splitting(shard));
         }
         Ok(record)
     }
 
     /// Whether a shard is on either side of a split or a merge.
-    pub(crate) fn trades_slots(&self, shard: u32) -> bool {
+    pub(crate) fn is_resharding(&self, shard: u32) -> bool {
         self.shards.iter().any(|(id, record)| {
             let partner = record.parent().or(record.merging.map(|merging| merging.into));
             partner.is_some_and(|partner| partner == shard || *id == shard)
         })
     }
 
-    /// Adds a shard whose nodes found its group; it takes its slots `from` another one, or begins empty.
+    /// Adds a shard whose nodes bootstrap its group. It takes its slots `from` another shard, or begins empty.
     pub(crate) fn form(&mut self, record: ShardRecord, from: Option<u32>) -> Result<(), Refusal> {
         if let Some((unaware, _)) = self.nodes.iter().find(|(_, node)| node.engine == 0 && !node.role.is_gateway()) {
             return Err(Refusal::Unaware(*unaware));
@@ -62,7 +62,7 @@ impl ClusterMap {
         Ok(())
     }
 
-    /// A shard that was being formed has its slots.
+    /// Completes a forming shard, which takes its slots from its parent.
     pub(crate) fn formed(&mut self, shard: u32) {
         let Some(record) = self.shards.get_mut(&shard) else { return };
         let start = record.slots.start;
@@ -71,7 +71,7 @@ impl ClusterMap {
         }
     }
 
-    /// A shard that was being formed never gets any. One that was to begin empty has another try.
+    /// Cancels a split. A forming shard that begins empty is replaced, for another attempt.
     pub(crate) fn abandon(&mut self, shard: u32) -> Result<(), Refusal> {
         match self.shards.get(&shard).and_then(|record| record.forming.as_ref()) {
             Some(Forming { from: Some(_), .. }) => drop(self.shards.remove(&shard)),

@@ -13,7 +13,7 @@ pub fn node(id: u64, zone: &str) -> NodeRecord {
     NodeRecord { zone: zone.into(), engine: id, ..NodeRecord::at(&format!("n{id}"), [1, 2, 3, 4, 5]) }
 }
 
-/// The map after an order that changes it.
-pub fn after(map: &ClusterMap, order: AdminCommand) -> ClusterMap {
-    map.after(&order).unwrap().unwrap_or_else(|| panic!("{order:?} changes something"))
+/// The map after a command that changes it.
+pub fn after(map: &ClusterMap, command: AdminCommand) -> ClusterMap {
+    map.after(&command).unwrap().unwrap_or_else(|| panic!("{command:?} changes something"))
 }

@@ -1,35 +1,34 @@
-//! What this version does not know of a record that a later one wrote.
+//! Preserves the fields of a record that a later release wrote and this release does not know.
 //!
-//! While a cluster is upgraded, nodes of several versions read and write the same record in turn. Whoever reads it
-//! keeps the fields that it has no place for, at any depth, and writes them back where they were. Types need not do
-//! anything for that: unknown is what is missing when the record is encoded again. Elements of lists are no fields: a
-//! list is known or not as a whole, so what may grow is better kept under a name or a number than in a list.
+//! During an upgrade, nodes of several releases read and write the same record. A reader keeps unknown fields, at any depth, and
+//! writes them back in place. Types need no support for that: a field is unknown if it is missing when the record is encoded
+//! again. A list is known or unknown as a whole, so data that may gain fields belongs in a map, not in a list.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Error, Value};
 use std::collections::BTreeMap;
 
-/// Fields of one record that the types here have no place for.
+/// The unknown fields of one record.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Unknown(BTreeMap<String, Part>);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Part {
-    /// Nothing is known of the field.
+    /// The whole field is unknown.
     All(Value),
-    /// The field is known, and some of what is in it is not.
+    /// The field is known, but some nested fields are not.
     Within(Unknown),
 }
 
 impl Unknown {
-    /// Reads a record, and what its type has no place for.
+    /// Decodes a record and its unknown fields.
     ///
     /// # Errors
-    /// When it is no such record.
+    /// When the JSON is not such a record.
     pub fn decode<T: Serialize + DeserializeOwned>(json: &[u8]) -> Result<(T, Unknown), Error> {
         let record: T = serde_json::from_slice(json)?;
-        // As this version writes it: there is nothing else in it.
+        // It re-encodes to the same bytes, so no field is unknown.
         if serde_json::to_vec(&record)? == json {
             return Ok((record, Unknown::default()));
         }
@@ -37,7 +36,7 @@ impl Unknown {
         Ok((record, unknown))
     }
 
-    /// Writes a record, with everything back in its place whose place is still there.
+    /// Encodes a record, and puts back each unknown field whose parent still exists.
     ///
     /// # Errors
     /// When the record has no JSON form.
@@ -62,7 +61,7 @@ impl Unknown {
         Ok(value)
     }
 
-    /// What of `written` is not in `known`.
+    /// The fields of `written` that are not in `known`.
     fn between(written: Value, known: &Value) -> Unknown {
         let (Value::Object(written), Value::Object(known)) = (written, known) else { return Unknown::default() };
         let part = |(name, value): (String, Value)| match known.get(&name) {
@@ -110,11 +109,11 @@ mod tests {
         value
     }
 
-    /// Adds fields that nobody knows wherever there is a record.
+    /// Adds unknown fields to every record.
     fn add(value: &mut Value) {
         let Value::Object(fields) = value else { return };
         fields.values_mut().for_each(add);
-        // Where records are kept by number, a name is none.
+        // A map keyed by number cannot take a named field.
         if fields.keys().all(|name| name.parse::<u64>().is_err()) {
             fields.insert("later".into(), json!({ "a": [1, { "b": null }], "c": "text" }));
         }

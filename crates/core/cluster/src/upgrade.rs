@@ -1,8 +1,7 @@
-//! Which node may be restarted with a later program, and when: a pure function from the cluster map and how its nodes
-//! were found.
+//! The restart order of a rolling upgrade: a pure function from the cluster map and the nodes' status.
 //!
-//! One node is away at a time, and only while all others have everything. Whoever leads much comes late, and the leader
-//! of the system shard last: each restart moves leaderships, and the fewer of them move twice, the less clients notice.
+//! One node is down at a time, and only while all others are caught up. Nodes that lead many shards come late, and the leader of
+//! the system shard last: each restart moves leaderships, and the fewer move twice, the less clients notice.
 
 use crate::map::ClusterMap;
 use crate::version::ClusterVersion;
@@ -10,18 +9,17 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::ShardId;
 
-/// A build of Polder. Of two, the one that knows a higher level is the later one, and then that with the higher
-/// version.
+/// A build of Polder. Builds are ordered by their highest cluster version, then by their release version.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Program {
-    /// Its version, as it says itself.
+    /// Its release version, as it reports it.
     pub version: String,
-    /// The highest level that it knows.
+    /// The highest cluster version that it supports.
     pub knows: ClusterVersion,
 }
 
 impl Program {
-    /// What programs are ordered by. What follows the three numbers of a version does not count.
+    /// The sort key. Any suffix after the version's three numbers is ignored.
     fn rank(&self) -> (ClusterVersion, [u64; 3]) {
         let mut numbers = self.version.split(|c: char| !c.is_ascii_digit()).map(|n| n.parse().unwrap_or(0));
         (self.knows, std::array::from_fn(|_| numbers.next().unwrap_or(0)))
@@ -37,13 +35,13 @@ impl Program {
 /// A node that answered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Found {
-    /// What it runs.
+    /// The build that it runs.
     pub program: Program,
-    /// Whether it says that it can serve.
+    /// Whether it reports itself ready.
     pub ready: bool,
     /// Shards that it leads.
     pub leads: BTreeSet<u32>,
-    /// Shards of which it has not applied what others had some time ago.
+    /// Shards in which it has not applied the entries that other replicas had some time ago.
     pub behind: BTreeSet<u32>,
 }
 
@@ -54,7 +52,7 @@ pub struct Advice {
     pub outdated: Vec<u64>,
     /// Why no node may be restarted at the moment, in words.
     pub obstacles: Vec<String>,
-    /// Shards that nobody serves while the first of `outdated` is away, because they have too few replicas.
+    /// Shards that have too few replicas to serve while the first of `outdated` is down.
     pub interrupted: Vec<u32>,
 }
 
@@ -67,7 +65,7 @@ pub fn latest<'a>(programs: impl IntoIterator<Item = &'a Program>) -> Option<&'a
 #[must_use]
 pub fn advise(map: &ClusterMap, found: &BTreeMap<u64, Found>, latest: &Program) -> Advice {
     let mut outdated: Vec<(&u64, &Found)> = found.iter().filter(|(_, node)| node.program.is_before(latest)).collect();
-    // Of equals the highest number first, as orchestrators do it.
+    // Ties go to the highest number, as in orchestrators.
     outdated.sort_by_key(|(id, node)| (node.leads.contains(&ShardId::SYSTEM.0), node.leads.len(), Reverse(**id)));
     let outdated: Vec<u64> = outdated.into_iter().map(|(id, _)| *id).collect();
     let interrupted = outdated.first().map_or_else(Vec::new, |next| interrupted(map, *next));

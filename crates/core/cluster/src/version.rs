@@ -1,13 +1,13 @@
-//! The level of a cluster: how much of what later versions brought it uses, because every node can read that.
+//! The cluster version: which formats and messages the cluster may use, because every node can read them.
 //!
 //! ```text
-//!   Order::Raise ─▶ the map says where the level is to rise ─▶ each node notes it in its data directory, for good
-//!                                                                       │ Order::Promise
-//!                      the map has the new level ◀─ all have promised ──┘
+//!   Raise ─▶ the map has a pending version ─▶ each node records it durably in its data directory
+//!                                                               │ AcknowledgeVersion
+//!          the map has the new version ◀─ all have acknowledged ┘
 //! ```
 //!
-//! A program that does not know the level does not start on a data directory that notes it, and until all of them do,
-//! nobody uses the level. So no program ever meets what it cannot read, whenever a node goes back to an earlier one.
+//! A release does not start on a data directory that records a cluster version above its own, and a version is used only once all
+//! directories record it. So no release meets data that it cannot read, even after a downgrade.
 
 use crate::admin_command::{AdminCommand, Refusal};
 use crate::map::ClusterMap;
@@ -15,31 +15,31 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// A level. What one enables, and what those below it do, every node of the cluster can read.
+/// A cluster version. Every node can read the features of this version and of all lower ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterVersion(pub u32);
 
-/// A format or a message that earlier versions do not know. Its number is the level from which on it may be used: each
-/// has one of its own, which is never given again.
+/// A format or message that earlier releases do not know. Its number is the first cluster version that allows it, and is never
+/// reused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u32)]
 pub enum Feature {
-    /// Entries of the log by which replicas are compared. All have to sum a state up alike: whoever differs is rebuilt.
+    /// Log entries that compare replicas. All releases must checksum a state alike, because a replica that differs is rebuilt.
     Comparing = 2,
-    /// Tokens that let nodes in. A leader that does not know them would let everybody in.
+    /// Join tokens. An earlier release would admit any node.
     Tokens = 3,
-    /// Shards that give slots to new ones. Who does not know them would found the wrong groups, and serve what is elsewhere.
+    /// Shard splits. An earlier release would bootstrap the wrong groups, and serve slots that have moved.
     Splits = 4,
-    /// Shards that begin empty in a cluster that runs, as further coordination keyspaces do.
+    /// Shards that are created empty in a running cluster, such as further etcd keyspaces.
     Keyspaces = 5,
-    /// Shards that give all their slots to a neighbour, and end.
+    /// Shard merges.
     Merges = 6,
-    /// Namespaces that are kept in some regions. A planner that does not know of it would move them elsewhere.
+    /// Region constraints. An earlier release would move replicas out of their regions.
     Residency = 7,
-    /// The system shard has more members in a larger cluster. A planner that does not know of it would take them away again.
+    /// The system shard has more members in a larger cluster. An earlier release would remove them again.
     SystemGrows = 8,
-    /// The system shard holds the map and the users as a coordination keyspace. Who does not know it would find neither.
+    /// The system shard holds the map and the users as an etcd keyspace. An earlier release would find neither.
     SystemKeyspace = 9,
     /// Namespaces besides the built-in ones, and ACL rules that grant them. An earlier release could not decode such users.
     Namespaces = 10,
@@ -85,7 +85,7 @@ impl Feature {
     }
 }
 
-/// What each level enables, from the second on, for people. The first one is what every version understands.
+/// A description of each cluster version from the second on. Every release supports the first.
 const ENABLED: &[(Feature, &str)] = &[
     (Feature::Comparing, "the replicas of each shard are compared in the background"),
     (Feature::Tokens, "new nodes can join with a token"),
@@ -114,18 +114,18 @@ const ENABLED: &[(Feature, &str)] = &[
 ];
 
 impl ClusterVersion {
-    /// What every version understands; clusters that are older than levels have it.
+    /// Supported by every release. A cluster that predates cluster versions has it.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
-    /// The highest one that this version knows.
+    /// The highest that this release supports.
     pub const LATEST: ClusterVersion = ClusterVersion(1 + ENABLED.len() as u32);
 
-    /// Whether something may be written or said at this level.
+    /// Whether a feature may be used at this cluster version.
     #[must_use]
     pub fn allows(self, feature: Feature) -> bool {
         self.0 >= feature as u32
     }
 
-    /// What the levels above this one enable, up to `to`, for people.
+    /// Descriptions of the features above this cluster version, up to `to`.
     pub fn gains(self, to: ClusterVersion) -> impl Iterator<Item = &'static str> {
         ENABLED.iter().filter(move |(feature, _)| !self.allows(*feature) && to.allows(*feature)).map(|(_, what)| *what)
     }
@@ -149,23 +149,23 @@ impl fmt::Display for ClusterVersion {
     }
 }
 
-/// A level to which a cluster is to rise.
+/// A pending raise of the cluster version.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Rise {
-    /// The level.
+    /// The target version.
     pub to: ClusterVersion,
-    /// Nodes that start no more with a program that does not know it.
+    /// The nodes that have acknowledged it, and will not start with a release that lacks it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub promised: BTreeSet<u64>,
 }
 
 impl ClusterMap {
-    /// Whether the cluster's level allows an order.
+    /// Checks that the cluster version allows a command.
     ///
     /// # Errors
-    /// When a node may not know what it means.
-    pub fn permits(&self, order: &AdminCommand) -> Result<(), Refusal> {
-        let needed = match order {
+    /// When a node might not understand it.
+    pub fn permits(&self, command: &AdminCommand) -> Result<(), Refusal> {
+        let needed = match command {
             AdminCommand::Admit { record, .. } | AdminCommand::Join { record, .. } if !record.role.is_all() => {
                 Feature::Roles
             }
@@ -216,20 +216,20 @@ impl ClusterMap {
         if self.cluster_version.allows(needed) { Ok(()) } else { Err(Refusal::NotYet(needed)) }
     }
 
-    /// The level that a node has to know which comes to this cluster.
+    /// The cluster version that a joining node must support.
     #[must_use]
     pub fn required(&self) -> ClusterVersion {
         self.rise.as_ref().map_or(self.cluster_version, |rise| rise.to.max(self.cluster_version))
     }
 
-    /// The level that the cluster waits for a node to promise, if the node, which knows levels up to `knows`, can.
+    /// The pending cluster version, if the node has not acknowledged it and supports it. `knows` is the highest that it supports.
     #[must_use]
     pub fn unacknowledged_version(&self, node: u64, knows: ClusterVersion) -> Option<ClusterVersion> {
         let rise = self.rise.as_ref().filter(|_| self.nodes.contains_key(&node))?;
         (!rise.promised.contains(&node) && rise.to <= knows).then_some(rise.to)
     }
 
-    /// The level shall rise, or, if it is there already, stay.
+    /// Begins a raise to `to`, or cancels a pending raise if `to` is already reached.
     pub(crate) fn raise(&mut self, to: ClusterVersion) -> Result<(), Refusal> {
         if to > ClusterVersion::LATEST {
             return Err(Refusal::UnknownVersion(to));
@@ -240,17 +240,17 @@ impl ClusterMap {
         Ok(())
     }
 
-    /// A node has noted a level for good.
-    pub(crate) fn promise(&mut self, node: u64, level: ClusterVersion) {
-        if let Some(rise) = self.rise.as_mut().filter(|rise| rise.to <= level) {
+    /// Records a node's acknowledgement of a cluster version.
+    pub(crate) fn acknowledge_version(&mut self, node: u64, version: ClusterVersion) {
+        if let Some(rise) = self.rise.as_mut().filter(|rise| rise.to <= version) {
             rise.promised.insert(node);
         }
     }
 
-    /// The level rises when all nodes have promised.
-    pub(crate) fn settle_level(&mut self) {
+    /// Completes the pending raise once all nodes have acknowledged it.
+    pub(crate) fn settle_cluster_version(&mut self) {
         let Some(rise) = &mut self.rise else { return };
-        // Whoever takes the number of a node that was forgotten has promised nothing.
+        // A node that reuses the number of a removed node has acknowledged nothing.
         rise.promised.retain(|id| self.nodes.contains_key(id));
         if rise.promised.len() == self.nodes.len() {
             self.cluster_version = rise.to;
@@ -274,7 +274,7 @@ mod tests {
         assert_eq!(ClusterVersion::LATEST.gains(ClusterVersion(u32::MAX)).count(), 0);
     }
 
-    /// A cluster from before there were levels.
+    /// A cluster that predates cluster versions.
     fn early() -> ClusterMap {
         ClusterMap { cluster_version: ClusterVersion::FIRST, ..map(&["", "", ""]) }
     }
@@ -282,9 +282,9 @@ mod tests {
     #[test]
     fn the_level_rises_when_every_node_has_promised() {
         let level = ClusterVersion::LATEST;
-        let promise = |node| AdminCommand::AcknowledgeVersion { node, level };
+        let acknowledge_version = |node| AdminCommand::AcknowledgeVersion { node, level };
         let early = early();
-        assert_eq!(early.after(&promise(1)), Ok(None), "nobody asked for it");
+        assert_eq!(early.after(&acknowledge_version(1)), Ok(None), "nobody asked for it");
         let mut map = after(&early, AdminCommand::Raise { level });
         assert_eq!(map.after(&AdminCommand::Raise { level }), Ok(None), "it is on its way");
         assert_eq!(
@@ -292,7 +292,7 @@ mod tests {
             Ok(None),
             "that is not enough"
         );
-        assert!(map.after(&promise(9)).is_err(), "there is no such node");
+        assert!(map.after(&acknowledge_version(9)).is_err(), "there is no such node");
         assert_eq!(
             (map.unacknowledged_version(1, ClusterVersion::FIRST), map.unacknowledged_version(9, level)),
             (None, None)
@@ -300,7 +300,7 @@ mod tests {
         for node in 1..=3 {
             assert_eq!((map.cluster_version, map.required()), (ClusterVersion::FIRST, level));
             assert_eq!(map.unacknowledged_version(node, level), Some(level));
-            map = after(&map, promise(node));
+            map = after(&map, acknowledge_version(node));
             assert_eq!(map.unacknowledged_version(node, level), None);
         }
         assert_eq!((map.cluster_version, map.required(), map.rise.clone()), (level, level, None));

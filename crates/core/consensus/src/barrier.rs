@@ -1,5 +1,7 @@
-//! Read barriers: "which index must be applied before a read that arrived now may be served?" (ReadIndex, Raft
-//! dissertation 6.4). Barriers that arrive between two rounds share one exchange of heartbeats.
+//! Read barriers: the index that must be applied before a linearizable read is served (ReadIndex, Raft dissertation 6.4).
+//! Barriers that arrive between two rounds share one heartbeat round.
+//!
+//! Invariants: `pending = open + in rounds + done + lost <= PENDING_MAX`, and `rounds <= ROUNDS_MAX`.
 
 use std::collections::VecDeque;
 
@@ -7,10 +9,10 @@ use std::collections::VecDeque;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub struct Barrier(u64);
 
-/// Barriers waiting at once; beyond it reads are refused as busy. Each costs eight bytes here and a request elsewhere.
+/// Limit on pending barriers; further reads are refused as busy. Each costs eight bytes here and a request elsewhere.
 const PENDING_MAX: usize = 1 << 16;
 
-/// Exchanges on their way at once; while so many are, further barriers wait for the next one together.
+/// Limit on rounds in flight. At the limit, further barriers wait together for the next round.
 const ROUNDS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -25,7 +27,7 @@ pub(crate) struct Barriers {
 }
 
 impl Barriers {
-    /// A barrier for the next round; `None` when too many wait.
+    /// Opens a barrier for the next round; `None` at the limit.
     pub fn open(&mut self) -> Option<Barrier> {
         if self.pending >= PENDING_MAX {
             return None;
@@ -37,7 +39,7 @@ impl Barriers {
         Some(barrier)
     }
 
-    /// The context of a round for everything that is open, if there is anything and room for a round.
+    /// Moves all open barriers into a new round and returns its context; `None` if none is open, or at the limit on rounds.
     pub fn begin_round(&mut self) -> Option<[u8; 8]> {
         if self.open.is_empty() || self.rounds.len() >= ROUNDS_MAX {
             return None;
@@ -60,7 +62,7 @@ impl Barriers {
         }
     }
 
-    /// Leadership is gone: nothing pending can complete.
+    /// Fails all unconfirmed barriers, because leadership was lost.
     pub fn lose_all(&mut self) {
         for (_, barriers) in self.rounds.drain(..) {
             self.lost.extend(barriers);
@@ -76,9 +78,18 @@ impl Barriers {
         !self.done.is_empty() || !self.lost.is_empty()
     }
 
-    /// Barriers with their index, and barriers that must start again.
+    /// Takes the confirmed barriers with their read index, and the barriers that must be retried.
     pub fn take_results(&mut self) -> (Vec<(Barrier, u64)>, Vec<Barrier>) {
         self.pending -= self.done.len() + self.lost.len();
         (std::mem::take(&mut self.done), std::mem::take(&mut self.lost))
+    }
+
+    /// Asserts the invariants in the module header, and that only a leader has unconfirmed barriers.
+    pub fn check_invariants(&self, is_leader: bool) {
+        let unconfirmed = self.open.len() + self.rounds.iter().map(|(_, barriers)| barriers.len()).sum::<usize>();
+        let held = unconfirmed + self.done.len() + self.lost.len();
+        assert_eq!(self.pending, held, "every barrier is counted until its result is taken");
+        assert!(held <= PENDING_MAX && self.rounds.len() <= ROUNDS_MAX, "barriers and rounds stay within their limits");
+        assert!(is_leader || unconfirmed == 0, "only a leader has unconfirmed barriers");
     }
 }

@@ -1,22 +1,22 @@
-//! Messages that no correct peer sends, stopped before the engine, which answers some of them with a panic.
+//! Rejects messages that no correct peer sends, because raft-rs panics on some of them.
 
 use crate::error::StepError;
 use crate::membership::MembershipChange;
-use crate::message::{EntryKind, LIFE_BYTES, Message, MessageKind};
+use crate::message::{CONTEXT_BYTES, EntryKind, Message, MessageKind};
 use stdx::NodeId;
 
 /// Terms and indexes stay below this, so that adding to one never overflows.
 const NUMBER_MAX: u64 = 1 << 62;
 
-/// What the checks need to know of the replica.
-pub(crate) struct Here {
+/// The replica's state that the checks depend on.
+pub(crate) struct LocalState {
     pub id: NodeId,
     pub term: u64,
     pub is_leader: bool,
     pub last: u64,
 }
 
-pub(crate) fn check(message: &Message, here: &Here) -> Result<(), StepError> {
+pub(crate) fn check(message: &Message, here: &LocalState) -> Result<(), StepError> {
     let (from, to) = (message.from, message.to);
     if to != here.id || from == here.id || from == NodeId(0) {
         return Err(StepError::WrongReceiver { from, to, here: here.id });
@@ -31,7 +31,9 @@ pub(crate) fn check(message: &Message, here: &Here) -> Result<(), StepError> {
     match message.kind {
         MessageKind::Append => check_append(message),
         MessageKind::Snapshot => check_snapshot(message),
-        MessageKind::Joining | MessageKind::Leaving | MessageKind::Released if message.context.len() != LIFE_BYTES => {
+        MessageKind::Joining | MessageKind::Leaving | MessageKind::Released
+            if message.context.len() != CONTEXT_BYTES =>
+        {
             Err(StepError::Malformed("a replica joins or leaves without its incarnation or request ID"))
         }
         MessageKind::Heartbeat if message.term >= here.term && message.commit > here.last => {

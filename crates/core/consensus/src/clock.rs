@@ -1,32 +1,33 @@
-//! Time as one group sees it: when to campaign, when to speak, how long to help nobody else.
+//! The timers of one group: election, heartbeat and vote guard.
 //!
-//! Waiting (for an election, for a heartbeat) counts time during which the process ran: a pause credits at most half an
-//! election timeout, so that a replica that wakes up reads its messages before it concludes anything. Promises (the vote
-//! guard, the lease) are compared with the clock itself, which runs through pauses.
+//! The election and heartbeat timers count time during which the process ran. A pause adds at most half an election timeout, so a
+//! resumed replica reads its messages before it times out. The vote guard and the lease are compared with the clock itself, which
+//! runs through pauses.
+//!
+//! Invariant: `now` and `guard_until` never decrease.
 
 use crate::config::Config;
 use std::time::Duration;
 use stdx::{Mono, Rng};
 
-/// A suspicious replica asks for pre-votes so often, plus up to half as much again.
+/// Interval between pre-votes while a leader failure is suspected, plus up to 50 % of jitter.
 const SUSPECT_RETRY: Duration = Duration::from_millis(50);
 
-/// A suspicious candidate gives its election so long before it starts another, plus up to half as much again: votes
-/// wait for disks.
+/// Election timeout of a candidate while a leader failure is suspected, plus up to 50 % of jitter. Votes wait for disks.
 const CANDIDATE_RETRY: Duration = Duration::from_millis(150);
 
-/// Replicas that suspect at once ask so many ticks apart, so that the first one is elected before the second one asks:
-/// ticks fall anywhere, so one would not be enough.
+/// Ticks between the campaigns of replicas that suspect the leader at once, so that the first is elected before the second asks.
+/// Their ticks are not aligned, so one tick is too little.
 const SUSPECT_STAGGER_TICKS: u32 = 2;
 
-/// After so many tries in vain suspicion was wrong or a majority is gone: fall back to the election timeout.
+/// After this many failed campaigns the suspicion was wrong or the quorum is lost: fall back to the election timeout.
 const SUSPECT_TRIES: u32 = 40;
 
-/// Evidence that there is no leader.
+/// A suspected leader failure, which brings campaigns forward.
 #[derive(Debug)]
 struct Suspicion {
     since: Mono,
-    /// How long to wait for those who come first.
+    /// The head start of replicas with a lower rank.
     delay: Duration,
     next: Mono,
     tries: u32,
@@ -37,13 +38,13 @@ pub(crate) struct Clock {
     pub now: Mono,
     counted: Mono,
     credit_max: Duration,
-    /// Time counted since the engine last restarted the election timer.
+    /// Time counted since raft-rs last reset the election timer.
     pub waited: Duration,
-    /// What it must reach for this replica to campaign.
+    /// The randomised election timeout, which `waited` must reach.
     pub election_due: Duration,
     election_timeout: Duration,
-    /// How much longer than its timeout it waits, because another one had better lead.
-    pub hesitation: Duration,
+    /// Added to the election timeout of a replica that should lead only as a last resort.
+    pub election_delay: Duration,
     pub since_heartbeat: Duration,
     guard: Duration,
     guard_until: Mono,
@@ -62,7 +63,7 @@ impl Clock {
             waited: Duration::ZERO,
             election_due: Duration::ZERO,
             election_timeout: config.election_timeout,
-            hesitation: Duration::ZERO,
+            election_delay: Duration::ZERO,
             since_heartbeat: Duration::ZERO,
             guard: config.vote_guard,
             guard_until: now,
@@ -75,7 +76,7 @@ impl Clock {
         clock
     }
 
-    /// The caller's clock; it never goes back here.
+    /// Advances `now` to the caller's clock, never backwards.
     pub fn observe(&mut self, now: Mono) {
         self.now = self.now.max(now);
     }
@@ -88,7 +89,7 @@ impl Clock {
         self.since_heartbeat += ran;
     }
 
-    /// Forgets uncounted time: the group slept.
+    /// Discards uncounted time after hibernation.
     pub fn skip(&mut self) {
         self.counted = self.now;
         self.restart_wait();
@@ -107,8 +108,8 @@ impl Clock {
         Duration::from_nanos(self.rng.below(u64::try_from(below.as_nanos()).unwrap_or(u64::MAX)))
     }
 
-    /// A leader was heard: no help for others, for as long as it asks for at least. Suspicion ends if the leader still
-    /// speaks a heartbeat after it began; before, the message may have been on its way when the leader crashed.
+    /// Extends the vote guard on a leader's message, by at least `asked`. A suspicion ends only if it is a heartbeat interval
+    /// old: an earlier message may have been in flight when the leader crashed.
     pub fn heard_leader(&mut self, asked: Duration) {
         self.guard_for(self.guard.max(asked));
         let (now, guard_until, heartbeat) = (self.now, self.guard_until, self.heartbeat);
@@ -118,7 +119,7 @@ impl Clock {
         }
     }
 
-    /// Helps nobody become leader for `time` from now.
+    /// Withholds votes and campaigns for `time` from now.
     pub fn guard_for(&mut self, time: Duration) {
         self.guard_at_least_until(self.now + time);
     }
@@ -131,7 +132,7 @@ impl Clock {
         self.now < self.guard_until
     }
 
-    /// There may be no leader: campaign when the guard allows, after the replicas that come first.
+    /// Suspects a leader failure: schedules a campaign for the end of the vote guard, delayed by `rank`.
     pub fn suspect(&mut self, rank: u32) {
         if self.suspicion.is_none() {
             let delay = self.tick * SUSPECT_STAGGER_TICKS * rank + self.jitter(self.tick / 4);
@@ -140,24 +141,24 @@ impl Clock {
         }
     }
 
-    /// A suspicion that exists gets the delay of another rank.
+    /// Reschedules a pending suspicion for another rank.
     pub fn rank_again(&mut self, rank: u32) {
         if self.suspicion.take().is_some() {
             self.suspect(rank);
         }
     }
 
-    pub fn trust(&mut self) {
+    pub fn clear_suspicion(&mut self) {
         self.suspicion = None;
     }
 
     /// Whether it is time to campaign.
     pub fn is_election_due(&self) -> bool {
-        self.waited >= self.election_due + self.hesitation
+        self.waited >= self.election_due + self.election_delay
             || self.suspicion.as_ref().is_some_and(|s| self.now >= s.next)
     }
 
-    /// A campaign begins: wait before the next one.
+    /// Resets the timers at the start of a campaign.
     pub fn campaigned(&mut self) {
         self.restart_wait();
         self.draw_timeout();
@@ -170,7 +171,7 @@ impl Clock {
         }
     }
 
-    /// Pre-votes were won: the election takes longer than asking did.
+    /// Allows more time after a won pre-vote, because the election takes longer.
     pub fn became_candidate(&mut self) {
         self.retry_suspicion(CANDIDATE_RETRY);
     }

@@ -3,36 +3,35 @@
 use std::time::Duration;
 use stdx::NodeId;
 
-/// How one group behaves. The safety of the lease depends on every voter's guard being longer than the leader's
-/// `lease`. Members may be configured differently, while they are restarted one by one with other times for example, so
-/// a leader says how long they have to guard it.
+/// The settings of one group. The lease is safe only if every voter's vote guard is longer than the leader's `lease`. Members'
+/// settings may differ, for example during a rolling restart, so a leader sends its own guard time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// This replica's node. Never zero.
     pub id: NodeId,
-    /// How often the caller means to call `tick`: the grain of every other time here.
+    /// The intended interval of `tick` calls: the resolution of all other times here.
     pub tick: Duration,
-    /// A leader says so often that it is alive.
+    /// The leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// A follower that hears nothing for so long, up to twice as long, campaigns; a leader that hears of no quorum
-    /// for so long steps down; a transfer of leadership that takes longer is given up.
+    /// A follower campaigns after one to two times this without a message from the leader. After this time a leader without a
+    /// quorum steps down, and a leadership transfer is aborted.
     pub election_timeout: Duration,
-    /// For so long after hearing from a leader a replica helps nobody else become leader; for longer where the leader
-    /// is configured so.
+    /// How long a replica withholds votes and campaigns after a message from the leader. The leader's value applies if it is
+    /// longer.
     pub vote_guard: Duration,
-    /// For so long after it sent what a quorum answered, a leader may read without asking again.
+    /// How long a leader may serve reads locally, from the send time of the latest message that a quorum answered.
     pub lease: Duration,
-    /// Append messages on their way to one peer, before the leader waits for an answer. A follower that is far behind
-    /// is sent so many at once: where a queue on the way drops some, it rejects the rest, and hardly gets any further.
+    /// Limit on unacknowledged append messages to one peer. A lagging follower gets this many at once: if a queue drops some, it
+    /// rejects the rest and makes little progress.
     pub max_inflight: usize,
     /// Payload bytes of one append message; a larger entry travels alone.
     pub max_message_bytes: u64,
-    /// Payload bytes proposed but not committed; beyond it proposals are refused as `Busy`. No entry is larger: one must fit
-    /// into a frame between nodes.
+    /// Limit on uncommitted payload bytes; further proposals are refused as `Busy`. It also limits one entry, which must fit into
+    /// a frame between nodes.
     pub max_uncommitted_bytes: u64,
 }
 
-/// Two clocks may run apart by so many percent before a lease could outlast the guard that protects it.
+/// The tolerated drift between two clocks. With more, a lease could outlast its vote guard.
 const CLOCK_DRIFT_PERCENT: u32 = 10;
 
 /// Why a configuration cannot be used: every problem, each with its remedy.
@@ -44,7 +43,7 @@ pub struct ConfigError {
 }
 
 impl Config {
-    /// The defaults: one second of silence for an election, a lease of 300 ms.
+    /// The defaults: an election timeout of one second, a lease of 300 ms.
     #[must_use]
     pub fn new(id: NodeId) -> Config {
         Config {

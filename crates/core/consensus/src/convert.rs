@@ -1,6 +1,6 @@
-//! Our plain values and the engine's protobuf structs, both in memory: nothing is encoded or parsed.
+//! Our plain values and raft-rs's protobuf structs, both in memory: nothing is encoded or parsed.
 //!
-//! A membership entry's payload travels in the engine's `context`, and its `data` stays empty: the engine would parse
+//! A membership entry's payload travels in raft-rs's `context`, and its `data` stays empty: raft-rs would parse
 //! `data` as protobuf.
 
 use crate::message::{Entry, EntryKind, HardState, Membership, Message, MessageKind, SnapshotMeta};
@@ -48,7 +48,7 @@ pub(crate) fn snapshot_from_raft(snapshot: &eraftpb::Snapshot) -> SnapshotMeta {
     SnapshotMeta { index: meta.index, term: meta.term, membership: Membership::from_raft(meta.get_conf_state()) }
 }
 
-/// `None` for what the engine does not know.
+/// `None` for the kinds that this crate adds to Raft.
 fn kind_to_raft(kind: MessageKind) -> Option<MessageType> {
     Some(match kind {
         MessageKind::Append => MessageType::MsgAppend,
@@ -66,7 +66,7 @@ fn kind_to_raft(kind: MessageKind) -> Option<MessageType> {
     })
 }
 
-/// `None` for the engine's local messages, which never leave it.
+/// `None` for raft-rs's local messages, which never leave it.
 fn kind_from_raft(kind: MessageType) -> Option<MessageKind> {
     Some(match kind {
         MessageType::MsgAppend => MessageKind::Append,
@@ -91,7 +91,7 @@ fn kind_from_raft(kind: MessageType) -> Option<MessageKind> {
     })
 }
 
-/// `None` for what the engine does not know.
+/// `None` for the kinds that this crate adds to Raft.
 pub(crate) fn message_to_raft(message: Message) -> Option<eraftpb::Message> {
     let mut out = eraftpb::Message::default();
     out.set_msg_type(kind_to_raft(message.kind)?);

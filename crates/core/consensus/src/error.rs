@@ -1,10 +1,10 @@
-//! What can go wrong, as answers to the caller's question: retry, go elsewhere, or stop.
+//! Errors. Each tells the caller whether to retry, go elsewhere, or stop.
 
 use crate::config::ConfigError;
 use crate::log::LogUnavailable;
 use stdx::NodeId;
 
-/// Why a message was not processed. The replica is unharmed unless it says so.
+/// Why a message was not processed. The replica is unharmed unless the variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StepError {
     /// It is addressed to another node, or claims to come from this one.
@@ -20,21 +20,20 @@ pub enum StepError {
     /// No correct peer sends this.
     #[error("malformed message: {0}")]
     Malformed(&'static str),
-    /// An answer from a node that is no member (any more).
+    /// A response from a node that is not a member.
     #[error("{0} is not a member of the group")]
     UnknownPeer(NodeId),
-    /// The leader counts on entries that this replica confirmed and does not have: its disk lost acknowledged data.
-    /// Fence the replica and rebuild it from its peers.
+    /// This replica's disk lost entries that it acknowledged to the leader. Quarantine the replica and rebuild it from its peers.
     #[error(
         "the leader knows that this replica stored entry {expected}, but its log ends at {last}: acknowledged entries were lost"
     )]
     LogLost {
-        /// An entry that was confirmed.
+        /// The index of an acknowledged entry.
         expected: u64,
-        /// The last entry that is there.
+        /// The last index in the log.
         last: u64,
     },
-    /// The log could not be read: this replica takes no part any more.
+    /// The log could not be read, and this replica has stopped participating.
     #[error("the replica is quarantined: {0}")]
     Fenced(LogUnavailable),
 }
@@ -45,16 +44,16 @@ pub enum ProposeError {
     /// Go to the leader, where it is known.
     #[error("not the leader")]
     NotLeader {
-        /// Who leads, as far as this replica knows.
+        /// The leader, if this replica knows it.
         leader: Option<NodeId>,
     },
-    /// Too much waits to be committed: back off and retry.
+    /// Too many bytes are uncommitted: back off and retry.
     #[error("too much is waiting to be committed")]
     Busy,
-    /// Leadership is moving: retry at the next leader.
+    /// A leadership transfer is in progress: retry at the next leader.
     #[error("leadership is being transferred")]
     TransferInProgress,
-    /// It can never be proposed: it exceeds what may be uncommitted at once.
+    /// The entry exceeds `Config::max_uncommitted_bytes`, so a retry cannot succeed.
     #[error("the entry exceeds the limit of uncommitted bytes")]
     TooLarge,
 }
@@ -65,33 +64,33 @@ pub enum MembershipError {
     /// As for any proposal.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// An earlier change is not applied yet, or the group is between two memberships: retry later.
+    /// An earlier change is not applied yet, or the membership is joint: retry later.
     #[error("a membership change is in progress")]
     InProgress,
-    /// The change makes no sense for the membership in force.
+    /// The change is invalid for the current membership.
     #[error("invalid membership change: {0}")]
     Invalid(String),
-    /// A majority of those who vote, or would vote then, does not answer: retry later.
+    /// No majority of the current voters, or of the resulting ones, responds: retry later.
     #[error("a majority of the voters, before or after the change, does not answer")]
     NoMajority,
-    /// A snapshot that includes the entry is being installed: stop applying, what was handed out before it is void.
+    /// A snapshot that includes the entry is being installed: stop applying, and discard the entries emitted before it.
     #[error("a snapshot that includes the entry is being installed")]
     Superseded,
-    /// The bytes of the entry are no membership change: the log is not ours.
+    /// The entry is not a membership change in this crate's encoding: the log is foreign.
     #[error("the membership entry cannot be decoded")]
     Undecodable,
 }
 
-/// Why a group could not be started from what was restored.
+/// Why a group could not start from its restored state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
     /// The configuration is unusable.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// What was restored contradicts itself: fence the replica.
+    /// The restored state contradicts itself: quarantine the replica.
     #[error("the restored state is inconsistent: {0}")]
     Inconsistent(String),
-    /// The log could not be read: fence the replica if that is damaged.
+    /// The log could not be read: quarantine the replica if the log is damaged.
     #[error(transparent)]
     Log(#[from] LogUnavailable),
 }

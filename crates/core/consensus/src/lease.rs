@@ -1,16 +1,15 @@
-//! The leader's lease: how long it may serve reads without asking anybody.
+//! The leader lease: how long the leader may serve reads without contacting a quorum.
 //!
 //! Every heartbeat and append carries the leader's clock at sending; a follower that accepts the sender as leader of its
 //! term echoes the stamp in its answer. The lease begins at the latest time that a quorum has echoed (the leader itself
 //! counts as now), in both halves of a joint membership.
 //!
-//! Why it is safe: a follower that echoed stamp `s` received it after `s`, and from then on helps nobody else become
-//! leader (no vote, no pre-vote, no campaign) for `vote_guard`, its own or the leader's, whichever is longer; after a
-//! restart it does not remember, so it stays out for `vote_guard` from its start. Any quorum that could elect another
-//! leader contains one of those followers, also across one membership change, and at most one is ever unapplied. So
-//! nobody else is elected before `s + vote_guard`, and the lease ends at `s + lease`, earlier by more than clocks
-//! drift. Only a transfer of leadership bypasses the guard: from its start the lease is given up for the rest of the
-//! term.
+//! Safety: a follower that echoed stamp `s` received it after `s`, and from then on withholds votes, pre-votes and campaigns for
+//! `vote_guard`, its own or the leader's, whichever is longer. A restart loses the guard, so it withholds them for `vote_guard`
+//! from its start. Any quorum that could elect another leader contains one of those followers, also across one membership change,
+//! and at most one is ever unapplied. So no other leader is elected before `s + vote_guard`, and the lease ends at `s + lease`,
+//! earlier by more than clocks drift. Only a leadership transfer bypasses the guard: its start revokes the lease for the rest of
+//! the term.
 //!
 //! The stamp is compared with readings of the same clock in the same process only: an answer of the same term can
 //! only go to the process that led that term.
@@ -38,7 +37,7 @@ impl Lease {
         self.since
     }
 
-    /// `from` answered what was sent at `sent_at`. A stamp from the future cannot be ours.
+    /// Records that `from` answered a message sent at `sent_at`. A stamp from the future cannot be ours, and is ignored.
     pub fn echoed(&mut self, from: NodeId, sent_at: u64, now: Mono) {
         if sent_at == 0 || sent_at > now.0 {
             return;
@@ -49,8 +48,8 @@ impl Lease {
         }
     }
 
-    /// `peer` does not remember what it echoed.
-    pub fn forget(&mut self, peer: NodeId) {
+    /// Drops the stamp of a peer that lost its state, and with it its vote guard.
+    pub fn remove(&mut self, peer: NodeId) {
         self.stamps.retain(|(known, _)| *known != peer);
     }
 

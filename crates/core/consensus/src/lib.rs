@@ -1,24 +1,24 @@
-//! One Raft group of opaque entries, sans-IO: the only crate that names the consensus engine (`raft`, of TiKV).
+//! One Raft group of opaque entries, sans-IO: the only crate that uses raft-rs (TiKV's crate `raft`).
 //!
 //! ```text
 //!   step(message) ─┐                        ┌─ messages          send them at once, in any order with the rest
 //!   tick(now) ─────┤                        ├─ persist #n        make durable in order; then persisted(n)
-//!   propose(data) ─┼─▶ Group ── ready() ──▶ ├─ committed         durable here and decided: apply in order; then applied(i)
+//!   propose(data) ─┼─▶ Group ── ready() ──▶ ├─ committed         durable here and on a quorum: apply in order; then applied(i)
 //!   persisted(n) ──┤     │                  ├─ barriers          linearizable reads whose index is known
 //!   applied(i) ────┘     │                  └─ snapshot_wanted   a peer needs more than the log still holds
 //!                        └─ lease_until()                        until when the leader may read without asking
 //! ```
 //!
-//! What the engine is not asked for, because we need it stricter:
-//! - **time**: its ticks are never used. Elections, heartbeats, the check for a quorum and the vote guard are counted
-//!   here, in nanoseconds of a clock that runs through pauses (`clock`);
-//! - **randomness**: it draws election timeouts from the thread's generator, but as it never ticks, they decide nothing;
-//! - **reads under a lease**: `lease` measures from the moment a message was sent;
+//! This crate replaces these parts of raft-rs with stricter ones:
+//! - **time**: its ticks are never used. Elections, heartbeats, the quorum check and the vote guard are timed here, in
+//!   nanoseconds of a clock that runs through pauses (`clock`);
+//! - **randomness**: it draws election timeouts from the thread's generator, but it never ticks, so they have no effect;
+//! - **lease reads**: `lease` measures from the moment a message was sent;
 //! - **decoding**: peers' bytes are never parsed with protobuf. Membership changes travel in our own encoding;
-//! - **order of messages**: what a message claims decides what must be durable before it leaves (`outbox`).
+//! - **message order**: a message's kind determines the state that must be durable before it is sent (`outbox`).
 //!
-//! Invariants: no clock, no randomness of its own, no I/O; entries are bytes; the same calls give the same answers;
-//! `start <= applied <= committed <= last` after every call, in release too.
+//! Invariants: no clock, no randomness of its own, no I/O; entries are bytes; the same calls give the same results;
+//! `start <= applied <= committed <= last` after every call, in release too. The module `group` lists the rest.
 //!
 //! Not here: which groups exist, where entries are kept, what they mean, how snapshots travel.
 

@@ -1,4 +1,7 @@
-//! The log as the engine reads it: a cache of recent entries in memory, and below it what the caller keeps on disk.
+//! The log as raft-rs reads it: a cache of recent entries in memory, over the caller's log on disk.
+//!
+//! Invariants: `start < cache_first`, and the cache holds exactly `cache_first..=last`. Entries appended by this process stay
+//! cached until they are durable and applied. No offered snapshot is older than `start`.
 
 use crate::convert::{entry_to_raft, hard_state_to_raft, snapshot_to_raft};
 use crate::message::{Entry, SnapshotMeta};
@@ -14,13 +17,13 @@ pub trait OlderEntries {
     /// Consecutive entries from `low` up to before `high`, cut after about `max_bytes` of payload, but at least one.
     ///
     /// # Errors
-    /// When they cannot be read: the replica takes no part any more.
+    /// When they cannot be read: the replica stops participating.
     fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Entry>, LogUnavailable>;
 
     /// The term of the entry at `index`, `None` where there is none.
     ///
     /// # Errors
-    /// When it cannot be read: the replica takes no part any more.
+    /// When it cannot be read: the replica stops participating.
     fn term(&self, index: u64) -> Result<Option<u64>, LogUnavailable>;
 }
 
@@ -30,16 +33,15 @@ pub enum LogUnavailable {
     /// They are damaged or gone: drop the replica and rebuild it from its peers.
     #[error("the log cannot be read: {0}")]
     Damaged(String),
-    /// The disk refuses. That may pass, and may come to all replicas at once: nothing may be forgotten for it.
+    /// An I/O error. It may be transient and may hit all replicas at once, so it is no reason to drop a replica.
     #[error("the log cannot be read: {0}")]
     Io(String),
 }
 
-/// Memory of an entry beyond its payload, about.
+/// Approximate memory of an entry beyond its payload.
 const ENTRY_OVERHEAD: usize = 128;
 
-/// Invariant: the cache ends with the last entry; entries that are not durable or not applied are in it if they came
-/// since the start of the process.
+/// The `Storage` of raft-rs. `start` and `last` are (index, term).
 pub(crate) struct Log<L> {
     start: (u64, u64),
     last: (u64, u64),
@@ -81,7 +83,7 @@ impl<L: OlderEntries> Log<L> {
         &self.older
     }
 
-    /// Why the log can no longer be trusted. What the engine concluded from such a log must never leave.
+    /// The first read error. After one, no output of raft-rs may leave the group.
     pub fn fault(&self) -> Option<LogUnavailable> {
         self.fault.borrow().clone()
     }
@@ -94,7 +96,7 @@ impl<L: OlderEntries> Log<L> {
         self.fault.borrow_mut().get_or_insert(error);
     }
 
-    /// Appends, replacing what was at and after the first index.
+    /// Appends, truncating any entries from the first one's index on.
     pub fn append(&mut self, entries: &[eraftpb::Entry]) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
             return;
@@ -108,6 +110,7 @@ impl<L: OlderEntries> Log<L> {
         self.cache_bytes += entries.iter().map(footprint).sum::<usize>();
         self.cache.extend(entries.iter().cloned());
         self.last = (last.index, last.term);
+        assert_eq!(self.cache_first + self.cache.len() as u64, last.index + 1, "appended entries are consecutive");
     }
 
     /// Drops the oldest entries up to `limit` while the cache exceeds `keep_bytes`.
@@ -124,7 +127,7 @@ impl<L: OlderEntries> Log<L> {
         }
     }
 
-    /// The log begins after `index`.
+    /// Drops the entries up to `index`.
     pub fn compact(&mut self, index: u64, term: u64) {
         while self.cache.front().is_some_and(|e| e.index <= index) {
             self.pop_front();
@@ -133,7 +136,7 @@ impl<L: OlderEntries> Log<L> {
         self.offered.retain(|_, meta| meta.index >= index);
     }
 
-    /// The log is empty and begins after the snapshot.
+    /// Empties the log, which then begins after the snapshot at `index`.
     pub fn reset(&mut self, index: u64, term: u64) {
         self.start = (index, term);
         self.last = (index, term);
@@ -143,7 +146,7 @@ impl<L: OlderEntries> Log<L> {
         self.offered.clear();
     }
 
-    /// A snapshot for `to`, until it is sent.
+    /// Holds a snapshot for `to` until it is sent.
     pub fn offer(&mut self, to: NodeId, meta: SnapshotMeta) {
         if meta.index >= self.start.0 {
             self.offered.insert(to, meta);
@@ -155,9 +158,19 @@ impl<L: OlderEntries> Log<L> {
         self.wanted.borrow_mut().remove(&to);
     }
 
-    /// Peers for which the engine asked for a snapshot since the last call.
+    /// Peers for which raft-rs asked for a snapshot since the last call.
     pub fn take_wanted(&self) -> BTreeSet<NodeId> {
         std::mem::take(&mut *self.wanted.borrow_mut())
+    }
+
+    /// Asserts the invariants in the module header.
+    pub fn check_invariants(&self) {
+        assert!(self.start.0 < self.cache_first, "the cache holds no compacted entry");
+        assert_eq!(self.cache_first + self.cache.len() as u64, self.last.0 + 1, "the cache ends with the last entry");
+        assert!(
+            self.offered.values().all(|meta| meta.index >= self.start.0),
+            "the log continues every offered snapshot"
+        );
     }
 
     fn read_older(&self, low: u64, high: u64, max_bytes: u64) -> Vec<eraftpb::Entry> {
@@ -182,7 +195,7 @@ impl<L: OlderEntries> Storage for Log<L> {
         Ok(self.initial.clone())
     }
 
-    /// Where durable entries cannot be read the answer is short, and the fault makes everything that follows from it moot.
+    /// If durable entries cannot be read, the result is short, and the recorded fault suppresses all further output.
     fn entries(
         &self,
         low: u64,

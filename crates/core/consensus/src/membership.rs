@@ -1,4 +1,4 @@
-//! Membership changes: our own encoding, and the engine's form in memory.
+//! Membership changes: our own encoding, and raft-rs's form in memory.
 //!
 //! The payload of a membership entry, byte by byte:
 //!
@@ -6,7 +6,7 @@
 //!   version u8 = 1 │ transition u8 │ count varint │ count × ( kind u8 │ node varint )
 //! ```
 //!
-//! An empty payload leaves a joint membership: the engine appends it on its own where it was entered with `Implicit`.
+//! An empty payload leaves a joint membership: raft-rs appends it on its own where it was entered with `Implicit`.
 
 use crate::message::Membership;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use stdx::codec::{DecodeError, Put, Reader};
 
 const VERSION: u8 = 1;
 
-/// Members one change may name: far above any sensible group.
+/// Limit on the members in one change: far above any sensible group.
 const CHANGES_MAX: u64 = 64;
 
 /// How to get from one membership to the next. Values are persisted: never reuse one.
@@ -33,24 +33,24 @@ pub enum Transition {
     Explicit = 2,
 }
 
-/// What becomes of one node. Values are persisted: never reuse one.
+/// The change to one node. Values are persisted: never reuse one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum ChangeKind {
-    /// It votes.
+    /// It becomes a voter.
     Voter = 0,
-    /// It only follows.
+    /// It becomes a learner.
     Learner = 1,
-    /// It leaves.
+    /// It is removed.
     Remove = 2,
 }
 
 /// A change of membership.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MembershipChange {
-    /// How.
+    /// Whether and how a joint membership is used.
     pub transition: Transition,
-    /// Who, in order.
+    /// The changes, in order.
     pub changes: Vec<(ChangeKind, NodeId)>,
 }
 
@@ -89,7 +89,7 @@ impl MembershipChange {
     /// Reads what `encode` wrote.
     ///
     /// # Errors
-    /// Whatever else it is.
+    /// The bytes are malformed.
     pub fn decode(data: Bytes) -> Result<MembershipChange, DecodeError> {
         if data.is_empty() {
             return Ok(MembershipChange::leave());
@@ -176,7 +176,7 @@ impl Membership {
         !self.voters_outgoing.is_empty()
     }
 
-    /// Why this cannot be anybody's membership. One without voters is that of a replica that knows nothing yet.
+    /// Why this membership is invalid, if it is. The empty membership is valid: a joining replica has it.
     pub(crate) fn problem(&self) -> Option<&'static str> {
         let lists = [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next];
         let has_duplicates = |list: &&Vec<NodeId>| list.iter().collect::<BTreeSet<_>>().len() != list.len();
@@ -211,7 +211,7 @@ impl Membership {
         state
     }
 
-    /// Sorted: the engine keeps members in hash order.
+    /// Sorted: raft-rs keeps members in hash order.
     pub(crate) fn from_raft(state: &ConfState) -> Membership {
         let list = |ids: &[u64]| {
             let mut ids: Vec<NodeId> = ids.iter().map(|id| NodeId(*id)).collect();
@@ -228,7 +228,7 @@ impl Membership {
     }
 }
 
-/// How many of these voters decide.
+/// The size of a quorum of these voters.
 pub(crate) fn majority(voters: &[NodeId]) -> usize {
     voters.len() / 2 + 1
 }

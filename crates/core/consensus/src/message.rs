@@ -7,8 +7,8 @@ use stdx::codec::{DecodeError, Put, Reader};
 /// What an entry carries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EntryKind {
-    /// Opaque bytes of the state machine; empty for the group's own: the entry a new leader begins its term with, and the marks
-    /// behind which a replica that lost its disk is rebuilt.
+    /// Opaque bytes of the state machine. Empty for the group's own entries: a new leader's no-op, and the marks used to rebuild
+    /// a replica that lost its disk.
     Normal,
     /// A membership change, in this crate's own encoding.
     Membership,
@@ -21,18 +21,18 @@ pub struct Entry {
     pub term: u64,
     /// Its position, from 1.
     pub index: u64,
-    /// What `data` is.
+    /// The kind of payload.
     pub kind: EntryKind,
     /// The payload.
     pub data: Bytes,
 }
 
-/// What a replica must never forget.
+/// The Raft state that must survive a restart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HardState {
     /// The latest term seen.
     pub term: u64,
-    /// Whom this replica voted for in `term`; `NodeId(0)` for nobody.
+    /// The candidate that this replica voted for in `term`; `NodeId(0)` for none.
     pub vote: NodeId,
     /// The highest index known to be committed (an optimisation: it may lag).
     pub commit: u64,
@@ -83,7 +83,7 @@ impl Membership {
     }
 }
 
-/// Where a snapshot of the state machine stands.
+/// The log position and membership of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SnapshotMeta {
     /// The last entry it includes.
@@ -106,7 +106,7 @@ pub enum MessageKind {
     RequestVote = 3,
     /// Answer to `RequestVote`.
     RequestVoteResponse = 4,
-    /// "Here is where my snapshot stands": its data travels outside Raft.
+    /// The metadata of a snapshot, whose data travels outside Raft.
     Snapshot = 5,
     /// The leader is alive.
     Heartbeat = 6,
@@ -120,20 +120,21 @@ pub enum MessageKind {
     RequestPreVoteResponse = 10,
     /// A follower asks its leader to hand leadership to it.
     TransferLeader = 11,
-    /// "I hold nothing of this group: do not count on what I confirmed before, and send me a snapshot." `context` tells this
-    /// life of the replica from earlier ones; a `Snapshot` for it carries the same.
+    /// The sender is empty: the leader must discard its earlier acknowledgements and send a snapshot. `context` is the sender's
+    /// incarnation, which that `Snapshot` repeats.
     Joining = 12,
-    /// "Nobody speaks to me, and the cluster wants me elsewhere: am I a member still?" `context` names the question.
+    /// The sender hears from no leader and is placed elsewhere, and asks whether it is still a member. `context` is the request
+    /// ID.
     Leaving = 13,
-    /// The leader's answer to `Leaving`: "You are none." `context` as asked.
+    /// The leader's answer to `Leaving`: the receiver is not a member. `context` repeats the request ID.
     Released = 14,
-    /// "My state machine is damaged and my log is sound: send me a snapshot, and no leadership." The leader's offer of that snapshot
-    /// carries a message of this kind, which is never stepped.
+    /// The sender's state machine is damaged and its log is intact: it needs a snapshot, and must not be handed leadership. The
+    /// leader's offer of that snapshot carries a message of this kind, which is never stepped.
     Repair = 15,
 }
 
-/// Bytes of the number that tells lives of a joining replica, or questions of a leaving one, apart.
-pub(crate) const LIFE_BYTES: usize = 8;
+/// Size of `Message::context` when it holds an incarnation or the ID of a `Leaving` request.
+pub(crate) const CONTEXT_BYTES: usize = 8;
 
 /// One message between two replicas of a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -148,7 +149,7 @@ pub struct Message {
     pub term: u64,
     /// Term of the entry at `index`.
     pub log_term: u64,
-    /// Position the message speaks about.
+    /// The log index that the message refers to.
     pub index: u64,
     /// The sender's commit index.
     pub commit: u64,
@@ -156,26 +157,26 @@ pub struct Message {
     pub commit_term: u64,
     /// Entries of an `Append`, consecutive from `index + 1`.
     pub entries: Vec<Entry>,
-    /// Where the snapshot of a `Snapshot` stands. Boxed, because every message has room for it and hardly one has one.
+    /// The metadata of a `Snapshot`. Boxed, because few messages have one.
     pub snapshot: Option<Box<SnapshotMeta>>,
     /// Whether a request was refused.
     pub reject: bool,
-    /// With a refusal: where the refuser's log may match.
+    /// With a rejection: the index at which the sender's log may match.
     pub reject_hint: u64,
-    /// A request token that comes back in the answer (read barriers, transfer, leaving), or the life of a joining replica.
+    /// A request ID that the answer repeats (read barriers, transfer, leaving), or the incarnation of a joining replica.
     pub context: Bytes,
-    /// From a candidate: its priority. From a leader: for how many milliseconds the receiver is to help nobody replace
-    /// it, should that be longer than the receiver's own guard. From a follower: 1 when it is eager to hear what is committed.
+    /// From a candidate: its priority. From a leader: its vote guard in milliseconds, which applies if it is longer than the
+    /// receiver's. From a follower: 1 if it is eager for the commit index.
     pub priority: i64,
-    /// The leader's monotonic clock when it sent this, echoed unchanged by the answer: what leases are measured from. 0 = none.
+    /// The leader's monotonic clock at sending, echoed unchanged by the answer. Leases are measured from it. 0 = none.
     pub sent_at: u64,
-    /// From a leader or a candidate: whatever the receiver has promised, it has promised with the sender, because the two decide
-    /// together. Said while the receiver may hold nothing.
+    /// From a leader or a candidate: the two are the only voters, so every quorum with the receiver included the sender. Set
+    /// while the receiver may be joining.
     pub pair: bool,
 }
 
 impl Message {
-    /// A message that says nothing but its term.
+    /// A message with only its kind, addresses and term.
     #[must_use]
     pub fn new(kind: MessageKind, from: NodeId, to: NodeId, term: u64) -> Message {
         Message {
@@ -198,8 +199,8 @@ impl Message {
         }
     }
 
-    /// A message of a kind that the engine does not know, which says nothing about the log.
-    pub(crate) fn aside(kind: MessageKind, from: NodeId, to: NodeId, term: u64, context: Bytes) -> Message {
+    /// A message of a kind that this crate adds to Raft. It carries no log position.
+    pub(crate) fn with_context(kind: MessageKind, from: NodeId, to: NodeId, term: u64, context: Bytes) -> Message {
         Message { context, ..Message::new(kind, from, to, term) }
     }
 }

@@ -1,13 +1,16 @@
-//! Messages on their way out. What a message claims decides what must be durable first:
+//! Outgoing messages, each held until the state that it claims is durable:
 //!
 //! | message | claims | leaves when durable |
 //! |---|---|---|
 //! | append, heartbeat, snapshot, timeout-now | "I lead this term" | term and vote |
 //! | heartbeat answer, transfer request, joining, leaving and its answer | "I am in this term" | term and vote |
-//! | append answer, votes and requests for them | "my log, my vote are so" | everything handed out before |
+//! | append answer, votes and requests for them | "my log, my vote are so" | everything emitted before |
 //!
-//! So a leader replicates while its own disk still writes, and a follower confirms heartbeats, which carry leases,
-//! without waiting for the entries in front of them.
+//! So a leader replicates while its own disk still writes, and a follower answers heartbeats, which carry leases, without waiting
+//! for earlier entries.
+//!
+//! Invariants, on persist numbers: `newest_vote <= newest`, `durable <= newest`, and `durable < n <= newest` for every `n` that a
+//! held message waits for.
 
 use crate::message::{Message, MessageKind};
 use std::collections::BTreeMap;
@@ -17,7 +20,7 @@ pub(crate) struct Outbox {
     fresh: Vec<Message>,
     held: BTreeMap<u64, Vec<Message>>,
     released: Vec<Message>,
-    /// The newest persist handed out, and the newest that changed term or vote.
+    /// The newest persist emitted, and the newest that changed term or vote.
     newest: u64,
     newest_vote: u64,
     durable: u64,
@@ -57,8 +60,8 @@ impl Outbox {
         self.fresh.len()
     }
 
-    /// Answers produced since `mark` are not sent.
-    pub fn forget_since(&mut self, mark: usize) {
+    /// Drops the answers produced since `mark`.
+    pub fn discard_since(&mut self, mark: usize) {
         self.fresh.truncate(mark);
     }
 
@@ -66,12 +69,12 @@ impl Outbox {
         self.fresh.is_empty() && self.released.is_empty()
     }
 
-    /// Whether something waits for the disk.
+    /// Whether a persist is outstanding.
     pub fn is_waiting(&self) -> bool {
         self.durable < self.newest
     }
 
-    /// A persist was handed out.
+    /// A persist was emitted.
     pub fn handed_out(&mut self, number: u64, changes_vote: bool) {
         assert!(number > self.newest, "persist {number} was handed out after {}", self.newest);
         self.newest = number;
@@ -91,7 +94,7 @@ impl Outbox {
         self.released.extend(std::mem::replace(&mut self.held, later).into_values().flatten());
     }
 
-    /// What may leave, by receiver, each receiver's in order.
+    /// Takes the messages that may be sent, sorted by receiver and in order for each.
     pub fn take(&mut self) -> Vec<Message> {
         let mut out = std::mem::take(&mut self.released);
         for message in self.fresh.drain(..) {
@@ -102,8 +105,15 @@ impl Outbox {
                 self.held.entry(needs).or_default().push(message);
             }
         }
-        // The engine iterates over its peers in the order of a hash table.
+        // raft-rs iterates over its peers in the order of a hash table.
         out.sort_by_key(|m| m.to);
         out
+    }
+
+    /// Asserts the invariants in the module header.
+    pub fn check_invariants(&self) {
+        assert!(self.durable.max(self.newest_vote) <= self.newest, "only emitted persists are durable or hold a vote");
+        let is_outstanding = |number: &u64| self.durable < *number && *number <= self.newest;
+        assert!(self.held.keys().all(is_outstanding), "a held message waits for an outstanding persist");
     }
 }

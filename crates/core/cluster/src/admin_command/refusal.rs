@@ -1,4 +1,4 @@
-//! Why an order is not carried out, in words for whoever gave it.
+//! The reasons for refusing an admin command, worded for the operator.
 
 use super::{NODES_MAX, REPLICAS_MAX};
 use crate::SlotRange;
@@ -8,7 +8,7 @@ use crate::namespace::{CLUSTER_SHARDS_MAX, Layout, NAMESPACES_MAX};
 use crate::role::Role;
 use crate::version::{ClusterVersion, Feature};
 
-/// Why an order is not carried out. Nothing was changed.
+/// Why an admin command was refused. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
     /// There is no such node.
@@ -17,7 +17,7 @@ pub enum Refusal {
     /// There is no such shard.
     #[error("there is no shard {0}")]
     NoShard(u32),
-    /// The record changed since the order was made.
+    /// The shard's record changed after the command was made.
     #[error("the placement of shard {shard} has changed: its epoch is {epoch}")]
     Outdated {
         /// The shard.
@@ -119,15 +119,15 @@ pub enum Refusal {
     /// A node's offset takes the port beyond 65535.
     #[error("port {0} is too high: nodes that share a host take consecutive ports")]
     PortRange(u16),
-    /// Another node is reached there.
+    /// Another node has the address.
     #[error("{address} is an address of node {node}")]
     AddressTaken {
         /// The address.
         address: String,
-        /// Whose it is.
+        /// The node that has it.
         node: u64,
     },
-    /// It may be needed.
+    /// The node's replicas may be needed.
     #[error("node {node} still holds {replicas} replicas; drain it first")]
     StillHolds {
         /// The node.
@@ -135,7 +135,7 @@ pub enum Refusal {
         /// How many shards have a replica there.
         replicas: usize,
     },
-    /// Without it their keys would be gone.
+    /// Removing the node would lose these shards' data.
     #[error("node {node} has the only replica of {}, which would be lost; drain it while it runs", names(.shards))]
     HoldsOnly {
         /// The node.
@@ -143,16 +143,16 @@ pub enum Refusal {
         /// The shards.
         shards: Vec<u32>,
     },
-    /// It may have to help.
+    /// A move in progress may need the node.
     #[error("node {0} holds no replicas, but may be needed until the current moves finish; try again then")]
     MayBeNeeded(u64),
-    /// Nobody comes in without one.
+    /// The cluster requires join tokens.
     #[error("node {0} is new, and needs a token to join: `polder cluster token --node {0}` makes one")]
     TokenNeeded(u64),
-    /// Nobody made it, or a later one took its place.
+    /// The token was never issued, or was replaced.
     #[error("the cluster knows no such token for node {0}; `polder cluster token` makes a new one")]
     TokenUnknown(u64),
-    /// It lets one node in.
+    /// A join token admits one data directory.
     #[error(
         "this token has already admitted node {0}, and is valid for one data_dir: if node {0} lost its data, start \
          it without a token; a new node needs another one, which `polder cluster token` makes"
@@ -164,37 +164,37 @@ pub enum Refusal {
          attempt, the token has leaked. `polder cluster token --node {0}` makes a new one"
     )]
     TokenCertified(u64),
-    /// Nobody came in time.
+    /// The token was not used in time.
     #[error("this token for node {0} has expired; `polder cluster token` makes a new one")]
     TokenExpired(u64),
-    /// Each number is one node's.
+    /// A node or an open join token has the number.
     #[error("node {0} exists, or is joining with another token; a new node needs another ID")]
     NumberTaken(u64),
-    /// Somebody made it by hand.
+    /// The digest is malformed.
     #[error("a token is identified by its SHA-256, in 64 hexadecimal digits")]
     NoDigest,
-    /// There is a limit.
+    /// The limit on unused join tokens is reached.
     #[error("{NODES_MAX} join tokens are unused, which is the limit; wait until one is used or expires")]
     TooManyTokens,
-    /// More would not bear more failures, only cost more.
+    /// The replication factor is out of range.
     #[error("the replication factor must be from 1 to {REPLICAS_MAX}, not {0}")]
     Replicas(u8),
-    /// Everything that is wrong with it.
+    /// The scaling policy is invalid, for these reasons.
     #[error("invalid scaling policy: {}", .0.join("; "))]
     Policy(Vec<String>),
-    /// A node of an earlier version would not know what it means.
+    /// The cluster version does not allow the feature.
     #[error("{} only from cluster version {}; see `polder cluster upgrade`", .0.enables(), *.0 as u32)]
     NotYet(Feature),
-    /// Whoever writes the map has to know what it says.
+    /// The node that writes the map must support the cluster version.
     #[error("the leader of the system shard supports cluster versions up to {latest}, not {0}", latest = ClusterVersion::LATEST)]
     UnknownVersion(ClusterVersion),
-    /// There is a limit.
+    /// The limit on nodes is reached.
     #[error("a cluster has {NODES_MAX} nodes at most")]
     TooManyNodes,
-    /// It has no slots that could go elsewhere.
+    /// Only shards of a sharded namespace can be split or merged.
     #[error("shard {0} does not belong to a sharded namespace")]
     NotSharded(u32),
-    /// One thing after the other.
+    /// A shard takes part in one such operation at a time.
     #[error("shard {0} is being created, split or merged")]
     Splitting(u32),
     /// Both shards need a slot.
@@ -205,10 +205,10 @@ pub enum Refusal {
         /// Its slots.
         slots: SlotRange,
     },
-    /// There is a limit.
+    /// The limit on shards is reached.
     #[error("a namespace has {SHARDS_MAX} shards at most")]
     TooManyShards,
-    /// Nobody could tell whether it founds the new shard for the first time.
+    /// The node's engine ID is unknown, so a repeated bootstrap of the new shard could not be detected.
     #[error("node {0} has been unreachable since the cluster was bootstrapped; try again when it runs")]
     Unaware(u64),
     /// A shard is merged into the one with the slots before its own.
@@ -217,16 +217,16 @@ pub enum Refusal {
     /// There is no such keyspace.
     #[error("there is no etcd namespace {0:?}")]
     NoKeyspace(String),
-    /// Each name is one keyspace's.
+    /// The name is taken.
     #[error("there is an etcd namespace {0:?} already")]
     KeyspaceExists(String),
-    /// It stands in headers, tokens and names of users.
+    /// The name appears in headers, tokens and user names.
     #[error("{0:?} cannot name a namespace: write 1 to {NAME_BYTES_MAX} lower-case letters, digits, - and _")]
     KeyspaceName(String),
     /// Clients that name none use it.
     #[error("the default etcd namespace cannot be deleted")]
     DefaultKeyspace,
-    /// There is a limit.
+    /// The limit on keyspaces is reached.
     #[error("a cluster has {KEYSPACES_MAX} etcd namespaces at most")]
     TooManyKeyspaces,
     /// The replicas would have nowhere to go.
@@ -239,7 +239,7 @@ pub enum Refusal {
         /// Its replication factor.
         replicas: u8,
     },
-    /// What the node holds would have nowhere to go.
+    /// The node's replicas would have nowhere to go.
     #[error(
         "{left} nodes that are not being drained would be left in the regions of namespace {namespace}, whose shards have {replicas} \
          replicas; add a node there first"
@@ -288,7 +288,7 @@ pub enum Refusal {
         "this is not the cluster's current join token for gateways; `polder cluster token --gateways` makes a new one"
     )]
     GatewayTokenUnknown,
-    /// Its time is over.
+    /// The token for gateways has expired.
     #[error("the join token for gateways has expired; `polder cluster token --gateways` makes a new one")]
     GatewayTokenExpired,
     /// Gateways and other nodes have different kinds of join token.
@@ -306,10 +306,10 @@ pub enum Refusal {
         /// The replication factor.
         replicas: usize,
     },
-    /// There is nothing to go on from.
+    /// The shard has no recovery source.
     #[error("no replica of shard {0} is left, and it cannot begin empty; one of its nodes has to come back")]
     NothingLeft(u32),
-    /// What is left could not hold all replicas.
+    /// The remaining nodes could not hold all replicas.
     #[error(
         "{left} nodes that are not being drained would be left for shards of {replicas} replicas; add a node first"
     )]
@@ -322,7 +322,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Whether a node that applies would be refused again, whatever the cluster does meanwhile.
+    /// Whether a joining node would be refused again, however the cluster changes meanwhile.
     #[must_use]
     pub fn is_final(&self) -> bool {
         use Refusal::*;

@@ -29,7 +29,7 @@ pub const CLUSTER_NAMESPACE: NamespaceId = 2;
 pub(crate) const COORDINATION_NAMESPACE: NamespaceId = 3;
 const BUILT_IN: [&str; 4] = ["system", "default", "cluster", "coordination"];
 
-/// Most namespaces of a cluster. Every node holds the whole cluster map, and every change sends all of it.
+/// Limit on the namespaces of a cluster. Every node holds the whole cluster map, and every change rewrites it.
 pub(crate) const NAMESPACES_MAX: usize = 2_048;
 /// No namespace is created that takes the cluster beyond this many shards, for the same reason.
 pub(crate) const CLUSTER_SHARDS_MAX: usize = 8_192;
@@ -119,11 +119,11 @@ impl NamespaceRecord {
     }
 }
 
-/// What can be changed about a namespace. `None` keeps a value, or takes its default at creation.
+/// The changeable settings of a namespace. `None` keeps a value, or takes its default at creation.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NamespaceSettings {
-    /// Replicas of each shard. The default is that of namespace `default`.
+    /// The replication factor. The default is the factor of namespace `default`.
     pub replicas: Option<u8>,
     /// The regions that may hold replicas. Empty means any.
     pub regions: Option<BTreeSet<String>>,
@@ -276,7 +276,7 @@ impl ClusterMap {
     }
 
     /// Gives each keyspace that is a shard of `coordination` its own namespace, with the same policy. Keyspace names were never checked
-    /// against namespaces, so one that is taken gets the suffix `.etcd`. Clients keep using the name of the keyspace.
+    /// against namespaces, so a name that is taken gets the suffix `.etcd`. Clients keep using the name of the keyspace.
     fn promote_keyspaces(&mut self) {
         let Some((shared, policy)) = self.namespace("coordination").map(|(id, record)| (id, record.clone())) else {
             return;

@@ -38,7 +38,7 @@ impl ClusterMap {
         }
     }
 
-    /// Refuses a namespace's port if on any host it is also that of a node or of another namespace.
+    /// Refuses a namespace's port if on any host a node or another namespace uses it.
     pub(super) fn check_port(&self, namespace: NamespaceId) -> Result<(), Refusal> {
         let Some(port) = self.namespaces.get(&namespace).and_then(|record| record.port) else { return Ok(()) };
         let own: Option<BTreeSet<_>> = self.nodes.keys().map(|node| self.namespace_port(namespace, *node)).collect();

@@ -1,6 +1,6 @@
-//! Which shard is merged next: a cold one into a cold neighbour.
+//! Chooses the next merge: a cold shard into a cold neighbour.
 //!
-//! Cold is less than a quarter of what a shard is split for, so what was merged is not split again before it has doubled.
+//! A cold shard is below a quarter of the split thresholds, so a merged shard must double before it is split again.
 
 use super::{Load, Planner, Rules, Step};
 use crate::admin_command::AdminCommand;
@@ -9,15 +9,15 @@ use crate::namespace::{Layout, NamespaceId};
 use crate::version::Feature;
 use stdx::ShardId;
 
-/// Keys and values of a shard that can be merged into another one, in bytes: they are one entry of its log, for which both stand still.
+/// Limit on the bytes of keys and values in a merge. They travel as one log entry, for which both shards pause.
 pub const MERGE_BYTES_MAX: usize = 16 << 20;
-/// A cold shard takes less than so many bytes on disk, where they are compressed.
+/// A cold shard takes fewer bytes on disk, where they are compressed.
 const COLD_BYTES: u64 = MERGE_BYTES_MAX as u64 / 4;
-/// And it answers fewer requests in a second.
+/// A cold shard serves fewer requests per second.
 const COLD_RATE: u64 = 100;
 
 impl Load {
-    /// Whether the shard weighs nothing for any rule. Its leader does not speak of it then: idle shards cost no messages.
+    /// Whether the load is negligible for every rule. The leader then does not report it, so idle shards cost no messages.
     #[must_use]
     pub fn is_cold(&self, rules: &Rules) -> bool {
         let is_below = |amount: u64, cold: u64, split: u64| amount < cold && (split == 0 || amount * 4 < split);

@@ -6,10 +6,13 @@ use crate::map::{ClusterMap, ShardRecord};
 
 /// Removes the gateways that have been unreachable for `Rules::repair_after`. That moves no data, so neither a pause nor other moves delay it.
 pub(super) fn remove_dead_gateways(map: &ClusterMap, seen: Seen<'_>, rules: &Rules) -> impl Iterator<Item = Step> {
-    let dead = seen.silent.iter().filter(|(node, silent)| map.is_gateway(**node) && **silent >= rules.repair_after);
-    dead.map(|(node, silent)| Step {
+    let dead = seen
+        .unreachable
+        .iter()
+        .filter(|(node, unreachable)| map.is_gateway(**node) && **unreachable >= rules.repair_after);
+    dead.map(|(node, unreachable)| Step {
         order: AdminCommand::RemoveNode { node: *node },
-        reason: format!("gateway {node} has been unreachable for {} s and is removed", silent.as_secs()),
+        reason: format!("gateway {node} has been unreachable for {} s and is removed", unreachable.as_secs()),
     })
 }
 

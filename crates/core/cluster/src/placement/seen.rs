@@ -1,4 +1,4 @@
-//! What placement goes by besides the cluster map.
+//! The inputs of placement besides the cluster map.
 
 use super::Load;
 use crate::message::Eligibility;
@@ -11,14 +11,14 @@ use std::time::Duration;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Disk {
-    /// It has no room.
+    /// It has no free space.
     Full,
-    /// A write to it does not end.
+    /// A write to it has stalled.
     Stalled,
 }
 
 impl Disk {
-    /// What is wrong with the disk of a node that says this of itself.
+    /// The disk fault that a node's reported eligibility implies.
     #[must_use]
     pub fn of(eligibility: Eligibility) -> Option<Disk> {
         match eligibility {
@@ -39,27 +39,28 @@ impl fmt::Display for Disk {
     }
 }
 
-/// What a node knows of all nodes and shards. The leader of the system shard plans by its own, and gives it to whoever shows the plan.
+/// A node's view of all nodes and shards. The leader of the system shard plans by its own view, and serves it to nodes that show
+/// the plan.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ClusterView {
-    /// For how long nodes have not been heard; those that it does not name are heard.
+    /// The unreachable nodes, each with the time since it was last heard.
     pub silent: BTreeMap<u64, Duration>,
     /// Nodes whose disk takes no replica.
     pub disks: BTreeMap<u64, Disk>,
     /// By node, the shards for whose new replicas it has recently lacked disk space.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub no_space: BTreeMap<u64, BTreeSet<u32>>,
-    /// What was measured of shards. Those that are cold (`Load::is_cold`) are missing.
+    /// The measured loads of shards. Cold shards (`Load::is_cold`) are omitted.
     pub loads: BTreeMap<u32, Load>,
-    /// Whether every leader has had the time to measure and to say so since anything changed. Until then a shard that is missing may be
-    /// anything.
+    /// Whether every leader has had time to measure and report since the last change. Until then, an omitted shard may have any
+    /// load.
     pub measured: bool,
 }
 
-/// The parts of a `ClusterView`. Who knows only for how long some nodes are silent may say just that.
+/// A borrowed `ClusterView`. It can also be made from the unreachable nodes alone.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
-    pub(super) silent: &'a BTreeMap<u64, Duration>,
+    pub(super) unreachable: &'a BTreeMap<u64, Duration>,
     pub(super) disks: &'a BTreeMap<u64, Disk>,
     pub(super) no_space: &'a BTreeMap<u64, BTreeSet<u32>>,
     pub(super) loads: &'a BTreeMap<u32, Load>,
@@ -67,9 +68,9 @@ pub struct Seen<'a> {
 }
 
 impl Seen<'_> {
-    /// Whether a node confirms no entry at the moment: it is silent, or its disk is stalled.
+    /// Whether a node cannot acknowledge entries at the moment: it is unreachable, or its disk is stalled.
     pub(super) fn is_away(&self, node: u64) -> bool {
-        self.silent.contains_key(&node) || self.disks.get(&node) == Some(&Disk::Stalled)
+        self.unreachable.contains_key(&node) || self.disks.get(&node) == Some(&Disk::Stalled)
     }
 
     /// Whether a node has recently lacked the disk space for a replica of this shard.
@@ -79,17 +80,17 @@ impl Seen<'_> {
 }
 
 impl<'a> From<&'a ClusterView> for Seen<'a> {
-    fn from(ClusterView { silent, disks, no_space, loads, measured }: &'a ClusterView) -> Seen<'a> {
-        Seen { silent, disks, no_space, loads, measured: *measured }
+    fn from(ClusterView { silent: unreachable, disks, no_space, loads, measured }: &'a ClusterView) -> Seen<'a> {
+        Seen { unreachable, disks, no_space, loads, measured: *measured }
     }
 }
 
 impl<'a> From<&'a BTreeMap<u64, Duration>> for Seen<'a> {
-    fn from(silent: &'a BTreeMap<u64, Duration>) -> Seen<'a> {
+    fn from(unreachable: &'a BTreeMap<u64, Duration>) -> Seen<'a> {
         static NO_DISKS: BTreeMap<u64, Disk> = BTreeMap::new();
         static ALL_FIT: BTreeMap<u64, BTreeSet<u32>> = BTreeMap::new();
         static NO_LOADS: BTreeMap<u32, Load> = BTreeMap::new();
-        Seen { silent, disks: &NO_DISKS, no_space: &ALL_FIT, loads: &NO_LOADS, measured: false }
+        Seen { unreachable, disks: &NO_DISKS, no_space: &ALL_FIT, loads: &NO_LOADS, measured: false }
     }
 }
 
@@ -99,11 +100,11 @@ mod tests {
 
     #[test]
     fn golden_json() {
-        let (silent, disks) = ([(3, Duration::from_secs(7))].into(), [(1, Disk::Full), (2, Disk::Stalled)].into());
-        let survey = ClusterView { silent, disks, ..ClusterView::default() };
+        let (unreachable, disks) = ([(3, Duration::from_secs(7))].into(), [(1, Disk::Full), (2, Disk::Stalled)].into());
+        let view = ClusterView { silent: unreachable, disks, ..ClusterView::default() };
         let golden =
             r#"{"silent":{"3":{"secs":7,"nanos":0}},"disks":{"1":"full","2":"stalled"},"loads":{},"measured":false}"#;
-        assert_eq!(serde_json::to_string(&survey).unwrap(), golden);
-        assert_eq!(serde_json::from_str::<ClusterView>(golden).unwrap(), survey);
+        assert_eq!(serde_json::to_string(&view).unwrap(), golden);
+        assert_eq!(serde_json::from_str::<ClusterView>(golden).unwrap(), view);
     }
 }

@@ -19,7 +19,7 @@ impl Planner<'_> {
         shard.newcomers().find(|node| self.seen.lacks_space(*node, id))
     }
 
-    /// The best node for one more replica, or else one that has lacked space only for other shards.
+    /// The best node for one more replica, or else a node that has lacked space only for other shards.
     pub(super) fn best_or_last_resort(&self, id: u32, namespace: NamespaceId, others: &[u64]) -> Option<u64> {
         let untried = self.short_of_space.iter().copied().filter(|node| !self.seen.lacks_space(*node, id));
         self.best(namespace, others).or_else(|| self.best_of(untried, namespace, others))

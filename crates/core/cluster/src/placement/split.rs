@@ -1,7 +1,7 @@
-//! Which shard is split next: one that holds too much, or is asked too much for one leader.
+//! Chooses the next split: a shard with too much data, or too many requests for one leader.
 //!
-//! This comes to an end by itself. No split is undone while it is needed, each leaves at most three quarters in either shard, and what was measured counts
-//! for the slots that the shard had then: both halves are measured anew before either is split again.
+//! Splitting converges. No split is undone while it is needed, and each leaves at most three quarters in either shard. A
+//! measurement holds only for the slots that it covered, so both halves are measured again before either is split.
 
 use super::{Planner, Rules, Step};
 use crate::admin_command::AdminCommand;
@@ -11,19 +11,19 @@ use crate::{SlotRange, map::SlotRangeForm};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
-/// A namespace has no more shards than this for each node because of splits by rule: further leaders would spread nothing.
+/// Automatic splits stop at this many shards of a namespace per node: further leaders would spread no load.
 const SHARDS_PER_NODE: usize = 64;
 
-/// An amount, and the slot from which on there is about half of it; `None` where no slot leaves a quarter of it on either side.
+/// An amount, and the slot that about halves it; `None` if no slot leaves a quarter on either side.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Measured {
-    /// How much there is.
+    /// The total.
     pub amount: u64,
     /// The first slot of the second half.
     pub half: Option<u16>,
 }
 
-/// What the leader of a shard measures of it.
+/// A shard's load, as its leader measures it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Load {
     /// The slots that it has.
@@ -36,7 +36,7 @@ pub struct Load {
 }
 
 impl Measured {
-    /// By how many hundredths of the limit it is above, and where it can be halved; a limit of 0 is none.
+    /// The excess over `limit` in percent, and the slot to split at. A limit of 0 means none.
     fn excess(self, limit: u64) -> Option<(u64, u16)> {
         let above = self.amount.checked_sub(limit).filter(|above| limit > 0 && *above > 0)?;
         Some((above.saturating_mul(100) / limit, self.half?))
@@ -44,7 +44,7 @@ impl Measured {
 }
 
 impl Load {
-    /// Whether the rules want a shard with this load to be split: by how much it is too much, at which slot, and why.
+    /// If the rules split a shard with this load: the excess in percent, the slot, and the reason.
     #[must_use]
     pub fn excess(&self, rules: &Rules) -> Option<(u64, u16, String)> {
         let Load { size, rate, .. } = self;
@@ -67,9 +67,9 @@ impl Planner<'_> {
             return None;
         }
         let most = SHARDS_PER_NODE * self.map.data_nodes().count();
-        let has_room = |s: &ShardRecord| shards.values().filter(|o| o.namespace == s.namespace).count() < most;
+        let is_below_limit = |s: &ShardRecord| shards.values().filter(|o| o.namespace == s.namespace).count() < most;
         let wanted = self.seen.loads.iter().filter_map(|(id, load)| {
-            let shard = shards.get(id).filter(|s| s.slots == load.slots && has_room(s) && self.has_majority(s));
+            let shard = shards.get(id).filter(|s| s.slots == load.slots && is_below_limit(s) && self.has_majority(s));
             shard.and_then(|_| load.excess(self.rules)).map(|(above, at, why)| (above, Reverse(*id), at, why))
         });
         let (_, Reverse(shard), at, why) = wanted.max()?;

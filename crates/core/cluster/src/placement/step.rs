@@ -1,5 +1,4 @@
-//! A step of a plan, and what is remembered of it. Its reason goes into the cluster map with the change itself: so every node can tell
-//! it, whoever leads later.
+//! A step of a plan. Its reason is stored in the cluster map with the change, so every node can report it after a leader change.
 
 use crate::admin_command::{AdminCommand, latest};
 use crate::map::ClusterMap;
@@ -8,15 +7,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stdx::WallMs;
 
-/// Steps that the map remembers. Each makes every copy of it longer by a line; the logs of its leaders have all of them.
+/// Limit on the steps in the map. Each adds a line to every copy of the map; the leaders' logs have all of them.
 const DECIDED_MAX: usize = 16;
 
-/// A change and why.
+/// A change and its reason.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Step {
-    /// What to do.
+    /// The change.
     pub order: AdminCommand,
-    /// For whoever asks.
+    /// The reason, for operators.
     pub reason: String,
 }
 
@@ -30,10 +29,10 @@ pub struct Decided {
 }
 
 impl Step {
-    /// As `crate::carry_out` does with an order; the new map remembers the reason.
+    /// As `crate::carry_out`, and records the reason in the new map.
     ///
     /// # Errors
-    /// As there.
+    /// As `crate::carry_out`.
     pub fn carry_out(
         &self,
         stored: Option<&[u8]>,

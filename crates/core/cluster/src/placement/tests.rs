@@ -9,7 +9,7 @@ const LONG: Duration = Duration::from_secs(60);
 /// replicas that moved.
 fn settle<'a>(map: &mut ClusterMap, seen: impl Into<Seen<'a>>) -> usize {
     let (rules, seen) = (Rules::default(), seen.into());
-    let silent = seen.silent;
+    let silent = seen.unreachable;
     let can_lead = |nodes: &[u64]| nodes.iter().filter(|n| !silent.contains_key(n)).count() * 2 > nodes.len();
     let mut moves = 0;
     for _ in 0..1_000 {
@@ -175,7 +175,7 @@ fn of_too_many_replicas_one_of_several_in_a_zone_goes() {
     assert!(moves <= map.shards.len() + 1, "{moves} moves: none is made again in the zone that lost it");
 }
 
-/// These nodes are dead, and the disk of one takes nothing.
+/// These nodes are dead, and the disk of another is full or stalled.
 fn troubled(dead: &[u64], node: u64, disk: Disk) -> ClusterView {
     let silent = dead.iter().map(|id| (*id, LONG)).collect();
     ClusterView { silent, disks: [(node, disk)].into(), ..ClusterView::default() }
@@ -337,7 +337,7 @@ fn shards_without_a_majority_say_whom_they_miss() {
     assert!(told(&map, &[4]).is_empty());
     assert_eq!(told(&map, &[4, 5]), [(vec![4, 5], vec![4, 5], 1)]);
     assert_eq!(told(&map, &[3, 4, 5])[1], (vec![4], vec![3, 4, 5], 2));
-    // Newcomers have no say before they have arrived.
+    // New replicas do not vote before the move has finished.
     map = map.after(&AdminCommand::Place { shard: 4, replicas: vec![3, 1, 2], epoch: 1 }).unwrap().unwrap();
     assert_eq!(told(&map, &[4, 5]), [(vec![4, 5], vec![4, 5], 1)]);
 }
@@ -473,12 +473,12 @@ fn the_system_shard_has_one_three_and_five_members_as_nodes_come() {
 fn a_namespace_stays_in_its_regions_also_where_that_costs_a_replica() {
     let mut map = map(&[""; 6]);
     map.nodes.iter_mut().for_each(|(id, node)| node.region = if *id > 3 { "eu" } else { "us" }.into());
-    let reside = |region: &str| AdminCommand::ConstrainRegions {
+    let constrain_regions = |region: &str| AdminCommand::ConstrainRegions {
         namespace: "cluster".into(),
         regions: [region.to_owned()].into(),
     };
-    assert_eq!(map.after(&reside("mars")), Err(crate::Refusal::TooFewInRegions { nodes: 0, replicas: 3 }));
-    map = after(&map, reside("eu"));
+    assert_eq!(map.after(&constrain_regions("mars")), Err(crate::Refusal::TooFewInRegions { nodes: 0, replicas: 3 }));
+    map = after(&map, constrain_regions("eu"));
     let dead = BTreeMap::from([(6, LONG)]);
     for silent in [&BTreeMap::new(), &dead] {
         settle(&mut map, silent);
@@ -489,7 +489,7 @@ fn a_namespace_stays_in_its_regions_also_where_that_costs_a_replica() {
     assert_eq!(map.after(&place), Err(crate::Refusal::OutsideRegions(1)));
 }
 
-/// What leaders say of the sharded namespace: bytes, and requests in a second.
+/// The reported loads of the sharded namespace: bytes, and requests per second.
 fn weights(map: &ClusterMap, mut of: impl FnMut(&ShardRecord) -> (u64, u64)) -> BTreeMap<u32, Load> {
     let measured = |amount| Measured { amount, half: None };
     let load = |slots, (size, rate)| Load { slots, size: measured(size), rate: measured(rate) };

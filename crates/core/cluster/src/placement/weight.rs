@@ -1,16 +1,16 @@
-//! Nodes that hold equally many shards may still hold unequal data, or answer unequal requests. Then a heavy node gives a heavy shard to a
-//! light node, and takes a light one for it, so that the counts stay as they are.
+//! Balances bytes and requests among nodes with equal shard counts. A heavy node swaps a heavy shard for a light node's light
+//! shard, so the counts stay the same.
 //!
-//! This comes to an end by itself: each exchange closes at least a quarter of the gap between the two, and small gaps are left.
+//! This converges: each swap closes at least a quarter of the gap between the two nodes, and small gaps are tolerated.
 
 use super::{Load, Planner, Step, led_by, place, swapped};
 use crate::map::ShardRecord;
 use crate::namespace::{Layout, NamespaceId};
 
-/// A gap is left alone that is less than one part in so many of what the heavier node has.
+/// A gap is tolerated if it is below the heavier node's total divided by this.
 const TOLERATED_ONE_IN: u64 = 5;
 
-/// What is evened out.
+/// The quantity to balance.
 #[derive(Clone, Copy)]
 enum Weight {
     /// Requests in a second, which weigh on the leader.
@@ -42,7 +42,7 @@ impl Weight {
         }
     }
 
-    fn told(self, amount: u64) -> String {
+    fn describe(self, amount: u64) -> String {
         match self {
             Weight::Requests => format!("serves {amount} requests a second"),
             Weight::Bytes => format!("holds {} MiB", amount >> 20),
@@ -51,7 +51,7 @@ impl Weight {
 }
 
 impl Planner<'_> {
-    /// The two halves of an exchange. Leaders come first: they cost no data.
+    /// The two steps of a swap. Leaders come first, because they move no data.
     pub(super) fn weigh(&self) -> Option<[Step; 2]> {
         let weights = [Some(Weight::Requests), (self.rules.moves_max >= 2).then_some(Weight::Bytes)];
         let mut sharded = self.map.namespaces.iter().filter(|(_, namespace)| namespace.layout == Layout::Sharded);
@@ -59,7 +59,7 @@ impl Planner<'_> {
     }
 
     fn even_out(&self, namespace: NamespaceId, weight: Weight) -> Option<[Step; 2]> {
-        let total = |node: u64| self.borne(namespace, weight, node).map(|(amount, ..)| amount).sum::<u64>();
+        let total = |node: u64| self.weighted_shards(namespace, weight, node).map(|(amount, ..)| amount).sum::<u64>();
         let able = self.usable.iter().filter(|node| self.map.may_hold(**node, namespace));
         let mut nodes: Vec<(u64, u64)> = able.map(|node| (total(*node), *node)).collect();
         nodes.sort_unstable();
@@ -67,14 +67,15 @@ impl Planner<'_> {
         let is_far = |least: u64| most - least >= weight.gap_min().max(most / TOLERATED_ONE_IN);
         nodes.into_iter().take_while(|(least, _)| is_far(*least)).find_map(|(least, light)| {
             let movable = |from: u64, to: u64| {
-                let borne = self.borne(namespace, weight, from);
-                borne.filter_map(move |(amount, id, shard)| Some((amount, id, self.shifted(weight, shard, from, to)?)))
+                let weighted_shards = self.weighted_shards(namespace, weight, from);
+                weighted_shards
+                    .filter_map(move |(amount, id, shard)| Some((amount, id, self.shifted(weight, shard, from, to)?)))
             };
             let gap = most - least;
             let back = movable(light, heavy).min()?;
             let gap_after = |amount: u64| gap.abs_diff(2 * amount.saturating_sub(back.0));
             let forth = movable(heavy, light).min_by_key(|(amount, ..)| gap_after(*amount))?;
-            let (has, gets) = (weight.told(most), weight.told(least));
+            let (has, gets) = (weight.describe(most), weight.describe(least));
             let reason =
                 format!("node {heavy} {has} and node {light} {gets}; they exchange shards {} and {}", forth.1, back.1);
             let step = |(_, id, replicas)| place(id, &self.map.shards[&id], replicas, reason.clone());
@@ -82,8 +83,8 @@ impl Planner<'_> {
         })
     }
 
-    /// The shards that weigh on a node, each with how much.
-    fn borne(
+    /// The shards that weigh on a node, each with its weight.
+    fn weighted_shards(
         &self,
         namespace: NamespaceId,
         weight: Weight,
@@ -93,7 +94,7 @@ impl Planner<'_> {
         own.map(move |(id, shard)| (self.seen.loads.get(&id.0).map_or(0, |load| weight.of(load)), id.0, shard))
     }
 
-    /// The replicas with which a shard weighs on `to` instead of `from`, if no other rule is against them.
+    /// The replicas after a shard's weight moves from `from` to `to`, if the other rules allow that.
     fn shifted(&self, weight: Weight, shard: &ShardRecord, from: u64, to: u64) -> Option<Vec<u64>> {
         if shard.moving || !self.has_majority(shard) {
             return None;

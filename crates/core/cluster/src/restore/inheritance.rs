@@ -1,6 +1,6 @@
 //! What a cluster inherits when it restores all of another cluster's backup, and how it recognises a rollback.
 //!
-//! The settings arrive with the publication, so they are as recent as the data. Those of this cluster win over the backup's.
+//! The settings arrive with the publication, so they are as recent as the data. This cluster's settings win over the backup's.
 
 use crate::admin_command::Refusal;
 use crate::map::ClusterMap;

@@ -50,7 +50,7 @@ pub struct Standby {
 pub struct Follower {
     /// A random number.
     pub id: u64,
-    /// One more than that of its predecessor, from 1.
+    /// One more than its predecessor's, from 1.
     pub epoch: u32,
     /// The `Backups::source` of the cluster that it follows.
     pub source: u64,

@@ -60,8 +60,8 @@ fn carries(policy: &Policy, size: usize, total: &Load) -> bool {
         && fits(total.requests, policy.requests_per_second as f64)
 }
 
-/// Whatever the policy and the load: a steady load moves the number of nodes in one direction, and then it rests.
-/// Whoever leaves is spared by the others.
+/// For any policy, a steady load moves the number of nodes in one direction, and then it rests. The remaining nodes can carry the
+/// load.
 #[test]
 fn a_steady_load_finds_its_size_and_keeps_it() {
     let mut rng = Rng::new(6);
@@ -72,7 +72,7 @@ fn a_steady_load_finds_its_size_and_keeps_it() {
         let mut size = rng.range(1, policy.nodes_max as u64 + 1) as usize;
         let (mut history, mut changed_at) = (History::default(), None::<Duration>);
         let (mut grew, mut shrank) = (false, false);
-        // The data of whoever leaves have to fit, whatever the policy looks at.
+        // A removed node's data has to fit, whatever the policy's targets are.
         let disk_percent = if policy.disk_percent == 0 { DISK_PERCENT_MAX } else { policy.disk_percent };
         let strict = Policy { disk_percent, ..policy };
         for minute in 0..1_000 {

@@ -2,7 +2,7 @@
 
 use super::leave::Leave;
 use super::{Group, RECENT_BYTES, Role};
-use crate::check::{Here, check};
+use crate::check::{LocalState, check};
 use crate::convert::{entry_from_raft, hard_state_from_raft, message_to_raft, snapshot_from_raft};
 use crate::error::StepError;
 use crate::log::OlderEntries;
@@ -12,25 +12,25 @@ use raft::eraftpb::{self, MessageType};
 use std::time::Duration;
 use stdx::{Mono, NodeId};
 
-/// Entries decided and not applied with which a replica may still campaign.
+/// The most committed but unapplied entries with which a replica may campaign.
 const BACKLOG_MAX: u64 = 1 << 14;
 
-/// No leader is protected for longer because it asks for it, in milliseconds.
+/// The longest vote guard that a leader can request, in milliseconds.
 const GUARD_ASKED_MAX: i64 = 60_000;
 
 impl<L: OlderEntries> Group<L> {
-    /// Time has passed: campaigns, heartbeats, gives up. Call it at any rate; the configured tick is a good one.
+    /// Advances the timers for elections, heartbeats and timeouts. Call it at any rate; the configured tick is a good one.
     pub fn tick(&mut self, now: Mono) {
         self.clock.observe(now);
-        if self.is_fenced() {
+        if self.has_log_fault() {
             return;
         }
-        if self.asleep {
+        if self.hibernating {
             self.clock.skip();
             return;
         }
         self.clock.count();
-        self.tick_newcomer();
+        self.tick_joiner();
         self.tick_recovery();
         self.tick_quarantine();
         if self.is_leader() { self.tick_leader() } else { self.tick_follower() }
@@ -59,14 +59,14 @@ impl<L: OlderEntries> Group<L> {
             }
         }
         if self.clock.since_heartbeat >= self.config.heartbeat {
-            // The rest counts for the next one, but a long pause causes no burst.
+            // The remainder carries over, up to one tick, so that a long pause causes no burst.
             let rest = self.clock.since_heartbeat - self.config.heartbeat;
             self.clock.since_heartbeat = rest.min(self.config.tick);
             self.run(|raw| raw.ping());
         }
         let committed = self.commit_index();
-        if committed > self.commit_told {
-            self.commit_told = committed;
+        if committed > self.commit_sent {
+            self.commit_sent = committed;
             self.run(|raw| raw.raft.bcast_append());
         }
     }
@@ -79,14 +79,14 @@ impl<L: OlderEntries> Group<L> {
         }
     }
 
-    /// A campaign needs the right to vote, and nobody to whom this replica owes patience.
+    /// A campaign needs an eligible voter whose vote guard has expired.
     fn can_campaign(&self) -> bool {
-        self.is_fit_to_lead() && self.raw.raft.promotable() && !self.clock.is_guarded()
+        self.is_eligible() && self.raw.raft.promotable() && !self.clock.is_guarded()
     }
 
-    /// Also when leadership is handed to it, a leader needs a log that is durable to its end, and to have applied nearly
-    /// everything: it could not serve before, and the engine reads all of the rest to look for membership changes.
-    fn is_fit_to_lead(&self) -> bool {
+    /// A new leader, also by transfer, needs a fully durable log and a small apply backlog: it cannot serve until it has caught
+    /// up, and raft-rs scans the backlog for membership changes.
+    fn is_eligible(&self) -> bool {
         let backlog = self.commit_index() - self.applied_index();
         self.may_campaign && self.is_log_durable() && backlog <= BACKLOG_MAX
     }
@@ -96,8 +96,8 @@ impl<L: OlderEntries> Group<L> {
         log.persisted == log.last_index() && log.unstable_snapshot().is_none()
     }
 
-    /// A message arrived. `now` must have been read after it arrived: an earlier reading would shorten the time for which
-    /// this replica protects the sender's lease.
+    /// Processes a message. `now` must have been read after it arrived: an earlier reading would shorten the vote guard that
+    /// protects the sender's lease.
     ///
     /// # Errors
     /// When it was not processed. Apart from `LogLost` and `Fenced`, that is as if it had been lost.
@@ -107,27 +107,28 @@ impl<L: OlderEntries> Group<L> {
             return Err(StepError::Fenced(fault));
         }
         if self.is_joining() && message.kind == MessageKind::Heartbeat {
-            // The leader counts on what an earlier life confirmed, until it hears that this one holds nothing.
+            // Until it gets `Joining`, the leader relies on the acknowledgements of an earlier incarnation.
             message.commit = message.commit.min(self.last_index());
         }
-        let here = Here { id: self.config.id, term: self.term(), is_leader: self.is_leader(), last: self.last_index() };
+        let here =
+            LocalState { id: self.config.id, term: self.term(), is_leader: self.is_leader(), last: self.last_index() };
         check(&message, &here)?;
         self.wake(now);
         match message.kind {
             MessageKind::Joining => {
-                self.heard_newcomer(&message);
+                self.handle_joining(&message);
                 return Ok(());
             }
             MessageKind::Leaving => {
-                self.heard_leaving(message);
+                self.handle_leaving(message);
                 return Ok(());
             }
             MessageKind::Repair => {
-                self.heard_quarantined(message.from);
+                self.handle_repair(message.from);
                 return Ok(());
             }
             MessageKind::Released => {
-                self.heard_released(&message);
+                self.handle_released(&message);
                 return Ok(());
             }
             MessageKind::Append | MessageKind::Heartbeat | MessageKind::Snapshot => self.leave = Leave::Stays,
@@ -141,8 +142,8 @@ impl<L: OlderEntries> Group<L> {
         let awaits_commit =
             kind == MessageKind::AppendResponse && message.priority > 0 && message.commit < message.index;
         if kind == MessageKind::RequestPreVoteResponse && message.reject && term < self.term() {
-            // The engine drops refusals from lower terms, and with them the news of what is decided. A replica that needs the
-            // vote of one with a lower term and a longer log, which is no voter any more, would wait for ever.
+            // raft-rs drops rejections from lower terms, and with them their commit index. A replica would then wait forever for
+            // the vote of a former voter with a lower term and a longer log.
             message.term = self.term();
         }
         let mark = self.outbox.mark();
@@ -160,7 +161,7 @@ impl<L: OlderEntries> Group<L> {
                 self.clock.heard_leader(asked);
                 self.recover_at = None;
                 self.echo(mark, from, sent_at);
-                self.after_leader_spoke(from, pair, mark);
+                self.after_leader_message(from, pair, mark);
             }
             MessageKind::AppendResponse | MessageKind::HeartbeatResponse if of_this_term && self.is_leader() => {
                 self.lease.echoed(from, sent_at, self.clock.now);
@@ -174,27 +175,27 @@ impl<L: OlderEntries> Group<L> {
         Ok(())
     }
 
-    /// Whether the engine must not see a message.
+    /// Whether raft-rs must not see a message.
     fn ignores(&self, message: &Message) -> bool {
-        if self.is_kept_from_newcomer(message) || self.is_of_earlier_life(message) {
+        if self.is_ignored_while_joining(message) || self.is_from_earlier_incarnation(message) {
             return true;
         }
         match message.kind {
-            // The engine checks this only for higher terms, and counts it in ticks.
+            // raft-rs checks this only for higher terms, and counts it in ticks.
             MessageKind::RequestVote | MessageKind::RequestPreVote => {
                 let bypasses = message.context.as_ref() == raft::CAMPAIGN_TRANSFER;
                 message.term >= self.term() && !bypasses && self.is_guarded()
             }
-            // Votes are asked for when the log is durable; the engine counts on that when it is elected.
+            // A campaign starts with a durable log, and raft-rs relies on that when it wins.
             MessageKind::RequestVoteResponse | MessageKind::RequestPreVoteResponse => !self.is_log_durable(),
-            MessageKind::TimeoutNow => !self.is_fit_to_lead() || self.is_quarantined(),
-            // The engine would forward it, and does not survive that for messages from outside.
+            MessageKind::TimeoutNow => !self.is_eligible() || self.is_quarantined(),
+            // raft-rs would forward it, which panics for a message from a peer.
             MessageKind::TransferLeader => !self.is_leader(),
             _ => false,
         }
     }
 
-    /// Whether this replica owes a leader, possibly itself, not to help elect another one.
+    /// Whether a vote guard protects a leader, possibly this replica.
     fn is_guarded(&self) -> bool {
         if self.clock.is_guarded() {
             return true;
@@ -206,13 +207,13 @@ impl<L: OlderEntries> Group<L> {
         self.clock.now < confirmed.max(self.lease.since()) + self.config.vote_guard
     }
 
-    /// Whether somebody waits for what this replica applies, though it may not lead. Followers learn what is committed with the next
-    /// entries, or at the leader's next tick; eager ones at once, for a message more.
+    /// Sets whether requests wait for this replica to apply entries even as a follower. Followers learn the commit index with the
+    /// next append or at the leader's next tick; eager followers learn it at once, for one more message.
     pub fn set_eager(&mut self, is_eager: bool) {
         self.is_eager = is_eager;
     }
 
-    /// Gives the leader its stamp back in the answers since `mark`, and says whether this replica is eager.
+    /// Adds the leader's stamp and this replica's eager flag to the responses queued since `mark`.
     fn echo(&mut self, mark: usize, leader: NodeId, sent_at: u64) {
         let (term, is_eager) = (self.term(), self.is_eager);
         for answer in self.outbox.fresh_since(mark) {
@@ -224,11 +225,11 @@ impl<L: OlderEntries> Group<L> {
         }
     }
 
-    /// Everything in the persist of that number, and all before it, is durable. What depended on it is in the next `ready`.
+    /// Reports that all persists up to `number` are durable. Output that depended on them is in the next `ready`.
     pub fn persisted(&mut self, number: u64, now: Mono) {
         self.clock.observe(now);
         self.outbox.durable(number);
-        if self.is_fenced() {
+        if self.has_log_fault() {
             return;
         }
         self.run(|raw| raw.on_persist_ready(number));
@@ -241,20 +242,20 @@ impl<L: OlderEntries> Group<L> {
         self.trim();
     }
 
-    /// The state machine contains everything up to `index`, which was handed out as committed. Membership entries must have
+    /// Reports that the state machine has applied up to `index`, which was emitted as committed. Membership entries must have
     /// gone through `apply_membership` before.
     pub fn applied(&mut self, index: u64) {
         assert!(index <= self.emitted, "{index} is reported applied, but only {} was handed out", self.emitted);
-        if index <= self.applied_index() || self.is_fenced() {
+        if index <= self.applied_index() || self.has_log_fault() {
             return;
         }
         self.run(|raw| raw.advance_apply_to(index));
         self.trim();
     }
 
-    /// The log begins after `index`, which is applied and durably part of the state machine: older entries are gone.
+    /// Truncates the log up to `index`, which must be applied and durable in the state machine.
     pub fn compact(&mut self, index: u64, term: u64) {
-        if index <= self.start().0 || self.is_fenced() {
+        if index <= self.start().0 || self.has_log_fault() {
             return;
         }
         assert!(
@@ -263,7 +264,7 @@ impl<L: OlderEntries> Group<L> {
             self.applied_index()
         );
         self.raw.mut_store().compact(index, term);
-        self.check_invariants();
+        self.assert_indexes();
     }
 
     fn trim(&mut self) {
@@ -272,24 +273,24 @@ impl<L: OlderEntries> Group<L> {
         self.raw.mut_store().trim(limit, RECENT_BYTES);
     }
 
-    /// What is to be done. Call it until there is nothing; act on every one in order.
+    /// The next batch of output. Call it until it returns `None`, and process the batches in order.
     pub fn ready(&mut self, now: Mono) -> Option<Ready> {
         self.clock.observe(now);
-        if self.is_fenced() {
+        if self.has_log_fault() {
             return None;
         }
         self.send_appends();
-        self.tell_eager();
+        self.notify_eager();
         self.begin_round();
         self.ask_for_rejoined();
-        let rejoined = std::mem::take(&mut self.rejoined_news);
+        let rejoined = std::mem::take(&mut self.rejoined_unreported);
         let mut ready = Ready { snapshot_wanted: self.snapshots_to_ask(), rejoined, ..Ready::default() };
-        let told = (self.role(), self.term(), self.leader());
-        ready.role_changed = told != self.told;
-        let engine_has_work = self.raw.has_ready();
+        let reported = (self.role(), self.term(), self.leader());
+        ready.role_changed = reported != self.reported;
+        let raft_has_work = self.raw.has_ready();
         let has_results = self.barriers.has_results() || !self.outbox.is_empty();
-        if self.is_fenced()
-            || !(engine_has_work
+        if self.has_log_fault()
+            || !(raft_has_work
                 || has_results
                 || ready.role_changed
                 || !ready.snapshot_wanted.is_empty()
@@ -297,11 +298,11 @@ impl<L: OlderEntries> Group<L> {
         {
             return None;
         }
-        self.told = told;
-        if engine_has_work {
-            self.take_engine_ready(&mut ready);
+        self.reported = reported;
+        if raft_has_work {
+            self.take_raft_ready(&mut ready);
         }
-        if self.is_fenced() {
+        if self.has_log_fault() {
             return None;
         }
         (ready.barriers, ready.barriers_lost) = self.barriers.take_results();
@@ -315,11 +316,11 @@ impl<L: OlderEntries> Group<L> {
                 (message.sent_at, message.priority) = (self.clock.now.0, guard);
             }
         }
-        self.check_invariants();
+        self.assert_indexes();
         Some(ready)
     }
 
-    fn take_engine_ready(&mut self, out: &mut Ready) {
+    fn take_raft_ready(&mut self, out: &mut Ready) {
         let mut ready = self.raw.ready();
         for state in ready.take_read_states() {
             self.barriers.complete(&state.request_ctx, state.index);
@@ -336,7 +337,7 @@ impl<L: OlderEntries> Group<L> {
         }
     }
 
-    /// What must become durable. A bare advance of the commit index need not: it is learned again.
+    /// The state to make durable. A change of the commit index alone needs no write, because it is learned again.
     fn take_persist(&mut self, ready: &mut raft::Ready) -> Option<Persist> {
         let install = (!ready.snapshot().is_empty()).then(|| snapshot_from_raft(ready.snapshot()));
         let state = hard_state_from_raft(&self.raw.raft.hard_state());
@@ -344,6 +345,16 @@ impl<L: OlderEntries> Group<L> {
         if install.is_none() && ready.entries().is_empty() && !changes_vote {
             return None;
         }
+        assert!(
+            state.term > self.saved.term || self.saved.vote == NodeId(0) || state.vote == self.saved.vote,
+            "a replica votes once per term, but {state:?} follows {:?}",
+            self.saved
+        );
+        assert!(
+            state.commit >= self.saved.commit,
+            "the commit index never decreases, but {state:?} follows {:?}",
+            self.saved
+        );
         let number = ready.number();
         if let Some(meta) = &install {
             self.raw.mut_store().reset(meta.index, meta.term);
@@ -358,34 +369,34 @@ impl<L: OlderEntries> Group<L> {
         Some(Persist { number, entries, hard_state, install })
     }
 
-    /// Stops counting time until `wake` or the next message, proposal or barrier: for groups without traffic whose nodes'
-    /// liveness is watched otherwise.
+    /// Stops the timers until `wake` or the next message, proposal or barrier. For idle groups whose nodes have another failure
+    /// detector.
     pub fn hibernate(&mut self) {
-        self.asleep = true;
+        self.hibernating = true;
     }
 
-    /// Whether time is not counted.
+    /// Whether the timers are stopped.
     #[must_use]
     pub fn is_hibernating(&self) -> bool {
-        self.asleep
+        self.hibernating
     }
 
-    /// Counts time again, from now. A leader says at once that it is there.
+    /// Restarts the timers from `now`. A leader sends a heartbeat at its next tick.
     pub fn wake(&mut self, now: Mono) {
         self.clock.observe(now);
-        if !self.asleep {
+        if !self.hibernating {
             return;
         }
-        self.asleep = false;
+        self.hibernating = false;
         self.clock.skip();
         self.clock.since_heartbeat = self.config.heartbeat;
         if self.is_leader() {
-            // Followers that woke first must not replace a leader that is about to speak.
+            // Followers that woke first must not depose a leader that is about to send a heartbeat.
             self.clock.guard_for(self.config.vote_guard);
         }
     }
 
-    /// Whether nothing is going on that needs time: everything is durable, applied and known everywhere.
+    /// Whether the group needs no timers: all entries are durable, applied, and known everywhere to be committed.
     #[must_use]
     pub fn can_hibernate(&self) -> bool {
         let (last, applied) = (self.last_index(), self.applied_index());
@@ -401,12 +412,12 @@ impl<L: OlderEntries> Group<L> {
     }
 }
 
-/// For how long a leader wants to be protected.
+/// The vote guard that a leader's message requests.
 fn guard_asked(message: &Message) -> Duration {
     Duration::from_millis(u64::try_from(message.priority.min(GUARD_ASKED_MAX)).unwrap_or(0))
 }
 
-/// A time in milliseconds, never less than it is.
+/// Converts to milliseconds, rounding up.
 fn whole_millis(time: Duration) -> i64 {
     i64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX)
 }

@@ -1,4 +1,4 @@
-//! What a leader is asked to do, and how leadership moves.
+//! The leader's operations: proposals, membership changes, read barriers, snapshots and leadership transfer.
 
 use super::Group;
 use crate::barrier::Barrier;
@@ -13,7 +13,7 @@ use raft::eraftpb::{self, ConfChangeV2, EntryType, MessageType};
 use raft::{Changer, SnapshotStatus};
 use stdx::{Mono, NodeId};
 
-/// Whoever answered none of so many heartbeats is not counted on for a change of membership.
+/// A voter that missed this many heartbeats does not count as live for a membership change.
 const HEARTBEATS_MISSED_MAX: u32 = 4;
 
 impl<L: OlderEntries> Group<L> {
@@ -23,7 +23,7 @@ impl<L: OlderEntries> Group<L> {
     /// Nothing was appended; see each variant for what to do.
     ///
     /// # Panics
-    /// On empty data: entries without are the group's own.
+    /// On empty data: empty entries are reserved for the group.
     pub fn propose(&mut self, data: Bytes) -> Result<Position, ProposeError> {
         assert!(!data.is_empty(), "entries without data are the group's own");
         if data.len() as u64 > self.config.max_uncommitted_bytes {
@@ -60,35 +60,36 @@ impl<L: OlderEntries> Group<L> {
         if MembershipChange::decode(change.encode()).as_ref() != Ok(&change) {
             return Err(MembershipError::Invalid("too many changes, none, or node 0".into()));
         }
-        if let Some(stranger) = self.stranger(&change) {
-            return Err(MembershipError::Invalid(format!("{stranger} must follow as a learner before it may vote")));
+        if let Some(node) = self.unsynced_voter(&change) {
+            return Err(MembershipError::Invalid(format!("{node} must follow as a learner before it may vote")));
         }
         self.try_change(&change.to_raft()).map_err(|e| MembershipError::Invalid(e.to_string()))?;
         self.wake(self.clock.now);
-        if !self.is_backed(&change) {
+        if !self.has_live_quorums(&change) {
             return Err(MembershipError::NoMajority);
         }
         let mut entry = RaftEntry::default();
         entry.set_entry_type(EntryType::EntryConfChangeV2);
         entry.context = change.encode();
         let position = self.append(entry)?;
-        // The engine does this for proposals whose protobuf it parsed.
+        // raft-rs does this for proposals whose protobuf it parsed.
         self.raw.raft.pending_conf_index = position.index;
         Ok(position)
     }
 
-    /// A node that would vote before it knows anything: it would count for every majority and answer for none.
-    fn stranger(&self, change: &MembershipChange) -> Option<NodeId> {
+    /// A node that the change would make a voter before it has acknowledged an entry. It would enlarge the quorum without helping
+    /// to reach it.
+    fn unsynced_voter(&self, change: &MembershipChange) -> Option<NodeId> {
         let knows = |id: NodeId| self.raw.raft.prs().get(id.0).is_some_and(|p| p.matched > 0);
         let mut votes = change.changes.iter().filter(|(kind, _)| *kind == ChangeKind::Voter);
         votes.find(|(_, id)| !self.membership.is_voter(*id) && !knows(*id)).map(|(_, id)| *id)
     }
 
-    /// Whether majorities answered lately, of those who vote and of those who vote after the change: without the first it would stay
-    /// undecided, without the second everything after it.
-    fn is_backed(&self, change: &MembershipChange) -> bool {
+    /// Whether a majority of the current voters and of the resulting voters responded recently. The change needs the first to
+    /// commit, and later entries need the second.
+    fn has_live_quorums(&self, change: &MembershipChange) -> bool {
         let answered = |id: &NodeId| {
-            // One that is being rebuilt answers, but confirms nothing.
+            // A replica that is being rebuilt responds, but acknowledges no entries.
             let holds = self.raw.raft.prs().get(id.0).is_some_and(|p| p.matched > 0);
             let heard = self.lease.last_echo(*id).filter(|_| holds);
             *id == self.config.id
@@ -116,12 +117,12 @@ impl<L: OlderEntries> Group<L> {
         Ok(())
     }
 
-    /// A committed membership entry is being applied. To be called for each, in order, before `applied` covers it. Returns
-    /// the membership from here on, to be kept with the state machine.
+    /// Applies a committed membership entry. Call it for each, in order, before `applied` covers it. Returns the new membership,
+    /// to be stored with the state machine.
     ///
     /// # Errors
-    /// `Superseded` when a snapshot was accepted in between: wait for its `install`. Otherwise the entry makes no sense for the
-    /// membership in force: this replica's state is not what the log was made for.
+    /// `Superseded` when a snapshot was accepted in between: wait for its `install`. Otherwise the entry is invalid for the
+    /// current membership: this replica's state does not match the log.
     pub fn apply_membership(&mut self, entry: &Entry) -> Result<Membership, MembershipError> {
         let change = MembershipChange::decode(entry.data.clone()).map_err(|_| MembershipError::Undecodable)?;
         let accepted = self.raw.raft.snap().map(|s| s.get_metadata().index);
@@ -137,7 +138,7 @@ impl<L: OlderEntries> Group<L> {
         Ok(self.membership.clone())
     }
 
-    /// This leader is no voter any more. The engine would go on and stumble over its own absence.
+    /// Steps down after this leader has lost its vote. raft-rs would keep leading, and fail on its own absence.
     fn leave_leadership(&mut self) {
         let successor = self.pick_transferee();
         // The successor's campaign bypasses the vote guard.
@@ -146,7 +147,7 @@ impl<L: OlderEntries> Group<L> {
             if let Some(to) = successor {
                 raw.raft.send_timeout_now(to.0);
             }
-            // The others must learn that the change is decided: in the membership before it they might need this replica.
+            // The peers must learn that the change is committed: under the previous membership they might need this replica.
             raw.raft.bcast_append();
         });
         self.resign();
@@ -164,7 +165,7 @@ impl<L: OlderEntries> Group<L> {
         self.barriers.open().ok_or(ProposeError::Busy)
     }
 
-    /// Begins one exchange for all open barriers.
+    /// Begins one heartbeat round for all open barriers.
     pub(super) fn begin_round(&mut self) {
         if self.is_leader()
             && self.commit_index() >= self.own_first
@@ -174,14 +175,14 @@ impl<L: OlderEntries> Group<L> {
         }
     }
 
-    /// Sends what was appended since the last time, to everyone who can take it.
+    /// Sends new entries to every peer whose replication is not paused.
     pub(super) fn send_appends(&mut self) {
         let last = self.last_index();
         if !self.is_leader() || last == self.broadcast {
             return;
         }
         self.broadcast = last;
-        self.commit_told = self.commit_index();
+        self.commit_sent = self.commit_index();
         for peer in self.peers() {
             self.run(|raw| {
                 let next = |raw: &raft::RawNode<_>| {
@@ -197,8 +198,8 @@ impl<L: OlderEntries> Group<L> {
         }
     }
 
-    /// Tells eager followers that everything is committed. While it is not, they hear more with the entries that follow, or when it is.
-    pub(super) fn tell_eager(&mut self) {
+    /// Sends eager followers the commit index once the whole log is committed. Until then, later appends carry it.
+    pub(super) fn notify_eager(&mut self) {
         if self.eager.is_empty() || self.commit_index() < self.last_index() {
             return;
         }
@@ -210,8 +211,8 @@ impl<L: OlderEntries> Group<L> {
         }
     }
 
-    /// Begins to hand leadership to `to`; nothing happens if this replica does not lead or `to` is no other voter.
-    /// Proposals are refused until it succeeds or an election timeout has passed, and there is no lease for the rest of the term.
+    /// Begins a leadership transfer to `to`, if this replica leads and `to` is another voter. Proposals are refused until it
+    /// succeeds or an election timeout has passed, and the lease is revoked for the rest of the term.
     pub fn transfer_leader(&mut self, to: NodeId, now: Mono) {
         self.clock.observe(now);
         if self.is_leader() && to != self.config.id && self.membership.voters.contains(&to) {
@@ -223,7 +224,7 @@ impl<L: OlderEntries> Group<L> {
     /// As a follower, asks the leader to hand leadership to this replica.
     pub fn request_leadership(&mut self, now: Mono) {
         self.clock.observe(now);
-        if self.is_leader() || self.leader().is_none() || self.is_fenced() {
+        if self.is_leader() || self.leader().is_none() || self.has_log_fault() {
             return;
         }
         let id = self.config.id.0;
@@ -236,9 +237,9 @@ impl<L: OlderEntries> Group<L> {
         });
     }
 
-    /// This replica is unfit to lead, for example because its disk stalls: it hands leadership over, or gives it up after
-    /// a vote guard at the latest, and does not campaign until `allow_campaign`. It goes on voting and following. The only
-    /// voter goes on leading: nobody else could.
+    /// Makes this replica ineligible to lead, for example because its disk stalls. It transfers leadership, or resigns after one
+    /// vote guard at the latest, and does not campaign until `allow_campaign`. It still votes and follows. A sole voter keeps
+    /// leading.
     pub fn step_down(&mut self, now: Mono) {
         self.clock.observe(now);
         if self.membership.voters == [self.config.id] {
@@ -253,7 +254,7 @@ impl<L: OlderEntries> Group<L> {
         self.find_successor();
     }
 
-    /// Hands leadership to whoever can take it. A group that slept has to hear its followers first.
+    /// Transfers leadership to the best successor, if any. After hibernation, followers must respond before they qualify.
     pub(super) fn find_successor(&mut self) {
         if self.raw.raft.lead_transferee.is_none()
             && let Some(to) = self.pick_transferee()
@@ -262,12 +263,12 @@ impl<L: OlderEntries> Group<L> {
         }
     }
 
-    /// Takes back `step_down`.
+    /// Undoes `step_down`.
     pub fn allow_campaign(&mut self) {
         self.may_campaign = true;
     }
 
-    /// Follows, without knowing whom.
+    /// Becomes a follower with no known leader.
     pub(super) fn resign(&mut self) {
         self.run(|raw| {
             let term = raw.raft.term;
@@ -275,8 +276,8 @@ impl<L: OlderEntries> Group<L> {
         });
     }
 
-    /// Evidence that the leader crashed, such as its broken connection: this replica campaigns as soon as the vote guard
-    /// allows and keeps trying, rather than wait for the election timeout. A leader that goes on speaking ends the suspicion.
+    /// Reports evidence of a leader crash, such as a broken connection. This replica campaigns as soon as the vote guard allows
+    /// and retries, without waiting for the election timeout. Further messages from the leader end the suspicion.
     pub fn suspect_leader(&mut self, now: Mono) {
         self.clock.observe(now);
         if self.is_leader() {
@@ -289,30 +290,30 @@ impl<L: OlderEntries> Group<L> {
 
     /// A message to `peer` was probably lost: probe it before sending more at once.
     pub fn report_unreachable(&mut self, peer: NodeId) {
-        if !self.is_fenced() {
+        if !self.has_log_fault() {
             self.run(|raw| raw.report_unreachable(peer.0));
         }
     }
 
-    /// The snapshot that was asked for in `snapshot_wanted` is about to be sent: `meta` says where it stands. The group
-    /// emits the message of kind `Snapshot` for it, to be stepped at the receiver once the data is there.
+    /// Provides the metadata of a snapshot that `snapshot_wanted` requested. The group emits a `Snapshot` message for it, to be
+    /// stepped at the receiver once the data has arrived.
     pub fn provide_snapshot(&mut self, to: NodeId, meta: SnapshotMeta) {
         if !self.is_leader() || self.raw.raft.prs().get(to.0).is_none() {
             return;
         }
-        if self.includes_promises(to, meta.index) {
+        if self.covers_acknowledged(to, meta.index) {
             self.raw.mut_store().offer(to, meta);
             self.send_snapshot_to(to);
         } else {
-            // It was taken before the peer lost its memory: a later one is asked for.
+            // The snapshot predates the peer's loss of state, so a later one will be requested.
             self.snapshots_asked.remove(&to);
         }
     }
 
-    /// How sending a snapshot ended. Until this, nothing else is sent to that peer.
+    /// Reports the outcome of a snapshot transfer. Replication to that peer is paused until then.
     pub fn report_snapshot(&mut self, to: NodeId, ok: bool) {
         self.snapshots_asked.remove(&to);
-        if !self.is_fenced() {
+        if !self.has_log_fault() {
             let status = if ok { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
             self.run(|raw| raw.report_snapshot(to.0, status));
         }

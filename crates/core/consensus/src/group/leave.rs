@@ -1,15 +1,16 @@
-//! Replicas that are wanted no more. One must not go before it is a member no more, because its vote and its log may be needed; but a
-//! leader stops speaking to those it removed, so the removal itself is seldom heard of. So such a replica asks.
+//! Releasing removed replicas. A replica must not be deleted while it is a member, because its vote and log may be needed. A
+//! leader stops sending to removed members, so they seldom learn of their removal, and have to ask.
 //!
 //! ```text
 //!   replica                                   leader
-//!      │ Leaving(question) ─────────────────▶ a majority confirms that it leads still (a read barrier)
-//!      ◀───────────────── Released(question)  the sender is no member, no change of members is open, and a majority has the last one on disk
-//!      │ nothing was heard of a leader since the question: it may go
+//!      │ Leaving(request) ──────────────────▶ a read barrier confirms its leadership
+//!      ◀────────────────── Released(request)  the sender is not a member, and the membership is settled and durable on a majority
+//!      │ if it has heard from no leader since the request, it may be deleted
 //! ```
 //!
-//! Why it is safe. The leader led after the question was asked, so its membership was the group's, and the replica was no part of it. Made a member again later, it votes only once it has confirmed entries of a leader. If that came after the
-//! question, the answer counts for nothing; before it, the leader that answered would have known.
+//! Safety: the leader led after the request was sent, so its membership was current and excluded the replica. If the replica is
+//! added again, it votes only after acknowledging a leader's entries. Entries that arrive after the request void the response;
+//! earlier ones would have been known to the responding leader.
 
 use super::Group;
 use crate::barrier::Barrier;
@@ -19,14 +20,14 @@ use bytes::Bytes;
 use raft::eraftpb::Entry;
 use stdx::{Mono, NodeId};
 
-/// Whether this replica may go.
+/// Whether this replica may be deleted.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Leave {
-    /// It did not ask, or heard of a leader since.
+    /// It has not asked, or has heard from a leader since.
     Stays,
-    /// It asked this.
+    /// It awaits the response to this request ID.
     Asked(Bytes),
-    /// It may.
+    /// A leader has confirmed its removal.
     Released,
 }
 
@@ -37,37 +38,38 @@ impl<L: OlderEntries> Group<L> {
         if self.leave == Leave::Released {
             return;
         }
-        // The clock runs on through restarts, so no question is like an earlier one.
-        let question = Bytes::copy_from_slice(&self.clock.now.0.to_be_bytes());
+        // The clock runs on through restarts, so request IDs do not repeat.
+        let request = Bytes::copy_from_slice(&self.clock.now.0.to_be_bytes());
         let (from, term) = (self.config.id, self.term().max(1));
         for to in others.iter().filter(|id| **id != from) {
-            self.outbox.push(Message::aside(MessageKind::Leaving, from, *to, term, question.clone()));
+            self.outbox.push(Message::with_context(MessageKind::Leaving, from, *to, term, request.clone()));
         }
-        self.leave = Leave::Asked(question);
+        self.leave = Leave::Asked(request);
     }
 
-    /// Whether this replica is no member any more: nobody counts on what it holds.
+    /// Whether this replica's removal is confirmed, so that its state may be deleted.
     #[must_use]
     pub fn is_released(&self) -> bool {
         self.leave == Leave::Released
     }
 
-    pub(super) fn heard_leaving(&mut self, message: Message) {
+    pub(super) fn handle_leaving(&mut self, message: Message) {
         if !self.membership.members().contains(&message.from)
             && self.secure_membership()
             && let Some(barrier) = self.barriers.open()
         {
-            self.questions.insert(barrier, message);
+            self.leave_requests.insert(barrier, message);
         }
     }
 
-    /// Whether a node is a member, is about to become one, or is one to so many that they could not elect a leader without it.
+    /// Whether a node is a member, may become one, or may still be needed for an election under an earlier membership.
     fn may_need(&self, node: NodeId) -> bool {
         self.membership.members().contains(&node) || !self.is_membership_secure()
     }
 
-    /// As leader, sees to it that a majority will not forget who the members are; whether that is so. Nobody may go before: a replica counts
-    /// votes by the last change that it knows to be decided, and what is decided reaches its disk only together with a further entry.
+    /// As leader, makes the membership durable on a majority, and returns whether it is. No replica may be deleted before:
+    /// replicas count votes by the last change that they know to be committed, and the commit index is persisted only with a
+    /// further entry.
     pub fn secure_membership(&mut self) -> bool {
         if self.membership_witness.is_none() {
             self.membership_witness = self.append(Entry::default()).ok().map(|position| position.index);
@@ -80,24 +82,30 @@ impl<L: OlderEntries> Group<L> {
         self.is_leader() && !is_open && self.membership_witness.is_some_and(|witness| witness <= self.commit_index())
     }
 
-    /// Answers those questions whose barrier passed, and forgets those whose barrier was lost: they are asked again.
+    /// Answers the `Leaving` requests whose barrier passed, and drops those whose barrier was lost: their senders retry.
     pub(super) fn answer_leaving(&mut self, passed: &mut Vec<(Barrier, u64)>, lost: &mut Vec<Barrier>) {
-        if self.questions.is_empty() {
+        if self.leave_requests.is_empty() {
             return;
         }
-        lost.retain(|barrier| self.questions.remove(barrier).is_none());
+        lost.retain(|barrier| self.leave_requests.remove(barrier).is_none());
         let mut asked = Vec::new();
-        passed.retain(|(barrier, _)| self.questions.remove(barrier).map(|question| asked.push(question)).is_none());
-        for question in asked {
-            if !self.may_need(question.from) {
+        passed.retain(|(barrier, _)| self.leave_requests.remove(barrier).map(|request| asked.push(request)).is_none());
+        for request in asked {
+            if !self.may_need(request.from) {
                 let (from, term) = (self.config.id, self.term());
-                self.outbox.push(Message::aside(MessageKind::Released, from, question.from, term, question.context));
+                self.outbox.push(Message::with_context(
+                    MessageKind::Released,
+                    from,
+                    request.from,
+                    term,
+                    request.context,
+                ));
             }
         }
     }
 
-    pub(super) fn heard_released(&mut self, message: &Message) {
-        if matches!(&self.leave, Leave::Asked(question) if *question == message.context) {
+    pub(super) fn handle_released(&mut self, message: &Message) {
+        if matches!(&self.leave, Leave::Asked(request) if *request == message.context) {
             self.leave = Leave::Released;
         }
     }

@@ -1,7 +1,13 @@
-//! The group itself: what it is made of, how it starts, what can be asked of it.
+//! The state of a Raft group, its construction and its queries.
 //!
-//! Every call into the engine goes through `run`, which afterwards draws the consequences of what changed (timers, lease,
-//! barriers), collects the messages and checks the invariants.
+//! Every call into raft-rs goes through `run`, which then updates timers, lease and barriers, and collects the messages.
+//!
+//! Invariants, unless the log has a fault:
+//! - `start <= applied <= emitted <= committed <= last`, except that `start` may pass `applied` while a snapshot is installed;
+//! - `persisted <= last`;
+//! - the term and the commit index never decrease, and a vote never changes within its term;
+//! - on a leader, `own_first <= broadcast <= last`, and `matched <= last` for every member;
+//! - only a leader has unconfirmed barriers, snapshot requests, rejoining members or a deadline to resign.
 
 mod drive;
 mod lead;
@@ -23,7 +29,7 @@ use crate::ready::Restored;
 use leave::Leave;
 use quarantine::Quarantine;
 use raft::{ProgressState, RawNode, StateRole};
-use rejoin::{Newcomer, Rejoined};
+use rejoin::{Joiner, Rejoined};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng};
@@ -31,18 +37,18 @@ use stdx::{Mono, NodeId, Rng};
 /// Durable and applied entries kept in memory for followers that lag a little.
 const RECENT_BYTES: usize = 4 << 20;
 
-/// Payload bytes of decided entries in one `Ready`; the rest comes with the next.
+/// Limit on the payload bytes of committed entries in one `Ready`; the rest comes with the next.
 const COMMITTED_BYTES_MAX: u64 = 8 << 20;
 
-/// Entries read at once when the log's tail is searched at the start.
+/// Payload bytes per read when the log's tail is scanned for membership changes.
 const SCAN_BYTES: u64 = 1 << 20;
 
-/// What a replica is at the moment.
+/// A replica's Raft role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Role {
     /// Follows a leader, or waits for one.
     Follower,
-    /// Asks whether it would be elected.
+    /// Asks for pre-votes.
     PreCandidate,
     /// Asks for votes.
     Candidate,
@@ -50,20 +56,20 @@ pub enum Role {
     Leader,
 }
 
-/// What a leader knows of one other member.
+/// A leader's view of another member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerProgress {
-    /// Who.
+    /// The member's node.
     pub id: NodeId,
-    /// It has the log durably up to here.
+    /// The last index that it has acknowledged as durable.
     pub matched: u64,
-    /// It has confirmed the commit index up to here.
+    /// The commit index that it has acknowledged.
     pub committed: u64,
-    /// It answered since the last check for a quorum.
+    /// Whether it responded since the last quorum check.
     pub recent_active: bool,
-    /// It waits for a snapshot, or for the outcome of one.
+    /// Whether a snapshot for it is requested or in flight.
     pub snapshot_pending: bool,
-    /// It does not vote.
+    /// Whether it is a learner.
     pub learner: bool,
     /// When the leader sent the latest message that it answered.
     pub heard: Option<Mono>,
@@ -78,62 +84,63 @@ pub struct Group<L: OlderEntries> {
     outbox: Outbox,
     barriers: Barriers,
     membership: Membership,
-    /// As leader: an entry that was appended while it was in force. Whoever has that one durably knows that the membership is decided.
+    /// As leader: an entry appended under the current membership. A replica that has persisted it knows that the membership is
+    /// committed.
     membership_witness: Option<u64>,
-    /// The hard state as last handed out to be persisted.
+    /// The hard state last emitted to be persisted.
     saved: HardState,
-    /// Role, term and leader as last told by a `Ready`.
-    told: (Role, u64, Option<NodeId>),
-    /// Everything up to here was handed out as committed, or is covered by a snapshot handed out.
+    /// Role, term and leader as of the last `Ready`.
+    reported: (Role, u64, Option<NodeId>),
+    /// The last index emitted as committed, or covered by an emitted snapshot.
     emitted: u64,
-    /// Snapshots handed out and not persisted: number of the persist, index.
+    /// Snapshots emitted and not yet persisted, as (persist number, index).
     installs: VecDeque<(u64, u64)>,
     /// The first entry of this leader's term.
     own_first: u64,
-    /// Appends were sent up to here.
+    /// The last index for which appends were sent.
     broadcast: u64,
-    /// Followers were told this commit index.
-    commit_told: u64,
-    /// As follower: somebody here waits for what is committed.
+    /// The commit index last sent to followers.
+    commit_sent: u64,
+    /// As follower: whether local requests wait for the commit index (`set_eager`).
     is_eager: bool,
-    /// As leader: followers that said so, and hold entries of which they do not know that.
+    /// As leader: eager followers whose commit index is behind their log.
     eager: BTreeSet<NodeId>,
-    /// Peers whose need for a snapshot was told.
+    /// Peers reported in `Ready::snapshot_wanted`.
     snapshots_asked: BTreeSet<NodeId>,
     may_campaign: bool,
     resign_at: Option<Mono>,
-    /// From when on this replica makes itself the only voter, unless it hears of a leader before.
+    /// When this replica forces itself to be the only voter, unless it hears from a leader before.
     recover_at: Option<Mono>,
-    /// This replica holds nothing.
-    newcomer: Option<Newcomer>,
-    /// As leader: members that said that they hold nothing, and those of them that `ready` has not told yet.
+    /// Set while this replica is empty and waits for its first snapshot.
+    joiner: Option<Joiner>,
+    /// As leader: members that sent `Joining`, and those of them that `ready` has not reported yet.
     rejoined: BTreeMap<NodeId, Rejoined>,
-    rejoined_news: Vec<NodeId>,
+    rejoined_unreported: Vec<NodeId>,
     leave: Leave,
     quarantine: Quarantine,
-    /// As leader: who asked whether they may go, by the barrier that proves that this replica leads.
-    questions: BTreeMap<Barrier, Message>,
-    /// Who should lead when it can.
+    /// As leader: `Leaving` requests, by the read barrier that confirms leadership for each.
+    leave_requests: BTreeMap<Barrier, Message>,
+    /// The preferred leader.
     preferred: Option<NodeId>,
-    /// Nodes that had better not lead.
-    unfit: BTreeSet<NodeId>,
-    asleep: bool,
+    /// Nodes that should lead only as a last resort.
+    ineligible: BTreeSet<NodeId>,
+    hibernating: bool,
 }
 
 impl<L: OlderEntries> Group<L> {
-    /// Starts a replica from what was found on disk. `now` is this process's clock, `rng` its own generator.
+    /// Starts a replica from its state on disk. `now` is this process's clock, `rng` its own generator.
     ///
     /// # Errors
-    /// When the configuration is unusable, or what was restored contradicts itself or cannot be read.
+    /// When the configuration is unusable, or the restored state is inconsistent or unreadable.
     pub fn new(config: &Config, restored: Restored, older: L, mut rng: Rng, now: Mono) -> Result<Group<L>, GroupError> {
         config.validate()?;
         let restored = checked(restored)?;
         let log = Log::new(&restored, older);
         let needs_guard = needs_guard(config.id, &restored, log.older())?;
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let raw = RawNode::new(&engine_config(config, restored.applied), log, &logger)
+        let raw = RawNode::new(&raft_config(config, restored.applied), log, &logger)
             .map_err(|e| GroupError::Inconsistent(e.to_string()))?;
-        let newcomer = restored.membership.voters.is_empty().then(|| Newcomer::new(&mut rng));
+        let joiner = restored.membership.voters.is_empty().then(|| Joiner::new(&mut rng));
         let mut group = Group {
             config: config.clone(),
             raw,
@@ -144,48 +151,48 @@ impl<L: OlderEntries> Group<L> {
             membership: restored.membership,
             membership_witness: None,
             saved: restored.hard_state,
-            told: (Role::Follower, restored.hard_state.term, None),
+            reported: (Role::Follower, restored.hard_state.term, None),
             emitted: restored.applied,
             installs: VecDeque::new(),
             own_first: u64::MAX,
             broadcast: restored.last.0,
-            commit_told: restored.hard_state.commit,
+            commit_sent: restored.hard_state.commit,
             is_eager: false,
             eager: BTreeSet::new(),
             snapshots_asked: BTreeSet::new(),
             may_campaign: true,
             resign_at: None,
             recover_at: None,
-            newcomer,
+            joiner,
             rejoined: BTreeMap::new(),
-            rejoined_news: Vec::new(),
+            rejoined_unreported: Vec::new(),
             leave: Leave::Stays,
             quarantine: Quarantine::default(),
-            questions: BTreeMap::new(),
+            leave_requests: BTreeMap::new(),
             preferred: None,
-            unfit: BTreeSet::new(),
-            asleep: false,
+            ineligible: BTreeSet::new(),
+            hibernating: false,
         };
         if needs_guard {
             group.clock.guard_for(config.vote_guard);
         }
-        // A replica that starts has heard of no leader: if there is one it says so within a heartbeat.
+        // No leader is known at startup. If there is one, its next heartbeats end the suspicion.
         let rank = group.rank();
         group.clock.suspect(rank);
-        group.check_invariants();
+        group.assert_indexes();
         Ok(group)
     }
 
-    /// What this replica is. A fenced one only follows.
+    /// This replica's role; `Follower` after a log fault.
     #[must_use]
     pub fn role(&self) -> Role {
-        if self.is_fenced() {
+        if self.has_log_fault() {
             return Role::Follower;
         }
-        self.engine_role()
+        self.raft_role()
     }
 
-    fn engine_role(&self) -> Role {
+    fn raft_role(&self) -> Role {
         match self.raw.raft.state {
             StateRole::Follower => Role::Follower,
             StateRole::PreCandidate => Role::PreCandidate,
@@ -195,7 +202,7 @@ impl<L: OlderEntries> Group<L> {
     }
 
     fn is_leader(&self) -> bool {
-        self.raw.raft.state == StateRole::Leader && !self.is_fenced()
+        self.raw.raft.state == StateRole::Leader && !self.has_log_fault()
     }
 
     /// This replica's node.
@@ -213,16 +220,17 @@ impl<L: OlderEntries> Group<L> {
     /// The leader of the current term, as far as it is known here.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        (self.raw.raft.leader_id != raft::INVALID_ID && !self.is_fenced()).then_some(NodeId(self.raw.raft.leader_id))
+        (self.raw.raft.leader_id != raft::INVALID_ID && !self.has_log_fault())
+            .then_some(NodeId(self.raw.raft.leader_id))
     }
 
-    /// Everything up to here is decided.
+    /// The commit index.
     #[must_use]
     pub fn commit_index(&self) -> u64 {
         self.raw.raft.raft_log.committed
     }
 
-    /// The state machine was reported to contain everything up to here.
+    /// The last index reported as applied.
     #[must_use]
     pub fn applied_index(&self) -> u64 {
         self.raw.raft.raft_log.applied
@@ -258,17 +266,17 @@ impl<L: OlderEntries> Group<L> {
         self.membership.members().into_iter().filter(|id| *id != self.config.id).collect()
     }
 
-    /// Why this replica takes no part any more: its log could not be read. Rebuild the replica only if that is damaged.
+    /// The log fault that stopped this replica, if any. Rebuild the replica only if the log is damaged.
     #[must_use]
     pub fn fault(&self) -> Option<LogUnavailable> {
         self.raw.store().fault()
     }
 
-    fn is_fenced(&self) -> bool {
+    fn has_log_fault(&self) -> bool {
         self.raw.store().is_faulty()
     }
 
-    /// What this leader knows of the others, by id; empty when it does not lead.
+    /// The progress of the other members, by id; empty unless this replica leads.
     #[must_use]
     pub fn progress(&self) -> Vec<PeerProgress> {
         if !self.is_leader() {
@@ -295,25 +303,24 @@ impl<L: OlderEntries> Group<L> {
         self.progress().iter().map(|p| p.matched).min()
     }
 
-    /// Whether `id` could take over without a noticeable pause: it votes, answers, has everything that is decided, and is
-    /// not known to be unfit.
+    /// Whether `id` could take over without a noticeable pause: it is a responsive, eligible voter with all committed entries.
     #[must_use]
     pub fn is_caught_up(&self, id: NodeId) -> bool {
-        !self.unfit.contains(&id) && self.candidates().iter().any(|p| p.id == id && p.matched >= self.commit_index())
+        !self.ineligible.contains(&id)
+            && self.candidates().iter().any(|p| p.id == id && p.matched >= self.commit_index())
     }
 
-    /// Whom to hand leadership to: of the voters that answer, the one with the longest log; one that is unfit only if all
-    /// of them are.
+    /// The best target of a leadership transfer: the responsive voter with the longest log. It is ineligible only if all are.
     #[must_use]
     pub fn pick_transferee(&self) -> Option<NodeId> {
         self.fit_transferee().or_else(|| longest(&self.candidates()))
     }
 
-    /// As `pick_transferee`, and never one that is unfit.
+    /// As `pick_transferee`, but never an ineligible node.
     #[must_use]
     pub fn fit_transferee(&self) -> Option<NodeId> {
         let mut candidates = self.candidates();
-        candidates.retain(|p| !self.unfit.contains(&p.id));
+        candidates.retain(|p| !self.ineligible.contains(&p.id));
         longest(&candidates)
     }
 
@@ -327,9 +334,9 @@ impl<L: OlderEntries> Group<L> {
             .collect()
     }
 
-    /// Until when this leader may serve reads from its applied state, by the clock that `now` is read from: compare with
-    /// a fresh reading when the read is served. `None` when it does not lead, has not yet applied an entry of its own
-    /// term, was never answered by a quorum, or has begun to hand leadership over in this term: then use `read_barrier`.
+    /// When this leader's lease for local reads expires, on the clock of `now`: compare it with a fresh reading when the read is
+    /// served. `None` if the replica does not lead, has not applied an entry of its own term, was never answered by a quorum, or
+    /// has begun a leadership transfer in this term: then use `read_barrier`.
     #[must_use]
     pub fn lease_until(&self) -> Option<Mono> {
         if self.applied_index() < self.own_first {
@@ -338,7 +345,7 @@ impl<L: OlderEntries> Group<L> {
         if self.is_leader() { self.granted_until() } else { None }
     }
 
-    /// Until when the lease of the latest term that this replica led holds.
+    /// When the lease of the latest term that this replica led expires.
     fn granted_until(&self) -> Option<Mono> {
         if self.lease.is_revoked() {
             return None;
@@ -349,37 +356,37 @@ impl<L: OlderEntries> Group<L> {
     /// When `tick` will next have something to do, for callers that sleep until then; `None` while hibernating.
     #[must_use]
     pub fn next_tick(&self) -> Option<Mono> {
-        (!self.asleep && !self.is_fenced()).then(|| self.clock.now + self.config.tick)
+        (!self.hibernating && !self.has_log_fault()).then(|| self.clock.now + self.config.tick)
     }
 
-    /// Names the member that should lead when it can: at start and after a crash it campaigns before the others.
+    /// Sets the preferred leader, which campaigns before the others at startup and after a leader crash.
     pub fn prefer(&mut self, node: NodeId) {
         self.preferred = Some(node);
         let rank = self.rank();
         self.clock.rank_again(rank);
     }
 
-    /// Names the nodes, possibly this one, that had better not lead, because their disk is full for example. They are handed
-    /// no leadership, and campaign after the others.
-    pub fn avoid(&mut self, unfit: &BTreeSet<NodeId>) {
-        self.unfit.clone_from(unfit);
+    /// Sets the nodes, possibly including this one, that are ineligible to lead, for example because of a full disk. They are
+    /// avoided in leadership transfers, and campaign after the others.
+    pub fn avoid(&mut self, ineligible: &BTreeSet<NodeId>) {
+        self.ineligible.clone_from(ineligible);
         self.rank_again();
     }
 
     fn is_last_resort(&self) -> bool {
-        self.unfit.contains(&self.config.id) || self.is_quarantined()
+        self.ineligible.contains(&self.config.id) || self.is_quarantined()
     }
 
     fn rank_again(&mut self) {
-        // Timeouts differ by up to the configured one: after so long everybody else had a chance.
-        let hesitates = self.is_last_resort();
-        self.clock.hesitation = if hesitates { self.config.election_timeout } else { Duration::ZERO };
+        // Election timeouts differ by up to the configured one, so after this delay all other voters have had a chance.
+        let is_delayed = self.is_last_resort();
+        self.clock.election_delay = if is_delayed { self.config.election_timeout } else { Duration::ZERO };
         let rank = self.rank();
         self.clock.rank_again(rank);
     }
 
-    /// Where this replica comes when all of them want to succeed the same leader at once. Differs by term and leader, so
-    /// that the groups of a dead leader spread over the others.
+    /// This replica's place in the campaign order after a leader failure. It varies with term and leader, so that a dead leader's
+    /// groups spread over the other nodes.
     fn rank(&self) -> u32 {
         let leader = self.raw.raft.leader_id;
         let voters: Vec<NodeId> = self.membership.voters.iter().copied().filter(|id| id.0 != leader).collect();
@@ -402,18 +409,18 @@ fn longest(candidates: &[PeerProgress]) -> Option<NodeId> {
     candidates.iter().find(|p| p.matched == most).map(|p| p.id)
 }
 
-fn engine_config(config: &Config, applied: u64) -> raft::Config {
+fn raft_config(config: &Config, applied: u64) -> raft::Config {
     raft::Config {
         id: config.id.0,
-        // The engine never ticks; these only have to pass its validation.
+        // raft-rs never ticks; these only have to pass its validation.
         heartbeat_tick: 1,
-        election_tick: settle::ENGINE_ELECTION_TICKS,
+        election_tick: settle::RAFT_ELECTION_TICKS,
         applied,
         max_size_per_msg: config.max_message_bytes,
         max_inflight_msgs: config.max_inflight,
         check_quorum: true,
         pre_vote: true,
-        // Followers learn what is decided with the next append, or at the next tick.
+        // Followers learn the commit index with the next append, or at the next tick.
         skip_bcast_commit: true,
         max_uncommitted_size: config.max_uncommitted_bytes,
         max_committed_size_per_ready: COMMITTED_BYTES_MAX,
@@ -421,8 +428,8 @@ fn engine_config(config: &Config, applied: u64) -> raft::Config {
     }
 }
 
-/// What was restored, with the commit index completed: what was applied was decided, and the commit index may have been
-/// written before entries that did not survive.
+/// Validates the restored state, and clamps its commit index to `applied..=last`: applied entries are committed, and the index
+/// may have been written before entries that did not survive.
 fn checked(mut restored: Restored) -> Result<Restored, GroupError> {
     let (start, applied, last) = (restored.start, restored.applied, restored.last);
     let inconsistent = |sentence: String| Err(GroupError::Inconsistent(sentence));
@@ -443,8 +450,8 @@ fn checked(mut restored: Restored) -> Result<Restored, GroupError> {
     Ok(restored)
 }
 
-/// Whether a leader may count on this replica although it forgot. Not if it never heard of one, and not if it is and always
-/// was the only member: a change of that would be in its log.
+/// Whether a leader's lease may rest on a vote guard from before the restart. It cannot if the replica never heard from a leader,
+/// or is the only member and has no unapplied membership change.
 fn needs_guard<L: OlderEntries>(id: NodeId, restored: &Restored, older: &L) -> Result<bool, LogUnavailable> {
     let state = restored.hard_state;
     let is_new = restored.start.0 <= 1

@@ -1,7 +1,7 @@
 //! Replicas whose state machine is damaged and whose log is sound.
 //!
-//! Raft's promises rest on the log and the hard state alone, so such a replica keeps voting and acknowledging entries. Its caller
-//! discards what is committed, installs a snapshot outside Raft, and replays the log from there.
+//! Raft's safety rests on the log and the hard state alone, so such a replica keeps voting and acknowledging entries. Its caller
+//! discards committed entries, installs a snapshot outside Raft, and replays the log from there.
 //!
 //! It also campaigns, after all others: it may hold committed entries that every intact replica lacks. As leader it proposes nothing,
 //! brings an intact replica up to date, and hands over.
@@ -16,7 +16,7 @@ use stdx::{Mono, NodeId};
 
 /// Requests for a repair in each election timeout.
 const REQUESTS_PER_TIMEOUT: u32 = 4;
-/// A quarantined leader resigns after this many election timeouts. Another one's log may reach further back.
+/// A quarantined leader resigns after this many election timeouts. Another replica's log may reach further back.
 const HANDOVER_TIMEOUTS: u32 = 2;
 /// Payload that a replay reads at once.
 const REPLAY_BYTES: u64 = 8 << 20;
@@ -24,9 +24,9 @@ const REPLAY_BYTES: u64 = 8 << 20;
 /// The quarantined replicas of a group.
 #[derive(Debug, Default)]
 pub(super) struct Quarantine {
-    /// If this replica is one: when it next asks for a repair.
+    /// While this replica is quarantined: when it next asks for a repair.
     request_at: Option<Mono>,
-    /// The others, with the time of their last request.
+    /// Quarantined peers, with the time of their last request.
     peers: BTreeMap<NodeId, Mono>,
 }
 
@@ -62,7 +62,7 @@ impl<L: OlderEntries> Group<L> {
         self.is_leader() && !self.is_quarantined() && self.quarantine.has_peer(peer)
     }
 
-    /// Ends the quarantine: the state machine is a snapshot at `index`. Returns the later entries that were already handed out
+    /// Ends the quarantine: the state machine is a snapshot at `index`. Returns the later entries that were already emitted
     /// as committed, or `None` if the log cannot supply them.
     pub fn repaired(&mut self, index: u64) -> Option<Vec<Entry>> {
         let (mut entries, mut next) = (Vec::new(), index + 1);
@@ -81,13 +81,13 @@ impl<L: OlderEntries> Group<L> {
         Some(entries)
     }
 
-    pub(super) fn heard_quarantined(&mut self, peer: NodeId) {
+    pub(super) fn handle_repair(&mut self, peer: NodeId) {
         if self.raw.raft.prs().get(peer.0).is_some() {
             self.quarantine.peers.insert(peer, self.clock.now);
         }
     }
 
-    /// Whether every voter is quarantined, so that nobody could serve.
+    /// Whether every voter is quarantined, so that no leader could serve.
     pub(super) fn is_campaign_futile(&self) -> bool {
         let is_quarantined = |id: &NodeId| *id == self.config.id || self.quarantine.has_peer(*id);
         self.is_quarantined() && self.membership.voters.iter().all(is_quarantined)

@@ -1,10 +1,10 @@
-//! Going on without a majority, because an operator says that it is gone for good.
+//! Forced recovery from quorum loss, when an operator declares the majority permanently lost.
 //!
-//! The replica writes entries into its own log as if a leader had sent them and called them decided: an empty one, which decides whatever
-//! the log holds, then one change of members after the other until nobody else votes. They are persisted and applied like any others, so a
-//! process that ends on the way leaves an ordinary log, and other survivors follow it as learners.
+//! The replica appends entries to its own log and commits them without a quorum: first an empty entry, which commits the whole
+//! log, then membership changes until it is the only voter. They are persisted and applied as usual, so a crash midway leaves an
+//! ordinary log, and other survivors follow as learners.
 //!
-//! This breaks Raft's rules. It is sound only if those who are said to be gone never take part again, and no survivor has a more recent log.
+//! This breaks Raft's rules. It is safe only if the lost nodes never return, and no survivor has a more recent log.
 
 use super::Group;
 use crate::convert::entry_to_raft;
@@ -14,12 +14,12 @@ use crate::message::{Entry, EntryKind};
 use bytes::Bytes;
 use stdx::Mono;
 
-/// For so many election timeouts the group may show that it has a leader after all.
+/// Election timeouts to wait for a leader before recovery is forced.
 const TIMEOUTS_WAITED: u32 = 3;
 
 impl<L: OlderEntries> Group<L> {
-    /// Makes this replica the only voter, within some election timeouts. Nothing comes of it in one that holds nothing, or where a leader
-    /// with a majority turns out to be there.
+    /// Makes this replica the only voter, within some election timeouts. It has no effect on an empty replica, or if the group
+    /// turns out to have a leader with a quorum.
     pub fn decide_alone(&mut self, now: Mono) {
         self.wake(now);
         if !self.is_joining() {
@@ -31,25 +31,25 @@ impl<L: OlderEntries> Group<L> {
         if self.recover_at.is_none_or(|at| self.clock.now < at) {
             return;
         }
-        // One without a majority has stepped down by now.
+        // A leader without a quorum would have stepped down by now.
         if self.is_leader() {
             self.recover_at = None;
             return;
         }
-        // Each step is made from the membership that the one before it left.
+        // Each change builds on the membership after the previous one.
         if !self.is_log_durable() || self.applied_index() < self.commit_index() {
             return;
         }
         if self.commit_index() < self.last_index() {
-            return self.decree(EntryKind::Normal, Bytes::new());
+            return self.force_commit(EntryKind::Normal, Bytes::new());
         }
-        match self.towards_alone() {
-            Some(change) => self.decree(EntryKind::Membership, change.encode()),
+        match self.next_recovery_change() {
+            Some(change) => self.force_commit(EntryKind::Membership, change.encode()),
             None => self.recover_at = None,
         }
     }
 
-    fn towards_alone(&self) -> Option<MembershipChange> {
+    fn next_recovery_change(&self) -> Option<MembershipChange> {
         let me = self.config.id;
         if self.membership.is_joint() {
             return Some(MembershipChange::leave());
@@ -62,8 +62,8 @@ impl<L: OlderEntries> Group<L> {
         Some(MembershipChange::new(vec![change]))
     }
 
-    /// Appends an entry in a term of its own, and takes it for decided.
-    fn decree(&mut self, kind: EntryKind, data: Bytes) {
+    /// Appends an entry in a new term, and commits it without a quorum.
+    fn force_commit(&mut self, kind: EntryKind, data: Bytes) {
         let (term, index) = (self.term() + 1, self.last_index() + 1);
         self.run(|raw| {
             raw.raft.become_follower(term, raft::INVALID_ID);

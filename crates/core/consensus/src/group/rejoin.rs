@@ -1,21 +1,21 @@
-//! Replicas that hold nothing: those that join, and those that lost their disk and with it what they promised.
+//! Joining replicas, which are empty: new members, and members that lost their disk with their votes and acknowledged entries.
 //!
 //! ```text
-//!   newcomer                                  leader
-//!      │ Joining(life) ─────────────────────▶ counts nothing that it confirmed before, and appends a mark: an empty entry
-//!      │                       the mark ────▶ a majority without the newcomer has it, and everything up to it is applied;
-//!      │                                      or all of the others answer, and what was decided is applied
-//!      ◀───────────────────── Snapshot(life)  from then on the newcomer is a replica like any other
+//!   joiner                                    leader
+//!      │ Joining(incarnation) ──────────────▶ discards its earlier acknowledgements, and appends a mark: an empty entry
+//!      │                       the mark ────▶ a majority without the joiner has it, and everything up to it is applied;
+//!      │                                      or all other voters respond, and the commit index of that time is applied
+//!      ◀────────────── Snapshot(incarnation)  from then on the joiner is an ordinary replica
 //! ```
 //!
-//! Why it is safe. What the newcomer confirmed in its earlier life was confirmed by a majority with it, and every such majority shares a
-//! replica with the majority that has the mark. So no entry that was decided with its help is missing in front of the mark, and the
-//! snapshot includes all of them. A candidate of a later term that still counts on a vote of the earlier life, given or on its way, needs
-//! the vote of somebody who has the mark, and does not get it: its own log ends before. Until the snapshot is installed the newcomer neither votes
-//! nor answers. The number of its life, drawn at each start, tells apart snapshots and answers that were on their way when it lost its memory.
+//! Safety: every majority that included the joiner's earlier incarnation intersects the majority that has the mark. So all
+//! entries committed with its help precede the mark, and the snapshot includes them. A candidate of a later term that counts a
+//! vote of the earlier incarnation, received or in flight, also needs a vote from a replica with the mark, and its log is too
+//! short to get it. The joiner neither votes nor responds until the snapshot is installed. Its incarnation, drawn at each start,
+//! tells apart snapshots and responses that were in flight when it lost its state.
 //!
-//! **Of two voters** nothing can be decided without the newcomer, and whatever it promised, it promised with the other one. That one says so
-//! in its messages (`Message::pair`), as only it knows the membership; then the newcomer votes for it and keeps it in office.
+//! **With two voters** nothing commits without the joiner, and every quorum that it was part of included the other voter. Only
+//! that voter knows the membership, so it sets `Message::pair`; the joiner then votes for it and responds to it.
 
 use super::{Group, SCAN_BYTES};
 use crate::config::Config;
@@ -28,116 +28,117 @@ use raft::eraftpb::{Entry, EntryType};
 use raft::{GetEntriesContext, ProgressState};
 use stdx::{Mono, NodeId, Rng};
 
-/// What a replica that holds nothing knows of itself.
+/// The state of a replica that waits for its first snapshot.
 #[derive(Debug)]
-pub(super) struct Newcomer {
-    /// The number of this life, as it travels.
-    life: Bytes,
-    /// Who may be told.
+pub(super) struct Joiner {
+    /// This incarnation's random number, as sent in `Message::context`.
+    incarnation: Bytes,
+    /// The nodes to send `Joining` to.
     others: Vec<NodeId>,
-    told_at: Option<Mono>,
+    announced_at: Option<Mono>,
 }
 
-impl Newcomer {
-    pub fn new(rng: &mut Rng) -> Newcomer {
-        let life = Bytes::copy_from_slice(&rng.next_u64().to_be_bytes());
-        Newcomer { life, others: Vec::new(), told_at: None }
+impl Joiner {
+    pub fn new(rng: &mut Rng) -> Joiner {
+        let incarnation = Bytes::copy_from_slice(&rng.next_u64().to_be_bytes());
+        Joiner { incarnation, others: Vec::new(), announced_at: None }
     }
 }
 
-/// A member that said it holds nothing, as the leader remembers it for the rest of its term.
+/// The leader's record of a member that sent `Joining`, kept for the rest of the term.
 #[derive(Debug)]
 pub(super) struct Rejoined {
-    life: Bytes,
-    /// When it said so: what it answers to earlier messages is from an earlier life.
+    incarnation: Bytes,
+    /// When `Joining` arrived. Responses to earlier messages count as those of an earlier incarnation.
     since: Mono,
-    /// What was decided then, an entry of the leader's own term included.
-    decided: u64,
-    /// The empty entry that was appended then.
+    /// The commit index at that time, raised to the leader's first entry if that can commit without the member.
+    committed: u64,
+    /// The index of the empty entry appended at that time.
     mark: u64,
 }
 
 impl<L: OlderEntries> Group<L> {
-    /// Whether this replica holds nothing, and waits for a leader to send it a snapshot.
+    /// Whether this replica is empty, and waits for a snapshot from a leader.
     #[must_use]
     pub fn is_joining(&self) -> bool {
-        self.newcomer.is_some()
+        self.joiner.is_some()
     }
 
-    /// Names the members of the group to a replica that holds nothing, so that it can tell them. Without this it waits until
-    /// a leader speaks to it.
+    /// Gives a joining replica the members to send `Joining` to. Without them it waits for a leader's message.
     pub fn introduce(&mut self, members: &[NodeId]) {
         let me = self.config.id;
-        if let Some(newcomer) = &mut self.newcomer {
-            newcomer.others = members.iter().copied().filter(|id| *id != me).collect();
+        if let Some(joiner) = &mut self.joiner {
+            joiner.others = members.iter().copied().filter(|id| *id != me).collect();
         }
     }
 
-    /// The newcomer says that it is one, until it is none any more.
-    pub(super) fn tick_newcomer(&mut self) {
-        let interval = telling_interval(&self.config);
+    /// Sends `Joining` periodically until a snapshot is accepted.
+    pub(super) fn tick_joiner(&mut self) {
+        let interval = announce_interval(&self.config);
         let (now, term, from) = (self.clock.now, self.term().max(1), self.config.id);
-        let Some(newcomer) = &mut self.newcomer else { return };
-        if newcomer.told_at.is_some_and(|at| now.since(at) < interval) {
+        let Some(joiner) = &mut self.joiner else { return };
+        if joiner.announced_at.is_some_and(|at| now.since(at) < interval) {
             return;
         }
-        newcomer.told_at = Some(now);
-        for to in &newcomer.others {
-            self.outbox.push(Message::aside(MessageKind::Joining, from, *to, term, newcomer.life.clone()));
+        joiner.announced_at = Some(now);
+        for to in &joiner.others {
+            self.outbox.push(Message::with_context(MessageKind::Joining, from, *to, term, joiner.incarnation.clone()));
         }
     }
 
-    /// Whether the engine must not see a message, because this replica holds nothing.
-    pub(super) fn is_kept_from_newcomer(&self, message: &Message) -> bool {
-        let Some(newcomer) = &self.newcomer else { return false };
+    /// Whether a message must be dropped because this replica is joining.
+    pub(super) fn is_ignored_while_joining(&self, message: &Message) -> bool {
+        let Some(joiner) = &self.joiner else { return false };
         match message.kind {
-            // It does not remember what it promised.
+            // It has lost its earlier votes and log.
             MessageKind::RequestVote | MessageKind::RequestPreVote => !message.pair,
-            // A snapshot that was meant for an earlier life says nothing about what this one may have forgotten.
-            MessageKind::Snapshot => message.context != newcomer.life,
+            // A snapshot for an earlier incarnation may lack entries that were acknowledged since.
+            MessageKind::Snapshot => message.context != joiner.incarnation,
             _ => false,
         }
     }
 
-    /// After a message of the leader: what a newcomer would answer counts for nothing, so it is not sent, unless they are a pair.
-    pub(super) fn after_leader_spoke(&mut self, from: NodeId, pair: bool, mark: usize) {
+    /// Ends joining if the leader's message brought a snapshot. Otherwise drops the joiner's responses, unless the two are a
+    /// pair.
+    pub(super) fn after_leader_message(&mut self, from: NodeId, pair: bool, mark: usize) {
         let installs = self.raw.raft.raft_log.unstable_snapshot().is_some();
-        let Some(newcomer) = &mut self.newcomer else { return };
+        let Some(joiner) = &mut self.joiner else { return };
         if installs {
-            self.newcomer = None;
-            // Whomever it voted for in this term: it helps nobody else in it.
+            self.joiner = None;
+            // An earlier incarnation may have voted in this term, so no other candidate may get its vote.
             if self.raw.raft.vote == raft::INVALID_ID {
                 self.raw.raft.vote = from.0;
             }
             return;
         }
         if !pair {
-            self.outbox.forget_since(mark);
+            self.outbox.discard_since(mark);
         }
-        if !newcomer.others.contains(&from) {
-            newcomer.others.push(from);
+        if !joiner.others.contains(&from) {
+            joiner.others.push(from);
         }
-        self.tick_newcomer();
+        self.tick_joiner();
     }
 
-    /// A member says that it holds nothing.
-    pub(super) fn heard_newcomer(&mut self, message: &Message) {
+    /// Handles `Joining`: appends the mark, and resets the member's progress.
+    pub(super) fn handle_joining(&mut self, message: &Message) {
         let from = message.from;
         if !self.is_leader() || self.raw.raft.prs().get(from.0).is_none() {
             return;
         }
-        if self.rejoined.get(&from).is_some_and(|r| r.life == message.context) {
+        if self.rejoined.get(&from).is_some_and(|r| r.incarnation == message.context) {
             return;
         }
-        // While leadership is handed over nothing can be appended: the newcomer will say it again.
+        // Appending fails during a leadership transfer. The joiner will retry.
         let Ok(Position { index: mark, .. }) = self.append(Entry::default()) else { return };
-        // Without the newcomer an entry of the own term might never be decided.
-        let decided = self.commit_index().max(if self.decides_without(from) { self.own_first } else { 0 });
-        self.rejoined.insert(from, Rejoined { life: message.context.clone(), since: self.clock.now, decided, mark });
-        self.rejoined_news.push(from);
+        // Without the joiner, an entry of this term might never commit.
+        let committed = self.commit_index().max(if self.has_quorum_without(from) { self.own_first } else { 0 });
+        self.rejoined
+            .insert(from, Rejoined { incarnation: message.context.clone(), since: self.clock.now, committed, mark });
+        self.rejoined_unreported.push(from);
         self.snapshots_asked.remove(&from);
         self.raw.mut_store().withdraw(from);
-        self.lease.forget(from);
+        self.lease.remove(from);
         if let Some(progress) = self.raw.raft.mut_prs().get_mut(from.0) {
             progress.matched = 0;
             progress.committed_index = 0;
@@ -147,8 +148,8 @@ impl<L: OlderEntries> Group<L> {
         }
     }
 
-    /// Whether the others can be a majority, of both halves of a joint membership.
-    fn decides_without(&self, id: NodeId) -> bool {
+    /// Whether the other voters form a quorum, in both halves of a joint membership.
+    fn has_quorum_without(&self, id: NodeId) -> bool {
         let members = &self.membership;
         [&members.voters, &members.voters_outgoing].into_iter().all(|half| {
             let others = half.iter().filter(|v| **v != id).count();
@@ -156,8 +157,8 @@ impl<L: OlderEntries> Group<L> {
         })
     }
 
-    /// Whether `other` can have promised nothing but what it promised with this replica: one half of the membership is the two of them, and
-    /// no entry changes that, decided or not.
+    /// Whether every quorum with `other` includes this replica: one half of the membership is just the two, and no unapplied
+    /// entry changes the membership.
     pub(super) fn is_pair_with(&self, other: NodeId) -> bool {
         let members = &self.membership;
         let pair = |half: &[NodeId]| half.len() == 2 && half.contains(&other) && half.contains(&self.config.id);
@@ -179,33 +180,33 @@ impl<L: OlderEntries> Group<L> {
         false
     }
 
-    /// Whoever is no member any more begins anew with the engine when it is made one again: what it said of itself has to be heard
-    /// again then. When it said so stays known, for answers of an earlier life may be under way still.
-    pub(super) fn forget_lives_of_removed(&mut self) {
+    /// Clears the incarnations of removed members: raft-rs resets their progress if they are added again, so their `Joining` must
+    /// be handled again. `since` is kept, because responses of an earlier incarnation may still be in flight.
+    pub(super) fn clear_removed_incarnations(&mut self) {
         for (id, rejoined) in &mut self.rejoined {
             if self.raw.raft.prs().get(id.0).is_none() {
-                rejoined.life = Bytes::new();
+                rejoined.incarnation = Bytes::new();
             }
         }
     }
 
-    /// Whether an answer was given by an earlier life of a member that rejoined. One of a later term confirms nothing: it says
-    /// that this leader is none any more, which must be heard from whichever life.
-    pub(super) fn is_of_earlier_life(&self, message: &Message) -> bool {
+    /// Whether a response comes from an earlier incarnation of a rejoined member. A response of a later term is exempt: it
+    /// acknowledges nothing, and must depose this leader.
+    pub(super) fn is_from_earlier_incarnation(&self, message: &Message) -> bool {
         let is_answer = matches!(message.kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
         is_answer
             && message.term <= self.term()
             && self.rejoined.get(&message.from).is_some_and(|r| message.sent_at < r.since.0)
     }
 
-    /// Asks for the snapshots of those that rejoined and may have one by now.
+    /// Requests snapshots for the rejoining members that may have one by now.
     pub(super) fn ask_for_rejoined(&mut self) {
         if self.rejoined.is_empty() || !self.is_leader() {
             return;
         }
         let waits = |id: &NodeId| {
             let progress = self.raw.raft.prs().get(id.0);
-            // Once a snapshot is sent its next entry is the one after it.
+            // Sending a snapshot moves `next_idx` past it.
             let probed = progress.is_some_and(|p| p.matched == 0 && p.next_idx == 1 && p.state == ProgressState::Probe);
             probed && !self.snapshots_asked.contains(id) && self.may_rejoin(*id)
         };
@@ -215,39 +216,38 @@ impl<L: OlderEntries> Group<L> {
         }
     }
 
-    /// Whether what `id` may have promised in an earlier life is covered by this leader's state.
+    /// Whether this leader's applied state covers all that an earlier incarnation of `id` may have acknowledged.
     pub(super) fn may_rejoin(&self, id: NodeId) -> bool {
-        self.includes_promises(id, self.applied_index())
+        self.covers_acknowledged(id, self.applied_index())
     }
 
-    /// Whether a snapshot at `index` includes what `id` may have promised in an earlier life.
-    pub(super) fn includes_promises(&self, id: NodeId, index: u64) -> bool {
+    /// Whether a snapshot at `index` covers all that an earlier incarnation of `id` may have acknowledged.
+    pub(super) fn covers_acknowledged(&self, id: NodeId, index: u64) -> bool {
         let Some(rejoined) = self.rejoined.get(&id) else { return true };
         let halves = [&self.membership.voters, &self.membership.voters_outgoing];
         let others = |half: &[NodeId]| half.iter().copied().filter(|v| *v != id).collect::<Vec<_>>();
-        // Whoever answers in this term is no candidate of a later one: when all do, nobody is left who could count on an old vote. So a
-        // replica that cannot take entries at the moment keeps nobody from being rebuilt.
+        // A voter that responds in this term is not a candidate of a later one. If all respond, no candidate can count an old
+        // vote, so a replica that cannot accept entries at the moment does not block the rebuild.
         let answers =
             |v: &NodeId| *v == self.config.id || self.lease.last_echo(*v).is_some_and(|at| at >= rejoined.since);
         if halves.iter().all(|half| others(half).iter().all(answers)) {
-            return index >= rejoined.decided;
+            return index >= rejoined.committed;
         }
         let has_mark = |v: &&NodeId| self.raw.raft.prs().get(v.0).is_some_and(|p| p.matched >= rejoined.mark);
         let marked = |half: &[NodeId]| others(half).iter().filter(has_mark).count() >= majority(half);
         index >= rejoined.mark && halves.iter().all(|half| half.is_empty() || marked(half))
     }
 
-    /// The number of the life for which a snapshot is meant.
-    pub(super) fn life_of(&self, id: NodeId) -> Bytes {
-        self.rejoined.get(&id).map_or_else(Bytes::new, |r| r.life.clone())
+    /// The incarnation that a snapshot for `id` is addressed to.
+    pub(super) fn incarnation_of(&self, id: NodeId) -> Bytes {
+        self.rejoined.get(&id).map_or_else(Bytes::new, |r| r.incarnation.clone())
     }
 
-    /// Lets the engine send the snapshot that is offered, or ask for one. It sends none to a member that does not answer, which a
-    /// newcomer does not.
+    /// Makes raft-rs send the offered snapshot, or request one. It skips inactive members, and a joiner does not respond.
     pub(super) fn send_snapshot_to(&mut self, to: NodeId) {
-        let silent = self.rejoined.contains_key(&to);
+        let is_rejoining = self.rejoined.contains_key(&to);
         self.run(|raw| {
-            let progress = raw.raft.mut_prs().get_mut(to.0).filter(|_| silent);
+            let progress = raw.raft.mut_prs().get_mut(to.0).filter(|_| is_rejoining);
             let was_active = progress.map(|p| {
                 p.resume();
                 std::mem::replace(&mut p.recent_active, true)
@@ -260,7 +260,7 @@ impl<L: OlderEntries> Group<L> {
     }
 }
 
-/// How often a newcomer says that it is one.
-fn telling_interval(config: &Config) -> std::time::Duration {
+/// The interval between `Joining` messages.
+fn announce_interval(config: &Config) -> std::time::Duration {
     config.election_timeout / 2
 }

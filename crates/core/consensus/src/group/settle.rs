@@ -1,4 +1,4 @@
-//! What follows from a call into the engine.
+//! Bookkeeping after each call into raft-rs, and the checks of the invariants.
 
 use super::{Group, Role};
 use crate::convert::message_from_raft;
@@ -6,34 +6,34 @@ use crate::log::{Log, OlderEntries};
 use crate::message::{Membership, MessageKind};
 use raft::RawNode;
 
-/// The engine restarts its election timer by setting the elapsed ticks to zero. As it never ticks, any other value means
-/// that it did not; and this one makes it believe that its own, coarser vote guard has expired.
-pub(super) const ENGINE_ELECTION_TICKS: usize = 2;
+/// raft-rs resets its election timer by zeroing the elapsed ticks. It never ticks, so any other value means no reset. This value
+/// also makes it treat its own, coarser vote guard as expired.
+pub(super) const RAFT_ELECTION_TICKS: usize = 2;
 
 impl<L: OlderEntries> Group<L> {
-    /// Calls the engine, and draws the consequences.
+    /// Calls raft-rs, then collects its messages and updates timers, lease and barriers.
     pub(super) fn run<R>(&mut self, call: impl FnOnce(&mut RawNode<Log<L>>) -> R) -> R {
-        let before = (self.engine_role(), self.term());
-        self.raw.raft.election_elapsed = ENGINE_ELECTION_TICKS;
+        let before = (self.raft_role(), self.term());
+        self.raw.raft.election_elapsed = RAFT_ELECTION_TICKS;
         let result = call(&mut self.raw);
         self.collect_messages();
         if self.raw.raft.election_elapsed == 0 {
             self.clock.restart_wait();
         }
-        if before != (self.engine_role(), self.term()) {
+        if before != (self.raft_role(), self.term()) {
             self.changed_role(before.0);
         }
         if self.raw.raft.lead_transferee.is_some() {
             self.lease.revoke();
         }
-        self.check_invariants();
+        self.assert_indexes();
         result
     }
 
     fn changed_role(&mut self, before: Role) {
         self.clock.draw_timeout();
         if before == Role::Leader {
-            // Reads may still be served under the old lease by whoever has not seen the change.
+            // A thread that has not seen the role change may still serve reads under the old lease.
             if let Some(end) = self.granted_until() {
                 self.clock.guard_at_least_until(end);
             }
@@ -43,14 +43,14 @@ impl<L: OlderEntries> Group<L> {
             self.snapshots_asked.clear();
             self.rejoined.clear();
         }
-        match self.engine_role() {
+        match self.raft_role() {
             Role::Leader => {
                 self.lease.begin(self.clock.now);
-                self.clock.trust();
+                self.clock.clear_suspicion();
                 self.own_first = self.last_index();
                 self.membership_witness = Some(self.own_first);
                 self.broadcast = self.last_index();
-                self.commit_told = self.commit_index();
+                self.commit_sent = self.commit_index();
             }
             Role::Candidate => self.clock.became_candidate(),
             Role::Follower | Role::PreCandidate => {}
@@ -67,35 +67,73 @@ impl<L: OlderEntries> Group<L> {
                 continue;
             };
             if message.kind == MessageKind::Snapshot {
-                message.context = self.life_of(message.to);
+                message.context = self.incarnation_of(message.to);
                 self.raw.mut_store().withdraw(message.to);
                 self.snapshots_asked.remove(&message.to);
             }
             message.pair = match message.kind {
                 MessageKind::RequestVote | MessageKind::RequestPreVote => self.is_pair_with(message.to),
-                // Whoever has confirmed something holds something.
+                // A peer that has acknowledged an entry is not joining.
                 MessageKind::Append | MessageKind::Heartbeat => {
-                    let is_silent = self.raw.raft.prs().get(message.to.0).is_some_and(|p| p.matched == 0);
-                    is_silent && self.is_pair_with(message.to)
+                    let is_unmatched = self.raw.raft.prs().get(message.to.0).is_some_and(|p| p.matched == 0);
+                    is_unmatched && self.is_pair_with(message.to)
                 }
                 _ => false,
             };
             self.outbox.push(message);
         }
-        // The engine fills it again.
+        // Reuses the allocation.
         self.raw.raft.msgs = messages;
     }
 
-    /// The membership is another one from here on.
+    /// Reloads the membership from raft-rs after a change.
     pub(super) fn refresh_membership(&mut self) {
         self.membership_witness = None;
         self.membership = Membership::from_raft(&self.raw.raft.prs().conf().to_conf_state());
-        self.forget_lives_of_removed();
+        self.clear_removed_incarnations();
     }
 
-    /// Also in release: a group that violates one of these must not answer anybody.
-    pub(super) fn check_invariants(&self) {
-        if self.is_fenced() {
+    /// Checks the group's invariants, including those that walk its peers, barriers and held messages. For the simulator and
+    /// tests: it does no I/O and changes nothing.
+    ///
+    /// # Panics
+    /// If an invariant is violated.
+    pub fn check_invariants(&self) {
+        if self.has_log_fault() {
+            return;
+        }
+        self.assert_indexes();
+        self.raw.store().check_invariants();
+        self.outbox.check_invariants();
+        self.barriers.check_invariants(self.is_leader());
+        let (committed, last) = (self.commit_index(), self.last_index());
+        assert!(self.emitted <= committed, "{} was emitted, but only {committed} is committed", self.emitted);
+        assert!(
+            self.installs.iter().all(|(_, index)| *index <= self.emitted),
+            "a snapshot being installed counts as emitted"
+        );
+        if self.is_leader() {
+            assert!(
+                self.own_first <= self.broadcast && self.broadcast <= last,
+                "a leader keeps the entries that it has sent"
+            );
+            assert!(
+                self.raw.raft.prs().iter().all(|(_, p)| p.matched <= last),
+                "no member matches beyond the leader's log"
+            );
+        } else {
+            assert_eq!(self.own_first, u64::MAX, "only a leader has a first entry of its term");
+            assert!(self.resign_at.is_none(), "only a leader has a deadline to resign");
+            assert!(
+                self.rejoined.is_empty() && self.snapshots_asked.is_empty(),
+                "only a leader rebuilds other replicas"
+            );
+        }
+    }
+
+    /// The O(1) invariants, checked also in release: a group that violates one must not send or serve anything.
+    pub(super) fn assert_indexes(&self) {
+        if self.has_log_fault() {
             return;
         }
         let log = &self.raw.raft.raft_log;

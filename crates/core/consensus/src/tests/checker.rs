@@ -1,4 +1,4 @@
-//! What must hold whatever happens.
+//! The safety properties, checked under every fault.
 
 use crate::{Entry, EntryKind};
 use bytes::Bytes;
@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 type Content = (u64, EntryKind, Bytes);
 
-/// What all replicas together have shown so far.
+/// The history observed across all replicas.
 #[derive(Default)]
 pub struct Checker {
     leaders: BTreeMap<u64, u64>,
     committed: BTreeMap<u64, Content>,
     written: BTreeMap<(u64, u64), (u64, EntryKind, Bytes)>,
-    /// The highest term of a decided entry, and the highest decided index.
+    /// The highest term of a committed entry, and the highest committed index.
     pub decided_term: u64,
     pub decided_index: u64,
     /// How often each kind of event was seen: proof that something was tested.
@@ -40,7 +40,7 @@ impl Checker {
         assert_eq!(*known, content, "entry {} of term {} differs between two logs", entry.index, entry.term);
     }
 
-    /// A decided entry is the same everywhere, for ever.
+    /// A committed entry is the same everywhere, for ever.
     pub fn decided(&mut self, node: u64, entry: &Entry) {
         let content = (entry.term, entry.kind, entry.data.clone());
         let known = self.committed.entry(entry.index).or_insert_with(|| content.clone());
@@ -50,7 +50,7 @@ impl Checker {
         self.decided_index = self.decided_index.max(entry.index);
     }
 
-    /// At most one lease, and none while something newer is decided. `leases` has node and term.
+    /// At most one lease, and none while an entry of a later term is committed. `leases` has node and term.
     pub fn leases(&mut self, leases: &[(u64, u64)]) {
         assert!(leases.len() <= 1, "two leases at once: {leases:?}");
         if let [(node, term)] = leases {

@@ -227,7 +227,7 @@ impl Cluster {
         }
     }
 
-    /// What was held back arrives now.
+    /// Delivers the held messages.
     pub fn release(&mut self) {
         self.held.clear();
         for envelope in std::mem::take(&mut self.kept) {
@@ -275,6 +275,7 @@ impl Cluster {
 
     pub fn check(&mut self) {
         for replica in self.replicas.values() {
+            replica.group.iter().for_each(|group| group.check_invariants());
             if let Some(group) = replica.group.as_ref().filter(|g| g.role() == Role::Leader) {
                 self.checker.leads(group.term(), replica.id);
             }
@@ -283,7 +284,7 @@ impl Cluster {
         self.checker.leases(&leases);
     }
 
-    /// Where every replica stands.
+    /// The status of every replica.
     pub fn status(&self) -> String {
         let mut out = String::new();
         for (id, replica) in &self.replicas {

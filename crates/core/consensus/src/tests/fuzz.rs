@@ -1,4 +1,4 @@
-//! Seeds decide what happens; the checkers decide whether it may. A failure prints its seed: set `POLDER_SEED` to repeat it.
+//! Seeded random faults under the checkers. A failure prints its seed: set `POLDER_SEED` to repeat it.
 
 use super::cluster::{Cluster, Weather};
 use crate::{ChangeKind, Config, MembershipChange, Role};
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use std::time::Duration;
 use stdx::{NodeId, Rng};
 
-/// Milliseconds of trouble per seed.
+/// Milliseconds of faults per seed.
 const STEPS: u64 = 4000;
 
 fn fuzz_config(rng: &mut Rng) -> Config {
@@ -73,7 +73,7 @@ fn trouble(cluster: &mut Cluster, id: u64, quiet: bool, wipes: bool, rng: &mut R
             let other = 1 + rng.below(cluster.ids().len() as u64);
             cluster.cut.insert((id, other));
         }
-        // Trouble lasts: a vote guard is long.
+        // Faults must last, because a vote guard is long.
         268..270 => {
             cluster.cut.pop_last();
         }
@@ -91,7 +91,7 @@ fn trouble(cluster: &mut Cluster, id: u64, quiet: bool, wipes: bool, rng: &mut R
     }
 }
 
-/// A disk is lost, one at a time: the next one when what the last one held is there again.
+/// Wipes one disk at a time: the next only after the last replica is rebuilt.
 fn wipe(cluster: &mut Cluster, id: u64) {
     let complete = |r: &super::replica::Replica| !r.wiped || r.disk.0.borrow().flushed.applied > 0;
     if cluster.replicas.values().all(complete) && cluster.replicas[&id].disk.0.borrow().flushed.applied > 0 {
@@ -99,7 +99,7 @@ fn wipe(cluster: &mut Cluster, id: u64) {
     }
 }
 
-/// The leader crashes, stops or is cut off from some, who notice that their connections broke.
+/// The leader crashes, stops or is cut off from some peers, which notice that their connections broke.
 fn trouble_leader(cluster: &mut Cluster, rng: &mut Rng) {
     let Some(leader) = cluster.leader() else { return };
     let mut others: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
@@ -181,7 +181,7 @@ fn command_group(cluster: &mut Cluster, id: u64, now: stdx::Mono, rng: &mut Rng)
     }
 }
 
-/// Ends all trouble: the group must become available and its replicas equal.
+/// Heals all faults: the group must become available and its replicas equal.
 fn heal(cluster: &mut Cluster) {
     cluster.weather = Weather::default();
     cluster.cut.clear();

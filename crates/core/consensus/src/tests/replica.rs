@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng};
 
-/// The state machine: everything it was told, in order.
+/// The state machine: every applied entry, in order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Machine {
     pub applied: u64,
@@ -294,7 +294,7 @@ impl Replica {
         }
     }
 
-    /// Applies up to `count` decided entries.
+    /// Applies up to `count` committed entries.
     pub fn apply(&mut self, count: usize) {
         for _ in 0..count {
             let Some(entry) = self.to_apply.pop_front() else {
