@@ -1,9 +1,17 @@
-//! Steps every Raft group of a worker. Everything that became ready in one round shares one write set and so one fsync:
+//! Steps every Raft group of a worker. All groups that are ready in one round share one write set and so one fsync:
 //! group commit across groups.
+//!
+//! Invariants:
+//! - For each group, `start <= applied <= handed_out`: the log is compacted only up to applied entries, and only
+//!   committed entries that went to the state side count as applied.
+//! - A group learns that its writes are durable in the order of their persist numbers.
+//! - Write sets in flight have rising tickets, and refer only to running groups.
+//! - Every write of a group that is not durable is in such a write set.
 
 mod archive_lag;
 mod catch_up;
 mod effects;
+mod invariants;
 mod lag;
 mod leadership;
 mod members;
@@ -38,23 +46,23 @@ use storage::log::{LogReader, Record, WriteSet};
 pub struct ConsensusConfig {
     /// Raft timing and limits.
     pub raft: Config,
-    /// A group without traffic for so long stops ticking.
+    /// A group without traffic for this long stops ticking.
     pub hibernate_after: Duration,
-    /// Entries below what the engine holds are kept for followers that lag, up to so many bytes of all shards together.
-    /// Each replica that is here has the same part of it.
+    /// The bytes of flushed entries that the log retains for lagging followers, in all shards together. Each local
+    /// replica gets an equal share.
     pub log_bytes_kept: u64,
-    /// How often a leadership that the cluster map prefers elsewhere is offered to that node; zero never.
+    /// How often a leader offers leadership to the node that the cluster map prefers. Zero disables this.
     pub balance_interval: Duration,
 }
 
 /// A replica as found or created at start.
 #[derive(Debug)]
 pub struct ReplicaBoot {
-    /// What other threads see of it.
+    /// The state that it shares with other threads.
     pub handle: Arc<ShardHandle>,
     /// Its Raft state.
     pub restored: Restored,
-    /// Where the shard's replicas shall be.
+    /// The shard's target placement.
     pub placement: Placement,
 }
 
@@ -62,13 +70,13 @@ struct Slot<D: Disk> {
     group: Group<ShardLog<D>>,
     handle: Arc<ShardHandle>,
     placement: Placement,
-    /// When something was last done about the placement.
-    pursued_at: Mono,
-    /// When it began to lead, or to lead by this placement.
+    /// When the last step towards the placement was taken.
+    reconciled_at: Mono,
+    /// When it became leader or the placement changed, whichever is later.
     led_since: Mono,
-    /// Persist numbers in order, whether each is durable, and its bytes. The group must hear of them in order.
+    /// Pending writes in order: persist number, whether it is durable, and bytes.
     persisting: VecDeque<(u64, bool, u64)>,
-    /// The latest hard state, and what of it was last written.
+    /// The latest hard state, and the last one written.
     hard_state: HardState,
     written: HardState,
     barriers: BTreeMap<Barrier, u64>,
@@ -85,16 +93,16 @@ struct Slot<D: Disk> {
     hibernating: bool,
     balanced_at: Mono,
     snapshots: BTreeSet<NodeId>,
-    /// As leader: followers for which the log keeps what comes behind their snapshots.
+    /// As leader: the followers for which the log retains the entries after their snapshot.
     catching_up: BTreeMap<NodeId, CatchUp>,
-    /// Bytes of entries under way to the log.
+    /// Bytes of entries that are not durable yet.
     unwritten: u64,
-    /// How often leadership was offered to the preferred node in this reign.
+    /// How often leadership was offered to the preferred node in this term.
     offers: u32,
-    /// How often in a row it could not have taken it.
+    /// How often in a row that node was not ready for a transfer.
     missed: u32,
-    /// When leadership was last handed to a node with room on its disk.
-    evaded_at: Mono,
+    /// When leadership was last transferred because of a full disk or an impaired node.
+    transferred_at: Mono,
     /// The newest epoch of which a proposal was refused; 0 for none.
     refused_epoch: u64,
     /// Why the replica has to be rebuilt.
@@ -106,31 +114,31 @@ pub struct ConsensusSide<D: Disk> {
     node: NodeId,
     config: ConsensusConfig,
     log: LogReader<D>,
-    /// What the log keeps of a shard while followers catch up behind a snapshot; 0 while none does.
-    log_bytes_lent: u64,
+    /// The log size up to which a shard retains entries for followers that catch up after a snapshot; 0 while none does.
+    log_bytes_catch_up: u64,
     slots: BTreeMap<ShardId, Slot<D>>,
     touched: BTreeSet<ShardId>,
     in_flight: VecDeque<(u64, Vec<(ShardId, u64)>)>,
     next_ticket: u64,
-    /// How the logs of shards begin anew with the next write set, and those whose replica goes.
+    /// For the next write set: the first records of logs that start anew, and the shards whose log is removed.
     begun: BTreeMap<ShardId, Vec<Record>>,
     removed: BTreeSet<ShardId>,
     /// For groups that are started anew.
     rng: Rng,
     disk_full: bool,
-    /// The last report, less what was proposed since.
+    /// The last report of free space, less the bytes proposed since.
     space: Space,
-    /// Bytes that were proposed into the reserve since no disk was full.
+    /// Bytes proposed into the reserve since the last time that no disk was full.
     reserve_used: u64,
     /// The shards whose state side takes only requests with at least this claim.
     rationed: BTreeMap<ShardId, Claim>,
     resigned: bool,
-    /// The process ends: nothing is done any more.
+    /// A fatal error is ending the process, so all input is ignored.
     failed: bool,
-    /// Others lead better than this node, which goes on where there is nobody else.
+    /// This node is impaired: it leads only the groups that have no eligible voter.
     impaired: bool,
-    /// Nodes that had better not lead, and those of them whose disk is full.
-    unfit: BTreeSet<NodeId>,
+    /// The nodes that should not lead, and the subset whose disk is full.
+    ineligible: BTreeSet<NodeId>,
     full: BTreeSet<NodeId>,
 }
 
@@ -138,7 +146,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     /// Starts the groups of one worker.
     ///
     /// # Errors
-    /// When a group's restored state contradicts itself: the replica must be fenced by the caller.
+    /// When a group's restored state contradicts itself: the caller must quarantine the replica.
     pub fn new(
         node: NodeId,
         config: ConsensusConfig,
@@ -151,7 +159,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             node,
             config,
             log,
-            log_bytes_lent: 0,
+            log_bytes_catch_up: 0,
             slots: BTreeMap::new(),
             touched: BTreeSet::new(),
             in_flight: VecDeque::new(),
@@ -166,7 +174,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             resigned: false,
             failed: false,
             impaired: false,
-            unfit: BTreeSet::new(),
+            ineligible: BTreeSet::new(),
             full: BTreeSet::new(),
         };
         for boot in replicas {
@@ -185,7 +193,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         if let Some(first) = boot.placement.members.first() {
             group.prefer(*first);
         }
-        group.avoid(&self.unfit);
+        group.avoid(&self.ineligible);
         if !group.is_joining() && boot.handle.local.as_ref().is_some_and(|local| local.replica.is_quarantined()) {
             group.quarantine(now);
         }
@@ -194,7 +202,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             group,
             handle: boot.handle,
             placement: boot.placement,
-            pursued_at: now,
+            reconciled_at: now,
             led_since: now,
             persisting: VecDeque::new(),
             hard_state: written,
@@ -214,7 +222,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             unwritten: 0,
             offers: 0,
             missed: 0,
-            evaded_at: Mono(0),
+            transferred_at: Mono(0),
             refused_epoch: 0,
             damage: None,
         };
@@ -223,7 +231,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         Ok(())
     }
 
-    /// The only door in. Effects of the groups appear at the next `advance`.
+    /// Handles one input. Effects of the groups appear at the next `advance`.
     pub fn handle(&mut self, input: ConsensusInput, now: Mono, out: &mut Vec<ConsensusOutput>) {
         if self.failed {
             return;
@@ -235,8 +243,8 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             }
             ConsensusInput::Raft(shard, message) => self.raft(shard, message, now, out),
             ConsensusInput::LinkDown(node) => self.for_led_by(node, now, |slot| slot.group.suspect_leader(now)),
-            // Silence of the whole node is evidence, too: all its groups elect at once, in order of rank, instead of each by
-            // the luck of its own timeout.
+            // An unreachable node is evidence too: all groups that it leads elect at once, in order of rank, instead of
+            // each after its own random timeout.
             ConsensusInput::Silent(node) => self.for_led_by(node, now, |slot| slot.group.suspect_leader(now)),
             ConsensusInput::LinkUp(node) => self.hand_back_to(node, now),
             ConsensusInput::Hibernate(from, shards) => self.hibernate(from, &shards),
@@ -261,21 +269,21 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             ConsensusInput::Repaired(shard, index) => self.repaired(shard, index, now, out),
             ConsensusInput::Host(boot) => self.host(boot, now, out),
             ConsensusInput::Place(shard, placement) => self.place(shard, placement, now),
-            ConsensusInput::Abandon(shard) => self.dismiss(shard, now, out),
+            ConsensusInput::Abandon(shard) => self.remove_replica(shard, now, out),
             ConsensusInput::DecideAlone(shard) => self.with(shard, now, |slot| slot.group.decide_alone(now)),
             ConsensusInput::Eligibility(node, eligibility) => self.eligibility(node, eligibility, now),
             ConsensusInput::Truncate(shard, mark) => self.truncate(shard, mark),
             ConsensusInput::Space(space) => self.measured(space),
             ConsensusInput::DiskFull(full) => {
                 self.disk_full = full;
-                // Groups that sleep give what they can of their logs, too.
+                // Hibernating groups compact their logs too.
                 self.touched.extend(self.slots.keys());
                 self.find_room(now);
             }
         }
     }
 
-    /// Collects what the groups want done since the last round. To be called after a run of `handle`.
+    /// Collects the groups' effects since the last round. Call it after a run of `handle`.
     pub fn advance(&mut self, now: Mono, out: &mut Vec<ConsensusOutput>) {
         if self.failed {
             return;
@@ -286,7 +294,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         let mut numbers = Vec::new();
         let mut faults = Vec::new();
         let bytes_kept = self.log_bytes_kept() / self.slots.len().max(1) as u64;
-        let limits = (bytes_kept, self.log_bytes_lent, self.config.log_bytes_kept);
+        let limits = (bytes_kept, self.log_bytes_catch_up, self.config.log_bytes_kept);
         let archive_timeout = self.archive_timeout();
         for shard in std::mem::take(&mut self.touched) {
             let Some(slot) = self.slots.get_mut(&shard) else { continue };
@@ -345,9 +353,9 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     }
 
     fn applied(&mut self, shard: ShardId, applied: u64, flushed: (u64, u64)) {
-        // What is reported to a group that joins is about the data that it lost.
+        // A report for a joining group refers to the state that it has lost.
         if let Some(slot) = self.slots.get_mut(&shard).filter(|slot| !slot.group.is_joining()) {
-            // An installed snapshot may have brought the state past what Raft has handed out here.
+            // An installed snapshot may have moved the state past the last entry that Raft has handed out.
             let applied = applied.min(slot.handed_out);
             if applied > slot.applied {
                 slot.applied = applied;

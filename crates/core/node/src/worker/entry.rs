@@ -1,4 +1,4 @@
-//! The payload of a log entry: who proposed it, when, and the batch that every replica applies byte for byte.
+//! The payload of a log entry: its proposer, its timestamp, and the batch that every replica applies byte for byte.
 //!
 //! ```text
 //!  0        1                9                17               25
@@ -6,8 +6,8 @@
 //!  │version │ proposer u64   │ sequence u64   │ stamp_ms u64   │ batch …      │
 //!  └────────┴────────────────┴────────────────┴────────────────┴──────────────┘
 //! ```
-//! Integers are little-endian; the batch is encoded as `storage::Batch` documents. Empty bytes are entries
-//! of Raft's own. The version is 1, or 2 for an entry that rewinds the shard's time.
+//! Integers are little-endian; the batch is encoded as `storage::Batch` documents. Raft's own entries have an empty
+//! payload. The version is 1, or 2 for an entry that rewinds the shard's time.
 
 use bytes::Bytes;
 use stdx::codec::{DecodeError, Put, Reader};
@@ -16,7 +16,7 @@ use storage::Batch;
 
 /// The version of an ordinary entry.
 const VERSION: u8 = 1;
-/// That of a rewind, from `Feature::Resilience` on.
+/// The version of a rewind entry, from `Feature::Resilience` on.
 const VERSION_REWIND: u8 = 2;
 /// Bytes before the batch.
 const HEADER_BYTES: usize = 25;
@@ -44,7 +44,7 @@ impl Stamp {
 pub struct Payload {
     /// The node whose state side proposed it.
     pub proposer: NodeId,
-    /// That side's count of proposals.
+    /// The proposer's sequence number for it.
     pub sequence: u64,
     /// The shard's time.
     pub stamp: Stamp,
@@ -65,7 +65,7 @@ impl Payload {
         out.into()
     }
 
-    /// Reads what `encode` wrote.
+    /// The inverse of `encode`.
     ///
     /// # Errors
     /// On an unknown version or malformed bytes: the entry was written by a newer Polder or is damaged.

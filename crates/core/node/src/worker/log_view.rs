@@ -1,4 +1,4 @@
-//! One shard's part of the worker's log, as the consensus crate wants to see it.
+//! Adapts one shard's part of the worker's log to the consensus crate.
 
 use consensus::{Entry, EntryKind, LogUnavailable, OlderEntries};
 use stdx::ShardId;
@@ -29,7 +29,7 @@ impl<D: Disk> OlderEntries for ShardLog<D> {
     }
 }
 
-/// Only what does not verify is damaged.
+/// Only a failed verification counts as damage. Any other error is an I/O error.
 fn unavailable(error: LogError) -> LogUnavailable {
     match error {
         LogError::Damaged(_) => LogUnavailable::Damaged(error.to_string()),
@@ -41,7 +41,7 @@ fn unavailable(error: LogError) -> LogUnavailable {
 const NORMAL: u8 = 0;
 const MEMBERSHIP: u8 = 1;
 
-/// The entry as the log keeps it.
+/// Converts a Raft entry to its stored form.
 pub fn entry_to_log(entry: Entry) -> LogEntry {
     let kind = match entry.kind {
         EntryKind::Normal => NORMAL,
@@ -50,7 +50,7 @@ pub fn entry_to_log(entry: Entry) -> LogEntry {
     LogEntry { term: entry.term, index: entry.index, kind, data: entry.data }
 }
 
-/// The entry as Raft knows it.
+/// Converts a stored entry to a Raft entry.
 pub fn entry_from_log(entry: LogEntry) -> Result<Entry, LogUnavailable> {
     let kind = match entry.kind {
         NORMAL => EntryKind::Normal,

@@ -1,4 +1,4 @@
-//! What a group wants done, turned into log records, messages and events.
+//! Turns a group's `Ready` into log records, messages and events.
 
 use super::Slot;
 use crate::io::{ConsensusOutput, StateEvent};
@@ -11,7 +11,7 @@ use stdx::{Mono, NodeId, ShardId};
 use storage::Disk;
 use storage::log::{LogReader, Record, WriteSet};
 
-/// Truncating the log costs a record, so it waits until so many entries can go, unless the disk is full.
+/// Truncating the log costs a record, so it waits until this many entries can be removed, unless the disk is full.
 const COMPACT_ENTRIES_MIN: u64 = 256;
 
 impl<D: Disk + Clone> Slot<D> {
@@ -43,7 +43,7 @@ impl<D: Disk + Clone> Slot<D> {
                     Ok(membership) => {
                         out.push(ConsensusOutput::State(StateEvent::MembershipChanged(shard, entry.index, membership)));
                     }
-                    // The state is that of the snapshot already: its membership came with it, and it skips this entry.
+                    // The state already comes from the snapshot, with its membership, and skips this entry.
                     Err(MembershipError::Superseded) => {}
                     Err(error) => self.damage = Some(format!("entry {}: {error}", entry.index)),
                 }
@@ -72,7 +72,7 @@ impl<D: Disk + Clone> Slot<D> {
         }
     }
 
-    /// Turns what Raft wants durable into log records. A bare advance of the commit index is written with the next
+    /// Turns Raft's unstable state into log records. A bare advance of the commit index is written with the next
     /// entries: it can be learned again, and an fsync of its own would double the cost of every write.
     fn persist(
         &mut self,
@@ -121,7 +121,7 @@ impl<D: Disk + Clone> Slot<D> {
         self.release(now);
     }
 
-    /// Tells the group about the longest durable run, in order.
+    /// Reports the longest durable prefix of the pending writes to the group.
     fn release(&mut self, now: Mono) {
         let mut last = None;
         while let Some((number, true, bytes)) = self.persisting.front().copied() {
@@ -129,19 +129,20 @@ impl<D: Disk + Clone> Slot<D> {
             self.unwritten -= bytes;
             last = Some(number);
         }
+        assert!(!self.persisting.is_empty() || self.unwritten == 0, "unwritten bytes belong to a pending write");
         if let Some(number) = last {
             self.group.persisted(number, now);
         }
     }
 
-    /// Frees log entries that the engine holds and that every follower has, or that exceed what is kept for laggards.
-    /// Beyond that, while the log has at most `bytes_lent`, those stay that followers need behind a snapshot. Entries that
-    /// a backup has not archived stay until the worker's whole log exceeds `bytes_max`, and on a full disk only until the archive
-    /// has made no progress for `archive_timeout`.
+    /// Frees flushed log entries that every follower has, or that exceed `bytes_kept`. While the log has at most
+    /// `bytes_catch_up`, the entries that followers need after a snapshot stay. Entries that a backup has not archived
+    /// stay until the worker's whole log exceeds `bytes_max`, and on a full disk only until the archive has made no
+    /// progress for `archive_timeout`.
     pub(super) fn compact(
         &mut self,
         log: &LogReader<D>,
-        (bytes_kept, bytes_lent, bytes_max): (u64, u64, u64),
+        (bytes_kept, bytes_catch_up, bytes_max): (u64, u64, u64),
         disk_full: bool,
         archive_timeout: Duration,
         now: Mono,
@@ -159,7 +160,7 @@ impl<D: Disk + Clone> Slot<D> {
         }
         let needed = if !over {
             self.group.lowest_matched()
-        } else if bytes <= bytes_lent {
+        } else if bytes <= bytes_catch_up {
             self.needed_to_catch_up()
         } else {
             None
@@ -183,14 +184,15 @@ impl<D: Disk + Clone> Slot<D> {
         let mut role = (self.group.role(), self.group.term(), self.group.leader());
         let mut lease = self.group.lease_until();
         if self.group.is_quarantined() && role.0 == Role::Leader {
-            // It only passes its log on.
+            // A quarantined leader only replicates its log.
             (role, lease) = ((Role::Follower, role.1, None), None);
         }
-        // The lease goes first: nobody may read under the lease of a term that has ended.
+        // The lease is published first: no read may use the lease of a term that has ended.
         self.handle.set_lease(lease.unwrap_or_default());
         self.handle.set_committed(self.group.commit_index());
         let index = self.group.last_index();
-        // Entries are replaced by as many others only after an election, and the end is asked for when nobody leads.
+        // The last term changes without the last index only after an election, and the log end is queried only while
+        // there is no leader.
         if role.2.is_none() || self.handle.log_end().index != index {
             self.handle.set_log_end(LogEnd { term: self.group.term_of(index).unwrap_or(0), index });
         }

@@ -8,9 +8,10 @@ use std::time::Duration;
 use stdx::{Mono, NodeId};
 use storage::Disk;
 
-/// The time between two offers of leadership grows up to 2^n times.
+/// The interval between two offers of leadership doubles at most this often.
 const OFFERS_DOUBLED: u32 = 6;
-/// A preferred node that could not lead when it was looked at so often in a row is not waited for. Once may be a pause of this process.
+/// A leader stops waiting for a preferred node that was not ready at this many checks in a row. A single miss may be a
+/// pause of this process.
 const MISSED_MAX: u32 = 2;
 
 impl<D: Disk + Clone> ConsensusSide<D> {
@@ -36,8 +37,8 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         if node == self.node {
             self.impaired = eligibility == Eligibility::Impaired;
         }
-        if put(&mut self.unfit, eligibility != Eligibility::Eligible) {
-            self.slots.values_mut().for_each(|slot| slot.group.avoid(&self.unfit));
+        if put(&mut self.ineligible, eligibility != Eligibility::Eligible) {
+            self.slots.values_mut().for_each(|slot| slot.group.avoid(&self.ineligible));
         }
         if eligibility == Eligibility::Eligible {
             self.hand_back_to(node, now);
@@ -45,7 +46,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         self.find_room(now);
     }
 
-    /// A node can lead again: what this one leads in its place goes back to it, also where nobody writes.
+    /// A node is eligible again: wakes the groups that prefer it and are led here, so that idle ones transfer leadership too.
     pub(super) fn hand_back_to(&mut self, node: NodeId, now: Mono) {
         for (shard, slot) in &mut self.slots {
             if slot.group.role() == Role::Leader && slot.placement.members.first() == Some(&node) && node != self.node {
@@ -56,22 +57,21 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         }
     }
 
-    /// Hands leaderships to nodes that lead better: without room on the disk to those that have some, and from an impaired node to those
-    /// that are fit.
+    /// Transfers leadership from a full disk to nodes with free space, and from an impaired node to eligible nodes.
     pub(super) fn find_room(&mut self, now: Mono) {
         if !self.disk_full && !self.impaired {
             return;
         }
         for (shard, slot) in &mut self.slots {
             let leaves = if self.disk_full {
-                slot.majority_has_room(self.node, true, &self.full)
+                slot.majority_has_space(self.node, true, &self.full)
             } else {
-                slot.group.membership().voters.iter().any(|voter| !self.unfit.contains(voter))
+                slot.group.membership().voters.iter().any(|voter| !self.ineligible.contains(voter))
             };
             if slot.group.role() == Role::Leader && leaves {
                 slot.wake(now);
                 if self.disk_full || slot.has_successor() {
-                    slot.evade(&self.config.raft, now);
+                    slot.transfer_to_eligible(&self.config.raft, now);
                 }
                 self.touched.insert(*shard);
             }
@@ -80,25 +80,25 @@ impl<D: Disk + Clone> ConsensusSide<D> {
 }
 
 impl<D: Disk + Clone> Slot<D> {
-    /// Hands leadership to a node that is fit, if there is one: at most once in the time that an attempt may take.
-    pub(super) fn evade(&mut self, raft: &Config, now: Mono) {
-        if now.since(self.evaded_at) < raft.election_timeout {
+    /// Transfers leadership to an eligible node, if there is one, at most once per election timeout.
+    pub(super) fn transfer_to_eligible(&mut self, raft: &Config, now: Mono) {
+        if now.since(self.transferred_at) < raft.election_timeout {
             return;
         }
         if let Some(to) = self.group.fit_transferee() {
-            self.evaded_at = now;
+            self.transferred_at = now;
             self.group.transfer_leader(to, now);
         }
     }
 
-    /// Whether a fit node could take over without letting clients wait until it has caught up.
+    /// Whether an eligible node is caught up, so that a transfer would not make clients wait.
     fn has_successor(&self) -> bool {
         self.group.fit_transferee().is_some_and(|to| self.group.is_caught_up(to))
     }
 
-    /// As leader, offers leadership to the node that the cluster map prefers, when that can take it. An offer in vain costs the lease of the
-    /// term and holds up writes for an election timeout, so the time between two doubles. Returns whether that node is waited for: the group
-    /// must not fall asleep before.
+    /// As leader, offers leadership to the preferred node once it is caught up. A failed transfer costs the term's
+    /// lease and blocks writes for an election timeout, so the interval doubles with each offer. Returns whether the
+    /// group still waits for that node, and so must not hibernate.
     pub(super) fn hand_back(&mut self, node: NodeId, interval: Duration, now: Mono) -> bool {
         let Some(preferred) = self.placement.members.first().copied().filter(|first| *first != node) else {
             return false;

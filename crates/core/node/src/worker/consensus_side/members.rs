@@ -1,6 +1,6 @@
-//! Bringing the members of groups to what the cluster map wants: newcomers first follow, then vote, and only with them in place does
-//! anybody go. The map says where to; each group's leader finds the next step from where the group is, so that a step that was
-//! lost, done twice or begun by another leader does no harm.
+//! Changes each group's membership to match the cluster map. New members join as learners and are promoted before any
+//! old member is removed. The leader derives each step from the current membership, so a step that was lost, repeated
+//! or begun by another leader does no harm.
 
 use super::{ConsensusSide, Slot};
 use crate::io::{ConsensusOutput, StateEvent};
@@ -10,28 +10,28 @@ use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
 use storage::Disk;
 
-/// How often the next step of a move is looked for.
-const PURSUE_INTERVAL: Duration = Duration::from_millis(100);
-/// How often a replica that is not wanted asks whether it may go.
+/// How often a leader looks for the next step of a move.
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
+/// How often an unwanted replica asks for its release.
 const LEAVE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a leader waits for a newer map before it changes members though the map calls the move over.
-const DOUBT: Duration = Duration::from_secs(2);
-/// A follower that lacks at most so many entries may vote: what is decided from then on waits no longer for it than for others.
+/// How long a leader waits for a newer map before it changes a membership whose move is complete in its own map.
+const STALE_MAP_TIMEOUT: Duration = Duration::from_secs(2);
+/// A learner at most this many entries behind is promoted: it then delays commits no more than other voters do.
 const CLOSE_ENTRIES: u64 = 1_000;
 
-/// Where the replicas of a shard shall be.
+/// The target placement of a shard's replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Placement {
-    /// The nodes that shall hold one; the first is to lead.
+    /// The nodes that should hold a replica. The first is the preferred leader.
     pub members: Vec<NodeId>,
-    /// Counts placements of the shard.
+    /// Rises with each placement of the shard.
     pub epoch: u64,
-    /// Whether others may be members still.
+    /// Whether other nodes may still be members.
     pub moving: bool,
 }
 
 impl Placement {
-    /// What a record of the cluster map says.
+    /// The placement in a record of the cluster map.
     #[must_use]
     pub fn of(record: &ShardRecord) -> Placement {
         let members = record.replicas.iter().map(|id| NodeId(*id)).collect();
@@ -39,14 +39,14 @@ impl Placement {
     }
 }
 
-/// What a leader does next.
+/// The leader's next step.
 #[derive(PartialEq, Eq, Debug)]
 enum Next {
-    /// The members are the right ones.
+    /// The membership matches the placement.
     Done,
-    /// It waits for a newcomer to catch up, or for a change to be over.
+    /// A learner must catch up, or a joint consensus must end.
     Wait,
-    /// Everything is in place but itself.
+    /// Only the leader itself remains to be removed.
     HandOver,
     Change(Vec<(ChangeKind, NodeId)>),
 }
@@ -82,7 +82,7 @@ impl<D: Disk + Clone> Slot<D> {
         !self.placement.members.contains(&node)
     }
 
-    /// Whether the members are those that the map wants, and the map knows.
+    /// Whether the membership matches the placement, and the map has recorded the end of the move.
     pub(super) fn is_placed(&self) -> bool {
         let (wanted, membership) = (&self.placement.members, self.group.membership());
         let complete =
@@ -90,16 +90,16 @@ impl<D: Disk + Clone> Slot<D> {
         !self.placement.moving && complete && membership.learners.is_empty() && !membership.is_joint()
     }
 
-    /// Takes the group one step nearer to its placement, as its leader.
-    pub(super) fn pursue(&mut self, node: NodeId, now: Mono, out: &mut Vec<ConsensusOutput>) {
-        if self.is_placed() || now.since(self.pursued_at) < PURSUE_INTERVAL {
+    /// As leader, takes the next step towards the placement.
+    pub(super) fn reconcile_membership(&mut self, node: NodeId, now: Mono, out: &mut Vec<ConsensusOutput>) {
+        if self.is_placed() || now.since(self.reconciled_at) < RECONCILE_INTERVAL {
             return;
         }
-        // A move that is over was begun again by a leader with an older map, or the older map is the one here.
-        if !self.placement.moving && now.since(self.led_since) < DOUBT {
+        // Either a leader with an older map has restarted a finished move, or the map here is the older one.
+        if !self.placement.moving && now.since(self.led_since) < STALE_MAP_TIMEOUT {
             return;
         }
-        self.pursued_at = now;
+        self.reconciled_at = now;
         let (progress, last) = (self.group.progress(), self.group.last_index());
         let is_close = |id| {
             let follows = progress.iter().find(|p| p.id == id && !p.snapshot_pending && p.recent_active);
@@ -107,16 +107,16 @@ impl<D: Disk + Clone> Slot<D> {
         };
         match next(node, &self.placement.members, self.group.membership(), is_close) {
             Next::Wait => {}
-            // Refused while another change is open, for example: then it is tried again.
+            // A refused change, for example while another is pending, is retried.
             Next::Change(changes) => drop(self.group.propose_membership(MembershipChange::new(changes))),
             Next::HandOver => {
-                let fit = self.placement.members.iter().copied().find(|id| self.group.is_caught_up(*id));
-                // Where none is fit one of them has to do, or the move would not end before that changes.
-                if let Some(to) = fit.or_else(|| self.group.pick_transferee()) {
+                let eligible = self.placement.members.iter().copied().find(|id| self.group.is_caught_up(*id));
+                // Without an eligible successor any will do, or the move would stall until there is one.
+                if let Some(to) = eligible.or_else(|| self.group.pick_transferee()) {
                     self.group.transfer_leader(to, now);
                 }
             }
-            // Once the map says so, those who were members may be switched off.
+            // Once the map records the end of the move, former members may be shut down.
             Next::Done if !self.group.secure_membership() => {}
             Next::Done => {
                 let (shard, epoch) = (self.handle.id.0, self.placement.epoch);
@@ -125,13 +125,13 @@ impl<D: Disk + Clone> Slot<D> {
         }
     }
 
-    /// Asks whether this replica, which the map does not want, may go. Returns whether it may.
-    fn may_go(&mut self, now: Mono) -> bool {
+    /// Asks for the release of this unwanted replica. Returns whether it is released.
+    fn poll_release(&mut self, now: Mono) -> bool {
         if self.group.is_released() {
             return true;
         }
-        if self.group.role() != Role::Leader && now.since(self.pursued_at) >= LEAVE_INTERVAL {
-            self.pursued_at = now;
+        if self.group.role() != Role::Leader && now.since(self.reconciled_at) >= LEAVE_INTERVAL {
+            self.reconciled_at = now;
             self.group.ask_release(&self.placement.members, now);
         }
         false
@@ -155,18 +155,18 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         });
     }
 
-    /// Replicas that are neither wanted nor needed go.
-    pub(super) fn let_go(&mut self, now: Mono, out: &mut Vec<ConsensusOutput>) {
+    /// Removes one unwanted replica that its group has released.
+    pub(super) fn remove_released(&mut self, now: Mono, out: &mut Vec<ConsensusOutput>) {
         let node = self.node;
         let mut unwanted = self.slots.iter_mut().filter(|(_, slot)| slot.is_unwanted(node));
-        let Some(shard) = unwanted.find_map(|(shard, slot)| slot.may_go(now).then_some(*shard)) else { return };
+        let Some(shard) = unwanted.find_map(|(shard, slot)| slot.poll_release(now).then_some(*shard)) else { return };
         drop(unwanted);
-        self.dismiss(shard, now, out);
+        self.remove_replica(shard, now, out);
     }
 
-    /// The replica of a shard goes: nobody counts on what it holds.
-    pub(super) fn dismiss(&mut self, shard: ShardId, now: Mono, out: &mut Vec<ConsensusOutput>) {
-        if self.withdraw(shard, now, out).is_some() {
+    /// Removes a shard's replica. No quorum may depend on it.
+    pub(super) fn remove_replica(&mut self, shard: ShardId, now: Mono, out: &mut Vec<ConsensusOutput>) {
+        if self.stop_group(shard, now, out).is_some() {
             self.removed.insert(shard);
             out.push(ConsensusOutput::State(StateEvent::Released(shard)));
         }
@@ -181,7 +181,7 @@ mod tests {
         list.iter().map(|id| NodeId(*id)).collect()
     }
 
-    /// Follows the steps from one placement to another, as node 1 while it leads, and tells them.
+    /// The steps that node 1 takes as leader to get from one placement to another.
     fn story(from: &[u64], to: &[u64]) -> Vec<String> {
         let (wanted, mut membership) = (ids(to), Membership::of_voters(ids(from)));
         let mut steps = Vec::new();
@@ -191,9 +191,9 @@ mod tests {
                 steps.push(format!("{step:?}"));
                 return steps;
             };
-            let mut told = Vec::new();
+            let mut descriptions = Vec::new();
             for (kind, id) in changes {
-                told.push(format!("{kind:?} {}", id.0));
+                descriptions.push(format!("{kind:?} {}", id.0));
                 membership.voters.retain(|other| other != id);
                 membership.learners.retain(|other| other != id);
                 match kind {
@@ -202,7 +202,7 @@ mod tests {
                     ChangeKind::Remove => {}
                 }
             }
-            steps.push(told.join(", "));
+            steps.push(descriptions.join(", "));
         }
     }
 

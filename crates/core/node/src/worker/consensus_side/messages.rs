@@ -6,7 +6,7 @@ use consensus::{Entry, EntryKind, Message, StepError};
 use stdx::{Mono, ShardId};
 use storage::Disk;
 
-/// Entries of one shard on their way to the disk, in bytes, beyond which no more are taken from a leader.
+/// While a shard has more bytes than this that are not durable yet, it drops a leader's entries.
 const UNWRITTEN_BYTES_MAX: u64 = 64 << 20;
 
 impl<D: Disk + Clone> ConsensusSide<D> {
@@ -20,7 +20,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         }
         let mut damage = None;
         self.with(shard, now, |slot| {
-            // A log or an engine that does not keep up must not be fed: the leader sends it again.
+            // Backpressure for a slow log or engine: the leader resends the entries.
             if !message.entries.is_empty() && slot.unwritten > UNWRITTEN_BYTES_MAX
                 || message.entries.iter().any(fills_tables) && slot.is_overfull()
             {
@@ -31,7 +31,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
                 slot.active_at = now;
             }
             slot.group.set_eager(slot.handle.is_tailed(now));
-            // Any other refusal is of a stale or foreign message: Raft tolerates its loss.
+            // Any other error means a stale or foreign message, whose loss Raft tolerates.
             if let Err(error @ (StepError::LogLost { .. } | StepError::Fenced(_))) = slot.group.step(message, now) {
                 damage = Some(error.to_string());
             }
@@ -43,14 +43,14 @@ impl<D: Disk + Clone> ConsensusSide<D> {
 }
 
 impl<D: Disk + Clone> Slot<D> {
-    /// Whether applied state waits for the engine beyond what this node may keep in memory.
+    /// Whether unflushed applied state exceeds this node's memory budget.
     fn is_overfull(&self) -> bool {
         self.handle.local.as_ref().is_some_and(|local| local.replica.must_refuse())
     }
 }
 
-/// Whether applying an entry takes memory until a flush. The first entry of a term does not, nor does a new membership: with full disks,
-/// too, a leader can begin to serve reads, and a node with room can take the place of one without.
+/// Whether applying an entry takes memory until a flush. A term's first entry and membership changes do not. So even
+/// with full disks a leader can begin to serve reads, and a node with free space can replace a full one.
 pub(super) fn fills_tables(entry: &Entry) -> bool {
     entry.kind == EntryKind::Normal && !entry.data.is_empty()
 }

@@ -19,15 +19,15 @@ pub(super) struct Proposals {
     pub claim: Claim,
 }
 
-/// Whether there is room on disks for another entry.
+/// Whether this node, and a majority, have disk space for another entry.
 #[derive(Clone, Copy)]
-struct Room {
+struct FreeSpace {
     here: bool,
     majority: bool,
 }
 
 impl<D: Disk + Clone> ConsensusSide<D> {
-    /// Takes proposals into the log of a group, or says from which one on it did not.
+    /// Appends proposals to a group's log, and reports the first refused one, if any.
     pub(super) fn propose(&mut self, shard: ShardId, proposals: Proposals, now: Mono, out: &mut Vec<ConsensusOutput>) {
         let Proposals { epoch, sequence, term, entries, claim } = proposals;
         let total = entries.len() as u64;
@@ -42,12 +42,14 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         self.touched.insert(shard);
         let mut first = None;
         let mut taken = 0;
-        let room =
-            Room { here: !self.disk_full, majority: slot.majority_has_room(self.node, self.disk_full, &self.full) };
-        if !room.here && room.majority {
-            slot.evade(&self.config.raft, now);
+        let free_space = FreeSpace {
+            here: !self.disk_full,
+            majority: slot.majority_has_space(self.node, self.disk_full, &self.full),
+        };
+        if !free_space.here && free_space.majority {
+            slot.transfer_to_eligible(&self.config.raft, now);
         }
-        let mut refusal = slot.refuses(epoch, term, room);
+        let mut refusal = slot.refuses(epoch, term, free_space);
         if matches!(refusal, None | Some(Fault::DiskFull)) {
             let bytes = entries.iter().map(|entry| entry.len() as u64).sum();
             let is_served = if claim == Claim::Growth { refusal.is_none() } else { claim >= weakest_claim };
@@ -83,23 +85,23 @@ impl<D: Disk + Clone> ConsensusSide<D> {
 }
 
 impl<D: Disk + Clone> Slot<D> {
-    /// Why proposals of this epoch and term cannot be taken, if so.
-    fn refuses(&self, epoch: u64, term: u64, room: Room) -> Option<Fault> {
+    /// Why proposals of this epoch and term are refused, if they are.
+    fn refuses(&self, epoch: u64, term: u64, free_space: FreeSpace) -> Option<Fault> {
         if epoch <= self.refused_epoch || self.group.term() != term || self.group.role() != Role::Leader {
             Some(Fault::NotLeader { leader: self.group.leader() })
-        } else if room.here && room.majority {
+        } else if free_space.here && free_space.majority {
             None
-        } else if room.majority && self.group.fit_transferee().is_some() {
-            // Leadership is on its way to a node with room.
+        } else if free_space.majority && self.group.fit_transferee().is_some() {
+            // Leadership is moving to a node with free space.
             Some(Fault::NotLeader { leader: None })
         } else {
             Some(Fault::DiskFull)
         }
     }
 
-    /// Whether an entry fits onto the disks of a majority, as far as is known. Refused in time, none has to wait for room with
-    /// its outcome open.
-    pub(super) fn majority_has_room(&self, node: NodeId, disk_full: bool, full: &BTreeSet<NodeId>) -> bool {
+    /// Whether a majority of voters is believed to have free space. Refusing early keeps an entry from waiting for
+    /// space with an unknown outcome.
+    pub(super) fn majority_has_space(&self, node: NodeId, disk_full: bool, full: &BTreeSet<NodeId>) -> bool {
         let voters = &self.group.membership().voters;
         let without = voters.iter().filter(|v| if **v == node { disk_full } else { full.contains(v) }).count();
         2 * without < voters.len()

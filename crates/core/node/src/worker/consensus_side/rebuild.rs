@@ -1,5 +1,4 @@
-//! Replicas that are started anew because what they held is lost or damaged, and the snapshots that bring them, and those
-//! that fell behind, up to date.
+//! Rebuilds replicas whose data is lost or damaged, and tracks the snapshots for them and for lagging followers.
 
 use super::{ConsensusSide, ReplicaBoot, Slot};
 use crate::io::{ConsensusOutput, StateEvent};
@@ -9,14 +8,14 @@ use storage::Disk;
 use storage::log::Record;
 
 impl<D: Disk + Clone> ConsensusSide<D> {
-    /// Starts a group anew as one that knows nothing: it takes no part in elections until it has installed a snapshot,
-    /// because it may have promised what it forgets here.
+    /// Restarts a group with empty state. It takes no part in elections until it has installed a snapshot, because it
+    /// discards its votes and acknowledged entries.
     ///
-    /// The only voter has nobody to be rebuilt from. It ends and forgets nothing: the next start of the process goes on
-    /// with what can be read of its disk.
+    /// A sole voter has no peer to rebuild from. It stops and discards nothing: the next process continues with the
+    /// readable part of its disk.
     ///
-    /// Nobody forgets anything because the disk refuses to read the log: that may pass, and may come to all nodes at
-    /// once. Then the process ends.
+    /// An I/O error in reading the log discards nothing either, and ends the process: it may be transient, and may hit
+    /// all nodes at once.
     pub(super) fn rebuild(&mut self, shard: ShardId, why: String, now: Mono, out: &mut Vec<ConsensusOutput>) {
         let Some(slot) = self.slots.get(&shard) else { return };
         if let Some(fault @ LogUnavailable::Io(_)) = slot.group.fault() {
@@ -25,14 +24,14 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             out.push(ConsensusOutput::Failed(why));
             return;
         }
-        // One that waits for a snapshot anyway has nothing more to lose.
+        // A joining group already waits for a snapshot, and has nothing more to lose.
         if slot.group.is_joining() {
             return;
         }
         let members = slot.group.membership();
         let is_only_voter = members.voters == [self.node] && !members.is_joint();
         out.push(ConsensusOutput::State(StateEvent::Damaged(shard, why)));
-        let Some(old) = self.withdraw(shard, now, out) else { return };
+        let Some(old) = self.stop_group(shard, now, out) else { return };
         if is_only_voter {
             return;
         }
@@ -40,7 +39,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         self.host(boot, now, out);
     }
 
-    /// Starts a group that knows nothing, or that is being founded.
+    /// Starts a group that joins with empty state, or that is being bootstrapped.
     pub(super) fn host(&mut self, boot: ReplicaBoot, now: Mono, out: &mut Vec<ConsensusOutput>) {
         let shard = boot.handle.id;
         self.begun.insert(shard, first_records(shard, &boot.restored));
@@ -49,15 +48,15 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         }
     }
 
-    /// Ends a group here, and whatever rests on it.
-    pub(super) fn withdraw(&mut self, shard: ShardId, now: Mono, out: &mut Vec<ConsensusOutput>) -> Option<Slot<D>> {
+    /// Stops a group, ends its lease and fails its read barriers.
+    pub(super) fn stop_group(&mut self, shard: ShardId, now: Mono, out: &mut Vec<ConsensusOutput>) -> Option<Slot<D>> {
         let mut old = self.slots.remove(&shard)?;
         old.handle.set_lease(Mono(0));
         old.handle.forget_leader(self.node, now);
         for token in std::mem::take(&mut old.barriers).into_values() {
             out.push(ConsensusOutput::State(StateEvent::BarrierFailed { shard, token }));
         }
-        // What is under way to the log belongs to the old group.
+        // Writes in flight belong to the old group.
         for (_, numbers) in &mut self.in_flight {
             numbers.retain(|(s, _)| *s != shard);
         }
@@ -76,7 +75,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             }
         }
         self.touched.insert(shard);
-        self.lend_log();
+        self.budget_catch_up();
     }
 
     pub(super) fn snapshot_reported(&mut self, shard: ShardId, to: NodeId, installed: bool, now: Mono) {
@@ -87,7 +86,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     }
 }
 
-/// The first records of a replica that starts with this.
+/// The first log records of a replica that starts from `restored`.
 fn first_records(shard: ShardId, restored: &Restored) -> Vec<Record> {
     if restored.membership.voters.is_empty() {
         return forget_records(shard).to_vec();
@@ -97,8 +96,8 @@ fn first_records(shard: ShardId, restored: &Restored) -> Vec<Record> {
     vec![Record::Remove { shard }, Record::Start { shard, index, term }, Record::HardState { shard, state }]
 }
 
-/// The records of a replica that forgets everything: the hard state of a log without a beginning is the mark of one
-/// that is being rebuilt, should the process end before it is.
+/// The records that discard a replica's log. A hard state without a log start marks the replica as being rebuilt, in
+/// case the process ends first.
 pub fn forget_records(shard: ShardId) -> [Record; 2] {
     [Record::Remove { shard }, Record::HardState { shard, state: storage::log::HardState::default() }]
 }

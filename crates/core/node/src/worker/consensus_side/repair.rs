@@ -10,7 +10,7 @@ use storage::Disk;
 impl<D: Disk + Clone> ConsensusSide<D> {
     pub(super) fn quarantine(&mut self, shard: ShardId, now: Mono) {
         self.with(shard, now, |slot| {
-            // Otherwise its log is lost too, and the state side is about to hear that.
+            // A joining group has lost its log too, and the state side is about to learn that.
             if !slot.group.is_joining() {
                 slot.group.quarantine(now);
                 slot.skip_committed();
@@ -54,7 +54,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
 }
 
 impl<D: Disk + Clone> Slot<D> {
-    /// Lets Raft go on as if a quarantined replica had applied what is committed. The log keeps it, because it is not flushed.
+    /// Reports a quarantined replica's committed entries to Raft as applied. The log retains them, because they are not flushed.
     pub(super) fn skip_committed(&mut self) {
         if self.group.is_quarantined() && self.handed_out > self.applied {
             self.applied = self.handed_out;

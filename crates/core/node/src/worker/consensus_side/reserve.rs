@@ -1,5 +1,5 @@
-//! Admits proposals by the space on the disk. The first one that does not fit makes its shard's state side ration requests
-//! (`state_side::shard::rationing`), and what it proposes then may use the reserve.
+//! Admits proposals by free disk space. The first proposal that does not fit makes its shard's state side ration
+//! requests (`state_side::shard::rationing`), and its later proposals may use the reserve.
 
 use super::ConsensusSide;
 use crate::io::{ConsensusOutput, StateEvent};
@@ -36,14 +36,14 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         out.push(ConsensusOutput::State(StateEvent::Rationed(shard, least)));
     }
 
-    /// Tells rationed shards what has changed, also those that hibernate.
+    /// Sends changes of rationing to the rationed shards, including hibernating ones.
     pub(super) fn review_rationing(&mut self, out: &mut Vec<ConsensusOutput>) {
         if self.full.is_empty() {
             self.reserve_used = 0;
         }
         for (shard, told) in std::mem::take(&mut self.rationed) {
             let Some(slot) = self.slots.get(&shard) else { continue };
-            let is_full = self.disk_full || !slot.majority_has_room(self.node, false, &self.full);
+            let is_full = self.disk_full || !slot.majority_has_space(self.node, false, &self.full);
             let claim = is_full.then(|| self.weakest_claim());
             self.rationed.extend(claim.map(|claim| (shard, claim)));
             if claim != Some(told) {

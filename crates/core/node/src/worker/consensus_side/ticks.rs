@@ -28,9 +28,9 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             if slot.group.role() != Role::Leader || slot.group.is_quarantined() {
                 continue;
             }
-            slot.pursue(self.node, now, out);
-            let stands_in = !self.resigned && slot.hand_back(self.node, self.config.balance_interval, now);
-            if !stands_in
+            slot.reconcile_membership(self.node, now, out);
+            let awaits_preferred = !self.resigned && slot.hand_back(self.node, self.config.balance_interval, now);
+            if !awaits_preferred
                 && slot.group.can_hibernate()
                 && slot.is_placed()
                 && now.since(slot.active_at) >= self.config.hibernate_after
@@ -43,9 +43,9 @@ impl<D: Disk + Clone> ConsensusSide<D> {
                 }
             }
         }
-        self.lend_log();
+        self.budget_catch_up();
         self.review_rationing(out);
-        self.let_go(now, out);
+        self.remove_released(now, out);
         self.find_room(now);
         out.extend(asleep.into_iter().map(|(to, shards)| ConsensusOutput::Send(to, PeerMessage::Hibernate { shards })));
     }

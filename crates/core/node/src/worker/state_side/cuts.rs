@@ -1,6 +1,8 @@
 //! A leader's part in a backup's cut: between the mark and the release, the shard applies nothing, and so acknowledges nothing.
 //!
 //! Its events wait in order, as if this thread were slow. Requests are still evaluated and proposed, and reads are served.
+//!
+//! Invariant: a held shard has a mark, whose expiry ends the hold.
 
 use super::{StateSide, fence};
 use crate::io::{StateEvent, StateInput, StateOutput, Task};
@@ -9,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::{Mono, ShardId, WallMs};
 
-/// No mark holds a shard for longer, whatever it asks for.
+/// The longest that a mark holds a shard, whatever it requests.
 const HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// The shards that are held.
@@ -17,13 +19,19 @@ pub type Holds = BTreeMap<ShardId, Hold>;
 
 #[derive(Debug, Default)]
 pub struct Hold {
-    /// By cut: the term and the index at the mark, and when the hold ends by itself.
+    /// By cut: the term and the index at the mark, and when the hold expires.
     marks: BTreeMap<u64, ((u64, u64), Mono)>,
     events: Vec<StateEvent>,
 }
 
+impl Hold {
+    pub fn check_invariants(&self) {
+        assert!(!self.marks.is_empty(), "a held shard has a mark whose expiry ends the hold");
+    }
+}
+
 impl<R: Clone> StateSide<R> {
-    /// Ends overdue holds. Keeps an event of a held shard, and returns any other input.
+    /// Ends expired holds. Queues an event of a held shard, and returns any other input.
     pub(super) fn hold_for_cut(
         &mut self,
         input: StateInput<R>,
@@ -45,7 +53,7 @@ impl<R: Clone> StateSide<R> {
         None
     }
 
-    /// Takes a mark or a release for a shard that is here.
+    /// Handles a mark or a release for a shard that is not offloaded.
     pub(super) fn cut_step(
         &mut self,
         step: CutStep,

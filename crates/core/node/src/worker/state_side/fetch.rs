@@ -8,9 +8,9 @@ use storage::{Miss, Replica};
 
 /// The misses of one task. They may be fetched at any time, in any order, on any threads.
 pub struct Fetch {
-    /// What the state side is told when all of them are done.
+    /// The input for the state side once all misses are fetched.
     pub fetched: Fetched,
-    /// From then on nobody waits for the data, and the remaining misses may be skipped.
+    /// The task's deadline, after which the remaining misses may be skipped.
     pub deadline: Mono,
     pub(super) replica: Arc<Replica>,
     pub(super) misses: Vec<Miss>,

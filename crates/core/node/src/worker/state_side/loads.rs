@@ -1,11 +1,11 @@
-//! The loads that leaders report to the leader of the system shard, which plans by them.
+//! The load reports that the system shard's leader uses for placement.
 
 use cluster::placement::Load;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::{Mono, ShardId};
 
-/// How long a report counts. By then a shard's next leader has measured it.
+/// How long a report is valid. By then a shard's next leader has measured it.
 const LASTS: Duration = Duration::from_secs(100);
 
 /// The latest report of each shard.
@@ -18,7 +18,7 @@ impl Loads {
         self.0.insert(shard.0, (load, now));
     }
 
-    /// The reports that still count.
+    /// The reports that have not expired.
     pub fn current(&mut self, now: Mono) -> BTreeMap<u32, Load> {
         self.0.retain(|_, (_, at)| now.since(*at) < LASTS);
         self.0.iter().map(|(shard, (load, _))| (*shard, *load)).collect()

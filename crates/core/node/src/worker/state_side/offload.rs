@@ -1,15 +1,18 @@
-//! Shards that are lent to another thread for what may take long: a script that loops, or a transaction that counts a million keys, keeps its own
-//! shard waiting, and no other. The same goes for work that waits for the disk (`shard::misses`).
+//! Offloads a shard to another thread for work that may take long. A script that loops, or a transaction that counts a
+//! million keys, delays only its own shard. The same goes for work that waits for the disk (`shard::misses`).
 //!
 //! ```text
-//!   state side ── Lend(Loan) ──▶ another thread: evaluates what waits at the shard, for a turn
-//!       │ holds what comes for the shard meanwhile             │
-//!       └── hands it over, in order ◀── Returned ──────────────┘
+//!   state side ──── Offload ────▶ another thread: evaluates the shard's queue for one time slice
+//!       │ queues the shard's inputs meanwhile                  │
+//!       └── replays them, in order ◀──── Returned ─────────────┘
 //! ```
 //!
-//! Invariant: to a shard a loan is one long step. It meets the same inputs in the same order as if the state side had been busy with it.
+//! Invariants:
+//! - To a shard, an offload is one long step: it gets the same inputs in the same order as on a busy state side.
+//! - At most `WAITING_MAX` tasks are queued for an offloaded shard.
 
 use super::shard::{Shard, Step, WAITING_MAX};
+use super::{StateSide, fence};
 use crate::io::{StateInput, StateOutput, Task};
 use crate::script_delay::LONG_SCRIPT;
 use crate::shared::ShardHandle;
@@ -21,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, ShardId, WallMs};
 
-/// A shard whose next task may take long. It may be carried out at any time, on any thread.
+/// A shard whose next task may take long. It may run at any time, on any thread.
 pub struct Offload<R> {
     shard: Box<Shard<R>>,
     rng: Rng,
@@ -32,13 +35,13 @@ pub struct Offload<R> {
 pub enum OffloadReason {
     /// Scripts and other long Redis commands.
     Scripts,
-    /// Walks of a coordination keyspace.
+    /// Walks of an etcd namespace.
     Walks,
     /// Work that may wait for the disk.
     Disk,
 }
 
-/// The shard of a `Offload`, and what came of it.
+/// The shard of an `Offload`, with its results.
 pub struct Returned<R> {
     pub(super) shard: Box<Shard<R>>,
     pub(super) out: Vec<StateOutput<R>>,
@@ -59,7 +62,7 @@ pub struct Execution {
 }
 
 impl<R: Clone> Offload<R> {
-    /// What it is for.
+    /// Why the shard is offloaded.
     #[must_use]
     pub fn reason(&self) -> OffloadReason {
         match self.shard.handle.layout {
@@ -75,76 +78,111 @@ impl<R: Clone> Offload<R> {
         self.shard.handle.id
     }
 
-    /// Carries it out, however long that takes. `clock` is read before each task.
+    /// Runs one time slice, which a single task may exceed without bound. `clock` is read before each task.
     #[must_use]
     pub fn run(self, clock: impl FnMut() -> (Mono, WallMs)) -> Returned<R> {
         let Offload { mut shard, mut rng } = self;
         let (mut out, mut executions) = (Vec::new(), Vec::new());
-        let step = shard.take_turn(clock, &mut rng, &mut out, &mut executions);
+        let step = shard.run_offloaded(clock, &mut rng, &mut out, &mut executions);
         Returned { shard, out, step, executions }
     }
 }
 
-/// What every shard of a worker is told.
+impl<R: Clone> StateSide<R> {
+    pub(super) fn offload(&mut self, id: ShardId, now: Mono, out: &mut Vec<StateOutput<R>>) {
+        if let Some(shard) = self.shards.remove(&id) {
+            out.push(StateOutput::Offload(self.offloads.begin(shard, self.rng.fork(), now)));
+        }
+    }
+
+    /// Takes back an offloaded shard, and replays the inputs that were queued for it.
+    pub(super) fn returned(&mut self, returned: Returned<R>, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
+        let Returned { mut shard, out: outputs, step, .. } = returned;
+        let id = shard.handle.id;
+        out.extend(outputs);
+        if let Err(error) = step {
+            self.failed |= fence(&mut shard, &error, now, out);
+        }
+        let earlier = self.shards.insert(id, shard);
+        assert!(earlier.is_none(), "no shard takes the place of an offloaded one");
+        self.touched.insert(id);
+        for input in self.offloads.end(id) {
+            match input {
+                QueuedInput::Own(input) => self.handle(input, now, wall, out),
+                QueuedInput::Broadcast(broadcast) => {
+                    // An earlier input may have offloaded it again.
+                    let Some(mut shard) = self.shards.remove(&id) else {
+                        self.offloads.queue_broadcast_for(id, broadcast);
+                        continue;
+                    };
+                    self.deliver(&mut shard, broadcast, now, wall, out);
+                    self.shards.insert(id, shard);
+                }
+            }
+        }
+    }
+}
+
+/// An input for every shard of a worker.
 #[derive(Clone, Copy)]
-pub(super) enum News {
+pub(super) enum Broadcast {
     Tick,
     SessionClosed(SessionId),
     PeerLost(NodeId),
     Drain,
 }
 
-/// Something that came while a shard was away.
-pub(super) enum Missed<R> {
-    /// It is about this shard alone.
+/// An input that arrived while a shard was offloaded.
+pub(super) enum QueuedInput<R> {
+    /// For this shard alone.
     Own(StateInput<R>),
-    /// The others have heard it.
-    News(News),
+    /// The other shards have handled it.
+    Broadcast(Broadcast),
 }
 
-/// What is kept in the place of a shard.
-struct Away<R> {
-    /// Answers that were due when it left.
+/// The placeholder of an offloaded shard.
+struct Offloaded<R> {
+    /// Its unanswered tasks and proposals when it was offloaded.
     unanswered: usize,
-    /// What came for it since, in order.
-    inputs: Vec<Missed<R>>,
-    /// How many of them are tasks.
+    /// The inputs since then, in order.
+    inputs: Vec<QueuedInput<R>>,
+    /// The number of tasks in `inputs`.
     tasks: usize,
     missed_tick: bool,
     /// If it runs scripts: the shard, and when that is announced next.
     announcement: Option<(Arc<ShardHandle>, Mono)>,
 }
 
-impl<R> Away<R> {
-    fn keep(&mut self, news: News) {
-        match news {
-            News::Tick => self.missed_tick = true,
-            _ => self.inputs.push(Missed::News(news)),
+impl<R> Offloaded<R> {
+    fn keep(&mut self, broadcast: Broadcast) {
+        match broadcast {
+            Broadcast::Tick => self.missed_tick = true,
+            _ => self.inputs.push(QueuedInput::Broadcast(broadcast)),
         }
     }
 }
 
-/// The shards of a worker that are lent.
-pub(super) struct Offloads<R>(BTreeMap<ShardId, Away<R>>);
+/// The offloaded shards of a worker.
+pub(super) struct Offloads<R>(BTreeMap<ShardId, Offloaded<R>>);
 
 impl<R: Clone> Offloads<R> {
     pub(super) fn new() -> Offloads<R> {
         Offloads(BTreeMap::new())
     }
 
-    pub(super) fn lend(&mut self, shard: Box<Shard<R>>, rng: Rng, now: Mono) -> Offload<R> {
-        let loan = Offload { shard, rng };
-        let (handle, unanswered) = (&loan.shard.handle, loan.shard.unanswered());
-        let announcement = (loan.reason() == OffloadReason::Scripts).then(|| (handle.clone(), now + LONG_SCRIPT));
-        let away = Away { unanswered, inputs: Vec::new(), tasks: 0, missed_tick: false, announcement };
-        let earlier = self.0.insert(handle.id, away);
+    pub(super) fn begin(&mut self, shard: Box<Shard<R>>, rng: Rng, now: Mono) -> Offload<R> {
+        let offload = Offload { shard, rng };
+        let (handle, unanswered) = (&offload.shard.handle, offload.shard.unanswered());
+        let announcement = (offload.reason() == OffloadReason::Scripts).then(|| (handle.clone(), now + LONG_SCRIPT));
+        let offloaded = Offloaded { unanswered, inputs: Vec::new(), tasks: 0, missed_tick: false, announcement };
+        let earlier = self.0.insert(handle.id, offloaded);
         assert!(earlier.is_none(), "a shard is in one place");
-        loan
+        offload
     }
 
-    /// Tells all nodes which shards are held by a long script, so that they keep waiting for what they have forwarded.
+    /// Tells all nodes which shards run a long script, so that they keep waiting for their forwarded requests.
     pub(super) fn announce_scripts(&mut self, own: NodeId, now: Mono, out: &mut Vec<StateOutput<R>>) {
-        let announcements = self.0.values_mut().filter_map(|away| away.announcement.as_mut());
+        let announcements = self.0.values_mut().filter_map(|offloaded| offloaded.announcement.as_mut());
         for (handle, due) in announcements.filter(|(_, due)| now >= *due) {
             *due = now + LONG_SCRIPT;
             // A node forwards its resends to itself.
@@ -155,7 +193,7 @@ impl<R: Clone> Offloads<R> {
         }
     }
 
-    /// Keeps what of an input is for a shard that is lent, and gives back the rest.
+    /// Queues the part of an input that is for an offloaded shard, and returns the rest.
     pub(super) fn hold(&mut self, input: StateInput<R>, out: &mut Vec<StateOutput<R>>) -> Option<StateInput<R>> {
         if self.0.is_empty() {
             return Some(input);
@@ -176,7 +214,7 @@ impl<R: Clone> Offloads<R> {
                 | PeerMessage::SnapshotFetch { shard, .. }
                 | PeerMessage::SnapshotData { shard, .. },
             ) => Some(shard),
-            // No single shard's.
+            // Not for a single shard.
             StateInput::Snapshot(..)
             | StateInput::SessionClosed(_)
             | StateInput::PeerLost(_)
@@ -188,45 +226,61 @@ impl<R: Clone> Offloads<R> {
             | StateInput::Flushed
             | StateInput::Returned(_) => None,
         };
-        let Some(away) = shard.and_then(|shard| self.0.get_mut(&shard)) else { return Some(input) };
-        away.inputs.push(Missed::Own(input));
+        let Some(offloaded) = shard.and_then(|shard| self.0.get_mut(&shard)) else { return Some(input) };
+        offloaded.inputs.push(QueuedInput::Own(input));
         None
     }
 
     fn hold_task(&mut self, task: Task<R>, out: &mut Vec<StateOutput<R>>) -> Option<Task<R>> {
-        let Some(away) = self.0.get_mut(&task.request.shard) else { return Some(task) };
-        if away.tasks >= WAITING_MAX {
+        let Some(offloaded) = self.0.get_mut(&task.request.shard) else { return Some(task) };
+        if offloaded.tasks >= WAITING_MAX {
             out.push(StateOutput::Reply(task.to, Err(Fault::Overloaded)));
             return None;
         }
-        away.tasks += 1;
-        match away.inputs.last_mut() {
-            Some(Missed::Own(StateInput::Tasks(tasks))) => tasks.push(task),
-            _ => away.inputs.push(Missed::Own(StateInput::Tasks(vec![task]))),
+        offloaded.tasks += 1;
+        match offloaded.inputs.last_mut() {
+            Some(QueuedInput::Own(StateInput::Tasks(tasks))) => tasks.push(task),
+            _ => offloaded.inputs.push(QueuedInput::Own(StateInput::Tasks(vec![task]))),
         }
         None
     }
 
-    /// Keeps news for all that are lent.
-    pub(super) fn tell(&mut self, news: News) {
-        self.0.values_mut().for_each(|away| away.keep(news));
+    /// Queues a broadcast for all offloaded shards.
+    pub(super) fn queue_broadcast(&mut self, broadcast: Broadcast) {
+        self.0.values_mut().for_each(|offloaded| offloaded.keep(broadcast));
     }
 
-    /// Keeps news for one shard, if it is lent.
-    pub(super) fn tell_one(&mut self, shard: ShardId, news: News) {
-        self.0.get_mut(&shard).into_iter().for_each(|away| away.keep(news));
+    /// Queues a broadcast for one shard, if it is offloaded.
+    pub(super) fn queue_broadcast_for(&mut self, shard: ShardId, broadcast: Broadcast) {
+        self.0.get_mut(&shard).into_iter().for_each(|offloaded| offloaded.keep(broadcast));
     }
 
-    /// A shard is back: what it has missed.
-    pub(super) fn end(&mut self, shard: ShardId) -> Vec<Missed<R>> {
-        let Away { mut inputs, missed_tick, .. } = self.0.remove(&shard).expect("only what was lent is returned");
-        inputs.extend(missed_tick.then_some(Missed::News(News::Tick)));
+    /// Ends a shard's offload, and returns its queued inputs.
+    pub(super) fn end(&mut self, shard: ShardId) -> Vec<QueuedInput<R>> {
+        let Offloaded { mut inputs, missed_tick, .. } =
+            self.0.remove(&shard).expect("only an offloaded shard is returned");
+        inputs.extend(missed_tick.then_some(QueuedInput::Broadcast(Broadcast::Tick)));
         inputs
     }
 
-    /// Tasks whose answer is still due.
+    /// The number of unanswered tasks and proposals.
     pub(super) fn unanswered(&self) -> usize {
-        self.0.values().map(|away| away.unanswered + away.tasks).sum()
+        self.0.values().map(|offloaded| offloaded.unanswered + offloaded.tasks).sum()
+    }
+
+    pub(super) fn contains(&self, shard: ShardId) -> bool {
+        self.0.contains_key(&shard)
+    }
+
+    pub(super) fn check_invariants(&self) {
+        for (shard, offloaded) in &self.0 {
+            let tasks = offloaded.inputs.iter().map(|input| match input {
+                QueuedInput::Own(StateInput::Tasks(tasks)) => tasks.len(),
+                _ => 0,
+            });
+            assert_eq!(offloaded.tasks, tasks.sum::<usize>(), "{shard}: `tasks` counts the queued tasks");
+            assert!(offloaded.tasks <= WAITING_MAX, "{shard}: the queue of an offloaded shard is bounded");
+        }
     }
 }
 

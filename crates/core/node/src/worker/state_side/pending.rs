@@ -1,5 +1,9 @@
-//! Proposals whose fate is open. An entry's fate is read from the log, never guessed: committed at its position, or
-//! another leader's entry stands there. Only when the deadline passes first is the outcome reported as unknown.
+//! Proposals whose outcome is not known yet. The outcome is read from the log, never guessed: the entry is committed at
+//! its index, or another leader's entry is. Only when the deadline passes first is the outcome reported as unknown.
+//!
+//! Invariants, along the queue:
+//! - Sequence numbers rise strictly, and epochs never fall.
+//! - Within one epoch, all proposals have the same term.
 
 use super::shard::Notifications;
 use crate::io::Task;
@@ -12,11 +16,11 @@ use stdx::{Mono, NodeId};
 /// A task that was evaluated and waits for the entry that its answer depends on.
 #[derive(Debug)]
 pub struct Waiter<R> {
-    /// Counts evaluations: tasks that are evaluated again keep the order in which they came.
+    /// The number of its evaluation, by which tasks that are evaluated again keep their order.
     pub order: u64,
-    /// The task: kept whole, so that it can be dispatched again if nothing was proposed.
+    /// The complete task, so that it can be dispatched again if nothing was proposed.
     pub task: Task<R>,
-    /// What it will be told when the entry is applied.
+    /// The reply to send when the entry is applied.
     pub reply: Reply,
     /// Whether it has effects of its own in the entry (otherwise it only observed).
     pub wrote: bool,
@@ -29,15 +33,21 @@ struct Proposal<R> {
     term: u64,
     index: Option<u64>,
     waiters: Vec<Waiter<R>>,
-    told: Option<Notifications>,
+    notifications: Option<Notifications>,
 }
 
 impl<R> Proposal<R> {
-    /// Whether it is the entry that stands at `index`.
+    /// Whether the log entry at `index` is this proposal.
     fn stands_at(&self, index: u64, term: u64, node: NodeId, payload: Option<&Payload>) -> bool {
         self.index == Some(index)
             && term == self.term
             && payload.is_some_and(|p| p.proposer == node && p.sequence == self.sequence)
+    }
+
+    fn assert_precedes(&self, sequence: u64, epoch: u64, term: u64) {
+        assert!(self.sequence < sequence, "the sequence numbers of proposals rise");
+        assert!(self.epoch <= epoch, "the epochs of proposals never fall");
+        assert!(self.epoch < epoch || self.term == term, "another term begins another epoch");
     }
 }
 
@@ -47,7 +57,7 @@ pub struct Pending<R> {
     queue: VecDeque<Proposal<R>>,
     /// The waiters of overwritten proposals that get another attempt.
     lost: Vec<Waiter<R>>,
-    /// Tells waiters of their progress.
+    /// Reports progress to waiters.
     pub stamper: Stamper<R>,
 }
 
@@ -58,22 +68,22 @@ impl<R> Default for Pending<R> {
 }
 
 impl<R> Pending<R> {
-    /// Whether nothing is open.
+    /// Whether no proposal is open.
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// How many are open.
+    /// The number of open proposals.
     pub fn len(&self) -> usize {
         self.queue.len()
     }
 
-    /// Tasks that wait for open proposals.
+    /// The number of tasks that wait for open proposals.
     pub fn waiters(&self) -> usize {
         self.queue.iter().map(|p| p.waiters.len()).sum()
     }
 
-    /// Those tasks and the lost ones, oldest proposal first.
+    /// The waiters of overwritten and of open proposals, oldest proposal first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Waiter<R>> {
         self.lost.iter().chain(self.queue.iter().flat_map(|p| &p.waiters))
     }
@@ -83,7 +93,7 @@ impl<R> Pending<R> {
         !self.lost.is_empty()
     }
 
-    /// Removes those tasks.
+    /// Removes the waiters of overwritten proposals.
     pub fn take_lost(&mut self) -> Vec<Waiter<R>> {
         std::mem::take(&mut self.lost)
     }
@@ -93,32 +103,34 @@ impl<R> Pending<R> {
         self.queue.iter_mut().flat_map(|p| &mut p.waiters).for_each(|waiter| waiter.task.may_be_overtaken = true);
     }
 
-    /// Whether some proposal has neither a position nor a refusal.
+    /// Whether some proposal has neither a log index nor a refusal.
     pub fn has_unplaced(&self) -> bool {
         self.queue.iter().any(|p| p.index.is_none())
     }
 
-    /// A proposal handed to the consensus side.
+    /// Adds a proposal that was sent to the consensus side.
     pub fn push(&mut self, sequence: u64, epoch: u64, term: u64, waiters: Vec<Waiter<R>>) {
-        debug_assert!(self.queue.back().is_none_or(|p| p.sequence < sequence), "sequences rise");
+        if let Some(newest) = self.queue.back() {
+            newest.assert_precedes(sequence, epoch, term);
+        }
         self.queue.push_back(Proposal {
             sequence,
             epoch,
             term,
             index: None,
             waiters,
-            told: Some(Notifications::default()),
+            notifications: Some(Notifications::default()),
         });
     }
 
-    /// This is to be told when the newest proposal is applied.
-    pub fn announce(&mut self, told: Notifications) {
+    /// Sets the notifications to send when the newest proposal is applied.
+    pub fn announce(&mut self, notifications: Notifications) {
         if let Some(newest) = self.queue.back_mut() {
-            newest.told = Some(told);
+            newest.notifications = Some(notifications);
         }
     }
 
-    /// What is to be told of the entry at `index`, which is applied, if this node proposed it.
+    /// Takes the notifications of the applied entry at `index`, if this node proposed it.
     pub fn take_notifications(
         &mut self,
         node: NodeId,
@@ -127,7 +139,7 @@ impl<R> Pending<R> {
         payload: Option<&Payload>,
     ) -> Option<Notifications> {
         let ours = self.queue.iter_mut().find(|p| p.stands_at(index, term, node, payload));
-        ours.and_then(|p| p.told.take())
+        ours.and_then(|p| p.notifications.take())
     }
 
     /// Joins the newest proposal of `term`: the answer leaves when that entry is applied.
@@ -149,7 +161,7 @@ impl<R> Pending<R> {
         }
     }
 
-    /// Proposals were placed into the log at consecutive positions.
+    /// Records that `count` proposals were appended to the log from `index` on.
     pub fn placed(&mut self, sequence: u64, count: u64, term: u64, index: u64) {
         for p in self.queue.iter_mut().rev() {
             if p.sequence < sequence {
@@ -164,9 +176,9 @@ impl<R> Pending<R> {
         }
     }
 
-    /// The proposals of one epoch from `sequence` on will never be in the log: the consensus side takes nothing more of
-    /// that epoch. Those of a later one, proposed before the refusal was heard of, stay. Returns the epoch and its tasks in
-    /// order, or `None` when they are known to be gone already.
+    /// Removes the proposals of one epoch from `sequence` on: the consensus side appends nothing more of that epoch.
+    /// Proposals of later epochs, made before the refusal arrived, stay. Returns the epoch and its waiters in order, or
+    /// `None` if they were removed already.
     pub fn refused(&mut self, sequence: u64) -> Option<(u64, Vec<Waiter<R>>)> {
         let epoch = self.queue.iter().find(|p| p.sequence == sequence)?.epoch;
         let void = |p: &Proposal<R>| p.epoch == epoch && p.sequence >= sequence;
@@ -175,7 +187,7 @@ impl<R> Pending<R> {
         Some((epoch, gone.into_iter().flat_map(|p| p.waiters).collect()))
     }
 
-    /// The entry at `index` is applied. Returns who may be answered, and with what.
+    /// Resolves the proposals that the applied entry at `index` decides, and calls `answer` for their waiters.
     pub fn applied(
         &mut self,
         node: NodeId,
@@ -185,7 +197,7 @@ impl<R> Pending<R> {
         mut answer: impl FnMut(R, Result<Reply, Fault>),
     ) {
         let mut overwritten = Vec::new();
-        // An entry of a later term stands here, so what an earlier term had placed here or above will never be: every
+        // The entry has a later term, so an earlier term's proposals at or above its index can never commit: every
         // later leader has this entry (leader completeness).
         let dead = |p: &Proposal<R>| p.term < term && p.index.is_some_and(|at| at >= index);
         if self.queue.iter().any(dead) {
@@ -215,7 +227,7 @@ impl<R> Pending<R> {
         }
     }
 
-    /// The replica jumped to a snapshot: what stood at or below `index` can no longer be read from the log.
+    /// The replica has installed a snapshot, so the log cannot show the outcome of proposals at or below `index`.
     pub fn skipped(&mut self, index: u64, mut answer: impl FnMut(R, Result<Reply, Fault>)) {
         while self.queue.front().is_some_and(|p| p.index.is_some_and(|at| at <= index)) {
             let Some(done) = self.queue.pop_front() else { break };
@@ -226,7 +238,7 @@ impl<R> Pending<R> {
         }
     }
 
-    /// Gives up on waiters whose deadline passed; their entries' fate stays open.
+    /// Fails the waiters whose deadline has passed. Their proposals stay open.
     pub fn expire(&mut self, now: Mono, mut answer: impl FnMut(R, Result<Reply, Fault>)) {
         self.lost.extract_if(.., |w| now >= w.task.deadline).for_each(|w| answer(w.task.to, Err(Fault::Deadline)));
         for p in &mut self.queue {
@@ -240,6 +252,17 @@ impl<R> Pending<R> {
                 let fault = if waiter.wrote { Fault::OutcomeUnknown } else { Fault::Deadline };
                 answer(waiter.task.to, Err(fault));
             }
+        }
+    }
+
+    /// Checks the module's invariants, and that no proposal is ahead of the shard's counters.
+    pub fn check_invariants(&self, next_sequence: u64, epoch: u64) {
+        for (earlier, later) in self.queue.iter().zip(self.queue.iter().skip(1)) {
+            earlier.assert_precedes(later.sequence, later.epoch, later.term);
+        }
+        if let Some(newest) = self.queue.back() {
+            assert!(newest.sequence < next_sequence, "the next sequence number is unused");
+            assert!(newest.epoch <= epoch, "no proposal is from a future epoch");
         }
     }
 }

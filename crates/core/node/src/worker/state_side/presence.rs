@@ -1,4 +1,4 @@
-//! Who is heard, since when the others are not, and whose disk takes nothing: what placement goes by.
+//! The inputs of placement about nodes: which are reachable, since when the others are not, and whose disk is full or stalled.
 
 use cluster::Eligibility;
 use cluster::placement::Disk;
@@ -6,28 +6,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::{Mono, NodeId};
 
-/// The nodes as this worker was told of them.
+/// This worker's view of the nodes.
 #[derive(Debug, Default)]
 pub struct Presence {
-    heard: BTreeSet<NodeId>,
-    silent_since: BTreeMap<NodeId, Mono>,
+    reachable: BTreeSet<NodeId>,
+    unreachable_since: BTreeMap<NodeId, Mono>,
     disks: BTreeMap<u64, Disk>,
 }
 
 impl Presence {
-    /// A node is linked and heard.
+    /// A node has become reachable.
     pub fn found(&mut self, node: NodeId) {
-        self.heard.insert(node);
-        self.silent_since.remove(&node);
+        self.reachable.insert(node);
+        self.unreachable_since.remove(&node);
     }
 
-    /// A node is not heard any more.
+    /// A node has become unreachable.
     pub fn lost(&mut self, node: NodeId, now: Mono) {
-        self.heard.remove(&node);
-        self.silent_since.entry(node).or_insert(now);
+        self.reachable.remove(&node);
+        self.unreachable_since.entry(node).or_insert(now);
     }
 
-    /// A node says whether it can lead, and if not, why.
+    /// Records a node's leader eligibility, which includes the state of its disk.
     pub fn eligibility(&mut self, node: NodeId, eligibility: Eligibility) {
         match Disk::of(eligibility) {
             Some(disk) => self.disks.insert(node.0, disk),
@@ -40,14 +40,14 @@ impl Presence {
         &self.disks
     }
 
-    /// For how long each of `nodes` has been silent; those that are heard are left out. One that was never heard counts from the first
-    /// time that it is asked for.
-    pub fn silent(&mut self, nodes: impl Iterator<Item = u64>, now: Mono) -> BTreeMap<u64, Duration> {
+    /// How long each unreachable node of `nodes` has been so. A node that was never reachable counts from the first
+    /// call that names it.
+    pub fn unreachable(&mut self, nodes: impl Iterator<Item = u64>, now: Mono) -> BTreeMap<u64, Duration> {
         let nodes: BTreeSet<u64> = nodes.collect();
         // A node that was removed starts from zero if it joins again.
-        self.silent_since.retain(|id, _| nodes.contains(&id.0));
-        let unheard = nodes.into_iter().filter(|id| !self.heard.contains(&NodeId(*id)));
-        unheard.map(|id| (id, now.since(*self.silent_since.entry(NodeId(id)).or_insert(now)))).collect()
+        self.unreachable_since.retain(|id, _| nodes.contains(&id.0));
+        let unreachable = nodes.into_iter().filter(|id| !self.reachable.contains(&NodeId(*id)));
+        unreachable.map(|id| (id, now.since(*self.unreachable_since.entry(NodeId(id)).or_insert(now)))).collect()
     }
 }
 
@@ -62,13 +62,14 @@ mod tests {
         presence.found(NodeId(1));
         presence.lost(NodeId(2), at(5));
         presence.lost(NodeId(2), at(7));
-        let silent =
-            |presence: &mut Presence, s| presence.silent([1, 2, 3].into_iter(), at(s)).into_iter().collect::<Vec<_>>();
-        assert_eq!(silent(&mut presence, 10), [(2, Duration::from_secs(5)), (3, Duration::ZERO)]);
+        let unreachable = |presence: &mut Presence, s| {
+            presence.unreachable([1, 2, 3].into_iter(), at(s)).into_iter().collect::<Vec<_>>()
+        };
+        assert_eq!(unreachable(&mut presence, 10), [(2, Duration::from_secs(5)), (3, Duration::ZERO)]);
         presence.found(NodeId(2));
-        assert_eq!(silent(&mut presence, 12), [(3, Duration::from_secs(2))]);
-        assert!(presence.silent([1, 2].into_iter(), at(13)).is_empty());
-        assert_eq!(silent(&mut presence, 14), [(3, Duration::ZERO)], "it was removed and has joined again");
+        assert_eq!(unreachable(&mut presence, 12), [(3, Duration::from_secs(2))]);
+        assert!(presence.unreachable([1, 2].into_iter(), at(13)).is_empty());
+        assert_eq!(unreachable(&mut presence, 14), [(3, Duration::ZERO)], "it was removed and has joined again");
     }
 
     #[test]

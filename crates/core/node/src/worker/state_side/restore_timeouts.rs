@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::Mono;
 
-/// A longer pause between two steps counts as this much: the node did not lead, or was stopped, and could not be reached meanwhile.
+/// A longer pause between two steps counts as this much: the node did not lead, or was stopped, and could get no renewal meanwhile.
 const STEP_MAX: Duration = Duration::from_millis(500);
 
 /// For how long each restore has not been renewed, counting only the time in which this node led.
@@ -16,12 +16,12 @@ pub struct RestoreTimeouts {
 }
 
 impl RestoreTimeouts {
-    /// The client of a restore is still there.
+    /// Restarts the timeout of a restore.
     pub fn renew(&mut self, restore: u32) {
         self.idle.remove(&restore);
     }
 
-    /// Lets time pass, and returns a restore that has timed out.
+    /// Advances the timers, and returns a restore that has timed out.
     pub fn step(&mut self, map: &ClusterMap, now: Mono) -> Option<u32> {
         let elapsed = now.since(self.stepped_at.replace(now).unwrap_or(now)).min(STEP_MAX);
         self.idle.retain(|id, _| map.restores.contains_key(id));

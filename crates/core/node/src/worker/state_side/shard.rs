@@ -1,4 +1,12 @@
-//! One shard on the state side: evaluation while this replica leads, application always.
+//! One shard on the state side: a leader evaluates commands, and every replica applies committed entries.
+//!
+//! Invariants:
+//! - The handle publishes `applied.index` and `quarantined`.
+//! - A replica that is `rebuilt`, or does not trust its log, is quarantined.
+//! - Only a leader has an entry under construction. That entry owns `next_sequence`, so no other is proposed before it.
+//! - While committed entries are deferred, the shard is offloaded, so no later entry overtakes them.
+//! - Every pending proposal has `sequence < next_sequence` and `epoch <= self.epoch`.
+//! - Every read barrier has `token < next_token`, and its replies have `sequence <= next_sequence`.
 
 mod answer;
 mod apply;
@@ -60,12 +68,12 @@ use stdx::{Mono, NodeId, Rng, WallMs};
 use storage::{Applied, EngineError, Replica};
 use turn::Deferred;
 
-/// Entries of one shard on their way at once. A builder stays open while so many are, so that a busy shard makes larger
-/// entries instead of more.
+/// The number of a shard's entries in flight at which the builder stays open, so that a busy shard makes larger entries
+/// instead of more.
 const IN_FLIGHT_MAX: usize = 4;
 /// Tasks of one shard that may wait for leadership to settle, for its replica or for a script; one more is refused as overload.
 pub const WAITING_MAX: usize = 65_536;
-/// Effects of a shard that are proposed and not applied, in bytes: beyond it nothing more is evaluated until some are.
+/// The bytes of proposed, unapplied effects at which a shard stops evaluating until some are applied.
 const OVERLAY_BYTES_MAX: usize = 64 << 20;
 /// How long a leader whose proposals were refused waits before it proposes again.
 const REFUSED_PAUSE: Duration = Duration::from_millis(10);
@@ -74,18 +82,18 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct LeaderState {
     term: u64,
-    /// An entry of the term is applied: everything committed before is, too.
+    /// An entry of this term is applied, and so is every entry committed in earlier terms.
     begun: bool,
-    /// A proposal was refused, so the overlay was dropped: nothing is evaluated until the rest of the pipeline landed,
-    /// and not before this time: leadership is probably on its way elsewhere, and asking all the time would not speed it up.
+    /// A proposal was refused, so the overlay was dropped. Nothing is evaluated until all pending proposals are
+    /// resolved, and not before this time: leadership is probably moving, and constant retries would not speed that up.
     settling: Option<Mono>,
 }
 
 /// A reply that waits for proof of leadership.
 struct Held<R> {
     waiter: Waiter<R>,
-    /// Proposals from this one on were made after it was evaluated: that one of them is committed in its term is proof,
-    /// too. And then the task must not be evaluated again, because it would see effects of requests that came later.
+    /// Proposals from this sequence on were made after its evaluation, so the commit of one in its term is proof too.
+    /// The task must then not be evaluated again, because it would see effects of later requests.
     sequence: u64,
 }
 
@@ -94,59 +102,58 @@ pub struct Shard<R> {
     node: NodeId,
     pub handle: Arc<ShardHandle>,
     pub replica: Arc<Replica>,
-    reign: Option<LeaderState>,
-    /// Counts evaluations that started from applied state alone: proposals of an earlier one are void once one of them
-    /// was refused.
+    leader_state: Option<LeaderState>,
+    /// Rises whenever evaluation restarts from applied state alone. A refusal voids all later proposals of its epoch.
     epoch: u64,
     leader: Option<NodeId>,
     overlay: Overlay,
     watches: Watches,
-    /// The index of stored replies, once this reign has needed it.
+    /// The index of stored replies, once this term has needed it.
     stored: Option<StoredReplies>,
     replies_expire_at: Mono,
     scripts: Scripts,
     script_delay: ScriptDelay,
     /// The setting `databases`.
     databases: u16,
-    /// It is on a thread that nobody else waits for.
-    is_lent: bool,
+    /// It runs on an offload thread, where it delays no other shard.
+    is_offloaded: bool,
     coldness: Coldness,
     pub deferred: Deferred,
-    /// What the shard may hold according to the configuration.
+    /// The shard's configured budget.
     budget: Option<Budget>,
     builder: Option<(ProposalBuilder, Vec<Waiter<R>>)>,
-    /// A task in the entry under construction is past its deadline: the entry leaves, and the task is told what became of
-    /// it as far as that is known.
+    /// A task in the entry under construction is past its deadline. The entry is proposed at once, and the task gets
+    /// its outcome as far as that is known.
     overdue: bool,
     next_sequence: u64,
     pub pending: Pending<R>,
     waiting: Queue<R>,
     /// A long read that waits for its snapshot. Nothing is evaluated meanwhile.
     held_read: Option<HeldRead<R>>,
-    /// The large replies that were made since the last tick, until the shell has taken them over.
+    /// The memory of the large replies made since the last tick, until the shell has taken them over.
     replies: Reservation,
     /// Blocking commands that found nothing.
-    room: WaitQueue<R>,
-    /// Requests that wait for events of a coordination keyspace.
+    wait_queue: WaitQueue<R>,
+    /// Requests that wait for events of an etcd namespace.
     tails: Vec<Tail<R>>,
-    /// What a coordination keyspace accepts, unless the cluster map says otherwise.
+    /// The limits of an etcd namespace, unless the cluster map overrides them.
     coordination: Limits,
-    /// When its leases were last looked at.
+    /// When its leases were last checked.
     tended_at: Mono,
     /// Records that were written since then.
     written: usize,
-    /// The node ends: nothing waits for long any more.
+    /// The node is shutting down, so no request may start a long wait.
     draining: bool,
-    /// Replies that wait for proof that this replica still led after they were evaluated, by token. What was
-    /// acknowledged before is applied here, so the proof makes them linearizable.
+    /// Replies that wait for proof that this replica still led after they were evaluated, by token. Every write
+    /// acknowledged earlier is applied here, so the proof makes them linearizable.
     barriers: BTreeMap<u64, Vec<Held<R>>>,
     barrier_wanted: Vec<Held<R>>,
     next_token: u64,
     evaluations: u64,
     pub applied: Applied,
     membership: VecDeque<(u64, Bytes)>,
-    pub fenced: bool,
-    /// A snapshot was installed since the replica was fenced.
+    pub quarantined: bool,
+    /// A snapshot was installed since the replica was quarantined.
     rebuilt: bool,
     /// False while the replica is rebuilt without its log.
     pub trusts_log: bool,
@@ -156,23 +163,23 @@ pub struct Shard<R> {
     /// The latest cuts that this replica held for, each with the term that it led in.
     held_cuts: VecDeque<(u64, u64)>,
     split: Split,
-    /// What the log and this leader's proposals say about restores, once this term has needed it.
+    /// The progress of restores, including this leader's proposals, once this term has needed it.
     restore: Option<state::restore::Progress>,
     rewind: Rewind,
     pub sweep_at: Mono,
-    /// The position at which a sweep left nothing to do, and when a key of that state expires, in ms.
+    /// The applied index at which a sweep left nothing to do, and the next expiry in that state, in ms.
     swept: Option<(u64, Option<u64>)>,
     /// The `sweep_settings` of the last sweep.
     swept_with: (bool, u64),
-    /// Applied and flushed positions as last told to the consensus side; `None` when they shall be told again.
-    pub told: Option<(u64, u64, u64)>,
+    /// The applied and flushed positions last reported to the consensus side; `None` forces a report.
+    pub reported: Option<(u64, u64, u64)>,
 }
 
-/// What an evaluation step left to do.
+/// The result of a step. An error takes the replica out of service.
 pub type Step = Result<(), EngineError>;
 
 impl<R: Clone> Shard<R> {
-    /// A shard as found at start.
+    /// A shard that starts from the replica's applied state.
     pub fn new(
         node: NodeId,
         handle: Arc<ShardHandle>,
@@ -183,15 +190,15 @@ impl<R: Clone> Shard<R> {
     ) -> Shard<R> {
         let applied = replica.applied();
         handle.set_applied(applied.index);
-        let (fenced, hash_seed) = (handle.is_quarantined(), replica.hash_seed());
-        let trusts_log = !fenced || replica.is_quarantined();
+        let (quarantined, hash_seed) = (handle.is_quarantined(), replica.hash_seed());
+        let trusts_log = !quarantined || replica.is_quarantined();
         let scripts = Scripts::new(config.scripts).served_by(config.script_server.clone(), handle.namespace);
         let accesses = handle.local.as_ref().map(|local| Arc::clone(local.directory.accesses())).unwrap_or_default();
         Shard {
             node,
             handle,
             replica,
-            reign: None,
+            leader_state: None,
             epoch: 1,
             leader: None,
             overlay: Overlay::with_hash_seed(hash_seed).sharing(accesses),
@@ -201,7 +208,7 @@ impl<R: Clone> Shard<R> {
             scripts,
             script_delay: ScriptDelay::NONE,
             databases: config.databases,
-            is_lent: false,
+            is_offloaded: false,
             coldness: Coldness::default(),
             deferred: Deferred::default(),
             budget,
@@ -210,7 +217,7 @@ impl<R: Clone> Shard<R> {
             next_sequence: 1,
             pending: Pending::default(),
             waiting: Queue::default(),
-            room: WaitQueue::default(),
+            wait_queue: WaitQueue::default(),
             tails: Vec::new(),
             coordination: config.coordination,
             held_read: None,
@@ -224,7 +231,7 @@ impl<R: Clone> Shard<R> {
             evaluations: 0,
             applied,
             membership: VecDeque::new(),
-            fenced,
+            quarantined,
             rebuilt: false,
             trusts_log,
             rationing: None,
@@ -236,13 +243,13 @@ impl<R: Clone> Shard<R> {
             sweep_at: Mono(0),
             swept: None,
             swept_with: (false, 0),
-            told: None,
+            reported: None,
         }
     }
 
     /// Whether this replica leads and has applied an entry of its own term.
     pub fn leads(&self) -> bool {
-        self.reign.is_some_and(|r| r.begun)
+        self.leader_state.is_some_and(|r| r.begun)
     }
 
     /// The index up to which a snapshot is of no use. Damaged state is replaced by one at the same index, and in a rebuild by any.
@@ -250,16 +257,16 @@ impl<R: Clone> Shard<R> {
         if self.trusts_log { self.applied.index.saturating_sub(self.awaits_repair().into()) } else { 0 }
     }
 
-    /// Whether time alone may let it go on.
+    /// Whether it may be able to continue at a tick, without other input.
     pub fn is_settling(&self) -> bool {
-        self.overdue || self.held_read.is_some() || self.reign.is_some_and(|r| r.settling.is_some())
+        self.overdue || self.held_read.is_some() || self.leader_state.is_some_and(|r| r.settling.is_some())
     }
 
-    /// How far this replica has come, when that changed since it was last asked.
+    /// The applied and flushed positions, if they have changed since the last call.
     pub fn progress(&mut self) -> Option<ConsensusInput> {
         let flushed = self.replica.flushed();
         let progress = (self.applied.index, flushed.index, flushed.term);
-        if self.told.replace(progress) == Some(progress) {
+        if self.reported.replace(progress) == Some(progress) {
             return None;
         }
         let (shard, applied) = (self.handle.id, self.applied.index);
@@ -271,8 +278,8 @@ impl<R: Clone> Shard<R> {
     }
 
     fn can_build(&self) -> bool {
-        self.reign.is_some_and(|r| r.begun && r.settling.is_none())
-            && !self.fenced
+        self.leader_state.is_some_and(|r| r.begun && r.settling.is_none())
+            && !self.quarantined
             && self.handle.time.is_checked()
             && !self.split.pauses()
             && self.held_read.is_none()
@@ -281,7 +288,7 @@ impl<R: Clone> Shard<R> {
             && !self.replica.must_wait()
     }
 
-    /// Tasks whose answer is still due.
+    /// The number of unanswered tasks and proposals.
     pub fn unanswered(&self) -> usize {
         let held: usize = self.barriers.values().map(Vec::len).sum();
         let building = self.builder.as_ref().map_or(0, |(_, waiters)| waiters.len());
@@ -303,7 +310,7 @@ impl<R: Clone> Shard<R> {
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) -> Step {
-        if self.fenced {
+        if self.quarantined {
             // The leader serves it meanwhile.
             out.push(StateOutput::Bounce(task, self.leader));
             return Ok(());
@@ -312,7 +319,7 @@ impl<R: Clone> Shard<R> {
         if matches!(task.request.work, Work::Coordinate(Coordinate::Events { .. })) {
             return self.tail(task, now, wall, out);
         }
-        if self.hears_of_copy(&task, now) {
+        if self.handle_part_ack(&task, now) {
             out.push(StateOutput::Reply(task.to, Ok(Reply::OK)));
             return Ok(());
         }
@@ -320,8 +327,9 @@ impl<R: Clone> Shard<R> {
         if self.waiting.lets_pass(&task) && self.takes(&task) {
             return self.evaluate(task, now, wall, rng, out);
         }
-        // Without leadership a task goes back at once, unless tasks before it may still come back themselves.
-        if self.reign.is_none() && self.pending.is_empty() && !self.pending.has_lost() && self.waiting.is_empty() {
+        // A follower bounces a task at once, unless earlier tasks may still have to be bounced.
+        if self.leader_state.is_none() && self.pending.is_empty() && !self.pending.has_lost() && self.waiting.is_empty()
+        {
             out.push(StateOutput::Bounce(task, self.leader));
         } else {
             self.wait(task, out);
@@ -329,7 +337,7 @@ impl<R: Clone> Shard<R> {
         Ok(())
     }
 
-    /// Keeps a task until it can be evaluated or sent back.
+    /// Queues a task until it can be evaluated or bounced.
     pub fn wait(&mut self, task: Task<R>, out: &mut Vec<StateOutput<R>>) {
         if self.waiting.len() >= WAITING_MAX {
             out.push(StateOutput::Reply(task.to, Err(Fault::Overloaded)));
@@ -338,26 +346,26 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// What waits, in order, to arrive once more.
+    /// Removes all queued tasks, in order, to be dispatched again.
     pub fn take_waiting(&mut self) -> Vec<Task<R>> {
         self.waiting.take(|_| true)
     }
 
-    /// Evaluates what waited, or sends it back, as leadership allows.
+    /// Evaluates or bounces the queued tasks, as leadership allows.
     pub fn settle(&mut self, now: Mono, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
-        self.regroup(now);
-        if let Some(reign) = &mut self.reign
-            && reign.settling.is_some_and(|until| now >= until)
+        self.handle_slot_change(now);
+        if let Some(leader_state) = &mut self.leader_state
+            && leader_state.settling.is_some_and(|until| now >= until)
             && self.pending.is_empty()
         {
-            reign.settling = None;
+            leader_state.settling = None;
         }
         self.requeue_lost();
         self.release_read(now, wall, rng, out)?;
         if self.wants_rewind(now, wall) {
             self.rewind(now, wall, rng, out)?;
         }
-        while self.evaluates() && !self.has_task_for_turn() {
+        while self.evaluates() && !self.has_task_to_offload() {
             let Some(task) = self.waiting.pop_front() else { break };
             self.evaluate(task, now, wall, rng, out)?;
         }
@@ -376,13 +384,13 @@ impl<R: Clone> Shard<R> {
         time_ms
     }
 
-    /// Ends a round: proposes what was built, and asks for the proofs that are wanted.
+    /// Ends a round: proposes the entry under construction, and requests a read barrier if replies need one.
     ///
     /// # Errors
     /// When the engine fails.
     pub fn advance(&mut self, now: Mono, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
         if self.evaluates() {
-            // A sweep may have removed what is waited for.
+            // A sweep may have deleted a key that blocked commands wait for.
             self.serve(now, wall, rng, out)?;
         }
         if self.may_propose() {
@@ -397,7 +405,7 @@ impl<R: Clone> Shard<R> {
         self.pursue_split(now, wall, rng, out)
     }
 
-    /// Changes the cluster map without having been asked by a client.
+    /// Changes the cluster map on the leader's own initiative.
     pub fn amend_map(
         &mut self,
         wall: WallMs,
@@ -413,7 +421,7 @@ impl<R: Clone> Shard<R> {
         Ok(())
     }
 
-    /// Has the system shard hold its records as a coordination keyspace, unless it does.
+    /// Converts the system shard's records to the etcd data model, unless that is done.
     pub fn open_system_keyspace(&mut self, wall: WallMs, rng: &mut Rng) -> Step {
         if !self.evaluates() {
             return Ok(());
@@ -424,7 +432,7 @@ impl<R: Clone> Shard<R> {
         Ok(())
     }
 
-    /// Gives up on tasks whose deadline passed.
+    /// Fails the tasks whose deadline has passed.
     pub fn expire(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
         self.coldness.tick(now);
         let delay = self.script_delay;
@@ -435,7 +443,7 @@ impl<R: Clone> Shard<R> {
         self.replies.resize(0);
         self.tend_held_read(now, out);
         let queued = self.waiting.take(|task| delay.is_late(task.deadline, now));
-        out.extend(queued.into_iter().map(|task| StateOutput::Reply(task.to, Err(self.lateness(now)))));
+        out.extend(queued.into_iter().map(|task| StateOutput::Reply(task.to, Err(self.timeout_fault(now)))));
         let mut late = Vec::new();
         for held in self.barriers.values_mut().filter(|_| !delay.is_active(now)) {
             let (gone, rest): (Vec<_>, Vec<_>) =
@@ -446,9 +454,9 @@ impl<R: Clone> Shard<R> {
         out.extend(late.into_iter().map(|task| StateOutput::Reply(task.to, Err(Fault::Deadline))));
     }
 
-    /// Why a task waited for its whole time before it was evaluated. Under a lease the cluster is well, and this shard has too much to do.
-    /// Behind long scripts a lease says nothing, because a group without proposals hibernates.
-    fn lateness(&self, now: Mono) -> Fault {
+    /// The fault for a task that timed out in the queue. Under a lease the cluster is healthy, so this shard is
+    /// overloaded. After long scripts a missing lease means nothing, because a group without proposals hibernates.
+    fn timeout_fault(&self, now: Mono) -> Fault {
         if self.handle.lease_valid(now) || self.script_delay.is_active(now) {
             Fault::Overloaded
         } else {
@@ -461,17 +469,17 @@ impl<R: Clone> Shard<R> {
         self.watches.unwatch(session);
     }
 
-    /// The replica goes: whoever waits is told so, or sent on.
+    /// The replica is removed: every waiting task is failed or bounced.
     pub fn end(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
-        self.fence(now, out);
+        self.stop_serving(now, out);
         self.pending.expire(Mono(u64::MAX), |to, outcome| out.push(StateOutput::Reply(to, outcome)));
     }
 
-    /// Serves nothing from here on: the data cannot be used.
-    pub fn fence(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
-        (self.fenced, self.rebuilt) = (true, false);
+    /// Stops serving, because the replica's data cannot be used.
+    pub fn stop_serving(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
+        (self.quarantined, self.rebuilt) = (true, false);
         self.handle.set_quarantined(true);
-        self.reign = None;
+        self.leader_state = None;
         self.check.give_up();
         self.split.rest();
         self.reset(Vec::new(), now);
@@ -479,5 +487,24 @@ impl<R: Clone> Shard<R> {
         self.drop_tails(out);
         let waiting = self.take_waiting();
         out.extend(waiting.into_iter().map(|task| StateOutput::Bounce(task, self.leader)));
+    }
+
+    /// Checks the module's invariants, between two inputs of a shard that is not offloaded.
+    pub fn check_invariants(&self) {
+        let id = self.handle.id;
+        assert_eq!(self.handle.applied(), self.applied.index, "{id}: the handle publishes the applied index");
+        assert_eq!(self.handle.is_quarantined(), self.quarantined, "{id}: the handle publishes the quarantine");
+        assert!(self.quarantined || !self.rebuilt, "{id}: only a quarantined replica awaits the end of a rebuild");
+        assert!(self.quarantined || self.trusts_log, "{id}: a replica that distrusts its log serves nothing");
+        assert!(self.leads() || self.builder.is_none(), "{id}: only a leader has an entry under construction");
+        assert!(self.deferred.entries.is_empty(), "{id}: a shard with deferred entries is offloaded");
+        assert!(self.barriers.keys().all(|token| *token < self.next_token), "{id}: the next barrier token is unused");
+        for held in self.barriers.values().flatten().chain(&self.barrier_wanted) {
+            assert!(held.sequence <= self.next_sequence, "{id}: the next proposal proves every held reply");
+        }
+        self.pending.check_invariants(self.next_sequence, self.epoch);
+        self.waiting.check_invariants();
+        self.wait_queue.check_invariants();
+        self.stored.iter().for_each(StoredReplies::check_invariants);
     }
 }

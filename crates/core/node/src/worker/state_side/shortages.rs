@@ -35,7 +35,7 @@ impl Shortages {
         shortage.shards.insert(shard.0, now);
     }
 
-    /// By node, the shards whose reports still count.
+    /// By node, the shards whose reports have not expired.
     pub fn current(&mut self, map: &ClusterMap, now: Mono) -> BTreeMap<u64, BTreeSet<u32>> {
         self.0.retain(|node, shortage| map.nodes.contains_key(node) && now.since(shortage.reported_at) < ENDED);
         let mut current = BTreeMap::new();

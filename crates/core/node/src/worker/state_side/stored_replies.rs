@@ -1,7 +1,8 @@
 //! The leader's half of exactly-once forwarding: it stores replies with their effects, replays them to resends, and fences off the attempts
 //! that their sender has abandoned. The other half is `dispatch::sequences`.
 //!
-//! This is an index of the shard's `Kind::Replies` records. It is loaded when a reign first needs it, and dropped with the overlay. The
+//! This is an index of the shard's `Kind::Replies` records. It is loaded when a term first needs it, and dropped with
+//! the overlay. The
 //! replies of one log entry and one sender share a record. A record whose replies are acknowledged is overwritten by a later one, so a
 //! steady load leaves no tombstones.
 //!
@@ -9,6 +10,7 @@
 //! - A forwarded request with effects has its reply in the same log entry.
 //! - A resend is evaluated in the same log entry as a fence for its epoch, or behind one.
 //! - A reply is deleted only when it is acknowledged or `REPLY_RETENTION` old. An erasure may empty it once it is `RESEND_WINDOW` old.
+//! - For each sender, `deferred_bytes <= DEFERRED_BYTES_MAX.1` is the size of its deferred replies.
 
 mod scrub;
 
@@ -73,7 +75,7 @@ struct Replies {
     /// In the order written, each with its highest sequence.
     batches: VecDeque<(u64, Record)>,
     waits: BTreeMap<u64, Record>,
-    /// Records that nobody needs any more.
+    /// Acknowledged or superseded records, for reuse.
     spare: Vec<Record>,
     next_number: u64,
     unwritten: Unwritten,
@@ -86,7 +88,7 @@ struct Replies {
     heard_at: Mono,
 }
 
-/// What the entry under construction will write for a sender.
+/// The changes that the entry under construction will write for a sender.
 #[derive(Debug, Default)]
 struct Unwritten {
     batch: Vec<u8>,
@@ -145,8 +147,8 @@ impl StoredReplies {
         self.senders.get(&sender(request, forwarding)).is_some_and(|replies| forwarding.epoch < replies.fence)
     }
 
-    /// Takes the acknowledgements of a request, and decides whether it runs. `view` includes what is proposed. After a resend, an entry
-    /// must be proposed.
+    /// Processes the acknowledgements of a request, and decides whether it runs. `view` includes pending proposals.
+    /// After a resend, an entry must be proposed.
     pub fn admit(&mut self, request: &Request, view: &dyn View, now: Mono) -> Result<Admission, EngineError> {
         let Some(forwarding) = &request.forwarding else { return Ok(Admission::Run) };
         let replies = self.senders.entry(sender(request, forwarding)).or_default();
@@ -221,13 +223,22 @@ impl StoredReplies {
         changes
     }
 
-    /// Drops what has outlived its retention. Returns whether an entry is needed to delete records.
+    /// Drops the records that have outlived their retention. Returns whether an entry is needed to delete them.
     pub fn expire(&mut self, now: Mono) -> bool {
         self.senders.retain(|_, replies| {
             replies.expire(now);
             !replies.is_empty() || now.since(replies.heard_at) < REPLY_RETENTION
         });
         self.senders.values().any(|replies| !replies.unwritten.expired.is_empty())
+    }
+
+    /// Checks the accounting of deferred replies.
+    pub fn check_invariants(&self) {
+        for replies in self.senders.values() {
+            let bytes: usize = replies.deferred.values().map(|(_, stored)| stored.len()).sum();
+            assert_eq!(replies.deferred_bytes, bytes, "`deferred_bytes` is the size of a sender's deferred replies");
+            assert!(bytes <= DEFERRED_BYTES_MAX.1, "a sender's deferred replies are bounded");
+        }
     }
 }
 

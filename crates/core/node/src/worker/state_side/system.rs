@@ -22,34 +22,34 @@ use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, WallMs};
 use storage::EngineError;
 
-/// How often the leader looks whether replicas should be elsewhere. It also looks when the map has changed: a move that is over
-/// makes room for the next.
+/// How often the leader plans placement. It also plans when the map has changed, because a finished move allows the
+/// next.
 const PLAN_INTERVAL: Duration = Duration::from_secs(1);
-/// Who has not planned for so long did not lead meanwhile, and was told nothing.
-const ABSENCE: Duration = Duration::from_secs(10);
+/// After this gap in planning, assume that leadership was lost and load reports are stale.
+const PLANNING_GAP_MAX: Duration = Duration::from_secs(10);
 
-/// What this node knows of the system shard's records.
+/// This node's view of the system shard's records.
 pub struct SystemShard {
     node: NodeId,
-    /// Nodes as configured here: those of the initial map.
+    /// The configured nodes, for the initial map.
     nodes: BTreeMap<u64, NodeRecord>,
     /// Shards of the sharded namespace of a new cluster.
     shards: u16,
     rules: Rules,
-    /// The level of a new cluster.
-    level: ClusterVersion,
+    /// The cluster version of a new cluster.
+    cluster_version: ClusterVersion,
     known: Option<Arc<ClusterMap>>,
-    /// A shard that begins empty, and has no leader within this time, is founded anew.
-    patience: Duration,
-    /// So long after a change every leader has told this one what it measured.
+    /// A new, empty shard without a leader after this long is bootstrapped again.
+    bootstrap_timeout: Duration,
+    /// This long after a change of the map, every leader has reported its load.
     measured_after: Duration,
     /// Since when this node has been planning by the same map.
     steady_since: Mono,
-    /// What leaders have measured.
+    /// The load reports of leaders.
     loads: Loads,
     shortages: Shortages,
     planned_at: Mono,
-    /// The version of the map that was looked at last.
+    /// The version of the map at the last planning.
     planned: u64,
     users_version: u64,
     /// The revision of the system keyspace that was last observed.
@@ -61,15 +61,15 @@ pub struct SystemShard {
 }
 
 impl SystemShard {
-    /// Nothing known yet.
+    /// The state before any record is read.
     pub fn new(node: NodeId, config: &StateConfig) -> SystemShard {
         SystemShard {
             node,
             nodes: config.nodes.clone(),
             shards: config.shards,
             rules: config.placement,
-            level: config.level,
-            patience: config.split.patience,
+            cluster_version: config.level,
+            bootstrap_timeout: config.split.patience,
             measured_after: config.split.measured_after,
             steady_since: Mono(0),
             known: None,
@@ -84,7 +84,7 @@ impl SystemShard {
         }
     }
 
-    /// Looks what changed with what was applied.
+    /// Publishes the changes of users and map after entries were applied.
     ///
     /// # Errors
     /// When a record cannot be read.
@@ -100,7 +100,7 @@ impl SystemShard {
 
     fn observe_users<R: Clone>(&mut self, shard: &Shard<R>, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
         let Some(encoded) = Document::Users.read(&shard.replica.read())? else { return Ok(()) };
-        // What does not decode was written by a later version: those that are known stay in force.
+        // A record that does not decode was written by a later release, so the known users stay in force.
         let Ok(version) = Users::peek_version(&encoded) else { return Ok(()) };
         if version > self.users_version {
             self.users_version = version;
@@ -111,7 +111,7 @@ impl SystemShard {
 
     fn observe_map<R: Clone>(&mut self, shard: &Shard<R>, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
         let Some(json) = Document::Map.read(&shard.replica.read())? else { return Ok(()) };
-        // As above. Damage it cannot be: all replicas hold the same, and would give up what they hold together.
+        // As above. It must not count as damage: all replicas hold the same record, and would discard their data together.
         let Ok(map) = ClusterMap::from_json(&json) else { return Ok(()) };
         if self.known.as_ref().is_none_or(|k| k.version < map.version) {
             let map = Arc::new(map);
@@ -122,7 +122,7 @@ impl SystemShard {
     }
 
     /// Answers the control messages that the leader handles without its log.
-    pub fn hear(&mut self, work: &Work, presence: &mut Presence, now: Mono) -> Option<Reply> {
+    pub fn handle_control(&mut self, work: &Work, presence: &mut Presence, now: Mono) -> Option<Reply> {
         match work {
             Work::Control(Control::Load(shard, load)) => {
                 self.loads.report(*shard, *load, now);
@@ -132,8 +132,8 @@ impl SystemShard {
                 self.shortages.report(*shard, *node, now);
                 Some(Reply::OK)
             }
-            Work::Control(Control::Admin(order)) => {
-                let AdminCommand::Formed { shard } = &**order else { return None };
+            Work::Control(Control::Admin(command)) => {
+                let AdminCommand::Formed { shard } = &**command else { return None };
                 self.known.as_ref()?.shards.get(shard).filter(|record| record.created)?;
                 self.formed.insert(*shard);
                 Some(Reply::OK)
@@ -145,7 +145,7 @@ impl SystemShard {
             }
             Work::Control(Control::ClusterView) => {
                 let map = self.known.clone()?;
-                serde_json::to_vec(&self.survey(&map, presence, now)).ok().map(|json| Reply::Bulk(json.into()))
+                serde_json::to_vec(&self.view(&map, presence, now)).ok().map(|json| Reply::Bulk(json.into()))
             }
             _ => None,
         }
@@ -156,10 +156,10 @@ impl SystemShard {
         self.known.is_none() && matches!(work, Work::Control(Control::Admin(_)))
     }
 
-    fn survey(&mut self, map: &ClusterMap, presence: &mut Presence, now: Mono) -> ClusterView {
+    fn view(&mut self, map: &ClusterMap, presence: &mut Presence, now: Mono) -> ClusterView {
         let others = map.nodes.keys().copied().filter(|id| *id != self.node.0);
         ClusterView {
-            silent: presence.silent(others, now),
+            silent: presence.unreachable(others, now),
             disks: presence.disks().clone(),
             no_space: self.shortages.current(map, now),
             loads: self.loads.current(now),
@@ -169,11 +169,11 @@ impl SystemShard {
 
     /// For how long this node has been planning by this map without a break.
     fn steady(&self, map: &ClusterMap, now: Mono) -> Duration {
-        let goes_on = map.version == self.planned && now.since(self.planned_at) < ABSENCE;
+        let goes_on = map.version == self.planned && now.since(self.planned_at) < PLANNING_GAP_MAX;
         if goes_on { now.since(self.steady_since) } else { Duration::ZERO }
     }
 
-    /// What the leader does by itself. Returns whether more is due.
+    /// The leader's background work. Returns whether more is due.
     ///
     /// # Errors
     /// As `observe`.
@@ -201,7 +201,7 @@ impl SystemShard {
         Ok(shard.tend(now, wall, rng, out)? || more)
     }
 
-    /// Writes the initial map, and where replicas shall be.
+    /// Writes the initial map, and the placement of replicas.
     fn place<R: Clone>(
         &mut self,
         shard: &mut Shard<R>,
@@ -211,7 +211,7 @@ impl SystemShard {
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) -> Result<(), EngineError> {
-        // A pending change of the map may change what is wanted. Audit batches do not, and under load some are always pending.
+        // A pending change of the map may change the plan. Audit batches do not, and under load some are always pending.
         let is_audited =
             self.known.as_ref().is_some_and(|known| known.audit.enabled) && self.revision > Head::default().revision;
         if !shard.pending.is_empty() && (!is_audited || shard.has_pending_revision()?) {
@@ -222,15 +222,15 @@ impl SystemShard {
         }
         let Some(known) = self.known.clone() else {
             let mut first = bootstrap(self.nodes.clone(), self.shards);
-            first.cluster_version = self.level;
+            first.cluster_version = self.cluster_version;
             return shard.amend_map(wall, rng, |stored| Ok(stored.is_none().then(|| first.to_json())));
         };
         let is_forming = |shard: &u32| known.shards.get(shard).is_some_and(|record| record.forming.is_some());
         let formed = std::mem::take(&mut self.formed).into_iter().filter(is_forming);
-        let orders: Vec<_> = formed.map(|shard| AdminCommand::Formed { shard }).collect();
-        if !orders.is_empty() {
+        let commands: Vec<_> = formed.map(|shard| AdminCommand::Formed { shard }).collect();
+        if !commands.is_empty() {
             let in_force = shard.handle.map();
-            return shard.amend_map(wall, rng, |stored| carry_out_all(stored, in_force.as_deref(), &orders, wall));
+            return shard.amend_map(wall, rng, |stored| carry_out_all(stored, in_force.as_deref(), &commands, wall));
         }
         if known.version == self.planned && now.since(self.planned_at) < PLAN_INTERVAL {
             return Ok(());
@@ -240,12 +240,12 @@ impl SystemShard {
             self.steady_since = now;
         }
         (self.planned_at, self.planned) = (now, known.version);
-        // This node may have had no room to keep it, and nobody else would tell it again.
+        // This node may have lacked the disk space to store the map, and no other node would send it again.
         out.push(StateOutput::MapChanged(known.clone()));
-        let survey = self.survey(&known, presence, now);
-        let anew = if steady >= self.patience { bootstrap_again(&known) } else { Vec::new() };
+        let view = self.view(&known, presence, now);
+        let anew = if steady >= self.bootstrap_timeout { bootstrap_again(&known) } else { Vec::new() };
         let in_force = shard.handle.map();
-        for step in plan(&known, &survey, &self.rules).into_iter().chain(anew) {
+        for step in plan(&known, &view, &self.rules).into_iter().chain(anew) {
             let mut changes = false;
             shard.amend_map(wall, rng, |stored| {
                 let after = step.carry_out(stored, in_force.as_deref(), wall);
@@ -275,7 +275,7 @@ fn bootstrap_again(map: &ClusterMap) -> Vec<Step> {
 mod tests {
     use super::*;
 
-    /// Whoever shows the plan would otherwise announce merges and exchanges that the leader does not think of yet.
+    /// Otherwise a preview of the plan would show merges and exchanges that the leader does not consider yet.
     #[test]
     fn the_leader_says_that_all_is_measured_only_when_it_plans_so() {
         let second = |s: u64| Mono(s * 1_000_000_000);
@@ -286,8 +286,8 @@ mod tests {
             nodes,
             shards: 1,
             rules: Rules::default(),
-            level: ClusterVersion::LATEST,
-            patience: Duration::MAX,
+            cluster_version: ClusterVersion::LATEST,
+            bootstrap_timeout: Duration::MAX,
             measured_after: Duration::from_secs(120),
             steady_since: second(100),
             loads: Loads::default(),
@@ -300,7 +300,8 @@ mod tests {
             restores: RestoreTimeouts::default(),
         };
         let measured = [216, 220, 225].map(|at| {
-            let answer = system.hear(&Work::Control(Control::ClusterView), &mut Presence::default(), second(at));
+            let answer =
+                system.handle_control(&Work::Control(Control::ClusterView), &mut Presence::default(), second(at));
             let Some(Reply::Bulk(json)) = answer else { panic!("{answer:?}") };
             serde_json::from_slice::<ClusterView>(&json).unwrap().measured
         });

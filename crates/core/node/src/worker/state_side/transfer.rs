@@ -1,6 +1,6 @@
-//! Snapshot transfer. The receiver says what it has written and how much may be under way behind that, so flow control is
-//! its own pace, both ends keep a bounded amount in memory, and a broken link resumes from the last key written. The data is
-//! installed beside the old one and switched at the end; only then does Raft hear of it.
+//! Snapshot transfer. The receiver acknowledges the last key written and grants a window after it. So it controls the
+//! flow, both ends use bounded memory, and a broken link resumes from that key. The data is written beside the old
+//! state and switched in at the end; only then is Raft notified.
 //!
 //! ```text
 //!   sender                                                receiver
@@ -10,7 +10,11 @@
 //!   CopyTask                                              CopyTask
 //! ```
 //!
-//! Whatever reads or writes the engine is a `CopyTask`, which the shell carries out elsewhere: clients do not wait for it.
+//! Every read or write of the engine is a `CopyTask`, which the shell runs on another thread, so clients do not wait for it.
+//!
+//! Invariants:
+//! - At most one snapshot is offered per shard and peer, and at most one is received per shard.
+//! - An installation begins only after the last chunk has arrived, and only if the snapshot is ahead of the replica.
 
 mod copy;
 mod incoming;
@@ -26,25 +30,25 @@ use consensus::{Message, SnapshotMeta};
 use copy::{Outcome, checksum};
 use incoming::Incoming;
 use outgoing::Outgoing;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
 use storage::{Applied, EngineError, ReplicaSnapshot};
 
-/// How snapshots travel.
+/// The settings of snapshot transfer.
 #[derive(Clone, Copy, Debug)]
 pub struct TransferConfig {
-    /// Bytes one chunk should not exceed. Everything else to the same peer waits while one is sent.
+    /// The target size of a chunk, in bytes. All other traffic to the same peer waits while one is sent.
     pub chunk_bytes: u32,
-    /// Chunks that one worker may have asked for and not written yet, all its transfers together.
+    /// Chunks that one worker may have requested and not yet written, in all its transfers together.
     pub window_chunks: u32,
-    /// Bytes per second that one worker receives at most; a foreground load must not drown.
+    /// The most bytes per second that one worker receives, to protect foreground traffic.
     pub bytes_per_second: u64,
-    /// What did not come within this time is asked for again.
+    /// Chunks that do not arrive within this time are requested again.
     pub retry: Duration,
-    /// An offer that nobody took up within this time got lost, and is made again.
+    /// An offer without a fetch within this time counts as lost, and is repeated.
     pub offer: Duration,
-    /// A snapshot that nobody asked for within this time is given up, at either end.
+    /// Either end abandons a transfer that is idle for this long.
     pub idle: Duration,
 }
 
@@ -61,13 +65,13 @@ impl Default for TransferConfig {
     }
 }
 
-/// So far ahead of its rate a worker may receive: otherwise every chunk would wait for a tick, however small it is.
+/// How far a worker may run ahead of its rate limit. Otherwise every chunk, however small, would wait for a tick.
 const AHEAD: Duration = Duration::from_millis(100);
-/// Snapshots that a worker receives at a time: each gathers some megabytes in memory. The others wait for their turn, and are
-/// offered again meanwhile.
+/// Snapshots that a worker receives at a time: each buffers some megabytes. The others wait, and are offered again
+/// meanwhile.
 const INCOMING_MAX: usize = 4;
-/// A sender that was silent for so many times `TransferConfig::retry` takes no other one's turn.
-const SILENT_RETRIES: u32 = 3;
+/// A transfer whose sender is unreachable for this multiple of `TransferConfig::retry` does not count towards `INCOMING_MAX`.
+const UNREACHABLE_RETRIES: u32 = 3;
 
 /// All transfers of one worker, in both directions.
 pub struct Transfers {
@@ -81,7 +85,7 @@ pub struct Transfers {
 }
 
 impl Transfers {
-    /// No transfers. `first_id` must differ between two lives of the process, so that an old fetch finds nothing.
+    /// No transfers. `first_id` must differ between two incarnations of the process, so that an old fetch finds nothing.
     pub fn new(node: NodeId, config: TransferConfig, first_id: u64) -> Transfers {
         Transfers {
             node,
@@ -101,7 +105,7 @@ impl Transfers {
         self.outgoing.insert(id, Outgoing::new(shard, to, snapshot, meta, now));
     }
 
-    /// Raft made the message that announces the snapshot.
+    /// Sends the offer for a snapshot, with the Raft message that announces it.
     pub fn announce<R>(&mut self, shard: ShardId, message: Message, now: Mono, out: &mut Vec<StateOutput<R>>) {
         let to = message.to;
         let Some((id, offer)) = self.outgoing.iter_mut().find(|(_, o)| (o.shard, o.to) == (shard, to)) else {
@@ -115,7 +119,7 @@ impl Transfers {
         out.push(StateOutput::Send(to, PeerMessage::SnapshotOffer { shard, id: *id, meta, stamp_ms, message }));
     }
 
-    /// A peer has written everything up to a key, and takes `max_bytes` behind it.
+    /// A peer has written all pairs up to a key, and accepts `max_bytes` after it.
     pub fn fetch<R>(
         &mut self,
         from: NodeId,
@@ -161,7 +165,7 @@ impl Transfers {
         }
     }
 
-    /// A peer offers a snapshot of the shard of a replica here, which stands at `held`; 0 when what it holds is damaged.
+    /// A peer offers a snapshot to a local replica whose applied index is `held`, or 0 if its data is damaged.
     ///
     /// # Errors
     /// When the engine cannot take it.
@@ -179,12 +183,12 @@ impl Transfers {
         let Local { replica, directory, .. } = local;
         let shard = replica.shard();
         if applied.index <= held {
-            // The log brought us there meanwhile: let Raft tell the leader so.
+            // The replica has caught up from the log meanwhile: let Raft tell the leader so.
             out.push(StateOutput::Consensus(ConsensusInput::SnapshotInstalled { shard, message }));
             return Ok(());
         }
         match self.incoming.get_mut(&shard) {
-            // Whoever offers another one offers it again, should it still be needed then.
+            // The sender repeats its offer if it is still needed after the installation.
             Some(current) if current.is_installing => return Ok(()),
             Some(current) if (current.id, current.from) == (id, from) => current.asked_at = None,
             _ => {
@@ -196,7 +200,7 @@ impl Transfers {
         Ok(())
     }
 
-    /// Pairs arrived for a replica that stands at `held`, as in `offered`.
+    /// A chunk has arrived. `held` is as in `offered`.
     pub fn received<R>(
         &mut self,
         from: NodeId,
@@ -212,7 +216,7 @@ impl Transfers {
         if (transfer.id, transfer.from) != (id, from) || transfer.is_complete {
             return;
         }
-        // What is damaged got lost.
+        // A damaged chunk counts as lost.
         if checksum(&chunk.pairs) != chunk.checksum {
             return;
         }
@@ -226,10 +230,10 @@ impl Transfers {
         self.write_on(shard, held, out);
     }
 
-    /// A task of this worker was carried out, for a replica that stands at `held`. Returns whether the replica was replaced.
+    /// Handles the result of a `CopyTask`. `held` is as in `offered`. Returns whether the replica's state was replaced.
     ///
     /// # Errors
-    /// Of the engine: the transfer is over, and its other end is told.
+    /// When the engine fails. The transfer ends, and the peer is notified.
     pub fn copied<R>(
         &mut self,
         copied: Copied,
@@ -244,7 +248,7 @@ impl Transfers {
             Outcome::Installed(result) => result.map(|()| None),
         };
         let Some(transfer) = self.incoming.get_mut(&shard).filter(|t| (t.id, t.from) == (id, peer)) else {
-            // Given up meanwhile: what was written is dropped here.
+            // Abandoned meanwhile: the written data is dropped here.
             return Ok(false);
         };
         match result {
@@ -266,17 +270,17 @@ impl Transfers {
         }
     }
 
-    /// Has written what has arrived, unless that goes on already.
+    /// Starts writing the received chunks, unless a write is running.
     fn write_on<R>(&mut self, shard: ShardId, held: u64, out: &mut Vec<StateOutput<R>>) {
         let Some(transfer) = self.incoming.get_mut(&shard) else { return };
-        // Brought there by the log of another leader perhaps: the state must not go back.
+        // The replica has caught up, perhaps from another leader's log: its state must not go back.
         if transfer.applied.index <= held {
             return self.end(shard, true, out);
         }
         out.extend(transfer.write_on(shard).map(StateOutput::Copy));
     }
 
-    /// The replica has what the snapshot has, or will not get it from there.
+    /// Ends an incoming transfer. `installed` means that the replica is at least as new as the snapshot.
     fn end<R>(&mut self, shard: ShardId, installed: bool, out: &mut Vec<StateOutput<R>>) {
         let Some(Incoming { id, from, message, .. }) = self.incoming.remove(&shard) else { return };
         if installed {
@@ -285,18 +289,18 @@ impl Transfers {
         out.push(StateOutput::Send(from, PeerMessage::SnapshotDone { shard, id, node: self.node, installed }));
     }
 
-    /// Whether the replica of a shard is being replaced at this moment: nothing may be applied to it, or read for others.
+    /// Whether a shard is installing a snapshot. Meanwhile nothing may be applied to its replica, or read from it.
     #[must_use]
     pub fn is_installing(&self, shard: ShardId) -> bool {
         self.incoming.get(&shard).is_some_and(|t| t.is_installing)
     }
 
-    /// What is being received for a shard counts no more.
+    /// Abandons a shard's incoming transfer.
     pub fn cancel(&mut self, shard: ShardId) {
         self.incoming.remove(&shard);
     }
 
-    /// The sender holds the snapshot no more: a fresh offer will come.
+    /// The sender has dropped the snapshot, and will make a new offer.
     pub fn gone(&mut self, from: NodeId, shard: ShardId, id: SnapshotId) {
         if self.incoming.get(&shard).is_some_and(|t| (t.id, t.from) == (id, from) && !t.is_installing) {
             self.incoming.remove(&shard);
@@ -318,7 +322,7 @@ impl Transfers {
         }
     }
 
-    /// Time has passed: asks again, asks at last what the rate limit held back, and gives up on the idle.
+    /// Repeats lost requests, sends the ones that the rate limit delayed, and abandons idle transfers.
     pub fn tick<R>(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
         let TransferConfig { idle, retry, offer, .. } = self.config;
         self.incoming.retain(|_, transfer| transfer.is_writing() || now.since(transfer.heard_at) <= idle);
@@ -329,9 +333,9 @@ impl Transfers {
             }
             self.ask(shard, now, out);
         }
-        let patience = |o: &Outgoing| if o.taken_up { idle } else { offer };
+        let timeout = |o: &Outgoing| if o.taken_up { idle } else { offer };
         let expired: Vec<SnapshotId> =
-            self.outgoing.iter().filter(|(_, o)| now.since(o.used_at) > patience(o)).map(|(id, _)| *id).collect();
+            self.outgoing.iter().filter(|(_, o)| now.since(o.used_at) > timeout(o)).map(|(id, _)| *id).collect();
         for id in expired {
             if let Some(Outgoing { shard, to, .. }) = self.outgoing.remove(&id) {
                 let installed = false;
@@ -340,13 +344,13 @@ impl Transfers {
         }
     }
 
-    /// Tells the sender what was written, if that is news to it, and how much it may send.
+    /// Sends the last written key and the window to the sender, unless it has them already.
     fn ask<R>(&mut self, shard: ShardId, now: Mono, out: &mut Vec<StateOutput<R>>) {
-        let patience = self.config.retry * SILENT_RETRIES;
-        let others = self.incoming.iter().filter(|(id, t)| **id != shard && t.has_turn(patience, now)).count();
+        let timeout = self.config.retry * UNREACHABLE_RETRIES;
+        let others = self.incoming.iter().filter(|(id, t)| **id != shard && t.is_active(timeout, now)).count();
         let window = self.window(others + 1);
         let Some(transfer) = self.incoming.get_mut(&shard) else { return };
-        if now + AHEAD < self.paid_until || (others >= INCOMING_MAX && !transfer.has_turn(patience, now)) {
+        if now + AHEAD < self.paid_until || (others >= INCOMING_MAX && !transfer.is_active(timeout, now)) {
             return;
         }
         if let Some(after) = transfer.ask(now) {
@@ -355,12 +359,22 @@ impl Transfers {
         }
     }
 
-    /// Bytes that each of several transfers may have under way: no more than come ahead of the rate, and a chunk at least.
+    /// The window of each of `transfers` transfers, in bytes: together at most `AHEAD` at the rate limit, but at least
+    /// a chunk each.
     fn window(&self, transfers: usize) -> u32 {
         let TransferConfig { chunk_bytes, window_chunks, bytes_per_second, .. } = self.config;
         let ahead = bytes_per_second.saturating_mul(AHEAD.as_millis() as u64) / 1_000;
         let all = u64::from(chunk_bytes).saturating_mul(u64::from(window_chunks)).min(ahead);
         u32::try_from(all / transfers.max(1) as u64).unwrap_or(u32::MAX).max(chunk_bytes)
+    }
+
+    /// Checks the module's invariants.
+    pub fn check_invariants(&self) {
+        let receivers: BTreeSet<_> = self.outgoing.values().map(|offer| (offer.shard, offer.to)).collect();
+        assert_eq!(receivers.len(), self.outgoing.len(), "at most one snapshot is offered per shard and peer");
+        for (shard, transfer) in &self.incoming {
+            assert!(transfer.is_complete || !transfer.is_installing, "{shard}: only a complete snapshot is installed");
+        }
     }
 }
 

@@ -1,9 +1,13 @@
-//! The waiting room of a shard: blocking commands that found nothing, until something is there, or is due, or their time is up.
+//! A shard's wait queue: blocking commands that found nothing, until a key is touched, an item is due, or they time
+//! out.
 //!
-//! Whoever came first is asked first. A place is kept while its command is evaluated again in vain, and given up when it is
-//! answered or leadership ends: what waits is then dispatched again, and waits elsewhere for the rest of its time.
+//! Waits are served in order of arrival. A wait keeps its ticket while its command is evaluated again in vain. It ends
+//! with a reply or with leadership: the command is then dispatched again, and waits elsewhere for the rest of its
+//! timeout.
 //!
-//! Invariants: every wait is found by its keys, its session, its deadline and when something is due for it; a session has one at most.
+//! Invariants:
+//! - The indexes by key, session, deadline and due time hold exactly the waits, so a session has at most one wait.
+//! - `waits.len() <= WAITS_MAX`, and `keys <= WAITED_KEYS_MAX` is the number of keys that the waits name.
 
 use crate::io::Task;
 use bytes::Bytes;
@@ -28,22 +32,22 @@ pub struct Waiting<R> {
     until: Option<Mono>,
 }
 
-/// See the module.
+/// The waits of one shard, with their indexes.
 #[derive(Debug)]
 pub struct WaitQueue<R> {
-    /// In the order in which they came.
+    /// By ticket, which is the order of arrival.
     waits: BTreeMap<u64, Waiting<R>>,
     by_key: BTreeMap<(u16, Bytes), BTreeMap<u64, Wanted>>,
     by_deadline: BTreeSet<(Mono, u64)>,
-    /// When something is due for a wait, milliseconds since the epoch.
+    /// When an item is due for a wait, in milliseconds since the epoch.
     by_due: BTreeSet<(u64, u64)>,
     by_session: BTreeMap<SessionId, u64>,
     keys: usize,
-    /// The keys, for the evaluator to say which of them were touched.
+    /// The keys, in which the evaluator marks the touched ones.
     pub awaited: Awaited,
 }
 
-/// What a wait wants of its keys.
+/// The condition that a wait puts on its keys.
 #[derive(Clone, Copy, Debug)]
 struct Wanted {
     kind: Type,
@@ -51,7 +55,7 @@ struct Wanted {
 }
 
 impl Wanted {
-    /// Whether a key that holds this is worth another look.
+    /// Whether a key of this type may end the wait.
     fn matches(self, found: Option<Type>) -> bool {
         found == Some(self.kind) || self.without_key
     }
@@ -72,7 +76,7 @@ impl<R> Default for WaitQueue<R> {
 }
 
 impl<R> WaitQueue<R> {
-    /// Takes a task in, at the place `ticket`; gives it back when there is no room.
+    /// Adds a task with `ticket`, or returns it if the queue is full.
     pub fn enter(&mut self, ticket: u64, task: Task<R>, wait: Wait, until: Option<Mono>) -> Result<(), Task<R>> {
         if self.waits.len() >= WAITS_MAX || self.keys + wait.keys.len() > WAITED_KEYS_MAX {
             return Err(task);
@@ -86,24 +90,25 @@ impl<R> WaitQueue<R> {
         self.keys += wait.keys.len();
         self.by_deadline.extend(until.map(|until| (until, ticket)));
         self.by_due.extend(wait.due_ms.map(|due_ms| (due_ms, ticket)));
-        self.by_session.insert(task.request.session, ticket);
+        let earlier = self.by_session.insert(task.request.session, ticket);
+        debug_assert!(earlier.is_none(), "a session has at most one wait");
         self.waits.insert(ticket, Waiting { task, wait, until });
         Ok(())
     }
 
-    /// The first after the place `after` that waits for a key which holds a value of the type `found`.
+    /// The first ticket after `after` whose wait may be ended by `key` holding a value of type `found`.
     pub fn next(&self, db: u16, key: &Bytes, after: u64, found: Option<Type>) -> Option<u64> {
         let tickets = self.by_key.get(&(db, key.clone()))?;
         let mut later = tickets.range((Bound::Excluded(after), Bound::Unbounded));
         later.find(|(_, wanted)| wanted.matches(found)).map(|(ticket, _)| *ticket)
     }
 
-    /// Takes out the task at a place that is kept, for its command to be evaluated.
+    /// Takes out a wait for evaluation, and leaves it in the indexes. `put_back` or `leave` must follow.
     pub fn lift(&mut self, ticket: u64) -> Option<Waiting<R>> {
         self.waits.remove(&ticket)
     }
 
-    /// Puts back what was lifted; `due_ms` is when something is due for it.
+    /// Puts back a lifted wait, with its new due time.
     pub fn put_back(&mut self, ticket: u64, mut waiting: Waiting<R>, due_ms: Option<u64>) {
         let before = std::mem::replace(&mut waiting.wait.due_ms, due_ms);
         if before != due_ms {
@@ -113,12 +118,12 @@ impl<R> WaitQueue<R> {
         self.waits.insert(ticket, waiting);
     }
 
-    /// When the next thing is due for anybody, milliseconds since the epoch.
+    /// The earliest due time of any wait, in milliseconds since the epoch.
     pub fn next_due_ms(&self) -> Option<u64> {
         self.by_due.first().map(|(due_ms, _)| *due_ms)
     }
 
-    /// Those for whom something is due at `now_ms` are to be asked again, as if their keys were touched; whether there are any.
+    /// Touches the keys of the waits that are due at `now_ms`. Returns whether there are any.
     pub fn wake_due(&mut self, now_ms: u64) -> bool {
         let mut any = false;
         while self.next_due_ms().is_some_and(|due_ms| due_ms <= now_ms)
@@ -133,7 +138,7 @@ impl<R> WaitQueue<R> {
         any
     }
 
-    /// Gives up the place of what was lifted.
+    /// Removes a lifted wait from the indexes.
     pub fn leave(&mut self, ticket: u64, waiting: Waiting<R>) -> Task<R> {
         let Waiting { task, wait, until } = waiting;
         let db = task.request.db;
@@ -165,13 +170,13 @@ impl<R> WaitQueue<R> {
         Some(self.leave(ticket, waiting))
     }
 
-    /// Removes the first whose time is up.
+    /// Removes the first wait that has timed out.
     pub fn remove_due(&mut self, now: Mono) -> Option<Task<R>> {
         let (until, ticket) = *self.by_deadline.first()?;
         if now < until { None } else { self.remove(ticket) }
     }
 
-    /// Removes whatever a session waits for.
+    /// Removes a session's wait.
     pub fn remove_session(&mut self, session: SessionId) -> Option<Task<R>> {
         let ticket = *self.by_session.get(&session)?;
         self.remove(ticket)
@@ -183,16 +188,45 @@ impl<R> WaitQueue<R> {
         if self.waits.get(&ticket)?.task.is_wait(session, number) { self.remove(ticket) } else { None }
     }
 
-    /// Removes what the clients of a node wait for.
+    /// Removes the waits of a node's clients.
     pub fn remove_node(&mut self, node: NodeId) -> Vec<Task<R>> {
         let theirs = self.by_session.range(SessionId { node, client: 0 }..);
         let tickets: Vec<u64> = theirs.take_while(|(session, _)| session.node == node).map(|(_, t)| *t).collect();
         tickets.into_iter().filter_map(|ticket| self.remove(ticket)).collect()
     }
 
-    /// Empties the room: all that wait, with their places.
+    /// Removes all waits, and returns their tickets and tasks.
     pub fn clear(&mut self) -> Vec<(u64, Task<R>)> {
         let all = std::mem::take(self).waits;
         all.into_iter().map(|(ticket, waiting)| (ticket, waiting.task)).collect()
+    }
+
+    /// Checks the module's invariants. No wait may be lifted.
+    pub fn check_invariants(&self) {
+        let (mut keys, mut deadlines, mut due_times) = (0, 0, 0);
+        for (ticket, Waiting { task, wait, until }) in &self.waits {
+            assert_eq!(self.by_session.get(&task.request.session), Some(ticket), "a wait is indexed by its session");
+            for key in &wait.keys {
+                let tickets = self.by_key.get(&(task.request.db, key.clone()));
+                assert!(tickets.is_some_and(|tickets| tickets.contains_key(ticket)), "a wait is indexed by its keys");
+            }
+            if let Some(until) = until {
+                assert!(self.by_deadline.contains(&(*until, *ticket)), "a wait is indexed by its deadline");
+                deadlines += 1;
+            }
+            if let Some(due_ms) = wait.due_ms {
+                assert!(self.by_due.contains(&(due_ms, *ticket)), "a wait is indexed by its due time");
+                due_times += 1;
+            }
+            keys += wait.keys.len();
+        }
+        let indexed = (self.by_session.len(), self.by_deadline.len(), self.by_due.len());
+        assert_eq!(indexed, (self.waits.len(), deadlines, due_times), "no index holds a wait that has ended");
+        for tickets in self.by_key.values() {
+            let is_awaited = !tickets.is_empty() && tickets.keys().all(|ticket| self.waits.contains_key(ticket));
+            assert!(is_awaited, "a key is indexed only for waits that have not ended");
+        }
+        assert_eq!(self.keys, keys, "`keys` counts the keys of all waits");
+        assert!(self.waits.len() <= WAITS_MAX && keys <= WAITED_KEYS_MAX, "the wait queue is bounded");
     }
 }

@@ -1,4 +1,4 @@
-//! When a reply may leave: not before what it rests on is committed, and this replica is known to have led.
+//! When a reply may be sent: once the writes that it depends on are committed, and this replica is known to have led.
 
 use super::{Held, Shard};
 use crate::io::{StateOutput, Task};
@@ -25,7 +25,7 @@ impl<R: Clone> Shard<R> {
         } else {
             !evaluated.effects && self.may_follow_open_request(&task)
         };
-        // Earlier requests of its session may yet run again, so it shares their fate.
+        // Earlier requests of its session may yet run again, so it shares their outcome.
         if follows {
             let is_building = self.builder.as_ref().is_some_and(|(builder, _)| !builder.is_empty());
             let newest = if is_building { self.next_sequence } else { self.next_sequence - 1 };
@@ -54,8 +54,8 @@ impl<R: Clone> Shard<R> {
         out: &mut Vec<StateOutput<R>>,
     ) {
         let Evaluated { reply, effects, observed, unproven, .. } = evaluated;
-        // What was seen of an open proposal may commit under a later leader, which has written more since: without a lease
-        // only an entry proposed from here on proves that nobody had by the time of this reply.
+        // An observed proposal may commit under a later leader that has written more since. Without a lease, only an
+        // entry proposed from here on proves that no later leader had written by the time of this reply.
         let unproven = unproven || (observed.is_some() && !self.handle.lease_valid(now));
         if let Some((builder, waiters)) = &mut self.builder {
             if unproven {
@@ -68,8 +68,8 @@ impl<R: Clone> Shard<R> {
             self.drop_empty_builder();
         }
         if observed.is_some() {
-            // The newest proposal of the reign comes after what was observed.
-            let term = self.reign.map_or(0, |r| r.term);
+            // The term's newest proposal is at or after the observed one.
+            let term = self.leader_state.map_or(0, |r| r.term);
             match self.pending.join(term, Waiter { order, task, reply, wrote: false }) {
                 Ok(()) => {}
                 Err(Waiter { task, reply, .. }) => self.reply_as_leader(order, task, reply, now, out),
@@ -79,7 +79,7 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// A reply that rests on applied state alone leaves at once under a lease, else when leadership is proven.
+    /// Sends a reply that depends only on applied state: at once under a lease, otherwise after a read barrier.
     pub(super) fn reply_as_leader(
         &mut self,
         order: u64,

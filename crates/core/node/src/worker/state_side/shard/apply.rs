@@ -1,4 +1,4 @@
-//! What was decided becomes state here: entries of the log, memberships and snapshots.
+//! Applies committed log entries, memberships and snapshots.
 
 use super::check::step_of;
 use super::{Shard, Step};
@@ -11,11 +11,11 @@ use stdx::Mono;
 use storage::{Batch, Op, View, counting_waits, without_waiting};
 
 impl<R: Clone> Shard<R> {
-    /// Raft accepted a snapshot whose data is the state here: a fence from before ends.
+    /// Raft has accepted the installed snapshot, which ends an earlier quarantine.
     pub fn accepted(&mut self, index: u64, out: &mut Vec<StateOutput<R>>) {
         assert!(self.applied.index >= index, "Raft accepts a snapshot only after its data is installed");
-        if self.fenced && std::mem::take(&mut self.rebuilt) {
-            self.fenced = false;
+        if self.quarantined && std::mem::take(&mut self.rebuilt) {
+            self.quarantined = false;
             self.trusts_log = true;
             self.handle.set_quarantined(false);
             out.push(StateOutput::Restored(self.handle.id));
@@ -32,6 +32,7 @@ impl<R: Clone> Shard<R> {
     /// # Errors
     /// As `commit`.
     pub fn commit_or_defer(&mut self, mut entries: Vec<Entry>, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
+        assert!(self.deferred.entries.is_empty(), "no committed entry overtakes a deferred one");
         without_waiting(|| self.commit(&entries, out)).unwrap_or_else(|_| {
             self.note_miss(false, now);
             entries.retain(|entry| entry.index > self.applied.index);
@@ -40,18 +41,18 @@ impl<R: Clone> Shard<R> {
         })
     }
 
-    /// Applies committed entries and answers who waited for them.
+    /// Applies committed entries and answers their waiters.
     ///
     /// # Errors
-    /// When the engine fails or an entry does not decode: the replica must be fenced.
+    /// When the engine fails or an entry does not decode: the replica must stop serving.
     pub fn commit(&mut self, mut entries: &[Entry], out: &mut Vec<StateOutput<R>>) -> Step {
         while let Some((at, message)) = entries.iter().enumerate().find_map(|(at, entry)| Some((at, step_of(entry)?))) {
-            // Replicas are compared as they stand behind this very entry.
+            // Replicas are compared in their state right after this entry.
             let (first, rest) = entries.split_at(at + 1);
             let index = first[at].index;
             self.apply(first, out)?;
             if self.applied.index == index {
-                counting_waits(|| self.learn(index, message, out)).0?;
+                counting_waits(|| self.apply_step(index, message, out)).0?;
             }
             entries = rest;
         }
@@ -63,7 +64,7 @@ impl<R: Clone> Shard<R> {
         let mut batches = Vec::with_capacity(entries.len());
         let mut done = Vec::with_capacity(entries.len());
         let mut applied = self.applied.clone();
-        // Those that a snapshot overtook: its own is as new as it is.
+        // Drop the memberships that a snapshot has superseded with its own.
         while self.membership.front().is_some_and(|(at, _)| *at <= applied.index) {
             self.membership.pop_front();
         }
@@ -100,7 +101,7 @@ impl<R: Clone> Shard<R> {
         if let Some((_, encoded)) = self.membership.range(..memberships).next_back() {
             applied.membership = encoded.clone();
         }
-        if self.is_lent {
+        if self.is_offloaded {
             self.read_deleted_ranges(&batches)?;
         }
         match &self.handle.local {
@@ -117,10 +118,10 @@ impl<R: Clone> Shard<R> {
         self.split.note(&batches, self.handle.held());
         for (index, term, payload) in done {
             let mut begins = false;
-            if let Some(reign) = &mut self.reign
-                && reign.term == term
+            if let Some(leader_state) = &mut self.leader_state
+                && leader_state.term == term
             {
-                begins = !std::mem::replace(&mut reign.begun, true);
+                begins = !std::mem::replace(&mut leader_state.begun, true);
                 if let Some(p) = &payload
                     && p.proposer == self.node
                 {
@@ -133,7 +134,7 @@ impl<R: Clone> Shard<R> {
             self.pending.applied(self.node, index, term, payload.as_ref(), |to, outcome| {
                 out.push(StateOutput::Reply(to, outcome))
             });
-            // Behind the replies: a client that changes its own copy is told after its answer.
+            // After the replies: a client that writes a key that it caches gets the invalidation after its reply.
             out.extend(changes.map(StateOutput::Changed));
         }
         counting_waits(|| self.serve_tails(out)).0
@@ -149,18 +150,18 @@ impl<R: Clone> Shard<R> {
         })
     }
 
-    /// The replica was replaced by a snapshot, and its directory with it. One that is fenced stays so until Raft has accepted it,
-    /// or the log is replayed.
+    /// A snapshot has replaced the replica's state and directory. A quarantine lasts until Raft has accepted the
+    /// snapshot, or the log is replayed.
     ///
     /// # Errors
     /// When the engine cannot read.
     pub fn installed(&mut self, out: &mut Vec<StateOutput<R>>) -> Step {
         self.check.give_up();
         self.applied = self.replica.applied();
-        // The snapshot may be from behind a rewind.
+        // The snapshot may have been taken after a rewind.
         self.handle.time.reset();
-        self.rebuilt = self.fenced;
-        if self.fenced && self.trusts_log {
+        self.rebuilt = self.quarantined;
+        if self.quarantined && self.trusts_log {
             out.push(StateOutput::Consensus(ConsensusInput::Repaired(self.handle.id, self.applied.index)));
         }
         self.handle.set_applied(self.applied.index);

@@ -1,14 +1,14 @@
-//! Comparing the replicas of a shard. Now and then its leader says in the log which span of keys is next. Every replica
-//! keeps its state as it stands behind that entry, sums the span up in small steps, and has the leader write the checksum
-//! into the log as well. So all of them know what each holds, whoever leads, and one that differs from the majority finds
-//! that out by itself: it is damaged.
+//! Consistency checks between the replicas of a shard. The leader periodically logs the next span of keys. Every
+//! replica takes a snapshot right after that entry, checksums the span in small steps, and has the leader log the
+//! checksum. So every replica learns all checksums, even if leadership moves, and a replica that differs from the
+//! majority concludes by itself that it is damaged.
 //!
 //! ```text
-//!   leader ─ Span ─▶ log ─▶ replicas: freeze, sum up ─ Sum ─▶ leader ─▶ log ─▶ replicas: compare
+//!   leader ─ Span ─▶ log ─▶ replicas: snapshot, checksum ─ Sum ─▶ leader ─▶ log ─▶ replicas: compare
 //! ```
 //!
-//! That is done from the level of the cluster on at which all nodes know it (`cluster::Feature::Comparing`): one that sums up
-//! in another way would be taken for damaged. An entry removes what it writes, so it changes nothing.
+//! Checks need the cluster version of `cluster::Feature::Comparing`: a node that computes checksums differently would
+//! appear damaged. A check's entry deletes the record that it writes, so it changes no state.
 
 use super::{Shard, Step};
 use crate::io::{StateOutput, Task};
@@ -31,11 +31,11 @@ use storage::{Batch, Checksum, EngineError, Op, Summed, View};
 /// How replicas are compared.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckConfig {
-    /// How often those of each shard are; zero: only when somebody asks for it.
+    /// How often each shard is checked; zero means only on request.
     pub interval: Duration,
-    /// How long a replica that has its checksum waits for those of others. The spans of a shard are as far apart.
+    /// How long a replica that has its checksum waits for the others. Also the pause between two spans of a shard.
     pub patience: Duration,
-    /// Keys and values of one span, in bytes. While a replica sums them up, it keeps what has changed since.
+    /// Keys and values of one span, in bytes. While a replica checksums them, its snapshot retains overwritten data.
     pub span_bytes: u64,
 }
 
@@ -49,10 +49,10 @@ impl Default for CheckConfig {
     }
 }
 
-/// Bytes that are summed up with each tick: about a millisecond of the worker's time.
+/// Bytes that are checksummed per tick: about a millisecond of the worker's time.
 const STEP_BYTES: u64 = 128 << 10;
 
-/// The record in which the log says something, and which is never there.
+/// The key of the record that carries a step in the log. It is never stored.
 const KEY: &[u8] = &[Kind::Check as u8, b'c', b'h', b'e', b'c', b'k'];
 
 /// The effects of a log entry that carries a step: none.
@@ -74,10 +74,10 @@ pub(super) fn step_of(entry: &Entry) -> Option<CheckStep> {
     }
 }
 
-/// How far the check of a shard has come, as this replica knows it.
+/// This replica's view of the progress of its shard's check.
 #[derive(Default)]
 pub struct Check {
-    /// The next span begins behind this key; empty: at the first one.
+    /// The next span begins after this key; if empty, at the first key.
     after: Bytes,
     /// When the leader begins it.
     due_at: Option<Mono>,
@@ -92,17 +92,17 @@ pub struct Check {
 struct Round {
     /// The entry that began it.
     index: u64,
-    /// Until this replica has its own checksum.
+    /// The checksum in progress, until this replica has its own.
     making: Option<Checksum>,
     sums: BTreeMap<NodeId, u64>,
-    /// How long others are waited for from then on.
+    /// Once it has, the deadline for the other checksums.
     until: Mono,
-    /// What was told of it.
+    /// The last difference that was reported.
     found: Option<String>,
 }
 
 impl Check {
-    /// The state is not what it was: what was begun with it counts no more.
+    /// Abandons the current span, because the state was replaced or cannot be read.
     pub fn give_up(&mut self) {
         (self.round, self.all_equal) = (None, false);
         self.conclude(CheckResult::Incomplete);
@@ -117,8 +117,8 @@ impl Check {
 }
 
 impl<R: Clone> Shard<R> {
-    /// This replica leads, and is told something.
-    pub(super) fn hear(
+    /// As leader, logs a step that a task carries.
+    pub(super) fn log_step_for(
         &mut self,
         step: &CheckStep,
         task: Task<R>,
@@ -128,11 +128,11 @@ impl<R: Clone> Shard<R> {
     ) {
         self.evaluations += 1;
         let order = self.evaluations;
-        self.say(step, vec![Waiter { order, task, reply: Reply::OK, wrote: true }], wall, rng, out);
+        self.log_step(step, vec![Waiter { order, task, reply: Reply::OK, wrote: true }], wall, rng, out);
     }
 
-    /// Says something in the log, with an entry of its own.
-    fn say(
+    /// Logs a step in an entry of its own.
+    fn log_step(
         &mut self,
         step: &CheckStep,
         waiters: Vec<Waiter<R>>,
@@ -160,15 +160,15 @@ impl<R: Clone> Shard<R> {
         if !self.evaluates() || self.check.due_at.is_none_or(|at| now < at) {
             return false;
         }
-        // Unless something comes of it, it is tried again then.
+        // Retry after the timeout, unless the span completes.
         self.check.due_at = Some(now + config.patience);
-        // The only replica has nobody to be rebuilt from: damage that nobody meets is not to be looked for.
+        // A sole voter has no peer to rebuild from, so there is no use in looking for latent damage.
         if self.members().voters.len() < 2 {
             self.check.conclude(CheckResult::SingleReplica);
             return false;
         }
         let step = CheckStep::Span { bytes: config.span_bytes, after: self.span_start() };
-        self.say(&step, Vec::new(), wall, rng, out);
+        self.log_step(&step, Vec::new(), wall, rng, out);
         true
     }
 
@@ -186,11 +186,11 @@ impl<R: Clone> Shard<R> {
         found
     }
 
-    /// The entry at `at`, the last one that is applied, says this.
+    /// Handles the step in the entry at `at`, the last applied one.
     ///
     /// # Errors
     /// As `compare`.
-    pub(super) fn learn(&mut self, at: u64, step: CheckStep, out: &mut Vec<StateOutput<R>>) -> Step {
+    pub(super) fn apply_step(&mut self, at: u64, step: CheckStep, out: &mut Vec<StateOutput<R>>) -> Step {
         match step {
             // Every replica notes the request, because leadership may move before the first span begins.
             CheckStep::Begin => {
@@ -201,7 +201,7 @@ impl<R: Clone> Shard<R> {
             }
             CheckStep::Span { bytes, after } => {
                 self.compare(true, out)?;
-                // What cannot be read costs a check, no replica: see `sum_up`.
+                // A read error fails the check, not the replica: see `step_checksum`.
                 let snapshot = self.replica.snapshot().ok();
                 if snapshot.is_none() {
                     self.check.give_up();
@@ -217,7 +217,7 @@ impl<R: Clone> Shard<R> {
                 Ok(())
             }
             CheckStep::Sum { node, index, checksum } => {
-                // What it holds itself it knows better than the log, which may tell of an earlier life.
+                // A logged checksum of this node may be from an earlier incarnation, so only the local one counts.
                 if let Some(round) = &mut self.check.round
                     && round.index == index
                     && node != self.node
@@ -229,12 +229,12 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// Time has passed: goes on summing up, if it may, and ends what was waited for long enough. Returns whether it has
-    /// more to sum up.
+    /// At a tick: continues the checksum if `may_step`, and ends a span that has timed out. Returns whether the
+    /// checksum is still incomplete.
     ///
     /// # Errors
     /// As `compare`.
-    pub fn sum_up(
+    pub fn step_checksum(
         &mut self,
         config: &CheckConfig,
         may_step: bool,
@@ -254,7 +254,7 @@ impl<R: Clone> Shard<R> {
             self.deferred.checksum = self.deferred.checksum.or(may_step.then_some(*config));
             return Ok(true);
         }
-        // The engine remembers damage that is met here, and the store finds out which replicas it touches.
+        // The engine records any damage that is found here, and the store determines the affected replicas.
         let Ok(step) = making.step(STEP_BYTES) else {
             self.check.give_up();
             return Ok(false);
@@ -270,7 +270,7 @@ impl<R: Clone> Shard<R> {
         self.compare(false, out).map(|()| false)
     }
 
-    /// Compares the checksums that are known; `at_last` when no more will come.
+    /// Compares the known checksums; `at_last` means that no more will come.
     ///
     /// # Errors
     /// `Damaged` when this replica differs from the majority.
@@ -318,7 +318,7 @@ impl<R: Clone> Shard<R> {
     }
 }
 
-/// The checksum that most voters have; most of both halves while members change.
+/// The checksum of a majority of voters; in a joint consensus, of both majorities.
 fn majority(members: &Membership, sums: &BTreeMap<NodeId, u64>) -> Option<u64> {
     let most = |voters: &[NodeId], sum: u64| {
         let agree = voters.iter().filter(|voter| sums.get(*voter) == Some(&sum)).count();

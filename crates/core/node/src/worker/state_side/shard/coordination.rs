@@ -1,7 +1,7 @@
-//! A coordination keyspace on its shard: requests that wait for events, and what its leader does by itself.
+//! An etcd namespace on its shard: requests that wait for events, and the leader's background work.
 //!
-//! Events are read from applied state, so every replica tells them, whoever leads. A request that waits for some costs nothing until
-//! the keyspace's revision rises.
+//! Events are read from applied state, so every replica serves them. A waiting request costs nothing until the
+//! namespace's revision rises.
 
 use super::{IN_FLIGHT_MAX, Shard, Step};
 use crate::io::{ConsensusInput, StateOutput, Task};
@@ -14,10 +14,10 @@ use std::time::Duration;
 use stdx::{Mono, Rng, WallMs};
 use storage::{EngineError, without_waiting};
 
-/// Requests that wait for events of one keyspace on one node; one more is refused as overload. Each node needs one.
+/// Requests that wait for events of one namespace on one node; one more is refused as overload. Each node needs one.
 const TAILS_MAX: usize = 1_024;
 
-/// What the cluster's own keyspace keeps, however others are configured: an hour, but no more than ten thousand revisions.
+/// The system shard's history, whatever is configured for namespaces: an hour, but at most ten thousand revisions.
 const SYSTEM_RETENTION: Retention =
     Retention { quota_bytes: None, history_ms: Some(3_600_000), revisions: Some(10_000) };
 
@@ -30,7 +30,7 @@ pub(super) struct Tail<R> {
 }
 
 impl<R: Clone> Shard<R> {
-    /// What this keyspace accepts and keeps.
+    /// The limits and retention of this namespace.
     pub(super) fn limits(&self) -> Limits {
         let configured = self.coordination;
         let Retention { quota_bytes, history_ms, revisions } = match self.handle.layout {
@@ -54,7 +54,9 @@ impl<R: Clone> Shard<R> {
         self.handle.tail_until(until);
         let reached = revision(&self.replica.read());
         match reached {
-            Ok(reached) if reached > after || until <= now || self.draining => return self.tell(vec![tail], out),
+            Ok(reached) if reached > after || until <= now || self.draining => {
+                return self.answer_tails(vec![tail], out);
+            }
             Ok(_) if self.tails.len() >= TAILS_MAX => {
                 out.push(StateOutput::Reply(tail.task.to, Err(Fault::Overloaded)));
             }
@@ -63,8 +65,8 @@ impl<R: Clone> Shard<R> {
         reached.map(drop)
     }
 
-    /// Answers these. When the replica cannot be read, those without an answer wait on: fencing it gives them back.
-    fn tell(&mut self, tails: Vec<Tail<R>>, out: &mut Vec<StateOutput<R>>) -> Step {
+    /// Answers `tails`. After a read error the unanswered ones keep waiting, until `fence` bounces them.
+    fn answer_tails(&mut self, tails: Vec<Tail<R>>, out: &mut Vec<StateOutput<R>>) -> Step {
         let mut tails = tails.into_iter();
         while let Some(tail) = tails.next() {
             let Work::Coordinate(request) = &tail.task.request.work else { continue };
@@ -92,7 +94,7 @@ impl<R: Clone> Shard<R> {
         Ok(())
     }
 
-    /// Answers those for whom there is something.
+    /// Answers the requests for which there are new events.
     pub(super) fn serve_tails(&mut self, out: &mut Vec<StateOutput<R>>) -> Step {
         if self.tails.is_empty() {
             return Ok(());
@@ -101,28 +103,28 @@ impl<R: Clone> Shard<R> {
         self.end_tails(|tail| reached > tail.after, out)
     }
 
-    /// Answers those who waited as long as they wanted to: there is nothing.
+    /// Answers the requests whose wait has timed out, without events.
     pub fn end_due_tails(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
         self.end_tails(|tail| now >= tail.until, out)
     }
 
-    /// Answers those that `which` names.
+    /// Answers the requests that match `which`.
     pub(super) fn end_tails(&mut self, which: impl Fn(&Tail<R>) -> bool, out: &mut Vec<StateOutput<R>>) -> Step {
         if !self.tails.iter().any(&which) {
             return Ok(());
         }
         let (ended, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.tails).into_iter().partition(which);
         self.tails = rest;
-        self.tell(ended, out)
+        self.answer_tails(ended, out)
     }
 
-    /// Gives back everyone who waits: this replica cannot be read.
+    /// Bounces all waiting requests, because this replica cannot be read.
     pub(super) fn drop_tails(&mut self, out: &mut Vec<StateOutput<R>>) {
         let tails = std::mem::take(&mut self.tails);
         out.extend(tails.into_iter().map(|tail| StateOutput::Bounce(tail.task, self.leader)));
     }
 
-    /// Ends leases whose time is over, and deletes what compaction left. Returns whether more is due.
+    /// Revokes expired leases, and deletes compacted history. Returns whether more is due.
     pub fn tend(
         &mut self,
         now: Mono,
@@ -143,12 +145,13 @@ impl<R: Clone> Shard<R> {
         self.drop_empty_builder();
         self.seal_if_large(wall, rng, out);
         if tended.doubt {
-            // Nobody waits for this proof but the next step.
+            // No reply waits for this barrier: it renews the leader lease for the next step.
             let token = self.next_token;
             self.next_token += 1;
             out.push(StateOutput::Consensus(ConsensusInput::Barrier { shard: self.handle.id, token }));
         }
-        // Writers may keep the pipeline full for as long as they like: then the work goes on, but leaves them most of the time.
+        // Writers may keep the pipeline full indefinitely. The work then continues at the sweep interval, and leaves
+        // them most of the time.
         Ok((tended.more || is_applying_rules) && self.pending.len() < IN_FLIGHT_MAX)
     }
 }

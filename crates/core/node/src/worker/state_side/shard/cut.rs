@@ -1,4 +1,4 @@
-//! What a leader says about a backup's cut.
+//! A leader's replies to the steps of a backup's cut.
 
 use super::Shard;
 use cluster::{CutStep, Marked, SlotRange};
@@ -8,11 +8,11 @@ use command::Reply;
 const HELD_CUTS_MAX: usize = 4;
 
 impl<R: Clone> Shard<R> {
-    /// Where the shard stands; `None` unless this replica leads.
+    /// The shard's position; `None` unless this replica leads.
     pub fn mark(&self, measure: bool) -> Option<Marked> {
         let by_map = (!self.handle.awaits_slots()).then(|| self.handle.extent().slots);
         let slots = self.split.held().or(by_map).filter(|slots| *slots != SlotRange::NONE);
-        (self.leads() && !self.fenced).then(|| Marked {
+        (self.leads() && !self.quarantined).then(|| Marked {
             index: self.applied.index,
             term: self.applied.term,
             slots: slots.map(|slots| (slots.start, slots.end)),
@@ -31,11 +31,11 @@ impl<R: Clone> Shard<R> {
     /// mark of this term.
     pub(super) fn confirm_cut(&self, step: CutStep) -> Reply {
         match step {
-            // It waited for this reign to begin, and holds nothing.
+            // It waited in the queue for this term to begin, and holds nothing.
             CutStep::Mark { measure, .. } => self.mark(measure).map_or(Reply::Null, |marked| marked.to_reply()),
-            CutStep::Release { cut, .. } => {
-                Reply::Integer(self.reign.is_some_and(|reign| self.held_cuts.contains(&(cut, reign.term))).into())
-            }
+            CutStep::Release { cut, .. } => Reply::Integer(
+                self.leader_state.is_some_and(|leader_state| self.held_cuts.contains(&(cut, leader_state.term))).into(),
+            ),
         }
     }
 }

@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 use stdx::{Mono, Rng, WallMs};
 use storage::{EngineError, View};
 
-/// Records of garbage that one message deletes, beside those that the leader deletes by itself.
+/// Records of garbage that one message deletes, in addition to the leader's background deletion.
 const COLLECT_STEP: usize = 1000;
 
 impl<R: Clone> Shard<R> {
@@ -92,7 +92,8 @@ impl<R: Clone> Shard<R> {
         // Replies become records when their entry is sealed.
         self.seal(wall, rng, out);
         self.load_replies(now)?;
-        let (term, stored) = (self.reign.map_or(0, |reign| reign.term), self.stored.get_or_insert_default());
+        let (term, stored) =
+            (self.leader_state.map_or(0, |leader_state| leader_state.term), self.stored.get_or_insert_default());
         let since = match settling.since {
             Some((asked_term, since)) if asked_term == term => Mono(since),
             _ => {

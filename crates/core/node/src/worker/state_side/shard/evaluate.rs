@@ -1,4 +1,4 @@
-//! Evaluating one task on a leader, against applied state or into the entry under construction.
+//! Evaluates one task on a leader, against applied state or into the entry under construction.
 
 use super::{Shard, Step, notifications};
 use crate::io::{StateOutput, Task};
@@ -12,7 +12,7 @@ use state::{Env, Evaluated, Leading, ProposalBuilder, Transaction, WatchOutcome,
 use stdx::{Mono, Rng, WallMs};
 use storage::{EngineError, View, counting_waits, without_waiting};
 
-/// What a task leads to.
+/// The result of evaluating a task.
 pub(super) enum Outcome {
     /// A reply from applied state.
     Read(Reply),
@@ -34,15 +34,15 @@ impl<R: Clone> Shard<R> {
             self.park_behind(task, out);
             return Ok(());
         }
-        let (step, has_waited) = counting_waits(|| self.evaluate_in_turn(task, now, wall, rng, out));
+        let (step, has_waited) = counting_waits(|| self.evaluate_unparked(task, now, wall, rng, out));
         if has_waited {
             self.note_miss(true, now);
         }
         step
     }
 
-    /// The same for a task that no earlier one of its session waits before.
-    fn evaluate_in_turn(
+    /// `evaluate` for a task whose session is not parked.
+    fn evaluate_unparked(
         &mut self,
         mut task: Task<R>,
         now: Mono,
@@ -55,7 +55,7 @@ impl<R: Clone> Shard<R> {
             return Ok(());
         }
         if self.script_delay.is_late(task.deadline, now) {
-            out.push(StateOutput::Reply(task.to, Err(self.lateness(now))));
+            out.push(StateOutput::Reply(task.to, Err(self.timeout_fault(now))));
             return Ok(());
         }
         if self.lacks_space_for(|| Claim::of(&task.request.work)) {
@@ -63,11 +63,11 @@ impl<R: Clone> Shard<R> {
             return Ok(());
         }
         (self.pending.stamper)(&mut task.to, Milestone::Evaluating(now));
-        let Some(task) = self.keep(task, out) else { return Ok(()) };
+        let Some(task) = self.admit_by_slots(task, out) else { return Ok(()) };
         let Some(task) = self.admit_during_restore(task, now, wall, rng, out)? else { return Ok(()) };
         let Some(task) = self.admit_once(task, now, rng, out)? else { return Ok(()) };
         if let Work::Control(Control::Check(step)) = &task.request.work {
-            self.hear(&step.clone(), task, wall, rng, out);
+            self.log_step_for(&step.clone(), task, wall, rng, out);
             return Ok(());
         }
         let Some(task) = self.fetch_ahead(task, now, out) else { return Ok(()) };
@@ -91,7 +91,7 @@ impl<R: Clone> Shard<R> {
             }
         };
         match outcome {
-            // The engine failed, so this replica will be fenced, which gives back whoever waits.
+            // The engine failed, so `fence` follows, which bounces the queued tasks.
             Err(error) => {
                 self.waiting.push_front(task);
                 Err(error)
@@ -108,13 +108,13 @@ impl<R: Clone> Shard<R> {
             Ok((order, Outcome::Evaluated(evaluated))) => {
                 self.conclude(order, task, evaluated, now, out);
                 self.seal_if_large(wall, rng, out);
-                // What waits is served behind the command, transaction or script that made it possible.
+                // Blocked commands are served right after the command, transaction or script that unblocked them.
                 self.serve(now, wall, rng, out)
             }
         }
     }
 
-    /// What a task leads to, and which evaluation that was. `brief` is the reply of applied state, if that was read already.
+    /// The outcome of a task, and the number of its evaluation. `brief` is the reply from applied state, if a probe has read it.
     fn outcome(
         &mut self,
         task: &Task<R>,
@@ -125,7 +125,7 @@ impl<R: Clone> Shard<R> {
         out: &mut Vec<StateOutput<R>>,
     ) -> Result<(u64, Outcome), EngineError> {
         if self.wake_due(wall) {
-            // Whoever waited gets what is due, not who comes now.
+            // Items that have become due go to blocked clients before this later request.
             counting_waits(|| self.serve(now, wall, rng, out)).0?;
         }
         self.evaluations += 1;
@@ -140,7 +140,7 @@ impl<R: Clone> Shard<R> {
         if let Work::Control(Control::Cut(step)) = task.request.work {
             return Ok((order, Outcome::Read(self.confirm_cut(step))));
         }
-        if let Some(reply) = self.hear_of_split(task, now, wall, rng, out)? {
+        if let Some(reply) = self.handle_handoff(task, now, wall, rng, out)? {
             return Ok((order, Outcome::Read(reply)));
         }
         let env = self.env(task.request.db, task.request.resp, wall);
@@ -157,7 +157,7 @@ impl<R: Clone> Shard<R> {
             let reply = if brief.is_some() {
                 brief
             } else {
-                let base: &dyn View = if self.is_lent { &self.replica.piecemeal() } else { &self.replica.read() };
+                let base: &dyn View = if self.is_offloaded { &self.replica.piecemeal() } else { &self.replica.read() };
                 evaluate_read(command, base, directory, env, rng)?
             };
             if let Some(reply) = reply {
@@ -168,7 +168,7 @@ impl<R: Clone> Shard<R> {
             && !self.is_behind_client(task)
         {
             // etcd requests are not pipelined, so a read need not see what is proposed.
-            let base: &dyn View = if self.is_lent { &self.replica.piecemeal() } else { &self.replica.read() };
+            let base: &dyn View = if self.is_offloaded { &self.replica.piecemeal() } else { &self.replica.read() };
             let reply = if brief.is_some() { brief } else { state::coordination::read(base, request)? };
             if let Some(reply) = reply {
                 return Ok((order, Outcome::Read(reply)));
@@ -245,8 +245,8 @@ impl<R: Clone> Shard<R> {
                 Work::Transaction { commands, .. } => builder.execute(on, env, Transaction { commands }),
                 Work::Watch { keys, .. } => builder.watch(on, env, session, keys),
                 Work::Coordinate(request) => builder.coordinate(on, env, &limits, request),
-                Work::Control(Control::Admin(order)) if is_system => builder.amend_map(on, env, |stored| {
-                    cluster::carry_out(stored, known.as_deref(), order, WallMs(env.now_ms))
+                Work::Control(Control::Admin(command)) if is_system => builder.amend_map(on, env, |stored| {
+                    cluster::carry_out(stored, known.as_deref(), command, WallMs(env.now_ms))
                 }),
                 Work::Control(_) => {
                     builder.amend_map(on, env, |_| Err("ERR admin commands are for the system shard".to_owned()))
@@ -275,21 +275,22 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// Works on the entry under construction, with everything that evaluating takes; one is begun if there is none.
+    /// Runs `work` on the entry under construction, and begins one if there is none.
     pub(super) fn build<T>(
         &mut self,
         rng: &mut Rng,
         work: impl FnOnce(&mut ProposalBuilder, &mut Leading<'_>) -> T,
     ) -> T {
+        debug_assert!(self.leads(), "only a leader builds an entry");
         let (builder, _) =
             self.builder.get_or_insert_with(|| (notifications::begin(&self.handle, self.next_sequence), Vec::new()));
         // While a long task holds the lock, a flush would wait for it, and readers for the flush.
-        let base: &dyn View = if self.is_lent { &self.replica.piecemeal() } else { &self.replica.read() };
+        let base: &dyn View = if self.is_offloaded { &self.replica.piecemeal() } else { &self.replica.read() };
         let on = &mut Leading {
             base,
             overlay: &mut self.overlay,
             watches: &mut self.watches,
-            awaited: &mut self.room.awaited,
+            awaited: &mut self.wait_queue.awaited,
             rng,
             scripts: &mut self.scripts,
         };

@@ -12,7 +12,7 @@ use storage::EngineError;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<R: Clone> Shard<R> {
-    /// Gives back a task that is to be evaluated. Answers a resend that ran before, and rejects an abandoned attempt.
+    /// Returns a task that must be evaluated. Answers a resend that ran before, and rejects an abandoned attempt.
     pub(super) fn admit_once(
         &mut self,
         task: Task<R>,

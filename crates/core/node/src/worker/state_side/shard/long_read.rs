@@ -1,5 +1,5 @@
-//! Long reads that reach the worker: behind their connection's writes, or while there is no lease. The worker does not run them. It takes
-//! a snapshot at their place in the order, and hands that out.
+//! Long reads that reach the worker, because they follow their connection's writes or there is no lease. The worker
+//! takes a snapshot at their place in the order, and another thread runs them.
 //!
 //! Invariant: the snapshot holds everything evaluated before the read and nothing evaluated after it, and this replica is known to have
 //! led after the read arrived. Until both hold, the shard evaluates nothing, which takes one commit or one read barrier.
@@ -104,7 +104,7 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// Takes the snapshot of the held read, if it is time.
+    /// Takes the snapshot for the held read, once all earlier writes are applied and leadership is proven.
     pub(super) fn release_read(
         &mut self,
         now: Mono,
@@ -116,7 +116,7 @@ impl<R: Clone> Shard<R> {
         let Some(held) = self.held_read.as_ref().filter(|held| is_applied && held.proof == Proof::Given) else {
             return Ok(());
         };
-        // On an error the read stays held, and is given back when the replica is quarantined.
+        // On an error the read stays held, and is bounced when the replica is quarantined.
         let snapshot = SnapshotRead::take(&self.handle, &held.task.request, wall, rng.next_u64() ^ now.0)?;
         if let Some(HeldRead { task, .. }) = self.held_read.take() {
             out.push(match snapshot {
@@ -137,11 +137,11 @@ impl<R: Clone> Shard<R> {
     pub(super) fn tend_held_read(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
         self.ask_proof(now, out);
         if let Some(HeldRead { task, .. }) = self.held_read.take_if(|held| now >= held.task.deadline) {
-            out.push(StateOutput::Reply(task.to, Err(self.lateness(now))));
+            out.push(StateOutput::Reply(task.to, Err(self.timeout_fault(now))));
         }
     }
 
-    /// Puts the held read back in front of the tasks that wait.
+    /// Puts the held read back at the front of the queue.
     pub(super) fn unhold_read(&mut self) {
         if let Some(HeldRead { task, .. }) = self.held_read.take() {
             self.waiting.push_front(task);

@@ -41,7 +41,7 @@ pub(super) struct Coldness {
 }
 
 impl Coldness {
-    /// Whether some of its data was not in memory lately.
+    /// Whether some of its data was recently not in memory.
     pub(super) fn has_cold_data(&self) -> bool {
         self.data.is_some()
     }
@@ -51,7 +51,7 @@ impl Coldness {
         self.writes.take_if(|until| now >= *until);
     }
 
-    /// Whether the work may well wait for the disk in the middle of its evaluation.
+    /// Whether the work is likely to wait for the disk in the middle of its evaluation.
     pub(super) fn expects_waits(&self, work: &Work) -> bool {
         self.has_cold_data() && may_wait_midway(work) && (self.writes.is_some() || !is_small(work))
     }
@@ -114,7 +114,7 @@ fn commands(work: &Work) -> &[Command] {
 
 impl<R: Clone> Shard<R> {
     pub(super) fn note_miss(&mut self, is_write: bool, now: Mono) {
-        // The state side works on the system shard between its tasks, so that one stays with its worker.
+        // The state side uses the system shard between its tasks, so that shard is never offloaded for misses.
         if self.handle.layout != Layout::System {
             self.coldness.data = Some(now + COLD_DATA);
             self.coldness.writes = if is_write { Some(now + COLD_WRITES) } else { self.coldness.writes };
@@ -190,7 +190,7 @@ impl<R: Clone> Shard<R> {
         self.park_with(task, misses, out);
     }
 
-    /// Some may be none. The pool finds that out, so that a large command does not hold the worker.
+    /// Possible misses. The fetch pool checks them, so that a large command does not block the worker.
     fn misses_of_keys(&self, task: &Task<R>) -> Vec<Miss> {
         let Some(local) = &self.handle.local else { return Vec::new() };
         let view = self.replica.read();
@@ -213,7 +213,7 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// A fetch of the session has ended. After its last one, its tasks go on.
+    /// A fetch of the session has ended. After the last one, its tasks resume.
     pub fn fetched(
         &mut self,
         session: SessionId,
@@ -227,7 +227,7 @@ impl<R: Clone> Shard<R> {
         self.waiting.resume(ordered);
     }
 
-    /// Serves a read that needs no leader, and came to the worker because of a miss. Gives any other task back.
+    /// Serves a read that needs no leader, and came to the worker because of a miss. Returns any other task.
     pub(super) fn read_at_replica(
         &mut self,
         task: Task<R>,

@@ -1,4 +1,4 @@
-//! What others are told of an entry that is applied: subscribers of its events, and those who keep copies of its keys.
+//! The notifications of an applied entry: pub/sub messages, and invalidations of client-side cache entries.
 
 use super::Shard;
 use crate::io::StateOutput;
@@ -7,7 +7,7 @@ use crate::worker::entry::Payload;
 use cluster::{Changes, Layout, Publication};
 use state::{ChangedKeys, Notice, Origin, ProposalBuilder};
 
-/// What is to be told when a proposal is applied. Of one that was made while nobody kept copies, nobody knows what it changed.
+/// The notifications to send when a proposal is applied. Changed keys are recorded only while client tracking is on.
 #[derive(Debug, Default)]
 pub struct Notifications {
     pub notices: Vec<Notice>,
@@ -15,7 +15,7 @@ pub struct Notifications {
 }
 
 impl Notifications {
-    /// What the entry under construction has to tell.
+    /// Takes the notifications of the entry under construction.
     pub fn of(builder: &mut ProposalBuilder) -> Notifications {
         Notifications { notices: builder.take_notices(), changed: builder.take_changes() }
     }
@@ -28,9 +28,9 @@ pub(super) fn begin(handle: &ShardHandle, sequence: u64) -> ProposalBuilder {
 }
 
 impl<R: Clone> Shard<R> {
-    /// Publishes the events of the entry at `index`, which is applied, and gives what it changed, for those who keep copies. With the
-    /// first entry of a reign anything may have changed: what earlier leaders proposed is applied by then, and they may not have come to
-    /// tell of it.
+    /// Publishes the messages of the applied entry at `index`, and returns its invalidations. A term's first entry
+    /// invalidates all keys: the proposals of earlier leaders are applied by then, and their invalidations may never
+    /// have been sent.
     pub(super) fn announce(
         &mut self,
         (index, term): (u64, u64),
@@ -41,15 +41,15 @@ impl<R: Clone> Shard<R> {
         let nothing = Notifications { notices: Vec::new(), changed: Some(Vec::new()) };
         let Notifications { notices, changed } =
             self.pending.take_notifications(self.node, index, term, payload).unwrap_or(nothing);
-        // Before the replies: who changed something knows that whoever subscribes was told.
+        // Before the replies: once a writer has its reply, the messages are on their way to subscribers.
         out.extend(notices.into_iter().map(|notice| self.publication(notice)));
         let keys = changed.filter(|_| !begins);
-        let is_news = keys.as_ref().is_none_or(|keys| !keys.is_empty());
-        if is_news { self.changes(keys) } else { None }
+        let has_changes = keys.as_ref().is_none_or(|keys| !keys.is_empty());
+        if has_changes { self.changes(keys) } else { None }
     }
 
-    /// What those who keep copies are told when this replica goes: it tells of no change from then on.
-    pub fn farewell(&self) -> Option<Changes> {
+    /// Invalidates all keys when this replica is removed, because it reports no later change.
+    pub fn final_invalidation(&self) -> Option<Changes> {
         self.changes(None)
     }
 
@@ -57,8 +57,8 @@ impl<R: Clone> Shard<R> {
         self.handle.heard().then(|| Changes { namespace: self.handle.namespace, keys })
     }
 
-    /// Clients of a Redis Cluster subscribe to the events of keys on every master, and to a shard channel where its slot is led, so
-    /// there only this node tells them.
+    /// Redis Cluster clients subscribe to keyspace events on every master, and to a shard channel on its slot's leader,
+    /// so only this node publishes those.
     fn publication(&self, Notice { channel, payload, origin }: Notice) -> StateOutput<R> {
         let sharded = origin == Origin::ShardPublish;
         let publication = Publication { namespace: self.handle.namespace, sharded, channel, payload };

@@ -1,4 +1,4 @@
-//! When the entry under construction is closed, and how it leaves for the log.
+//! Seals the entry under construction and proposes it.
 
 use super::{IN_FLIGHT_MAX, LeaderState, Notifications, Shard};
 use crate::io::{ConsensusInput, StateOutput};
@@ -20,9 +20,9 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// Whether the entry under construction may leave. While others are on their way it waits until it answers as many
-    /// tasks as they do together: every entry costs a message to each follower, a sync on every replica and the wakes between
-    /// threads, so many clients with one command each are better served by few large entries than by many small ones.
+    /// Whether to propose the entry under construction. While others are in flight, it waits until it answers as many
+    /// tasks as they do together. Every entry costs a message to each follower, an fsync on every replica and thread
+    /// wake-ups, so few large entries serve many small clients better.
     pub(super) fn may_propose(&self) -> bool {
         let Some((_, waiters)) = &self.builder else { return false };
         let worth_it = self.pending.len() < IN_FLIGHT_MAX && waiters.len() >= self.pending.waiters();
@@ -30,7 +30,7 @@ impl<R: Clone> Shard<R> {
     }
 
     pub(super) fn seal(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) {
-        let Some(LeaderState { term, .. }) = self.reign else { return };
+        let Some(LeaderState { term, .. }) = self.leader_state else { return };
         let Some((mut builder, waiters)) = self.builder.take() else { return };
         self.overdue = false;
         if builder.is_empty() {
@@ -45,7 +45,7 @@ impl<R: Clone> Shard<R> {
                 base: &base,
                 overlay: &mut self.overlay,
                 watches: &mut self.watches,
-                awaited: &mut self.room.awaited,
+                awaited: &mut self.wait_queue.awaited,
                 rng,
                 scripts: &mut self.scripts,
             };
@@ -55,7 +55,7 @@ impl<R: Clone> Shard<R> {
         self.pending.announce(told);
     }
 
-    /// Proposes effects that do not rest on what was evaluated, as an entry of their own. Gives its sequence, if this replica leads.
+    /// Proposes a batch that bypasses the overlay, in an entry of its own. Returns its sequence, if this replica leads.
     pub(super) fn log_alone(
         &mut self,
         batch: Batch,
@@ -64,7 +64,7 @@ impl<R: Clone> Shard<R> {
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) -> Option<u64> {
-        // The entry under construction has the number that comes next.
+        // The entry under construction already has the next sequence number.
         self.seal(wall, rng, out);
         self.log_stamped(batch, waiters, self.stamp(wall), out)
     }
@@ -77,10 +77,10 @@ impl<R: Clone> Shard<R> {
         stamp: Stamp,
         out: &mut Vec<StateOutput<R>>,
     ) -> Option<u64> {
-        let term = self.reign?.term;
+        let term = self.leader_state?.term;
         let sequence = self.next_sequence;
         self.propose(batch, term, waiters, stamp, out);
-        // Nobody's copy of a key is out of date by it.
+        // It invalidates no client-side cache entry.
         self.pending.announce(Notifications { notices: Vec::new(), changed: Some(Vec::new()) });
         Some(sequence)
     }
@@ -97,6 +97,7 @@ impl<R: Clone> Shard<R> {
         stamp: Stamp,
         out: &mut Vec<StateOutput<R>>,
     ) {
+        assert!(self.builder.is_none(), "the entry under construction is sealed before another is proposed");
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         self.written += batch.ops.iter().filter(|op| matches!(op, Op::Put(..))).count();

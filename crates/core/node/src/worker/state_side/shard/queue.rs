@@ -5,10 +5,13 @@ use cluster::Work;
 use command::SessionId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// First come, first served, with two exceptions. Walks of a coordination keyspace go last: its requests come in no order, and a lease
-/// must not end while its renewal stands behind walks. And a session that waits for the disk is parked.
+/// First come, first served, with two exceptions. Walks of an etcd namespace go last: etcd requests are unordered, and
+/// a lease must not expire while its renewal is queued behind walks. And a session that waits for the disk is parked.
 ///
-/// Invariant: a session's parked tasks are older than its other tasks here.
+/// Invariants:
+/// - A session's parked tasks are older than its other tasks here.
+/// - Every parked session has a task and an unfinished fetch.
+/// - `parked_tasks` is the number of parked tasks.
 pub(super) struct Queue<R> {
     ordered: VecDeque<Task<R>>,
     walks: VecDeque<Task<R>>,
@@ -45,7 +48,7 @@ impl<R> Queue<R> {
         self.parked.values().flat_map(|parked| &parked.tasks).chain(&self.ordered).chain(&self.walks)
     }
 
-    /// Whether a task that arrives has nobody to wait for.
+    /// Whether an arriving task may skip the queue, because no task is ahead of it.
     pub fn lets_pass(&self, task: &Task<R>) -> bool {
         self.ordered.is_empty() && (self.walks.is_empty() || !is_walk(task))
     }
@@ -108,7 +111,7 @@ impl<R> Queue<R> {
         tasks.into_iter().rev().for_each(|task| self.lane(&task).push_front(task));
     }
 
-    /// Takes out those that `which` names, each session's in order.
+    /// Removes the tasks that match `which`, each session's in order.
     pub fn take(&mut self, which: impl Fn(&Task<R>) -> bool) -> Vec<Task<R>> {
         let mut taken = Vec::new();
         let take_from = |lane: &mut VecDeque<Task<R>>, taken: &mut Vec<Task<R>>| {
@@ -126,5 +129,14 @@ impl<R> Queue<R> {
         take_from(&mut self.ordered, &mut taken);
         take_from(&mut self.walks, &mut taken);
         taken
+    }
+
+    pub fn check_invariants(&self) {
+        for parked in self.parked.values() {
+            assert!(!parked.tasks.is_empty(), "a parked session has a task");
+            assert!(parked.fetches > 0, "a parked session has a fetch whose end resumes it");
+        }
+        let tasks: usize = self.parked.values().map(|parked| parked.tasks.len()).sum();
+        assert_eq!(self.parked_tasks, tasks, "`parked_tasks` counts the parked tasks");
     }
 }

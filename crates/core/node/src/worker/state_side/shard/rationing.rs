@@ -17,7 +17,7 @@ impl<R: Clone> Shard<R> {
         self.rationing.is_some_and(|least| claim() < least)
     }
 
-    /// The claim of a proposal: the weakest of its writes. What a rationed leader proposes by itself counts as a removal.
+    /// The claim of a proposal: the weakest of its writes. A rationed leader's background work counts as a removal.
     pub(super) fn claim_of(&self, waiters: &[Waiter<R>]) -> Claim {
         if self.rationing.is_none() {
             return Claim::Growth;

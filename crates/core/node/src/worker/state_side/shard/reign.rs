@@ -1,4 +1,4 @@
-//! Leadership: how it begins and ends, and what becomes of the replies that rest on it.
+//! Changes of leadership, and the replies that depend on it.
 
 use super::{Held, LeaderState, REFUSED_PAUSE, Rewind, Shard};
 use crate::io::{StateOutput, Task};
@@ -11,8 +11,8 @@ impl<R: Clone> Shard<R> {
     /// The role changed.
     pub fn role(&mut self, role: Role, term: u64, leader: Option<NodeId>, now: Mono) {
         self.leader = leader.filter(|l| *l != self.node);
-        let reign = (role == Role::Leader).then_some(term);
-        if reign.is_some() && reign == self.reign.map(|r| r.term) {
+        let leader_term = (role == Role::Leader).then_some(term);
+        if leader_term.is_some() && leader_term == self.leader_state.map(|r| r.term) {
             return;
         }
         self.reset(Vec::new(), now);
@@ -21,16 +21,15 @@ impl<R: Clone> Shard<R> {
         self.split.rest();
         self.swept = None;
         self.rewind = Rewind::default();
-        if self.reign.is_some() {
+        if self.leader_state.is_some() {
             // No other leader would rewind a time that this one has not logged.
             self.handle.time.reset();
         }
-        self.reign = reign.map(|term| LeaderState { term, begun: false, settling: None });
+        self.leader_state = leader_term.map(|term| LeaderState { term, begun: false, settling: None });
     }
 
-    /// Drops everything that was evaluated and not proposed, and all that rests on leadership. What is to be evaluated again,
-    /// with `more`, goes to the front of what waits in the order in which it came: `settle` sends it back or evaluates it. So does
-    /// the waiting room: nobody there was told anything.
+    /// Drops all unproposed effects and all state that depends on leadership. Their tasks, `more` and the unanswered
+    /// blocked commands go to the front of the queue in their original order, where `settle` bounces or evaluates them.
     pub(super) fn reset(&mut self, more: Vec<Waiter<R>>, now: Mono) {
         self.epoch += 1;
         self.overlay.clear();
@@ -43,14 +42,14 @@ impl<R: Clone> Shard<R> {
             std::mem::take(&mut self.barriers).into_values().flatten().chain(self.barrier_wanted.drain(..)).collect();
         back.extend(held.into_iter().filter_map(|held| self.without_barrier(held)));
         let mut back: Vec<_> = back.into_iter().map(|waiter| (waiter.order, waiter.task)).collect();
-        for (ticket, mut task) in self.room.clear() {
+        for (ticket, mut task) in self.wait_queue.clear() {
             task.renew(now);
             back.push((ticket, task));
         }
         self.wait_again(back);
     }
 
-    /// To the front of what waits, in the order in which they were evaluated.
+    /// Puts tasks at the front of the queue, in the order in which they were evaluated.
     pub(super) fn wait_again(&mut self, mut back: Vec<(u64, Task<R>)>) {
         back.sort_by_key(|(order, _)| *order);
         for (_, task) in back.into_iter().rev() {
@@ -58,14 +57,14 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// The barrier that a reply waits for will not pass. It shares the fate of the next proposal, if one is open: committed in
-    /// its term, it is proof as well. Otherwise it is given back, to be evaluated again.
+    /// Handles a reply whose read barrier will not pass. It joins the next open proposal, whose commit in its term is
+    /// proof as well. Without one, the waiter is returned, to be evaluated again.
     pub(super) fn without_barrier(&mut self, held: Held<R>) -> Option<Waiter<R>> {
-        let term = self.reign.map_or(0, |r| r.term);
+        let term = self.leader_state.map_or(0, |r| r.term);
         self.pending.join_from(term, held.sequence, held.waiter).err()
     }
 
-    /// An own proposal of this reign was committed: proof for the replies that were evaluated before it was made.
+    /// A proposal of this term was committed, which proves leadership for the replies evaluated before it was made.
     pub(super) fn proven(&mut self, sequence: u64, out: &mut Vec<StateOutput<R>>) {
         for held in self.barriers.values_mut() {
             let (proven, rest): (Vec<_>, Vec<_>) =
@@ -75,8 +74,8 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// The consensus side refused a proposal and so every later one of its epoch: nothing of them will be in the log,
-    /// and nothing evaluated on top of them may be.
+    /// The consensus side has refused a proposal, and so every later one of its epoch. None of them will be in the log,
+    /// and no effects evaluated on top of them may be.
     pub fn refused(&mut self, sequence: u64, fault: &Fault, now: Mono, out: &mut Vec<StateOutput<R>>) {
         let Some((epoch, refused)) = self.pending.refused(sequence) else { return };
         self.split.refused(now);
@@ -86,14 +85,15 @@ impl<R: Clone> Shard<R> {
             Fault::DiskFull => self.retries_with_reserve(waiter),
             _ => false,
         });
-        // What a later reign evaluated does not rest on what an earlier one proposed.
+        // A later epoch's evaluations do not depend on an earlier epoch's proposals.
         if epoch == self.epoch {
             self.reset(again, now);
-            // Those who watch may have seen effects that will never be; they must not find a fresh table either.
+            // Sessions with a WATCH may have seen effects that will never commit, so their transactions must abort.
+            // Clearing the table would hide that.
             self.watches.spoil();
-            if let Some(reign) = &mut self.reign {
+            if let Some(leader_state) = &mut self.leader_state {
                 let moving = matches!(fault, Fault::NotLeader { .. });
-                reign.settling = Some(if moving { now + REFUSED_PAUSE } else { now });
+                leader_state.settling = Some(if moving { now + REFUSED_PAUSE } else { now });
             }
         } else {
             self.wait_again(again.into_iter().map(|waiter| (waiter.order, waiter.task)).collect());

@@ -8,7 +8,7 @@
 //!   applies, serves ◀─ Replayed ──
 //! ```
 //!
-//! A replica whose log is damaged or suspect is rebuilt instead: it forgets its log, and does not vote meanwhile.
+//! A replica whose log is damaged or suspect is rebuilt instead: it discards its log, and does not vote meanwhile.
 
 use super::{Shard, Step};
 use crate::io::{ConsensusInput, StateOutput};
@@ -32,7 +32,7 @@ impl<R: Clone> Shard<R> {
     /// Stops serving damaged data, and starts a repair or a rebuild.
     pub fn quarantine(&mut self, why: String, now: Mono, out: &mut Vec<StateOutput<R>>) {
         let (id, is_repairable) = (self.handle.id, self.is_repairable());
-        self.fence(now, out);
+        self.stop_serving(now, out);
         if is_repairable {
             self.replica.quarantine(&why);
         }
@@ -45,7 +45,7 @@ impl<R: Clone> Shard<R> {
     /// Acts on damage that a reader, a consistency check or a compaction has met.
     pub fn notice_damage(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
         let Some(why) = self.replica.damage().filter(|_| self.is_repairable()) else { return };
-        if !self.fenced {
+        if !self.quarantined {
             self.quarantine(why, now, out);
         } else if !self.replica.is_quarantined() {
             self.replica.quarantine(&why);
@@ -60,7 +60,7 @@ impl<R: Clone> Shard<R> {
         if map.is_some_and(|map| map.shards.get(&id.0).is_some_and(|s| s.newcomers().any(|n| n == self.node.0))) {
             out.push(StateOutput::Tell(ShardId::SYSTEM, Control::NoSpace(id, self.node)));
         }
-        if self.fenced && !self.rebuilt && self.applied.index > 0 && self.is_repairable() {
+        if self.quarantined && !self.rebuilt && self.applied.index > 0 && self.is_repairable() {
             self.replica.quarantine(self.replica.damage().as_deref().unwrap_or(why));
             self.replica.request_space(why);
         }
@@ -74,7 +74,7 @@ impl<R: Clone> Shard<R> {
 
     /// Whether it waits for the snapshot of a repair.
     pub fn awaits_repair(&self) -> bool {
-        self.fenced && self.trusts_log && !self.rebuilt
+        self.quarantined && self.trusts_log && !self.rebuilt
     }
 
     /// Applies the entries after `index` that were discarded during the quarantine, and ends it.
@@ -82,7 +82,7 @@ impl<R: Clone> Shard<R> {
     /// # Errors
     /// As `commit`.
     pub fn replay(&mut self, index: u64, entries: Vec<Entry>, out: &mut Vec<StateOutput<R>>) -> Step {
-        if self.fenced && self.trusts_log && self.rebuilt && index <= self.applied.index {
+        if self.quarantined && self.trusts_log && self.rebuilt && index <= self.applied.index {
             self.commit(&entries, out)?;
             self.accepted(index, out);
         }

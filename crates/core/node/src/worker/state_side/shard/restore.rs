@@ -1,10 +1,10 @@
 //! A shard's part in a restore: a hidden shard loads records, and a shard that is replaced is sealed first.
 //!
-//! Parts are numbered, and each log entry carries the count of parts with it. So every part is applied once and in order, whoever
-//! leads and however often it is sent. The reply to a part waits for the part before it, which keeps two in the log's pipeline while
-//! the client sends one at a time.
+//! Parts are numbered, and each log entry carries the count of parts with it. So every part is applied once and in
+//! order, despite leader changes and resends. The reply to a part waits for the part before it, which keeps two in the
+//! log's pipeline while the client sends one at a time.
 //!
-//! A sealed shard gives every request back until the cluster map shows that the restore was aborted. If it was published, the
+//! A sealed shard bounces every request until the cluster map shows that the restore was aborted. If it was published, the
 //! requests follow their slots to the restored shards. The seal is in the log, so it also binds a leader with an outdated map.
 
 use super::{Shard, Step};
@@ -41,7 +41,7 @@ fn integer(number: u64) -> Reply {
 }
 
 impl<R: Clone> Shard<R> {
-    /// Handles the messages of a restore, and keeps requests away from a sealed shard. Gives back a task that is to be evaluated.
+    /// Handles the messages of a restore, and keeps requests away from a sealed shard. Returns a task that must be evaluated.
     pub(super) fn admit_during_restore(
         &mut self,
         task: Task<R>,
@@ -52,7 +52,7 @@ impl<R: Clone> Shard<R> {
     ) -> Result<Option<Task<R>>, EngineError> {
         let answer = match &task.request.work {
             _ if self.handle.layout == Layout::System => return Ok(Some(task)),
-            Work::Control(Control::Restore(message)) => self.hear_of_restore(message, wall, rng, out).map(Some),
+            Work::Control(Control::Restore(message)) => self.handle_restore(message, wall, rng, out).map(Some),
             Work::Control(_) | Work::Unwatch => return Ok(Some(task)),
             _ => match self.is_sealed() {
                 Ok(false) => return Ok(Some(task)),
@@ -90,14 +90,14 @@ impl<R: Clone> Shard<R> {
         Ok(!is_aborted)
     }
 
-    /// Whether the seal is that of a standby whose promotion has not begun, so that a request would wait in vain.
+    /// Whether the seal belongs to a standby whose promotion has not begun, so that a request would wait in vain.
     fn awaits_promotion(&self) -> bool {
         let standby = self.handle.map().and_then(|map| map.standby().map(|(id, standby)| (id, standby.follower)));
         let sealed_by = self.restore.and_then(|progress| progress.sealed_by);
         standby.is_some_and(|(id, follower)| sealed_by == Some(id) && !follower.promotes)
     }
 
-    fn hear_of_restore(
+    fn handle_restore(
         &mut self,
         message: &RestoreMessage,
         wall: WallMs,
@@ -157,7 +157,7 @@ impl<R: Clone> Shard<R> {
         let answer = self.load_part(progress, part, records);
         let Answer::Ahead(reply, entries, next) = answer else { return Ok(answer) };
         let view = self.replica.read();
-        // Deriving reads what the part before has written.
+        // Derived records depend on the previous part, which must be applied first.
         if Progress::read(&view)? != progress {
             return Ok(Answer::Behind(integer(part)));
         }
@@ -253,7 +253,7 @@ impl<R: Clone> Shard<R> {
         self.log_alone(batch, waiters, wall, rng, out);
     }
 
-    /// Gives back a client's request while the replica lacks some of its restored records.
+    /// Bounces a client's request while the replica lacks some of its restored records.
     pub(super) fn bounce_if_restoring(&self, task: Task<R>, out: &mut Vec<StateOutput<R>>) -> Option<Task<R>> {
         if self.handle.is_restoring() && !matches!(task.request.work, Work::Control(_) | Work::Unwatch) {
             out.push(StateOutput::Bounce(task, self.leader));
@@ -270,9 +270,9 @@ impl<R: Clone> Shard<R> {
         env: Env,
         rng: &mut Rng,
     ) -> Result<Evaluated, EngineError> {
-        let (known, order) = (self.handle.map(), RestoreChange::Publish(publication.clone()).into());
+        let (known, command) = (self.handle.map(), RestoreChange::Publish(publication.clone()).into());
         let change_map =
-            |stored: Option<&[u8]>| cluster::carry_out(stored, known.as_deref(), &order, WallMs(env.now_ms));
+            |stored: Option<&[u8]>| cluster::carry_out(stored, known.as_deref(), &command, WallMs(env.now_ms));
         let Some((UserImport { replace, caller }, encoded)) = import else {
             return self.build(rng, |builder, on| builder.amend_map(on, env, change_map));
         };
@@ -305,7 +305,7 @@ impl<R: Clone> Shard<R> {
 
     /// On the system shard: deletes the hidden shards of a restore.
     pub fn abort_restore(&mut self, restore: u32, wall: WallMs, rng: &mut Rng) -> Step {
-        let (known, order) = (self.handle.map(), RestoreChange::Abort(restore).into());
-        self.amend_map(wall, rng, |stored| cluster::carry_out(stored, known.as_deref(), &order, wall))
+        let (known, command) = (self.handle.map(), RestoreChange::Abort(restore).into());
+        self.amend_map(wall, rng, |stored| cluster::carry_out(stored, known.as_deref(), &command, wall))
     }
 }

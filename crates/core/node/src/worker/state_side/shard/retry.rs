@@ -3,7 +3,7 @@
 //! They need no stored reply, because this replica's log shows their outcome. If their entry is committed, they get the reply that
 //! was evaluated. If it is overwritten, they had no effect, and go to the next leader.
 //!
-//! Invariant: while a request may be retried, no later request of its session is answered or given back.
+//! Invariant: while a request may be retried, no later request of its session is answered or bounced.
 
 use super::Shard;
 use crate::io::{StateOutput, Task};
@@ -29,16 +29,16 @@ impl<R: Clone> Shard<R> {
     /// Puts the tasks of overwritten entries at the front of the queue, once all later tasks of their term are back in it.
     pub(super) fn requeue_lost(&mut self) {
         // The next leader's entries can arrive before the change of role.
-        let is_deposed = self.reign.is_some_and(|reign| reign.term < self.applied.term);
+        let is_deposed = self.leader_state.is_some_and(|leader_state| leader_state.term < self.applied.term);
         if self.pending.has_lost() && !is_deposed && !self.pending.has_unplaced() {
             let lost = self.pending.take_lost();
             self.wait_again(lost.into_iter().map(|waiter| (waiter.order, waiter.task)).collect());
         }
     }
 
-    /// Without leadership, gives back the queued tasks that overtake no earlier request.
+    /// Without leadership, bounces the queued tasks that overtake no earlier request.
     pub(super) fn bounce_waiting(&mut self, out: &mut Vec<StateOutput<R>>) {
-        if self.reign.is_some() || self.waiting.is_empty() || self.pending.has_unplaced() {
+        if self.leader_state.is_some() || self.waiting.is_empty() || self.pending.has_unplaced() {
             return;
         }
         let retried = self.pending.iter().filter(|waiter| waiter.task.is_retried_by(self.node));
@@ -49,7 +49,7 @@ impl<R: Clone> Shard<R> {
         out.extend(free.into_iter().map(|task| StateOutput::Bounce(task, self.leader)));
     }
 
-    /// A quarantined replica gives back every task at once, so the earlier ones must not run again.
+    /// A quarantined replica bounces every task at once, so the earlier ones must not run again.
     pub(super) fn forgo_retries(&mut self, out: &mut Vec<StateOutput<R>>) {
         self.pending.forgo_retries();
         out.extend(self.pending.take_lost().into_iter().map(|w| StateOutput::Reply(w.task.to, Err(Fault::Fenced))));

@@ -1,8 +1,8 @@
 //! Takes a shard's time back, after a majority of clocks was ahead and has been corrected.
 //!
-//! The leader stops evaluating, deletes what has expired, and then logs the earlier time. Deadlines are absolute, so the remaining keys live
-//! longer by the size of the step, as in Redis. That would block short locks for days. So the leader remembers the keys that were about to expire,
-//! and deletes them when they would have.
+//! The leader stops evaluating, deletes the expired keys, and then logs the earlier time. Deadlines are absolute, so
+//! the remaining keys live longer by the size of the step, as in Redis. That would block short locks for days. So the
+//! leader remembers the keys that were about to expire, and deletes them when they would have.
 
 use super::{Shard, Step};
 use crate::io::StateOutput;
@@ -82,7 +82,7 @@ impl<R: Clone> Shard<R> {
         Ok(())
     }
 
-    /// Deletes some of what has expired. Returns whether that was all.
+    /// Deletes a batch of expired keys. Returns whether none is left.
     fn sweep_for_rewind(&mut self, env: Env, now: Mono, wall: WallMs, rng: &mut Rng) -> Result<bool, EngineError> {
         let until_ms = env.now_ms + ((env.now_ms - wall.0) / IMMINENT_ONE_IN).min(IMMINENT_MS_MAX);
         let imminent = self.build(rng, |builder, on| {

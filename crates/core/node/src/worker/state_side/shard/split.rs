@@ -1,24 +1,26 @@
-//! Splitting a shard while it is used: its leader copies what goes with the slots into the log of a new shard, and gives them away.
+//! Splits a shard online: its leader copies the records of some slots into the log of a new shard, and hands the slots over.
 //!
 //! ```text
-//!   old shard's leader ── Part 1, 2, 3 … ──▶ new shard's leader ─▶ its log      records, and what changed of those that left
+//!   old shard's leader ── Part 1, 2, 3 … ──▶ new shard's leader ─▶ its log      records, then changes to copied records
 //!          │             ◀──── Ack ─────────
-//!          │ evaluates nothing until all it proposed is applied, the last part is confirmed, and
-//!          ├─▶ its log: the slots are not its own any more ─────▶ its replicas: requests for them go elsewhere
-//!          └──────────── Open ─────────────▶ new shard's leader ─▶ its log: it holds the slots ─▶ Formed ─▶ cluster map
+//!          │ evaluates nothing until its proposals are applied and the last part is acknowledged
+//!          ├─▶ its log: the handover entry ─────▶ its replicas: requests for the slots are bounced
+//!          └──────────── Open ─────────────▶ new shard's leader ─▶ its log: it owns the slots ─▶ Formed ─▶ cluster map
 //! ```
 //!
-//! Why nothing is lost, whoever fails when: the last part is on a majority of the new shard's replicas before the entry that gives the
-//! slots away is proposed, and nothing lies between the two, because an entry of another leader would keep that one out of the log. The
-//! new shard serves nothing before a leader that has applied this entry says so; and no leader of the old one that has not can serve
-//! reads by then. Until that entry is committed the copy is worth nothing, and the next leader makes another one.
-//!
-//! Whether a shard gives slots to another one or never will is decided in its log as well, so the cluster map forgets no shard that has some.
+//! Invariants, which make a crash at any point safe:
+//! - The last part is on a majority of the new shard's replicas before the handover entry is proposed. No write lies
+//!   between the two, because another leader's entry would keep the handover out of the log.
+//! - The new shard serves nothing until a leader that has applied the handover sends `Open`. By then no leader of the
+//!   old shard that has not applied it can serve reads.
+//! - Until the handover is committed the copy is void, and the next leader starts another.
+//! - The old shard's log also decides that a split is abandoned, so the cluster map never drops a shard that owns
+//!   slots.
 
 mod merge;
 mod size;
 
-use merge::{Inheritance, Merge};
+use merge::{DecodedPayload, Merge};
 use size::Rate;
 
 use super::{LeaderState, Shard, Step};
@@ -40,11 +42,11 @@ use storage::{Batch, EngineError};
 pub struct SplitConfig {
     /// Keys and values of one part of a copy, in bytes: a millisecond or two of both leaders' time.
     pub part_bytes: usize,
-    /// A new shard that takes nothing for so long is given up, and so is a merge for which the neighbour is not ready.
+    /// A split is abandoned if the new shard acknowledges nothing for this long, and a merge if the neighbour is not ready.
     pub patience: Duration,
     /// A shard that holds more, in bytes, is not merged.
     pub merge_bytes: usize,
-    /// So long after the cluster map changed every leader has measured its shard and said so: one that nobody spoke of is cold.
+    /// This long after a change of the cluster map, every leader has reported its load. A shard without a report is cold.
     pub measured_after: Duration,
 }
 
@@ -60,23 +62,23 @@ impl Default for SplitConfig {
     }
 }
 
-/// A part that is not confirmed within this time is sent again.
+/// A part that is not acknowledged within this time is resent.
 const RESEND: Duration = Duration::from_secs(1);
-/// What others must know is said so often, until it shows that they do.
+/// The interval at which a message to another shard is repeated, until its effect is visible.
 const REMIND: Duration = Duration::from_millis(100);
-/// How often a leader looks whether its shard has too much.
+/// How often a leader measures its shard's load.
 const MEASURE: Duration = Duration::from_secs(10);
-/// For so long it says nothing of that after a split was given up, which would fail again.
+/// It reports no load for this long after an abandoned split, which would fail again.
 const AFTER_FAILURE: Duration = Duration::from_secs(600);
-/// Changes that wait to be sent, in bytes. A shard that takes them more slowly than they come is sent another copy.
+/// The most bytes of unsent changes. If the new shard falls further behind, the copy starts again.
 const CHANGED_BYTES_MAX: usize = 64 << 20;
-/// At the first attempt requests wait for so long at most while the slots are given away. Each further one may take twice as long, up to
-/// 2^n times, for nodes that are far apart.
+/// The longest that the first handover attempt pauses requests. For distant nodes it doubles with each attempt, at most
+/// `PAUSES_DOUBLED` times.
 const PAUSE: Duration = Duration::from_millis(100);
 const PAUSES_DOUBLED: u32 = 4;
-/// Between two attempts requests do not wait for so many times as long.
+/// The time between two attempts, as a multiple of the pause.
 const PAUSES_APART: u32 = 20;
-/// So many attempts fail before the new shard is given up: the old one changes faster than it can follow.
+/// The split is abandoned after this many failed attempts: the old shard changes faster than the new one can follow.
 const TRIES_MAX: u32 = 8;
 
 const MALFORMED: Reply = Reply::error("ERR the records of a split or merge do not decode");
@@ -92,57 +94,57 @@ fn decode_records(records: Bytes) -> Option<Batch> {
     Batch::decode(&mut r).ok().filter(|_| r.finish().is_ok())
 }
 
-/// What a leader does about splits, and which slots its shard holds.
+/// A leader's state of splits and merges, and the slots that its shard owns.
 #[derive(Debug)]
 pub struct Split {
     config: SplitConfig,
-    /// They say what is too much.
+    /// The thresholds for a split.
     rules: Rules,
     rate: Rate,
-    /// As applied; `None` when that is what the cluster map says.
+    /// The slots in the applied state; `None` if the cluster map's apply.
     held: Option<SlotRange>,
-    /// It holds others than before.
-    regrouped: bool,
+    /// The slots have changed, and `handle_slot_change` has not run yet.
+    slots_changed: bool,
     giving: Option<Giving>,
     merge: Merge,
-    /// Copies begun in this reign.
+    /// Copies begun in this term.
     copies: u64,
-    /// What another shard is told when the proposal of this sequence is applied.
+    /// A message for another shard, to send when the proposal with this sequence is applied.
     owed: Option<(u64, ShardId, Handoff)>,
     remind_at: Mono,
     measure_at: Mono,
 }
 
-/// Slots on their way to another shard.
+/// A transfer of slots to another shard.
 #[derive(Debug)]
 struct Giving {
     to: ShardId,
     copying: Copying,
     /// The latest part.
     mark: Mark,
-    /// Until it is confirmed: the part, and when it is sent again.
+    /// The unacknowledged part, and when to resend it.
     sent: Option<(Control, Mono)>,
     heard_at: Mono,
-    /// How often requests had to wait in vain, and how often the copy was left behind.
+    /// Failed attempts: pauses that timed out, and copies that fell behind.
     tries: u32,
     pace: Pace,
 }
 
-/// Whether the shard is used meanwhile.
+/// The phase of a transfer of slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Pace {
-    /// It is. Requests may have to wait from this time on.
+    /// The shard serves requests. It may pause them from this time on.
     Used { pause_from: Mono },
-    /// Nothing is evaluated: what is on its way is applied, and the last changes leave.
+    /// Nothing is evaluated, while pending proposals are applied and the last changes are sent.
     Paused { until: Mono },
-    /// The last part was confirmed.
+    /// The last part was acknowledged.
     Complete { until: Mono },
-    /// The entry that gives the slots away is on its way.
+    /// The handover entry is proposed.
     Given,
 }
 
 impl Split {
-    /// Nothing is going on.
+    /// The state without a split or merge in progress.
     pub fn new(config: SplitConfig, rules: Rules, held: Option<SlotRange>) -> Split {
         let (remind_at, measure_at) = (Mono(0), Mono(0));
         let rate = Rate::default();
@@ -151,7 +153,7 @@ impl Split {
             rules,
             rate,
             held,
-            regrouped: false,
+            slots_changed: false,
             giving: None,
             merge: Merge::default(),
             copies: 0,
@@ -161,14 +163,14 @@ impl Split {
         }
     }
 
-    /// Whether nothing may be evaluated: slots are being given away, or what was evaluated before they were is still to be dropped.
+    /// Whether evaluation is paused: slots are being handed over, or evaluations from before a handover must still be dropped.
     pub fn pauses(&self) -> bool {
-        self.regrouped
+        self.slots_changed
             || self.merge.pauses()
             || self.giving.as_ref().is_some_and(|giving| !matches!(giving.pace, Pace::Used { .. }))
     }
 
-    /// Whether the shard has given all its slots away. What it has of them must stay as it is.
+    /// Whether the shard has handed over all its slots. Its records must not change any more.
     pub fn is_retired(&self) -> bool {
         self.held == Some(SlotRange::NONE)
     }
@@ -184,26 +186,26 @@ impl Split {
         (self.giving, self.owed, self.copies, self.rate) = (None, None, 0, Rate::default());
     }
 
-    /// These batches were applied; the shard holds these slots by now.
+    /// Records applied batches, and the slots that the shard owns after them.
     pub fn note(&mut self, batches: &[Batch], held: Option<SlotRange>) {
-        self.regrouped |= std::mem::replace(&mut self.held, held) != held;
+        self.slots_changed |= std::mem::replace(&mut self.held, held) != held;
         if let Some(giving) = &mut self.giving {
             giving.copying.note(batches);
         }
     }
 
-    /// An own proposal was applied: what is to be told now.
+    /// A proposal of this leader was applied. Returns the message that waited for it.
     pub fn applied(&mut self, sequence: u64) -> Option<(ShardId, Control)> {
         self.owed.take_if(|(owed, ..)| *owed == sequence).map(|(_, to, message)| (to, message.into()))
     }
 
-    /// An own proposal was refused. If it gave slots away, they stay for now.
+    /// A proposal of this leader was refused. If it was the handover, the slots stay until the next attempt.
     pub fn refused(&mut self, now: Mono) {
         self.merge.refused();
         self.giving.iter_mut().filter(|giving| giving.pace == Pace::Given).for_each(|giving| giving.go_on(now));
     }
 
-    /// The new shard has a part.
+    /// The new shard has acknowledged a part.
     fn confirmed(&mut self, mark: Mark, now: Mono) {
         let Some(giving) = self.giving.as_mut().filter(|giving| giving.mark.is_of(mark)) else { return };
         giving.heard_at = now;
@@ -230,7 +232,7 @@ impl Giving {
         PAUSE * (1 << self.tries.min(PAUSES_DOUBLED))
     }
 
-    /// The shard is used again, and given away later.
+    /// Resumes serving, and schedules another handover attempt.
     fn go_on(&mut self, now: Mono) {
         self.pace = Pace::Used { pause_from: now + self.pause() * PAUSES_APART };
         self.tries += 1;
@@ -238,9 +240,9 @@ impl Giving {
 }
 
 impl<R: Clone> Shard<R> {
-    /// Whether it is for this shard to carry out a request, by what it holds. Gives back those that are for another one, and refuses
-    /// those that were made without knowing that there is one.
-    pub(super) fn keep(&self, task: Task<R>, out: &mut Vec<StateOutput<R>>) -> Option<Task<R>> {
+    /// Returns the task if this shard owns its slots. Bounces a request for another shard, and refuses a request that
+    /// assumes an unsplit shard.
+    pub(super) fn admit_by_slots(&self, task: Task<R>, out: &mut Vec<StateOutput<R>>) -> Option<Task<R>> {
         let held = self.split.held;
         if held.is_none() && !self.handle.awaits_slots() {
             return Some(task);
@@ -256,8 +258,8 @@ impl<R: Clone> Shard<R> {
         None
     }
 
-    /// What comes back for a copy is heard also while nothing is evaluated. Whether it was that.
-    pub(super) fn hears_of_copy(&mut self, task: &Task<R>, now: Mono) -> bool {
+    /// Handles the acknowledgement of a part, even while evaluation is paused. Returns whether the task was one.
+    pub(super) fn handle_part_ack(&mut self, task: &Task<R>, now: Mono) -> bool {
         match &task.request.work {
             Work::Control(Control::Handoff(Handoff::Ack(mark))) if self.leads() => {
                 self.split.confirmed(*mark, now);
@@ -267,10 +269,9 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// The shard does not hold the slots any more that it held, or it holds some for the first time: whoever waits is asked again, here or
-    /// elsewhere.
-    pub(super) fn regroup(&mut self, now: Mono) {
-        if !std::mem::take(&mut self.split.regrouped) || self.reign.is_none() {
+    /// After the shard's slots have changed, requeues all waiting tasks, to be evaluated again or bounced.
+    pub(super) fn handle_slot_change(&mut self, now: Mono) {
+        if !std::mem::take(&mut self.split.slots_changed) || self.leader_state.is_none() {
             return;
         }
         (self.split.giving, self.split.rate, self.split.merge) = (None, Rate::default(), Merge::default());
@@ -279,8 +280,8 @@ impl<R: Clone> Shard<R> {
         self.watches.spoil();
     }
 
-    /// Whether time alone may give this replica something to do about its slots.
-    pub fn minds_slots(&self, now: Mono) -> bool {
+    /// Whether a tick may give this replica work on a split, a merge or a load report.
+    pub fn has_slot_work(&self, now: Mono) -> bool {
         let trades = |extent: Extent| {
             extent.child.is_some() || extent.merging.is_some() || extent.absorbs.is_some() || extent.recovered.is_some()
         };
@@ -293,8 +294,8 @@ impl<R: Clone> Shard<R> {
                 || trades(self.handle.extent()))
     }
 
-    /// A shard that begins empty needs nothing but a leader to be formed.
-    pub fn report_founded(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
+    /// Reports a shard that starts empty as formed, for which it needs only a leader.
+    pub fn report_formed(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
         let begins_empty = || self.handle.extent().forming && self.split.held.is_none() && !self.handle.awaits_slots();
         if self.leads() && now >= self.split.remind_at && begins_empty() {
             self.split.remind_at = now + REMIND;
@@ -302,7 +303,7 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// As the leader, does what the cluster map wants of this shard's slots.
+    /// As leader, takes the next steps to match this shard's slots to the cluster map.
     ///
     /// # Errors
     /// When the engine cannot read, as everywhere here.
@@ -313,7 +314,7 @@ impl<R: Clone> Shard<R> {
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) -> Step {
-        if !self.minds_slots(now) {
+        if !self.has_slot_work(now) {
             return Ok(());
         }
         let extent = self.handle.extent();
@@ -339,7 +340,7 @@ impl<R: Clone> Shard<R> {
         Ok(())
     }
 
-    /// Takes the next step of giving slots to another shard.
+    /// Takes the next step of transferring slots to another shard.
     fn give(
         &mut self,
         to: ShardId,
@@ -349,7 +350,7 @@ impl<R: Clone> Shard<R> {
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) -> Step {
-        let Some(LeaderState { term, .. }) = self.reign else { return Ok(()) };
+        let Some(LeaderState { term, .. }) = self.leader_state else { return Ok(()) };
         let before = self.split.giving.take().filter(|giving| giving.to == to);
         if split::is_withheld(&self.replica.read(), to)? {
             return Ok(());
@@ -380,7 +381,7 @@ impl<R: Clone> Shard<R> {
             {
                 self.log_alone(split::withhold(to), Vec::new(), wall, rng, out);
                 self.split.measure_at = now + AFTER_FAILURE;
-                // Until that is applied another copy may begin, of which nothing comes.
+                // Until that is applied another copy may begin, which has no effect.
                 return Ok(());
             }
             pace => {
@@ -398,7 +399,7 @@ impl<R: Clone> Shard<R> {
         Ok(())
     }
 
-    /// Sends what comes next of a copy, or lets requests wait when there is little left.
+    /// Sends the next part of a copy, or pauses requests when little is left.
     fn send_part(&mut self, giving: &mut Giving, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
         let part_bytes = self.split.config.part_bytes;
         let is_nearly_complete = giving.copying.is_through() && giving.copying.changed_bytes() <= part_bytes;
@@ -407,7 +408,7 @@ impl<R: Clone> Shard<R> {
         {
             if now >= pause_from && !self.draining {
                 giving.pace = Pace::Paused { until: now + giving.pause() };
-                // What was evaluated is to be applied first.
+                // Evaluated writes must be applied first.
                 return Ok(());
             }
             if giving.copying.changed_bytes() == 0 {
@@ -434,11 +435,11 @@ impl<R: Clone> Shard<R> {
         Ok(())
     }
 
-    /// This replica leads, and is told something about a split or a merge. The answer, if it is that.
+    /// As leader, handles a message about a split or a merge. Returns `None` for any other task.
     ///
     /// # Errors
     /// As `pursue_split`.
-    pub(super) fn hear_of_split(
+    pub(super) fn handle_handoff(
         &mut self,
         task: &Task<R>,
         now: Mono,
@@ -452,12 +453,16 @@ impl<R: Clone> Shard<R> {
                 let middle = self.middle()?.map(|slot| Reply::Integer(slot.into()));
                 return Ok(Some(middle.unwrap_or_else(|| Reply::error("ERR the shard holds a single slot"))));
             }
-            Handoff::Ready { number } => self.hear_ready(number, now, out)?,
+            Handoff::Ready { number } => self.handle_merge_ready(number, now, out)?,
             Handoff::Merge(payload) => {
                 let Some(records) = decode_records(payload.records) else { return Ok(Some(MALFORMED)) };
-                self.hear_merge_payload(Inheritance { number: payload.number, stamp_ms: payload.stamp_ms, records })?;
+                self.handle_merge_payload(DecodedPayload {
+                    number: payload.number,
+                    stamp_ms: payload.stamp_ms,
+                    records,
+                })?;
             }
-            // Of what is on its way nobody knows yet what becomes of it: the message is said again.
+            // The outcome of pending proposals is unknown, so ignore the message: its sender repeats it.
             _ if !self.pending.is_empty() || !self.handle.awaits_slots() => {}
             Handoff::Part { from, mark, is_last, records } => {
                 let Some(batch) = decode_records(records) else { return Ok(Some(MALFORMED)) };
@@ -465,12 +470,12 @@ impl<R: Clone> Shard<R> {
             }
             Handoff::Open { last, slots, stamp_ms } => {
                 let taken = split::taken(&self.replica.read())?;
-                // All that was given away is here, unless it was lost with a majority, and an operator has accepted that.
+                // The copy must be complete, unless it was lost with a majority and an operator has accepted the loss.
                 if taken != Some(Taken { mark: last, is_last: true }) && self.handle.extent().recovered.is_none() {
                     return Ok(Some(Reply::OK));
                 }
                 let batch = split::open(&self.replica.read(), slots)?;
-                // What expired there stays expired.
+                // Keys that expired in the old shard stay expired.
                 self.handle.time.advance_ms(wall, stamp_ms);
                 self.log_alone(batch, Vec::new(), wall, rng, out);
             }
@@ -499,7 +504,7 @@ impl<R: Clone> Shard<R> {
             Some(before) if before.is_of(mark) && before.part + 1 == mark.part => (split::take(part, taken), mark),
             Some(before) if before > mark => return Ok(()),
             _ if mark.part != 1 => return Ok(()),
-            // Another copy: what came of the one before is forgotten first.
+            // A new copy: delete the records of the previous one first.
             _ => match split::clear(&self.replica.read())? {
                 Some(step) => (step, Mark { part: 0, ..mark }),
                 None => (split::take(part, taken), mark),
@@ -510,17 +515,17 @@ impl<R: Clone> Shard<R> {
         Ok(())
     }
 
-    /// Says what follows from this shard's state, to those whose part it is.
+    /// Repeats the messages that this shard's state implies, to the system shard and the new shard.
     fn remind(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
         let extent = self.handle.extent();
-        let mut order = |order: AdminCommand| out.push(StateOutput::Tell(ShardId::SYSTEM, order.into()));
+        let mut send = |command: AdminCommand| out.push(StateOutput::Tell(ShardId::SYSTEM, command.into()));
         if extent.forming && self.split.held.is_some() {
-            order(AdminCommand::Formed { shard: self.handle.id.0 });
+            send(AdminCommand::Formed { shard: self.handle.id.0 });
         }
         if let Some((to, _)) = extent.child
             && split::is_withheld(&self.replica.read(), to)?
         {
-            order(AdminCommand::Abandon { shard: to.0 });
+            send(AdminCommand::Abandon { shard: to.0 });
         }
         if self.split.held.is_none() {
             return Ok(());

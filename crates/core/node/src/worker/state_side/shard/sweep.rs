@@ -1,4 +1,4 @@
-//! What a leader deletes without being asked: keys that have expired, and the records of large keys that are gone.
+//! A leader's background deletion of expired keys, and of the records of deleted large keys.
 
 use super::{IN_FLIGHT_MAX, Shard};
 use command::SessionId;
@@ -20,13 +20,13 @@ impl<R: Clone> Shard<R> {
         !self.handle.is_restoring() && (!is_swept || self.swept_with != self.sweep_settings())
     }
 
-    /// What gives an unchanged shard work when it changes: having a storage quota, and the privacy policy.
+    /// The settings whose change gives an unchanged shard work: whether it has a storage quota, and the privacy policy.
     fn sweep_settings(&self) -> (bool, u64) {
         (self.handle.storage_quota.limit().is_some(), self.handle.privacy_version())
     }
 
-    /// Deletes what has expired and what was left behind, in bounded steps, when this replica leads and is not busy.
-    /// Returns whether more is due.
+    /// Deletes a bounded amount of expired keys and garbage, if this replica leads and is not busy. Returns whether
+    /// more is due.
     pub fn sweep(&mut self, wall: WallMs, rng: &mut Rng) -> Result<bool, EngineError> {
         if !self.evaluates()
             || self.pending.len() >= IN_FLIGHT_MAX

@@ -1,5 +1,5 @@
-//! Work that may take long or wait for the disk runs only while its shard is offloaded (`state_side::loan`). Until then it waits, and so
-//! does what has to come after it.
+//! Work that may take long or wait for the disk runs only while its shard is offloaded (`state_side::offload`). Until
+//! then it stays queued, and so do the tasks after it.
 
 use super::{CheckConfig, Shard, Step};
 use crate::io::{StateOutput, Task};
@@ -9,8 +9,8 @@ use consensus::Entry;
 use std::time::Duration;
 use stdx::{Mono, Rng, WallMs};
 
-/// No further task is begun after so long: what was evaluated is to be proposed, and what was committed to be applied.
-const TURN: Duration = Duration::from_millis(2);
+/// No further task begins after this long, so that evaluated writes get proposed and committed entries applied.
+const TIME_SLICE: Duration = Duration::from_millis(2);
 
 /// Background work that is due, and may wait for the disk.
 #[derive(Default)]
@@ -30,42 +30,42 @@ impl Deferred {
 }
 
 impl<R: Clone> Shard<R> {
-    /// Whether it evaluates this task where it is at the moment.
+    /// Whether it can evaluate this task on its current thread.
     pub(super) fn takes(&self, task: &Task<R>) -> bool {
-        self.evaluates() && (self.is_lent || !self.needs_turn(task))
+        self.evaluates() && (self.is_offloaded || !self.needs_offload(task))
     }
 
-    fn needs_turn(&self, task: &Task<R>) -> bool {
+    fn needs_offload(&self, task: &Task<R>) -> bool {
         let work = &task.request.work;
         (work.may_take_long() || task.must_wait() || self.coldness.expects_waits(work))
             && !self.waiting.is_parked(task.request.session)
     }
 
-    /// Whether background work has to wait for a turn.
+    /// Whether background work must wait until the shard is offloaded.
     pub fn defers_background(&self) -> bool {
-        self.coldness.has_cold_data() && !self.is_lent
+        self.coldness.has_cold_data() && !self.is_offloaded
     }
 
-    /// Whether all that its next task waits for is another thread.
-    pub(super) fn has_task_for_turn(&self) -> bool {
+    /// Whether its next task waits only for the shard to be offloaded.
+    pub(super) fn has_task_to_offload(&self) -> bool {
         self.waiting.front().is_some_and(|task| self.evaluates() && !self.takes(task))
     }
 
     /// Whether it has work for another thread.
-    pub fn wants_turn(&self) -> bool {
-        self.has_task_for_turn() || !self.deferred.is_empty()
+    pub fn wants_offload(&self) -> bool {
+        self.has_task_to_offload() || !self.deferred.is_empty()
     }
 
-    /// Whether its next task is long by nature. Otherwise a turn is only for waiting for the disk.
+    /// Whether its next task is long by nature. Otherwise an offload is only for waiting for the disk.
     pub fn has_long_task(&self) -> bool {
-        self.has_task_for_turn() && self.waiting.front().is_some_and(|task| task.request.work.may_take_long())
+        self.has_task_to_offload() && self.waiting.front().is_some_and(|task| task.request.work.may_take_long())
     }
 
-    /// Does the background work that was deferred, evaluates what waits, and adds the times of long tasks to `timed`.
+    /// Runs deferred background work, evaluates queued tasks, and adds the times of long tasks to `timed`.
     ///
     /// # Errors
     /// When the engine fails.
-    pub fn take_turn(
+    pub fn run_offloaded(
         &mut self,
         clock: impl FnMut() -> (Mono, WallMs),
         rng: &mut Rng,
@@ -73,13 +73,13 @@ impl<R: Clone> Shard<R> {
         timed: &mut Vec<Execution>,
     ) -> Step {
         let takes_long_tasks = self.has_long_task();
-        self.is_lent = true;
-        let step = self.run_turn(takes_long_tasks, clock, rng, out, timed);
-        self.is_lent = false;
+        self.is_offloaded = true;
+        let step = self.run_time_slice(takes_long_tasks, clock, rng, out, timed);
+        self.is_offloaded = false;
         step
     }
 
-    fn run_turn(
+    fn run_time_slice(
         &mut self,
         takes_long_tasks: bool,
         mut clock: impl FnMut() -> (Mono, WallMs),
@@ -97,7 +97,7 @@ impl<R: Clone> Shard<R> {
             }
             (now, wall) = clock();
         }
-        let end = now + TURN;
+        let end = now + TIME_SLICE;
         while now < end
             && self.evaluates()
             && self.waiting.front().is_some_and(|task| takes_long_tasks || !task.request.work.may_take_long())
@@ -128,7 +128,7 @@ impl<R: Clone> Shard<R> {
         if sweep && self.leads() && self.may_sweep(wall) {
             self.sweep_data(now, wall, rng, out)?;
         }
-        checksum.map_or(Ok(()), |config| self.sum_up(&config, true, now, out).map(drop))
+        checksum.map_or(Ok(()), |config| self.step_checksum(&config, true, now, out).map(drop))
     }
 
     /// One step of expiry and background deletion. If more is due, the next step need not wait for its interval.

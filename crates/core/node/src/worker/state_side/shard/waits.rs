@@ -1,4 +1,4 @@
-//! Commands that wait: into the waiting room, asked again when their keys were touched, and out of it in every other way.
+//! Blocking commands: how they enter the wait queue, are evaluated again when their keys are touched, and leave it.
 
 use super::{Shard, Step};
 use crate::io::{StateOutput, Task};
@@ -12,11 +12,11 @@ use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, WallMs};
 use storage::EngineError;
 
-/// The error when the waiting room is full.
-const ROOM_FULL: &str = "BUSY too many clients wait on this shard; nothing was written, back off and retry";
+/// The error when the wait queue is full.
+const WAIT_QUEUE_FULL: &str = "BUSY too many clients wait on this shard; nothing was written, back off and retry";
 
 impl<R: Clone> Shard<R> {
-    /// Answers a task that was evaluated, or lets it wait for what it did not find.
+    /// Answers an evaluated task, or blocks it if it found nothing.
     pub(super) fn conclude(
         &mut self,
         order: u64,
@@ -25,12 +25,12 @@ impl<R: Clone> Shard<R> {
         now: Mono,
         out: &mut Vec<StateOutput<R>>,
     ) {
-        let (Some(wait), Some(patience)) = (evaluated.wait.take(), &task.patience) else {
+        let (Some(wait), Some(blocking)) = (evaluated.wait.take(), &task.patience) else {
             return self.answer(order, task, evaluated, now, out);
         };
-        let until = wait.timeout.and_then(|timeout| end(patience.since, timeout));
+        let until = wait.timeout.and_then(|timeout| end(blocking.since, timeout));
         if until.is_some_and(|until| until <= now) {
-            // Redis says so whatever the command is.
+            // Redis sends this reply at a timeout, for every command.
             evaluated.reply = Reply::NullArray;
             return self.answer(order, task, evaluated, now, out);
         }
@@ -39,11 +39,11 @@ impl<R: Clone> Shard<R> {
             let fault = self.ended_by_drain(&task);
             out.push(StateOutput::Reply(task.to, Err(fault)));
         } else {
-            self.enter_room(order, task, *wait, until, out);
+            self.enter_wait_queue(order, task, *wait, until, out);
         }
     }
 
-    fn enter_room(
+    fn enter_wait_queue(
         &mut self,
         order: u64,
         mut task: Task<R>,
@@ -51,8 +51,8 @@ impl<R: Clone> Shard<R> {
         until: Option<Mono>,
         out: &mut Vec<StateOutput<R>>,
     ) {
-        // One that its node gave up without our hearing of it.
-        if let Some(forgotten) = self.room.remove_session(task.request.session) {
+        // An earlier wait of the session, whose cancellation never arrived.
+        if let Some(forgotten) = self.wait_queue.remove_session(task.request.session) {
             out.push(StateOutput::Reply(forgotten.to, Err(Fault::Unblocked)));
         }
         let again = wait.again.take();
@@ -62,28 +62,28 @@ impl<R: Clone> Shard<R> {
         if task.request.session.node != self.node || task.request.forwarding.is_some() {
             out.push(StateOutput::Waits(task.to.clone(), again));
         }
-        if let Err(task) = self.room.enter(order, task, wait, until) {
-            out.push(StateOutput::Reply(task.to, Ok(Reply::error(ROOM_FULL))));
+        if let Err(task) = self.wait_queue.enter(order, task, wait, until) {
+            out.push(StateOutput::Reply(task.to, Ok(Reply::error(WAIT_QUEUE_FULL))));
         }
     }
 
-    /// Asks those again who wait for keys that were touched, until nothing more follows from that.
+    /// Evaluates the blocked commands of touched keys again, until no touched key is left.
     pub(super) fn serve(&mut self, now: Mono, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
-        while let Some((db, key)) = self.room.awaited.next_touched() {
+        while let Some((db, key)) = self.wait_queue.awaited.next_touched() {
             let mut after = 0;
             loop {
                 let found = self.kind_of(db, &key, wall, rng)?;
-                let Some(ticket) = self.room.next(db, &key, after, found) else { break };
+                let Some(ticket) = self.wait_queue.next(db, &key, after, found) else { break };
                 after = ticket;
-                self.ask_again(ticket, now, wall, rng, out)?;
+                self.reevaluate(ticket, now, wall, rng, out)?;
             }
         }
         Ok(())
     }
 
-    /// Whether something is due for those who wait: they are asked again when the round ends.
+    /// Whether an item has become due for a blocked command, which is then evaluated again at the end of the round.
     pub fn wake_due(&mut self, wall: WallMs) -> bool {
-        self.room.next_due_ms().is_some() && self.room.wake_due(self.time_ms(wall))
+        self.wait_queue.next_due_ms().is_some() && self.wait_queue.wake_due(self.time_ms(wall))
     }
 
     fn kind_of(&mut self, db: u16, key: &Bytes, wall: WallMs, rng: &mut Rng) -> Result<Option<Type>, EngineError> {
@@ -93,7 +93,7 @@ impl<R: Clone> Shard<R> {
         found
     }
 
-    fn ask_again(
+    fn reevaluate(
         &mut self,
         ticket: u64,
         now: Mono,
@@ -101,41 +101,41 @@ impl<R: Clone> Shard<R> {
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) -> Step {
-        let Some(waiting) = self.room.lift(ticket) else { return Ok(()) };
+        let Some(waiting) = self.wait_queue.lift(ticket) else { return Ok(()) };
         if let Some(how) = waiting.task.ended() {
-            let task = self.room.leave(ticket, waiting);
+            let task = self.wait_queue.leave(ticket, waiting);
             out.push(StateOutput::Reply(task.to, how.answer()));
             return Ok(());
         }
         if self.stored.as_ref().is_some_and(|stored| stored.is_fenced(&waiting.task.request)) {
-            let task = self.room.leave(ticket, waiting);
+            let task = self.wait_queue.leave(ticket, waiting);
             out.push(StateOutput::Bounce(task, self.leader));
             return Ok(());
         }
         let env = self.env(waiting.task.request.db, waiting.task.request.resp, wall);
-        let touched = self.room.awaited.touched();
+        let touched = self.wait_queue.awaited.touched();
         let evaluated = match self.run(&waiting.task, env, rng) {
             Ok(evaluated) => evaluated,
             Err(error) => {
-                self.room.put_back(ticket, waiting, None);
+                self.wait_queue.put_back(ticket, waiting, None);
                 return Err(error);
             }
         };
         if let Some(wait) = &evaluated.wait {
-            // It may have noted that it asked, which nobody waits for: two of them would wake each other for ever.
-            self.room.awaited.forget_touched(touched);
+            // The attempt may have recorded itself in the key. That must wake no other wait, or two would wake each other for ever.
+            self.wait_queue.awaited.forget_touched(touched);
             self.drop_empty_builder();
-            self.room.put_back(ticket, waiting, wait.due_ms);
+            self.wait_queue.put_back(ticket, waiting, wait.due_ms);
             return Ok(());
         }
-        let mut task = self.room.leave(ticket, waiting);
+        let mut task = self.wait_queue.leave(ticket, waiting);
         task.renew(now);
         self.answer(ticket, task, evaluated, now, out);
         self.seal_if_large(wall, rng, out);
         Ok(())
     }
 
-    /// Answers those whose time is up: their commands are evaluated once more, so that the answer is true when it is given.
+    /// Ends the waits that have timed out. Their commands are evaluated once more, so that the reply is true when it is sent.
     pub fn end_due_waits(
         &mut self,
         now: Mono,
@@ -144,7 +144,7 @@ impl<R: Clone> Shard<R> {
         out: &mut Vec<StateOutput<R>>,
     ) -> Result<bool, EngineError> {
         let mut any = false;
-        while let Some(mut task) = self.room.remove_due(now) {
+        while let Some(mut task) = self.wait_queue.remove_due(now) {
             any = true;
             task.renew(now);
             self.task(task, now, wall, rng, out)?;
@@ -152,26 +152,26 @@ impl<R: Clone> Shard<R> {
         Ok(any)
     }
 
-    /// A wait is ended from outside.
+    /// Ends a wait on request.
     pub fn unblock(&mut self, session: SessionId, number: u64, how: Unblock, out: &mut Vec<StateOutput<R>>) {
         // A resend may have a stored reply. If it comes to wait, its sender unblocks it again.
         let queued = || self.waiting.take(|task| task.is_wait(session, number) && !task.request.is_resend()).pop();
-        let task = self.room.remove_wait(session, number).or_else(queued);
+        let task = self.wait_queue.remove_wait(session, number).or_else(queued);
         if let Some(task) = task {
             out.push(StateOutput::Reply(task.to, how.answer()));
             return;
         }
-        // It was evaluated and is being answered, unless what it found is lost with the proposal.
+        // It may be evaluated already. The mark takes effect only if its proposal is lost.
         self.end_evaluated(how, |task| task.is_wait(session, number));
     }
 
-    /// Nobody at this node is told anything any more.
+    /// A node is unreachable: drops the watches of its clients and ends their waits.
     pub fn peer_lost(&mut self, node: NodeId, out: &mut Vec<StateOutput<R>>) {
         self.watches.forget_node(node);
         let is_theirs = |task: &Task<R>| task.request.session.node == node && task.patience.is_some();
         self.end_evaluated(Unblock::Gone, is_theirs);
         self.waiting.iter().filter(|task| is_theirs(task)).for_each(|task| end_wait(task, Unblock::Gone));
-        let gone = self.room.remove_node(node);
+        let gone = self.wait_queue.remove_node(node);
         out.extend(gone.into_iter().map(|task| StateOutput::Reply(task.to, Err(Fault::Unblocked))));
     }
 
@@ -182,30 +182,30 @@ impl<R: Clone> Shard<R> {
         evaluated.filter(|task| which(task)).for_each(|task| end_wait(task, how));
     }
 
-    /// The node ends: nothing waits here any more.
+    /// The node is shutting down: ends all waits.
     pub fn drain(&mut self, out: &mut Vec<StateOutput<R>>) -> Step {
         self.draining = true;
         self.end_tails(|_| true, out)?;
-        for (_, task) in self.room.clear() {
+        for (_, task) in self.wait_queue.clear() {
             let fault = self.ended_by_drain(&task);
             out.push(StateOutput::Reply(task.to, Err(fault)));
         }
         Ok(())
     }
 
-    /// Other nodes dispatch again what this one gives back.
+    /// Other nodes dispatch a request again after `ShuttingDown`.
     fn ended_by_drain(&self, task: &Task<R>) -> Fault {
         if task.request.session.node == self.node { Fault::Unblocked } else { Fault::ShuttingDown }
     }
 }
 
 fn end_wait<R>(task: &Task<R>, how: Unblock) {
-    if let Some(patience) = &task.patience {
-        patience.ended.set(how);
+    if let Some(blocking) = &task.patience {
+        blocking.ended.set(how);
     }
 }
 
-/// When a wait ends; `None` beyond what the clock can say.
+/// When a wait ends; `None` if that overflows the clock.
 fn end(since: Mono, timeout: Duration) -> Option<Mono> {
     u64::try_from(timeout.as_nanos()).ok().and_then(|ns| since.0.checked_add(ns)).map(Mono)
 }

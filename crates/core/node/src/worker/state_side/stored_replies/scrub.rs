@@ -1,4 +1,4 @@
-//! Removing the data in stored replies, for an erasure. That a request ran stays recorded, so none runs twice.
+//! Removes the data in stored replies, for an erasure. That a request ran stays recorded, so none runs twice.
 
 use super::{Record, Replies, StoredReplies};
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use state::records::replies::{StoredReply, Value};
 use stdx::Mono;
 use storage::{EngineError, View};
 
-/// What one call of [`StoredReplies::scrub`] did.
+/// The result of one call of [`StoredReplies::scrub`].
 #[derive(PartialEq, Eq, Debug)]
 pub struct Scrubbed {
     /// An entry must be sealed before anything else is evaluated.
@@ -17,7 +17,8 @@ pub struct Scrubbed {
 }
 
 impl StoredReplies {
-    /// Forgets the replies that a later write would store. As after an oversized reply, their resends get an error and have no effect.
+    /// Drops the replies that a later write would store. As after an oversized reply, their resends get an error and
+    /// have no effect.
     pub fn drop_deferred(&mut self) {
         for replies in self.senders.values_mut() {
             replies.deferred.clear();
@@ -25,8 +26,8 @@ impl StoredReplies {
         }
     }
 
-    /// Of the records written up to `since`, deletes those that are acknowledged, and empties the others once their senders resend no more.
-    /// `view` includes what is proposed, and no reply may be unwritten.
+    /// Of the records written up to `since`, deletes the acknowledged ones, and empties the others once their resend
+    /// window has ended. `view` includes pending proposals, and no reply may be unwritten.
     pub fn scrub(&mut self, view: &dyn View, since: Mono, now: Mono) -> Result<Scrubbed, EngineError> {
         let (since, mut scrubbed) = (since.max(self.loaded_at), Scrubbed { has_changes: false, is_complete: true });
         for replies in self.senders.values_mut() {

@@ -1,4 +1,4 @@
-//! What takes long about snapshots: reading them from the engine, writing them there, and taking them over.
+//! The slow parts of a snapshot transfer: reading from the engine, writing to it, and installing.
 
 use bytes::Bytes;
 use cluster::{SnapshotChunk, SnapshotId};
@@ -12,8 +12,8 @@ use storage::{EngineError, Install, ReplicaSnapshot};
 /// Keys and values in order.
 pub(super) type Pairs = Vec<(Bytes, Bytes)>;
 
-/// Work for a thread that keeps no client waiting. It may be carried out at any time: what it leads to is decided when
-/// `StateInput::Copied` brings the result.
+/// Work for a background thread. It may run at any time: its consequences are decided when `StateInput::Copied` brings
+/// the result.
 pub struct CopyTask {
     pub(super) shard: ShardId,
     /// The other end of the transfer.
@@ -23,15 +23,15 @@ pub struct CopyTask {
 }
 
 pub(super) enum Work {
-    /// Read what follows a key.
+    /// Read the chunk after a key.
     Read { snapshot: Arc<ReplicaSnapshot>, after: Option<Bytes>, max_bytes: usize },
-    /// Write what has arrived.
+    /// Write the received chunks.
     Write { install: Install, chunks: Vec<Pairs> },
-    /// The same with the end of the snapshot, which then takes the place of the replica's state, and of its directory.
+    /// Write the last chunks, then replace the replica's state and directory.
     Install { install: Install, chunks: Vec<Pairs>, directory: Arc<Directory> },
 }
 
-/// What became of a `CopyTask`.
+/// The result of a `CopyTask`.
 pub struct Copied {
     pub(super) shard: ShardId,
     pub(super) peer: NodeId,
@@ -46,7 +46,7 @@ pub(super) enum Outcome {
 }
 
 impl CopyTask {
-    /// Carries it out, which may wait for the disk.
+    /// Runs the task, which may wait for the disk.
     #[must_use]
     pub fn run(self) -> Copied {
         let CopyTask { shard, peer, id, work } = self;

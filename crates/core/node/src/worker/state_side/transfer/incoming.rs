@@ -15,27 +15,27 @@ pub(super) struct Incoming {
     pub(super) id: SnapshotId,
     pub(super) from: NodeId,
     pub(super) message: Message,
-    /// What the snapshot was taken at.
+    /// The position at which the snapshot was taken.
     pub(super) applied: Applied,
     /// The last key that arrived.
     pub(super) after: Option<Bytes>,
     /// Whether the end has arrived.
     pub(super) is_complete: bool,
-    /// Whether the snapshot is taking the place of the replica's state.
+    /// Whether the snapshot is replacing the replica's state.
     pub(super) is_installing: bool,
-    /// When what was written last was told to the sender; `None` if it does not know yet.
+    /// When the last written key was reported to the sender; `None` if a report is due.
     pub(super) asked_at: Option<Mono>,
-    /// When something arrived or was written.
+    /// When a chunk last arrived or was written.
     pub(super) heard_at: Mono,
-    /// When it was first asked for.
+    /// When the first fetch was sent.
     begun_at: Option<Mono>,
-    /// What readers find beside the replica.
+    /// The replica's directory, which is replaced with its state.
     directory: Arc<Directory>,
-    /// Elsewhere while something is written.
+    /// `None` while a `CopyTask` writes.
     install: Option<Install>,
-    /// What arrived since.
+    /// Received chunks that wait to be written.
     chunks: Vec<Pairs>,
-    /// What overtook something, by the key that it follows.
+    /// Chunks that arrived out of order, by the key that they follow.
     early: BTreeMap<Bytes, SnapshotChunk>,
 }
 
@@ -66,8 +66,8 @@ impl Incoming {
         }
     }
 
-    /// Takes the chunk that follows `after` if it is the next one, and with it what follows and came before it; the others wait, so many at
-    /// most. Returns the size of what was taken, and of an empty end as well one byte.
+    /// Accepts the chunk after `after` if it is the next one, with any buffered chunks that follow it. Otherwise
+    /// buffers it, up to `early_max` chunks. Returns the accepted bytes, counting an empty last chunk as one.
     pub(super) fn arrived(
         &mut self,
         after: Option<&Bytes>,
@@ -76,7 +76,7 @@ impl Incoming {
         now: Mono,
     ) -> usize {
         if self.after.as_ref() != after {
-            // Otherwise it came twice.
+            // Otherwise it is a duplicate.
             if let Some(after) = after.filter(|after| Some(*after) > self.after.as_ref())
                 && self.early.len() < early_max
             {
@@ -102,7 +102,7 @@ impl Incoming {
         bytes
     }
 
-    /// Has written what has arrived; with the end of it the snapshot is taken over.
+    /// The task that writes the received chunks, and installs the snapshot after the last.
     pub(super) fn write_on(&mut self, shard: ShardId) -> Option<CopyTask> {
         if self.chunks.is_empty() {
             return None;
@@ -127,7 +127,7 @@ impl Incoming {
         self.install.is_none()
     }
 
-    /// What to tell the sender, if it has not been told: the last key that was written.
+    /// The last written key, if the sender has not been told it yet.
     pub(super) fn ask(&mut self, now: Mono) -> Option<Option<Bytes>> {
         let written = self.install.as_ref()?.last_key().cloned();
         if self.asked_at.is_some() || self.is_complete {
@@ -138,14 +138,14 @@ impl Incoming {
         Some(written)
     }
 
-    /// Whether what was asked for does not come.
+    /// Whether the requested chunks are overdue.
     pub(super) fn misses(&self, retry: Duration, now: Mono) -> bool {
         let is_late = self.asked_at.is_some_and(|at| now.since(at.max(self.heard_at)) > retry);
         is_late && !self.is_writing() && !self.is_complete
     }
 
-    /// Whether it is one of those that are being received.
-    pub(super) fn has_turn(&self, patience: Duration, now: Mono) -> bool {
-        self.begun_at.is_some_and(|at| self.is_writing() || now.since(at.max(self.heard_at)) <= patience)
+    /// Whether it counts towards `INCOMING_MAX`.
+    pub(super) fn is_active(&self, timeout: Duration, now: Mono) -> bool {
+        self.begun_at.is_some_and(|at| self.is_writing() || now.since(at.max(self.heard_at)) <= timeout)
     }
 }

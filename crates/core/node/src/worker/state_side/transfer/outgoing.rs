@@ -9,7 +9,7 @@ use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId};
 use storage::ReplicaSnapshot;
 
-/// Bytes under way that a receiver may ask for, whatever it says: they wait in this node's memory.
+/// The largest window, whatever a receiver requests: chunks in flight occupy this node's memory.
 const WINDOW_BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct Outgoing {
@@ -19,11 +19,11 @@ pub(super) struct Outgoing {
     pub(super) meta: SnapshotMeta,
     pub(super) used_at: Mono,
     pub(super) taken_up: bool,
-    /// The last key that was sent; the next chunk begins behind it.
+    /// The last key that was sent; the next chunk begins after it.
     after: Option<Bytes>,
-    /// The chunks that were sent and not confirmed, by their last keys and sizes.
+    /// The unacknowledged chunks: last key and size.
     under_way: VecDeque<(Bytes, usize)>,
-    /// Bytes that may be under way.
+    /// Bytes that may be in flight.
     window: usize,
     is_reading: bool,
     /// Whether everything was sent.
@@ -53,12 +53,12 @@ impl Outgoing {
         }
     }
 
-    /// The receiver has written everything up to a key, and takes so many bytes behind it.
+    /// The receiver has written all pairs up to a key, and accepts `window` bytes after it.
     pub(super) fn wanted(&mut self, written: Option<Bytes>, window: usize) {
         self.window = window.min(WINDOW_BYTES_MAX);
         match self.under_way.iter().position(|(key, _)| Some(key) == written.as_ref()) {
             Some(at) => drop(self.under_way.drain(..=at)),
-            // It begins, or asks again because something got lost.
+            // The first fetch, or a retry after a loss.
             None => {
                 self.under_way.clear();
                 self.after = written;
@@ -67,12 +67,12 @@ impl Outgoing {
         }
     }
 
-    /// Bytes that were sent and not confirmed.
+    /// Bytes that were sent and not acknowledged.
     pub(super) fn bytes_under_way(&self) -> usize {
         self.under_way.iter().map(|(_, bytes)| bytes).sum()
     }
 
-    /// Has the next chunk read, if the receiver takes it.
+    /// The task that reads the next chunk, if it fits the window.
     pub(super) fn read_on(&mut self, id: SnapshotId, chunk_bytes: usize) -> Option<CopyTask> {
         let max_bytes = chunk_bytes.min(self.window);
         let under_way = self.bytes_under_way();
@@ -85,7 +85,7 @@ impl Outgoing {
         Some(CopyTask { shard: self.shard, peer: self.to, id, work })
     }
 
-    /// What follows a key was read. Returns whether it is to be sent: not if the receiver went back meanwhile.
+    /// A chunk was read. Returns whether to send it: not if the receiver has gone back meanwhile.
     pub(super) fn was_read(&mut self, after: Option<&Bytes>, chunk: &SnapshotChunk) -> bool {
         self.is_reading = false;
         if self.after.as_ref() != after {
@@ -100,7 +100,7 @@ impl Outgoing {
         true
     }
 
-    /// It will be offered again, as soon as one that got lost.
+    /// A read failed. The snapshot is offered again after the same timeout as a lost offer.
     pub(super) fn was_not_read(&mut self) {
         (self.is_reading, self.taken_up) = (false, false);
     }

@@ -35,7 +35,7 @@ fn end(id: u64, config: TransferConfig) -> End {
     End { id: NodeId(id), transfers: Transfers::new(NodeId(id), config, id * 1_000), replica, held: 0 }
 }
 
-/// What came of a transfer between two nodes.
+/// The result of a transfer between two nodes.
 struct Story {
     /// From node 1 to node 2.
     ends: [End; 2],
@@ -46,7 +46,7 @@ struct Story {
     installed: bool,
 }
 
-/// What befalls messages with pairs.
+/// How the link treats chunks.
 #[derive(Clone, Copy, PartialEq)]
 enum Link {
     Good,
@@ -127,7 +127,7 @@ impl End {
 }
 
 impl Story {
-    fn assert_whole(&self) {
+    fn assert_intact(&self) {
         assert!(self.installed, "{:?}", self.took);
         let [sender, receiver] = self.ends.each_ref().map(|end| end.replica.snapshot().unwrap().checksum().unwrap());
         assert_eq!(sender, receiver);
@@ -138,7 +138,7 @@ impl Story {
 #[test]
 fn several_chunks_are_under_way_and_no_more_than_the_window() {
     let story = story(CONFIG, Link::Good);
-    story.assert_whole();
+    story.assert_intact();
     let chunks = KEYS * (VALUE_BYTES + 5) / CONFIG.chunk_bytes as usize;
     assert!(story.took < STEP * 2 * chunks as u32, "{:?} for {chunks} chunks", story.took);
     assert!(story.under_way_max > 2 * CONFIG.chunk_bytes as usize);
@@ -147,13 +147,13 @@ fn several_chunks_are_under_way_and_no_more_than_the_window() {
 
 #[test]
 fn what_gets_lost_is_sent_again() {
-    story(CONFIG, Link::Lossy).assert_whole();
+    story(CONFIG, Link::Lossy).assert_intact();
 }
 
 #[test]
 fn what_overtakes_is_not_sent_again() {
     let story = story(CONFIG, Link::Uneven);
-    story.assert_whole();
+    story.assert_intact();
     assert!(story.took < CONFIG.retry * 3, "{:?}", story.took);
 }
 
@@ -161,7 +161,7 @@ fn what_overtakes_is_not_sent_again() {
 #[test]
 fn a_receiver_that_takes_one_chunk_gets_one() {
     let story = story(TransferConfig { window_chunks: 1, ..CONFIG }, Link::Good);
-    story.assert_whole();
+    story.assert_intact();
     assert!(story.under_way_max <= CONFIG.chunk_bytes as usize);
 }
 
@@ -169,7 +169,7 @@ fn a_receiver_that_takes_one_chunk_gets_one() {
 fn a_receiver_keeps_to_its_rate() {
     let bytes_per_second = 10_000;
     let story = story(TransferConfig { bytes_per_second, ..CONFIG }, Link::Good);
-    story.assert_whole();
+    story.assert_intact();
     let bytes = KEYS * (VALUE_BYTES + 5);
     assert!(story.took > Duration::from_secs(bytes as u64 / bytes_per_second) * 9 / 10, "{:?}", story.took);
 }
@@ -187,13 +187,13 @@ fn a_worker_receives_a_few_snapshots_at_a_time() {
         receiver.transfers.offered(NodeId(1), id, applied, message, &local, 0, now, &mut out).unwrap();
     }
     assert_eq!(out.len(), INCOMING_MAX, "{out:?}");
-    // A sender that died takes nobody's turn for long.
+    // A dead sender does not block other transfers for long.
     out.clear();
-    receiver.transfers.tick(now + CONFIG.retry * (SILENT_RETRIES + 1), &mut out);
+    receiver.transfers.tick(now + CONFIG.retry * (UNREACHABLE_RETRIES + 1), &mut out);
     assert_eq!(out.len(), 2 * INCOMING_MAX, "{out:?}");
 }
 
-/// Whoever reads here combines the two, also before the worker hears that the replica was replaced.
+/// Readers combine the two, even before the worker learns that the replica was replaced.
 #[test]
 fn the_directory_is_replaced_with_the_state() {
     let replica = end(2, CONFIG).replica;

@@ -1,16 +1,19 @@
-//! Merging a small shard into its neighbour while both are used.
+//! Merges a small shard into its neighbour while both serve requests.
 //!
 //! ```text
-//!   leader of the shard that ends ◀── Ready ── the neighbour's leader, again and again
-//!          │ evaluates nothing until all it proposed is applied
-//!          ├─▶ its log: it holds no slot       (or: it declines, because it holds too much or waited too long)
-//!          └─────────────────────── Merge ───▶ evaluates nothing until all it proposed is applied
-//!                                                └─▶ its log: the records, and that it holds their slots ─▶ EndMerge ─▶ cluster map
+//!   retiring shard's leader ◀──────── Ready ── the neighbour's leader, repeatedly
+//!          │ evaluates nothing until its proposals are applied
+//!          ├─▶ its log: it owns no slot        (or: it declines, because it is too large or has timed out)
+//!          └─────────────────────── Merge ───▶ evaluates nothing until its proposals are applied
+//!                                                └─▶ its log: the records and their slots ─▶ EndMerge ─▶ cluster map
 //! ```
 //!
-//! Why nothing is lost, whoever fails when: an payload leaves only a leader that has applied the entry by which the shard retired, after which
-//! its records never change, so every later leader can send the same. The neighbour takes it in one entry, and that entry closes the merge: no
-//! payload is taken twice. The shard's replicas go only when the map has heard of that. A shard that has declined never retires for that merge.
+//! Invariants, which make a crash at any point safe:
+//! - Only a leader that has applied the retirement entry sends the payload. The records never change after that entry,
+//!   so every later leader can send the same payload.
+//! - The neighbour absorbs the payload and closes the merge in one entry, so no payload is absorbed twice.
+//! - The shard's replicas are removed only after the cluster map has recorded that.
+//! - A shard that has declined a merge never retires for it.
 
 use super::RESEND;
 use super::encode_records;
@@ -24,28 +27,28 @@ use state::merge;
 use stdx::{Mono, Rng, ShardId, WallMs};
 use storage::{Batch, EngineError};
 
-/// What a leader does about a merge, on either side of it.
+/// A leader's state of a merge, on either side of it.
 #[derive(Debug, Default)]
 pub struct Merge {
     halt: Option<Halt>,
-    /// For which merge it has been waiting for the neighbour, and since when.
+    /// The merge for which it waits for the neighbour, and since when.
     waits: Option<(u32, Mono)>,
-    /// The payload is not sent again before.
+    /// The earliest time to resend the payload.
     resend_at: Mono,
-    /// It was too large for a merge, whatever it seems to take on disk.
+    /// It was too large for a merge, whatever its estimated size on disk.
     pub is_too_large: bool,
 }
 
 /// Why nothing is evaluated.
 #[derive(Debug)]
 enum Halt {
-    /// The shard retires for the merge of this number when nothing of it is on its way.
+    /// The shard retires for the merge with this number once no proposal is pending.
     Retire(u32),
-    /// It takes an payload then.
-    Absorb(Inheritance),
-    /// The entry that does either is on its way.
+    /// The shard absorbs a payload once no proposal is pending.
+    Absorb(DecodedPayload),
+    /// The entry that does either is proposed.
     Logged,
-    /// After a recovery it is taking the slots of the cluster map for its own.
+    /// After a recovery, the shard is adopting the slots that the cluster map gives it.
     Reconcile,
 }
 
@@ -54,7 +57,7 @@ impl Merge {
         self.halt.is_some()
     }
 
-    /// An own proposal was refused. The neighbour's next message begins it again.
+    /// A proposal of this leader was refused. The neighbour's next message restarts the step.
     pub fn refused(&mut self) {
         self.halt = None;
     }
@@ -62,15 +65,15 @@ impl Merge {
 
 /// A `MergePayload` with its records decoded.
 #[derive(Debug)]
-pub(super) struct Inheritance {
+pub(super) struct DecodedPayload {
     pub number: u32,
     pub stamp_ms: u64,
     pub records: Batch,
 }
 
 impl<R: Clone> Shard<R> {
-    /// The neighbour would take what this shard has.
-    pub(super) fn hear_ready(&mut self, number: u32, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
+    /// The neighbour is ready to absorb this shard.
+    pub(super) fn handle_merge_ready(&mut self, number: u32, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
         let extent = self.handle.extent();
         let Some(merging) = self.open_merging(&extent)?.filter(|merging| merging.number == number) else {
             return Ok(());
@@ -88,14 +91,14 @@ impl<R: Clone> Shard<R> {
     }
 
     /// The neighbour has retired.
-    pub(super) fn hear_merge_payload(&mut self, payload: Inheritance) -> Step {
+    pub(super) fn handle_merge_payload(&mut self, payload: DecodedPayload) -> Step {
         if self.open_absorbed(&self.handle.extent())?.is_some_and(|absorbed| absorbed.number == payload.number) {
             self.split.merge.halt = Some(Halt::Absorb(payload));
         }
         Ok(())
     }
 
-    /// The merge in which this shard is to end, unless its log has closed it: the map here may be an old one.
+    /// The merge in which this shard is to retire, unless its log has closed it: the map here may be stale.
     fn open_merging(&self, extent: &Extent) -> Result<Option<Merging>, EngineError> {
         let Some(merging) = extent.merging else { return Ok(None) };
         Ok((!merge::is_closed(&self.replica.read(), merging.number)?).then_some(merging))
@@ -107,8 +110,8 @@ impl<R: Clone> Shard<R> {
         Ok((!merge::is_closed(&self.replica.read(), absorbed.number)?).then_some(absorbed))
     }
 
-    /// After a recovery the shard's log may lack a split or a merge that the cluster map has, and the map is right. Whether that is still to
-    /// be logged: then nothing else is done about slots.
+    /// After a recovery the shard's log may lack a split or a merge that the cluster map has, and the map wins. Returns
+    /// whether that must still be logged, which blocks all other work on slots.
     pub(super) fn reconciles(
         &mut self,
         extent: &Extent,
@@ -117,7 +120,7 @@ impl<R: Clone> Shard<R> {
         out: &mut Vec<StateOutput<R>>,
     ) -> Result<bool, EngineError> {
         let Some(number) = extent.recovered else { return Ok(false) };
-        // What was under way at the recovery comes to its end first.
+        // Splits and merges from before the recovery finish first.
         let trades = [
             extent.child.map(|(child, _)| child.0),
             extent.merging.map(|m| m.number),
@@ -131,7 +134,7 @@ impl<R: Clone> Shard<R> {
             self.split.merge.halt = Some(Halt::Reconcile);
             if self.pending.is_empty() && self.builder.is_none() && !self.is_settling() {
                 let batch = merge::reconcile(&self.replica.read(), number, extent.slots)?;
-                // It leaves garbage, which this leader may remember that there is none of.
+                // The entry leaves garbage, and the overlay may have cached that there is none.
                 self.overlay.clear();
                 self.log_alone(batch, Vec::new(), wall, rng, out);
             }
@@ -139,7 +142,7 @@ impl<R: Clone> Shard<R> {
         Ok(true)
     }
 
-    /// Logs what is due.
+    /// Logs the next step of a merge, if one is due.
     pub(super) fn pursue_merge(
         &mut self,
         extent: &Extent,
@@ -152,11 +155,11 @@ impl<R: Clone> Shard<R> {
         let batch = match self.split.merge.halt.take_if(|halt| stands_still && !matches!(halt, Halt::Logged)) {
             Some(Halt::Retire(number)) => self.retirement(extent, number)?,
             Some(Halt::Absorb(payload)) => {
-                // What expired there stays expired.
+                // Keys that expired in the retired shard stay expired.
                 self.handle.time.advance_ms(wall, payload.stamp_ms);
                 self.absorption(extent, payload)?
             }
-            Some(Halt::Logged | Halt::Reconcile) | None => self.impatience(extent, now)?,
+            Some(Halt::Logged | Halt::Reconcile) | None => self.decline_on_timeout(extent, now)?,
         };
         if let Some(batch) = batch {
             self.log_alone(batch, Vec::new(), wall, rng, out);
@@ -177,12 +180,12 @@ impl<R: Clone> Shard<R> {
         Ok(Some(merge::retire()))
     }
 
-    /// The entry by which the shard takes an payload.
-    fn absorption(&mut self, extent: &Extent, payload: Inheritance) -> Result<Option<Batch>, EngineError> {
+    /// The entry by which the shard absorbs a payload.
+    fn absorption(&mut self, extent: &Extent, payload: DecodedPayload) -> Result<Option<Batch>, EngineError> {
         let Some(absorbed) = self.open_absorbed(extent)?.filter(|absorbed| absorbed.number == payload.number) else {
             return Ok(None);
         };
-        // Whoever said that it is ready may have been a leader of the past.
+        // `Ready` may have come from an earlier leader.
         if !merge::can_absorb(&self.replica.read())? {
             return Ok(None);
         }
@@ -191,10 +194,10 @@ impl<R: Clone> Shard<R> {
         merge::absorb(&self.replica.read(), payload.number, held, payload.records).map(Some)
     }
 
-    /// The entry by which the shard declines because its neighbour has not been ready for long.
-    fn impatience(&mut self, extent: &Extent, now: Mono) -> Result<Option<Batch>, EngineError> {
+    /// The entry by which the shard declines after a timeout in waiting for its neighbour.
+    fn decline_on_timeout(&mut self, extent: &Extent, now: Mono) -> Result<Option<Batch>, EngineError> {
         let Some(Merging { number, .. }) = self.open_merging(extent)? else { return Ok(None) };
-        // A shard that evaluates has no retirement on its way.
+        // A shard that evaluates has no pending retirement.
         if !self.evaluates() || self.split.is_retired() {
             return Ok(None);
         }
@@ -205,7 +208,7 @@ impl<R: Clone> Shard<R> {
         Ok(over.map(|_| merge::close(number)))
     }
 
-    /// Says what follows from this shard's state, to those whose part it is.
+    /// Repeats the messages that this shard's state implies, to the system shard and the neighbour.
     pub(super) fn remind_of_merge(&self, extent: &Extent, out: &mut Vec<StateOutput<R>>) -> Step {
         let end = |shard: ShardId, number, merged| {
             StateOutput::Tell(ShardId::SYSTEM, AdminCommand::EndMerge { shard: shard.0, number, merged }.into())

@@ -1,4 +1,4 @@
-//! How much a shard holds and is asked, and where its middle lies.
+//! Measures a shard's size and request rate, and finds its split point.
 
 use crate::io::StateOutput;
 use crate::worker::state_side::shard::{Shard, Step};
@@ -10,22 +10,22 @@ use std::time::Duration;
 use stdx::{Mono, ShardId};
 use storage::EngineError;
 
-/// Below this size, in bytes, what the engine says of a part of a shard is too coarse, and keys are counted instead.
+/// Below this size, in bytes, the engine's estimate for a part of a shard is too coarse, and keys are counted instead.
 const COARSE_BYTES: u64 = 256 << 20;
-/// Requests are counted for so long: a burst is no reason to split a shard.
+/// The window in which requests are counted: a burst is no reason to split a shard.
 const COUNTED: Duration = Duration::from_secs(60);
 
-/// How many requests a leader answers.
+/// A leader's request rate.
 #[derive(Debug, Default)]
 pub struct Rate {
-    /// When counting began, and how many there were before.
+    /// The start of the window, and the request count at that time.
     since: Option<(Mono, u64)>,
-    /// In a second, in the latest span that is over.
+    /// Requests per second in the last complete window.
     rate: u64,
 }
 
 impl Rate {
-    /// There were so many requests by now. Gives how many there are in a second.
+    /// Records the total request count, and returns the requests per second.
     fn count(&mut self, all: u64, now: Mono) -> u64 {
         let (since, before) = *self.since.get_or_insert((now, all));
         let passed = now.since(since);
@@ -37,7 +37,7 @@ impl Rate {
     }
 }
 
-/// The first slot of the second half of what slots have; `None` if no slot leaves a quarter on either side.
+/// The slot that best halves the total weight, as the start of the second half; `None` if no slot leaves a quarter on either side.
 fn half(weights: &[(Slot, u64)]) -> Option<u16> {
     let all: u64 = weights.iter().map(|(_, weight)| weight).sum();
     let mut before = 0;
@@ -50,7 +50,7 @@ fn half(weights: &[(Slot, u64)]) -> Option<u16> {
 }
 
 impl<R: Clone> Shard<R> {
-    /// Tells the leader of the system shard what this one holds and is asked, unless that is next to nothing.
+    /// Reports this shard's size and request rate to the system shard's leader, unless the shard is cold.
     pub(super) fn measure(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
         let extent = self.handle.extent();
         let slots = extent.slots;
@@ -99,7 +99,7 @@ impl<R: Clone> Shard<R> {
         Ok((before.min(all.saturating_sub(before)) * 4 >= all).then_some(at))
     }
 
-    /// The slot from which on the shard has half of what it has; `None` when it holds a single one.
+    /// The slot at which the second half of the shard's data begins; `None` if it owns a single slot.
     pub(super) fn middle(&self) -> Result<Option<u16>, EngineError> {
         let slots = self.split.held.unwrap_or(self.handle.extent().slots);
         if slots.start == slots.end {
@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn a_burst_does_not_count() {
         let (mut rate, second) = (Rate::default(), |s: u64| Mono(s * 1_000_000_000));
-        assert_eq!(rate.count(5_000, second(10)), 0, "what was before is not of this reign");
+        assert_eq!(rate.count(5_000, second(10)), 0, "what was before is not of this term");
         assert_eq!(rate.count(605_000, second(20)), 0);
         assert_eq!(rate.count(605_000, second(70)), 10_000);
         assert_eq!(rate.count(605_000, second(130)), 0);
