@@ -1,5 +1,5 @@
-//! Which streams a replica has seen grow, so that the backlogs of their consumer groups can be told without looking for streams among all
-//! keys. Every replica notes them as it applies: whoever leads next knows them, too.
+//! Tracks the streams that a replica has written, so that consumer-group backlogs can be reported without scanning all keys. Every
+//! replica records them as it applies, so the next leader knows them too.
 
 use crate::shared::ShardHandle;
 use bytes::Bytes;
@@ -9,15 +9,14 @@ use std::collections::BTreeSet;
 use stdx::WallMs;
 use storage::Batch;
 
-/// Streams of one shard that are remembered.
+/// The most streams that are tracked per shard.
 const STREAMS_MAX: usize = 256;
-/// Streams whose records have longer keys are left out: this bounds what the table takes.
+/// Streams with longer record keys are not tracked, which bounds the table's memory.
 const KEY_BYTES_MAX: usize = 256;
-/// Groups of one stream that are looked at.
+/// The most consumer groups that are examined per stream.
 const GROUPS_MAX: usize = 64;
 
-/// Streams that were written since the replica was opened, by the keys of their records. When there are too many, those that come later are
-/// left out until others make room.
+/// The record keys of streams written since the replica was opened. While the table is full, further streams are not tracked.
 #[derive(Debug, Default)]
 pub struct Streams(Mutex<BTreeSet<Bytes>>);
 
@@ -28,14 +27,14 @@ impl Streams {
         for key in written.filter(|key| key.len() <= KEY_BYTES_MAX) {
             let mut known = self.0.lock();
             if known.len() < STREAMS_MAX && !known.contains(key) {
-                // A copy: the key is part of its whole entry.
+                // Copied, because the key is a slice of its log entry.
                 known.insert(Bytes::copy_from_slice(key));
             }
         }
     }
 
-    /// What `look` finds of each. Those without groups are forgotten, and when there was no room for more, those whose groups have no
-    /// backlog: each comes back when it is written.
+    /// Collects the backlogs that `look` reports for each stream. Drops streams without groups and, if the table is full, streams without
+    /// a backlog. The next write adds them again.
     fn look(&self, mut look: impl FnMut(&Bytes) -> Vec<Backlog>) -> Vec<Backlog> {
         let known = self.0.lock().clone();
         let is_full = known.len() >= STREAMS_MAX;
@@ -52,12 +51,12 @@ impl Streams {
 }
 
 impl ShardHandle {
-    /// How far consumer groups are behind, as far as their streams are known, from the local replica's state.
+    /// The consumer-group backlogs of the tracked streams, read from the local replica.
     #[must_use]
     pub fn backlogs(&self, wall: WallMs) -> Vec<Backlog> {
         let Some(local) = self.local.as_ref().filter(|_| !self.is_quarantined()) else { return Vec::new() };
         local.streams.look(|key| {
-            // One after the other, so that writes go on in between.
+            // The lock is taken per stream, so that writes proceed in between.
             let view = local.replica.read();
             let env = self.env(0, 2, wall, view.applied().stamp_ms);
             backlogs(key, &view, &local.directory, env, GROUPS_MAX)

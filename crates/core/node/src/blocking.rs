@@ -1,21 +1,21 @@
-//! What a task that may wait carries along: since when its client waits, and whether somebody ended that.
+//! The wait state of a blocking command: when the wait began, and whether it was unblocked.
 
 use cluster::Unblock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use stdx::Mono;
 
-/// The patience of a client.
+/// The wait state that a blocking command's task carries.
 #[derive(Clone, Debug)]
 pub struct Blocking {
-    /// When the client asked, on the clock of this node: a wait that goes on elsewhere ends when it would have ended.
+    /// When the client sent the command, on this node's clock. A wait that moves to another leader keeps its timeout.
     pub since: Mono,
-    /// Whether the wait was ended.
+    /// Whether the wait was unblocked.
     pub ended: Ended,
 }
 
-/// Whether a wait was ended from outside. Its connection shares it with whoever holds the task on the same node, which may be
-/// on its way between two of them when the wait is ended.
+/// Whether a wait was unblocked from outside. The connection shares it with the task, which may be in transit between two machines of
+/// this node at that moment.
 #[derive(Clone, Debug, Default)]
 pub struct Ended(Arc<AtomicU8>);
 

@@ -1,5 +1,7 @@
-//! What a node starts from: the cluster map, what the log recovered and what the engine holds are brought together into
-//! replicas, or the contradiction between them is named and the replica rebuilt from its peers.
+//! Startup: reconciles the cluster map, the recovered logs and the engine into replicas. A replica whose log and state contradict each
+//! other is rebuilt from its peers, and the reason is reported.
+//!
+//! Invariant, for a replica that is not rebuilt: log start ≤ applied ≤ commit, and the log has the applied entry's term.
 
 use crate::backlog::Streams;
 use crate::routes::RouteTable;
@@ -17,10 +19,10 @@ use storage::{Applied, Disk, EngineError, Replica, Store};
 /// Why a replica that the map places here may be missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
-    /// The cluster is being founded, and this node has not taken part in it yet: what is missing begins as a founder.
+    /// The cluster is bootstrapping and this node has not taken part yet: a missing replica starts as an initial member.
     Bootstrap,
-    /// The node belongs to a cluster that exists: what is missing was lost, and with it what the replica voted for and
-    /// confirmed. It begins as one that knows nothing.
+    /// The node belongs to an existing cluster: a missing replica was lost, with its vote and the entries that it acknowledged. It starts
+    /// empty and joins its group.
     Existing,
 }
 
@@ -30,7 +32,7 @@ pub struct Boot {
     pub table: RouteTable,
     /// One per worker.
     pub workers: Vec<WorkerBoot>,
-    /// Replicas that are rebuilt from their peers, and why.
+    /// Replicas that are rebuilt from their peers, each with the reason.
     pub rebuilt: Vec<(ShardId, String)>,
 }
 
@@ -51,7 +53,7 @@ pub fn worker_of(shard: ShardId, workers: usize) -> usize {
     shard.0 as usize % workers.max(1)
 }
 
-/// Brings map, log and engine together. `logs` has one element per worker: what was recovered, and its reader.
+/// Reconciles map, log and engine. `logs` has each worker's log reader and recovery result.
 ///
 /// # Errors
 /// When the engine cannot be read or written.
@@ -81,7 +83,7 @@ pub fn boot<D: Disk>(
         let shard = ShardId(*id);
         let layout = map.namespaces.get(&record.namespace).map_or(Layout::System, |n| n.layout);
         let worker = worker_of(shard, workers.len());
-        // One that the map places elsewhere may be needed until its group says that it is not.
+        // A replica that the map places elsewhere may be needed until its group releases it.
         let replica = store.replica(shard);
         let local = replica.as_ref().map(|replica| open(node, &map, replica)).transpose()?;
         let handle = Arc::new(ShardHandle::new(shard, record.namespace, layout, worker, local, now));
@@ -112,7 +114,7 @@ fn open(node: NodeId, map: &ClusterMap, replica: &Arc<Replica>) -> Result<Local,
     }
 }
 
-/// Replicas that the map places here and the engine does not know.
+/// Creates the replicas that the map places here and the engine lacks.
 fn create_missing(node: NodeId, map: &ClusterMap, store: &Store, origin: Origin) -> Result<(), EngineError> {
     let missing: Vec<(ShardId, Applied)> = map
         .shards
@@ -131,7 +133,7 @@ fn create_missing(node: NodeId, map: &ClusterMap, store: &Store, origin: Origin)
     if missing.is_empty() { Ok(()) } else { store.create_replicas(&missing) }
 }
 
-/// One replica's Raft state, records to write first, and why it is rebuilt if it is.
+/// One replica's Raft state, the records to write first, and the reason for a rebuild if it needs one.
 fn restore<D: Disk>(
     shard: ShardId,
     applied: &Applied,
@@ -150,18 +152,18 @@ fn restore<D: Disk>(
     if applied.index == 0 {
         return rebuild("this node has no data for it".into());
     }
-    let founded = Restored::initial_member(membership.clone());
+    let initial = Restored::initial_member(membership.clone());
     let Some(group) = recovered.groups.get(&shard) else {
-        if origin == Origin::Bootstrap && applied.index == founded.applied {
+        if origin == Origin::Bootstrap && applied.index == initial.applied {
             let state =
-                storage::log::HardState { term: founded.hard_state.term, vote: 0, commit: founded.hard_state.commit };
-            let (index, term) = founded.start;
-            return (founded, vec![Record::Start { shard, index, term }, Record::HardState { shard, state }], None);
+                storage::log::HardState { term: initial.hard_state.term, vote: 0, commit: initial.hard_state.commit };
+            let (index, term) = initial.start;
+            return (initial, vec![Record::Start { shard, index, term }, Record::HardState { shard, state }], None);
         }
         return rebuild(format!("its log is missing although entries up to {} were applied", applied.index));
     };
     let RecoveredGroup { start, hard_state, last } = *group;
-    // Founders begin after a first entry: a log without a beginning is that of a replica that forgot everything.
+    // Initial members start after a first entry, so a log that starts at 0 was reset for a rebuild.
     if start.index == 0 {
         return rebuild("the process ended before it was rebuilt".into());
     }
@@ -179,13 +181,13 @@ fn restore<D: Disk>(
         last: (last.index, last.term),
         applied: applied.index,
     };
-    // What was applied is committed. A log that ends before it, or holds another entry in its place, is one whose process
-    // installed a snapshot and ended before Raft heard of it: whatever it holds from there on was never committed.
+    // Applied entries are committed. If the log ends before the applied index, or has another term there, the process installed a
+    // snapshot and crashed before Raft accepted it. The log's entries from that index on were never committed.
     let held = reader.term(shard, applied.index).ok().flatten();
     if held != Some(applied.term) {
         let (index, term) = (applied.index, applied.term);
         (restored.start, restored.last) = ((index, term), (index, term));
-        // The log may never have heard of that term, and no group starts from a log that begins after its own term.
+        // The stored term may be older than the snapshot's, and Raft requires term ≥ the term of the log's start.
         let vote = if hard_state.term < term { 0 } else { hard_state.vote };
         let state = storage::log::HardState { term: hard_state.term.max(term), vote, commit: index };
         restored.hard_state = HardState { term: state.term, vote: NodeId(vote), commit: index };
@@ -206,7 +208,7 @@ mod tests {
         Store::open(Arc::new(engine.clone()), StoreOptions::default()).unwrap()
     }
 
-    /// What node 1 of three makes of these disks.
+    /// Boots node 1 of three from these disks.
     fn booted(log: &MemDisk, engine: &MemEngine, origin: Origin) -> Boot {
         let record = |i: u64| NodeRecord::at(&format!("n{i}"), [1, 2, 3, 4, 5]);
         let map = Arc::new(bootstrap((1..=3).map(|i| (i, record(i))).collect(), SHARDS_DEFAULT));
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_lost_its_disks_does_not_found_its_groups_again() {
+    fn a_node_that_lost_its_disks_does_not_bootstrap_its_groups_again() {
         let (log, engine) = (MemDisk::new(), MemEngine::new());
         assert_eq!(rebuilt(&log, &engine, Origin::Bootstrap), 0);
         assert_eq!(rebuilt(&log, &engine, Origin::Existing), 0, "nothing is missing");
@@ -270,7 +272,7 @@ mod tests {
         let entries = Record::Entries { shard, entries: (2..=5).map(entry).collect() };
         writer.append(&WriteSet { records: vec![entries] }).and_then(|()| writer.sync()).unwrap();
         drop(writer);
-        // The process installs a snapshot of a later term and ends before Raft hears of it.
+        // The process installs a snapshot of a later term and crashes before Raft accepts it.
         let store = open_store(&engine);
         let replica = store.replica(shard).unwrap();
         let applied = Applied { index: 4, term: 2, ..replica.applied() };

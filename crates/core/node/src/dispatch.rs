@@ -1,19 +1,25 @@
-//! Brings each request to the node that leads its shard. It parks the request while there is no leader, forwards it when another node leads,
-//! and sends it again when leadership moves.
+//! Routes each request to the leader of its shard. It parks the request while there is no leader, forwards it when another node leads,
+//! and resends it when leadership moves.
 //!
 //! A write whose answer was lost is resent under the same sequence number, and the leader replays its stored reply or runs it for the first
 //! time. The outcome stays unknown only if no leader answers before the deadline. If this node becomes the leader, the resend is forwarded to
 //! itself, so the shell must deliver messages to its own node in order. Below `Feature::ExactlyOnce`, and for control messages, nothing that
 //! may have been proposed is sent again.
 //!
-//! A blocking command stays in flight until it is answered, however long that takes. What ends it here, such as a disconnect, is sent after it.
+//! A blocking command stays in flight until it is answered, however long that takes. An unblock, such as a disconnect, is sent after it.
 //!
-//! The requests of one session to one shard, a *stream*, take effect in order. One that came back is sent again only when the later ones have
-//! come back too. If one of those has run, the earlier one fails. After a leader change, new requests of a stream wait for those that are at
-//! the old leader.
+//! The requests of one session to one shard, a *stream*, take effect in order. A returned request is resent only when all later requests
+//! of its stream have returned too, and fails if any of them has run. After a leader change, new requests of a stream wait for its
+//! requests at the old leader.
 //!
-//! A request that comes back after a split or merge follows its slot, once the cluster map says where to and nothing of its stream about that
-//! slot is at the old shard.
+//! A request that returns after a split or merge follows its slot, once the cluster map names the new shard and its stream has no request
+//! for that slot at the old shard.
+//!
+//! Invariants ([`Dispatcher::check_invariants`]):
+//! - parked ≤ `PARKED_MAX` + `FORWARDED_MAX`; forwarded ≤ `FORWARDED_MAX` + `ESSENTIAL_RESERVE`; replica reads ≤ `FORWARDED_MAX`.
+//! - All forwarded requests of a stream are at the same node.
+//! - A write that may have run stays pending only if it has a sequence number.
+//! - The open sequence numbers are exactly the numbers of the parked and forwarded requests, except blocking commands.
 
 mod forwarded;
 mod postponed;
@@ -26,7 +32,7 @@ use crate::io::Task;
 use crate::routes::Shared;
 use cluster::{Feature, Layout, PeerMessage, Unblock, Work};
 use command::{Coordinate, Fault, Reply, Scope, SessionId};
-use forwarded::{Forwarded, Place};
+use forwarded::{Forwarded, StreamState};
 use postponed::{Held, Repeat};
 use replica_reads::ReplicaRead;
 use sequences::Sequences;
@@ -38,16 +44,15 @@ use stdx::{Mono, NodeId, ShardId};
 
 /// Requests that may wait for a leader on one node, all shards together; one more is refused as overload.
 pub const PARKED_MAX: usize = 16_384;
-/// Requests that may be under way to other nodes at once; one more is refused as overload.
+/// Requests that may be in flight to other nodes at once; one more is refused as overload.
 pub const FORWARDED_MAX: usize = 65_536;
-/// Waits at one node that are to be ended when there is a link to it; of more the oldest are forgotten. Those of a process that
-/// died are gone with it.
+/// Unblock messages kept per node until its link is up again. Beyond this, the oldest are dropped. If the peer's process died, its waits
+/// ended with it.
 const ORPHANS_MAX: usize = 16_384;
-/// How long before a request whose target refused it is tried again, so that two nodes with old knowledge do not play
-/// ping-pong.
+/// The delay before a refused request is retried, so that two nodes with stale leader information do not bounce it between them.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// What the dispatcher wants done.
+/// The dispatcher's effects.
 #[derive(Debug)]
 pub enum DispatchOutput<R> {
     /// Hand the task to the state side of a local worker.
@@ -63,20 +68,20 @@ pub enum DispatchOutput<R> {
     Reply(R, Result<Reply, Fault>, u64),
 }
 
-/// A request, and what is known of its attempts.
+/// A request, with the history of its attempts.
 #[derive(Debug)]
 struct Flight<R> {
-    /// Its place among all requests that came here.
+    /// Its position in the order of arrival.
     order: u64,
     task: Task<R>,
-    /// Its number, from its first attempt on.
+    /// Assigned when it is first forwarded.
     sequence: Option<u64>,
     /// See `Forwarding::is_resend`.
     is_resend: bool,
-    /// It is a write of which an attempt was abandoned.
-    is_in_doubt: bool,
+    /// It is a write, and an attempt was abandoned.
+    may_have_run: bool,
     /// The earliest time at which an abandoned attempt may have run.
-    doubted_since: Option<Mono>,
+    may_have_run_since: Option<Mono>,
     /// It is a read whose reply did not fit into a link's queue.
     was_dropped: bool,
     /// Set on a read that was postponed.
@@ -98,19 +103,19 @@ impl<R> Flight<R> {
         (self.task.request.shard, self.task.request.session)
     }
 
-    /// Whether it comes before `later` in the same stream.
+    /// Whether it arrived before `later` and belongs to `stream`.
     fn precedes(&self, later: &Flight<R>, stream: Stream) -> bool {
         self.order < later.order && self.stream() == stream
     }
 }
 
-/// Whether two requests are about keys of different slots.
-fn is_elsewhere<R>(one: &Flight<R>, other: &Flight<R>) -> bool {
+/// Whether two requests are for keys of different slots.
+fn differ_in_slot<R>(one: &Flight<R>, other: &Flight<R>) -> bool {
     let scopes = (one.task.request.work.scope(), other.task.request.work.scope());
     matches!(scopes, (Scope::Slot(one), Scope::Slot(other)) if one != other)
 }
 
-/// Requests of this node's clients that are not in the hands of a local worker.
+/// The pending requests of this node's clients, except those at a local worker.
 #[derive(Debug)]
 pub struct Dispatcher<R> {
     shared: Arc<Shared>,
@@ -120,26 +125,26 @@ pub struct Dispatcher<R> {
     parked_count: usize,
     forwarded: BTreeMap<u64, Forwarded<R>>,
     replica_reads: BTreeMap<u64, ReplicaRead<R>>,
-    places: BTreeMap<Stream, Place>,
+    streams: BTreeMap<Stream, StreamState>,
     held: BTreeMap<Stream, Held<R>>,
     has_slow_readers: bool,
     sequences: Sequences,
     /// Whether the cluster version allows resends.
     is_exactly_once: bool,
     resends: u64,
-    /// Requests under way that may wait, by session.
+    /// The `Forward` ID of each session's forwarded blocking command.
     blocking: BTreeMap<SessionId, u64>,
-    /// Waits at other nodes that nobody here knows any more, to be ended when there is a link.
+    /// Unblock messages for waits that were abandoned at other nodes, to be sent when the link is up again.
     orphans: BTreeMap<NodeId, Vec<PeerMessage>>,
     next_id: u64,
     next_order: u64,
-    /// Version of the cluster map by which those that are parked know their shard; 0 when one of them has yet to follow its slot.
+    /// The version of the cluster map by which the parked requests were routed; 0 when a request has yet to follow its slot.
     map_version: u64,
 }
 
 impl<R> Dispatcher<R> {
-    /// A dispatcher that lets a request wait up to `leader_wait` for its shard to have a leader. `first_id` must differ
-    /// between two lives of the process, so that a late answer to the one is no answer to the other.
+    /// A dispatcher that lets a request wait up to `leader_wait` for its shard to have a leader. `first_id` must differ between
+    /// incarnations of the process, so that a late reply to an earlier incarnation matches no request.
     #[must_use]
     pub fn new(shared: Arc<Shared>, leader_wait: Duration, first_id: u64) -> Dispatcher<R> {
         Dispatcher {
@@ -150,7 +155,7 @@ impl<R> Dispatcher<R> {
             parked_count: 0,
             forwarded: BTreeMap::new(),
             replica_reads: BTreeMap::new(),
-            places: BTreeMap::new(),
+            streams: BTreeMap::new(),
             held: BTreeMap::new(),
             has_slow_readers: false,
             sequences: Sequences::new(first_id),
@@ -164,7 +169,7 @@ impl<R> Dispatcher<R> {
         }
     }
 
-    /// A request from a client of this node.
+    /// Routes a request from a client of this node.
     pub fn submit(&mut self, task: Task<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         if let Some(worker) = self.served_here(&task) {
             out.push(DispatchOutput::Local { worker, task });
@@ -181,7 +186,7 @@ impl<R> Dispatcher<R> {
         }
     }
 
-    /// Requests of a shard leave in the order in which they came.
+    /// Routes a request, or parks it behind the parked requests of its shard.
     fn send_in_order(&mut self, flight: Flight<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         let parked = Parked { flight, since: now, not_before: now };
         if self.parked.contains_key(&parked.flight.task.request.shard) {
@@ -191,7 +196,7 @@ impl<R> Dispatcher<R> {
         }
     }
 
-    /// The worker whose replica answers a request that any replica can.
+    /// The local worker for a request that any replica can answer.
     fn served_here(&self, task: &Task<R>) -> Option<usize> {
         let any_replica = matches!(task.request.work, Work::Coordinate(Coordinate::Events { .. }));
         let table = any_replica.then(|| self.shared.table())?;
@@ -207,14 +212,14 @@ impl<R> Dispatcher<R> {
             task,
             sequence: None,
             is_resend: false,
-            is_in_doubt: false,
-            doubted_since: None,
+            may_have_run: false,
+            may_have_run_since: None,
             was_dropped: false,
             repeat: None,
         }
     }
 
-    /// A local worker does not lead the shard; nothing was proposed.
+    /// Takes back a task from a local worker that does not lead its shard. Nothing was proposed.
     pub fn bounced(&mut self, task: Task<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         if now >= task.deadline {
             out.push(DispatchOutput::Reply(task.to, Err(Fault::NoLeader), 0));
@@ -224,7 +229,7 @@ impl<R> Dispatcher<R> {
         }
     }
 
-    /// A number for a `Forward` that no other one has. Unless the request is sent from here, its answer is dropped.
+    /// A unique `Forward` ID. The reply is dropped unless the dispatcher sent the request itself.
     pub fn draw_id(&mut self) -> u64 {
         self.next_id += 1;
         self.next_id - 1
@@ -236,7 +241,7 @@ impl<R> Dispatcher<R> {
         forwarded.or_else(|| self.replica_reads.get_mut(&id).map(|read| &mut read.task)).map(|task| &mut task.to)
     }
 
-    /// Ends a blocking command, wherever it is. Its task is marked already; this finds those that are parked or at a leader.
+    /// Unblocks a blocking command that is parked or at a leader. The caller has already marked its task.
     pub fn unblock(
         &mut self,
         shard: ShardId,
@@ -270,7 +275,7 @@ impl<R> Dispatcher<R> {
         taken.into_iter().map(|parked| parked.flight).collect()
     }
 
-    /// A request has run, or may have: earlier ones of its stream that came back must not run any more.
+    /// Fails the parked requests that precede `later` in its stream, because `later` has run or may have.
     fn overtaken(&mut self, later: &Flight<R>, out: &mut Vec<DispatchOutput<R>>) {
         let stream @ (shard, _) = later.stream();
         if !self.parked.contains_key(&shard) {
@@ -279,8 +284,8 @@ impl<R> Dispatcher<R> {
         let table = self.shared.table();
         let namespace = table.map.namespace_of(shard).and_then(|id| table.map.namespaces.get(&id));
         let is_sharded = namespace.is_some_and(|namespace| namespace.layout == Layout::Sharded);
-        // Slots may part at any time.
-        let is_earlier = |f: &Flight<R>| f.precedes(later, stream) && !(is_sharded && is_elsewhere(f, later));
+        // Order is not kept across slots, which a split may separate at any time.
+        let is_earlier = |f: &Flight<R>| f.precedes(later, stream) && !(is_sharded && differ_in_slot(f, later));
         for flight in self.take_parked(shard, is_earlier) {
             self.fail(flight, Fault::NotLeader { leader: None }, out);
         }
@@ -299,9 +304,9 @@ impl<R> Dispatcher<R> {
         self.unpark(now, out);
     }
 
-    /// Time has passed.
+    /// Handles timeouts and retries.
     pub fn tick(&mut self, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
-        self.leave_deposed(now, out);
+        self.resend_from_deposed(now, out);
         self.unpark(now, out);
         self.expire_replica_reads(now, out);
         self.expire_forwarded(now, out);
@@ -321,12 +326,40 @@ impl<R> Dispatcher<R> {
         self.parked_count + held + self.forwarded.len() + self.replica_reads.len()
     }
 
+    /// Checks the invariants of the module. It walks all pending requests, so it is meant for the simulator and tests.
+    ///
+    /// # Panics
+    /// When an invariant is violated.
+    pub fn check_invariants(&self) {
+        let parked = || self.parked.values().flatten().map(|parked| &parked.flight);
+        assert_eq!(parked().count(), self.parked_count, "every parked request is counted once");
+        assert!(self.parked_count <= PARKED_MAX + FORWARDED_MAX, "parked requests are bounded");
+        for (shard, queue) in &self.parked {
+            assert!(!queue.is_empty(), "an empty queue is removed, because it would park new requests");
+            let is_for_shard = |parked: &Parked<R>| parked.flight.task.request.shard == *shard;
+            assert!(queue.iter().all(is_for_shard), "a request is parked in the queue of its shard");
+        }
+        assert!(self.replica_reads.len() <= FORWARDED_MAX, "replica reads are bounded");
+        assert!(self.replica_reads.keys().all(|id| !self.forwarded.contains_key(id)), "an ID names one request");
+        assert!(self.orphans.keys().all(|node| !self.links.contains(node)), "unblock messages wait only for a link");
+        self.check_forwarded();
+        self.held.values().for_each(Held::check_invariants);
+
+        let flights = || parked().chain(self.forwarded.values().map(|forwarded| &forwarded.flight));
+        assert!(
+            flights().all(|flight| !flight.may_have_run || flight.sequence.is_some()),
+            "a write that may have run is resent only under its sequence number"
+        );
+        let non_blocking = flights().filter(|flight| flight.task.patience.is_none());
+        self.sequences.check_open(non_blocking.filter_map(|flight| flight.sequence).collect());
+    }
+
     fn route(&mut self, parked: Parked<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         let Parked { flight, since, .. } = parked;
         if let Some(how) = flight.task.ended() {
             return self.end_wait(flight, how, out);
         }
-        // It may have waited for those before it until nobody wants it any more.
+        // Its deadline may have passed while it waited for earlier requests.
         if now >= flight.task.deadline {
             return self.fail(flight, Fault::Deadline, out);
         }
@@ -336,12 +369,12 @@ impl<R> Dispatcher<R> {
             return self.park(Parked { flight, since, not_before: now }, out);
         }
         let Some(handle) = table.shards.get(&shard) else { return self.fail(flight, Fault::NoLeader, out) };
-        // Those before it may come back from another node, and must not be overtaken.
-        let place = self.places.get(&flight.stream()).map(|place| place.node);
-        let is_free = |leader| place.is_none_or(|node| node == leader);
+        // Earlier requests of the stream may return from another node, and must not be overtaken.
+        let pinned_to = self.streams.get(&flight.stream()).map(|state| state.node);
+        let is_free = |leader| pinned_to.is_none_or(|node| node == leader);
         let gives_up = !flight.is_resend && now.since(since) >= RETRY_DELAY;
         match handle.leader() {
-            Some(leader) if leader == self.shared.node && place.is_none() && !flight.is_resend => {
+            Some(leader) if leader == self.shared.node && pinned_to.is_none() && !flight.is_resend => {
                 self.close(&flight);
                 let task = Task { may_be_overtaken: true, ..flight.task };
                 out.push(DispatchOutput::Local { worker: handle.worker, task })
@@ -358,7 +391,7 @@ impl<R> Dispatcher<R> {
         node == self.shared.node || self.links.contains(&node)
     }
 
-    /// Keeps a request for later, in order.
+    /// Parks a request, in order of arrival.
     fn park(&mut self, mut parked: Parked<R>, out: &mut Vec<DispatchOutput<R>>) {
         let flight = &mut parked.flight;
         if let Some(how) = flight.task.ended() {
@@ -369,13 +402,13 @@ impl<R> Dispatcher<R> {
             return self.fail(parked.flight, fault, out);
         }
         if flight.task.request.shard != former.0
-            && (self.is_accompanied(former, flight) || self.is_preceded(former, flight))
+            && (self.has_related_in_flight(former, flight) || self.is_preceded(former, flight))
         {
-            // It keeps its place among them until it is known what became of them, and is looked at again.
+            // It stays at the former shard until the outcome of those requests is known. The next `unpark` checks again.
             flight.task.request.shard = former.0;
             self.map_version = 0;
         }
-        // Those that were forwarded are bounded by `FORWARDED_MAX`.
+        // Requests that were forwarded before are bounded by `FORWARDED_MAX`.
         if self.parked_count >= PARKED_MAX + flight.sequence.map_or(0, |_| FORWARDED_MAX) {
             return self.fail(parked.flight, Fault::Overloaded, out);
         }
@@ -385,21 +418,21 @@ impl<R> Dispatcher<R> {
         queue.insert(at, parked);
     }
 
-    /// Whether others of a stream are under way whose order with this request matters, whichever shard has its slot.
-    fn is_accompanied(&self, those: Stream, flight: &Flight<R>) -> bool {
-        let matters = |f: &Forwarded<R>| f.flight.stream() == those && !is_elsewhere(&f.flight, flight);
-        self.places.contains_key(&those) && self.forwarded.values().any(matters)
+    /// Whether `stream` has forwarded requests that must stay in order with `flight`, whichever shard has its slot.
+    fn has_related_in_flight(&self, stream: Stream, flight: &Flight<R>) -> bool {
+        let matters = |f: &Forwarded<R>| f.flight.stream() == stream && !differ_in_slot(&f.flight, flight);
+        self.streams.contains_key(&stream) && self.forwarded.values().any(matters)
     }
 
-    /// Whether an earlier request of a stream is parked and has yet to follow the current map. By the time that it does, a merge may keep
-    /// it at its shard, so a later one must not leave first.
-    fn is_preceded(&self, those: Stream, later: &Flight<R>) -> bool {
-        let precedes = |p: &Parked<R>| p.flight.precedes(later, those) && !is_elsewhere(&p.flight, later);
+    /// Whether an earlier request of `stream` is parked and has yet to follow the current map. By the time that it does, a merge may keep
+    /// it at its shard, so `later` must not leave first.
+    fn is_preceded(&self, stream: Stream, later: &Flight<R>) -> bool {
+        let precedes = |p: &Parked<R>| p.flight.precedes(later, stream) && !differ_in_slot(&p.flight, later);
         self.map_version != self.shared.table().map.version
-            && self.parked.get(&those.0).is_some_and(|queue| queue.iter().any(precedes))
+            && self.parked.get(&stream.0).is_some_and(|queue| queue.iter().any(precedes))
     }
 
-    /// The latest request under way of each stream.
+    /// The order of each stream's latest forwarded request.
     fn latest_forwarded(&self) -> BTreeMap<Stream, u64> {
         let mut latest = BTreeMap::new();
         for f in self.forwarded.values() {
@@ -409,7 +442,7 @@ impl<R> Dispatcher<R> {
         latest
     }
 
-    /// Dispatches again whatever may find a leader now, in order, and gives up on what waited too long.
+    /// Routes the parked requests whose leader is reachable, in order, and fails requests that have waited too long.
     fn unpark(&mut self, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         if self.parked_count == 0 {
             return;
@@ -432,7 +465,7 @@ impl<R> Dispatcher<R> {
                 // A resend waits until its deadline, because giving up leaves an outcome unknown.
                 let waited =
                     now >= flight.task.deadline || (!flight.is_resend && now.since(parked.since) >= self.leader_wait);
-                // Nobody overtakes one that is not tried again yet, or whose successors are still under way.
+                // A request blocks its queue until its retry delay has passed and its successors have returned.
                 let followed = latest.get(&flight.stream()).is_some_and(|order| *order > flight.order);
                 held_up |= now < parked.not_before || followed;
                 if !held_up {

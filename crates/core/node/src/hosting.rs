@@ -1,10 +1,10 @@
-//! What a newer cluster map changes on a node that runs: which replicas it holds from then on, and where the others shall be.
+//! Adopts a newer cluster map on a running node: which replicas it creates, and where the existing ones are placed.
 //!
-//! A replica that the map places here is created at once and waits for a snapshot. One that it places elsewhere stays until its group says
-//! that nobody counts on it (worker/consensus_side/members.rs); then the shell calls [`without`].
+//! A replica that the map places here is created at once and waits for a snapshot. A replica that it places elsewhere stays until its
+//! group releases it (worker/consensus_side/members.rs); then the shell calls [`without`].
 //!
-//! The group of a shard that is being formed is founded by the nodes that the map names, each with the engine that it names: one that
-//! lost it since may have voted already, and joins like any other.
+//! A forming shard is bootstrapped by the nodes that the map names, each with the engine that the map names. A node that has lost that
+//! engine may have voted already, so it joins like any other node.
 
 use crate::boot::worker_of;
 use crate::routes::RouteTable;
@@ -17,19 +17,19 @@ use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId};
 use storage::{Applied, EngineError, Store};
 
-/// What follows from a map, in the order in which it is to be done.
+/// The changes that a map requires, in the order in which to apply them.
 pub struct Adoption {
-    /// Replicas that this node holds from here on: for the state side, then for the consensus side of their worker.
+    /// New local replicas: for the state side, then for the consensus side of their worker.
     pub hosted: Vec<ReplicaBoot>,
-    /// Where the shards shall be whose replicas are here already: for their consensus side.
+    /// The placement of shards that already have a local replica: for their consensus side.
     pub placed: Vec<(ShardId, Placement)>,
-    /// Shards that are no more: their replicas go, for their consensus side.
+    /// Removed shards, whose replicas are to be deleted: for their consensus side.
     pub abandoned: Vec<ShardId>,
-    /// Where everything is, for everybody.
+    /// The new route table.
     pub table: RouteTable,
 }
 
-/// Who adopts a map.
+/// The node that adopts a map.
 #[derive(Clone, Copy, Debug)]
 pub struct Host {
     /// The node.
@@ -40,10 +40,10 @@ pub struct Host {
     pub workers: usize,
 }
 
-/// Compares a map with what is here.
+/// Compares a map with the local replicas, and creates the missing ones.
 ///
 /// # Errors
-/// When the engine cannot create a replica: then nothing of the map is in force.
+/// When the engine cannot create a replica. No part of the map then takes effect.
 pub fn adopt(
     host: Host,
     table: &RouteTable,
@@ -58,18 +58,18 @@ pub fn adopt(
     for (id, record) in &map.shards {
         let shard = ShardId(*id);
         let known = handles.get(&shard).cloned();
-        let handle = known.clone().unwrap_or_else(|| introduced(shard, record, &map, &handles, host.workers, now));
+        let handle = known.clone().unwrap_or_else(|| new_handle(shard, record, &map, &handles, host.workers, now));
         let placement = Placement::of(record);
         if handle.local.is_some() {
             placed.push((shard, placement));
         } else if map.hosts(host.node, shard) {
-            let founds = known.is_none() && record.may_bootstrap(host.node, host.engine);
-            let begins = if founds { founder(record) } else { Restored::joining() };
+            let bootstraps = known.is_none() && record.may_bootstrap(host.node, host.engine);
+            let begins = if bootstraps { initial_member(record) } else { Restored::joining() };
             let membership = begins.membership.encode();
             let applied = Applied { index: begins.applied, term: begins.start.1, stamp_ms: 0, membership };
             let replica = store.create_replica(shard, applied)?;
-            let fresh = renewed(&handle, Some(Local::of(&replica)?), now);
-            fresh.set_quarantined(!founds);
+            let fresh = replacement_handle(&handle, Some(Local::of(&replica)?), now);
+            fresh.set_quarantined(!bootstraps);
             handles.insert(shard, fresh.clone());
             hosted.push(ReplicaBoot { handle: fresh, restored: begins, placement });
             continue;
@@ -79,12 +79,12 @@ pub fn adopt(
     Ok(Adoption { hosted, placed, abandoned, table: RouteTable::new(map, handles) })
 }
 
-fn founder(record: &ShardRecord) -> Restored {
+fn initial_member(record: &ShardRecord) -> Restored {
     Restored::initial_member(Membership::of_voters(record.replicas.iter().map(|id| NodeId(*id))))
 }
 
 /// The handle of a shard that is new to this node.
-fn introduced(
+fn new_handle(
     shard: ShardId,
     record: &ShardRecord,
     map: &ClusterMap,
@@ -101,20 +101,20 @@ fn introduced(
     })
 }
 
-/// The table of a node that let go of its replica of a shard.
+/// The route table after this node has released its replica of a shard.
 #[must_use]
 pub fn without(table: &RouteTable, shard: ShardId, now: Mono) -> RouteTable {
     let mut handles = table.shards.clone();
     if table.map.is_gone(shard) {
         handles.remove(&shard);
     } else if let Some(handle) = handles.get_mut(&shard) {
-        *handle = renewed(handle, None, now);
+        *handle = replacement_handle(handle, None, now);
     }
     RouteTable::new(table.map.clone(), handles)
 }
 
-/// The same shard, as far as others are concerned.
-fn renewed(old: &ShardHandle, local: Option<Local>, now: Mono) -> Arc<ShardHandle> {
+/// A new handle for the same shard, which keeps the leader and the shared state of `old`.
+fn replacement_handle(old: &ShardHandle, local: Option<Local>, now: Mono) -> Arc<ShardHandle> {
     let fresh = ShardHandle::new(old.id, old.namespace, old.layout, old.worker, local, now).in_place_of(old);
     fresh.set_leader(old.leader(), old.term(), now);
     Arc::new(fresh)
@@ -127,19 +127,19 @@ mod tests {
     use storage::{MemEngine, StoreOptions};
 
     #[test]
-    fn a_client_that_begins_to_keep_copies_while_a_replica_moves_is_heard() {
+    fn client_tracking_that_begins_while_a_replica_moves_reaches_the_new_handle() {
         let old = ShardHandle::new(ShardId(1), 1, Layout::Colocated, 0, None, Mono(0));
-        let new = renewed(&old, None, Mono(0));
+        let new = replacement_handle(&old, None, Mono(0));
         old.set_heard(true);
         assert!(new.heard());
     }
 
-    fn after(map: &ClusterMap, order: &AdminCommand) -> Arc<ClusterMap> {
-        Arc::new(map.after(order).unwrap().unwrap())
+    fn after(map: &ClusterMap, command: &AdminCommand) -> Arc<ClusterMap> {
+        Arc::new(map.after(command).unwrap().unwrap())
     }
 
     #[test]
-    fn who_lost_its_engine_does_not_found_a_group_again() {
+    fn a_node_that_lost_its_engine_does_not_bootstrap_a_group_again() {
         let record = |i| NodeRecord { engine: 70 + i, ..NodeRecord::at(&format!("n{i}"), [1, 2, 3, 4, 5]) };
         let first = Arc::new(bootstrap((1..=3).map(|i| (i, record(i))).collect(), 1));
         let forming = after(&first, &AdminCommand::Split { shard: 2, at: Some(500) });
@@ -149,14 +149,14 @@ mod tests {
         };
         let empty = || RouteTable::new(Arc::new(ClusterMap::default()), BTreeMap::new());
         let store = || Store::open(Arc::new(MemEngine::new()), StoreOptions::default()).unwrap();
-        for (engine, founds) in [(71, true), (99, false)] {
+        for (engine, bootstraps) in [(71, true), (99, false)] {
             let store = store();
             let before = adopt_as(engine, &empty(), &first, &store);
             assert!(before.hosted.iter().all(|boot| boot.handle.is_quarantined()), "the cluster exists");
             let adoption = adopt_as(engine, &before.table, &forming, &store);
             let [boot] = &adoption.hosted[..] else { panic!("{:?}", adoption.hosted) };
-            assert_eq!((boot.handle.id, boot.handle.is_quarantined()), (ShardId(4), !founds));
-            assert_eq!(boot.restored.membership.voters.len(), if founds { 3 } else { 0 });
+            assert_eq!((boot.handle.id, boot.handle.is_quarantined()), (ShardId(4), !bootstraps));
+            assert_eq!(boot.restored.membership.voters.len(), if bootstraps { 3 } else { 0 });
             assert_eq!(adoption.table.shard(2, cluster::Slot(600)).unwrap().id, ShardId(2), "it still serves the slot");
 
             let abandoned =

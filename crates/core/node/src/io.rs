@@ -18,16 +18,16 @@ use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
 use storage::log::WriteSet;
 
-/// A request on its way to an answer. `R` names who waits for it; the shell chooses the type.
+/// A pending request. `R` identifies its waiter; the shell chooses the type.
 #[derive(Clone, Debug)]
 pub struct Task<R> {
-    /// What to do. It is boxed because a task is moved a dozen times on its way.
+    /// Boxed, because a task is moved a dozen times before it is answered.
     pub request: Box<Request>,
-    /// When nobody waits any more.
+    /// When the request times out.
     pub deadline: Mono,
-    /// Who waits.
+    /// The waiter that gets the reply.
     pub to: R,
-    /// Set where the request may wait for longer than until its deadline.
+    /// Set for a blocking command, which may wait beyond its deadline.
     pub patience: Option<Blocking>,
     /// Later requests of its session may reach a leader without passing the worker that holds it.
     pub may_be_overtaken: bool,
@@ -64,7 +64,7 @@ impl<R> Task<R> {
         task
     }
 
-    /// What comes next with it may take as long as it might have taken when the request arrived.
+    /// Restarts the request's timeout at `now`.
     pub fn renew(&mut self, now: Mono) {
         self.deadline = now + Duration::from_millis(u64::from(self.request.timeout_ms));
     }
@@ -77,20 +77,20 @@ impl<R> Task<R> {
         session.node == node && forwarding.is_none() && !self.may_be_overtaken && !matches!(work, Work::Control(_))
     }
 
-    /// How its wait was ended from outside, if it was.
+    /// How the command was unblocked from outside, if it was.
     #[must_use]
     pub fn ended(&self) -> Option<Unblock> {
         self.patience.as_ref().and_then(|p| p.ended.get())
     }
 
-    /// Whether it is this wait of a session.
+    /// Whether it is blocking command number `wait` of `session`.
     #[must_use]
     pub fn is_wait(&self, session: SessionId, wait: u64) -> bool {
         self.request.session == session && matches!(self.request.work, Work::Blocking { number, .. } if number == wait)
     }
 }
 
-/// What the consensus side is told.
+/// The inputs of the consensus side.
 #[derive(Debug)]
 pub enum ConsensusInput {
     /// Time has passed; to be sent at least every `Config::tick`.
@@ -99,9 +99,9 @@ pub enum ConsensusInput {
     Raft(ShardId, Message),
     /// A link to a node broke: evidence that the process died.
     LinkDown(NodeId),
-    /// A node is heard again.
+    /// A node is reachable again.
     LinkUp(NodeId),
-    /// Nothing is heard from a node any more, though its link may stand: groups it leads must tick again.
+    /// A node's heartbeats have stopped, though its link may be up: the groups that it leads must tick again.
     Silent(NodeId),
     /// A leader asks its followers to stop ticking for groups at (term, last index).
     Hibernate(NodeId, Vec<(ShardId, u64, u64)>),
@@ -109,12 +109,12 @@ pub enum ConsensusInput {
     Propose {
         /// The shard.
         shard: ShardId,
-        /// What the proposals were evaluated on: after a refusal, later proposals of the same epoch are refused, too,
-        /// because they may build on the one that will never be.
+        /// Identifies the state that the proposals were evaluated on. After a refusal, later proposals of the same epoch are refused too,
+        /// because they may depend on the refused proposal.
         epoch: u64,
         /// The first proposal's sequence; the rest follow consecutively.
         sequence: u64,
-        /// The term in which the proposer believes to lead.
+        /// The term in which the proposer believes that it leads.
         term: u64,
         /// Encoded entries.
         entries: Vec<Bytes>,
@@ -132,7 +132,7 @@ pub enum ConsensusInput {
         /// Last index and term the engine holds durably: the log may be truncated up to here.
         flushed: (u64, u64),
     },
-    /// The state side wants proof of leadership for reads that arrived before now.
+    /// The state side requests a leadership confirmation (ReadIndex) for the reads that have arrived so far.
     Barrier {
         /// The shard.
         shard: ShardId,
@@ -145,7 +145,7 @@ pub enum ConsensusInput {
         shard: ShardId,
         /// The peer.
         to: NodeId,
-        /// Where it stands; `None` when none could be taken.
+        /// The snapshot's position; `None` when none could be taken.
         meta: Option<SnapshotMeta>,
     },
     /// A snapshot's data is installed in the engine; the Raft message may be stepped.
@@ -161,49 +161,49 @@ pub enum ConsensusInput {
         shard: ShardId,
         /// The peer.
         to: NodeId,
-        /// Whether it has it.
+        /// Whether the peer installed the snapshot.
         installed: bool,
     },
     /// Hand all leaderships to others and take none (drain, or a disk that stalls).
     StepDown,
     /// Leaderships may be taken again.
     Resume,
-    /// A node, possibly this one, became fit to lead, or unfit.
+    /// The leader eligibility of a node, possibly this one, changed.
     Eligibility(NodeId, Eligibility),
-    /// Hand one leadership to a node.
+    /// Transfer a shard's leadership to a node.
     Transfer(ShardId, NodeId),
-    /// This node holds a replica from here on, which waits for a snapshot or founds its group; the state side knows it already.
+    /// A new local replica, which waits for a snapshot or bootstraps its group. The state side knows it already.
     Host(ReplicaBoot),
-    /// The cluster map places a shard anew.
+    /// The cluster map has a new placement for a shard.
     Place(ShardId, Placement),
-    /// A shard is no more: its replica goes.
+    /// A shard was removed: delete its replica.
     Abandon(ShardId),
-    /// An operator says that the shard's majority is gone for good, and that it goes on from the replica here (`cluster::recovery`).
+    /// An operator declared the shard's majority lost for good, and chose the local replica as the recovery source (`cluster::recovery`).
     DecideAlone(ShardId),
-    /// The replica's data is damaged: it forgets everything and is rebuilt from a snapshot of its peers.
+    /// The replica's data is damaged: it discards its log and state, and is rebuilt from a peer's snapshot.
     Rebuild(ShardId, String),
     /// Only the replica's applied state is damaged: it keeps its log and its vote, and asks for a snapshot.
     Quarantine(ShardId),
-    /// Such a replica has installed a snapshot at this index, and needs `StateEvent::Replayed`.
+    /// A quarantined replica has installed a snapshot at this index, and needs `StateEvent::Replayed`.
     Repaired(ShardId, u64),
-    /// The log of this worker has no room (true), or has room again. Without room leaderships go to nodes that have some; if
-    /// fewer than a majority have, they stay, and writes that add data are refused.
+    /// This worker's log is out of free space (true), or has space again. While it is full, leaderships move to nodes with free space. If
+    /// those are not a majority, leaderships stay, and writes that add data are refused.
     DiskFull(bool),
-    /// What this node's disk can still take.
+    /// The free space on this node's disk.
     Space(Space),
     /// A purge needs the shard's log truncated up to this index, however few entries that frees.
     Truncate(ShardId, u64),
 }
 
 impl ConsensusInput {
-    /// Whether it may wait for whatever comes next: that something was applied frees memory and log, and nobody waits for it.
+    /// Whether delivery may wait for the next input. `Applied` only frees memory and log space, and no request waits for that.
     #[must_use]
     pub fn can_wait(&self) -> bool {
         matches!(self, ConsensusInput::Applied { .. })
     }
 }
 
-/// What the consensus side wants done.
+/// The effects of the consensus side.
 #[derive(Debug)]
 pub enum ConsensusOutput {
     /// Send to a peer.
@@ -212,13 +212,13 @@ pub enum ConsensusOutput {
     Persist(u64, WriteSet),
     /// Tell the state side.
     State(StateEvent),
-    /// Ask the system shard for a change of the cluster map; nobody waits for the answer.
+    /// Ask the system shard to change the cluster map. The reply is ignored.
     AdminCommand(AdminCommand),
-    /// The log cannot be read, which may pass: the process must end. The next one goes on from the disk.
+    /// The log cannot be read, perhaps temporarily: the process must exit, and recovers from disk on restart.
     Failed(String),
 }
 
-/// What the consensus side tells the state side.
+/// Events from the consensus side to the state side.
 #[derive(Debug)]
 pub enum StateEvent {
     /// The role of the local replica changed.
@@ -232,7 +232,7 @@ pub enum StateEvent {
         /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Proposals were taken into the leader's log at consecutive positions.
+    /// Proposals were appended to the leader's log at consecutive indexes.
     Proposed {
         /// The shard.
         shard: ShardId,
@@ -245,7 +245,7 @@ pub enum StateEvent {
         /// Index of the first.
         index: u64,
     },
-    /// Proposals from this sequence on were not taken: nothing of them will ever be in the log.
+    /// Proposals from this sequence on were refused, and will never be in the log.
     Refused {
         /// The shard.
         shard: ShardId,
@@ -267,7 +267,7 @@ pub enum StateEvent {
         /// The index to wait for.
         index: u64,
     },
-    /// The barrier cannot be passed (leadership is lost or in doubt).
+    /// The barrier failed, because leadership is lost or unconfirmed.
     BarrierFailed {
         /// The shard.
         shard: ShardId,
@@ -284,25 +284,25 @@ pub enum StateEvent {
     Damaged(ShardId, String),
     /// A quarantined peer needs a snapshot, whose offer carries this message.
     RepairWanted(ShardId, Message),
-    /// Once more, all entries after this index that `Committed` has delivered.
+    /// Redelivers all entries after this index that `Committed` has delivered.
     Replayed(ShardId, u64, Vec<Entry>),
     /// The shard's disks are full, and take only requests with at least this claim; `None` ends that.
     Rationed(ShardId, Option<Claim>),
     /// Raft accepted the installed snapshot: the replica continues from it.
     SnapshotAccepted(ShardId, SnapshotMeta),
-    /// The replica is no member of its group any more, and the cluster map does not place it here: it goes.
+    /// The replica has left its group, and the cluster map does not place it here: it is removed.
     Released(ShardId),
 }
 
 impl StateEvent {
-    /// Whether it may wait for whatever comes next: where a proposal stands matters only once something became of it.
+    /// Whether delivery may wait for the next event. A proposal's log position matters only once it has an outcome.
     #[must_use]
     pub fn can_wait(&self) -> bool {
         matches!(self, StateEvent::Proposed { .. })
     }
 }
 
-/// What the state side is told.
+/// The inputs of the state side.
 #[derive(Debug)]
 pub enum StateInput<R> {
     /// Work from clients and peers, in order of arrival.
@@ -311,27 +311,26 @@ pub enum StateInput<R> {
     Event(StateEvent),
     /// Time has passed (expiry, deadlines); to be sent at least every 50 ms.
     Tick,
-    /// A wait is to end, if it still waits here.
+    /// Unblocks a blocking command, if it still waits here.
     Unblock {
         /// The shard it waits on.
         shard: ShardId,
-        /// Whose.
+        /// The session that sent it.
         session: SessionId,
-        /// Which of the session's.
+        /// The number of the wait within that session.
         number: u64,
         /// Why.
         how: Unblock,
     },
-    /// The link to a node broke, or it is not heard any more: nobody there is told anything, so nothing is to be taken for its
-    /// clients.
+    /// A node's link broke, or its heartbeats stopped. Replies cannot reach its clients, so their blocked commands must not consume anything.
     PeerLost(NodeId),
-    /// A node is linked and heard.
+    /// A node is linked and reachable.
     PeerFound(NodeId),
-    /// A node, possibly this one, became fit to lead, or unfit.
+    /// The leader eligibility of a node, possibly this one, changed.
     Eligibility(NodeId, Eligibility),
-    /// The cluster has risen to this level.
+    /// The cluster version has risen.
     ClusterVersion(ClusterVersion),
-    /// This node holds a replica from here on.
+    /// A new local replica.
     Host(Arc<ShardHandle>),
     /// A session ended: its watches are dropped.
     SessionClosed(SessionId),
@@ -339,59 +338,59 @@ pub enum StateInput<R> {
     Flushed,
     /// A snapshot message (`SnapshotOffer`, `SnapshotFetch`, `SnapshotData`, `SnapshotGone`, `SnapshotDone`) from a peer.
     Snapshot(NodeId, PeerMessage),
-    /// What became of a `StateOutput::Copy`.
+    /// The outcome of a `StateOutput::Copy`.
     Copied(Copied),
-    /// What became of a `StateOutput::Offload`.
+    /// The outcome of a `StateOutput::Offload`.
     Returned(Returned<R>),
     /// A `StateOutput::Fetch` has ended.
     Fetched(Fetched),
-    /// Stop accepting work: what is pending is finished.
+    /// Stop accepting work, and finish pending requests.
     Drain,
 }
 
-/// What the state side wants done.
+/// The effects of the state side.
 #[derive(Debug)]
 pub enum StateOutput<R> {
     /// Answer a waiter.
     Reply(R, Result<Reply, Fault>),
-    /// The request of a peer waits here, for as long as it wants to. It is this command by now, if one is given.
+    /// A peer's request blocks here, with no deadline. If a command is given, it replaces the original in a resend.
     Waits(R, Option<Command>),
     /// This node does not lead the shard: dispatch the task again. Nothing was proposed.
     Bounce(Task<R>, Option<NodeId>),
     /// Tell the consensus side.
     Consensus(ConsensusInput),
-    /// Tell those who keep copies, on this node and on those that listen.
+    /// Invalidate client-side cache entries, on this node and on nodes with tracking clients.
     Changed(Changes),
-    /// Tell the subscribers on all nodes.
+    /// Deliver to the subscribers on all nodes.
     Publish(Publication),
-    /// Tell the subscribers on this node.
+    /// Deliver to the subscribers on this node.
     PublishHere(Publication),
-    /// Send to the leader of a shard; nobody waits for the answer.
+    /// Send a control message to a shard's leader. The reply is ignored.
     Tell(ShardId, Control),
-    /// Run a read from its snapshot where no shard waits for it, and answer the waiter.
+    /// Run a read from its snapshot off the worker's thread, and answer the waiter.
     Read(R, Box<SnapshotRead>),
-    /// How replicas of a shard differ, this one or others; `None` when all of them were compared and do not.
+    /// The result of a consistency check: how any replicas differ, or `None` when all were compared and are equal.
     Compared(ShardId, Option<String>),
     /// Send to a peer (snapshot traffic).
     Send(NodeId, PeerMessage),
-    /// Run a task of a snapshot where no client waits for it, then answer `Copied`.
+    /// Run a step of a snapshot transfer in the background, then answer `Copied`.
     Copy(CopyTask),
-    /// Let a shard do what may take long where no other shard waits for it, then answer `Returned`.
+    /// Run a shard's long work off the worker's thread, then answer `Returned`.
     Offload(Offload<R>),
-    /// Read from the disk where no shard waits for it, then answer `Fetched`.
+    /// Read from the disk off the worker's thread, then answer `Fetched`.
     Fetch(Fetch),
-    /// By the rules of placement the leader of the system shard changes the map, for this reason: for whoever reads the log.
+    /// The system shard's leader changes the map by the placement rules. The reason is for the operator's log.
     Planned(String),
     /// The system shard applied a new map.
     MapChanged(Arc<ClusterMap>),
-    /// The system shard applied a change of users: all of them.
+    /// The system shard applied a change of users. This is the complete set.
     UsersChanged(Arc<Users>),
-    /// The replica's data is damaged: it is fenced and being rebuilt.
+    /// The replica's data is damaged: it is quarantined and being rebuilt.
     Fenced(ShardId, String),
-    /// The engine cannot be read or written, which may pass: the process must end. The next one goes on from the disk.
+    /// The engine cannot be read or written, perhaps temporarily: the process must exit, and recovers from disk on restart.
     Failed(String),
-    /// A fenced replica was rebuilt.
+    /// A quarantined replica was rebuilt.
     Restored(ShardId),
-    /// The state side has let go of a replica: its data may be removed.
+    /// The state side has released a replica: its data may be removed.
     Released(ShardId),
 }

@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 const SLOTS: usize = 32;
-/// So many words of a command, and so many bytes of each, tell it from others.
+/// The fingerprint covers this many arguments of a command, and this many bytes of each.
 const WORDS: usize = 8;
 const WORD_BYTES: usize = 256;
 
@@ -39,7 +39,7 @@ impl KnownLong {
         }
     }
 
-    /// The place and the fingerprint of a Redis command that only reads.
+    /// The table slot and the fingerprint of a read-only Redis command.
     fn slot(&self, work: &Work) -> Option<(&AtomicU64, u64)> {
         let (Work::Single(command) | Work::Everywhere { command, .. }) = work else { return None };
         if !command.spec.is_readonly() || work.may_take_long() {

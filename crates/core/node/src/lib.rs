@@ -10,8 +10,8 @@
 //!     peer link            committed ◀─────────────────┘ ── messages ─▶ peer links
 //! ```
 //!
-//! Invariants: no clock, no I/O, no threads; each state machine takes its inputs and the time, and returns effects.
-//! A reply leaves only when what it depends on is committed and applied here.
+//! Invariants: no clock, no I/O, no threads; each state machine takes its inputs and the time, and returns effects. A reply is sent only
+//! when the entries that it depends on are committed and applied here.
 //!
 //! Not here: sockets, files, threads (`server`), the wire format (`protocol`).
 

@@ -1,5 +1,12 @@
-//! One exchange of liveness per pair of nodes, whatever the number of shards: who is heard, who leads what, whose cluster map and users
-//! are newer, and who is slow. Why silence has a fixed limit: docs/adr/0018-silence-is-measured-by-the-election-timeout.md.
+//! The failure detector. Each pair of nodes exchanges one heartbeat, whatever the number of shards. It carries the sender's leaderships,
+//! its versions of the cluster map and the users, and its health sample. Why the timeout is fixed:
+//! docs/adr/0018-silence-is-measured-by-the-election-timeout.md.
+//!
+//! Invariants ([`Liveness::check_invariants`]):
+//! - This node is not among its peers.
+//! - A peer is reachable exactly if it has sent a message, and the time since its last one ≤ the timeout.
+//! - The announced eligibility is the shell's condition, except that an eligible node may be impaired.
+//! - Leader rounds are counted only until the clock has synchronised.
 
 mod clocks;
 mod health;
@@ -12,7 +19,7 @@ mod round_trips;
 pub use health::{Health, LogTimes};
 
 use crate::routes::Shared;
-use crate::time::{ClusterClock, Sample};
+use crate::time::{ClockState, ClusterClock, Sample};
 use crate::users::KnownUsers;
 use access::Users;
 use cluster::health::RoundTrips;
@@ -27,17 +34,17 @@ use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
 use telemetry::Histogram;
 
-/// Every so many exchanges the complete list of led shards is sent, in case a change was lost.
+/// Every this many heartbeats, the complete list of led shards is sent, in case a change was lost.
 const FULL_EVERY: u64 = 10;
 
-/// What liveness found out.
+/// The failure detector's effects.
 #[derive(Debug)]
 pub enum LivenessOutput {
     /// Send to a peer.
     Send(NodeId, PeerMessage),
-    /// Nothing was heard from a node for the whole timeout: groups it led must start ticking again.
+    /// A node has been unreachable for the whole timeout: the groups that it led must start ticking again.
     Silent(NodeId),
-    /// A node is heard again.
+    /// A node is reachable again.
     Heard(NodeId),
     /// A peer has a newer map.
     NewMap(Arc<ClusterMap>),
@@ -45,32 +52,32 @@ pub enum LivenessOutput {
     NewUsers(Arc<Users>),
     /// Some shard's leader changed as seen from here.
     LeadersChanged,
-    /// A node, possibly this one, became fit to lead, or unfit.
+    /// The leader eligibility of a node, possibly this one, changed.
     Eligibility(NodeId, Eligibility),
 }
 
 #[derive(Debug, Default)]
 struct Peer {
     heard_at: Option<Mono>,
-    /// How long nothing came, as far as this process ran: what came while it stood still is read after the next tick.
-    silence: Duration,
-    heard: bool,
+    /// The time since its last message, without most of any pause of this process: messages from a pause are read after the next tick.
+    unheard_for: Duration,
+    is_reachable: bool,
     link: bool,
-    /// What it said last, by its clock, and when that was heard.
+    /// The send time of its last heartbeat, on its clock, and when that heartbeat arrived.
     their_sent_at: u64,
-    their_sent_heard: Mono,
-    told: Vec<(ShardId, u64)>,
-    /// When the latest of what it answered was sent, and for how long nothing later was answered.
+    their_received_at: Mono,
+    sent_leading: Vec<(ShardId, u64)>,
+    /// The send time of the latest heartbeat that it echoed, and the time since that echo.
     answered: u64,
     unanswered: Duration,
-    /// The latest ones, and all since this process began.
+    /// The recent round trips, and all since this process started.
     round_trips: Meter,
     all_round_trips: Arc<Histogram>,
     health_sample: Option<Arc<HealthSample>>,
     /// Whether it was sent this node's round trips on the current link, and since their last significant change.
     has_round_trips: bool,
     eligibility: Eligibility,
-    fitness_since: Mono,
+    eligibility_since: Mono,
     map_version: u64,
 }
 
@@ -95,17 +102,17 @@ pub struct Liveness {
     clock: ClusterClock,
     /// For how many heartbeats this node has led each shard, while it has not synchronised.
     rounds_led: BTreeMap<ShardId, u32>,
-    /// What the shell says of this node.
+    /// This node's eligibility as the shell reports it.
     condition: Eligibility,
-    /// Whether others lead better than this node.
+    /// Whether other nodes would be better leaders.
     impaired: bool,
-    /// What follows from both.
+    /// Derived from `condition` and `impaired`.
     eligibility: Eligibility,
-    fitness_since: Mono,
+    eligibility_since: Mono,
 }
 
 impl Liveness {
-    /// Watches `peers`; a node is silent when nothing was heard from it for `timeout`.
+    /// Monitors `peers`, which must not include this node. A peer is unreachable after `timeout` without a message.
     #[must_use]
     pub fn new(
         shared: Arc<Shared>,
@@ -133,16 +140,16 @@ impl Liveness {
             condition: Eligibility::Eligible,
             impaired: false,
             eligibility: Eligibility::Eligible,
-            fitness_since: Mono::default(),
+            eligibility_since: Mono::default(),
         }
     }
 
-    /// From here on these are the other nodes. Returns those that are none any more.
+    /// Replaces the set of peers, which must not include this node. Returns the removed peers.
     pub fn meet(&mut self, peers: &BTreeSet<NodeId>, now: Mono) -> Vec<NodeId> {
         let gone: Vec<NodeId> = self.peers.keys().copied().filter(|id| !peers.contains(id)).collect();
         for id in &gone {
             self.peers.remove(id);
-            forget(&self.shared, *id, now);
+            clear_leader(&self.shared, *id, now);
         }
         for id in peers {
             self.peers.entry(*id).or_default();
@@ -150,26 +157,26 @@ impl Liveness {
         gone
     }
 
-    /// Time has passed; to be called once per heartbeat interval.
+    /// Sends heartbeats and detects failures. To be called once per heartbeat interval.
     pub fn tick(&mut self, now: Mono, out: &mut Vec<LivenessOutput>) {
         self.round += 1;
         let leading = self.leading();
         let map = self.shared.table().map.clone();
         self.map_sync.record(&map);
-        // A pause of this process says nothing about the others: it counts for half of what makes them silent.
+        // A pause of this process says nothing about its peers, so it counts for at most half the timeout.
         let passed = self.ticked_at.replace(now).map_or(Duration::ZERO, |at| now.since(at)).min(self.timeout / 2);
         let health_sample = Arc::new(self.health_sample());
         self.announce_round_trips(&health_sample);
-        self.judge_all(&health_sample, passed, now, out);
+        self.assess_health(&health_sample, passed, now, out);
         let mut marks = self.marks(now);
         self.shared.set_round_trips(
             self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.round_trips.median()?))).collect(),
         );
         let peers = self.peers.len();
         for (position, (id, peer)) in self.peers.iter_mut().enumerate() {
-            peer.silence += passed;
+            peer.unheard_for += passed;
             peer.unanswered += passed;
-            let full = self.round % FULL_EVERY == 1 || peer.told != leading;
+            let full = self.round % FULL_EVERY == 1 || peer.sent_leading != leading;
             let message = PeerMessage::Liveness {
                 sent_at: now.0,
                 echo: peer.their_sent_at,
@@ -178,29 +185,29 @@ impl Liveness {
                 map_version: map.version,
                 users_version: self.users.version(),
                 eligibility: self.eligibility,
-                held_us: Some(health::micros(now.since(peer.their_sent_heard))),
+                held_us: Some(health::micros(now.since(peer.their_received_at))),
                 health_sample: Some(health_sample.clone()),
                 omits_round_trips: peer.has_round_trips && !is_refresh_due(self.round, position, peers),
                 marks: marks.remove(id).unwrap_or_default(),
                 clocks: Some(self.clock.clocks(now)),
             };
             peer.has_round_trips = true;
-            peer.told.clone_from(&leading);
+            peer.sent_leading.clone_from(&leading);
             out.push(LivenessOutput::Send(*id, message));
-            if peer.heard && peer.silence > self.timeout {
-                peer.heard = false;
-                forget(&self.shared, *id, now);
+            if peer.is_reachable && peer.unheard_for > self.timeout {
+                peer.is_reachable = false;
+                clear_leader(&self.shared, *id, now);
                 out.push(LivenessOutput::Silent(*id));
             }
         }
     }
 
-    /// A message of a peer: `Liveness`, or one that asks for the map or the users or brings them; others only count as a sign of life.
+    /// Handles a peer's heartbeat, or a request or reply for the map or the users. Any other message only shows that the peer is reachable.
     pub fn heard(&mut self, from: NodeId, message: &PeerMessage, now: Mono, out: &mut Vec<LivenessOutput>) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.heard_at = Some(now);
-        peer.silence = Duration::ZERO;
-        if !std::mem::replace(&mut peer.heard, true) {
+        peer.unheard_for = Duration::ZERO;
+        if !std::mem::replace(&mut peer.is_reachable, true) {
             out.push(LivenessOutput::Heard(from));
         }
         match message {
@@ -220,12 +227,12 @@ impl Liveness {
             } => {
                 let held = Duration::from_micros(held_us.unwrap_or(0));
                 self.clock.record(from, Sample { clocks: *clocks, echo: Mono(*echo), held, received: now });
-                (peer.their_sent_at, peer.their_sent_heard) = (*sent_at, now);
+                (peer.their_sent_at, peer.their_received_at) = (*sent_at, now);
                 peer.answer(*echo, *held_us, now);
-                self.comparison.is_stale |= peer.update_vitals(health_sample.as_ref(), *omits_round_trips);
+                self.comparison.is_stale |= peer.update_health_sample(health_sample.as_ref(), *omits_round_trips);
                 peer.map_version = *map_version;
                 if peer.eligibility != *eligibility {
-                    (peer.eligibility, peer.fitness_since) = (*eligibility, now);
+                    (peer.eligibility, peer.eligibility_since) = (*eligibility, now);
                     out.push(LivenessOutput::Eligibility(from, *eligibility));
                 }
                 self.take_marks(marks, Mono(*echo), now);
@@ -252,7 +259,7 @@ impl Liveness {
                 out.push(LivenessOutput::Send(from, PeerMessage::Users { encoded }));
             }
             PeerMessage::Users { encoded } => {
-                // What does not decode comes from a later release.
+                // Users that do not decode come from a later release.
                 if let Ok(users) = Users::decode(encoded)
                     && users.version() > self.users.version()
                 {
@@ -263,17 +270,17 @@ impl Liveness {
         }
     }
 
-    /// Whether this node can lead, as far as it knows by itself; told with every message from here on.
+    /// Sets this node's eligibility as the shell sees it. Every later heartbeat announces it.
     pub fn set_condition(&mut self, condition: Eligibility, now: Mono, out: &mut Vec<LivenessOutput>) {
         self.condition = condition;
-        self.update_fitness(now, out);
+        self.update_eligibility(now, out);
     }
 
-    /// A link to a node stands.
+    /// A link to a node is up.
     pub fn link_up(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.link = true;
-            peer.told.clear();
+            peer.sent_leading.clear();
             peer.has_round_trips = false;
         }
     }
@@ -282,24 +289,42 @@ impl Liveness {
     pub fn link_down(&mut self, node: NodeId, now: Mono) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.link = false;
-            // Whoever is linked next may be another process, on another way.
+            // The next link may lead to another process, or take another route.
             peer.round_trips = Meter::default();
         }
         self.map_sync.link_down(node);
-        forget(&self.shared, node, now);
+        clear_leader(&self.shared, node, now);
     }
 
-    /// Whether a node is heard and linked; true for this node.
+    /// Whether a node is reachable and linked; true for this node.
     #[must_use]
     pub fn alive(&self, node: NodeId) -> bool {
-        node == self.shared.node || self.peers.get(&node).is_some_and(|p| p.link && p.heard)
+        node == self.shared.node || self.peers.get(&node).is_some_and(|p| p.link && p.is_reachable)
     }
 
-    /// For how long a node has not been heard; `None` while it is. One that never was has been silent for as long as it is watched.
+    /// How long a node has been unreachable; `None` while it is alive. If it never sent a message, this counts from when it became a peer.
     #[must_use]
     pub fn silent_for(&self, node: NodeId, now: Mono) -> Option<Duration> {
-        let silence = |peer: &Peer| peer.heard_at.map_or(peer.silence, |at| now.since(at));
-        (!self.alive(node)).then(|| self.peers.get(&node).map_or(Duration::ZERO, silence))
+        let unheard_for = |peer: &Peer| peer.heard_at.map_or(peer.unheard_for, |at| now.since(at));
+        (!self.alive(node)).then(|| self.peers.get(&node).map_or(Duration::ZERO, unheard_for))
+    }
+
+    /// Checks the invariants of the module. It walks all peers, so it is meant for the simulator and tests.
+    ///
+    /// # Panics
+    /// When an invariant is violated.
+    pub fn check_invariants(&self) {
+        assert!(!self.peers.contains_key(&self.shared.node), "a node is not its own peer");
+        for peer in self.peers.values() {
+            let is_recent = peer.heard_at.is_some() && peer.unheard_for <= self.timeout;
+            assert_eq!(peer.is_reachable, is_recent, "a peer is reachable from each message until the timeout");
+        }
+        assert_eq!(self.eligibility, self.derived_eligibility(), "every change of eligibility is announced");
+        assert!(
+            self.rounds_led.is_empty() || self.clock.status().state < ClockState::Holdover,
+            "leader rounds are counted only until the clock has synchronised"
+        );
+        self.judge.check_invariants();
     }
 
     fn leading(&self) -> Vec<(ShardId, u64)> {
@@ -308,7 +333,7 @@ impl Liveness {
         mine.map(|s| (s.id, s.term())).collect()
     }
 
-    /// Shards with a local replica that takes part learn their leader from Raft; the others from here.
+    /// Updates the leaders of shards without a usable local replica. The other shards learn their leader from Raft.
     fn learn_leaders(&self, from: NodeId, leading: &[(ShardId, u64)], now: Mono, out: &mut Vec<LivenessOutput>) {
         let table = self.shared.table();
         let leading: BTreeMap<ShardId, u64> = leading.iter().copied().collect();
@@ -329,8 +354,8 @@ impl Liveness {
     }
 }
 
-/// Shards without a local replica lose the leader that is not heard any more.
-fn forget(shared: &Shared, node: NodeId, now: Mono) {
+/// Clears an unreachable `node` as the leader of shards without a local replica.
+fn clear_leader(shared: &Shared, node: NodeId, now: Mono) {
     for handle in shared.table().shards.values().filter(|h| h.local.is_none()) {
         handle.forget_leader(node, now);
     }

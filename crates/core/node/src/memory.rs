@@ -1,8 +1,10 @@
 //! The part of the node's memory budget for requests and replies.
 //!
-//! Holders of memory keep a [`Reservation`] that follows their size. Reserving never fails: it is whoever is about to take on large work
-//! that asks [`MemoryBudget::is_exhausted`] first, and waits or refuses. The budget is therefore exceeded by at most one piece of work
-//! for each thread that admits some, and a request larger than the whole budget still runs, alone.
+//! Holders of memory keep a [`Reservation`] that follows their size. Reserving never fails: a thread that is about to admit large work
+//! asks [`MemoryBudget::is_exhausted`] first, and waits or refuses. The budget is therefore exceeded by at most one piece of work per
+//! admitting thread, and a request larger than the whole budget still runs, alone.
+//!
+//! Invariant: used = the sum of all live reservations.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};

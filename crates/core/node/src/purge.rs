@@ -24,7 +24,7 @@ pub trait Shell {
     /// Removes whatever else may hold erased data.
     ///
     /// # Errors
-    /// What is left to do.
+    /// The remaining work, as text.
     fn purge_rest(&mut self) -> Result<(), String>;
 }
 
@@ -137,7 +137,7 @@ fn failed(error: &EngineError) -> String {
     }
 }
 
-/// What the job needs to know of a cluster map.
+/// The parts of a cluster map that the job needs.
 #[must_use]
 pub fn topology(map: &ClusterMap) -> Topology {
     let mut restored = map.shards.iter().filter(|(_, shard)| shard.restore.is_some() || shard.restored_index > 0);

@@ -24,14 +24,14 @@ use std::sync::Arc;
 use stdx::{Mono, Rng, ShardId, WallMs};
 use storage::{EngineError, Miss, ReplicaSnapshot, View, without_waiting};
 
-/// What may be read under the lock: about 10,000 small records, which take some milliseconds.
+/// The most bytes that may be read under the lock: about 10,000 small records, which take some milliseconds.
 pub(crate) const BRIEF_BYTES: usize = 10_000 * RECORD_BYTES;
-/// What visiting a record costs besides its bytes.
+/// The cost of visiting a record, besides its bytes.
 const RECORD_BYTES: usize = 512;
-/// A long read asks whether to go on each time that it has read this much.
+/// A long read asks whether to continue each time that it has read this much.
 const PIECE_BYTES: usize = 1_000 * RECORD_BYTES;
 
-/// What became of a read.
+/// The outcome of a read.
 #[derive(Debug)]
 pub enum Read {
     /// The reply, and a log index that it is no newer than.
@@ -139,7 +139,7 @@ pub(crate) fn attempt(handle: &ShardHandle, local: &Local, request: &Request, wa
     }
 }
 
-/// Whether the state that `directory` belongs to has all the slots that the work is about.
+/// Whether the state that `directory` belongs to has all the slots that the work needs.
 fn holds(handle: &ShardHandle, directory: &Directory, work: &Work) -> bool {
     let Some(held) = directory.held() else { return !handle.inherits() };
     match work.scope() {
@@ -226,12 +226,12 @@ impl SnapshotRead {
         })))
     }
 
-    /// Reads, and asks `goes_on` between pieces.
+    /// Reads, and asks `should_continue` between pieces.
     ///
     /// # Errors
-    /// `Overloaded` once `goes_on` says no, and `Fenced` when the engine cannot be read.
-    pub fn run(&self, goes_on: &dyn Fn() -> bool) -> Result<Reply, Fault> {
-        let metered = Metered::new(&self.snapshot, PIECE_BYTES, goes_on);
+    /// `Overloaded` once `should_continue` returns false, and `Fenced` when the engine cannot be read.
+    pub fn run(&self, should_continue: &dyn Fn() -> bool) -> Result<Reply, Fault> {
+        let metered = Metered::new(&self.snapshot, PIECE_BYTES, should_continue);
         let reply = evaluate(&self.work, &metered, &self.directory, self.env, self.seed);
         if !metered.is_long() && !metered.is_stopped.get() {
             self.known_long.remove(&self.work);
@@ -252,11 +252,11 @@ impl fmt::Debug for SnapshotRead {
 
 type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
-/// A view that counts what is read, and fails the read when a piece is used up and `goes_on` refuses another one.
+/// A view that counts the bytes read, and fails the read when a piece is used up and `should_continue` refuses another.
 struct Metered<'a, V> {
     view: &'a V,
     piece_bytes: usize,
-    goes_on: &'a dyn Fn() -> bool,
+    should_continue: &'a dyn Fn() -> bool,
     /// Read in the current piece.
     bytes: Cell<usize>,
     /// Read in the pieces before.
@@ -265,11 +265,11 @@ struct Metered<'a, V> {
 }
 
 impl<'a, V: View> Metered<'a, V> {
-    fn new(view: &'a V, piece_bytes: usize, goes_on: &'a dyn Fn() -> bool) -> Metered<'a, V> {
+    fn new(view: &'a V, piece_bytes: usize, should_continue: &'a dyn Fn() -> bool) -> Metered<'a, V> {
         Metered {
             view,
             piece_bytes,
-            goes_on,
+            should_continue,
             bytes: Cell::new(0),
             earlier_bytes: Cell::new(0),
             is_stopped: Cell::new(false),
@@ -280,7 +280,7 @@ impl<'a, V: View> Metered<'a, V> {
     fn may_read(&self) -> bool {
         if self.bytes.get() >= self.piece_bytes && !self.is_stopped.get() {
             self.earlier_bytes.set(self.earlier_bytes.get() + self.bytes.replace(0));
-            self.is_stopped.set(!(self.goes_on)());
+            self.is_stopped.set(!(self.should_continue)());
         }
         !self.is_stopped.get()
     }

@@ -38,7 +38,7 @@ type Records = BTreeMap<Bytes, Bytes>;
 /// were revoked, so all end.
 ///
 /// # Errors
-/// Those of `ask`, which sends a message to a shard's leader.
+/// The errors of `ask`, which sends a message to a shard's leader.
 pub async fn carry<E, F: Future<Output = Result<Reply, E>>>(
     ask: impl Fn(ShardId, RestoreMessage) -> F,
     sealed: Option<ShardId>,

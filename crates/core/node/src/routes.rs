@@ -1,4 +1,6 @@
 //! The route table: which shard has each slot of each namespace, as one immutable value that is replaced with the cluster map.
+//!
+//! Invariant: the slot ranges of a Redis namespace's serving shards do not overlap.
 
 use crate::shared::{Absorbed, Extent, ShardHandle};
 use cluster::{ClusterMap, Feature, Freshness, Layout, Merging, NamespaceId, Request, Slot, SlotRange, Work};
@@ -13,22 +15,22 @@ use std::sync::atomic::{
 use std::time::Duration;
 use stdx::{NodeId, ShardId};
 
-/// Where every key is, as one immutable value.
+/// The shard of every key, as one immutable value.
 #[derive(Debug)]
 pub struct RouteTable {
     /// The map it was made from.
     pub map: Arc<ClusterMap>,
-    /// All shards, those that are being formed among them.
+    /// All shards, including forming ones.
     pub shards: BTreeMap<ShardId, Arc<ShardHandle>>,
 
-    /// Those that serve a namespace, in slot order.
+    /// The serving shards of each namespace, in slot order.
     by_namespace: BTreeMap<NamespaceId, Vec<(SlotRange, Arc<ShardHandle>)>>,
-    /// Those that are about to take slots from others.
+    /// The shards that are about to take over slots in a split or merge.
     taking: Vec<Arc<ShardHandle>>,
 }
 
 impl RouteTable {
-    /// Builds the table; every shard of `map` must have its handle in `shards`, which is told what the map says of its slots.
+    /// Builds the table, and updates each handle from `map`. Every shard of `map` must have its handle in `shards`.
     #[must_use]
     pub fn new(map: Arc<ClusterMap>, shards: BTreeMap<ShardId, Arc<ShardHandle>>) -> RouteTable {
         let mut by_namespace: BTreeMap<NamespaceId, Vec<_>> = BTreeMap::new();
@@ -40,7 +42,7 @@ impl RouteTable {
             absorbed.extend(record.merging.map(|Merging { into, number }| (into, Absorbed { shard, slots, number })));
         }
         for (id, handle) in &shards {
-            // The replica of one that the map does not have any more is about to go.
+            // A shard that is not in the map is about to lose its replica.
             let Some(record) = map.shards.get(&id.0) else { continue };
             let extent = Extent {
                 slots: record.slots,
@@ -66,7 +68,7 @@ impl RouteTable {
         }
         for shards in by_namespace.values_mut() {
             shards.sort_by_key(|(slots, _)| slots.start);
-            // Below cluster version 10, all etcd keyspaces are shards of one namespace.
+            // Below cluster version 10, all etcd namespaces are shards of one namespace in the map.
             let is_apart = |pair: &[(SlotRange, Arc<ShardHandle>)]| {
                 !pair[0].1.layout.is_redis() || pair[0].0.end < pair[1].0.start
             };
@@ -83,8 +85,9 @@ impl RouteTable {
         slots.contains(slot).then_some(shard)
     }
 
-    /// The shard that has a slot, as far as is known here. That is one that takes it over as soon as its replica here holds the slot:
-    /// the map says so a moment later, on each node at another time, and nodes that differ would send a client to and fro.
+    /// The shard that has a slot, as far as this node knows. A shard that takes the slot over counts as soon as its local replica holds
+    /// it. The map follows a moment later, at a different time on each node, and nodes that disagree would redirect a client back and
+    /// forth.
     #[must_use]
     pub fn holder(&self, namespace: NamespaceId, slot: Slot) -> Option<&Arc<ShardHandle>> {
         let holds = |shard: &&Arc<ShardHandle>| {
@@ -98,7 +101,7 @@ impl RouteTable {
         self.by_namespace.get(&namespace).into_iter().flatten().map(|(_, shard)| shard)
     }
 
-    /// All shards but those that are being formed, or are no more.
+    /// All shards, except forming, hidden and removed ones.
     pub fn serving(&self) -> impl Iterator<Item = &Arc<ShardHandle>> {
         self.by_namespace.values().flatten().map(|(_, shard)| shard)
     }
@@ -109,7 +112,7 @@ impl RouteTable {
         self.shards.get(&shard).map_or(0, |handle| handle.reply_index(Freshness::Latest, handle.applied()))
     }
 
-    /// A command on all keys of a shard. Where shards are split it says which slots it is about, so that none is left out.
+    /// The work for a command on all keys of a shard. Once shards can have split, it names the expected slots, so that none is missed.
     #[must_use]
     pub fn on_all_keys(&self, shard: ShardId, command: Command) -> Work {
         match self.map.shards.get(&shard.0) {
@@ -118,10 +121,10 @@ impl RouteTable {
         }
     }
 
-    /// Names the shard in a request that holds what it is about, should the one that it names have given that away.
+    /// Redirects a request to the shard that has its slot, if the shard that it names has given the slot away.
     ///
     /// # Errors
-    /// When it is about all keys of a shard that was split since, or may have been: others would have to be asked, too.
+    /// When the request covers all keys of a shard that was split since, or may have been: other shards would have to be asked too.
     pub fn follow_slots(&self, request: &mut Request) -> Result<(), Fault> {
         if self.map.next_shard == 0 {
             return Ok(());
@@ -129,7 +132,7 @@ impl RouteTable {
         let Some(record) = self.map.shards.get(&request.shard.0) else { return self.follow_retired(request) };
         match request.work.scope() {
             Scope::Slot(slot) if !record.slots.contains(slot) => {
-                // It was sent ahead of the map, and those behind it go the same way.
+                // A request that was sent to a merge's target ahead of the map stays there, as do later requests.
                 let is_left =
                     |s: &ShardHandle| s.extent().merging.is_some_and(|merging| merging.into == request.shard.0);
                 let holder = self.shard(record.namespace, slot).filter(|holder| !is_left(holder));
@@ -151,8 +154,8 @@ impl RouteTable {
             (Scope::Nothing, Work::Transaction { .. } | Work::Unwatch) => Some(Slot(retired.first_slot)),
             _ => None,
         };
-        let heir = slot.and_then(|slot| self.shard(retired.namespace, slot));
-        request.shard = heir.ok_or(Fault::NotLeader { leader: None })?.id;
+        let successor = slot.and_then(|slot| self.shard(retired.namespace, slot));
+        request.shard = successor.ok_or(Fault::NotLeader { leader: None })?.id;
         Ok(())
     }
 }
@@ -191,7 +194,7 @@ impl Shared {
         *self.round_trips.write() = round_trips;
     }
 
-    /// Sorts nodes by their round trip from here. Those without a measurement come last.
+    /// Sorts nodes by their round trip from here. Nodes without a measurement come last.
     pub fn sort_by_distance(&self, nodes: &mut [NodeId]) {
         let round_trips = self.round_trips.read();
         nodes.sort_by_key(|node| round_trips.get(node).copied().unwrap_or(Duration::MAX));

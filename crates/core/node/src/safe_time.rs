@@ -7,6 +7,8 @@
 //! ```
 //!
 //! `t` is read from the follower's own monotonic clock, so no two clocks are ever compared.
+//!
+//! Invariant: the safe time never decreases, except through `reset`.
 
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -59,7 +61,7 @@ impl SafeTime {
         }
     }
 
-    /// The replica's state is replaced, possibly by an older one.
+    /// Discards the safe time, because the replica's state is replaced, possibly by an older state.
     pub fn reset(&self) {
         let mut pending = self.pending.lock();
         pending.clear();

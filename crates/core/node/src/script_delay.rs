@@ -3,7 +3,7 @@
 //! | request | while long scripts run, and shortly afterwards |
 //! |---|---|
 //! | Queued at the leader | Its deadline moves by the longest of those scripts. Then it is refused as overload, which is safe to retry. |
-//! | Evaluated | It does not expire: its outcome would be unknown only because the shard has not heard of the commit yet. |
+//! | Evaluated | It does not expire: its outcome would be unknown only because the shard has not seen the commit yet. |
 //! | Forwarded | Its sender waits for the leader's answer, because the leader announces `PeerMessage::ScriptRunning`. |
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! One shard as connections and workers share it: who leads it, and how fresh the local replica is.
+//! The state of a shard that connections and workers share: its leader, and how fresh the local replica is.
 
 use crate::backlog::Streams;
 use crate::known_long::KnownLong;
@@ -42,11 +42,11 @@ pub struct ShardHandle {
     leaderless_since: AtomicU64,
     lease_until: AtomicU64,
     tailed_until: AtomicU64,
-    fenced: AtomicBool,
-    /// Shared with the handles that take the place of this one.
-    heard: Arc<AtomicBool>,
-    /// Likewise.
-    reigns: Arc<LeaderHistory>,
+    quarantined: AtomicBool,
+    /// Whether client tracking is on. Shared with the handles that replace this one.
+    is_tracked: Arc<AtomicBool>,
+    /// Shared in the same way.
+    leader_history: Arc<LeaderHistory>,
     /// The time by which its keys expire.
     pub time: ShardTime,
     /// The latest requested consistency check that the local replica has seen.
@@ -80,38 +80,38 @@ pub struct ShardHandle {
     script_until: AtomicU64,
 }
 
-/// Terms whose leader was known here.
+/// The terms in which this process knew the leader.
 #[derive(Debug, Default)]
 struct LeaderHistory {
     latest: AtomicU64,
     count: AtomicU64,
 }
 
-/// What the cluster map says of a shard. Which slots it holds is for its own log to say.
+/// A shard's entry in the cluster map. Its own log decides which slots it actually holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Extent {
-    /// Those for which everybody asks it, or will once it is formed.
+    /// The slots that are routed to it, or will be once it is formed.
     pub slots: SlotRange,
     /// Whether it does not serve yet.
     pub forming: bool,
-    /// The shard that is being formed out of this one, and the slots that it is to have.
+    /// The shard that is being split off from this one, with its slots.
     pub child: Option<(ShardId, SlotRange)>,
-    /// Whether every node knows what a split is.
+    /// Whether the cluster version allows splits.
     pub may_split: bool,
-    /// Where all its slots are to go.
+    /// The merge that moves all its slots to another shard.
     pub merging: Option<Merging>,
     /// The shard that is being merged into this one.
     pub absorbs: Option<Absorbed>,
-    /// The number of the latest recovery in which it went on from one survivor.
+    /// The number of its latest recovery from a single survivor.
     pub recovered: Option<u32>,
-    /// How much it keeps as a coordination keyspace.
+    /// Its retention limits as an etcd namespace.
     pub retention: Retention,
 }
 
 /// A shard that is being merged into another one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Absorbed {
-    /// Which.
+    /// The shard.
     pub shard: ShardId,
     /// Its slots.
     pub slots: SlotRange,
@@ -193,9 +193,9 @@ impl ShardHandle {
             leaderless_since: AtomicU64::new(now.0),
             lease_until: AtomicU64::new(0),
             tailed_until: AtomicU64::new(0),
-            fenced: AtomicBool::new(false),
-            heard: Arc::default(),
-            reigns: Arc::default(),
+            quarantined: AtomicBool::new(false),
+            is_tracked: Arc::default(),
+            leader_history: Arc::default(),
             requested_check: Mutex::default(),
             time: ShardTime::default(),
             applied: AtomicU64::new(0),
@@ -219,13 +219,13 @@ impl ShardHandle {
         }
     }
 
-    /// What the newest cluster map that is in force here says of its slots.
+    /// The shard's entry in the cluster map in force.
     #[must_use]
     pub fn extent(&self) -> Extent {
         *self.extent.lock()
     }
 
-    /// Takes over what a new map says of the shard.
+    /// Updates the handle from a new map.
     pub(crate) fn describe(&self, extent: Extent, inherits: bool, map: &Arc<ClusterMap>) {
         self.inherits.store(inherits, Release);
         self.large_values.store(map.cluster_version.allows(Feature::LargeValues), Release);
@@ -241,7 +241,7 @@ impl ShardHandle {
         self.privacy_version.load(Acquire)
     }
 
-    /// Takes over from which log index on the shard's state may be served.
+    /// Sets the log index from which the shard's state may be served.
     pub(crate) fn set_restored_index(&self, index: u64) {
         self.restored_index.store(index, Release);
     }
@@ -272,7 +272,7 @@ impl ShardHandle {
         self.inherits.load(Acquire)
     }
 
-    /// That map itself.
+    /// The latest cluster map that has the shard.
     pub(crate) fn map(&self) -> Option<Arc<ClusterMap>> {
         self.map.lock().clone()
     }
@@ -301,31 +301,30 @@ impl ShardHandle {
         jobs.map(|(job, _)| archived.get(&job).copied().unwrap_or(0)).min()
     }
 
-    /// What it is asked here.
+    /// Samples of the requests that it serves here.
     pub(crate) fn uses(&self) -> &Uses {
         &self.uses
     }
 
-    /// The slots that the replica here holds, as its state says; `None` when that is for the cluster map to say.
+    /// The slots that the local replica holds according to its state; `None` when the cluster map decides.
     #[must_use]
     pub fn held(&self) -> Option<SlotRange> {
         self.local.as_ref().and_then(|local| local.directory.held())
     }
 
-    /// Whether the shard takes slots over from another one, and the replica here is not so far that it has them.
+    /// Whether the shard takes over slots from another shard, and the local replica does not hold them yet.
     #[must_use]
     pub fn awaits_slots(&self) -> bool {
         self.inherits.load(Acquire) && self.local.is_some() && self.held().is_none()
     }
 
-    /// This handle in the place of another of the same shard, or beside that of another one of the same namespace: that somebody keeps
-    /// copies, said to either, is known to both.
+    /// Makes this handle share the client-tracking flag and the leader history of `old`, a handle of the same shard or namespace.
     #[must_use]
     pub fn in_place_of(self, old: &ShardHandle) -> ShardHandle {
-        ShardHandle { heard: old.heard.clone(), reigns: old.reigns.clone(), ..self }
+        ShardHandle { is_tracked: old.is_tracked.clone(), leader_history: old.leader_history.clone(), ..self }
     }
 
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         match self.leader.load(Acquire) {
@@ -409,37 +408,37 @@ impl ShardHandle {
     /// Whether the local replica's data is damaged and being rebuilt: nothing may be read from it.
     #[must_use]
     pub fn is_quarantined(&self) -> bool {
-        self.fenced.load(Acquire)
+        self.quarantined.load(Acquire)
     }
 
-    /// Fences the local replica, or opens it again.
-    pub fn set_quarantined(&self, fenced: bool) {
-        self.fenced.store(fenced, Release);
+    /// Quarantines the local replica, or lifts the quarantine.
+    pub fn set_quarantined(&self, quarantined: bool) {
+        self.quarantined.store(quarantined, Release);
         self.safe_time.reset();
     }
 
-    /// Whether somebody waits for events of the local replica.
+    /// Whether a watch tail waits for events of the local replica.
     pub(crate) fn is_tailed(&self, now: Mono) -> bool {
         now.0 < self.tailed_until.load(Acquire)
     }
 
-    /// Somebody does so until this time. Who has been told an event asks again long before it.
+    /// Marks the replica as tailed until this time. A tail that has received an event asks again long before then.
     pub(crate) fn tail_until(&self, until: Mono) {
         self.tailed_until.fetch_max(until.0, Release);
     }
 
-    /// Whether somebody keeps copies of keys and is to be told of changes.
+    /// Whether client tracking is on, so that changed keys must be reported.
     #[must_use]
     pub fn heard(&self) -> bool {
-        self.heard.load(Acquire)
+        self.is_tracked.load(Acquire)
     }
 
-    /// Somebody keeps copies, or nobody does any more.
-    pub fn set_heard(&self, heard: bool) {
-        self.heard.store(heard, Release);
+    /// Turns client tracking on or off.
+    pub fn set_heard(&self, is_tracked: bool) {
+        self.is_tracked.store(is_tracked, Release);
     }
 
-    /// The surroundings of a command that is evaluated here, on state stamped `proven_ms`.
+    /// The environment of a command that is evaluated here, on state stamped `proven_ms`.
     #[must_use]
     pub fn env(&self, db: u16, resp: u8, wall: WallMs, proven_ms: u64) -> Env {
         self.env_at(db, resp, self.time.read_ms(wall, proven_ms), proven_ms)
@@ -486,7 +485,7 @@ impl ShardHandle {
         *self.log_end.lock() = end;
     }
 
-    /// Records who leads in `term`; knowledge of an older term is ignored.
+    /// Records the leader of `term`. An older term is ignored.
     pub fn set_leader(&self, leader: Option<NodeId>, term: u64, now: Mono) {
         if term < self.term.load(Acquire) {
             return;
@@ -497,18 +496,18 @@ impl ShardHandle {
         if new == 0 && old != 0 {
             self.leaderless_since.store(now.0, Release);
         }
-        if new != 0 && self.reigns.latest.fetch_max(term, Release) < term {
-            self.reigns.count.fetch_add(1, Release);
+        if new != 0 && self.leader_history.latest.fetch_max(term, Release) < term {
+            self.leader_history.count.fetch_add(1, Release);
         }
     }
 
-    /// In how many terms this process has known the leader.
+    /// The number of terms in which this process has known the leader.
     #[must_use]
     pub fn leaders_seen(&self) -> u64 {
-        self.reigns.count.load(Acquire)
+        self.leader_history.count.load(Acquire)
     }
 
-    /// Forgets a leader that is believed dead, unless another is known by now.
+    /// Clears a leader that is believed dead, unless another leader is known by now.
     pub fn forget_leader(&self, dead: NodeId, now: Mono) {
         if self.leader.compare_exchange(dead.0, 0, Release, Acquire).is_ok() {
             self.leaderless_since.store(now.0, Release);
@@ -525,7 +524,7 @@ impl ShardHandle {
         self.applied.store(index, Release);
     }
 
-    /// Publishes what the local replica knows to be committed.
+    /// Publishes the local replica's commit index.
     pub fn set_committed(&self, index: u64) {
         self.committed.store(index, Release);
     }

@@ -23,7 +23,7 @@ pub enum Claim {
     Removal,
 }
 
-/// What a node's disk can still take.
+/// The free space on a node's disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Space {
     /// The bytes above the reserve.
@@ -40,7 +40,7 @@ impl Space {
     /// A disk whose reserve is gone.
     pub const EXHAUSTED: Space = Space { headroom_bytes: 0, free_bytes: None, reserve_bytes: 0 };
 
-    /// What is left after entries of this size.
+    /// The space that remains after entries of this size.
     pub(crate) fn after(self, bytes: u64) -> Space {
         let less = |before: u64| before.saturating_sub(COPIES * bytes);
         Space { headroom_bytes: less(self.headroom_bytes), free_bytes: self.free_bytes.map(less), ..self }
@@ -116,7 +116,7 @@ impl Claim {
 
     fn of_control(control: &Control) -> Claim {
         match control {
-            Control::Admin(order) => Claim::of_order(order),
+            Control::Admin(command) => Claim::of_admin_command(command),
             Control::Restore(message)
                 if matches!(message.step, RestoreStep::Load { .. } | RestoreStep::LoadRedacted { .. }) =>
             {
@@ -132,8 +132,8 @@ impl Claim {
         }
     }
 
-    fn of_order(order: &AdminCommand) -> Claim {
-        match order {
+    fn of_admin_command(command: &AdminCommand) -> Claim {
+        match command {
             AdminCommand::CreateNamespace { .. } | AdminCommand::CreateKeyspace { .. } | AdminCommand::Split { .. } => {
                 Claim::Growth
             }

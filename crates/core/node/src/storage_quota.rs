@@ -1,4 +1,4 @@
-//! A shard's part of its namespace's storage quota: whatever the other shards leave.
+//! A shard's part of its namespace's storage quota: the quota minus the size of the other shards.
 
 use crate::shared::ShardHandle;
 use cluster::{Layout, Retention};
@@ -32,7 +32,7 @@ impl StorageQuota {
 }
 
 impl ShardHandle {
-    /// How much it keeps as a coordination keyspace. Of a keyspace's quota and its namespace's, the lower one applies.
+    /// Its retention limits as an etcd namespace. The lower of its own quota and its namespace's storage quota applies.
     #[must_use]
     pub fn retention(&self) -> Retention {
         let own = self.extent().retention;

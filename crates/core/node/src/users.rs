@@ -1,4 +1,6 @@
 //! The Redis users as this node knows them, replaced as a whole.
+//!
+//! Invariant: the version only rises.
 
 use access::{DEFAULT_USER, Users};
 use parking_lot::{Mutex, RwLock};
@@ -15,7 +17,7 @@ pub struct KnownUsers {
     version: AtomicU64,
     users: RwLock<Arc<Users>>,
     /// Since when this node may have missed changes. The lock also serialises replacements.
-    in_doubt: Mutex<Option<Mono>>,
+    stale_since: Mutex<Option<Mono>>,
 }
 
 impl KnownUsers {
@@ -25,7 +27,7 @@ impl KnownUsers {
         KnownUsers {
             version: AtomicU64::new(users.version()),
             users: RwLock::new(Arc::new(users)),
-            in_doubt: Mutex::default(),
+            stale_since: Mutex::default(),
         }
     }
 
@@ -41,29 +43,29 @@ impl KnownUsers {
         self.users.read().clone()
     }
 
-    /// Installs `users` if they are newer, then calls `then` with the previous users and the time since which those were in doubt.
-    /// Returns whether they were newer.
+    /// Installs `users` if they are newer, then calls `then` with the previous users and the time since which they may have been stale.
+    /// Returns whether `users` were newer.
     pub fn replace(&self, users: &Arc<Users>, then: impl FnOnce(&Users, Option<Mono>)) -> bool {
-        let in_doubt = self.in_doubt.lock();
+        let stale_since = self.stale_since.lock();
         let before = self.get();
         if users.version() <= before.version() {
             return false;
         }
         *self.users.write() = users.clone();
         self.version.store(users.version(), Release);
-        then(&before, *in_doubt);
+        then(&before, *stale_since);
         true
     }
 
     /// Notes that changes since `since` may have been missed. Clients that logged in after it are disconnected if their password
     /// turns out to have changed.
     pub fn doubt(&self, since: Mono) {
-        self.in_doubt.lock().get_or_insert(since);
+        self.stale_since.lock().get_or_insert(since);
     }
 
     /// Notes that the users are up to date.
     pub fn trust(&self) {
-        *self.in_doubt.lock() = None;
+        *self.stale_since.lock() = None;
     }
 
     /// Whether the default user is enabled and needs no password.

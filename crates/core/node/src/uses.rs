@@ -1,49 +1,49 @@
-//! How much a shard is asked here, and for which slots: by samples, because every read passes by.
+//! A shard's request rate and busiest slots on this node. Requests are sampled, because every read passes here.
 
 use command::{Scope, Slot, SlotRange};
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering::Relaxed};
 
-/// One request of so many is noted.
+/// One request in this many is sampled.
 const ONE_IN: u64 = 64;
-/// Slots of so many requests are remembered: enough to find the middle between them within some hundredths.
+/// The number of slots kept: enough to find their median within a few percent.
 const SAMPLES: usize = 512;
 
-/// What was noted of a shard's requests.
+/// Samples of a shard's requests.
 #[derive(Debug)]
 pub struct Uses {
-    noted: AtomicU64,
+    sampled: AtomicU64,
     slots: [AtomicU16; SAMPLES],
 }
 
 impl Default for Uses {
     fn default() -> Uses {
-        Uses { noted: AtomicU64::new(0), slots: [const { AtomicU16::new(0) }; SAMPLES] }
+        Uses { sampled: AtomicU64::new(0), slots: [const { AtomicU16::new(0) }; SAMPLES] }
     }
 }
 
 impl Uses {
-    /// A request is carried out. `chance` differs from one to the next.
-    pub fn note(&self, chance: u64, scope: impl FnOnce() -> Scope) {
-        if chance.is_multiple_of(ONE_IN)
+    /// Counts a request. `seed` must vary between requests.
+    pub fn note(&self, seed: u64, scope: impl FnOnce() -> Scope) {
+        if seed.is_multiple_of(ONE_IN)
             && let Scope::Slot(slot) = scope()
         {
-            let number = self.noted.fetch_add(1, Relaxed);
+            let number = self.sampled.fetch_add(1, Relaxed);
             if let Some(place) = self.slots.get(number as usize % SAMPLES) {
                 place.store(slot.0, Relaxed);
             }
         }
     }
 
-    /// About how many requests there were so far.
+    /// The estimated number of requests so far.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.noted.load(Relaxed) * ONE_IN
+        self.sampled.load(Relaxed) * ONE_IN
     }
 
-    /// How many of the latest requests that were noted were for which slot, in their order.
+    /// The number of recent samples per slot, in slot order.
     #[must_use]
     pub fn latest(&self, within: SlotRange) -> Vec<(Slot, u64)> {
-        let known = usize::try_from(self.noted.load(Relaxed)).unwrap_or(SAMPLES).min(SAMPLES);
+        let known = usize::try_from(self.sampled.load(Relaxed)).unwrap_or(SAMPLES).min(SAMPLES);
         let mut slots: Vec<Slot> = self.slots.iter().take(known).map(|slot| Slot(slot.load(Relaxed))).collect();
         slots.retain(|slot| within.contains(*slot));
         slots.sort_unstable();
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_shows_in_samples() {
+    fn requests_show_in_samples() {
         let uses = Uses::default();
         let all = SlotRange::ALL;
         assert_eq!((uses.count(), uses.latest(all)), (0, vec![]));

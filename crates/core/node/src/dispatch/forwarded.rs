@@ -1,15 +1,15 @@
-//! Requests that are at a leader: sending them, and what follows from an answer, a lost link, a new leader or a deadline.
+//! Forwarded requests: sending them, and handling a reply, a lost link, a new leader or a deadline.
 
 use super::postponed::is_repeatable;
 use super::{DispatchOutput, Dispatcher, FORWARDED_MAX, Flight, ORPHANS_MAX, Parked, RETRY_DELAY, Stream};
 use cluster::{ForwardedReply, PeerMessage, Request, Unblock, Work};
 use command::{Command, Fault, RESEND_WINDOW, Reply, Retry};
-use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::{Mono, NodeId};
 
-/// Essential requests that may be under way beyond `FORWARDED_MAX`.
+/// Essential requests that may be in flight beyond `FORWARDED_MAX`.
 const ESSENTIAL_RESERVE: usize = 4_096;
 
 /// How long a deposed leader has to answer before its requests are resent to its successor.
@@ -20,25 +20,25 @@ const DEPOSED_GRACE: Duration = Duration::from_millis(500);
 pub(super) struct Forwarded<R> {
     pub flight: Flight<R>,
     pub to: NodeId,
-    /// It waits there: no deadline counts until it is answered.
+    /// It blocks at the leader, so its deadline does not apply.
     pub waits: bool,
     sent_at: Mono,
     /// It had not run by this time, or its answer would have arrived.
     unanswered_at: Mono,
 }
 
-/// The requests of one stream that are at a leader. All are at the same one.
+/// The forwarded requests of one stream. All are at the same node.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct StreamState {
     pub node: NodeId,
     pub count: usize,
-    /// The order of its latest request that has left, or cannot be repeated. Only reads behind that one can be postponed.
+    /// The order of its latest request that has returned, or cannot be repeated. Only later reads can be postponed.
     pub repeatable_after: u64,
     pub writes: usize,
-    /// Some request since this place was made was a write.
+    /// A write was forwarded since the stream last had no request in flight.
     had_write: bool,
-    /// Some request since then has an unknown outcome.
-    had_doubt: bool,
+    /// An attempt was abandoned since then, with an unknown outcome.
+    had_unknown_outcome: bool,
 }
 
 impl<R> Flight<R> {
@@ -57,7 +57,7 @@ impl<R> Flight<R> {
                 self.sequence.is_some()
             }
             // Only a leader can still tell its outcome.
-            Fault::Overloaded | Fault::DiskFull => self.is_in_doubt,
+            Fault::Overloaded | Fault::DiskFull => self.may_have_run,
             Fault::OutcomeUnknown | Fault::Stale | Fault::Standby | Fault::TooLarge(_) => false,
         }
     }
@@ -69,13 +69,13 @@ impl<R> Dispatcher<R> {
         if self.forwarded.len() >= FORWARDED_MAX + reserve {
             return self.fail(flight, Fault::Overloaded, out);
         }
-        if flight.doubted_since.is_some_and(|since| now.since(since) >= RESEND_WINDOW) {
+        if flight.may_have_run_since.is_some_and(|since| now.since(since) >= RESEND_WINDOW) {
             return self.fail(flight, Fault::Deadline, out);
         }
         let id = self.draw_id();
         let task = &mut flight.task;
-        if let (Some(patience), Work::Blocking { waited_ms, .. }) = (&task.patience, &mut task.request.work) {
-            *waited_ms = u64::try_from(now.since(patience.since).as_millis()).unwrap_or(u64::MAX);
+        if let (Some(blocking), Work::Blocking { waited_ms, .. }) = (&task.patience, &mut task.request.work) {
+            *waited_ms = u64::try_from(now.since(blocking.since).as_millis()).unwrap_or(u64::MAX);
             self.blocking.insert(task.request.session, id);
         }
         let mut request = Request::clone(&task.request);
@@ -83,22 +83,30 @@ impl<R> Dispatcher<R> {
         if flight.sequence.is_none() && is_numbered {
             flight.sequence = Some(self.sequences.begin(flight.task.patience.is_some()));
         }
-        let empty = Place { node: to, count: 0, repeatable_after: 0, writes: 0, had_write: false, had_doubt: false };
-        let (place, is_write) = (self.places.entry(flight.stream()).or_insert(empty), !request.work.is_read());
+        let empty = StreamState {
+            node: to,
+            count: 0,
+            repeatable_after: 0,
+            writes: 0,
+            had_write: false,
+            had_unknown_outcome: false,
+        };
+        let (state, is_write) = (self.streams.entry(flight.stream()).or_insert(empty), !request.work.is_read());
+        debug_assert_eq!(state.node, to, "a stream is never in flight to two nodes");
         // A read needs its number only for its order among writes.
-        if let Some(sequence) = flight.sequence.filter(|_| is_write || place.writes > 0 || flight.is_resend) {
-            let forwarding = self.sequences.forwarding(request.shard, sequence, flight.is_resend, place.count > 0);
+        if let Some(sequence) = flight.sequence.filter(|_| is_write || state.writes > 0 || flight.is_resend) {
+            let forwarding = self.sequences.forwarding(request.shard, sequence, flight.is_resend, state.count > 0);
             request.forwarding = Some(Box::new(forwarding));
         }
         if flight.is_resend {
             request.timeout_ms = request.timeout_ms.min(RESEND_WINDOW.as_millis() as u32);
             self.resends += 1;
         }
-        place.count += 1;
-        place.writes += usize::from(is_write);
-        place.had_write |= is_write;
+        state.count += 1;
+        state.writes += usize::from(is_write);
+        state.had_write |= is_write;
         if is_write || !is_repeatable(&request.work) {
-            place.repeatable_after = place.repeatable_after.max(flight.order);
+            state.repeatable_after = state.repeatable_after.max(flight.order);
         }
         out.push(DispatchOutput::Send(to, PeerMessage::Forward { id, request }));
         self.forwarded.insert(id, Forwarded { flight, to, waits: false, sent_at: now, unanswered_at: now });
@@ -128,14 +136,14 @@ impl<R> Dispatcher<R> {
     fn done(&mut self, id: u64, reply: Reply, index: u64, out: &mut Vec<DispatchOutput<R>>) {
         let Some(Forwarded { flight, .. }) = self.take(id) else { return };
         self.overtaken(&flight, out);
-        // What the leader concludes from its stored replies comes as a reply, because it waits for a log entry like one.
+        // A verdict from the leader's stored replies arrives as an error reply, because it waits for a log entry like any reply.
         let verdict = [Fault::OutcomeUnknown, Fault::Overwritten]
             .into_iter()
             .find(|fault| flight.is_resend && reply.is_error() && reply == Reply::from(fault.clone()));
         self.finish(flight, verdict.map_or(Ok(reply), Err), index, out);
     }
 
-    /// The leader does not know the outcome, or its link had no room for the reply.
+    /// The leader does not know the outcome, or the reply did not fit into its link's queue.
     fn reply_lost(&mut self, id: u64, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         let Some(forwarded) = self.forwarded.get(&id) else { return };
         if !forwarded.flight.task.request.work.is_read() {
@@ -144,14 +152,14 @@ impl<R> Dispatcher<R> {
         let Some(Forwarded { mut flight, .. }) = self.take(id) else { return };
         flight.was_dropped = true;
         // Later reads of its session would see an older state than it does.
-        if self.places.contains_key(&flight.stream()) {
+        if self.streams.contains_key(&flight.stream()) {
             self.fail(flight, Fault::Overloaded, out);
         } else {
             self.retry(flight, now, out);
         }
     }
 
-    /// A request waits at the leader.
+    /// Records that a request blocks at the leader.
     fn waits(&mut self, id: u64, again: Option<Command>, out: &mut Vec<DispatchOutput<R>>) {
         let Some(Forwarded { flight, to, waits, .. }) = self.forwarded.get_mut(&id) else { return };
         *waits = true;
@@ -159,24 +167,24 @@ impl<R> Dispatcher<R> {
             *command = again;
         }
         if flight.is_resend {
-            // The leader has found no stored reply. Until it had looked, it ignored what ends the wait.
-            flight.doubted_since = None;
+            // The leader found no stored reply. It ignored unblock messages until it had looked.
+            flight.may_have_run_since = None;
             let unblock = flight.task.ended().and_then(|how| flight.unblock(how));
             out.extend(unblock.map(|message| DispatchOutput::Send(*to, message)));
         }
     }
 
-    /// A request is no longer at a leader.
+    /// Removes a request from the forwarded set.
     pub(super) fn take(&mut self, id: u64) -> Option<Forwarded<R>> {
         let mut taken = self.forwarded.remove(&id)?;
         let flight = &mut taken.flight;
-        if let Entry::Occupied(mut entry) = self.places.entry(flight.stream()) {
-            let place = entry.get_mut();
-            flight.is_resend |= place.had_doubt && flight.sequence.is_some();
-            place.writes -= usize::from(!flight.task.request.work.is_read());
-            place.repeatable_after = place.repeatable_after.max(flight.order);
-            place.count -= 1;
-            if place.count == 0 {
+        if let Entry::Occupied(mut entry) = self.streams.entry(flight.stream()) {
+            let state = entry.get_mut();
+            flight.is_resend |= state.had_unknown_outcome && flight.sequence.is_some();
+            state.writes -= usize::from(!flight.task.request.work.is_read());
+            state.repeatable_after = state.repeatable_after.max(flight.order);
+            state.count -= 1;
+            if state.count == 0 {
                 entry.remove();
             }
         }
@@ -195,26 +203,28 @@ impl<R> Dispatcher<R> {
 
     /// Stops waiting for the answers to these attempts, which may have run or may still do so. Their requests are sent again where that is safe.
     pub(super) fn abandon(&mut self, ids: Vec<u64>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
-        let mut doubted: BTreeSet<Stream> = BTreeSet::new();
+        let mut uncertain: BTreeSet<Stream> = BTreeSet::new();
         for stream in ids.iter().filter_map(|id| self.forwarded.get(id)).map(|f| f.flight.stream()) {
-            if let Some(place) = self.places.get_mut(&stream).filter(|place| place.had_write) {
-                place.had_doubt = true;
-                doubted.insert(stream);
+            if let Some(state) = self.streams.get_mut(&stream).filter(|state| state.had_write) {
+                state.had_unknown_outcome = true;
+                uncertain.insert(stream);
             }
         }
-        if !doubted.is_empty() {
+        if !uncertain.is_empty() {
             self.sequences.next_epoch();
-            // Those that came back earlier must not run behind a later one that has run.
+            // Requests that returned earlier must not run after a later request that has run.
             let flights = self.parked.values_mut().flatten().map(|parked| &mut parked.flight);
-            flights.filter(|f| f.sequence.is_some() && doubted.contains(&f.stream())).for_each(|f| f.is_resend = true);
+            flights
+                .filter(|f| f.sequence.is_some() && uncertain.contains(&f.stream()))
+                .for_each(|f| f.is_resend = true);
         }
         for id in ids {
             let Some(Forwarded { mut flight, unanswered_at, .. }) = self.take(id) else { continue };
             if !flight.task.request.work.is_read() {
-                flight.is_in_doubt = true;
-                flight.doubted_since.get_or_insert(unanswered_at);
+                flight.may_have_run = true;
+                flight.may_have_run_since.get_or_insert(unanswered_at);
             }
-            if flight.is_in_doubt && flight.sequence.is_none() {
+            if flight.may_have_run && flight.sequence.is_none() {
                 self.overtaken(&flight, out);
                 self.fail(flight, Fault::OutcomeUnknown, out);
             } else {
@@ -223,7 +233,7 @@ impl<R> Dispatcher<R> {
         }
     }
 
-    /// The link to `node` broke: what was under way to it may or may not have arrived.
+    /// Handles a broken link to `node`. Requests in flight to it may or may not have arrived.
     pub fn link_down(&mut self, node: NodeId, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         self.links.remove(&node);
         self.replica_lost(node, now, out);
@@ -238,8 +248,8 @@ impl<R> Dispatcher<R> {
         self.abandon(ids, now, out);
     }
 
-    /// Resends the requests of a leader that is still heard but was deposed. If it is cut off from its successor, it never learns their outcome.
-    pub(super) fn leave_deposed(&mut self, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+    /// Resends the requests at a leader that is reachable but deposed. If it is cut off from its successor, it never learns their outcome.
+    pub(super) fn resend_from_deposed(&mut self, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         let table = self.shared.table();
         let mut deposed = BTreeSet::new();
         for f in self.forwarded.values_mut() {
@@ -274,7 +284,7 @@ impl<R> Dispatcher<R> {
             let Some(Forwarded { flight, to, .. }) = self.take(id) else { continue };
             out.extend(flight.unblock(Unblock::Gone).map(|message| DispatchOutput::Send(to, message)));
             self.overtaken(&flight, out);
-            // A leader that is heard and does not answer is overloaded. One that lost its majority has stepped down by now.
+            // A leader that is reachable and does not answer is overloaded. A leader without a majority has stepped down by now.
             let table = self.shared.table();
             let still_leads = table.shards.get(&flight.task.request.shard).is_some_and(|s| s.leader() == Some(to));
             let unanswered = if still_leads { Fault::Overloaded } else { Fault::Deadline };
@@ -283,10 +293,11 @@ impl<R> Dispatcher<R> {
         }
     }
 
-    /// Answers with a fault. One that says that nothing was written holds for the latest attempt only.
+    /// Answers with a fault. A retryable fault covers only the latest attempt, so it becomes `OutcomeUnknown` if an earlier attempt may
+    /// have run.
     pub(super) fn fail(&mut self, flight: Flight<R>, fault: Fault, out: &mut Vec<DispatchOutput<R>>) {
         let fault = match fault {
-            _ if flight.is_in_doubt && fault.retry() != Retry::Never => Fault::OutcomeUnknown,
+            _ if flight.may_have_run && fault.retry() != Retry::Never => Fault::OutcomeUnknown,
             Fault::Deadline if flight.was_dropped => Fault::Overloaded,
             fault => fault,
         };
@@ -295,7 +306,7 @@ impl<R> Dispatcher<R> {
 
     /// Answers a blocking command that was unblocked while it was parked.
     pub(super) fn end_wait(&mut self, flight: Flight<R>, how: Unblock, out: &mut Vec<DispatchOutput<R>>) {
-        let answer = if flight.is_in_doubt { Err(Fault::OutcomeUnknown) } else { how.answer() };
+        let answer = if flight.may_have_run { Err(Fault::OutcomeUnknown) } else { how.answer() };
         self.finish(flight, answer, 0, out);
     }
 
@@ -310,10 +321,28 @@ impl<R> Dispatcher<R> {
         out.push(DispatchOutput::Reply(flight.task.to, answer, index));
     }
 
-    /// A request will not be forwarded again.
+    /// Releases the sequence number of a request that will not be forwarded again.
     pub(super) fn close(&mut self, flight: &Flight<R>) {
         if let Some(sequence) = flight.sequence {
             self.sequences.finish(sequence, flight.task.request.shard);
+        }
+    }
+
+    /// Checks that `streams` and `blocking` agree with the forwarded requests.
+    pub(super) fn check_forwarded(&self) {
+        assert!(self.forwarded.len() <= FORWARDED_MAX + ESSENTIAL_RESERVE, "forwarded requests are bounded");
+        let mut counts: BTreeMap<Stream, usize> = BTreeMap::new();
+        for Forwarded { flight, to, .. } in self.forwarded.values() {
+            let node = self.streams.get(&flight.stream()).map(|state| state.node);
+            assert_eq!(node, Some(*to), "all forwarded requests of a stream are at the same node");
+            *counts.entry(flight.stream()).or_default() += 1;
+        }
+        for (stream, state) in &self.streams {
+            assert_eq!(counts.get(stream), Some(&state.count), "a stream counts exactly its forwarded requests");
+        }
+        for (session, id) in &self.blocking {
+            let sender = self.forwarded.get(id).map(|forwarded| forwarded.flight.task.request.session);
+            assert_eq!(sender, Some(*session), "a session's blocking command is among its forwarded requests");
         }
     }
 }

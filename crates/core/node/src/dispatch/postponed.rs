@@ -4,7 +4,8 @@
 //! The later requests of its stream are *held* meanwhile. Reads among them that were in flight are repeated too, one at a time.
 //! A read cannot be repeated once a later write was sent. So while slow clients use up the memory, writes are held behind reads.
 //!
-//! Invariant: a held request is later than every request of its stream that is in flight or parked.
+//! Invariants: repeated reads ≤ held requests, and a held request has no sequence number. Redis requests that are held are later than
+//! their stream's requests in flight or parked.
 
 use super::{DispatchOutput, Dispatcher, Flight, Stream};
 use crate::io::Task;
@@ -24,7 +25,7 @@ pub struct Postponed {
     pub since: Mono,
 }
 
-/// What a postponed read carries into its next attempt.
+/// The state that a postponed read carries into its next attempt.
 #[derive(Debug)]
 pub(super) struct Repeat {
     /// Reserved for the reply.
@@ -44,15 +45,24 @@ impl Postponed {
 #[derive(Debug)]
 pub(super) struct Held<R> {
     pub flights: VecDeque<Flight<R>>,
-    /// How many of the first are reads that are repeated.
+    /// How many requests at the front are repeated reads.
     repeats: usize,
-    /// The ID of the first, while it waits for memory.
+    /// The `Forward` ID of the first request, while it waits for memory.
     postponed: Option<u64>,
 }
 
 impl<R> Default for Held<R> {
     fn default() -> Held<R> {
         Held { flights: VecDeque::new(), repeats: 0, postponed: None }
+    }
+}
+
+impl<R> Held<R> {
+    pub(super) fn check_invariants(&self) {
+        assert!(!self.flights.is_empty(), "a stream without held requests is removed");
+        assert!(self.repeats <= self.flights.len(), "every repeated read is held");
+        assert!(self.postponed.is_none() || self.repeats > 0, "a postponed read is repeated");
+        assert!(self.flights.iter().all(|f| f.sequence.is_none()), "a held request delays no acknowledgement");
     }
 }
 
@@ -87,7 +97,7 @@ impl<R> Dispatcher<R> {
         let flight = &self.forwarded.get(&id)?.flight;
         let (stream, order) = (flight.stream(), flight.order);
         let postponed = Postponed::new(id, &flight.task, flight.repeat.as_deref());
-        let (repeatable_after, count) = self.places.get(&stream).map(|place| (place.repeatable_after, place.count))?;
+        let (repeatable_after, count) = self.streams.get(&stream).map(|state| (state.repeatable_after, state.count))?;
         let mut parked = self.parked.get(&stream.0).into_iter().flatten();
         if order <= repeatable_after || parked.any(|parked| parked.flight.stream() == stream) {
             return None;
@@ -105,8 +115,8 @@ impl<R> Dispatcher<R> {
         }
         held.postponed = Some(id);
         self.held.insert(stream, held);
-        if let Some(place) = self.places.get_mut(&stream) {
-            place.repeatable_after = repeatable_after;
+        if let Some(state) = self.streams.get_mut(&stream) {
+            state.repeatable_after = repeatable_after;
         }
         Some(postponed)
     }
@@ -144,7 +154,7 @@ impl<R> Dispatcher<R> {
     }
 
     fn has_reads_in_flight(&self, stream: Stream) -> bool {
-        self.places.get(&stream).is_some_and(|place| place.count > place.writes)
+        self.streams.get(&stream).is_some_and(|state| state.count > state.writes)
     }
 
     /// Sends the held requests of a stream that need not wait any longer.
@@ -153,7 +163,7 @@ impl<R> Dispatcher<R> {
         while held.postponed.is_none() {
             let waits = match held.repeats {
                 0 => self.has_slow_readers && self.has_reads_in_flight(stream),
-                _ => self.places.contains_key(&stream),
+                _ => self.streams.contains_key(&stream),
             };
             let Some(mut flight) = (!waits).then(|| held.flights.pop_front()).flatten() else { break };
             held.repeats = held.repeats.saturating_sub(1);
@@ -165,7 +175,7 @@ impl<R> Dispatcher<R> {
         }
     }
 
-    /// The same for all streams, whose requests may have left in other ways than by an answer.
+    /// Releases all streams, because requests also leave the forwarded set without a reply.
     pub(super) fn release_all(&mut self, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         let streams: Vec<Stream> = self.held.keys().copied().collect();
         streams.into_iter().for_each(|stream| self.release(stream, now, out));

@@ -12,7 +12,7 @@ use stdx::{Mono, NodeId};
 /// The replicas that were not asked yet, the nearest last.
 type Candidates = SmallVec<[NodeId; 4]>;
 
-/// A read that is under way to a replica.
+/// A read that is in flight to a replica.
 #[derive(Debug)]
 pub(super) struct ReplicaRead<R> {
     pub task: Task<R>,
@@ -86,7 +86,7 @@ impl<R> Dispatcher<R> {
             ForwardedReply::Failed(Fault::NotLeader { .. } | Fault::ShuttingDown | Fault::Fenced) => {
                 self.read_next(read.task, read.rest, read.repeat, now, out)
             }
-            // The link had no room for the reply.
+            // The reply did not fit into the link's queue.
             ForwardedReply::Failed(Fault::OutcomeUnknown) => {
                 out.push(DispatchOutput::Reply(read.task.to, Err(Fault::Overloaded), 0))
             }
@@ -94,7 +94,7 @@ impl<R> Dispatcher<R> {
         }
     }
 
-    /// Offers the reads that were under way to `node` to the next replica.
+    /// Offers the reads that were in flight to `node` to the next replica.
     pub(super) fn replica_lost(&mut self, node: NodeId, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         for read in self.take_replica_reads(|read| read.to == node) {
             self.read_next(read.task, read.rest, read.repeat, now, out);

@@ -1,11 +1,13 @@
-//! The sender's half of exactly-once forwarding: it numbers requests, and acknowledges those that it will not send again. The other half is
-//! `worker::state_side::stored_replies`.
+//! The sender's half of exactly-once forwarding: it numbers requests, and acknowledges the numbers that it will not send again. The other
+//! half is `worker::state_side::stored_replies`.
+//!
+//! Invariant: acknowledged ≤ every open number < next.
 
 use command::Forwarding;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::ShardId;
 
-/// Finished blocking commands that wait for a request to their shard. The replies of further ones expire by themselves.
+/// Finished blocking commands per shard that wait to be acknowledged by a later request. Beyond this, stored replies are left to expire.
 const FINISHED_WAITS_MAX: usize = 4_096;
 
 /// The sequence numbers of one process.
@@ -24,7 +26,7 @@ impl Sequences {
         Sequences { incarnation, epoch: 1, next: 1, open: BTreeSet::new(), finished_waits: BTreeMap::new() }
     }
 
-    /// The number of a request that is forwarded for the first time.
+    /// Numbers a request that is forwarded for the first time.
     pub fn begin(&mut self, is_wait: bool) -> u64 {
         self.next += 1;
         if !is_wait {
@@ -33,7 +35,7 @@ impl Sequences {
         self.next - 1
     }
 
-    /// A request will not be sent again.
+    /// Records that a request will not be sent again.
     pub fn finish(&mut self, sequence: u64, shard: ShardId) {
         if !self.open.remove(&sequence) {
             let finished = self.finished_waits.entry(shard).or_default();
@@ -41,12 +43,12 @@ impl Sequences {
         }
     }
 
-    /// Attempts were abandoned that may still run.
+    /// Starts a new epoch, because abandoned attempts may still run.
     pub fn next_epoch(&mut self) {
         self.epoch += 1;
     }
 
-    /// What an attempt to `shard` carries.
+    /// The exactly-once header for an attempt to `shard`.
     pub fn forwarding(&mut self, shard: ShardId, sequence: u64, is_resend: bool, follows: bool) -> Forwarding {
         let acknowledged = self.open.first().copied().unwrap_or(self.next);
         let mut finished_waits = Vec::new();
@@ -59,5 +61,11 @@ impl Sequences {
         }
         let Sequences { incarnation, epoch, .. } = *self;
         Forwarding { incarnation, sequence, epoch, is_resend, follows, acknowledged, finished_waits }
+    }
+
+    /// Checks that `pending`, the numbers of all requests that may be sent again except blocking commands, are the open numbers.
+    pub fn check_open(&self, mut pending: Vec<u64>) {
+        pending.sort_unstable();
+        assert!(self.open.iter().eq(&pending), "a number is open exactly while its request may be sent again");
     }
 }

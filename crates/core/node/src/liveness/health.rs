@@ -1,4 +1,4 @@
-//! What this node measures of itself and of its way to the others, and what follows from that and from what they say.
+//! This node's health sample, and the assessment of all nodes' samples that decides its leader eligibility.
 
 use super::round_trips::{Comparison, differ, is_refresh_due};
 use super::{Liveness, LivenessOutput, Peer};
@@ -11,42 +11,42 @@ use std::time::Duration;
 use stdx::{Mono, NodeId};
 use telemetry::Histogram;
 
-/// What the logs of this node did since the last tick.
+/// Measurements of this node's logs since the last tick.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogTimes {
-    /// How long a sync took on average, in the slowest log; `None` where none ended.
+    /// The mean sync time of the slowest log; `None` if no sync finished.
     pub synced: Option<Duration>,
-    /// For how long one has been under way that has not ended.
+    /// How long an unfinished sync has been running.
     pub syncing: Duration,
-    /// Bytes of entries for which the fullest log has room.
+    /// The bytes of entries that the fullest log can still take.
     pub free_bytes: u64,
 }
 
-/// What is known of a node.
+/// A node's health, as seen from this node.
 #[derive(Clone, Debug)]
 pub struct Health {
-    /// For how long it has not been heard here; `None` while it is.
+    /// How long it has been unreachable from here; `None` while it is alive.
     pub silent: Option<Duration>,
-    /// Nodes that it answers, by their own account.
+    /// The peers that report reaching it.
     pub reached_by: Vec<NodeId>,
-    /// Whether it can lead, as it says itself, and since when.
+    /// The leader eligibility that it announces, and since when.
     pub eligibility: (Eligibility, Mono),
-    /// What it measured lately.
+    /// Its latest health sample.
     pub health_sample: Option<Arc<HealthSample>>,
-    /// What a round trip from here takes.
+    /// The median round trip from here.
     pub round_trip: Option<Duration>,
-    /// What each one took; `None` for this node.
+    /// All round trips from here; `None` for this node.
     pub all_round_trips: Option<Arc<Histogram>>,
-    /// Trouble that was seen for a while, and since when.
+    /// Its confirmed troubles, each with its start time.
     pub troubles: Vec<(Sign, Mono)>,
     /// The version of the cluster map in its last heartbeat; `None` for this node.
     pub map_version: Option<u64>,
 }
 
 impl Peer {
-    /// It has heard what was sent at `echo`, and kept that for so long before it answered.
+    /// Records the echo of the heartbeat sent at `echo`, which the peer held for `held_us` before it answered.
     pub(super) fn answer(&mut self, echo: u64, held_us: Option<u64>, now: Mono) {
-        // Said before, or by a clock that has begun anew since.
+        // A repeated echo, or a reading of an earlier incarnation's clock.
         if echo <= self.answered || echo > now.0 {
             return;
         }
@@ -59,7 +59,11 @@ impl Peer {
     }
 
     /// Stores the health sample of a heartbeat. Returns whether the peer's round trips changed significantly.
-    pub(super) fn update_vitals(&mut self, health_sample: Option<&Arc<HealthSample>>, omits_round_trips: bool) -> bool {
+    pub(super) fn update_health_sample(
+        &mut self,
+        health_sample: Option<&Arc<HealthSample>>,
+        omits_round_trips: bool,
+    ) -> bool {
         let previous = self.health_sample.take().map(|health_sample| health_sample.reaches.clone());
         if omits_round_trips {
             // A sample without any list is dropped, because an empty list would mean that the peer reaches no node.
@@ -73,16 +77,16 @@ impl Peer {
     }
 
     fn is_alive(&self) -> bool {
-        self.link && self.heard
+        self.link && self.is_reachable
     }
 }
 
 impl Liveness {
-    /// Takes what the logs did since the last tick. Returns whether they are to be synced also while there is nothing to write: otherwise
-    /// nobody would see that a disk is slow no more.
+    /// Records the logs' measurements since the last tick. Returns whether to sync them even when idle: otherwise the recovery of a slow
+    /// disk would go unnoticed.
     pub fn observe(&mut self, logs: LogTimes) -> bool {
         self.free_bytes = logs.free_bytes;
-        // How long the sync that goes on will take is not known before it takes longer than usual.
+        // An unfinished sync is informative only once it has taken longer than the median.
         let usual = self.syncs.median().unwrap_or_default();
         if let Some(time) = logs.synced.max(Some(logs.syncing).filter(|time| *time > usual)) {
             self.syncs.add(time);
@@ -90,7 +94,7 @@ impl Liveness {
         self.judge.watches(self.shared.node, Trouble::SlowDisk)
     }
 
-    /// What is known of a node, possibly this one.
+    /// The health of a node, possibly this one.
     #[must_use]
     pub fn health(&self, node: NodeId, now: Mono) -> Health {
         let is_me = node == self.shared.node;
@@ -99,12 +103,12 @@ impl Liveness {
             let reaches = peer.is_alive() && peer.health_sample.as_ref().is_some_and(|v| v.reaches.contains_key(&node));
             reaches.then_some(*id)
         };
-        let mine = || (self.eligibility, self.fitness_since);
+        let mine = || (self.eligibility, self.eligibility_since);
         Health {
             silent: self.silent_for(node, now),
             map_version: peer.map(|peer| peer.map_version),
             reached_by: self.peers.iter().filter_map(reaches).collect(),
-            eligibility: peer.map_or_else(mine, |peer| (peer.eligibility, peer.fitness_since)),
+            eligibility: peer.map_or_else(mine, |peer| (peer.eligibility, peer.eligibility_since)),
             health_sample: if is_me {
                 Some(Arc::new(self.health_sample()))
             } else {
@@ -116,7 +120,7 @@ impl Liveness {
         }
     }
 
-    /// What this node tells the others of itself.
+    /// The health sample for this node's heartbeats.
     pub(super) fn health_sample(&self) -> HealthSample {
         let answers = |peer: &Peer| peer.is_alive() && peer.answered > 0 && peer.unanswered <= self.timeout;
         let reached = self.peers.iter().filter(|(_, peer)| answers(peer));
@@ -136,11 +140,11 @@ impl Liveness {
         }
     }
 
-    /// Finds out who is in trouble, and whether others had better lead in this node's place.
+    /// Updates the troubles of all nodes, and whether this node is impaired.
     ///
     /// Gateways are left out: they neither lead nor vote. Nodes with data also leave out control nodes, beside whose idle disks every busy
     /// one would look slow.
-    pub(super) fn judge_all(
+    pub(super) fn assess_health(
         &mut self,
         mine: &HealthSample,
         passed: Duration,
@@ -166,19 +170,23 @@ impl Liveness {
         }
         let mut signs = disk_signs(&views, nodes);
         signs.extend_from_slice(&self.comparison.signs);
-        self.judge.look(signs, passed, now);
+        self.judge.observe(signs, passed, now);
         let alive: BTreeSet<NodeId> = alive.into_keys().collect();
         self.impaired = self.judge.impaired(&alive, nodes).contains(&me);
-        self.update_fitness(now, out);
+        self.update_eligibility(now, out);
     }
 
-    pub(super) fn update_fitness(&mut self, now: Mono, out: &mut Vec<LivenessOutput>) {
-        let eligibility = match self.condition {
+    pub(super) fn derived_eligibility(&self) -> Eligibility {
+        match self.condition {
             Eligibility::Eligible if self.impaired => Eligibility::Impaired,
             condition => condition,
-        };
+        }
+    }
+
+    pub(super) fn update_eligibility(&mut self, now: Mono, out: &mut Vec<LivenessOutput>) {
+        let eligibility = self.derived_eligibility();
         if eligibility != self.eligibility {
-            (self.eligibility, self.fitness_since) = (eligibility, now);
+            (self.eligibility, self.eligibility_since) = (eligibility, now);
             out.push(LivenessOutput::Eligibility(self.shared.node, eligibility));
         }
     }

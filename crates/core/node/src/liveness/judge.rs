@@ -1,68 +1,71 @@
-//! Since when a node is in trouble, and whether others had better lead in its place.
+//! Debounces signs of trouble, and decides which nodes are impaired as leaders.
+//!
+//! Invariants, per episode: it is confirmed exactly if seen ≥ `BEGINS_AFTER`; unseen < `ENDS_AFTER`; and unseen = 0 until it is confirmed.
 
 use cluster::health::{Sign, Trouble};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::{Mono, NodeId};
 
-/// Trouble counts when it was seen for so long without a break: longer than it takes to notice that a node died, and a burst of writes.
+/// Trouble is confirmed after this long without a break, which outlasts both failure detection and a burst of writes.
 const BEGINS_AFTER: Duration = Duration::from_secs(3);
-/// And until it was not seen for so long: leadership that came back at once would go again with the next burst.
+/// Confirmed trouble ends after this long without a sign. Leadership that returned at once would move again with the next burst.
 const ENDS_AFTER: Duration = Duration::from_secs(10);
 
-/// Trouble that was seen lately.
+/// One node's ongoing trouble of one kind.
 #[derive(Debug)]
-struct Course {
-    /// As it was seen last.
+struct Episode {
+    /// The latest sign.
     sign: Sign,
     since: Mono,
     seen: Duration,
     unseen: Duration,
-    counts: bool,
+    is_confirmed: bool,
 }
 
-/// What is wrong with the nodes of the cluster, as far as that lasts.
+/// The ongoing troubles of all nodes.
 #[derive(Debug, Default)]
 pub struct Judge {
-    courses: BTreeMap<(NodeId, Trouble), Course>,
+    episodes: BTreeMap<(NodeId, Trouble), Episode>,
 }
 
 impl Judge {
-    /// So much time passed since the last look, and this is how everybody stands.
-    pub fn look(&mut self, signs: Vec<Sign>, passed: Duration, now: Mono) {
-        self.courses.values_mut().for_each(|course| course.unseen += passed);
+    /// Records the current signs of all nodes. `passed` is the time since the last call.
+    pub fn observe(&mut self, signs: Vec<Sign>, passed: Duration, now: Mono) {
+        self.episodes.values_mut().for_each(|episode| episode.unseen += passed);
         let mut seen = BTreeSet::new();
         for sign in signs {
             let key = (sign.node, sign.trouble);
-            if !sign.is_bad(self.courses.get(&key).is_some_and(|course| course.counts)) {
+            if !sign.is_bad(self.episodes.get(&key).is_some_and(|episode| episode.is_confirmed)) {
                 continue;
             }
             seen.insert(key);
-            if let Some(course) = self.courses.get_mut(&key) {
-                course.sign = sign;
-                course.seen += passed;
-                course.unseen = Duration::ZERO;
-                course.counts |= course.seen >= BEGINS_AFTER;
+            if let Some(episode) = self.episodes.get_mut(&key) {
+                episode.sign = sign;
+                episode.seen += passed;
+                episode.unseen = Duration::ZERO;
+                episode.is_confirmed |= episode.seen >= BEGINS_AFTER;
             } else {
                 let (seen, unseen) = (Duration::ZERO, Duration::ZERO);
-                self.courses.insert(key, Course { sign, since: now, seen, unseen, counts: false });
+                self.episodes.insert(key, Episode { sign, since: now, seen, unseen, is_confirmed: false });
             }
         }
-        self.courses.retain(|key, course| seen.contains(key) || (course.counts && course.unseen < ENDS_AFTER));
+        self.episodes
+            .retain(|key, episode| seen.contains(key) || (episode.is_confirmed && episode.unseen < ENDS_AFTER));
     }
 
-    /// Whether a node was in this trouble lately, if only for a moment.
+    /// Whether a node has an episode of this trouble, confirmed or not.
     pub fn watches(&self, node: NodeId, trouble: Trouble) -> bool {
-        self.courses.contains_key(&(node, trouble))
+        self.episodes.contains_key(&(node, trouble))
     }
 
-    /// The trouble that counts, and since when it was seen.
+    /// The confirmed troubles, each with its start time.
     pub fn troubles(&self) -> impl Iterator<Item = (&Sign, Mono)> {
-        self.courses.values().filter(|course| course.counts).map(|course| (&course.sign, course.since))
+        self.episodes.values().filter(|episode| episode.is_confirmed).map(|episode| (&episode.sign, episode.since))
     }
 
-    /// The nodes in whose place others had better lead, in a cluster of `nodes` of which these are alive: those that do not reach
-    /// everybody, if somebody does, and those that are slow, as long as all of them together are a minority.
+    /// The nodes that should hand over leadership, in a cluster of `nodes`. These are the nodes that are cut off from a peer, unless all
+    /// `alive` nodes are, and the slow nodes, as long as the total stays a minority.
     pub fn impaired(&self, alive: &BTreeSet<NodeId>, nodes: usize) -> BTreeSet<NodeId> {
         let troubles = self.troubles().map(|(sign, _)| sign);
         let (cut, slow): (Vec<&Sign>, Vec<&Sign>) =
@@ -79,6 +82,14 @@ impl Judge {
         }
         impaired
     }
+
+    pub fn check_invariants(&self) {
+        for Episode { seen, unseen, is_confirmed, .. } in self.episodes.values() {
+            assert_eq!(*is_confirmed, *seen >= BEGINS_AFTER, "trouble is confirmed exactly when it has lasted");
+            assert!(*unseen < ENDS_AFTER, "an episode ends when its signs have stopped");
+            assert!(*is_confirmed || unseen.is_zero(), "any break ends an unconfirmed episode");
+        }
+    }
 }
 
 #[cfg(test)]
@@ -87,8 +98,8 @@ mod tests {
     use cluster::health::Measured;
     use stdx::Rng;
 
-    const LOOK: Duration = Duration::from_millis(100);
-    const NOBODY: [u64; 0] = [];
+    const TICK: Duration = Duration::from_millis(100);
+    const NONE: [u64; 0] = [];
 
     fn slow(node: u64, us: u64) -> Sign {
         let measured = Some(Measured { us, bound_us: 50_000 });
@@ -99,9 +110,9 @@ mod tests {
         Sign { node: NodeId(node), trouble: Trouble::CutFrom(NodeId(from)), measured: None, by: vec![NodeId(2)] }
     }
 
-    /// Shows the same signs for a while, and returns who is impaired then, of so many nodes.
+    /// Reports the same signs for `seconds`, and returns the impaired nodes.
     fn after(judge: &mut Judge, signs: &[Sign], seconds: u32, nodes: u64) -> Vec<u64> {
-        (0..seconds * 10).for_each(|_| judge.look(signs.to_vec(), LOOK, Mono(1)));
+        (0..seconds * 10).for_each(|_| judge.observe(signs.to_vec(), TICK, Mono(1)));
         judge.impaired(&(1..=nodes).map(NodeId).collect(), nodes as usize).iter().map(|id| id.0).collect()
     }
 
@@ -109,8 +120,8 @@ mod tests {
     fn trouble_must_last_and_so_must_its_end() {
         let mut judge = Judge::default();
         for _ in 0..5 {
-            assert_eq!(after(&mut judge, &[slow(1, 90_000)], 2, 3), NOBODY);
-            assert_eq!(after(&mut judge, &[slow(1, 40_000)], 1, 3), NOBODY, "a break");
+            assert_eq!(after(&mut judge, &[slow(1, 90_000)], 2, 3), NONE);
+            assert_eq!(after(&mut judge, &[slow(1, 40_000)], 1, 3), NONE, "a break");
         }
         assert_eq!(after(&mut judge, &[slow(1, 90_000)], 4, 3), [1]);
         assert_eq!(after(&mut judge, &[slow(1, 40_000)], 60, 3), [1], "not twice as good as the bound");
@@ -118,20 +129,20 @@ mod tests {
             assert_eq!(after(&mut judge, &[slow(1, 1_000)], 9, 3), [1]);
             assert_eq!(after(&mut judge, &[slow(1, 40_000)], 1, 3), [1], "again");
         }
-        assert_eq!(after(&mut judge, &[slow(1, 1_000)], 11, 3), NOBODY);
+        assert_eq!(after(&mut judge, &[slow(1, 1_000)], 11, 3), NONE);
     }
 
     #[test]
-    fn a_node_that_reaches_everybody_is_preferred() {
+    fn a_fully_connected_node_is_preferred() {
         let mut judge = Judge::default();
         assert_eq!(after(&mut judge, &[cut(1, 3), cut(3, 1)], 4, 3), [1, 3]);
         assert_eq!(after(&mut judge, &[cut(1, 3), cut(3, 1), slow(2, 90_000)], 4, 3), [1, 3], "though it is slow");
         assert_eq!(after(&mut judge, &[cut(1, 3), cut(3, 1), cut(2, 1)], 4, 3), [2], "nobody does, and one is slow");
     }
 
-    /// Whatever is seen, some node is as good as any, and slowness alone never concerns half of the nodes.
+    /// Whatever the signs, some node is not impaired, and slowness alone impairs only a minority.
     #[test]
-    fn somebody_may_always_lead() {
+    fn some_node_may_always_lead() {
         let mut rng = Rng::new(3);
         for _ in 0..100 {
             let nodes = rng.range(1, 8);
@@ -143,7 +154,7 @@ mod tests {
                 assert!(2 * slow_only.len() < nodes as usize, "{nodes} nodes: {slow_only:?}");
                 signs.extend((0..2).map(|_| cut(node(), nodes + 1)));
                 assert!(after(&mut judge, &signs, 4, nodes).len() < nodes as usize);
-                assert_eq!(after(&mut judge, &[], 11, nodes), NOBODY);
+                assert_eq!(after(&mut judge, &[], 11, nodes), NONE);
             }
         }
     }

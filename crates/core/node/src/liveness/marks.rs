@@ -44,7 +44,7 @@ impl Liveness {
         marks
     }
 
-    /// Takes the marks of a heartbeat that echoes the one sent from here at `echo`.
+    /// Applies the marks of a heartbeat that echoes this node's heartbeat sent at `echo`.
     pub(super) fn take_marks(&self, marks: &ReadMarks, echo: Mono, now: Mono) {
         let table = self.shared.table();
         for shard in marks.wanted.iter().filter_map(|shard| table.shards.get(shard)) {

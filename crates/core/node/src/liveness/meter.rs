@@ -1,9 +1,9 @@
-//! What something usually takes, whatever it took once.
+//! A moving median of durations, which ignores outliers.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Times that are kept: at ten a second, those of the last second.
+/// The size of the window: one second, at ten samples a second.
 const KEPT: usize = 9;
 
 /// The median of the latest times.
@@ -13,7 +13,7 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// It took so long.
+    /// Adds a sample.
     pub fn add(&mut self, time: Duration) {
         if self.latest.len() == KEPT {
             self.latest.pop_front();
@@ -21,7 +21,7 @@ impl Meter {
         self.latest.push_back(time);
     }
 
-    /// What it usually takes; `None` before the first time.
+    /// `None` before the first sample.
     #[must_use]
     pub fn median(&self) -> Option<Duration> {
         let mut sorted: Vec<Duration> = self.latest.iter().copied().collect();

@@ -14,7 +14,7 @@ fn liveness(node: u64, others: impl IntoIterator<Item = NodeId>) -> Liveness {
 }
 
 #[test]
-fn who_stood_still_hears_the_others_before_it_judges_them() {
+fn a_paused_node_reads_heartbeats_before_it_suspects_peers() {
     let mut liveness = liveness(1, [NodeId(2)]);
     let silent = |liveness: &mut Liveness, ms: u64| {
         let mut out = Vec::new();
@@ -35,11 +35,11 @@ fn a_node_that_was_never_heard_is_silent_for_as_long_as_it_is_watched() {
     assert_eq!(liveness.silent_for(NodeId(2), begun + HEARTBEAT * 400), Some(Duration::from_secs(40)));
 }
 
-/// Nodes that tell each other how they are, over links of any length.
+/// Nodes that exchange heartbeats over links with any delay.
 struct Cluster {
     nodes: Vec<Liveness>,
     now: Mono,
-    /// When it arrives, from whom, at whom.
+    /// Arrival time, sender and receiver.
     under_way: VecDeque<(Mono, NodeId, NodeId, PeerMessage)>,
     /// How long a message takes from one node to another; nothing arrives where it is `None`.
     way: fn(u64, u64) -> Option<Duration>,
@@ -66,7 +66,7 @@ impl Cluster {
         }
     }
 
-    /// Lets seconds pass. Returns the nodes that had better not lead then, by their own account.
+    /// Lets seconds pass. Returns the nodes that then report themselves as impaired.
     fn run(&mut self, seconds: u32) -> Vec<u64> {
         for _ in 0..seconds * 10 {
             for at in 0..self.nodes.len() {
@@ -142,7 +142,7 @@ fn a_node_behind_slow_links_is_slow_and_those_before_it_are_not() {
 }
 
 #[test]
-fn who_reaches_everybody_leads_rather_than_two_that_are_cut_from_each_other() {
+fn a_fully_connected_node_leads_rather_than_two_partitioned_nodes() {
     let mut cluster = Cluster::new(3);
     cluster.run(2);
     cluster.way = |from, to| (from + to != 4).then_some(Duration::from_millis(1));
@@ -150,7 +150,7 @@ fn who_reaches_everybody_leads_rather_than_two_that_are_cut_from_each_other() {
     let seen = cluster.nodes[0].health(NodeId(3), cluster.now);
     assert!(seen.silent.is_some());
     assert_eq!(seen.reached_by, [NodeId(2)]);
-    // In one direction only: the node that hears is not answered.
+    // In one direction only: the receiving node gets no echo.
     cluster.way = |from, to| ((from, to) != (1, 3)).then_some(Duration::from_millis(1));
     assert_eq!(cluster.run(15), [1, 3]);
     cluster.way = |_, _| Some(Duration::from_millis(1));

@@ -3,6 +3,8 @@
 //! A heartbeat bounds its sender's clock from both sides, so a delay widens a sample and never falsifies it. The *median* is the interval from
 //! the latest time that a majority has reached to the earliest that a majority has not passed. The offset moves only when it falls outside.
 //! Every majority includes a correct clock, so it then moves towards the correct ones.
+//!
+//! Invariants: a state ≥ `Holdover` never falls below `Holdover`; median low ≤ median high; retention time ≤ cluster time.
 
 use super::retention_clock::RetentionClock;
 use cluster::Clocks;
@@ -26,9 +28,9 @@ const STEP_REPORTED_FOR: Duration = Duration::from_secs(3_600);
 /// How far a node can rely on its cluster time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ClockState {
-    /// It has heard no other clock since its start, and follows its own.
+    /// It has received no other clock since its start, and follows its own.
     Unchecked,
-    /// It has heard too few clocks, or they disagree. It follows the earliest, so that nothing expires early.
+    /// It has received too few clocks, or they disagree. It follows the earliest, so that nothing expires early.
     Estimated,
     /// It has been synchronised, and runs on its monotonic clock while no majority agrees.
     Holdover,
@@ -194,6 +196,7 @@ impl ClusterClock {
             false => ClockState::Estimated,
         };
         if !is_starting {
+            assert!(self.status.state >= ClockState::Holdover, "a clock that has synchronised never starts over");
             self.track_steps(now, before);
         }
     }

@@ -1,4 +1,4 @@
-//! The time by which things expire.
+//! The time by which keys and records expire.
 //!
 //! ```text
 //!   wall clocks of all members ─ heartbeats ─▶ ClusterClock ─ cluster time ─▶ ShardTime ─ stamps ─▶ the shard's log

@@ -1,4 +1,4 @@
-//! What a watcher is told. A thousand watchers of a key get a thousand answers, which differ in a number: their events are encoded once.
+//! A response to a watcher. The responses to all watchers of a key differ only in the watch ID, so their events are encoded once.
 
 use bytes::{BufMut, Bytes};
 use etcd::etcdserverpb::WatchResponse;
@@ -11,7 +11,7 @@ pub(super) type Events = SmallVec<[Bytes; 1]>;
 /// A `WatchResponse` whose events are encoded already.
 #[derive(Debug, PartialEq)]
 pub struct Answer {
-    /// All of it but the events.
+    /// The response without its events.
     pub head: WatchResponse,
     pub(super) events: Events,
     /// Set if the watcher wants previous values and some were left out, because their revision replaced too much.
@@ -37,7 +37,7 @@ impl Answer {
     /// Writes the message.
     ///
     /// # Errors
-    /// When `out` cannot grow, and has no room for the head.
+    /// When `out` cannot grow, and is too small for the head.
     pub fn encode(&self, out: &mut impl BufMut) -> Result<(), EncodeError> {
         self.head.encode(out)?;
         self.events.iter().for_each(|event| out.put_slice(event));
@@ -56,7 +56,7 @@ impl Answer {
 }
 
 impl From<WatchResponse> for Answer {
-    /// One without events.
+    /// An answer without events.
     fn from(head: WatchResponse) -> Answer {
         debug_assert!(head.events.is_empty(), "events are shared");
         Answer { head, events: Events::new(), omitted: None }

@@ -1,4 +1,4 @@
-//! Which watchers in step an event concerns.
+//! Finds the synced watchers of an event's key.
 
 use super::{KeyRange, StreamId};
 use bytes::Bytes;
@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A watcher: its stream, and its number there.
 pub(super) type WatcherId = (StreamId, i64);
 
-/// Watchers by what they watch. One key is found at once, however many watchers there are; of the ranges, every one that begins at or
-/// before the key is looked at.
+/// Watchers by key range. Watchers of a single key take one lookup, however many there are. Ranges take a scan of all that begin at or
+/// before the key.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     keys: BTreeMap<Bytes, BTreeSet<WatcherId>>,
@@ -27,7 +27,7 @@ impl Index {
         }
     }
 
-    /// Whether it was there.
+    /// Returns whether the watcher was in the index.
     pub fn remove(&mut self, range: &KeyRange, watcher: WatcherId) -> bool {
         match range {
             KeyRange::One(key) => {

@@ -1,17 +1,21 @@
-//! The watchers of one coordination keyspace on one node.
+//! The watchers of one etcd namespace on one node.
 //!
 //! ```text
-//!   events of the keyspace ──▶ Hub ── index by key ──▶ watchers in step ──▶ their stream's queue ──▶ client
+//!   events of the namespace ─▶ Hub ── index by key ──▶ synced watchers ────▶ their stream's queue ──▶ client
 //!        (one tail)             │                                               │ full: the watcher falls behind
 //!                               └──────── bounded reads of the history ◀────────┘ or began in the past
 //! ```
 //!
-//! A *stream* is one client's connection for watching; it has any number of *watchers*. A watcher is either in step with the hub, and
-//! then found by the key of each event, or behind, and then served from the history when the queue of its stream is
-//! empty: a client that does not read costs the others nothing and holds a bounded queue.
+//! A *stream* is one client's watch connection, with any number of *watchers*. As in etcd, a watcher is *synced* or *behind* (unsynced).
+//! A synced watcher is found by the key of each event. A watcher that is behind is served from the history when its stream's queue is
+//! empty. A client that does not read therefore costs other clients nothing, and holds a bounded queue.
 //!
-//! Invariants: a watcher gets every event of its range from its start on, once, in the order of revisions; the events of one revision are in
-//! one answer, unless the client allowed fragments; no answer claims a revision whose events are still to come.
+//! Invariants:
+//! - A watcher gets every event of its range from its start revision on, once, in revision order.
+//! - The events of one revision are in one answer, unless the client allowed fragments.
+//! - No answer claims a revision whose events are still to come, and the hub's revision never decreases.
+//! - A watcher is either in the index or in its stream's `behind` set, never both.
+//! - A stream's `queued_bytes` is the size of its queued answers.
 //!
 //! Not here: where events come from, and whether the client may watch them.
 
@@ -37,32 +41,38 @@ use stream::{Stream, Watcher};
 /// Number of a stream, never used twice.
 pub type StreamId = u64;
 
-/// All watchers of one keyspace on one node. `W` names the task of a stream; the shell chooses the type.
+/// All watchers of one etcd namespace on one node. `W` identifies a stream's task; the shell chooses the type.
 #[derive(Debug)]
 pub struct Hub<W> {
-    /// Watchers in step have, or are about to be sent, every event up to here.
+    /// Synced watchers have received, or have queued, every event up to this revision.
     revision: i64,
     streams: BTreeMap<StreamId, Stream<W>>,
     index: Index,
-    /// Streams whose client waits to hear how far they are.
-    asking: BTreeSet<StreamId>,
+    /// Streams with an unanswered progress request.
+    awaiting_progress: BTreeSet<StreamId>,
     next_stream: StreamId,
 }
 
 impl<W: Clone> Hub<W> {
-    /// A hub that will be told of every event after `revision`.
+    /// A hub that will receive every event after `revision`.
     #[must_use]
     pub fn new(revision: i64) -> Hub<W> {
-        Hub { revision, streams: BTreeMap::new(), index: Index::default(), asking: BTreeSet::new(), next_stream: 1 }
+        Hub {
+            revision,
+            streams: BTreeMap::new(),
+            index: Index::default(),
+            awaiting_progress: BTreeSet::new(),
+            next_stream: 1,
+        }
     }
 
-    /// Up to where events have come.
+    /// The revision up to which the hub has received events.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// Watchers of all streams, and those of them that are behind.
+    /// The number of watchers in all streams, and how many of them are behind.
     #[must_use]
     pub fn count(&self) -> (usize, usize) {
         let of = |stream: &Stream<W>| (stream.watchers.len(), stream.behind.len());
@@ -75,15 +85,15 @@ impl<W: Clone> Hub<W> {
         self.streams.values().any(|stream| !stream.watchers.is_empty())
     }
 
-    /// Passes over events that no watcher waits for, up to `present`, a revision that the keyspace has reached: for a hub that was without
-    /// watchers. `wake` gets the streams that have something to send.
+    /// Skips events that no watcher needs, up to `present`, a revision that the namespace has reached. For a hub that had no watchers.
+    /// `wake` gets the streams that have something to send.
     pub fn skip(&mut self, present: i64, wake: &mut Vec<W>) {
         let wanted = self.streams.values().flat_map(|s| s.watchers.values()).map(|w| w.next).min();
         let upto = wanted.map_or(present, |next| present.min(next - 1));
         self.reach(self.revision.max(upto), BTreeSet::new(), wake);
     }
 
-    /// Whether a stream may ask for more: its client reads what it is told.
+    /// Whether a stream's queue is below its limit, so that it may take further requests.
     #[must_use]
     pub fn has_room(&self, id: StreamId) -> bool {
         self.streams.get(&id).is_none_or(|s| s.queued_bytes < stream::QUEUE_BYTES_MAX)
@@ -95,12 +105,12 @@ impl<W: Clone> Hub<W> {
         self.streams.get(&id).map_or(0, |stream| stream.queued_bytes)
     }
 
-    /// Every stream.
+    /// Adds every stream to `wake`.
     pub fn everybody(&self, wake: &mut Vec<W>) {
         wake.extend(self.streams.values().map(|s| s.wake.clone()));
     }
 
-    /// A client begins to watch; `wake` is handed back when there is something for it.
+    /// Opens a stream. `wake` is handed back when the stream has something to send.
     pub fn open(&mut self, wake: W) -> StreamId {
         let id = self.next_stream;
         self.next_stream += 1;
@@ -108,17 +118,17 @@ impl<W: Clone> Hub<W> {
         id
     }
 
-    /// A client is gone.
+    /// Closes a stream and drops its watchers.
     pub fn close(&mut self, id: StreamId) {
-        self.asking.remove(&id);
+        self.awaiting_progress.remove(&id);
         let Some(stream) = self.streams.remove(&id) else { return };
         for (watch_id, watcher) in &stream.watchers {
             self.index.remove(&watcher.range, (id, *watch_id));
         }
     }
 
-    /// A client asks for something. `present` is the revision that the keyspace has reached here: what it watches from now on comes after
-    /// it, and after what was told already.
+    /// Handles a client's request. `present` is the namespace's revision on this node. A watcher without a start revision starts after
+    /// both `present` and the hub's revision.
     pub fn request(&mut self, id: StreamId, request: WatchRequest, present: i64) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(id, create, present),
@@ -127,14 +137,14 @@ impl<W: Clone> Hub<W> {
                 if let Some(stream) = self.streams.get_mut(&id) {
                     stream.progress_asked = true;
                     stream.answer_progress(self.revision);
-                    self.asking.insert(id);
+                    self.awaiting_progress.insert(id);
                 }
             }
             None => {}
         }
     }
 
-    /// Answers a client that it may not watch what it asked for.
+    /// Refuses a client's request to create a watcher.
     pub fn refuse(&mut self, id: StreamId, why: &str) {
         let header = Some(ResponseHeader { revision: self.revision, ..Default::default() });
         if let Some(stream) = self.streams.get_mut(&id) {
@@ -168,12 +178,13 @@ impl<W: Clone> Hub<W> {
         stream.watchers.insert(watch_id, watcher);
     }
 
-    /// Ends a watcher, because its client or, with a reason, somebody else wants it.
+    /// Cancels a watcher, at its client's request or, with a reason, the server's.
     pub fn cancel(&mut self, id: StreamId, watch_id: i64, reason: Option<&str>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         let Some(watcher) = stream.watchers.remove(&watch_id) else { return };
-        stream.behind.remove(&(watcher.next, watch_id));
-        self.index.remove(&watcher.range, (id, watch_id));
+        let was_behind = stream.behind.remove(&(watcher.next, watch_id));
+        let was_synced = self.index.remove(&watcher.range, (id, watch_id));
+        debug_assert_ne!(was_behind, was_synced, "a watcher is either behind or synced");
         stream.push(WatchResponse {
             header: Some(ResponseHeader { revision: self.revision, ..Default::default() }),
             watch_id,
@@ -184,17 +195,17 @@ impl<W: Clone> Hub<W> {
         stream.answer_progress(self.revision);
     }
 
-    /// The keyspace's events after `revision()`, whole revisions up to the one in the header, or the news that they are
-    /// compacted. `wake` gets the streams that have something to send.
-    pub fn advance(&mut self, news: &WatchResponse, wake: &mut Vec<W>) {
-        if news.canceled {
-            return self.lose_track(news.compact_revision, wake);
+    /// Delivers the events after `revision()`: complete revisions up to the header's, or a notice that they are compacted. `wake` gets
+    /// the streams that have something to send.
+    pub fn advance(&mut self, response: &WatchResponse, wake: &mut Vec<W>) {
+        if response.canceled {
+            return self.unsync_all(response.compact_revision, wake);
         }
-        let upto = news.header.as_ref().map_or(0, |h| h.revision);
+        let upto = response.header.as_ref().map_or(0, |h| h.revision);
         if upto <= self.revision {
             return;
         }
-        let events = Shared::all(news);
+        let events = Shared::all(response);
         let mut touched: Vec<(WatcherId, &Shared<'_>)> = Vec::new();
         for shared in &events {
             let Some(kv) = &shared.event.kv else { continue };
@@ -208,7 +219,7 @@ impl<W: Clone> Hub<W> {
             let Some(stream) = self.streams.get_mut(&id) else { continue };
             let Some(watcher) = stream.watchers.get_mut(&watch_id) else { continue };
             if stream.queued_bytes >= stream::QUEUE_BYTES_MAX {
-                // What it has not been sent begins with the first event of this round.
+                // Its first unsent event is in this round.
                 watcher.next = watcher.next.max(self.revision + 1);
                 stream.behind.insert((watcher.next, watch_id));
                 self.index.remove(&watcher.range, (id, watch_id));
@@ -222,10 +233,11 @@ impl<W: Clone> Hub<W> {
         self.reach(upto, streams, wake);
     }
 
-    /// Every event up to `revision` has been given out: tells those who asked how far they are, and wakes them and `streams`.
+    /// Advances to `revision`, whose events are all queued. Answers progress requests, and wakes their streams and `streams`.
     fn reach(&mut self, revision: i64, mut streams: BTreeSet<StreamId>, wake: &mut Vec<W>) {
+        assert!(revision >= self.revision, "the revision of a hub never decreases");
         self.revision = revision;
-        self.asking.retain(|id| {
+        self.awaiting_progress.retain(|id| {
             let Some(stream) = self.streams.get_mut(id) else { return false };
             if stream.answer_progress(revision) {
                 streams.insert(*id);
@@ -235,8 +247,8 @@ impl<W: Clone> Hub<W> {
         wake.extend(streams.iter().filter_map(|id| self.streams.get(id)).map(|s| s.wake.clone()));
     }
 
-    /// Events after `revision()` are gone: every watcher finds out for itself from the history what it missed.
-    fn lose_track(&mut self, compact_revision: i64, wake: &mut Vec<W>) {
+    /// Handles a compaction of events after `revision()`: every watcher falls behind, and finds what it missed in the history.
+    fn unsync_all(&mut self, compact_revision: i64, wake: &mut Vec<W>) {
         for (id, stream) in &mut self.streams {
             for (watch_id, watcher) in &mut stream.watchers {
                 if self.index.remove(&watcher.range, (*id, *watch_id)) {
@@ -249,7 +261,7 @@ impl<W: Clone> Hub<W> {
         self.revision = self.revision.max(compact_revision - 1);
     }
 
-    /// What the task of a stream does next.
+    /// The next step of a stream's task.
     pub fn next(&mut self, id: StreamId) -> Next {
         let Some(stream) = self.streams.get_mut(&id) else { return Next::Wait };
         if let Some(answer) = stream.pop() {
@@ -262,26 +274,26 @@ impl<W: Clone> Hub<W> {
     }
 
     /// The answer to `Next::Read`: events after `after`, as in `advance`.
-    pub fn caught_up(&mut self, id: StreamId, after: i64, news: &WatchResponse) {
+    pub fn caught_up(&mut self, id: StreamId, after: i64, response: &WatchResponse) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
-        let upto = news.header.as_ref().map_or(0, |h| h.revision);
+        let upto = response.header.as_ref().map_or(0, |h| h.revision);
         let asked = stream.behind.range((after + 1, i64::MIN)..).copied().collect::<Vec<_>>();
-        let events = Shared::all(news);
+        let events = Shared::all(response);
         for (next, watch_id) in asked {
             // The rest is read again when the client has read this.
             if stream.queued_bytes >= stream::QUEUE_BYTES_MAX {
                 break;
             }
             let Some(watcher) = stream.watchers.get_mut(&watch_id) else { continue };
-            if news.canceled {
-                if next < news.compact_revision {
+            if response.canceled {
+                if next < response.compact_revision {
                     stream.behind.remove(&(next, watch_id));
                     stream.watchers.remove(&watch_id);
                     stream.push(WatchResponse {
                         header: Some(ResponseHeader { revision: self.revision, ..Default::default() }),
                         watch_id,
                         canceled: true,
-                        compact_revision: news.compact_revision,
+                        compact_revision: response.compact_revision,
                         ..Default::default()
                     });
                 }
@@ -301,7 +313,7 @@ impl<W: Clone> Hub<W> {
         stream.answer_progress(self.revision);
     }
 
-    /// Tells the watchers that want it, and had no event since the last time, how far they are.
+    /// Sends a progress notification to the watchers that want it and had no event since the last call.
     pub fn progress(&mut self, wake: &mut Vec<W>) {
         for stream in self.streams.values_mut() {
             if stream.notify_progress(self.revision) {

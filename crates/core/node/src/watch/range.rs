@@ -14,8 +14,7 @@ pub enum KeyRange {
 }
 
 impl KeyRange {
-    /// The range of a request's `key` and `range_end`, of which "\0" stands for the beginning and the end of everything. `None` when it holds
-    /// no key.
+    /// The range of a request's `key` and `range_end`, where "\0" stands for the first key and for no upper bound. `None` if it is empty.
     #[must_use]
     pub fn new(key: Bytes, range_end: Bytes) -> Option<KeyRange> {
         let key = if key.is_empty() { Bytes::from_static(b"\0") } else { key };

@@ -12,7 +12,7 @@ use std::cell::OnceCell;
 pub(super) struct Shared<'a> {
     /// As it is in the answer.
     pub event: &'a Event,
-    /// Without and with what the key held before.
+    /// Without and with the previous value.
     encoded: [OnceCell<Bytes>; 2],
 }
 
@@ -21,13 +21,13 @@ impl Shared<'_> {
         answer.events.iter().map(|event| Shared { event, encoded: Default::default() }).collect()
     }
 
-    /// Whether the key held something before that the event leaves out.
+    /// Whether the key had a previous value that the event omits.
     pub fn lacks_prev(&self) -> bool {
         // A deletion has version 0, and a key's first put version 1.
         self.event.prev_kv.is_none() && self.event.kv.as_ref().is_some_and(|kv| kv.version != 1)
     }
 
-    /// The event for an [`Answer`](super::Answer), with or without what the key held before.
+    /// The event for an [`Answer`](super::Answer), with or without the previous value.
     pub fn encoded(&self, with_prev: bool) -> Bytes {
         let prev_kv = self.event.prev_kv.as_ref().filter(|_| with_prev);
         let encode = || {

@@ -15,10 +15,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub(super) const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// An answer of more bytes is cut where the client allows it.
 const FRAGMENT_BYTES: usize = 1 << 20;
-/// What an answer, and each event in it, takes besides its encoding, about.
+/// The approximate memory of an answer, and of each event in it, besides its encoding.
 const OVERHEAD_BYTES: usize = 200;
 
-/// What the task of a stream does next.
+/// The next step of a stream's task.
 #[derive(Debug, PartialEq)]
 pub enum Next {
     /// Send this.
@@ -35,14 +35,14 @@ pub enum Next {
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub range: KeyRange,
-    /// Events before this revision are not for it.
+    /// The first revision that it wants.
     pub next: i64,
     filters: Vec<i32>,
     prev_kv: bool,
     fragment: bool,
     progress_notify: bool,
-    /// It had an event since the last notification of progress.
-    told: bool,
+    /// It had an event since the last progress notification.
+    had_event: bool,
     /// An event chosen since the last delivery lacks its previous value.
     lacks_prev: Cell<bool>,
 }
@@ -62,7 +62,7 @@ impl Watcher {
             prev_kv: create.prev_kv,
             fragment: create.fragment,
             progress_notify: create.progress_notify,
-            told: false,
+            had_event: false,
             lacks_prev: Cell::new(false),
         })
     }
@@ -88,7 +88,7 @@ pub(super) struct Stream<W> {
     pub watchers: BTreeMap<i64, Watcher>,
     /// Watchers that are served from the history, by the revision they need next.
     pub behind: BTreeSet<(i64, i64)>,
-    /// The client asked how far the stream is, and is told when all watchers are in step.
+    /// The client sent a progress request, which is answered once all watchers are synced.
     pub progress_asked: bool,
     pub queued_bytes: usize,
     queue: VecDeque<Answer>,
@@ -139,16 +139,17 @@ impl<W> Stream<W> {
         let answer = self.queue.pop_front()?;
         self.queued_bytes -= answer_bytes(&answer);
         if self.queue.is_empty() {
-            // Its room, too: most streams are told something now and then, and some very much at once.
+            debug_assert_eq!(self.queued_bytes, 0, "an empty queue holds no bytes");
+            // Frees the capacity: most streams get occasional events, and some get large bursts.
             self.queue = VecDeque::new();
         }
         Some(answer)
     }
 
-    /// Queues events for a watcher; whether there are any. All of its events up to `upto` have come with them.
+    /// Queues a watcher's events, which are complete up to `upto`. Returns whether there were any.
     pub fn deliver(&mut self, watch_id: i64, events: Events, upto: i64) -> bool {
         let Some(watcher) = self.watchers.get_mut(&watch_id).filter(|_| !events.is_empty()) else { return false };
-        watcher.told = true;
+        watcher.had_event = true;
         let omitted =
             watcher.lacks_prev.take().then_some(if watcher.fragment { Omitted::Fragments } else { Omitted::Whole });
         let header = Some(ResponseHeader { revision: upto, ..Default::default() });
@@ -172,13 +173,13 @@ impl<W> Stream<W> {
     }
 
     /// Whether nothing up to `revision` is still to come for any watcher, and none waits for a revision after the next.
-    fn is_in_step(&self, revision: i64) -> bool {
+    fn is_synced(&self, revision: i64) -> bool {
         self.behind.is_empty() && self.watchers.values().all(|w| w.next <= revision + 1)
     }
 
-    /// Answers the client's question how far the stream is, if it asked and the answer would be true.
+    /// Answers a pending progress request, if all watchers are synced. Returns whether it did.
     pub fn answer_progress(&mut self, revision: i64) -> bool {
-        if !self.progress_asked || !self.is_in_step(revision) {
+        if !self.progress_asked || !self.is_synced(revision) {
             return false;
         }
         self.progress_asked = false;
@@ -186,13 +187,13 @@ impl<W> Stream<W> {
         true
     }
 
-    /// Tells watchers how far they are, if they want it and had no event for a while.
+    /// Notifies the synced watchers that want progress notifications and had no event since the last call.
     pub fn notify_progress(&mut self, revision: i64) -> bool {
         let behind: BTreeSet<i64> = self.behind.iter().map(|(_, id)| *id).collect();
         let mut due = Vec::new();
         for (id, watcher) in &mut self.watchers {
-            let told = std::mem::take(&mut watcher.told);
-            if watcher.progress_notify && !told && !behind.contains(id) && watcher.next <= revision + 1 {
+            let had_event = std::mem::take(&mut watcher.had_event);
+            if watcher.progress_notify && !had_event && !behind.contains(id) && watcher.next <= revision + 1 {
                 due.push(*id);
             }
         }

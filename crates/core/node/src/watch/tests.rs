@@ -1,4 +1,4 @@
-//! What watchers are told, in short: `0 created`, `0 put a=1@6 upto 7`, `read after 3`.
+//! The responses to watchers, abbreviated: `0 created`, `0 put a=1@6 upto 7`, `read after 3`.
 
 use super::{Answer, Hub, KeyRange, Next};
 use bytes::Bytes;
@@ -105,7 +105,7 @@ impl Rig {
         wake.len()
     }
 
-    /// What the stream is told, up to where it has to read or wait.
+    /// The stream's responses, until it has to read or wait.
     #[track_caller]
     fn expect(&mut self, told: &[&str]) {
         let mut all = Vec::new();
@@ -328,7 +328,7 @@ fn a_hub_without_watchers_passes_over_what_nobody_waits_for() {
 #[test]
 fn one_who_asked_before_the_hub_passed_over_events_is_answered_then() {
     let mut rig = Rig::new();
-    // The keyspace was at 9 when the request came; the hub had no watchers, and was not.
+    // The namespace was at 9 when the request came; the hub had no watchers, and was not.
     let create = WatchCreateRequest { key: "a".into(), ..Default::default() };
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     rig.hub.request(rig.id, request, 9);
@@ -339,7 +339,7 @@ fn one_who_asked_before_the_hub_passed_over_events_is_answered_then() {
     rig.expect(&["-1 upto 9"]);
 }
 
-/// Hands an answer over as it comes from the keyspace: its keys and values are slices of it. Whether any of them is kept.
+/// Hands an answer over as it comes from the shard: its keys and values are slices of it. Whether any of them is kept.
 fn is_kept(answer: &WatchResponse, hand_over: impl FnOnce(&WatchResponse)) -> bool {
     let whole = Bytes::from(answer.encode_to_vec());
     hand_over(&WatchResponse::decode(whole.clone()).unwrap());

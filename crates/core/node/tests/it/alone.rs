@@ -16,7 +16,7 @@ use storage::log::{HardState, Log, LogOptions, Record, WriteSet};
 const NODE: NodeId = NodeId(1);
 const SHARD: ShardId = ShardId(1);
 
-/// Nobody else has what its log holds, and damage of the engine leaves that whole.
+/// No other node has its log, and damage to the engine leaves the log intact.
 #[test]
 fn damage_of_the_engine_does_not_cost_the_only_log() {
     let options = LogOptions { identity: 1, segment_bytes: 64 << 10, max_recycled: 2, reserve_bytes: 0 };

@@ -38,7 +38,7 @@ struct Nodes {
     now: Mono,
     leader: usize,
     behind: usize,
-    /// Whether the one that is behind hears nobody, and nobody hears it.
+    /// Whether the lagging follower is partitioned from the other nodes.
     cut: bool,
     sequence: u64,
     /// What the leader said about each snapshot that it sent.
@@ -90,7 +90,7 @@ impl Nodes {
         }
     }
 
-    /// Carries out an effect, and says whose input follows from it.
+    /// Carries out an effect, and returns the resulting input with its node.
     fn carry_out(&mut self, at: usize, output: ConsensusOutput) -> Option<(usize, ConsensusInput)> {
         match output {
             ConsensusOutput::Send(to, PeerMessage::Raft { shard, message }) => {

@@ -32,7 +32,7 @@ struct Bench {
     now: Mono,
     /// What each replica found.
     found: Vec<Vec<Option<String>>>,
-    /// Those that are to be rebuilt.
+    /// The replicas that are to be rebuilt.
     damaged: Vec<usize>,
 }
 
@@ -146,7 +146,7 @@ impl Bench {
         }
     }
 
-    /// A value of one replica changes, and nobody is told.
+    /// Silently corrupts a value on one replica.
     fn change(&self, at: usize, value: &'static [u8]) {
         let replica = self.replicas[at].1.replica(SHARD).unwrap();
         // Behind all that the shard holds: in its last span.
@@ -229,7 +229,7 @@ fn without_a_majority_nothing_is_rebuilt_and_all_say_so() {
     assert!((0..3).all(|at| bench.told(at) == "equal"), "{:?}", bench.found);
 }
 
-/// All replicas read the same span at the same time. If those that cannot forgot what they hold, nobody might be left.
+/// All replicas read the same span at the same time. If each discarded its data after a failed read, no copy might remain.
 #[test]
 fn replicas_that_cannot_be_read_forget_nothing() {
     let mut bench = Bench::new(Duration::ZERO);

@@ -1,5 +1,4 @@
-//! A coordination keyspace on its shard: requests that wait for events, and leases that end. The log, leadership and the clock are
-//! written by hand.
+//! An etcd namespace on its shard: requests that wait for events, and leases that expire. The tests script the log, leadership and the clock.
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
@@ -31,7 +30,7 @@ struct Bench {
     stalled: Option<Vec<(u64, Bytes)>>,
     /// Proofs of leadership that were asked for.
     barriers: usize,
-    /// The shard, while it is lent.
+    /// The shard, while it is offloaded.
     loan: Option<Offload<&'static str>>,
     answers: Vec<(&'static str, Bytes)>,
     /// Requests that were given back.
@@ -153,7 +152,7 @@ impl Bench {
         self.ask("tail", Coordinate::Events { after, max_bytes: 1 << 20, wait_ms, inline_bytes: None });
     }
 
-    /// What the tail was told: the revision reached, and the keys, with `-` in front where they were deleted.
+    /// The tail's reply: the revision reached, and the keys, with `-` in front where they were deleted.
     fn told(&mut self) -> Option<(i64, String)> {
         let answer: WatchResponse = self.answer("tail")?;
         let name = |event: &etcd::mvccpb::Event| {
@@ -172,7 +171,7 @@ impl Bench {
         }
     }
 
-    /// The shard comes back, if it is lent, from a task that took so long.
+    /// Returns the shard, if it is offloaded, from a task of this duration.
     fn give_back(&mut self, ms: u64) -> bool {
         let Some(loan) = self.loan.take() else { return false };
         let began = self.now;
@@ -233,7 +232,7 @@ fn a_lease_never_ends_while_its_holder_could_not_renew_it() {
     bench.follow();
     bench.lead();
     bench.pass(9_000);
-    // In doubt of its leadership it ends nothing, and asks for proof.
+    // While its leadership is unconfirmed it expires nothing, and requests a confirmation.
     bench.handle.set_lease(Mono(0));
     bench.pass(2_000);
     assert!(bench.barriers > 0);
@@ -244,7 +243,7 @@ fn a_lease_never_ends_while_its_holder_could_not_renew_it() {
     assert_eq!((bench.told(), bench.renew(7)), (told(3, "-a"), 0));
 }
 
-/// A holder may count on the time that it was told, whenever the leader last looked at leases.
+/// A lease holder may rely on the TTL that it was given, whenever the leader last checked leases.
 #[test]
 fn a_renewed_lease_has_its_whole_time() {
     let mut bench = Bench::new();

@@ -1,5 +1,5 @@
-//! A copy that a client keeps does not outlive a change: one leader, one client that tracks what it reads, and messages between them
-//! that arrive whenever they like. When all have arrived, whatever the client still keeps is what the shard holds.
+//! A client-side cache entry does not outlive a change: one leader, one tracking client, and arbitrarily delayed messages between them.
+//! When all have arrived, the client's cache matches the shard.
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use stdx::{Mono, NodeId, Rng};
 
 const NODE: NodeId = NodeId(1);
-/// Who changes keys; whatever it is told is lost.
+/// The client that changes keys. Its replies are dropped.
 const WRITER: u64 = u64::MAX;
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 
@@ -147,7 +147,7 @@ impl World {
         }
     }
 
-    /// The client begins to keep copies, while the leader has writes on their way.
+    /// The client turns tracking on while the leader has writes in flight.
     fn track(&mut self) {
         let client = self.gateway.clients.get(self.client).unwrap();
         self.gateway.tracker.start(&client, self.handle.namespace, TrackingOptions::default());

@@ -17,7 +17,7 @@ fn too_many_files() -> EngineError {
     EngineError::Io("too many open files".into())
 }
 
-/// All nodes may run out of files at once: if each forgot its log, nobody would have what was acknowledged.
+/// All nodes may run out of file descriptors at once. If each discarded its log, acknowledged writes would be lost.
 #[test]
 fn a_replica_that_cannot_go_on_ends_the_process_and_forgets_nothing() {
     let engine = MemEngine::new();

@@ -10,7 +10,7 @@ use storage::{Batch, Op};
 /// The shard with the cluster's own records.
 const SYSTEM: ShardId = ShardId(0);
 
-/// Every replica that is not upgraded yet applies the same record. If each gave up what it holds, nobody would hold it.
+/// Every replica that is not upgraded yet applies the same record. If each discarded its data, no copy would remain.
 #[test]
 fn a_cluster_map_of_a_later_version_leaves_the_replica_as_it_is() {
     let (mut side, handle, _store): (StateSide<()>, _, _) = founded_with(SYSTEM);

@@ -73,7 +73,7 @@ impl Bench {
         self.tell(StateInput::Tasks(vec![Task::new(Request { session, freshness, ..request(line) }, self.now, client)]))
     }
 
-    /// Runs fetches and offloaded turns until there are none.
+    /// Runs fetches and offloaded work until none is left.
     fn finish(&mut self) -> String {
         let mut told = String::new();
         loop {

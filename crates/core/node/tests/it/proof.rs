@@ -70,7 +70,7 @@ impl Bench {
         self.tell(StateInput::Event(StateEvent::Committed(SHARD, entries)))
     }
 
-    /// One input, and who was answered what.
+    /// Handles one input, and returns the replies by waiter.
     fn tell(&mut self, input: StateInput<&'static str>) -> String {
         let (mut out, mut answered) = (Vec::new(), Vec::new());
         self.side.handle(input, self.now, WALL, &mut out);
@@ -131,7 +131,7 @@ fn without_a_lease_a_read_of_an_open_write_needs_an_entry_that_was_proposed_afte
     assert_eq!(bench.barriers, 0);
 }
 
-/// Subscribers hear of a change when it is committed and applied, before whoever made it; of one that is refused, never.
+/// Subscribers are notified of a change once it is committed and applied, before the writer's reply, and never of a refused change.
 #[test]
 fn events_of_keys_leave_with_the_entry_that_changed_them() {
     let mut bench = Bench::new();

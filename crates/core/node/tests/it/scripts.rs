@@ -1,4 +1,4 @@
-//! Scripts run while their shard is lent: one state side that leads two shards, whose log the test writes by hand.
+//! Scripts run while their shard is offloaded: one state side that leads two shards, whose log the test scripts.
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
@@ -58,7 +58,7 @@ impl Bench {
         self.tell(StateInput::Tasks(vec![Task::new(Request { shard, ..request(line) }, BEGIN, client)]))
     }
 
-    /// The shard that is lent comes back, from a turn in which each task takes so long.
+    /// Returns the offloaded shard, from a time slice in which each task takes this long.
     fn give_back(&mut self, each: Duration) -> String {
         let mut times = std::iter::successors(Some(self.now), |now| Some(*now + each));
         let returned = self.loans.pop().unwrap().run(|| (times.next().unwrap(), WALL));
@@ -73,7 +73,7 @@ impl Bench {
         self.tell(StateInput::Tick) + &self.tell(StateInput::Returned(returned))
     }
 
-    /// Who is answered what because of an input. What is proposed is committed at once.
+    /// The replies to an input, by waiter. Proposals are committed at once.
     fn tell(&mut self, input: StateInput<char>) -> String {
         let (mut told, mut proposed) = (String::new(), Vec::new());
         for output in tell_at(&mut self.side, input, self.now) {
@@ -171,7 +171,7 @@ fn a_shard_hears_in_order_what_happened_while_it_was_away() {
     assert_eq!(bench.give_back(Duration::ZERO), "a=7 b=0 c back ");
 }
 
-/// Told again to those that are still away, it would go round for as long as any is.
+/// If it were redelivered to shards that are still offloaded, it would circulate for as long as any is.
 #[test]
 fn what_is_told_to_all_comes_to_each_shard_once() {
     let mut bench = Bench::new();

@@ -37,7 +37,7 @@ struct Bench {
     mail: VecDeque<(ShardId, Control)>,
     /// Whether it is lost.
     deaf: bool,
-    /// What the leader of the system shard was told.
+    /// The messages to the system shard's leader.
     orders: Vec<AdminCommand>,
 }
 
@@ -60,7 +60,7 @@ impl Bench {
         bench
     }
 
-    /// Begins the next reign of a shard.
+    /// Makes this node the shard's leader in the next term.
     fn lead(&mut self, shard: ShardId) {
         let handle = &self.table.shards[&shard];
         handle.set_lease(Mono(u64::MAX));
@@ -331,7 +331,7 @@ fn a_shard_that_takes_nothing_is_given_up_for_good() {
     assert!(bench.orders.is_empty());
     bench.pass(Duration::from_secs(20));
     assert_eq!(bench.orders.first(), Some(&AdminCommand::Abandon { shard: NEW.0 }));
-    // It comes back to life before the map has heard of that.
+    // It recovers before the map reflects that.
     bench.deaf = false;
     bench.lead(OLD);
     bench.pass(Duration::from_secs(20));
@@ -484,7 +484,7 @@ fn what_is_sent_to_the_neighbour_overtakes_nothing() {
 fn a_survivor_that_missed_a_split_holds_what_the_map_says() {
     let mut bench = Bench::new();
     assert_eq!((bench.run(OLD, "SET {a} 1"), bench.run(OLD, "SET {b} 1")), (ok(), ok()));
-    // Neither log has a word of it.
+    // Neither log records it.
     bench.deaf = true;
     bench.split();
     bench.order(&AdminCommand::Formed { shard: NEW.0 });

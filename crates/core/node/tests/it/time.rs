@@ -106,7 +106,7 @@ impl Bench {
         WallMs(WALL.0 + self.now.since(BEGIN).as_millis() as u64 + self.ahead_ms)
     }
 
-    /// The shard's time, as whoever reads at the leader finds it.
+    /// The shard's time, as a read at the leader sees it.
     fn time_ms(&self) -> u64 {
         self.replicas[self.leader].1.time.read_ms(self.wall(), 0)
     }

@@ -77,7 +77,7 @@ fn what_is_decided_is_read_from_the_log() {
     assert!(!is_rebuilt(&out) && !has_failed(&out), "{out:?}");
 }
 
-/// The disks of all nodes may refuse at once: if each forgot its log, nobody would have what was acknowledged.
+/// The disks of all nodes may fail at once. If each node discarded its log, acknowledged writes would be lost.
 #[test]
 fn a_disk_that_refuses_to_read_ends_the_process_and_costs_nothing() {
     let mut side = restarted(|disk| disk.fail_reads(SEGMENT, 0..u64::MAX));

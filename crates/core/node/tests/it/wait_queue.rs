@@ -1,5 +1,4 @@
-//! Nodes without room, on the disk or in memory: three consensus sides with their logs, messages that arrive at once, and a clock that is
-//! moved by hand.
+//! Nodes that are out of disk space or memory: three consensus sides with their logs, instant messages, and a manual clock.
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
@@ -95,7 +94,7 @@ impl Nodes {
         );
     }
 
-    /// Everybody hears that a node's disk is full, or has room again.
+    /// Tells all nodes that a node's disk is full, or has free space again.
     fn full(&mut self, at: usize, full: bool) {
         for other in 0..self.all.len() {
             let eligibility = if full { Eligibility::Full } else { Eligibility::Eligible };
@@ -137,7 +136,7 @@ fn process(id: NodeId, rng: &mut Rng, now: Mono) -> Process {
 }
 
 impl Process {
-    /// Carries out an effect, and says whose input follows from it.
+    /// Carries out an effect, and returns the resulting input with its node.
     fn carry_out(&mut self, at: usize, output: ConsensusOutput) -> Option<(usize, ConsensusInput)> {
         let place = |to: NodeId| to.0 as usize - 1;
         match output {
@@ -188,7 +187,7 @@ fn a_leader_without_room_hands_over_and_leads_again_with_room() {
     assert_eq!(nodes.leader(), Some(0));
 }
 
-/// A slow node, or one that does not reach everybody, serves until another one can: nothing is refused.
+/// A slow or partly partitioned node serves until another node can: nothing is refused.
 #[test]
 fn an_impaired_leader_hands_over_while_it_serves_and_leads_again() {
     let mut nodes = Nodes::new();

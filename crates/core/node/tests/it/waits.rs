@@ -1,5 +1,5 @@
-//! The waiting room: one state side without its consensus side, whose log and leadership the test writes by hand. Clients are
-//! letters; those of `x` to `z` are connected to another node.
+//! Blocking commands: one state side without its consensus side, whose log and leadership the test scripts. Clients are letters, and `x`
+//! to `z` are connected to another node.
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
@@ -64,7 +64,7 @@ impl Bench {
         self.tell(StateInput::Event(StateEvent::Role { shard: SHARD, role, term: self.term, leader }))
     }
 
-    /// What becomes of a command. Commands parted by semicolons are one transaction; a blocking one is wait 1 of its client.
+    /// The outcome of a command. Commands separated by semicolons are one transaction; a blocking command is wait 1 of its client.
     fn ask(&mut self, client: char, line: &str) -> String {
         let parse = |line: &str| {
             Command::parse(line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()).unwrap()
@@ -138,7 +138,7 @@ impl Bench {
         [now, later].into_iter().filter(|w| !w.is_empty()).collect::<Vec<_>>().join(" ")
     }
 
-    /// One input, and who was answered what.
+    /// Handles one input, and returns the replies by waiter.
     fn tell(&mut self, input: StateInput<char>) -> String {
         let (mut out, mut answered) = (Vec::new(), Vec::new());
         let wall = WallMs(WALL.0 + self.now.since(BEGIN).as_millis() as u64);
@@ -342,7 +342,7 @@ fn a_refused_proposal_gives_the_places_back() {
     assert_eq!(bench.done('p', "rpush k 2"), "p=1 b=[k 2]");
 }
 
-/// The pop that emptied the list will never be: whoever found nothing because of it is asked again.
+/// The pop that emptied the list is never committed, so commands that found the list empty are evaluated again.
 #[test]
 fn a_refused_pop_serves_who_found_nothing() {
     let mut bench = Bench::new();
@@ -449,7 +449,7 @@ fn what_is_due_goes_to_who_waited_first() {
     }
     assert_eq!(bench.wait(99), "");
     assert_eq!(bench.wait(1), format!("a=[[s [[{} [k 0]]]]]", id(0)));
-    // Whoever comes when something is due does not take it from who waits.
+    // A new client does not take a due entry from a client that is already waiting.
     bench.now = bench.now + Duration::from_millis(30);
     let late = "xreadgroup group g d count 1 block 0 streams s >";
     assert_eq!(bench.done('d', late), format!("b=[[s [[{} [k 30]]]]]", id(30)));
@@ -466,7 +466,7 @@ fn what_is_due_goes_to_who_waited_first() {
     assert_eq!(bench.done('p', "xgroup setpolicy s g"), format!("p=OK a=[[s [[{} [k 1000]]]]]", id(1000)));
 }
 
-/// A claim appends to the dead-letter stream: who waits there is served with it.
+/// A claim appends to the dead-letter stream, which serves the clients blocked on that stream.
 #[test]
 fn a_dead_letter_wakes() {
     let mut bench = Bench::new();

@@ -1,4 +1,4 @@
-//! Requests about who may use a coordination keyspace: a number for the kind, then its fields.
+//! Requests of etcd's authentication API: a tag for the kind, then its fields.
 
 use super::wire::Wire;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Requests to a coordination keyspace: a number for the kind, then the message of etcd's API as protobuf.
+//! Requests to an etcd namespace: a tag for the kind, then the message of etcd's API as protobuf.
 
 use super::wire::Wire;
 use bytes::Bytes;
@@ -97,7 +97,7 @@ fn read_outline(kind: u8, r: &mut Reader) -> Result<Coordinate, DecodeError> {
     Ok(Coordinate::Outline { inline_bytes, work: Box::new(read_kind(kind, r)?) })
 }
 
-/// What is asked, by anybody.
+/// A request without its caller and outline wrappers.
 fn read_kind(kind: u8, r: &mut Reader) -> Result<Coordinate, DecodeError> {
     Ok(match kind {
         RANGE => Coordinate::Range { request: message(r)?, page_bytes: u32::read(r)? },

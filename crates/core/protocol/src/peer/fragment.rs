@@ -28,7 +28,7 @@ pub fn starts_with_fragment(buffer: &[u8]) -> bool {
 /// Takes the fragment with which `buffer` begins, and returns its body; `None` when more bytes are needed.
 ///
 /// # Errors
-/// The link has lost its place and is to be closed.
+/// The link has lost its framing and must be closed.
 pub fn decode_fragment(buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
     Ok(decode_frame(buffer, OLDEST_VERSION..=OLDEST_VERSION, FRAGMENT_BYTES)?.map(|frame| frame.body))
 }

@@ -7,20 +7,20 @@ use std::ops::RangeInclusive;
 use stdx::codec::DecodeError;
 use stdx::crc::{crc32c, crc32c_append};
 
-/// Longest body, plain or compressed, in bytes: a reply with the longest string, with room for what surrounds it.
+/// Longest body, plain or compressed, in bytes: a reply with the longest string, plus the fields around it.
 pub const MAX_BODY_BYTES: usize = MAX_STRING_BYTES + SLACK_BYTES;
 
 /// Longest body that a release without cluster version 15 accepts: the largest request of a client.
 pub const OLD_MAX_BODY_BYTES: usize = MAX_REQUEST_BYTES + SLACK_BYTES;
 
-/// Room for the fields around a request: lengths of its words, session, shard.
+/// Space for the fields around a request: argument lengths, session, shard.
 const SLACK_BYTES: usize = 8 * 1024 * 1024;
 
-/// Bodies up to this many bytes are sent as they are, also over a slow link: most messages of a calm cluster.
+/// Bodies up to this many bytes are never compressed, even on a slow link. That covers most messages of an idle cluster.
 const COMPRESS_ABOVE_BYTES: usize = 4 * 1024;
 
-/// Of a body that is much longer, so many bytes are compressed for a try: values that are compressed already, or random, cost
-/// several times as much to compress as to send.
+/// For a much longer body, this many bytes are compressed as a trial. Compressed or random values cost several times as much to compress
+/// as to send.
 const SAMPLE_BYTES: usize = 8 * 1024;
 
 /// Bytes before the body.
@@ -34,18 +34,18 @@ const MAGIC: [u8; 2] = [0x9e, 0x50];
 
 const FLAG_COMPRESSED: u8 = 1;
 
-/// LZ4 cannot expand a block by more than this factor, so a larger claim is a lie.
+/// LZ4 cannot expand a block by more than this factor, so a larger declared size is invalid.
 const MAX_EXPANSION: usize = 255;
 
 const _: () = assert!(MAX_BODY_BYTES <= u32::MAX as usize / 2, "lengths are 32 bits");
 
-/// What can be wrong with the bytes of a peer. After any of these the link has lost its place and is to be closed.
+/// Errors in a peer's bytes. After any of these the link has lost its framing and must be closed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FrameError {
-    /// It is no node of Polder.
+    /// The peer is not a Polder node.
     #[error("the sender is not a Polder node")]
     Garbage,
-    /// It speaks none of our versions.
+    /// The peer supports none of this node's protocol versions.
     #[error(
         "the peer speaks versions {theirs_min} to {theirs_max} of the protocol between nodes, this node {ours_min} to {ours_max}"
     )]
@@ -59,7 +59,7 @@ pub enum FrameError {
         /// Our highest.
         ours_max: u8,
     },
-    /// It belongs to another cluster.
+    /// The peer belongs to another cluster.
     #[error("the peer belongs to cluster {theirs:?}, this node to {ours:?}")]
     OtherCluster {
         /// Its cluster.
@@ -76,29 +76,29 @@ pub enum FrameError {
     /// The bytes were damaged on the way.
     #[error("checksum of a frame does not match")]
     Checksum,
-    /// The compressed body does not yield what it claims.
+    /// The compressed body does not yield its declared size.
     #[error("compressed body is damaged")]
     Compression,
-    /// The body is not what its kind says.
+    /// The body does not decode as its kind.
     #[error("malformed message of kind {kind}: {error}")]
     Malformed {
         /// The kind.
         kind: u8,
-        /// What is wrong.
+        /// The decoding error.
         error: DecodeError,
     },
 }
 
-/// How a link copes with what is sent over it.
+/// Whether a link keeps up with its traffic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Link {
-    /// It takes bytes faster than they could be compressed: they are sent as they are.
+    /// It sends bytes faster than they could be compressed, so they are sent uncompressed.
     Fast,
-    /// Bytes wait for it: there are to be fewer of them.
+    /// It has a backlog, so large bodies are compressed.
     Slow,
 }
 
-/// A frame whose checksum holds.
+/// A frame with a valid checksum.
 #[derive(Debug)]
 pub(super) struct Frame {
     pub(super) version: u8,
@@ -161,7 +161,7 @@ fn packed(plain: &[u8]) -> Option<Vec<u8>> {
 /// The next frame of `buffer`, whose bytes are taken out; `None` when more bytes are needed.
 ///
 /// # Errors
-/// The bytes are no frame, of a version other than `versions`, damaged, or longer than `limit`.
+/// The bytes are not a frame, have a version outside `versions`, are damaged, or are longer than `limit`.
 pub(super) fn decode_frame(
     buffer: &mut BytesMut,
     versions: RangeInclusive<u8>,
@@ -217,8 +217,8 @@ fn decompress(body: &[u8], limit: usize) -> Result<Bytes, FrameError> {
     }
 }
 
-/// Bytes that the frame being received still lacks in `buffer`; 0 when unknown. For reserving room, in bounded steps: it
-/// is only what the peer claims.
+/// The bytes that the frame in `buffer` still lacks; 0 when unknown. The length is only the peer's claim, so reserve buffer space for it
+/// in bounded steps.
 #[must_use]
 pub fn bytes_wanted(buffer: &BytesMut) -> usize {
     let Some([_, _, _, _, _, _, _, _, a, b, c, d, ..]) = buffer.first_chunk::<HEADER_BYTES>() else { return 0 };

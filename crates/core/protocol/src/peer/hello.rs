@@ -1,4 +1,4 @@
-//! The first frame in each direction: who speaks, of which cluster, in which versions.
+//! The handshake: the first frame in each direction names the sender, its cluster and its protocol versions.
 
 use super::frame::{Frame, FrameError, Link, decode_frame, encode_frame, other_version};
 use bytes::BytesMut;
@@ -7,27 +7,26 @@ use std::collections::BTreeMap;
 use stdx::codec::{DecodeError, Put, Reader};
 use stdx::{NodeId, WallMs};
 
-/// The latest version of the protocol between nodes that this build speaks. It rises with fields or messages that a peer can do
-/// without, which `encode_for` then leaves out for earlier versions. What every node has to understand needs a level of the cluster
-/// instead (`cluster::Feature`).
+/// The latest peer protocol version that this build supports. It rises with optional fields and messages, which `encode_for` omits for
+/// earlier versions. A change that every node must understand needs a cluster version instead (`cluster::Feature`).
 pub const PROTOCOL_VERSION: u8 = 5;
 
-/// The earliest that it speaks, with nodes that know no later one.
+/// The earliest supported version, for peers that know no later one.
 pub(super) const OLDEST_VERSION: u8 = 1;
 
 /// Longest name of a cluster, in bytes.
 pub const MAX_CLUSTER_ID_BYTES: usize = 256;
 
-/// The version in the header of a Hello; 0 for ever, so that nodes of all versions can refuse each other politely.
+/// The version in the header of a Hello. It is always 0, so that nodes of any version can refuse each other with a reason.
 const HELLO_VERSION: u8 = 0;
 
 /// The kind of a Hello.
 const HELLO_KIND: u8 = 0;
 
-/// Nodes whose data directories a Hello may list.
+/// The most initial members that a Hello may list.
 const MAX_FOUNDERS: usize = 128;
 
-/// Longest body of a Hello, in bytes, with room for fields that later versions may add.
+/// Longest body of a Hello, in bytes, with space for fields that later versions may add.
 const MAX_HELLO_BYTES: usize = 4096;
 const _: () = assert!(
     MAX_HELLO_BYTES >= 1024 + 16 * MAX_FOUNDERS + MAX_REFUSAL_BYTES,
@@ -46,23 +45,23 @@ const WHOLE: u8 = 2;
 const ASKS_ONLY: u8 = 4;
 const FLAGS: u8 = FOUNDED | WHOLE | ASKS_ONLY;
 
-/// How the sender's data directory stands.
+/// The status of the sender's data directory.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DirectoryStatus {
-    /// Drawn when the directory was created: tells it from one that replaced it.
+    /// A random ID, drawn when the directory was created, which distinguishes it from a replacement.
     pub directory: u64,
-    /// Whether the node belongs to a cluster that is founded.
+    /// Whether the node belongs to a bootstrapped cluster.
     pub founded: bool,
     /// Whether none of its replicas is damaged or being rebuilt.
     pub whole: bool,
-    /// The directories that the cluster was founded with, by node, as far as the sender knows.
+    /// The directory ID of each initial member, as far as the sender knows.
     pub initial_members: BTreeMap<u64, u64>,
-    /// The level of the cluster that a node has to know which joins it.
+    /// The cluster version, which a joining node must support.
     pub level: ClusterVersion,
 }
 
 impl DirectoryStatus {
-    /// Whether both belong to clusters, which were founded apart: they may have the same name all the same.
+    /// Whether the two belong to separately bootstrapped clusters, which may have the same name.
     #[must_use]
     pub fn is_foreign_to(&self, other: &DirectoryStatus) -> bool {
         let knows = |standing: &DirectoryStatus| standing.founded && !standing.initial_members.is_empty();
@@ -70,11 +69,10 @@ impl DirectoryStatus {
     }
 }
 
-/// Begins the body of a Hello: the two bytes of the frame alone could be an accident. The line end catches links that
-/// translate text.
+/// Begins the body of a Hello, because the frame's two magic bytes could match by chance. The line end detects links that translate text.
 const SIGNATURE: &[u8; 8] = b"POLDER\r\n";
 
-/// What a node says of itself when a link opens.
+/// A node's handshake message, sent when a link opens.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Hello {
     /// The lowest version of the protocol it speaks.
@@ -87,32 +85,32 @@ pub struct Hello {
     pub node: NodeId,
     /// Chosen at each start of its process: tells a restart from a broken link.
     pub boot: u64,
-    /// How its data directory stands.
+    /// The status of its data directory.
     pub standing: DirectoryStatus,
-    /// Only the answer is wanted: the sender closes the connection after it, and says nothing by that.
+    /// The sender only wants the answering Hello, and then closes the connection. That close is no sign of failure.
     pub asks_only: bool,
-    /// How others reach the sender, which asks to become a node of the cluster.
+    /// The sender's node record, with its addresses, if it asks to join the cluster.
     pub applies: Option<NodeRecord>,
-    /// Whether the one that this answers is a node of the cluster, by the sender's cluster map.
+    /// In an answer: whether the receiver is a member, according to the sender's cluster map.
     pub member: bool,
     /// The version of that map; 0 where there is none yet.
     pub map_version: u64,
-    /// With `boot` and the directory, which process of the node this is (`Incarnation`).
+    /// With `boot` and the directory, identifies the sender's `Incarnation`.
     pub joined: u64,
-    /// As above.
+    /// The number of that incarnation.
     pub life: u64,
-    /// The sender's wall clock; 0 where it is not said.
+    /// The sender's wall clock; 0 if omitted.
     pub wall: WallMs,
-    /// What lets the sender in, which applies.
+    /// The join token of a sender that asks to join.
     pub token: Option<Token>,
-    /// Why the one that this answers is not spoken with.
+    /// In an answer: why the sender refuses the receiver.
     pub refused: Option<Refused>,
-    /// The highest level of a cluster that the sender knows.
+    /// The highest cluster version that the sender supports.
     pub knows: ClusterVersion,
 }
 
 impl Hello {
-    /// What this build says for `node` of `cluster`, of whose data directory nothing is known.
+    /// This build's Hello for `node` of `cluster`, with an empty directory status.
     #[must_use]
     pub fn new(cluster: String, node: NodeId, boot: u64) -> Hello {
         let standing = DirectoryStatus::default();
@@ -136,19 +134,19 @@ impl Hello {
         }
     }
 
-    /// Which process of the node speaks.
+    /// The sender's incarnation.
     #[must_use]
     pub fn life(&self) -> Incarnation {
         Incarnation { boot: self.boot, directory: self.standing.directory, joined: self.joined, number: self.life }
     }
 
-    /// Whether there is anything to say in the fields from `joined` to `refused`.
+    /// Whether any field from `joined` to `refused` is set.
     fn tells_life(&self) -> bool {
         let Hello { joined, life, wall, token, refused, .. } = self;
         *joined != 0 || *life != 0 || wall.0 != 0 || token.is_some() || refused.is_some()
     }
 
-    /// The same for the levels, which are the last fields.
+    /// Whether the cluster versions, which are the last fields, must be sent.
     fn tells_levels(&self) -> bool {
         !(self.knows.is_first() && self.standing.level.is_first())
     }
@@ -156,7 +154,7 @@ impl Hello {
     /// Appends the frame to `out`.
     ///
     /// # Errors
-    /// `TooLarge` when the cluster's name or the list of founders is; `out` is then as before.
+    /// `TooLarge` when the cluster's name or the list of initial members is too long; `out` is then unchanged.
     pub fn encode_into(&self, out: &mut Vec<u8>) -> Result<(), FrameError> {
         if self.cluster.len() > MAX_CLUSTER_ID_BYTES {
             return Err(FrameError::TooLarge(self.cluster.len()));
@@ -186,7 +184,7 @@ impl Hello {
                 body.put_u8(u8::from(self.member));
                 body.put_u64(self.map_version);
             }
-            // And others up to here.
+            // Some later versions read up to here.
             if self.tells_life() || self.tells_levels() {
                 body.put_u64(self.joined);
                 body.put_u64(self.life);
@@ -204,7 +202,7 @@ impl Hello {
     /// The Hello that begins `buffer`, whose bytes are taken out; `None` when more bytes are needed.
     ///
     /// # Errors
-    /// The peer is no node of Polder, or its first frame is no Hello.
+    /// The peer is not a Polder node, or its first frame is not a Hello.
     pub fn decode(buffer: &mut BytesMut) -> Result<Option<Hello>, FrameError> {
         let Some(Frame { kind, body, .. }) = decode_frame(buffer, HELLO_VERSION..=HELLO_VERSION, MAX_HELLO_BYTES)?
         else {
@@ -220,7 +218,7 @@ impl Hello {
         read_fields(&mut r).map(Some).map_err(|error| FrameError::Malformed { kind, error })
     }
 
-    /// The version to speak with the peer that said `theirs`.
+    /// The protocol version to use with the peer that sent `theirs`.
     ///
     /// # Errors
     /// `OtherCluster` or `OtherVersion`: the link is to be closed.
@@ -262,7 +260,7 @@ fn read_token(r: &mut Reader) -> Result<Option<Token>, DecodeError> {
     token.map(Some).ok_or(DecodeError::Malformed("token"))
 }
 
-/// The fields after the signature. Bytes behind them are allowed: a later version may say more.
+/// The fields after the signature. Trailing bytes are allowed, because a later version may add fields.
 fn read_fields(r: &mut Reader) -> Result<Hello, DecodeError> {
     let (min_version, max_version) = (r.u8()?, r.u8()?);
     let (node, boot) = (NodeId(r.u64()?), r.u64()?);

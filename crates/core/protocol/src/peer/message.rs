@@ -49,8 +49,8 @@ mod tag {
     pub(super) const SCRIPT_RUNNING: u8 = 27;
 }
 
-/// The version that added what a node measures to its sign of life, and two reasons for not leading. Every other body is as in the
-/// first version, and says so.
+/// The version that added health samples to heartbeats, and two kinds of ineligibility. All other bodies keep the layout and the number
+/// of version 1.
 const WITH_VITALS: u8 = 2;
 /// The version that added read marks to heartbeats, and the log index to replies.
 const WITH_INDEXES: u8 = 3;
@@ -67,8 +67,8 @@ pub fn encode_into(out: &mut Vec<u8>, message: &PeerMessage) -> Result<(), Frame
     encode_for(out, message, PROTOCOL_VERSION, Link::Slow)
 }
 
-/// The same for a peer with which `spoken` was agreed: what that version does not know is left out. Large messages are compressed for a slow
-/// link only.
+/// The same for a peer with the agreed version `spoken`, omitting fields and messages that it does not know. Large messages are
+/// compressed only for a slow link.
 ///
 /// # Errors
 /// As for `encode_into`.
@@ -95,7 +95,7 @@ pub fn encode_for(out: &mut Vec<u8>, message: &PeerMessage, spoken: u8, link: Li
 /// The next message of `buffer`, whose bytes are taken out; `None` when more bytes are needed.
 ///
 /// # Errors
-/// The link has lost its place and is to be closed.
+/// The link has lost its framing and must be closed.
 pub fn decode(buffer: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> {
     let versions = OLDEST_VERSION..=PROTOCOL_VERSION;
     let Some(Frame { version, kind, body }) = decode_frame(buffer, versions, MAX_BODY_BYTES)? else { return Ok(None) };
@@ -349,7 +349,7 @@ fn take_vitals(r: &mut Reader) -> Result<Option<Arc<HealthSample>>, DecodeError>
     Ok(Some(Arc::new(HealthSample { sync_us, free_bytes, reaches: Arc::new(reaches.into_iter().collect()) })))
 }
 
-/// Forwarded work, or that there is some which only a later version understands. The checksum holds, so it is no damage.
+/// A forwarded request, or `Strange` if only a later version can decode it. The checksum is valid, so that is not damage.
 fn forwarded(r: &mut Reader) -> Result<PeerMessage, DecodeError> {
     let id = u64::read(r)?;
     if let Ok(request) = Request::read(r)

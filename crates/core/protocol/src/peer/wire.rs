@@ -5,10 +5,10 @@ use cluster::{Clocks, Eligibility};
 use stdx::codec::{DecodeError, Put, Reader};
 use stdx::{NodeId, ShardId};
 
-/// Elements of a list for which room is made before they are read.
+/// The most elements of a list that are preallocated before they are read.
 const RESERVED_ELEMENTS: usize = 1024;
 
-/// A value with a place in bodies.
+/// A value that can be encoded in a message body.
 pub(super) trait Wire: Sized {
     /// Appends the value.
     fn put(&self, out: &mut Vec<u8>);
@@ -198,7 +198,7 @@ pub(super) fn put_list<T: Wire>(items: &[T], out: &mut Vec<u8>) {
     }
 }
 
-/// The count of a list. Every item takes at least a byte, so a count above what is left cannot be true.
+/// The count of a list. Every item takes at least a byte, so a count above the remaining bytes is invalid.
 pub(super) fn take_count(r: &mut Reader) -> Result<usize, DecodeError> {
     usize::try_from(r.varint()?).ok().filter(|n| *n <= r.remaining()).ok_or(DecodeError::Truncated)
 }

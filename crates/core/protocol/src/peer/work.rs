@@ -16,7 +16,7 @@ const UNWATCH: u8 = 4;
 const BLOCKING: u8 = 5;
 const COORDINATE: u8 = 6;
 const CONTROL: u8 = 7;
-/// Sent only where a shard was ever split, which needs nodes that know it.
+/// Sent only once a shard has been split, which requires that all nodes support it.
 const EVERYWHERE: u8 = 8;
 
 // The principal of a request.
@@ -187,7 +187,7 @@ impl Wire for Work {
     }
 }
 
-/// A command travels as its words and is parsed again, so that a receiver never holds one that its own table refuses.
+/// A command is sent as its arguments and parsed again, so that a receiver never holds a command that its own table refuses.
 impl Wire for Command {
     fn put(&self, out: &mut Vec<u8>) {
         put_list::<Bytes>(&self.args, out);

@@ -18,7 +18,7 @@ use stdx::{Mono, NodeId, Rng, ShardId, WallMs};
 use storage::log::{Log, LogOptions};
 use storage::{Engine, MemDisk, MemEngine, Store, StoreOptions};
 
-/// The coordination keyspace.
+/// The etcd namespace's shard.
 pub const COORDINATION: ShardId = ShardId(3);
 /// The co-located shard.
 pub const SHARD: ShardId = ShardId(1);
