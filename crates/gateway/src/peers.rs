@@ -56,7 +56,7 @@ impl PeerLinks {
 
     /// Asks all nodes to report changed keys to this one.
     pub(crate) fn start_tracking(&self) {
-        self.sender.get().iter().for_each(|sender| sender.send_to_all(&PeerMessage::Listen));
+        self.sender.get().iter().for_each(|sender| sender.send_to_all(&PeerMessage::TrackingOn));
     }
 }
 

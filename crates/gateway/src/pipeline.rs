@@ -296,8 +296,8 @@ impl<M> Pipeline<M> {
 
     /// Records the request in `slot` as the blocking command, if its task is one.
     pub fn may_block<R>(&mut self, slot: u64, task: &Task<R>) {
-        if let (Some(patience), Work::Blocking { number, .. }) = (&task.patience, &task.request.work) {
-            let (session, shard, ended) = (task.request.session, task.request.shard, patience.ended.clone());
+        if let (Some(blocking), Work::Blocking { number, .. }) = (&task.blocking, &task.request.work) {
+            let (session, shard, ended) = (task.request.session, task.request.shard, blocking.ended.clone());
             let scope = task.request.work.scope();
             self.blocked = Some(Blocked { slot, session, shard, number: *number, scope, ended });
         }

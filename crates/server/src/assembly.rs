@@ -22,7 +22,7 @@ use host::peer;
 use host::redundancy;
 use host::tasks;
 use host::worker::{
-    Aides, ConsensusMachine, ConsensusStage, CopyThread, DiskPool, LOAN_THREADS_PER_WORKER, LogThread, OffloadQueue,
+    Aides, ConsensusMachine, ConsensusStage, CopyThread, DiskPool, LogThread, OFFLOAD_THREADS_PER_WORKER, OffloadQueue,
     OffloadThread, StateThread, spawn,
 };
 use host::{Memory, Node, Step, WorkerInbox};
@@ -76,7 +76,10 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     let mut unlocked = Unlocked::open(&config, &data)?;
     config.workers = data.workers;
     config.peers = data.members(&config.peers)?;
-    let mut hello = Hello { knows: config.knows, ..Hello::new(config.cluster.clone(), config.node, entropy()) };
+    let mut hello = Hello {
+        cluster_version_max: config.cluster_version_max,
+        ..Hello::new(config.cluster.clone(), config.node, entropy())
+    };
     let reason = WaitReason::default();
     if data.stage() == Stage::Empty {
         let directory = data.directory();
@@ -92,13 +95,14 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
         data.save_inherited(&inherited)?;
         data.decided(decision, &joined, level)?;
     } else {
-        (hello.standing, hello.joined, hello.life) = (standing(&data), data.joined(), data.life());
+        (hello.directory_status, hello.joined, hello.incarnation_number) =
+            (directory_status(&data), data.joined(), data.incarnation_number());
         entrance.wait(&reason, confirm_identity(&config, &hello, &entrance.peer, &reason))??;
     }
     check_space_to_encrypt(&config, &data)?;
     let node_keys = unlocked.activate(&mut data)?;
     config.advertise.joined = data.joined();
-    (hello.joined, hello.life) = (data.joined(), data.begin_life());
+    (hello.joined, hello.incarnation_number) = (data.joined(), data.begin_incarnation());
     let keys: Arc<dyn Keys> = node_keys.clone();
     let opening_since = clock::now();
     let (mut logs, recovered) = open_logs(&config, &data, &keys)?;
@@ -125,7 +129,8 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     }
     let listeners = entrance.listen()?;
     let (inboxes, queues): (Vec<_>, Vec<_>) = (0..config.workers).map(|_| queues(config.limits.worker_queue)).unzip();
-    let node = new_node(config, table, inboxes, &store, standing(&data), listeners.peer.transport(), node_keys)?;
+    let node =
+        new_node(config, table, inboxes, &store, directory_status(&data), listeners.peer.transport(), node_keys)?;
     rebuilt.into_iter().for_each(|(shard, why)| node.quarantine(shard, why));
     node.replicas.logs.get_or_init(|| logs.iter().map(|log| log.reader.clone()).collect());
     let mut preparers = Vec::new();
@@ -163,7 +168,7 @@ pub(super) fn new_node(
     table: RouteTable,
     inboxes: Vec<WorkerInbox>,
     store: &Store,
-    standing: DirectoryStatus,
+    directory_status: DirectoryStatus,
     transport: &Transport,
     keys: Arc<NodeKeys>,
 ) -> Result<Arc<Node>, StartError> {
@@ -171,7 +176,7 @@ pub(super) fn new_node(
     let users = load_users(store)?;
     let knows_users = users.is_some();
     let memory = Memory::new(config.limits.memory);
-    let mut gateway = gateway(&config, users.unwrap_or_default(), &standing);
+    let mut gateway = gateway(&config, users.unwrap_or_default(), &directory_status);
     gateway.memory = memory.budget.clone();
     if config.metrics.requests {
         (gateway.requests, gateway.hot) = (RequestMetrics::new(true), HotSpots::new(gateway.started));
@@ -181,8 +186,17 @@ pub(super) fn new_node(
     gateway.tenants.adopt_map(&shared.table().map, gateway.started);
     let gateway = Arc::new(gateway);
     gateway.users.doubt(gateway.started);
-    let node =
-        Arc::new(Node::new(config, shared, gateway, inboxes, store.clone(), standing, memory, transport.clone(), keys));
+    let node = Arc::new(Node::new(
+        config,
+        shared,
+        gateway,
+        inboxes,
+        store.clone(),
+        directory_status,
+        memory,
+        transport.clone(),
+        keys,
+    ));
     node.admission.knows_users.send_replace(knows_users);
     node.connect_gateway();
     audit_refused_certificates(&node);
@@ -272,10 +286,10 @@ fn open_logs(
 }
 
 /// How this node stands for others, as far as its data directory says.
-fn standing(data: &DataDir) -> DirectoryStatus {
-    let founded = data.stage() != Stage::Empty;
+fn directory_status(data: &DataDir) -> DirectoryStatus {
+    let bootstrapped = data.stage() != Stage::Empty;
     let (directory, initial_members, level) = (data.directory(), data.initial_members().clone(), data.level());
-    DirectoryStatus { directory, founded, whole: false, initial_members, level }
+    DirectoryStatus { directory, bootstrapped, intact: false, initial_members, cluster_version: level }
 }
 
 /// Opens the state and brings it together with the logs. A damaged engine is set aside for an empty one when enough others
@@ -310,7 +324,8 @@ fn open_state(
             Err(StartError::Engine(EngineError::Damaged(why))) => {
                 tracing::error!(event = "engine-damaged", why, "the engine is damaged");
                 let reason = WaitReason::default();
-                entrance.wait(&reason, wait_for_intact_peers(config, standing(data), &entrance.peer, &reason))?;
+                entrance
+                    .wait(&reason, wait_for_intact_peers(config, directory_status(data), &entrance.peer, &reason))?;
                 why
             }
             opened => return opened,
@@ -336,9 +351,9 @@ fn try_open_state(
     Ok((store, boot))
 }
 
-fn gateway(config: &Config, users: Users, standing: &DirectoryStatus) -> Gateway {
+fn gateway(config: &Config, users: Users, directory_status: &DirectoryStatus) -> Gateway {
     // The numbers of the initial members' data directories are random, and known to all nodes and to no client.
-    let identity = standing.initial_members.values().flat_map(|directory| directory.to_le_bytes());
+    let identity = directory_status.initial_members.values().flat_map(|directory| directory.to_le_bytes());
     let process = ProcessInfo {
         version: host::VERSION,
         os: platform::os_release().unwrap_or_default(),
@@ -403,7 +418,7 @@ fn start_aides(node: &Arc<Node>, runtime: &Runtime) -> io::Result<(Aides, Vec<Jo
     let mut borrowers = |name: &str| -> io::Result<OffloadQueue> {
         let (loans, queue) = mpsc::channel();
         let runner = OffloadThread { node: node.clone(), queue: Arc::new(queue.into()) };
-        for number in 0..LOAN_THREADS_PER_WORKER * node.workers.len() {
+        for number in 0..OFFLOAD_THREADS_PER_WORKER * node.workers.len() {
             let runner = runner.clone();
             threads.push(spawn(format!("{name}-{number}"), move || runner.run())?);
         }
@@ -451,7 +466,7 @@ fn start_worker(
         placement: node.config.placement,
         check: CheckConfig { interval: node.config.check_every, ..CheckConfig::default() },
         split: SplitConfig::default(),
-        level: node.shared.table().map.cluster_version,
+        cluster_version: node.shared.table().map.cluster_version,
         memory: node.memory.budget.clone(),
     };
     let side = StateSide::new(node.id, config, boot.states, rng).with_stamper(Waiter::stamp);

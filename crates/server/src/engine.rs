@@ -35,7 +35,7 @@ fn table_options(config: &Config) -> TableOptions {
         group_bytes: TableOptions::STORE_GROUP_BYTES,
         reserve_bytes: reserve / 2,
         // Before the logs are short of space, and until they have enough again.
-        scarce_bytes: reserve.saturating_add(4 * HEADROOM_MIN_BYTES),
+        low_space_bytes: reserve.saturating_add(4 * HEADROOM_MIN_BYTES),
         ..TableOptions::default()
     }
 }
@@ -73,8 +73,8 @@ fn open_engine(config: &Config, data: &DataDir, keys: &Arc<dyn Keys>) -> Result<
     }
     create_private_dir(&path).map_err(|error| StartError::Directory { path: path.clone(), error })?;
     if format == EngineFormat::Fjall {
-        let TableOptions { block_cache_bytes, reserve_bytes, scarce_bytes, .. } = options;
-        let options = FjallOptions { block_cache_bytes, reserve_bytes, scarce_bytes, ..FjallOptions::default() };
+        let TableOptions { block_cache_bytes, reserve_bytes, low_space_bytes, .. } = options;
+        let options = FjallOptions { block_cache_bytes, reserve_bytes, low_space_bytes, ..FjallOptions::default() };
         return Ok(Arc::new(FjallEngine::open(&path, &options)?));
     }
     let options = TableOptions { is_replicated: is_replicated(config, data), ..options };

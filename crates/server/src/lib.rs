@@ -31,7 +31,7 @@ use ::cluster::Eligibility;
 use config::Config;
 use host::bootstrap;
 use host::clock;
-use host::datadir::{DataDir, write_whole};
+use host::datadir::{DataDir, write_atomically};
 use host::logging;
 use host::mailbox::Wakes;
 use host::worker::FlushThread;
@@ -143,11 +143,17 @@ async fn watch_engine((node, mark): (Arc<Node>, PathBuf)) {
 /// whether that is so.
 async fn mark_engine(node: &Node, mark: &Path) -> bool {
     let Some(why) = node.engine_damage() else { return false };
-    if !bootstrap::enough_peers_intact(&node.config, &node.transport, &node.shared.table().map, &node.standing()).await
+    if !bootstrap::enough_peers_intact(
+        &node.config,
+        &node.transport,
+        &node.shared.table().map,
+        &node.directory_status(),
+    )
+    .await
     {
         return false;
     }
-    match write_whole(mark, why.as_bytes()) {
+    match write_atomically(mark, why.as_bytes()) {
         Ok(()) => true,
         Err(error) => {
             tracing::error!(%error, "the engine could not be marked as damaged");

@@ -31,17 +31,19 @@ pub(super) fn start(mut config: Config, runtime: Runtime, signals: &Signals) -> 
     let directory = entropy() | 1;
     entrance
         .wait(&reason, inherit(&mut config, directory, &entrance.peer, &reason, feature_backup::check_access))??;
-    let (map, standing) = entrance.wait(&reason, join_as_gateway(&config, directory, &entrance.peer, &reason))??;
+    let (map, directory_status) =
+        entrance.wait(&reason, join_as_gateway(&config, directory, &entrance.peer, &reason))??;
     let store = Store::open(Arc::new(MemEngine::new()), StoreOptions::default())?;
     let table = boot::<SharedDisk>(config.node, Arc::new(map), &store, &[], Origin::Existing, clock::now())?.table;
     assert!(store.replicas().is_empty(), "the cluster map gives a gateway no replica");
     let hello = Hello {
-        knows: config.knows,
+        cluster_version_max: config.cluster_version_max,
         map_version: table.map.version,
         ..Hello::new(config.cluster.clone(), config.node, entropy())
     };
     let listeners = entrance.listen()?;
-    let node = new_node(config, table, Vec::new(), &store, standing, listeners.peer.transport(), Arc::new(keys))?;
+    let node =
+        new_node(config, table, Vec::new(), &store, directory_status, listeners.peer.transport(), Arc::new(keys))?;
     Ok(serve(runtime, node, store, hello, listeners))
 }
 

@@ -135,7 +135,7 @@ impl Destination {
     ///
     /// # Errors
     /// The folder is missing, or there are no credentials.
-    pub fn open(&self, patience: Retries) -> Result<Arc<dyn Store>, StoreError> {
+    pub fn open(&self, retries: Retries) -> Result<Arc<dyn Store>, StoreError> {
         let refused = |error: object_store::Error| StoreError::Refused(format!("{self}: {error}"));
         let (objects, folder): (Box<dyn ObjectStore>, _) = match self {
             Destination::Folder(path) => {
@@ -148,7 +148,7 @@ impl Destination {
                 let builder =
                     aws.http(REQUEST_TIMEOUT).and_then(|http| aws.builder(&http)).map_err(StoreError::Refused)?;
                 let backoff = BackoffConfig { max_backoff: Duration::from_secs(5), ..BackoffConfig::default() };
-                let (max_retries, seconds) = if patience == Retries::Long { (20, 30) } else { (2, 2) };
+                let (max_retries, seconds) = if retries == Retries::Long { (20, 30) } else { (2, 2) };
                 let retry = RetryConfig { backoff, max_retries, retry_timeout: Duration::from_secs(seconds) };
                 let s3 = builder.with_bucket_name(bucket).with_retry(retry).build().map_err(refused)?;
                 let prefix = ObjectPath::parse(prefix).map_err(|error| refused(error.into()))?;

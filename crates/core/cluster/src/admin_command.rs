@@ -337,8 +337,8 @@ pub fn carry_out_all(
 
 /// The map that a change is made to: the stored one, unless a newer one is known.
 pub(crate) fn latest(stored: Option<&[u8]>, known: Option<&ClusterMap>) -> Result<ClusterMap, Refused> {
-    let stored = stored.ok_or_else(|| Refused::for_now("the cluster has no map yet; try again"))?;
-    let map = ClusterMap::from_json(stored).map_err(Refused::for_now)?;
+    let stored = stored.ok_or_else(|| Refused::retryable("the cluster has no map yet; try again"))?;
+    let map = ClusterMap::from_json(stored).map_err(Refused::retryable)?;
     Ok(known.filter(|known| known.version > map.version).cloned().unwrap_or(map))
 }
 

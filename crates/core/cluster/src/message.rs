@@ -213,7 +213,7 @@ pub enum PeerMessage {
         request: Request,
     },
     /// A `Forward` from a later release, whose work this release cannot decode. Its sender still needs an answer.
-    Strange {
+    UnknownRequest {
         /// As in the request.
         id: u64,
     },
@@ -250,10 +250,10 @@ pub enum PeerMessage {
     /// Applies the sender's CLIENT PAUSE on the receiver.
     Pause(Pause),
     /// The sender has tracking clients, and subscribes to the changed keys of the shards that the receiver leads.
-    Listen,
-    /// Ends `Listen`: the sender has no tracking clients left.
-    Deaf,
-    /// Changed keys, for a node that sent `Listen`.
+    TrackingOn,
+    /// Ends `TrackingOn`: the sender has no tracking clients left.
+    TrackingOff,
+    /// Changed keys, for a node that sent `TrackingOn`.
     Changed(Changes),
     /// An encoded `backup::Message`.
     Backup(Bytes),

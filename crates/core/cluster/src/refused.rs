@@ -19,7 +19,7 @@ pub struct Refused {
 impl Refused {
     /// A refusal that may be retried.
     #[must_use]
-    pub fn for_now(why: impl ToString) -> Refused {
+    pub fn retryable(why: impl ToString) -> Refused {
         Refused { is_final: false, why: why.to_string() }
     }
 
@@ -35,7 +35,7 @@ impl Refused {
     pub fn of_line(line: &str) -> Refused {
         match line.strip_prefix(FINAL) {
             Some(why) => Refused { is_final: true, why: why.to_owned() },
-            None => Refused::for_now(line.strip_prefix(RETRYABLE).unwrap_or(line)),
+            None => Refused::retryable(line.strip_prefix(RETRYABLE).unwrap_or(line)),
         }
     }
 }
@@ -68,6 +68,6 @@ mod tests {
         let closed = refused(&closed, 4).unwrap_err();
         assert!(closed.is_final && closed.why.starts_with("node 4 is new, and needs a token"), "{closed:?}");
         assert!(refused(&open, 4).unwrap().is_some());
-        assert_eq!(Refused::of_line("of another kind"), Refused::for_now("of another kind"));
+        assert_eq!(Refused::of_line("of another kind"), Refused::retryable("of another kind"));
     }
 }

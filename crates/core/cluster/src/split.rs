@@ -52,7 +52,7 @@ impl ClusterMap {
     /// Adds a shard whose nodes bootstrap its group. It takes its slots `from` another shard, or begins empty.
     pub(crate) fn form(&mut self, record: ShardRecord, from: Option<u32>) -> Result<(), Refusal> {
         if let Some((unaware, _)) = self.nodes.iter().find(|(_, node)| node.engine == 0 && !node.role.is_gateway()) {
-            return Err(Refusal::Unaware(*unaware));
+            return Err(Refusal::EngineUnknown(*unaware));
         }
         let engine = |node: &u64| self.nodes.get(node).map(|record| (*node, record.engine));
         let forming = Some(Forming { from, initial_members: record.replicas.iter().filter_map(engine).collect() });
@@ -135,7 +135,7 @@ mod tests {
         );
         assert!(!record.may_bootstrap(NodeId(4), 4), "it holds no replica of the old one");
         map.nodes.get_mut(&2).unwrap().engine = 0;
-        assert_eq!(split(&map, 2, 300), Err(Refusal::Unaware(2)));
+        assert_eq!(split(&map, 2, 300), Err(Refusal::EngineUnknown(2)));
     }
 
     #[test]

@@ -15,14 +15,14 @@ pub struct Program {
     /// Its release version, as it reports it.
     pub version: String,
     /// The highest cluster version that it supports.
-    pub knows: ClusterVersion,
+    pub cluster_version_max: ClusterVersion,
 }
 
 impl Program {
     /// The sort key. Any suffix after the version's three numbers is ignored.
     fn rank(&self) -> (ClusterVersion, [u64; 3]) {
         let mut numbers = self.version.split(|c: char| !c.is_ascii_digit()).map(|n| n.parse().unwrap_or(0));
-        (self.knows, std::array::from_fn(|_| numbers.next().unwrap_or(0)))
+        (self.cluster_version_max, std::array::from_fn(|_| numbers.next().unwrap_or(0)))
     }
 
     /// Whether it is earlier than another one.
@@ -110,8 +110,8 @@ mod tests {
     use crate::admin_command::AdminCommand;
     use crate::testing::map;
 
-    fn program(version: &str, knows: u32) -> Program {
-        Program { version: version.into(), knows: ClusterVersion(knows) }
+    fn program(version: &str, cluster_version_max: u32) -> Program {
+        Program { version: version.into(), cluster_version_max: ClusterVersion(cluster_version_max) }
     }
 
     /// Nodes by what they run and lead.

@@ -189,7 +189,7 @@ impl ClusterMap {
             AdminCommand::Backup { change: crate::BackupChange::Start(spec) }
                 if spec.subject_keys.is_some() || spec.region.is_some() =>
             {
-                Feature::Tenants
+                Feature::Privacy
             }
             AdminCommand::Backup { .. } => Feature::Backups,
             AdminCommand::Merge { .. } => Feature::Merges,
@@ -222,11 +222,11 @@ impl ClusterMap {
         self.rise.as_ref().map_or(self.cluster_version, |rise| rise.to.max(self.cluster_version))
     }
 
-    /// The pending cluster version, if the node has not acknowledged it and supports it. `knows` is the highest that it supports.
+    /// The pending cluster version, if the node has not acknowledged it and supports it. `cluster_version_max` is the highest that it supports.
     #[must_use]
-    pub fn unacknowledged_version(&self, node: u64, knows: ClusterVersion) -> Option<ClusterVersion> {
+    pub fn unacknowledged_version(&self, node: u64, cluster_version_max: ClusterVersion) -> Option<ClusterVersion> {
         let rise = self.rise.as_ref().filter(|_| self.nodes.contains_key(&node))?;
-        (!rise.promised.contains(&node) && rise.to <= knows).then_some(rise.to)
+        (!rise.promised.contains(&node) && rise.to <= cluster_version_max).then_some(rise.to)
     }
 
     /// Begins a raise to `to`, or cancels a pending raise if `to` is already reached.

@@ -35,7 +35,7 @@ pub enum StepError {
     },
     /// The log could not be read, and this replica has stopped participating.
     #[error("the replica is quarantined: {0}")]
-    Fenced(LogUnavailable),
+    LogFault(LogUnavailable),
 }
 
 /// Why nothing was proposed. Nothing was appended.

@@ -6,7 +6,7 @@
 use crate::backlog::Streams;
 use crate::routes::RouteTable;
 use crate::shared::{Local, ShardHandle};
-use crate::worker::{Placement, ReplicaBoot, forget_records, is_repairable};
+use crate::worker::{Placement, ReplicaBoot, discard_log_records, is_repairable};
 use cluster::{ClusterMap, Layout};
 use consensus::{HardState, Membership, Restored};
 use state::Directory;
@@ -140,7 +140,7 @@ fn restore<D: Disk>(
     (reader, recovered): &(LogReader<D>, Recovered),
     origin: Origin,
 ) -> (Restored, Vec<Record>, Option<String>) {
-    let rebuild = |why: String| (Restored::joining(), forget_records(shard).to_vec(), Some(why));
+    let rebuild = |why: String| (Restored::joining(), discard_log_records(shard).to_vec(), Some(why));
     let Ok(membership) = Membership::decode(applied.membership.clone()) else {
         return rebuild("the membership stored with its state does not decode".into());
     };

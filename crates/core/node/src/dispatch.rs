@@ -350,7 +350,7 @@ impl<R> Dispatcher<R> {
             flights().all(|flight| !flight.may_have_run || flight.sequence.is_some()),
             "a write that may have run is resent only under its sequence number"
         );
-        let non_blocking = flights().filter(|flight| flight.task.patience.is_none());
+        let non_blocking = flights().filter(|flight| flight.task.blocking.is_none());
         self.sequences.check_open(non_blocking.filter_map(|flight| flight.sequence).collect());
     }
 

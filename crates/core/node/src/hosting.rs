@@ -130,8 +130,8 @@ mod tests {
     fn client_tracking_that_begins_while_a_replica_moves_reaches_the_new_handle() {
         let old = ShardHandle::new(ShardId(1), 1, Layout::Colocated, 0, None, Mono(0));
         let new = replacement_handle(&old, None, Mono(0));
-        old.set_heard(true);
-        assert!(new.heard());
+        old.set_tracked(true);
+        assert!(new.is_tracked());
     }
 
     fn after(map: &ClusterMap, command: &AdminCommand) -> Arc<ClusterMap> {

@@ -28,7 +28,7 @@ pub struct Task<R> {
     /// The waiter that gets the reply.
     pub to: R,
     /// Set for a blocking command, which may wait beyond its deadline.
-    pub patience: Option<Blocking>,
+    pub blocking: Option<Blocking>,
     /// Later requests of its session may reach a leader without passing the worker that holds it.
     pub may_be_overtaken: bool,
     /// Its evaluations that have stopped at a miss.
@@ -44,7 +44,7 @@ impl<R> Task<R> {
     #[must_use]
     pub fn new(request: impl Into<Box<Request>>, now: Mono, to: R) -> Task<R> {
         let request = request.into();
-        let patience = match &request.work {
+        let blocking = match &request.work {
             Work::Blocking { waited_ms, .. } => {
                 Some(Blocking { since: now - Duration::from_millis(*waited_ms), ended: Ended::default() })
             }
@@ -54,7 +54,7 @@ impl<R> Task<R> {
             request,
             deadline: now,
             to,
-            patience,
+            blocking,
             may_be_overtaken: false,
             misses: 0,
             is_fetched_ahead: false,
@@ -80,7 +80,7 @@ impl<R> Task<R> {
     /// How the command was unblocked from outside, if it was.
     #[must_use]
     pub fn ended(&self) -> Option<Unblock> {
-        self.patience.as_ref().and_then(|p| p.ended.get())
+        self.blocking.as_ref().and_then(|p| p.ended.get())
     }
 
     /// Whether it is blocking command number `wait` of `session`.
@@ -102,7 +102,7 @@ pub enum ConsensusInput {
     /// A node is reachable again.
     LinkUp(NodeId),
     /// A node's heartbeats have stopped, though its link may be up: the groups that it leads must tick again.
-    Silent(NodeId),
+    Unreachable(NodeId),
     /// A leader asks its followers to stop ticking for groups at (term, last index).
     Hibernate(NodeId, Vec<(ShardId, u64, u64)>),
     /// Entries for the log of a shard, in order; `sequence` counts the proposals of the shard's state side.
@@ -179,7 +179,7 @@ pub enum ConsensusInput {
     /// A shard was removed: delete its replica.
     Abandon(ShardId),
     /// An operator declared the shard's majority lost for good, and chose the local replica as the recovery source (`cluster::recovery`).
-    DecideAlone(ShardId),
+    ForceSoleVoter(ShardId),
     /// The replica's data is damaged: it discards its log and state, and is rebuilt from a peer's snapshot.
     Rebuild(ShardId, String),
     /// Only the replica's applied state is damaged: it keeps its log and its vote, and asks for a snapshot.
@@ -366,7 +366,7 @@ pub enum StateOutput<R> {
     /// Deliver to the subscribers on this node.
     PublishHere(Publication),
     /// Send a control message to a shard's leader. The reply is ignored.
-    Tell(ShardId, Control),
+    SendControl(ShardId, Control),
     /// Run a read from its snapshot off the worker's thread, and answer the waiter.
     Read(R, Box<SnapshotRead>),
     /// The result of a consistency check: how any replicas differ, or `None` when all were compared and are equal.
@@ -386,7 +386,7 @@ pub enum StateOutput<R> {
     /// The system shard applied a change of users. This is the complete set.
     UsersChanged(Arc<Users>),
     /// The replica's data is damaged: it is quarantined and being rebuilt.
-    Fenced(ShardId, String),
+    Quarantined(ShardId, String),
     /// The engine cannot be read or written, perhaps temporarily: the process must exit, and recovers from disk on restart.
     Failed(String),
     /// A quarantined replica was rebuilt.

@@ -43,9 +43,9 @@ pub enum LivenessOutput {
     /// Send to a peer.
     Send(NodeId, PeerMessage),
     /// A node has been unreachable for the whole timeout: the groups that it led must start ticking again.
-    Silent(NodeId),
+    Unreachable(NodeId),
     /// A node is reachable again.
-    Heard(NodeId),
+    Reachable(NodeId),
     /// A peer has a newer map.
     NewMap(Arc<ClusterMap>),
     /// A peer knows newer users.
@@ -197,7 +197,7 @@ impl Liveness {
             if peer.is_reachable && peer.unheard_for > self.timeout {
                 peer.is_reachable = false;
                 clear_leader(&self.shared, *id, now);
-                out.push(LivenessOutput::Silent(*id));
+                out.push(LivenessOutput::Unreachable(*id));
             }
         }
     }
@@ -208,7 +208,7 @@ impl Liveness {
         peer.heard_at = Some(now);
         peer.unheard_for = Duration::ZERO;
         if !std::mem::replace(&mut peer.is_reachable, true) {
-            out.push(LivenessOutput::Heard(from));
+            out.push(LivenessOutput::Reachable(from));
         }
         match message {
             PeerMessage::Liveness {
@@ -304,7 +304,7 @@ impl Liveness {
 
     /// How long a node has been unreachable; `None` while it is alive. If it never sent a message, this counts from when it became a peer.
     #[must_use]
-    pub fn silent_for(&self, node: NodeId, now: Mono) -> Option<Duration> {
+    pub fn unreachable_for(&self, node: NodeId, now: Mono) -> Option<Duration> {
         let unheard_for = |peer: &Peer| peer.heard_at.map_or(peer.unheard_for, |at| now.since(at));
         (!self.alive(node)).then(|| self.peers.get(&node).map_or(Duration::ZERO, unheard_for))
     }
@@ -345,7 +345,7 @@ impl Liveness {
                     changed = true;
                 }
                 Some(term) => handle.set_leader(handle.leader(), (*term).max(handle.term()), now),
-                None => handle.forget_leader(from, now),
+                None => handle.clear_leader(from, now),
             }
         }
         if changed {
@@ -357,7 +357,7 @@ impl Liveness {
 /// Clears an unreachable `node` as the leader of shards without a local replica.
 fn clear_leader(shared: &Shared, node: NodeId, now: Mono) {
     for handle in shared.table().shards.values().filter(|h| h.local.is_none()) {
-        handle.forget_leader(node, now);
+        handle.clear_leader(node, now);
     }
 }
 

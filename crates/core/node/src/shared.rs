@@ -429,12 +429,12 @@ impl ShardHandle {
 
     /// Whether client tracking is on, so that changed keys must be reported.
     #[must_use]
-    pub fn heard(&self) -> bool {
+    pub fn is_tracked(&self) -> bool {
         self.is_tracked.load(Acquire)
     }
 
     /// Turns client tracking on or off.
-    pub fn set_heard(&self, is_tracked: bool) {
+    pub fn set_tracked(&self, is_tracked: bool) {
         self.is_tracked.store(is_tracked, Release);
     }
 
@@ -508,7 +508,7 @@ impl ShardHandle {
     }
 
     /// Clears a leader that is believed dead, unless another leader is known by now.
-    pub fn forget_leader(&self, dead: NodeId, now: Mono) {
+    pub fn clear_leader(&self, dead: NodeId, now: Mono) {
         if self.leader.compare_exchange(dead.0, 0, Release, Acquire).is_ok() {
             self.leaderless_since.store(now.0, Release);
         }

@@ -3,7 +3,9 @@
 
 use bytes::Bytes;
 use command::Command;
-use state::{Awaited, Directory, Env, Layout, Leading, Overlay, ProposalBuilder, Scripts, Watches, evaluate_read};
+use state::{
+    Awaited, Directory, Env, Layout, LeaderContext, Overlay, ProposalBuilder, Scripts, Watches, evaluate_read,
+};
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::time::Instant;
@@ -66,7 +68,7 @@ fn main() -> Result<(), EngineError> {
     for sequence in 1..=(OPERATIONS / GROUP) as u64 {
         let began = Instant::now();
         let mut builder = ProposalBuilder::new(sequence);
-        let mut on = Leading {
+        let mut on = LeaderContext {
             base: &base,
             overlay: &mut overlay,
             watches: &mut watches,

@@ -1,7 +1,7 @@
 //! Access to the records of kind [`Kind::Audit`] in the system shard. Crate `audit` defines their contents.
 
 use crate::env::Env;
-use crate::proposal::{Evaluated, Leading, ProposalBuilder};
+use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::Kind;
 use crate::txn::Txn;
 use bytes::Bytes;
@@ -54,7 +54,7 @@ impl ProposalBuilder {
     /// As `evaluate`.
     pub fn audit(
         &mut self,
-        on: &mut Leading<'_>,
+        on: &mut LeaderContext<'_>,
         env: Env,
         work: impl FnOnce(AuditRecords<'_, '_>) -> Result<Reply, EngineError>,
     ) -> Result<Evaluated, EngineError> {

@@ -50,7 +50,7 @@ impl Awaited {
     }
 
     /// Truncates the queue to its first `before` keys.
-    pub fn forget_touched(&mut self, before: usize) {
+    pub fn clear_touched(&mut self, before: usize) {
         while self.touched.len() > before
             && let Some(last) = self.touched.pop_back()
         {

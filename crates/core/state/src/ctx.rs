@@ -126,7 +126,7 @@ impl<'a> Ctx<'a> {
     }
 
     /// Fails if `more` bytes of effects would exceed the size limit of a log entry.
-    pub(crate) fn check_entry_room(&self, more: usize) -> Outcome<()> {
+    pub(crate) fn check_entry_size(&self, more: usize) -> Outcome<()> {
         let limit = if self.env.large_values { ENTRY_LIMIT_BYTES } else { OLD_ENTRY_LIMIT_BYTES };
         if self.effects_bytes() + more <= limit {
             return Ok(());

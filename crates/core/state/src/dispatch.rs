@@ -112,7 +112,7 @@ fn run_large(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcome {
     }
     ctx.txn()?.save();
     let outcome = (row.run)(ctx, cmd);
-    let fits = ctx.check_entry_room(0);
+    let fits = ctx.check_entry_size(0);
     if fits.is_ok() {
         ctx.txn()?.keep()
     } else {

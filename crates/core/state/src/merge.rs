@@ -32,7 +32,7 @@ use storage::{Batch, EngineError, Op, View};
 ///
 /// # Errors
 /// When the engine cannot read, as everywhere here.
-pub fn estate(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Result<Option<Batch>, EngineError> {
+pub fn merge_payload(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Result<Option<Batch>, EngineError> {
     // A sharded namespace has one database.
     let keyspace = read_directory(view)?.get(0);
     let (mut ops, mut bytes) = (Vec::new(), 0);
@@ -70,7 +70,7 @@ pub fn close(number: u32) -> Batch {
 /// payload.
 ///
 /// # Errors
-/// As `estate`.
+/// As `merge_payload`.
 pub fn is_closed(view: &dyn View, number: u32) -> Result<bool, EngineError> {
     split::is_withheld(view, ShardId(number))
 }
@@ -78,7 +78,7 @@ pub fn is_closed(view: &dyn View, number: u32) -> Result<bool, EngineError> {
 /// Whether a shard can absorb slots: no garbage is left of slots that it gave away, which might be the same ones.
 ///
 /// # Errors
-/// As `estate`.
+/// As `merge_payload`.
 pub fn can_absorb(view: &dyn View) -> Result<bool, EngineError> {
     let (start, (_, end)) = (records::garbage_slots(0, SlotRange { start: 0, end: 0 }), records::garbage_range());
     let mut is_clear = true;
@@ -92,11 +92,11 @@ pub fn can_absorb(view: &dyn View) -> Result<bool, EngineError> {
 /// The effects of the entry by which a shard absorbs its neighbour's merge payload and then owns the slots `held`.
 ///
 /// # Errors
-/// As `estate`.
+/// As `merge_payload`.
 pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> Result<Batch, EngineError> {
     let keyspace = read_directory(view)?.get(0);
     let mut budget = Budget::read(view)?;
-    let mut ops = [vec![split::hold(held)], close(number).ops, split::forget_given().ops].concat();
+    let mut ops = [vec![split::hold(held)], close(number).ops, split::clear_given().ops].concat();
     let mut policy = None;
     for op in payload.ops {
         let Op::Put(key, value) = op else { continue };
@@ -130,9 +130,9 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> 
 /// and closes the recovery of this number. Records in higher slots become garbage: a lost entry had given them away.
 ///
 /// # Errors
-/// As `estate`.
+/// As `merge_payload`.
 pub fn reconcile(view: &dyn View, number: u32, slots: SlotRange) -> Result<Batch, EngineError> {
-    let mut ops = [vec![split::hold(slots)], close(number).ops, split::forget_given().ops].concat();
+    let mut ops = [vec![split::hold(slots)], close(number).ops, split::clear_given().ops].concat();
     if slots.end < SlotRange::ALL.end {
         let behind = SlotRange { start: slots.end + 1, ..SlotRange::ALL };
         ops.push(Op::Put(records::garbage_slots(read_directory(view)?.get(0), behind), Bytes::new()));

@@ -103,21 +103,21 @@ const BY_EVENT: u64 = 1 << 17;
 
 /// The enabled event classes and channels: the value of `notify-keyspace-events`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Notified(pub(crate) u64);
+pub struct NotifyFlags(pub(crate) u64);
 
-impl Notified {
+impl NotifyFlags {
     /// Reads a shard's setting.
-    pub(crate) fn read(view: &dyn View) -> Result<Notified, EngineError> {
+    pub(crate) fn read(view: &dyn View) -> Result<NotifyFlags, EngineError> {
         let stored = view.get(&system_key(System::Notifications))?;
-        Ok(Notified(stored.map(|v| decode_number(&v)).transpose()?.unwrap_or(0)))
+        Ok(NotifyFlags(stored.map(|v| decode_number(&v)).transpose()?.unwrap_or(0)))
     }
 
     /// Reads the letters of the setting.
     ///
     /// # Errors
     /// The reason, if a letter is invalid or unsupported.
-    pub fn parse(letters: &str) -> Result<Notified, &'static str> {
-        letters.bytes().try_fold(Notified(0), |Notified(bits), letter| {
+    pub fn parse(letters: &str) -> Result<NotifyFlags, &'static str> {
+        letters.bytes().try_fold(NotifyFlags(0), |NotifyFlags(bits), letter| {
             let bit = match letter {
                 b'A' => ALL,
                 b'K' => BY_KEY,
@@ -128,7 +128,7 @@ impl Notified {
                     None => return Err("Invalid event class character. Use 'Ag$lshzxeKEtdn'."),
                 },
             };
-            Ok(Notified(bits | bit))
+            Ok(NotifyFlags(bits | bit))
         })
     }
 
@@ -185,10 +185,10 @@ pub enum Origin {
 
 #[cfg(test)]
 mod tests {
-    use super::{Class, Notified};
+    use super::{Class, NotifyFlags};
 
     fn check(letters: &str, shown: Result<&str, &str>) {
-        let read = Notified::parse(letters).map(Notified::letters);
+        let read = NotifyFlags::parse(letters).map(NotifyFlags::letters);
         assert_eq!(read.as_deref().map_err(|why| why.split(' ').next().unwrap()), shown, "{letters}");
     }
 
@@ -206,8 +206,8 @@ mod tests {
 
     #[test]
     fn without_a_channel_no_event_is_enabled() {
-        assert!(!Notified::parse("A").unwrap().is_enabled(Class::List));
-        assert!(Notified::parse("AK").unwrap().is_enabled(Class::List));
-        assert!(!Notified::parse("AK").unwrap().is_enabled(Class::New));
+        assert!(!NotifyFlags::parse("A").unwrap().is_enabled(Class::List));
+        assert!(NotifyFlags::parse("AK").unwrap().is_enabled(Class::List));
+        assert!(!NotifyFlags::parse("AK").unwrap().is_enabled(Class::New));
     }
 }

@@ -27,7 +27,7 @@ use storage::{Batch, EngineError, View};
 
 /// The leader state that evaluation uses. Entries may be applied to `base` between two calls, each together with
 /// `Overlay::retire`, but not during a call.
-pub struct Leading<'a> {
+pub struct LeaderContext<'a> {
     /// Applied state.
     pub base: &'a dyn View,
     /// Effects that are proposed but not applied.
@@ -129,7 +129,7 @@ impl ProposalBuilder {
     ///
     /// # Errors
     /// When the engine cannot read. The caller must then quarantine the replica and drop the builder.
-    pub fn evaluate(&mut self, on: &mut Leading<'_>, env: Env, cmd: &Command) -> Result<Evaluated, EngineError> {
+    pub fn evaluate(&mut self, on: &mut LeaderContext<'_>, env: Env, cmd: &Command) -> Result<Evaluated, EngineError> {
         let evaluated = self.run(on, env, |ctx| {
             eviction::admit(ctx, cmd)?;
             dispatch::run(ctx, cmd)
@@ -143,7 +143,12 @@ impl ProposalBuilder {
     ///
     /// # Errors
     /// As `evaluate`.
-    pub fn execute(&mut self, on: &mut Leading<'_>, env: Env, txn: Transaction<'_>) -> Result<Evaluated, EngineError> {
+    pub fn execute(
+        &mut self,
+        on: &mut LeaderContext<'_>,
+        env: Env,
+        txn: Transaction<'_>,
+    ) -> Result<Evaluated, EngineError> {
         let evaluated = self.run(on, env, |ctx| {
             eviction::admit_all(ctx, txn.commands)?;
             dispatch::run_all(ctx, txn.commands)
@@ -157,9 +162,9 @@ impl ProposalBuilder {
     /// As `evaluate`.
     pub fn without_growth(
         &mut self,
-        on: &mut Leading<'_>,
+        on: &mut LeaderContext<'_>,
         env: Env,
-        evaluate: impl FnOnce(&mut Self, &mut Leading<'_>) -> Result<Evaluated, EngineError>,
+        evaluate: impl FnOnce(&mut Self, &mut LeaderContext<'_>) -> Result<Evaluated, EngineError>,
     ) -> Result<Evaluated, EngineError> {
         self.draft.script_adds = false;
         self.run(on, env, |ctx| ctx.txn().map(Txn::save).map(|()| Reply::Null))?;
@@ -176,7 +181,7 @@ impl ProposalBuilder {
     ///
     /// # Errors
     /// As `evaluate`.
-    pub fn kind_of(&mut self, on: &mut Leading<'_>, env: Env, key: &[u8]) -> Result<Option<Type>, EngineError> {
+    pub fn kind_of(&mut self, on: &mut LeaderContext<'_>, env: Env, key: &[u8]) -> Result<Option<Type>, EngineError> {
         let mut kind = None;
         self.run(on, env, |ctx| {
             let name = ctx.name(key)?;
@@ -193,7 +198,7 @@ impl ProposalBuilder {
     /// As `evaluate`.
     pub fn watch(
         &mut self,
-        on: &mut Leading<'_>,
+        on: &mut LeaderContext<'_>,
         env: Env,
         session: SessionId,
         keys: &[Bytes],
@@ -217,13 +222,13 @@ impl ProposalBuilder {
 
     /// Logs the changed counters and returns the entry's batch.
     #[must_use]
-    pub fn finish(self, on: &mut Leading<'_>) -> Batch {
+    pub fn finish(self, on: &mut LeaderContext<'_>) -> Batch {
         self.finish_with(on, Vec::new())
     }
 
     /// As `finish`, and also puts or deletes these records, which no command sees.
     #[must_use]
-    pub fn finish_with(mut self, on: &mut Leading<'_>, records: Vec<(Bytes, Option<Bytes>)>) -> Batch {
+    pub fn finish_with(mut self, on: &mut LeaderContext<'_>, records: Vec<(Bytes, Option<Bytes>)>) -> Batch {
         let mut txn = Txn {
             base: on.base,
             overlay: on.overlay,
@@ -244,7 +249,7 @@ impl ProposalBuilder {
 
     pub(crate) fn run(
         &mut self,
-        on: &mut Leading<'_>,
+        on: &mut LeaderContext<'_>,
         env: Env,
         work: impl FnOnce(&mut Ctx<'_>) -> Result<Reply, Stop>,
     ) -> Result<Evaluated, EngineError> {

@@ -13,7 +13,7 @@ pub use digest::DigestPage;
 use crate::coordination::Document;
 use crate::directory::read_directory;
 use crate::env::Env;
-use crate::proposal::{Evaluated, Leading, ProposalBuilder};
+use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::auth::{AUTH_KEY, Authority};
 use crate::records::coordination::{HEAD_KEY, Head, revision_key};
 use crate::records::{self, Kind, damaged, slot_of_record};
@@ -200,7 +200,7 @@ impl ProposalBuilder {
     /// As `evaluate`.
     pub fn amend_map_and_users(
         &mut self,
-        on: &mut Leading<'_>,
+        on: &mut LeaderContext<'_>,
         env: Env,
         change_map: impl FnOnce(Option<&[u8]>) -> Result<Option<Bytes>, String>,
         change_users: impl FnOnce(&mut Users) -> Result<(), String>,

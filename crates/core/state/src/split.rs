@@ -193,7 +193,7 @@ impl Copying {
         assert!(!self.changes.is_empty() || self.changed_bytes == 0, "an empty change queue counts no bytes");
         // The scan sees newer state than any queued change, so the queue is sent first.
         if self.changes.is_empty()
-            && let Some(next) = self.next.take()
+            && let Some(next) = self.next.clone()
         {
             self.next = read_records(view, self.slots, &next, max_bytes.saturating_sub(bytes), &mut ops)?;
             assert!(self.next.as_ref().is_none_or(|resume| *resume >= next), "the copy cursor never moves back");
@@ -286,7 +286,7 @@ pub fn give(view: &dyn View, left: SlotRange, given: &Given) -> Result<Batch, En
 
 /// Deletes the `Given` record, once all nodes route the slots to the new shard.
 #[must_use]
-pub fn forget_given() -> Batch {
+pub fn clear_given() -> Batch {
     Batch { ops: vec![Op::Delete(Bytes::from_static(&GIVEN_KEY))] }
 }
 

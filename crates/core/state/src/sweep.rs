@@ -5,7 +5,7 @@ use crate::ctx::{Ctx, owned};
 use crate::env::Env;
 use crate::eviction;
 use crate::hashes;
-use crate::proposal::{Leading, ProposalBuilder};
+use crate::proposal::{LeaderContext, ProposalBuilder};
 use crate::records::privacy::{Tag, tagged_key};
 use crate::records::{self, Garbage, KeyBuf, Kind, Name, Record, expiry_key};
 use crate::reply::{Outcome, Stop};
@@ -53,7 +53,7 @@ impl ProposalBuilder {
     ///
     /// # Errors
     /// When the engine cannot read.
-    pub fn expire_due(&mut self, on: &mut Leading<'_>, env: Env, max: usize) -> Result<Expired, EngineError> {
+    pub fn expire_due(&mut self, on: &mut LeaderContext<'_>, env: Env, max: usize) -> Result<Expired, EngineError> {
         let mut done = Expired { removed: 0, next_due_ms: None };
         self.run(on, env, |ctx| {
             done = expire_due(ctx, max)?;
@@ -68,7 +68,7 @@ impl ProposalBuilder {
     /// When the engine cannot read.
     pub fn deadlines(
         &mut self,
-        on: &mut Leading<'_>,
+        on: &mut LeaderContext<'_>,
         env: Env,
         until_ms: u64,
         bytes_max: usize,
@@ -94,7 +94,7 @@ impl ProposalBuilder {
     /// When the engine cannot read.
     pub fn expire_at(
         &mut self,
-        on: &mut Leading<'_>,
+        on: &mut LeaderContext<'_>,
         env: Env,
         deadline: &Deadline,
         max: usize,
@@ -113,7 +113,12 @@ impl ProposalBuilder {
     ///
     /// # Errors
     /// When the engine cannot read.
-    pub fn collect_garbage(&mut self, on: &mut Leading<'_>, env: Env, max: usize) -> Result<Collected, EngineError> {
+    pub fn collect_garbage(
+        &mut self,
+        on: &mut LeaderContext<'_>,
+        env: Env,
+        max: usize,
+    ) -> Result<Collected, EngineError> {
         let mut done = Collected { removed: 0, more: false };
         self.run(on, env, |ctx| {
             done = collect(ctx, max)?;
@@ -166,7 +171,7 @@ fn expire_one(ctx: &mut Ctx<'_>, index: &Bytes, max: usize) -> Outcome<usize> {
         let record = Record::decode(&value)?;
         if record.head.due_ms() == Some(at) {
             if !record.expired(ctx.env.now_ms) {
-                return hashes::remove_overdue(ctx, name, record, max);
+                return hashes::remove_expired_fields(ctx, name, record, max);
             }
             ctx.remove_expired(&name, &record)?;
             return Ok(1);

@@ -9,7 +9,7 @@
 use crate::awaited::Awaited;
 use crate::directory::{DATABASES, Keyspaces, read_directory};
 use crate::eviction::BUDGET_KEY;
-use crate::notifications::{Event, Notice, Notified};
+use crate::notifications::{Event, Notice, NotifyFlags};
 use crate::overlay::{Hit, Merged, Overlay};
 use crate::records::{self, FIRST_FLUSH_KEYSPACE, System};
 use crate::touched::Touched;
@@ -165,17 +165,17 @@ impl Txn<'_> {
     }
 
     /// The value of `notify-keyspace-events`.
-    pub(crate) fn notified(&mut self) -> Result<Notified, EngineError> {
+    pub(crate) fn notified(&mut self) -> Result<NotifyFlags, EngineError> {
         if let Some(known) = self.overlay.numbers.notified {
             return Ok(known);
         }
-        let known = Notified::read(self.base)?;
+        let known = NotifyFlags::read(self.base)?;
         self.overlay.numbers.notified = Some(known);
         Ok(known)
     }
 
     /// Sets `notify-keyspace-events`.
-    pub(crate) fn set_notified(&mut self, notified: Notified) {
+    pub(crate) fn set_notified(&mut self, notified: NotifyFlags) {
         self.put_number(&records::system_key(System::Notifications), notified.0);
         self.overlay.numbers.notified = Some(notified);
     }

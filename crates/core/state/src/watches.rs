@@ -97,7 +97,7 @@ impl Watches {
 
     /// Drops the watches of an unreachable node, which cannot report closed connections. A surviving session's EXEC
     /// aborts.
-    pub fn forget_node(&mut self, node: NodeId) {
+    pub fn remove_watches_of(&mut self, node: NodeId) {
         let theirs = self.sessions.range(SessionId { node, client: 0 }..);
         let theirs: Vec<SessionId> = theirs.map(|(session, _)| *session).take_while(|s| s.node == node).collect();
         theirs.into_iter().for_each(|session| self.unwatch(session));
@@ -242,7 +242,7 @@ mod tests {
         let mut w = watching(None, 5);
         let other = SessionId { node: NodeId(2), client: 0 };
         w.add(other, 0, &K, None, 5).unwrap();
-        w.forget_node(A.node);
+        w.remove_watches_of(A.node);
         assert_eq!((w.take(A, 5), w.total), (Outcome::Unknown, 1));
         assert_eq!(w.take(other, 5), Outcome::Clean);
     }

@@ -31,7 +31,7 @@ pub use lookups::Lookups;
 pub use memdisk::{DiskStats, MemDisk, MemFile, SECTOR_BYTES};
 pub use replica::{
     Applied, CacheShare, Checksum, Chunk, Finding, FlushReport, GarbageReport, Install, MemoryUse, PREFETCH_KEYS,
-    ReadGuard, Replica, ReplicaSnapshot, Store, StoreOptions, Summed,
+    ReadGuard, Replica, ReplicaSnapshot, SpanChecksum, Store, StoreOptions,
 };
 pub use view::{EngineError, View};
 pub use waiting::{Miss, allow_waiting, before_waiting, counted_waits, counting_waits, without_waiting};

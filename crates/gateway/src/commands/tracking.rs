@@ -154,7 +154,7 @@ impl ConnectionState {
                 cx.gateway.tracker.start(&client, self.namespace, options.clone());
                 // Only after the client is registered: a thread that finds the tracker idle turns change recording off
                 // again.
-                cx.table.shards.values().for_each(|shard| shard.set_heard(true));
+                cx.table.shards.values().for_each(|shard| shard.set_tracked(true));
                 (self.profile.redirect, self.profile.broadcasts) = (Some(options.redirect), options.prefixes.is_some());
                 self.tracking = Some(Tracking { options, caching_left: 0 });
             }

@@ -58,7 +58,7 @@ impl ExpiryCounts {
         while let Some(local) = shard.local.as_ref().filter(|_| !is_complete && count.entries() < limit) {
             let now_ms = shard.time.read_ms(cx.wall, local.replica.applied().stamp_ms);
             // The worker meets the same failure of the engine, and quarantines the replica.
-            let mut step = || count.step(&local.replica.piecemeal(), shard.held(), now_ms).unwrap_or(true);
+            let mut step = || count.step(&local.replica.long_read_view(), shard.held(), now_ms).unwrap_or(true);
             if limit > FOREGROUND_MAX {
                 is_complete = counting_waits(step).0;
             } else if let Ok(has_ended) = without_waiting(&mut step) {

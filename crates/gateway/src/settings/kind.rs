@@ -1,6 +1,6 @@
 //! Parameter types: validating and normalising values.
 
-use state::Notified;
+use state::NotifyFlags;
 
 /// What values a parameter takes.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl Kind {
                 .map(|w| (*w).to_owned())
                 .ok_or_else(|| format!("argument(s) must be one of the following: {}", words.join(", "))),
             Kind::Text => Ok(value.to_owned()),
-            Kind::Events => Ok(Notified::parse(value)?.letters()),
+            Kind::Events => Ok(NotifyFlags::parse(value)?.letters()),
             Kind::Percentiles => percentiles(value),
             Kind::BufferLimits => merge_limits(value, current),
         }

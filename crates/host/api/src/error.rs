@@ -229,7 +229,7 @@ impl From<&Refusal> for Error {
                 ErrorCode::LimitExceeded
             }
             NotYet(_) | UnknownVersion(_) => ErrorCode::UpgradeRequired,
-            Splitting(_) | MayBeNeeded(_) | Unaware(_) => ErrorCode::ChangeInProgress,
+            Splitting(_) | MayBeNeeded(_) | EngineUnknown(_) => ErrorCode::ChangeInProgress,
             _ => ErrorCode::Conflict,
         };
         Error::new(code, refusal.to_string())

@@ -194,7 +194,7 @@ pub struct Config {
     pub log: Logging,
     /// The highest level of a cluster that this node knows. No setting: it is the program's, unless a test has it act as an
     /// earlier one.
-    pub knows: ClusterVersion,
+    pub cluster_version_max: ClusterVersion,
     /// The effective values as [`explain`] renders them, for debug bundles. Set by whoever starts the node.
     pub effective: String,
     /// Things that are allowed but that the operator should know; to be logged at start.

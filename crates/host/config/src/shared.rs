@@ -168,8 +168,8 @@ impl SharedSettings {
         })?;
         config.encryption.sources = Some(sources.clone());
         // These were adjusted after the configuration was read.
-        let Config { knows, limits, workers, peers, warnings, .. } = own.clone();
-        Ok((Config { knows, limits, workers, peers, warnings, effective, ..config }, inherited))
+        let Config { cluster_version_max, limits, workers, peers, warnings, .. } = own.clone();
+        Ok((Config { cluster_version_max, limits, workers, peers, warnings, effective, ..config }, inherited))
     }
 }
 

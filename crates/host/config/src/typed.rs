@@ -232,7 +232,7 @@ impl<'a> Typed<'a> {
                 format: settings::log_format(&self.text("log.format")),
                 level: self.text("log.level").parse().unwrap_or(tracing::Level::INFO),
             },
-            knows: ClusterVersion::LATEST,
+            cluster_version_max: ClusterVersion::LATEST,
             effective: String::new(),
             warnings: Vec::new(),
         }

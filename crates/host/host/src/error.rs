@@ -68,13 +68,13 @@ pub enum StartError {
     },
     /// Nodes of the cluster write and say what this version does not understand.
     #[error(
-        "the cluster is at version {level}, and this release supports cluster versions up to {knows}\n    start the release that its other nodes run"
+        "the cluster is at version {level}, and this release supports cluster versions up to {cluster_version_max}\n    start the release that its other nodes run"
     )]
     Outdated {
         /// The level of the cluster.
         level: ClusterVersion,
         /// The highest one known here.
-        knows: ClusterVersion,
+        cluster_version_max: ClusterVersion,
     },
     /// The identity file is not what was written.
     #[error("{} is damaged: {why}\n    restore it from a backup; or empty the data directory, and the node is rebuilt from its peers if it has any", .path.display())]

@@ -374,7 +374,7 @@ impl Call {
         if self.permit.caller().cluster_user().is_none() {
             self.at_home()?.check(Right::Root).await?;
         }
-        if state::coordination::is_for_onlookers(work) { Ok(()) } else { Err(of(Error::PermissionDenied)) }
+        if state::coordination::is_cluster_map_read(work) { Ok(()) } else { Err(of(Error::PermissionDenied)) }
     }
 
     /// Asks the keyspace on behalf of the client, as a part of its session.

@@ -260,7 +260,7 @@ impl Session {
     /// Takes what the client asks for, until it cannot be found out whether it may. A client that asks and does not read is not heard.
     async fn listen(self: Arc<Self>, mut requests: Requests<WatchRequest>) -> Status {
         while let Some(Ok(request)) = requests.next().await {
-            while !self.hub.lock().has_room(self.id) {
+            while !self.hub.lock().has_capacity(self.id) {
                 self.room.notified().await;
             }
             let admitted = match &request.request_union {

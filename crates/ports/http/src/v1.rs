@@ -194,7 +194,7 @@ async fn execute(node: &Arc<Node>, routes: &Routes, request: Arc<admin::Request>
         (Operation::GetFindings, _) => Ok(json(&Findings {
             node: node.id.0,
             version: VERSION.to_owned(),
-            cluster_version_max: node.config.knows.0,
+            cluster_version_max: node.config.cluster_version_max.0,
             findings: routes.findings().await,
         })),
         (other, _) => unreachable!("the port has checked at its start that {other:?} has a handler"),

@@ -13,9 +13,9 @@ fn promised(cluster: &Cluster, node: usize) -> Vec<u64> {
 }
 
 impl Cluster {
-    fn restart_knowing(&mut self, node: usize, knows: ClusterVersion) -> Result<(), String> {
+    fn restart_knowing(&mut self, node: usize, cluster_version_max: ClusterVersion) -> Result<(), String> {
         self.stop_node(node);
-        self.knows = knows;
+        self.cluster_version_max = cluster_version_max;
         self.start_node(node).map_err(|error| error.to_string())
     }
 }
@@ -27,8 +27,8 @@ fn a_level_is_used_when_no_node_can_go_back_behind_it() {
     assert_eq!(map(&cluster, 0).cluster_version, first, "what all founders know");
 
     // Before anybody asked for more, a node goes on with the later version, and back.
-    for knows in [latest, first, latest] {
-        cluster.restart_knowing(0, knows).unwrap();
+    for cluster_version_max in [latest, first, latest] {
+        cluster.restart_knowing(0, cluster_version_max).unwrap();
         cluster.wait_ready();
         assert_eq!(cluster.client(0).insist("SET a 1"), "+OK");
     }
@@ -41,7 +41,7 @@ fn a_level_is_used_when_no_node_can_go_back_behind_it() {
     assert_eq!(cluster.client(2).insist("INCR n"), ":1");
     let refused = cluster.restart_knowing(1, first).unwrap_err();
     assert!(refused.contains("its cluster was upgraded"), "{refused}");
-    cluster.knows = latest;
+    cluster.cluster_version_max = latest;
     cluster.start_node(1).unwrap_or_else(|e| panic!("{e}"));
     cluster.wait_ready();
     assert!((0..3).all(|node| map(&cluster, node).cluster_version == first));
@@ -57,7 +57,7 @@ fn a_level_is_used_when_no_node_can_go_back_behind_it() {
     std::fs::remove_dir_all(cluster.dir.path().join("n3")).unwrap();
     let refused = cluster.start_node(2).unwrap_err().to_string();
     assert!(refused.starts_with(&format!("the cluster is at version {latest}")), "{refused}");
-    cluster.knows = latest;
+    cluster.cluster_version_max = latest;
     cluster.start_node(2).unwrap_or_else(|e| panic!("{e}"));
     cluster.wait_ready();
     assert_eq!(cluster.client(2).insist("GET n"), "1");

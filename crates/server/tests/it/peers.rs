@@ -58,11 +58,12 @@ fn who_is_not_believed_is_told_why() {
     let cluster = Cluster::start(3, &[]);
     let port = cluster.ports[0].peer;
     let refused = |hello: Hello| answer_to(port, &hello).refused.map(|refused| refused.why).unwrap_or_default();
-    let twin = Hello { life: 9, ..hello("test", 2) };
+    let twin = Hello { incarnation_number: 9, ..hello("test", 2) };
     eventually("n1 hears n2", || refused(twin.clone()).contains("another process runs as node 2"));
     assert!(refused(hello("test", 1)).contains("another process runs as node 1"), "as itself");
-    let standing = DirectoryStatus { founded: true, initial_members: [(2, 9)].into(), ..DirectoryStatus::default() };
-    let foreign = answer_to(port, &Hello { standing, ..hello("test", 2) });
+    let directory_status =
+        DirectoryStatus { bootstrapped: true, initial_members: [(2, 9)].into(), ..DirectoryStatus::default() };
+    let foreign = answer_to(port, &Hello { directory_status, ..hello("test", 2) });
     assert!(foreign.refused.is_some_and(|refused| refused.why.contains("another cluster of the same name")));
     assert_eq!((foreign.member, foreign.map_version), (false, 0), "or it would think that it was forgotten");
 
@@ -71,7 +72,7 @@ fn who_is_not_believed_is_told_why() {
     let hour = stdx::WallMs(1_000_000_000_000);
     assert!(refused(Hello { wall: hour, ..applies(7) }).contains("s behind that of n1; set it"));
     assert!(refused(applies(2)).contains("another process runs as node 2"));
-    let earlier = |hello: Hello| refused(Hello { knows: cluster::ClusterVersion::FIRST, ..hello });
+    let earlier = |hello: Hello| refused(Hello { cluster_version_max: cluster::ClusterVersion::FIRST, ..hello });
     for hello in [hello("test", 2), applies(7)] {
         assert!(earlier(hello).contains("runs a release that supports cluster versions up to 1"));
     }

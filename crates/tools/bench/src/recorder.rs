@@ -149,8 +149,8 @@ impl Recorder {
 
     fn count_error(&self, kind: &str, message: &str) {
         let mut errors = self.errors.lock();
-        let has_room = errors.len() < ERROR_KINDS_MAX || errors.iter().any(|error| error.kind == kind);
-        let kind = if has_room { kind } else { "other" };
+        let has_capacity = errors.len() < ERROR_KINDS_MAX || errors.iter().any(|error| error.kind == kind);
+        let kind = if has_capacity { kind } else { "other" };
         match errors.iter_mut().find(|error| error.kind == kind) {
             Some(error) => error.count += 1,
             None => errors.push(ErrorCount { kind: kind.to_owned(), count: 1, example: message.to_owned() }),

@@ -30,7 +30,7 @@ struct State<J> {
 }
 
 impl<J> State<J> {
-    fn has_room(&self, bytes: usize) -> bool {
+    fn has_capacity(&self, bytes: usize) -> bool {
         self.open == 0 || (self.bytes + bytes <= WAITING_BYTES_MAX && self.open < WAITING_JOBS_MAX * self.queues.len())
     }
 }
@@ -91,7 +91,7 @@ impl<J: Send> Lanes<J> {
     /// Another lane has failed.
     pub fn give(&self, lane: usize, job: J, bytes: usize) -> Result<(), Error> {
         let mut state = self.lock();
-        while state.failure.is_none() && !state.has_room(bytes) {
+        while state.failure.is_none() && !state.has_capacity(bytes) {
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         if state.failure.is_some() {

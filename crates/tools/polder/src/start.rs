@@ -32,7 +32,9 @@ pub fn run_from(sources: Sources, args: &StartArgs) -> ExitCode {
     }
     match load(sources) {
         Ok(mut config) => {
-            config.knows = args.knows.map_or(config.knows, |level| config.knows.min(ClusterVersion(level)));
+            config.cluster_version_max = args
+                .knows
+                .map_or(config.cluster_version_max, |level| config.cluster_version_max.min(ClusterVersion(level)));
             serve(config)
         }
         Err(code) => code,

@@ -92,9 +92,9 @@ fn render(status: &Status) -> String {
     let tls = status.tls.iter().flat_map(|tls| tls.reload_errors.iter().chain(&tls.warnings));
     lines.extend(status.warnings.iter().chain(tls).map(|warning| format!("WARNING: {}", escape(warning))));
     if status.level < status.knows {
-        let (level, knows) = (status.level, status.knows);
+        let (level, cluster_version_max) = (status.level, status.knows);
         lines.push(format!(
-            "An upgrade is not finished (cluster version {level} of {knows}): see `polder cluster upgrade`."
+            "An upgrade is not finished (cluster version {level} of {cluster_version_max}): see `polder cluster upgrade`."
         ));
     }
     lines.join("\n")

@@ -74,7 +74,7 @@ fn guide(client: &Client, wait: bool, as_json: bool) -> Result<ExitCode, Failure
 
 /// The latest program that a node runs, or this one.
 fn newest(found: &BTreeMap<u64, Found>) -> Program {
-    let ours = Program { version: env!("CARGO_PKG_VERSION").to_owned(), knows: ClusterVersion::LATEST };
+    let ours = Program { version: env!("CARGO_PKG_VERSION").to_owned(), cluster_version_max: ClusterVersion::LATEST };
     latest(found.values().map(|node| &node.program).chain([&ours])).unwrap_or(&ours).clone()
 }
 
@@ -124,7 +124,7 @@ pub fn level_for_all(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Result<C
             named(newest)
         ));
     }
-    Ok(programs().map(|program| program.knows).min().unwrap_or_default())
+    Ok(programs().map(|program| program.cluster_version_max).min().unwrap_or_default())
 }
 
 /// Asks every node twice: what one had at first, all have a moment later, unless they are behind.
@@ -159,7 +159,7 @@ fn judge(map: &ClusterMap, id: u64, status: &Status, reached: &BTreeMap<u32, u64
     Found {
         program: Program {
             version: status.version.clone(),
-            knows: ClusterVersion(status.knows).max(ClusterVersion::FIRST),
+            cluster_version_max: ClusterVersion(status.knows).max(ClusterVersion::FIRST),
         },
         ready: status.ready,
         leads: status.shards.iter().filter(|s| s.leader() == Some(id)).map(|s| s.id).collect(),
@@ -168,7 +168,7 @@ fn judge(map: &ClusterMap, id: u64, status: &Status, reached: &BTreeMap<u32, u64
 }
 
 fn named(program: &Program) -> String {
-    format!("Polder {} (cluster version {})", program.version, program.knows)
+    format!("Polder {} (cluster version {})", program.version, program.cluster_version_max)
 }
 
 /// `: what a higher level enables`, as far as this program knows.
@@ -198,8 +198,8 @@ fn render(look: &Look, advice: &Advice, newest: &Program) -> String {
             Found { behind, .. } if !behind.is_empty() => "catching up",
             Found { .. } => "ready",
         };
-        let Program { version, knows } = &node.program;
-        nodes.push(row([&name, version, &format!("version {knows}"), &node.leads.len(), &state]));
+        let Program { version, cluster_version_max } = &node.program;
+        nodes.push(row([&name, version, &format!("version {cluster_version_max}"), &node.leads.len(), &state]));
     }
     let mut lines = align(&nodes);
     lines.push(String::new());
@@ -243,7 +243,7 @@ fn to_json(look: &Look, advice: &Advice, newest: &Program) -> Value {
             "id": id,
             "reachable": node.is_some(),
             "version": node.map(|node| &node.program.version),
-            "cluster_version_max": node.map(|node| node.program.knows),
+            "cluster_version_max": node.map(|node| node.program.cluster_version_max),
             "ready": node.is_some_and(|node| node.ready),
             "leads": node.map(|node| &node.leads),
             "behind": node.map(|node| &node.behind),
@@ -252,7 +252,7 @@ fn to_json(look: &Look, advice: &Advice, newest: &Program) -> Value {
     json!({
         "cluster_version": map.cluster_version,
         "rising_to": map.rise.as_ref().map(|rise| rise.to),
-        "target": { "version": newest.version, "cluster_version_max": newest.knows },
+        "target": { "version": newest.version, "cluster_version_max": newest.cluster_version_max },
         "nodes": nodes.collect::<Value>(),
         "obstacles": advice.obstacles,
         "restart_order": advice.outdated,
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     /// Three nodes with one shard, which the second leads, and what each of them runs.
-    pub(super) fn look(level: u32, knows: [u32; 3]) -> Look {
+    pub(super) fn look(level: u32, cluster_version_max: [u32; 3]) -> Look {
         let node = r#"{"peer":"","redis":"","redis_cluster":"","http":""}"#;
         let json = format!(
             r#"{{"version":1,"nodes":{{"1":{node},"2":{node},"3":{node}}},
@@ -274,20 +274,26 @@ mod tests {
                 "shards":{{"0":{{"namespace":0,"slots":{{"start":0,"end":9}},"replicas":[2,1,3],"epoch":1}}}},"level":{level}}}"#
         );
         let map = ClusterMap::from_json(json.as_bytes()).unwrap();
-        let status = |id: u64, knows: u32| {
+        let status = |id: u64, cluster_version_max: u32| {
             let applied = if id == 3 { 6 } else { 7 };
             let json = format!(
-                r#"{{"node":{id},"version":"0.{knows}.0","knows":{knows},"ready":true,"shards":[{{"id":0,"leader":2,"applied":{applied}}}]}}"#
+                r#"{{"node":{id},"version":"0.{cluster_version_max}.0","knows":{cluster_version_max},"ready":true,"shards":[{{"id":0,"leader":2,"applied":{applied}}}]}}"#
             );
             Status::parse(&json).unwrap()
         };
         let reached = BTreeMap::from([(0, 6)]);
-        let found = (1..).zip(knows).map(|(id, knows)| (id, judge(&map, id, &status(id, knows), &reached))).collect();
+        let found = (1..)
+            .zip(cluster_version_max)
+            .map(|(id, cluster_version_max)| (id, judge(&map, id, &status(id, cluster_version_max), &reached)))
+            .collect();
         Look { map, found }
     }
 
-    fn told(look: &Look, knows: u32) -> String {
-        let newest = Program { version: format!("0.{knows}.0"), knows: ClusterVersion(knows) };
+    fn told(look: &Look, cluster_version_max: u32) -> String {
+        let newest = Program {
+            version: format!("0.{cluster_version_max}.0"),
+            cluster_version_max: ClusterVersion(cluster_version_max),
+        };
         render(look, &advise(&look.map, &look.found, &newest), &newest)
     }
 

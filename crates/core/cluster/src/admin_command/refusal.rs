@@ -210,7 +210,7 @@ pub enum Refusal {
     TooManyShards,
     /// The node's engine ID is unknown, so a repeated bootstrap of the new shard could not be detected.
     #[error("node {0} has been unreachable since the cluster was bootstrapped; try again when it runs")]
-    Unaware(u64),
+    EngineUnknown(u64),
     /// A shard is merged into the one with the slots before its own.
     #[error("shard {0} holds the first slots; merge the next shard into it instead")]
     NoNeighbour(u32),

@@ -158,7 +158,7 @@ fn a_number_does_not_pass_between_a_gateway_and_another_node() {
 #[test]
 fn recovery_and_upgrades_do_without_gateways() {
     let mut map = cluster(&[All, All, All, Gateway]);
-    let program = Program { version: "1.0.0".into(), knows: ClusterVersion::LATEST };
+    let program = Program { version: "1.0.0".into(), cluster_version_max: ClusterVersion::LATEST };
     let found = Found { program: program.clone(), ready: true, leads: [].into(), behind: [].into() };
     let found = (1..=3).map(|id| (id, found.clone())).collect();
     assert_eq!(advise(&map, &found, &program).obstacles, [""; 0]);

@@ -104,7 +104,7 @@ impl<L: OlderEntries> Group<L> {
     pub fn step(&mut self, mut message: Message, now: Mono) -> Result<(), StepError> {
         self.clock.observe(now);
         if let Some(fault) = self.fault() {
-            return Err(StepError::Fenced(fault));
+            return Err(StepError::LogFault(fault));
         }
         if self.is_joining() && message.kind == MessageKind::Heartbeat {
             // Until it gets `Joining`, the leader relies on the acknowledgements of an earlier incarnation.
@@ -150,7 +150,7 @@ impl<L: OlderEntries> Group<L> {
         let Some(message) = message_to_raft(message) else { return Ok(()) };
         let outcome = self.run(|raw| raw.step(message));
         if let Some(fault) = self.fault() {
-            return Err(StepError::Fenced(fault));
+            return Err(StepError::LogFault(fault));
         }
         outcome.map_err(|_| StepError::UnknownPeer(from))?;
         let of_this_term = self.term() == term;

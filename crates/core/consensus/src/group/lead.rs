@@ -80,9 +80,9 @@ impl<L: OlderEntries> Group<L> {
     /// A node that the change would make a voter before it has acknowledged an entry. It would enlarge the quorum without helping
     /// to reach it.
     fn unsynced_voter(&self, change: &MembershipChange) -> Option<NodeId> {
-        let knows = |id: NodeId| self.raw.raft.prs().get(id.0).is_some_and(|p| p.matched > 0);
+        let cluster_version_max = |id: NodeId| self.raw.raft.prs().get(id.0).is_some_and(|p| p.matched > 0);
         let mut votes = change.changes.iter().filter(|(kind, _)| *kind == ChangeKind::Voter);
-        votes.find(|(_, id)| !self.membership.is_voter(*id) && !knows(*id)).map(|(_, id)| *id)
+        votes.find(|(_, id)| !self.membership.is_voter(*id) && !cluster_version_max(*id)).map(|(_, id)| *id)
     }
 
     /// Whether a majority of the current voters and of the resulting voters responded recently. The change needs the first to

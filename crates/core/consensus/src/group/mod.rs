@@ -313,12 +313,12 @@ impl<L: OlderEntries> Group<L> {
     /// The best target of a leadership transfer: the responsive voter with the longest log. It is ineligible only if all are.
     #[must_use]
     pub fn pick_transferee(&self) -> Option<NodeId> {
-        self.fit_transferee().or_else(|| longest(&self.candidates()))
+        self.eligible_transferee().or_else(|| longest(&self.candidates()))
     }
 
     /// As `pick_transferee`, but never an ineligible node.
     #[must_use]
-    pub fn fit_transferee(&self) -> Option<NodeId> {
+    pub fn eligible_transferee(&self) -> Option<NodeId> {
         let mut candidates = self.candidates();
         candidates.retain(|p| !self.ineligible.contains(&p.id));
         longest(&candidates)

@@ -20,7 +20,7 @@ const TIMEOUTS_WAITED: u32 = 3;
 impl<L: OlderEntries> Group<L> {
     /// Makes this replica the only voter, within some election timeouts. It has no effect on an empty replica, or if the group
     /// turns out to have a leader with a quorum.
-    pub fn decide_alone(&mut self, now: Mono) {
+    pub fn force_sole_voter(&mut self, now: Mono) {
         self.wake(now);
         if !self.is_joining() {
             self.recover_at.get_or_insert(now + self.config.election_timeout * TIMEOUTS_WAITED);

@@ -250,7 +250,7 @@ impl Cluster {
             return;
         };
         match group.step(message, time) {
-            Ok(()) | Err(crate::StepError::UnknownPeer(_) | crate::StepError::Fenced(_)) => {}
+            Ok(()) | Err(crate::StepError::UnknownPeer(_) | crate::StepError::LogFault(_)) => {}
             Err(error) => panic!("n{id} refuses a message of {from}: {error}"),
         }
         self.checker.count("delivered");

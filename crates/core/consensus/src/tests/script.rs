@@ -161,7 +161,7 @@ impl Story {
                     group.hibernate();
                 }
             }
-            ("decide-alone", []) => group.decide_alone(now),
+            ("decide-alone", []) => group.force_sole_voter(now),
             ("wake", []) => group.wake(now),
             _ => panic!("unknown command: {command}"),
         }

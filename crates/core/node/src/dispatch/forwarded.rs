@@ -74,14 +74,14 @@ impl<R> Dispatcher<R> {
         }
         let id = self.draw_id();
         let task = &mut flight.task;
-        if let (Some(blocking), Work::Blocking { waited_ms, .. }) = (&task.patience, &mut task.request.work) {
+        if let (Some(blocking), Work::Blocking { waited_ms, .. }) = (&task.blocking, &mut task.request.work) {
             *waited_ms = u64::try_from(now.since(blocking.since).as_millis()).unwrap_or(u64::MAX);
             self.blocking.insert(task.request.session, id);
         }
         let mut request = Request::clone(&task.request);
         let is_numbered = !matches!(request.work, Work::Control(_)) && self.is_exactly_once;
         if flight.sequence.is_none() && is_numbered {
-            flight.sequence = Some(self.sequences.begin(flight.task.patience.is_some()));
+            flight.sequence = Some(self.sequences.begin(flight.task.blocking.is_some()));
         }
         let empty = StreamState {
             node: to,
@@ -188,14 +188,14 @@ impl<R> Dispatcher<R> {
                 entry.remove();
             }
         }
-        if flight.task.patience.is_some() {
+        if flight.task.blocking.is_some() {
             self.blocking.remove(&flight.task.request.session);
         }
         Some(taken)
     }
 
     fn retry(&mut self, mut flight: Flight<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
-        if flight.task.patience.is_some() {
+        if flight.task.blocking.is_some() {
             flight.task.renew(now);
         }
         self.park(Parked { flight, since: now, not_before: now + RETRY_DELAY }, out);
@@ -257,7 +257,7 @@ impl<R> Dispatcher<R> {
             if f.waits && now.since(f.unanswered_at) < RESEND_WINDOW / 2 {
                 f.unanswered_at = now;
             }
-            let is_long_read = f.waits && f.flight.task.patience.is_none();
+            let is_long_read = f.waits && f.flight.task.blocking.is_none();
             if f.flight.sequence.is_some() && !is_long_read && now.since(f.sent_at) >= DEPOSED_GRACE {
                 let leader = table.shards.get(&f.flight.task.request.shard).and_then(|shard| shard.leader());
                 deposed.extend(leader.is_some_and(|leader| leader != f.to).then(|| f.flight.stream()));

@@ -105,7 +105,7 @@ impl Liveness {
         };
         let mine = || (self.eligibility, self.eligibility_since);
         Health {
-            silent: self.silent_for(node, now),
+            silent: self.unreachable_for(node, now),
             map_version: peer.map(|peer| peer.map_version),
             reached_by: self.peers.iter().filter_map(reaches).collect(),
             eligibility: peer.map_or_else(mine, |peer| (peer.eligibility, peer.eligibility_since)),

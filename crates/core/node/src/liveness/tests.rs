@@ -19,7 +19,7 @@ fn a_paused_node_reads_heartbeats_before_it_suspects_peers() {
     let silent = |liveness: &mut Liveness, ms: u64| {
         let mut out = Vec::new();
         liveness.tick(Mono::default() + Duration::from_millis(ms), &mut out);
-        out.iter().any(|o| matches!(o, LivenessOutput::Silent(_)))
+        out.iter().any(|o| matches!(o, LivenessOutput::Unreachable(_)))
     };
     assert!(!silent(&mut liveness, 100));
     liveness.heard(NodeId(2), &PeerMessage::MapWanted, Mono::default(), &mut Vec::new());
@@ -32,7 +32,7 @@ fn a_paused_node_reads_heartbeats_before_it_suspects_peers() {
 fn a_node_that_was_never_heard_is_silent_for_as_long_as_it_is_watched() {
     let (mut liveness, begun) = (liveness(1, [NodeId(2)]), Mono(1_000_000_000));
     (0..=400).for_each(|tick| liveness.tick(begun + HEARTBEAT * tick, &mut Vec::new()));
-    assert_eq!(liveness.silent_for(NodeId(2), begun + HEARTBEAT * 400), Some(Duration::from_secs(40)));
+    assert_eq!(liveness.unreachable_for(NodeId(2), begun + HEARTBEAT * 400), Some(Duration::from_secs(40)));
 }
 
 /// Nodes that exchange heartbeats over links with any delay.

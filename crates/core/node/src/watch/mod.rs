@@ -95,7 +95,7 @@ impl<W: Clone> Hub<W> {
 
     /// Whether a stream's queue is below its limit, so that it may take further requests.
     #[must_use]
-    pub fn has_room(&self, id: StreamId) -> bool {
+    pub fn has_capacity(&self, id: StreamId) -> bool {
         self.streams.get(&id).is_none_or(|s| s.queued_bytes < stream::QUEUE_BYTES_MAX)
     }
 

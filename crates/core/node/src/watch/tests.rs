@@ -267,7 +267,7 @@ fn a_client_that_does_not_read_falls_behind_and_holds_little() {
     for revision in 6..30 {
         rig.advance(&format!("a={big}@{revision}"), revision);
     }
-    assert!(!rig.hub.has_room(rig.id));
+    assert!(!rig.hub.has_capacity(rig.id));
     assert_eq!(rig.hub.count(), (1, 1));
     let mut last = 5;
     let after = loop {

@@ -24,7 +24,7 @@ mod ticks;
 
 pub use lag::FollowerLag;
 pub use members::Placement;
-pub use rebuild::forget_records;
+pub use rebuild::discard_log_records;
 
 use crate::io::{ConsensusInput, ConsensusOutput, StateEvent};
 use crate::shared::ShardHandle;
@@ -245,7 +245,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             ConsensusInput::LinkDown(node) => self.for_led_by(node, now, |slot| slot.group.suspect_leader(now)),
             // An unreachable node is evidence too: all groups that it leads elect at once, in order of rank, instead of
             // each after its own random timeout.
-            ConsensusInput::Silent(node) => self.for_led_by(node, now, |slot| slot.group.suspect_leader(now)),
+            ConsensusInput::Unreachable(node) => self.for_led_by(node, now, |slot| slot.group.suspect_leader(now)),
             ConsensusInput::LinkUp(node) => self.hand_back_to(node, now),
             ConsensusInput::Hibernate(from, shards) => self.hibernate(from, &shards),
             ConsensusInput::Propose { shard, epoch, sequence, term, entries, claim } => {
@@ -270,7 +270,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             ConsensusInput::Host(boot) => self.host(boot, now, out),
             ConsensusInput::Place(shard, placement) => self.place(shard, placement, now),
             ConsensusInput::Abandon(shard) => self.remove_replica(shard, now, out),
-            ConsensusInput::DecideAlone(shard) => self.with(shard, now, |slot| slot.group.decide_alone(now)),
+            ConsensusInput::ForceSoleVoter(shard) => self.with(shard, now, |slot| slot.group.force_sole_voter(now)),
             ConsensusInput::Eligibility(node, eligibility) => self.eligibility(node, eligibility, now),
             ConsensusInput::Truncate(shard, mark) => self.truncate(shard, mark),
             ConsensusInput::Space(space) => self.measured(space),
@@ -278,7 +278,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
                 self.disk_full = full;
                 // Hibernating groups compact their logs too.
                 self.touched.extend(self.slots.keys());
-                self.find_room(now);
+                self.shed_leadership(now);
             }
         }
     }

@@ -6,7 +6,7 @@ pub(crate) mod entry;
 pub(crate) mod log_view;
 mod state_side;
 
-pub use consensus_side::forget_records;
+pub use consensus_side::discard_log_records;
 pub use consensus_side::{ConsensusConfig, ConsensusSide, FollowerLag, Placement, ReplicaBoot};
 pub(crate) use state_side::is_repairable;
 pub use state_side::{

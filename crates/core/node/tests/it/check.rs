@@ -39,7 +39,7 @@ struct Bench {
 impl Bench {
     /// The first replica leads under a lease, and there are some keys, in several spans.
     fn new(interval: Duration) -> Bench {
-        let check = CheckConfig { interval, patience: Duration::from_secs(1), span_bytes: 400 };
+        let check = CheckConfig { interval, timeout: Duration::from_secs(1), span_bytes: 400 };
         let replica = |id| {
             let engine = MemEngine::new();
             let (side, handle, store) = founded_as(NodeId(id), check, engine.clone(), SHARD);
@@ -103,7 +103,7 @@ impl Bench {
                         assert_eq!(shard, SHARD);
                         self.damaged.push(at);
                     }
-                    StateOutput::Tell(shard, order) => {
+                    StateOutput::SendControl(shard, order) => {
                         assert_eq!(shard, SHARD);
                         queue.push_back((self.leader, self.task(Work::Control(order))));
                     }

@@ -151,7 +151,7 @@ impl World {
     fn track(&mut self) {
         let client = self.gateway.clients.get(self.client).unwrap();
         self.gateway.tracker.start(&client, self.handle.namespace, TrackingOptions::default());
-        self.handle.set_heard(true);
+        self.handle.set_tracked(true);
     }
 
     fn read(&mut self, key: &str) {

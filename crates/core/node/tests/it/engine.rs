@@ -47,7 +47,8 @@ fn a_snapshot_that_cannot_be_written_is_tried_again() {
         let data = PeerMessage::SnapshotData { shard, id, after: None, chunk };
         let mut out = tell(&mut side, StateInput::Snapshot(LEADER, offer));
         out.extend(tell(&mut side, StateInput::Snapshot(LEADER, data)));
-        let unusable = |output: &StateOutput<()>| matches!(output, StateOutput::Failed(_) | StateOutput::Fenced(..));
+        let unusable =
+            |output: &StateOutput<()>| matches!(output, StateOutput::Failed(_) | StateOutput::Quarantined(..));
         assert!(!out.iter().any(unusable), "{out:?}");
         store.replica(SHARD).unwrap().applied().index
     };

@@ -120,7 +120,7 @@ impl Bench {
     }
 
     fn lose_link(&mut self, node: u64) {
-        self.shared.table().shards[&SHARD].forget_leader(NodeId(node), self.now);
+        self.shared.table().shards[&SHARD].clear_leader(NodeId(node), self.now);
         self.dispatcher.link_down(NodeId(node), self.now, &mut self.out);
     }
 
@@ -357,7 +357,7 @@ fn a_wait_is_ended_where_it_is() {
 fn a_wait_that_was_ended_is_not_dispatched_again() {
     let mut bench = Bench::new();
     let task = wait("a", 1, bench.now);
-    task.patience.as_ref().unwrap().ended.set(Unblock::Gone);
+    task.blocking.as_ref().unwrap().ended.set(Unblock::Gone);
     bench.dispatcher.bounced(task, bench.now, &mut bench.out);
     assert_eq!(bench.seen(), "a:UNBLOCKED");
 }

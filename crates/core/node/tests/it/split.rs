@@ -104,8 +104,10 @@ impl Bench {
                         }));
                         queue.push_back(self.committed(shard, entries));
                     }
-                    StateOutput::Tell(SYSTEM, Control::Admin(order)) => self.orders.push(AdminCommand::clone(&order)),
-                    StateOutput::Tell(shard, order) => self.mail.push_back((shard, order)),
+                    StateOutput::SendControl(SYSTEM, Control::Admin(order)) => {
+                        self.orders.push(AdminCommand::clone(&order))
+                    }
+                    StateOutput::SendControl(shard, order) => self.mail.push_back((shard, order)),
                     StateOutput::Reply(to, answer) => drop(self.answers.insert(to, Some(answer))),
                     StateOutput::Bounce(task, _) => drop(self.answers.insert(task.to, None)),
                     _ => {}
@@ -447,10 +449,10 @@ fn a_merge_goes_on_under_other_leaders_and_nothing_is_taken_twice() {
     bench.now = bench.now + Duration::from_secs(1);
     bench.tell(vec![StateInput::Tick]);
     bench.deliver(1);
-    let estate = bench.mail.back().cloned().unwrap();
+    let merge_payload = bench.mail.back().cloned().unwrap();
     bench.pass(Duration::from_secs(1));
     assert_eq!(bench.run(OLD, "INCR {a}"), Some(Reply::Integer(2)));
-    bench.mail.push_back(estate);
+    bench.mail.push_back(merge_payload);
     bench.pass(Duration::from_secs(100));
     assert_eq!(bench.run(OLD, "INCR {a}"), Some(Reply::Integer(3)));
     bench.orders.dedup();

@@ -94,8 +94,8 @@ impl Bench {
     }
 
     fn send(&mut self, task: Task<char>) -> String {
-        if let Some(patience) = &task.patience {
-            self.ended.insert(task.to, patience.ended.clone());
+        if let Some(blocking) = &task.blocking {
+            self.ended.insert(task.to, blocking.ended.clone());
         }
         self.tell(StateInput::Tasks(vec![task]))
     }
@@ -172,7 +172,7 @@ impl Bench {
                     let more = self.tell(StateInput::Returned(loan.run(|| (now, WALL))));
                     answered.extend((!more.is_empty()).then_some(more));
                 }
-                StateOutput::Fenced(..) => answered.push("fenced".to_owned()),
+                StateOutput::Quarantined(..) => answered.push("fenced".to_owned()),
                 StateOutput::Failed(_) => answered.push("ended".to_owned()),
                 other => panic!("{other:?}"),
             }

@@ -24,12 +24,12 @@ const HELLO_VERSION: u8 = 0;
 const HELLO_KIND: u8 = 0;
 
 /// The most initial members that a Hello may list.
-const MAX_FOUNDERS: usize = 128;
+const INITIAL_MEMBERS_MAX: usize = 128;
 
 /// Longest body of a Hello, in bytes, with space for fields that later versions may add.
 const MAX_HELLO_BYTES: usize = 4096;
 const _: () = assert!(
-    MAX_HELLO_BYTES >= 1024 + 16 * MAX_FOUNDERS + MAX_REFUSAL_BYTES,
+    MAX_HELLO_BYTES >= 1024 + 16 * INITIAL_MEMBERS_MAX + MAX_REFUSAL_BYTES,
     "the founders of the largest cluster fit, and why a node is refused"
 );
 
@@ -40,10 +40,10 @@ const MAX_REFUSAL_BYTES: usize = 512;
 const REFUSED_FOR_NOW: u8 = 1;
 const REFUSED_FOR_GOOD: u8 = 2;
 
-const FOUNDED: u8 = 1;
-const WHOLE: u8 = 2;
+const BOOTSTRAPPED: u8 = 1;
+const INTACT: u8 = 2;
 const ASKS_ONLY: u8 = 4;
-const FLAGS: u8 = FOUNDED | WHOLE | ASKS_ONLY;
+const FLAGS: u8 = BOOTSTRAPPED | INTACT | ASKS_ONLY;
 
 /// The status of the sender's data directory.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -51,21 +51,23 @@ pub struct DirectoryStatus {
     /// A random ID, drawn when the directory was created, which distinguishes it from a replacement.
     pub directory: u64,
     /// Whether the node belongs to a bootstrapped cluster.
-    pub founded: bool,
+    pub bootstrapped: bool,
     /// Whether none of its replicas is damaged or being rebuilt.
-    pub whole: bool,
+    pub intact: bool,
     /// The directory ID of each initial member, as far as the sender knows.
     pub initial_members: BTreeMap<u64, u64>,
     /// The cluster version, which a joining node must support.
-    pub level: ClusterVersion,
+    pub cluster_version: ClusterVersion,
 }
 
 impl DirectoryStatus {
     /// Whether the two belong to separately bootstrapped clusters, which may have the same name.
     #[must_use]
     pub fn is_foreign_to(&self, other: &DirectoryStatus) -> bool {
-        let knows = |standing: &DirectoryStatus| standing.founded && !standing.initial_members.is_empty();
-        knows(self) && knows(other) && self.initial_members != other.initial_members
+        let cluster_version_max = |directory_status: &DirectoryStatus| {
+            directory_status.bootstrapped && !directory_status.initial_members.is_empty()
+        };
+        cluster_version_max(self) && cluster_version_max(other) && self.initial_members != other.initial_members
     }
 }
 
@@ -86,7 +88,7 @@ pub struct Hello {
     /// Chosen at each start of its process: tells a restart from a broken link.
     pub boot: u64,
     /// The status of its data directory.
-    pub standing: DirectoryStatus,
+    pub directory_status: DirectoryStatus,
     /// The sender only wants the answering Hello, and then closes the connection. That close is no sign of failure.
     pub asks_only: bool,
     /// The sender's node record, with its addresses, if it asks to join the cluster.
@@ -98,7 +100,7 @@ pub struct Hello {
     /// With `boot` and the directory, identifies the sender's `Incarnation`.
     pub joined: u64,
     /// The number of that incarnation.
-    pub life: u64,
+    pub incarnation_number: u64,
     /// The sender's wall clock; 0 if omitted.
     pub wall: WallMs,
     /// The join token of a sender that asks to join.
@@ -106,49 +108,54 @@ pub struct Hello {
     /// In an answer: why the sender refuses the receiver.
     pub refused: Option<Refused>,
     /// The highest cluster version that the sender supports.
-    pub knows: ClusterVersion,
+    pub cluster_version_max: ClusterVersion,
 }
 
 impl Hello {
     /// This build's Hello for `node` of `cluster`, with an empty directory status.
     #[must_use]
     pub fn new(cluster: String, node: NodeId, boot: u64) -> Hello {
-        let standing = DirectoryStatus::default();
+        let directory_status = DirectoryStatus::default();
         Hello {
             min_version: OLDEST_VERSION,
             max_version: PROTOCOL_VERSION,
             cluster,
             node,
             boot,
-            standing,
+            directory_status,
             asks_only: false,
             applies: None,
             member: false,
             map_version: 0,
             joined: 0,
-            life: 0,
+            incarnation_number: 0,
             wall: WallMs(0),
             token: None,
             refused: None,
-            knows: ClusterVersion::LATEST,
+            cluster_version_max: ClusterVersion::LATEST,
         }
     }
 
     /// The sender's incarnation.
     #[must_use]
-    pub fn life(&self) -> Incarnation {
-        Incarnation { boot: self.boot, directory: self.standing.directory, joined: self.joined, number: self.life }
+    pub fn incarnation_number(&self) -> Incarnation {
+        Incarnation {
+            boot: self.boot,
+            directory: self.directory_status.directory,
+            joined: self.joined,
+            number: self.incarnation_number,
+        }
     }
 
     /// Whether any field from `joined` to `refused` is set.
-    fn tells_life(&self) -> bool {
-        let Hello { joined, life, wall, token, refused, .. } = self;
-        *joined != 0 || *life != 0 || wall.0 != 0 || token.is_some() || refused.is_some()
+    fn sends_incarnation(&self) -> bool {
+        let Hello { joined, incarnation_number, wall, token, refused, .. } = self;
+        *joined != 0 || *incarnation_number != 0 || wall.0 != 0 || token.is_some() || refused.is_some()
     }
 
     /// Whether the cluster versions, which are the last fields, must be sent.
-    fn tells_levels(&self) -> bool {
-        !(self.knows.is_first() && self.standing.level.is_first())
+    fn sends_versions(&self) -> bool {
+        !(self.cluster_version_max.is_first() && self.directory_status.cluster_version.is_first())
     }
 
     /// Appends the frame to `out`.
@@ -159,8 +166,8 @@ impl Hello {
         if self.cluster.len() > MAX_CLUSTER_ID_BYTES {
             return Err(FrameError::TooLarge(self.cluster.len()));
         }
-        if self.standing.initial_members.len() > MAX_FOUNDERS {
-            return Err(FrameError::TooLarge(self.standing.initial_members.len()));
+        if self.directory_status.initial_members.len() > INITIAL_MEMBERS_MAX {
+            return Err(FrameError::TooLarge(self.directory_status.initial_members.len()));
         }
         encode_frame(out, HELLO_VERSION, HELLO_KIND, Link::Slow, |body| {
             body.extend_from_slice(SIGNATURE);
@@ -169,9 +176,10 @@ impl Hello {
             body.put_u64(self.node.0);
             body.put_u64(self.boot);
             body.put_bytes(self.cluster.as_bytes());
-            let DirectoryStatus { directory, founded, whole, initial_members, level } = &self.standing;
+            let DirectoryStatus { directory, bootstrapped, intact, initial_members, cluster_version } =
+                &self.directory_status;
             let flag = |set: bool, bit: u8| if set { bit } else { 0 };
-            body.put_u8(flag(*founded, FOUNDED) | flag(*whole, WHOLE) | flag(self.asks_only, ASKS_ONLY));
+            body.put_u8(flag(*bootstrapped, BOOTSTRAPPED) | flag(*intact, INTACT) | flag(self.asks_only, ASKS_ONLY));
             body.put_u64(*directory);
             body.put_varint(initial_members.len() as u64);
             for (node, directory) in initial_members {
@@ -179,22 +187,22 @@ impl Hello {
                 body.put_u64(*directory);
             }
             // Earlier versions read up to here.
-            if self.applies.is_some() || self.map_version > 0 || self.tells_life() || self.tells_levels() {
+            if self.applies.is_some() || self.map_version > 0 || self.sends_incarnation() || self.sends_versions() {
                 body.put_bytes(&self.applies.as_ref().map(NodeRecord::to_json).unwrap_or_default());
                 body.put_u8(u8::from(self.member));
                 body.put_u64(self.map_version);
             }
             // Some later versions read up to here.
-            if self.tells_life() || self.tells_levels() {
+            if self.sends_incarnation() || self.sends_versions() {
                 body.put_u64(self.joined);
-                body.put_u64(self.life);
+                body.put_u64(self.incarnation_number);
                 body.put_u64(self.wall.0);
                 body.put_bytes(self.token.as_ref().map(Token::to_string).unwrap_or_default().as_bytes());
                 put_refusal(body, self.refused.as_ref());
             }
-            if self.tells_levels() {
-                body.put_u32(self.knows.0);
-                body.put_u32(level.0);
+            if self.sends_versions() {
+                body.put_u32(self.cluster_version_max.0);
+                body.put_u32(cluster_version.0);
             }
         })
     }
@@ -278,14 +286,20 @@ fn read_fields(r: &mut Reader) -> Result<Hello, DecodeError> {
     }
     let directory = r.u64()?;
     let count = r.varint()?;
-    if count > MAX_FOUNDERS as u64 {
+    if count > INITIAL_MEMBERS_MAX as u64 {
         return Err(DecodeError::Malformed("too many initial members"));
     }
     let initial_members = (0..count).map(|_| Ok((r.u64()?, r.u64()?))).collect::<Result<_, DecodeError>>()?;
-    let (founded, whole) = (flags & FOUNDED != 0, flags & WHOLE != 0);
-    let standing = DirectoryStatus { directory, founded, whole, initial_members, level: ClusterVersion::FIRST };
-    let mut hello =
-        Hello { min_version, max_version, standing, knows: ClusterVersion::FIRST, ..Hello::new(cluster, node, boot) };
+    let (bootstrapped, intact) = (flags & BOOTSTRAPPED != 0, flags & INTACT != 0);
+    let directory_status =
+        DirectoryStatus { directory, bootstrapped, intact, initial_members, cluster_version: ClusterVersion::FIRST };
+    let mut hello = Hello {
+        min_version,
+        max_version,
+        directory_status,
+        cluster_version_max: ClusterVersion::FIRST,
+        ..Hello::new(cluster, node, boot)
+    };
     hello.asks_only = flags & ASKS_ONLY != 0;
     if r.remaining() > 0 {
         let record = r.bytes()?;
@@ -295,11 +309,12 @@ fn read_fields(r: &mut Reader) -> Result<Hello, DecodeError> {
         hello.map_version = r.u64()?;
     }
     if r.remaining() > 0 {
-        (hello.joined, hello.life, hello.wall) = (r.u64()?, r.u64()?, WallMs(r.u64()?));
+        (hello.joined, hello.incarnation_number, hello.wall) = (r.u64()?, r.u64()?, WallMs(r.u64()?));
         (hello.token, hello.refused) = (read_token(r)?, read_refusal(r)?);
     }
     if r.remaining() > 0 {
-        (hello.knows, hello.standing.level) = (ClusterVersion(r.u32()?), ClusterVersion(r.u32()?));
+        (hello.cluster_version_max, hello.directory_status.cluster_version) =
+            (ClusterVersion(r.u32()?), ClusterVersion(r.u32()?));
     }
     Ok(hello)
 }

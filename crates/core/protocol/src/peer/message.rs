@@ -51,7 +51,7 @@ mod tag {
 
 /// The version that added health samples to heartbeats, and two kinds of ineligibility. All other bodies keep the layout and the number
 /// of version 1.
-const WITH_VITALS: u8 = 2;
+const WITH_HEALTH: u8 = 2;
 /// The version that added read marks to heartbeats, and the log index to replies.
 const WITH_INDEXES: u8 = 3;
 /// The version that added map deltas, heartbeats without round trips, and filter leases for pub/sub.
@@ -115,7 +115,7 @@ fn kind(message: &PeerMessage) -> u8 {
         PeerMessage::Map { .. } => tag::MAP,
         PeerMessage::MapDeltaWanted { .. } => tag::MAP_DELTA_WANTED,
         PeerMessage::MapDelta { .. } => tag::MAP_DELTA,
-        PeerMessage::Forward { .. } | PeerMessage::Strange { .. } => tag::FORWARD,
+        PeerMessage::Forward { .. } | PeerMessage::UnknownRequest { .. } => tag::FORWARD,
         PeerMessage::ForwardReply { .. } => tag::FORWARD_REPLY,
         PeerMessage::SessionClosed { .. } => tag::SESSION_CLOSED,
         PeerMessage::SnapshotOffer { .. } => tag::SNAPSHOT_OFFER,
@@ -128,8 +128,8 @@ fn kind(message: &PeerMessage) -> u8 {
         PeerMessage::Publish(_) => tag::PUBLISH,
         PeerMessage::UsersWanted => tag::USERS_WANTED,
         PeerMessage::Users { .. } => tag::USERS,
-        PeerMessage::Listen => tag::LISTEN,
-        PeerMessage::Deaf => tag::DEAF,
+        PeerMessage::TrackingOn => tag::LISTEN,
+        PeerMessage::TrackingOff => tag::DEAF,
         PeerMessage::Changed(_) => tag::CHANGED,
         PeerMessage::Backup(_) => tag::BACKUP,
         PeerMessage::Clients(_) => tag::CLIENTS,
@@ -164,7 +164,7 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             full.put(out);
             map_version.put(out);
             users_version.put(out);
-            if version < WITH_VITALS {
+            if version < WITH_HEALTH {
                 match eligibility {
                     Eligibility::Stalled | Eligibility::Impaired => Eligibility::Ineligible.put(out),
                     known => known.put(out),
@@ -176,7 +176,7 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             if version >= WITH_DELTAS {
                 omits_round_trips.put(out);
             }
-            put_vitals(health_sample.as_deref(), *omits_round_trips && version >= WITH_DELTAS, out);
+            put_health(health_sample.as_deref(), *omits_round_trips && version >= WITH_DELTAS, out);
             if version >= WITH_INDEXES {
                 marks.applied.put(out);
                 marks.wanted.put(out);
@@ -186,7 +186,7 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             }
         }
         PeerMessage::Hibernate { shards } => shards.put(out),
-        PeerMessage::MapWanted | PeerMessage::UsersWanted | PeerMessage::Listen | PeerMessage::Deaf => {}
+        PeerMessage::MapWanted | PeerMessage::UsersWanted | PeerMessage::TrackingOn | PeerMessage::TrackingOff => {}
         PeerMessage::Map { json: bytes } | PeerMessage::Users { encoded: bytes } => bytes.put(out),
         PeerMessage::MapDeltaWanted { since } => since.put(out),
         PeerMessage::MapDelta { json } => json.put(out),
@@ -194,7 +194,7 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             id.put(out);
             request.put(out);
         }
-        PeerMessage::Strange { id } => id.put(out),
+        PeerMessage::UnknownRequest { id } => id.put(out),
         PeerMessage::ForwardReply { id, outcome } => {
             id.put(out);
             outcome.put(out);
@@ -247,7 +247,7 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
 
 /// The message of a body; `None` for a kind that does not exist.
 fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage>, DecodeError> {
-    let has_vitals = version >= WITH_VITALS;
+    let has_health = version >= WITH_HEALTH;
     Ok(Some(match kind {
         tag::RAFT => PeerMessage::Raft { shard: ShardId::read(r)?, message: Message::read(r)? },
         tag::LIVENESS => PeerMessage::Liveness {
@@ -258,9 +258,9 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
             map_version: u64::read(r)?,
             users_version: u64::read(r)?,
             eligibility: Eligibility::read(r)?,
-            held_us: if has_vitals { Option::read(r)? } else { None },
+            held_us: if has_health { Option::read(r)? } else { None },
             omits_round_trips: version >= WITH_DELTAS && bool::read(r)?,
-            health_sample: if has_vitals { take_vitals(r)? } else { None },
+            health_sample: if has_health { take_health(r)? } else { None },
             marks: if version >= WITH_INDEXES {
                 ReadMarks { applied: Vec::read(r)?, wanted: Vec::read(r)? }
             } else {
@@ -313,8 +313,8 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
         }
         tag::PUBLISH => PeerMessage::Publish(Publication::read(r)?),
         tag::SCRIPT_RUNNING => PeerMessage::ScriptRunning { shard: ShardId::read(r)? },
-        tag::LISTEN => PeerMessage::Listen,
-        tag::DEAF => PeerMessage::Deaf,
+        tag::LISTEN => PeerMessage::TrackingOn,
+        tag::DEAF => PeerMessage::TrackingOff,
         tag::BACKUP => PeerMessage::Backup(Wire::read(r)?),
         tag::CLIENTS => PeerMessage::Clients(Wire::read(r)?),
         tag::CHANGED => PeerMessage::Changed(Changes { namespace: u32::read(r)?, keys: Option::read(r)? }),
@@ -331,7 +331,7 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
     }))
 }
 
-fn put_vitals(health_sample: Option<&HealthSample>, omits_round_trips: bool, out: &mut Vec<u8>) {
+fn put_health(health_sample: Option<&HealthSample>, omits_round_trips: bool, out: &mut Vec<u8>) {
     health_sample.is_some().put(out);
     let Some(HealthSample { sync_us, free_bytes, reaches }) = health_sample else { return };
     (*sync_us, *free_bytes).put(out);
@@ -340,7 +340,7 @@ fn put_vitals(health_sample: Option<&HealthSample>, omits_round_trips: bool, out
     reaches.iter().take(count).for_each(|(node, us)| (*node, *us).put(out));
 }
 
-fn take_vitals(r: &mut Reader) -> Result<Option<Arc<HealthSample>>, DecodeError> {
+fn take_health(r: &mut Reader) -> Result<Option<Arc<HealthSample>>, DecodeError> {
     if !bool::read(r)? {
         return Ok(None);
     }
@@ -349,7 +349,7 @@ fn take_vitals(r: &mut Reader) -> Result<Option<Arc<HealthSample>>, DecodeError>
     Ok(Some(Arc::new(HealthSample { sync_us, free_bytes, reaches: Arc::new(reaches.into_iter().collect()) })))
 }
 
-/// A forwarded request, or `Strange` if only a later version can decode it. The checksum is valid, so that is not damage.
+/// A forwarded request, or `UnknownRequest` if only a later version can decode it. The checksum is valid, so that is not damage.
 fn forwarded(r: &mut Reader) -> Result<PeerMessage, DecodeError> {
     let id = u64::read(r)?;
     if let Ok(request) = Request::read(r)
@@ -358,7 +358,7 @@ fn forwarded(r: &mut Reader) -> Result<PeerMessage, DecodeError> {
         return Ok(PeerMessage::Forward { id, request });
     }
     r.take(r.remaining())?;
-    Ok(PeerMessage::Strange { id })
+    Ok(PeerMessage::UnknownRequest { id })
 }
 
 impl Wire for Publication {

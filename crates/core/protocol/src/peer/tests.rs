@@ -198,7 +198,7 @@ fn samples() -> Vec<PeerMessage> {
         all.push(PeerMessage::Publish(Publication { namespace: 2, sharded, channel, payload }));
     }
     let key = (Bytes::from_static(b"k"), session);
-    all.extend([PeerMessage::Listen, PeerMessage::Deaf]);
+    all.extend([PeerMessage::TrackingOn, PeerMessage::TrackingOff]);
     all.push(PeerMessage::Pause(Pause { namespace: None, stamp: 300, everything: true, left_ms: 1_000 }));
     for keys in [None, Some(vec![key])] {
         all.push(PeerMessage::Changed(Changes { namespace: 1, keys }));
@@ -493,10 +493,10 @@ fn work_of_a_later_version_does_not_end_the_link() {
     let longer = [&good[HEADER_BYTES..], &[1]].concat();
     for body in [&later, &longer] {
         let stream = [&sealed(6, 0, body)[..], &good].concat();
-        let expected = [PeerMessage::Strange { id: 9 }, forward(Work::Single(command("GET k")))];
+        let expected = [PeerMessage::UnknownRequest { id: 9 }, forward(Work::Single(command("GET k")))];
         assert_eq!(text(messages(&stream, 7).unwrap()), text(expected));
     }
-    let strange = PeerMessage::Strange { id: 9 };
+    let strange = PeerMessage::UnknownRequest { id: 9 };
     assert_eq!(text(messages(&frame(&strange), 7).unwrap()), text([strange]));
 }
 
@@ -537,9 +537,14 @@ fn hello(cluster: &str, versions: (u8, u8)) -> Hello {
     let mut hello = Hello::new(cluster.into(), NodeId(3), 99);
     (hello.min_version, hello.max_version) = versions;
     let initial_members = [(3, 7), (4, 8)].into();
-    hello.standing =
-        DirectoryStatus { directory: 7, founded: true, whole: true, initial_members, level: ClusterVersion::FIRST };
-    hello.knows = ClusterVersion::FIRST;
+    hello.directory_status = DirectoryStatus {
+        directory: 7,
+        bootstrapped: true,
+        intact: true,
+        initial_members,
+        cluster_version: ClusterVersion::FIRST,
+    };
+    hello.cluster_version_max = ClusterVersion::FIRST;
     hello
 }
 
@@ -574,8 +579,8 @@ fn hello_applies_and_is_answered() {
         Hello { applies: Some(record.clone()), ..plain.clone() },
         Hello { member: true, map_version: 7, ..plain.clone() },
         Hello { applies: Some(record), token: Some(token), wall: WallMs(9), ..plain.clone() },
-        Hello { joined: 4, life: 5, ..plain.clone() },
-        Hello { joined: 4, life: 5, knows: ClusterVersion(2), ..plain.clone() },
+        Hello { joined: 4, incarnation_number: 5, ..plain.clone() },
+        Hello { joined: 4, incarnation_number: 5, cluster_version_max: ClusterVersion(2), ..plain.clone() },
         Hello { member: true, map_version: 7, refused: refused(false), ..plain.clone() },
         Hello { refused: refused(true), ..plain },
     ];
@@ -594,7 +599,7 @@ fn decoded(hello: &Hello) -> Hello {
 #[test]
 fn a_refusal_is_cut_and_cleaned() {
     let mut ours = hello("x".repeat(MAX_CLUSTER_ID_BYTES).as_str(), (1, 2));
-    ours.standing.initial_members = (1..=128).map(|node| (node, u64::MAX)).collect();
+    ours.directory_status.initial_members = (1..=128).map(|node| (node, u64::MAX)).collect();
     let why = format!("\x1b[2J\n{}", "é".repeat(5000));
     let theirs = decoded(&Hello { refused: Some(Refused { is_final: true, why }), ..ours });
     let why = theirs.refused.unwrap().why;
@@ -603,28 +608,29 @@ fn a_refusal_is_cut_and_cleaned() {
 
 #[test]
 fn clusters_of_one_name_are_told_apart_by_who_founded_them() {
-    let standing = |initial_members: &[(u64, u64)]| DirectoryStatus {
-        founded: true,
+    let directory_status = |initial_members: &[(u64, u64)]| DirectoryStatus {
+        bootstrapped: true,
         initial_members: initial_members.iter().copied().collect(),
         ..DirectoryStatus::default()
     };
-    let (ours, theirs) = (standing(&[(1, 11), (2, 22)]), standing(&[(1, 11), (2, 23)]));
+    let (ours, theirs) = (directory_status(&[(1, 11), (2, 22)]), directory_status(&[(1, 11), (2, 23)]));
     assert!(ours.is_foreign_to(&theirs) && theirs.is_foreign_to(&ours) && !ours.is_foreign_to(&ours));
-    let older = standing(&[]);
+    let older = directory_status(&[]);
     assert!(!ours.is_foreign_to(&older) && !older.is_foreign_to(&ours), "it does not know");
     assert!(!ours.is_foreign_to(&DirectoryStatus::default()), "one that belongs to none yet");
 }
 
 #[test]
 fn hello_tells_of_levels() {
-    for (knows, level) in [(2, 1), (2, 2), (1, 3)].map(|(knows, level)| (ClusterVersion(knows), ClusterVersion(level)))
+    for (cluster_version_max, level) in [(2, 1), (2, 2), (1, 3)]
+        .map(|(cluster_version_max, level)| (ClusterVersion(cluster_version_max), ClusterVersion(level)))
     {
-        let mut ours = Hello { knows, ..hello("blue", (1, 2)) };
-        ours.standing.level = level;
+        let mut ours = Hello { cluster_version_max, ..hello("blue", (1, 2)) };
+        ours.directory_status.cluster_version = level;
         let mut out = Vec::new();
         ours.encode_into(&mut out).unwrap();
-        let [knows, level] = [knows, level].map(|l| format!("0{}000000", l.0));
-        assert!(hex(&out).ends_with(&format!("{knows}{level}")), "{}", hex(&out));
+        let [cluster_version_max, level] = [cluster_version_max, level].map(|l| format!("0{}000000", l.0));
+        assert!(hex(&out).ends_with(&format!("{cluster_version_max}{level}")), "{}", hex(&out));
         assert_eq!(Hello::decode(&mut BytesMut::from(&out[..])), Ok(Some(ours)));
     }
 }

@@ -66,7 +66,7 @@ impl Operation {
                 effects += page.len() + EFFECT_BYTES as usize;
                 pages.push((number, page.to_vec()));
             }
-            ctx.check_entry_room(effects)?;
+            ctx.check_entry_size(effects)?;
         }
         Ok(pages)
     }

@@ -43,7 +43,12 @@ pub(crate) fn oldest_changes(txn: &Txn<'_>) -> Result<(i64, Vec<Bytes>), EngineE
 /// Compacts past a revision, so that none of its records stay. If it is the newest, an empty revision is added first.
 pub(crate) fn compact_past(txn: &mut Txn<'_>, revision: i64) -> Result<(), EngineError> {
     let mut head = Keyspace::open(txn)?.head;
-    assert!(revision <= head.revision, "only the past is compacted");
+    if revision > head.revision {
+        return Err(EngineError::Damaged(format!(
+            "a record has the revision {revision}, beyond the head's {}",
+            head.revision
+        )));
+    }
     if head.revision == revision {
         head.revision += 1;
         let marker = Bytes::copy_from_slice(&revision_key(head.revision));

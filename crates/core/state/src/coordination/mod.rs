@@ -36,12 +36,12 @@ mod tend;
 mod txn;
 mod write;
 
-pub use auth::is_for_onlookers;
+pub use auth::is_cluster_map_read;
 pub use erasure::value_of;
 pub use hash::KeyHash;
 pub use range::{is_in_key_order, is_plain_range};
 pub use system::Document;
-pub use tend::{Tended, Watched};
+pub use tend::{Maintained, Watched};
 
 pub(crate) use erasure::{compact_past, delete_keys, deleted_in, oldest_changes};
 pub(crate) use leases::Leases;
@@ -49,7 +49,7 @@ pub(crate) use retention::{RetentionPass, enforce_retention};
 
 use crate::ctx::Ctx;
 use crate::env::Env;
-use crate::proposal::{Evaluated, Leading, ProposalBuilder};
+use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::coordination::{Head, Stored};
 use crate::reply::{Outcome, Stop};
 use crate::txn::Txn;
@@ -197,7 +197,7 @@ impl ProposalBuilder {
     /// When the engine cannot read. The caller must then quarantine the replica and drop the builder.
     pub fn coordinate(
         &mut self,
-        on: &mut Leading<'_>,
+        on: &mut LeaderContext<'_>,
         env: Env,
         limits: &Limits,
         work: &Coordinate,

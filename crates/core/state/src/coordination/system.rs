@@ -14,7 +14,7 @@ use super::keyspace::Keyspace;
 use super::revision::Revision;
 use super::span::Span;
 use crate::env::Env;
-use crate::proposal::{Evaluated, Leading, ProposalBuilder};
+use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::coordination::Head;
 use crate::records::{damaged, successor};
 use crate::txn::Txn;
@@ -199,7 +199,7 @@ impl ProposalBuilder {
     /// As `evaluate`.
     pub fn amend_map(
         &mut self,
-        on: &mut Leading<'_>,
+        on: &mut LeaderContext<'_>,
         env: Env,
         change: impl FnOnce(Option<&[u8]>) -> Result<Option<Bytes>, String>,
     ) -> Result<Evaluated, EngineError> {
@@ -219,7 +219,7 @@ impl ProposalBuilder {
     ///
     /// # Errors
     /// As `evaluate`.
-    pub fn open_system_keyspace(&mut self, on: &mut Leading<'_>, env: Env) -> Result<(), EngineError> {
+    pub fn open_system_keyspace(&mut self, on: &mut LeaderContext<'_>, env: Env) -> Result<(), EngineError> {
         let evaluated = self.run(on, env, |ctx| {
             let txn = ctx.txn()?;
             let mut plain = Vec::new();

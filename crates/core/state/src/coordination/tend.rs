@@ -5,7 +5,7 @@ use super::keyspace::Keyspace;
 use super::{Limits, compaction, lease};
 use crate::ctx::Ctx;
 use crate::env::Env;
-use crate::proposal::{Leading, ProposalBuilder};
+use crate::proposal::{LeaderContext, ProposalBuilder};
 use crate::records::coordination::{Head, NOTES_KEY, Note};
 use crate::reply::{Outcome, Stop};
 use crate::txn::Txn;
@@ -40,7 +40,7 @@ pub struct Watched {
 
 /// The work that remains after a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Tended {
+pub struct Maintained {
     /// There is more to delete.
     pub more: bool,
     /// A lease has expired, and the leader must confirm its leadership before revoking it.
@@ -77,12 +77,12 @@ impl ProposalBuilder {
     /// When the engine cannot read.
     pub fn tend(
         &mut self,
-        on: &mut Leading<'_>,
+        on: &mut LeaderContext<'_>,
         env: Env,
         limits: &Limits,
         watched: Watched,
-    ) -> Result<Tended, EngineError> {
-        let mut tended = Tended::default();
+    ) -> Result<Maintained, EngineError> {
+        let mut tended = Maintained::default();
         self.run(on, env, |ctx| {
             tended.doubt = expire_leases(ctx, watched)?;
             auto_compact(ctx, limits)?;

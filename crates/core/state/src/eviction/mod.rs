@@ -28,7 +28,7 @@ use crate::env::Env;
 use crate::keys::parts_bytes;
 use crate::notifications::Event;
 use crate::overlay::{Hit, Merged};
-use crate::proposal::{Leading, ProposalBuilder};
+use crate::proposal::{LeaderContext, ProposalBuilder};
 use crate::records::{Name, Record};
 use crate::reply::{Outcome, fail, fail_with};
 use crate::sweep::has_garbage;
@@ -143,7 +143,7 @@ impl ProposalBuilder {
     ///
     /// # Errors
     /// When the engine cannot read.
-    pub fn found_budget(&mut self, on: &mut Leading<'_>, env: Env, budget: &Budget) -> Result<(), EngineError> {
+    pub fn init_budget(&mut self, on: &mut LeaderContext<'_>, env: Env, budget: &Budget) -> Result<(), EngineError> {
         self.run(on, env, |ctx| {
             if ctx.get(&BUDGET_KEY)?.is_none() {
                 ctx.txn()?.change_budget()?.clone_from(budget);

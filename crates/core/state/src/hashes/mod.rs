@@ -136,6 +136,6 @@ pub(crate) fn store<'f>(
 }
 
 /// Deletes at most `max` expired fields, and the key if no field is left. Returns their total `weight`, at most `max`.
-pub(crate) fn remove_overdue(ctx: &mut Ctx<'_>, name: Name, record: Record, max: usize) -> Outcome<usize> {
-    writer::Writer::of(name, Some(record))?.remove_overdue(ctx, max)
+pub(crate) fn remove_expired_fields(ctx: &mut Ctx<'_>, name: Name, record: Record, max: usize) -> Outcome<usize> {
+    writer::Writer::of(name, Some(record))?.remove_expired_fields(ctx, max)
 }

@@ -172,7 +172,7 @@ impl Writer {
     }
 
     /// Removes at most `max` expired fields, and commits. Returns their total `weight`, at most `max`.
-    pub(super) fn remove_overdue(mut self, ctx: &mut Ctx<'_>, max: usize) -> Outcome<usize> {
+    pub(super) fn remove_expired_fields(mut self, ctx: &mut Ctx<'_>, max: usize) -> Outcome<usize> {
         let Body::Spilled(_, schedule) = &self.body else { return Ok(0) };
         let overdue = schedule.overdue(ctx, max)?;
         for (_, field) in &overdue {

@@ -114,13 +114,13 @@ fn duplicate(ctx: &mut Ctx<'_>, from: &Name, record: &Record, to: &Name, target:
     let source = records::sub_prefix(from.keyspace(), home.slot, home.version);
     let limit = match Chunked::decode(from, record)? {
         Some(string) => {
-            ctx.check_entry_room(string.stored)?;
+            ctx.check_entry_size(string.stored)?;
             usize::MAX
         }
         None => COPY_LIMIT_BYTES,
     };
     let mut parts = sub_records(ctx, &source, limit)?;
-    ctx.check_entry_room(parts.iter().map(|(suffix, value)| suffix.len() + value.len() + EFFECT_BYTES as usize).sum())?;
+    ctx.check_entry_size(parts.iter().map(|(suffix, value)| suffix.len() + value.len() + EFFECT_BYTES as usize).sum())?;
     if record.head.kind == Type::Stream {
         streams::retain_live(from, record, &mut parts)?;
     }

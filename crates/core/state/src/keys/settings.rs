@@ -3,7 +3,7 @@
 
 use crate::ctx::{Access, Ctx};
 use crate::eviction::{self, Policy};
-use crate::notifications::Notified;
+use crate::notifications::NotifyFlags;
 use crate::parse::{integer, is};
 use crate::reply::{Outcome, SYNTAX, fail};
 use command::{Command, Reply};
@@ -18,7 +18,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         let [name, value] = pair else { return fail(SYNTAX) };
         let number = integer(value).and_then(|n| u64::try_from(n).ok());
         match (number, Policy::named(value)) {
-            _ if is(name, "notify-keyspace-events") => match Notified::parse(&String::from_utf8_lossy(value)) {
+            _ if is(name, "notify-keyspace-events") => match NotifyFlags::parse(&String::from_utf8_lossy(value)) {
                 Ok(notified) => ctx.txn()?.set_notified(notified),
                 Err(why) => return fail(why),
             },
@@ -42,7 +42,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 pub(super) fn get(ctx: &mut Ctx<'_>, _: &Command) -> Outcome {
     let budget = eviction::budget(ctx)?;
     let notified = match &mut ctx.access {
-        Access::Read { view, .. } => Notified::read(*view)?,
+        Access::Read { view, .. } => NotifyFlags::read(*view)?,
         Access::Write(txn) => txn.notified()?,
     };
     let pair = |name: &str, value: String| (Reply::bulk(name.as_bytes()), Reply::Bulk(value.into()));

@@ -13,7 +13,7 @@ mod savepoint;
 use crate::coordination::Leases;
 use crate::directory::Keyspaces;
 use crate::eviction::{Accesses, Budget};
-use crate::notifications::Notified;
+use crate::notifications::NotifyFlags;
 use crate::scripting::ScriptIndex;
 use crate::zsets::Outlines;
 use bytes::Bytes;
@@ -70,7 +70,7 @@ pub(crate) struct Numbers {
     /// No garbage record is below this key.
     pub(crate) garbage_head: Bytes,
     /// The value of `notify-keyspace-events`.
-    pub(crate) notified: Option<Notified>,
+    pub(crate) notified: Option<NotifyFlags>,
     /// The shard's memory limit and usage.
     pub(crate) budget: Option<Budget>,
     /// The index of the script cache.

@@ -6,7 +6,7 @@ use super::Overlay;
 use super::effects::Effect;
 use crate::directory::Keyspaces;
 use crate::eviction::Budget;
-use crate::notifications::Notified;
+use crate::notifications::NotifyFlags;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub(super) struct Savepoint {
     counts: BTreeMap<(u32, Option<u16>), Option<u64>>,
     keyspaces: Option<Keyspaces>,
     budget: Option<Budget>,
-    notified: Option<Notified>,
+    notified: Option<NotifyFlags>,
     order: usize,
     tombstones: usize,
     newest: u64,

@@ -6,7 +6,7 @@ use super::{
     meta_of_locator, meta_position, sub_key, sub_prefix, successor, system_key, user_key_of_meta, write_value,
 };
 use crate::packed;
-use crate::{Awaited, Env, Layout, Leading, Overlay, ProposalBuilder, Scripts, Watches};
+use crate::{Awaited, Env, Layout, LeaderContext, Overlay, ProposalBuilder, Scripts, Watches};
 use bytes::Bytes;
 use command::{Command, slot_of};
 use etcd::authpb::Permission;
@@ -220,7 +220,7 @@ impl Bench {
             (Overlay::new(), Watches::new(), Rng::new(1), Scripts::default());
         let mut awaited = Awaited::default();
         let base = MapView(&self.view);
-        let mut on = Leading {
+        let mut on = LeaderContext {
             base: &base,
             overlay: &mut overlay,
             watches: &mut watches,

@@ -7,7 +7,7 @@
 //! ```
 
 use crate::env::Env;
-use crate::proposal::{Evaluated, Leading, ProposalBuilder};
+use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::{Kind, damaged};
 use crate::txn::Txn;
 use bytes::Bytes;
@@ -75,7 +75,7 @@ impl ProposalBuilder {
     /// As `evaluate`.
     pub fn standby_checkpoint(
         &mut self,
-        on: &mut Leading<'_>,
+        on: &mut LeaderContext<'_>,
         env: Env,
         action: Action,
     ) -> Result<Evaluated, EngineError> {

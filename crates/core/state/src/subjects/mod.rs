@@ -25,7 +25,7 @@ pub(crate) use policy::{Matcher, Note, Policy};
 use crate::coordination;
 use crate::ctx::Ctx;
 use crate::env::Env;
-use crate::proposal::{Evaluated, Leading, ProposalBuilder};
+use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::{Flags, Record};
 use crate::reply::{Outcome, fail};
 use bytes::Bytes;
@@ -52,7 +52,7 @@ impl ProposalBuilder {
     /// When the engine cannot read.
     pub fn apply_privacy_rules(
         &mut self,
-        on: &mut Leading<'_>,
+        on: &mut LeaderContext<'_>,
         env: Env,
         published: &Published,
         max: usize,
@@ -83,7 +83,7 @@ impl ProposalBuilder {
     /// When the engine cannot read.
     pub fn serve_subject(
         &mut self,
-        on: &mut Leading<'_>,
+        on: &mut LeaderContext<'_>,
         env: Env,
         request: &Request,
         sessions: Option<&SessionKeys>,

@@ -178,8 +178,8 @@ fn a_merged_shard_has_the_keys_of_both_as_they_were() {
         both.sort_by(|a, b| a.0.cmp(&b.0));
         right.say(&merge::retire());
         assert_eq!(right.directory.held(), Some(SlotRange::NONE));
-        let estate = merge::estate(&right.base, GIVEN, usize::MAX).unwrap().unwrap();
-        let batch = merge::absorb(&left.base, 19, SlotRange::ALL, estate).unwrap();
+        let merge_payload = merge::merge_payload(&right.base, GIVEN, usize::MAX).unwrap().unwrap();
+        let batch = merge::absorb(&left.base, 19, SlotRange::ALL, merge_payload).unwrap();
         left.say(&batch);
         assert!(merge::is_closed(&left.base, 19).unwrap() && !merge::is_closed(&left.base, 20).unwrap());
         clean(&mut left);
@@ -201,8 +201,8 @@ fn sorted_sets_of_merged_shards_are_counted_apart() {
         (shard, key)
     });
     right.say(&merge::retire());
-    let estate = merge::estate(&right.base, GIVEN, usize::MAX).unwrap().unwrap();
-    let batch = merge::absorb(&left.base, 19, SlotRange::ALL, estate).unwrap();
+    let merge_payload = merge::merge_payload(&right.base, GIVEN, usize::MAX).unwrap().unwrap();
+    let batch = merge::absorb(&left.base, 19, SlotRange::ALL, merge_payload).unwrap();
     left.say(&batch);
     for key in [&ours, &theirs] {
         run(&mut left, &format!("ZADD {key} 900 last"));
@@ -216,7 +216,7 @@ fn slots_come_back_only_when_what_they_left_is_gone() {
     let mut shard = Shard::new(Layout::Sharded, Pace { group: 1, lag: 0 }, 1);
     run(&mut shard, "SET {a} \"v\"*100");
     shard.settle();
-    assert_eq!(merge::estate(&shard.base, SlotRange::ALL, 100).unwrap(), None, "it holds too much");
+    assert_eq!(merge::merge_payload(&shard.base, SlotRange::ALL, 100).unwrap(), None, "it holds too much");
     let batch = give(&shard.base, LEFT, &Given { to: ShardId(19), last: Mark::default(), slots: GIVEN }).unwrap();
     shard.say(&batch);
     assert!(!merge::can_absorb(&shard.base).unwrap());

@@ -262,7 +262,7 @@ fn the_index_and_tags_follow_a_split_and_a_merge() {
     // Only the shard that stays has adopted the next rules.
     old.publish(&["x:{subject}:*"], &[]);
     old.finish();
-    let payload = merge::estate(&new.shard.base, right, usize::MAX).unwrap().unwrap();
+    let payload = merge::merge_payload(&new.shard.base, right, usize::MAX).unwrap().unwrap();
     old.shard.say(&merge::absorb(&old.shard.base, 10, SlotRange::ALL, payload).unwrap());
     old.slots = SlotRange::ALL;
     assert_eq!((old.finish(), old.erase("ada")), (30, 60));

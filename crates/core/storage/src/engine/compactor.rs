@@ -83,15 +83,15 @@ pub(super) struct Compactor {
 }
 
 impl Compactor {
-    /// Starts the thread, which calls `round` until it is idle, after each signal and whenever there was none for `calm_after`.
+    /// Starts the thread, which calls `round` until it is idle, after each signal and whenever there was none for `idle_after`.
     pub(super) fn start(
-        calm_after: Duration,
+        idle_after: Duration,
         round: impl FnMut(Pace) -> Result<Round, EngineError> + Send + 'static,
     ) -> Result<Compactor, EngineError> {
         let shared = Arc::new(Shared::default());
         let for_thread = Arc::clone(&shared);
         let thread = std::thread::Builder::new().name("engine-compact".into());
-        let thread = platform::spawn_essential(thread, move || run(&for_thread, calm_after, round))
+        let thread = platform::spawn_essential(thread, move || run(&for_thread, idle_after, round))
             .map_err(|e| EngineError::Io(format!("cannot start the compaction thread: {e}")))?;
         Ok(Compactor { shared, thread: Mutex::new(Some(thread)) })
     }
@@ -152,13 +152,13 @@ fn delay(runs: usize) -> Duration {
     DELAY_MIN.saturating_mul(excess.saturating_mul(excess)).min(DELAY_MAX)
 }
 
-fn run(shared: &Shared, calm_after: Duration, mut round: impl FnMut(Pace) -> Result<Round, EngineError>) {
+fn run(shared: &Shared, idle_after: Duration, mut round: impl FnMut(Pace) -> Result<Round, EngineError>) {
     platform::lower_thread_priority();
     loop {
         let mut pace = {
             let mut signals = shared.signals.lock();
             let idle = |signals: &mut Signals| !signals.pending && !signals.stop;
-            shared.wake.wait_while_for(&mut signals, idle, calm_after);
+            shared.wake.wait_while_for(&mut signals, idle, idle_after);
             if signals.stop {
                 return;
             }

@@ -89,9 +89,9 @@ pub struct FjallOptions {
     /// The reserve shrinks to this part (1/n) of the file system where that is less, so that small disks are usable.
     pub reserve_part: u64,
     /// Free bytes below which tables are compacted to free space, at any cost. It refuses no write.
-    pub scarce_bytes: u64,
+    pub low_space_bytes: u64,
     /// After this long without an ingestion, tables are compacted to speed up reads.
-    pub calm_after: Duration,
+    pub idle_after: Duration,
 }
 
 impl Default for FjallOptions {
@@ -101,8 +101,8 @@ impl Default for FjallOptions {
             table_bytes: 8 * 1024 * 1024,
             reserve_bytes: 64 * 1024 * 1024,
             reserve_part: 8,
-            scarce_bytes: 256 * 1024 * 1024,
-            calm_after: Duration::from_secs(10),
+            low_space_bytes: 256 * 1024 * 1024,
+            idle_after: Duration::from_secs(10),
         }
     }
 }
@@ -183,11 +183,11 @@ impl FjallEngine {
         let mut compaction = Compaction {
             tree: tree.clone(),
             table_bytes: options.table_bytes,
-            scarce_bytes: options.scarce_bytes,
+            low_space_bytes: options.low_space_bytes,
             least_bytes: Purpose::Removal.reserve(reserve_bytes),
             failed: None,
         };
-        let compactor = Compactor::start(options.calm_after, move |pace| compaction.round(pace))?;
+        let compactor = Compactor::start(options.idle_after, move |pace| compaction.round(pace))?;
         compactor.signal();
         Ok(FjallEngine { compactor, tree, reserve_bytes, table_bytes: options.table_bytes })
     }
@@ -376,7 +376,7 @@ impl View for FjallEngine {
 }
 
 impl Engine for FjallEngine {
-    fn check_room(&self, purpose: Purpose) -> Result<(), EngineError> {
+    fn check_free_space(&self, purpose: Purpose) -> Result<(), EngineError> {
         self.tree.check_free(purpose.reserve(self.reserve_bytes))
     }
 
@@ -388,7 +388,7 @@ impl Engine for FjallEngine {
         self.wait_for_compaction()?;
         let _one_at_a_time = self.tree.ingesting.lock();
         // Compaction may be able to free space.
-        self.check_room(purpose).inspect_err(|_| self.compactor.signal())?;
+        self.check_free_space(purpose).inspect_err(|_| self.compactor.signal())?;
         let result = self.tree.damage.contained(|| self.tree.ingest(changes))?;
         if matches!(purpose, Purpose::Copy | Purpose::Repair) {
             *self.tree.copied_at.lock() = Some(Instant::now());

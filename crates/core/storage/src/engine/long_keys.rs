@@ -196,8 +196,8 @@ fn records_of<'a>(change: Change<'a>, out: &mut Vec<Record<'a>>) {
 }
 
 impl Engine for LongKeys<Arc<dyn Engine>> {
-    fn check_room(&self, purpose: Purpose) -> Result<(), EngineError> {
-        self.inner.check_room(purpose)
+    fn check_free_space(&self, purpose: Purpose) -> Result<(), EngineError> {
+        self.inner.check_free_space(purpose)
     }
 
     fn compaction_reserve_bytes(&self) -> u64 {

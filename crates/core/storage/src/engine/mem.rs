@@ -186,7 +186,7 @@ impl View for MemEngine {
 }
 
 impl Engine for MemEngine {
-    fn check_room(&self, purpose: Purpose) -> Result<(), EngineError> {
+    fn check_free_space(&self, purpose: Purpose) -> Result<(), EngineError> {
         if purpose == Purpose::Copy && self.view().is_crowded && self.damage().is_some() {
             return Err(EngineError::Full("no space for a copy (injected)".into()));
         }

@@ -151,7 +151,7 @@ impl Migration {
         keys: &Arc<dyn Keys>,
         observe: Observer<'_>,
     ) -> Result<ControlFlow<()>, EngineError> {
-        let source = FjallEngine::open(&self.engine, &FjallOptions { scarce_bytes: 0, ..FjallOptions::default() })?;
+        let source = FjallEngine::open(&self.engine, &FjallOptions { low_space_bytes: 0, ..FjallOptions::default() })?;
         // A compaction that has failed does not matter here: damage shows when the records are read.
         let _ = source.close();
         self.check_space(options)?;

@@ -134,7 +134,7 @@ pub trait Engine: View + Send + Sync + 'static {
     ///
     /// # Errors
     /// `Full` when there is not, `Io` when it cannot be measured.
-    fn check_room(&self, purpose: Purpose) -> Result<(), EngineError>;
+    fn check_free_space(&self, purpose: Purpose) -> Result<(), EngineError>;
 
     /// Free bytes that compaction needs beyond the configured reserve. Writers must treat them as used, or deletions on a full disk
     /// could free nothing.

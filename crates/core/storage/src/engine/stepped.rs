@@ -31,7 +31,7 @@ impl SteppedCompactor {
     }
 
     /// Declares that nothing was written for a while, which makes the compactions of an idle engine due.
-    pub fn wake_calmly(&self) {
+    pub fn wake_idle(&self) {
         self.state.lock().pace.get_or_insert(Pace::Calm);
     }
 

@@ -16,8 +16,8 @@ fn b(text: &str) -> Bytes {
 }
 
 fn options() -> FjallOptions {
-    let calm_after = Duration::from_millis(20);
-    FjallOptions { table_bytes: 64 * 1024, reserve_bytes: 0, scarce_bytes: 0, calm_after, ..FjallOptions::default() }
+    let idle_after = Duration::from_millis(20);
+    FjallOptions { table_bytes: 64 * 1024, reserve_bytes: 0, low_space_bytes: 0, idle_after, ..FjallOptions::default() }
 }
 
 fn on_disk(path: &Path) -> FjallEngine {
@@ -121,7 +121,8 @@ fn fjall_engine_keeps_its_promises() {
 }
 
 fn tables(path: &Path, keys: Arc<dyn Keys>) -> Result<TableEngine, EngineError> {
-    let options = TableOptions { table_bytes: 64 * 1024, reserve_bytes: 0, scarce_bytes: 0, ..TableOptions::default() };
+    let options =
+        TableOptions { table_bytes: 64 * 1024, reserve_bytes: 0, low_space_bytes: 0, ..TableOptions::default() };
     TableEngine::open(path, &options, keys)
 }
 
@@ -156,7 +157,7 @@ fn table_engine_compacts_in_the_background() {
 #[cfg(target_os = "linux")]
 fn table_engine_keeps_few_files_open() {
     let dir = tempfile::tempdir().unwrap();
-    let options = TableOptions { table_bytes: 1, reserve_bytes: 0, scarce_bytes: 0, ..TableOptions::default() };
+    let options = TableOptions { table_bytes: 1, reserve_bytes: 0, low_space_bytes: 0, ..TableOptions::default() };
     let engine = TableEngine::open(dir.path(), &options, Arc::new(NoKeys)).unwrap();
     engine.close().unwrap();
     ingest_all(&engine, (0..400).map(|k| (b(&format!("k{k:03}")), Some(b("v"))))).unwrap();
@@ -281,7 +282,7 @@ fn eventually(what: &str, is_so: impl Fn() -> bool) {
 #[test]
 fn runs_with_large_values_do_not_pile_up() {
     let dir = tempfile::tempdir().unwrap();
-    let options = FjallOptions { calm_after: Duration::from_secs(3600), ..options() };
+    let options = FjallOptions { idle_after: Duration::from_secs(3600), ..options() };
     let engine = FjallEngine::open(dir.path(), &options).unwrap();
     let value = Bytes::from(vec![7; 4 * options.table_bytes as usize]);
     for round in 0..20 {
@@ -323,7 +324,7 @@ fn hidden_values_give_their_room_back_when_there_is_little_and_nobody_writes() {
     let once = 500 * 512;
     assert!(engine.disk_bytes() > 2 * once, "with enough room nothing is merged for its sake");
     drop(engine);
-    let engine = FjallEngine::open(dir.path(), &FjallOptions { scarce_bytes: u64::MAX, ..options() }).unwrap();
+    let engine = FjallEngine::open(dir.path(), &FjallOptions { low_space_bytes: u64::MAX, ..options() }).unwrap();
     eventually("one value is left of each key", || engine.disk_bytes() < once + once / 4);
     write(&engine, false);
     eventually("removed values leave nothing", || engine.disk_bytes() < once / 50);
@@ -372,7 +373,7 @@ fn copies_end_before_state_and_state_before_removals() {
         let engine = FjallEngine::open(dir.path(), &options).unwrap();
         let fits = [Purpose::Copy, Purpose::State, Purpose::Removal].map(|purpose| {
             let done = engine.ingest(purpose, &mut std::iter::once(Change::removal(b"a")));
-            assert_eq!(done.is_ok(), engine.check_room(purpose).is_ok(), "{purpose:?}");
+            assert_eq!(done.is_ok(), engine.check_free_space(purpose).is_ok(), "{purpose:?}");
             !matches!(done, Err(EngineError::Full(_)))
         });
         assert_eq!(fits, expected);

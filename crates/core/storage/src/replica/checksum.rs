@@ -17,7 +17,7 @@ pub struct Checksum {
 
 /// The result for a completed span.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Summed {
+pub struct SpanChecksum {
     /// The checksum of its pairs in order.
     pub checksum: u64,
     /// Its last key; `None` when the snapshot ends there.
@@ -36,7 +36,7 @@ impl Checksum {
     ///
     /// # Errors
     /// When the engine cannot be read.
-    pub fn step(&mut self, max_bytes: u64) -> Result<Option<Summed>, EngineError> {
+    pub fn step(&mut self, max_bytes: u64) -> Result<Option<SpanChecksum>, EngineError> {
         let Checksum { snapshot, after, left, hash } = self;
         let (mut budget, mut reached) = (max_bytes, None);
         snapshot.walk(Some(&after[..]), &mut |key, value| {
@@ -55,7 +55,7 @@ impl Checksum {
                 *after = key;
                 Ok(None)
             }
-            last => Ok(Some(Summed { checksum: hash.digest(), last })),
+            last => Ok(Some(SpanChecksum { checksum: hash.digest(), last })),
         }
     }
 }

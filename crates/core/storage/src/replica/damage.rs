@@ -90,7 +90,7 @@ impl Store {
                 }
             }
             if touched.iter().all(|replica| replica.is_discarded())
-                && shared.engine.check_room(Purpose::Removal).is_ok()
+                && shared.engine.check_free_space(Purpose::Removal).is_ok()
             {
                 // The next call tries again.
                 let _ = self.salvage(table);

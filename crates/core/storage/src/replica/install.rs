@@ -43,7 +43,7 @@ impl Replica {
     /// When the replica was removed; `Full` when a snapshot does not fit.
     pub fn begin_install(self: &Arc<Self>, applied: Applied) -> Result<Install, EngineError> {
         self.state.read_recursive().check_exists()?;
-        self.shared.engine.check_room(self.install_purpose())?;
+        self.shared.engine.check_free_space(self.install_purpose())?;
         let incarnation = self.shared.next_incarnation(self.shard)?;
         self.shared.garbage.lock().installs += 1;
         Ok(Install {

@@ -28,6 +28,7 @@ mod apply;
 mod cache;
 mod checksum;
 mod damage;
+mod discover;
 mod flush;
 mod garbage;
 mod hidden;
@@ -43,13 +44,12 @@ mod scan;
 mod sharded;
 mod snapshot;
 mod store;
-mod survey;
 mod table;
 mod tags;
 #[cfg(test)]
 mod tests;
 
-pub use checksum::{Checksum, Summed};
+pub use checksum::{Checksum, SpanChecksum};
 pub use damage::Finding;
 pub use flush::FlushReport;
 pub use garbage::GarbageReport;

@@ -39,7 +39,7 @@ impl Replica {
     ///
     /// Inside [`counting_waits`] it releases the lock while it waits for the disk.
     #[must_use]
-    pub fn piecemeal(&self) -> impl View + '_ {
+    pub fn long_read_view(&self) -> impl View + '_ {
         Piecemeal(self)
     }
 

@@ -2,11 +2,11 @@
 
 use super::cache::Owner;
 use super::damage::{Damage, Integrity};
+use super::discover::{Found, scan_engine};
 use super::garbage::Garbage;
 use super::keys::{Applied, FIRST_INCARNATION, Record, encode_record, is_valid_shard, local_key, prefix, record_key};
 use super::partitions::Partitions;
 use super::ranges::RangeCache;
-use super::survey::{Found, scan_engine};
 use super::table::Probe;
 use super::{Replica, State};
 use crate::EngineError;

@@ -42,14 +42,14 @@ impl Limiter {
         // Copies, because a slice would keep a connection's read buffer alive.
         let names = [user, credential, &event.actor.host()].map(|name| Bytes::copy_from_slice(name));
         let key = (event.category, event.outcome, *port, *method, names);
-        let has_room = self.admitted < self.total_max;
-        if !has_room && !self.keys.contains_key(&key) {
+        let has_capacity = self.admitted < self.total_max;
+        if !has_capacity && !self.keys.contains_key(&key) {
             let anonymous = || Event::new(Actor::NODE, event.category, "various").with_outcome(event.outcome);
             count(&mut self.others, || Event { time: event.time, node: event.node, ..anonymous() });
             return None;
         }
         let seen = self.keys.entry(key).or_default();
-        if has_room && seen.admitted < per_key {
+        if has_capacity && seen.admitted < per_key {
             seen.admitted += 1;
             self.admitted += 1;
             return Some(event);

@@ -24,7 +24,7 @@ pub async fn force_leaders(node: &Node, shards: BTreeSet<u32>) {
     let table = node.shared.table();
     for shard in shards.into_iter().map(ShardId).filter(|shard| table.shards.contains_key(shard)) {
         tracing::warn!(event = "leader-forced", %shard, "an operator makes this shard continue without its majority; writes may be lost");
-        node.send_to_consensus(shard, ConsensusInput::DecideAlone(shard));
+        node.send_to_consensus(shard, ConsensusInput::ForceSoleVoter(shard));
     }
 }
 

@@ -53,7 +53,7 @@ pub fn status(node: &Node) -> Status {
         cluster: node.config.cluster.clone(),
         version: VERSION.to_owned(),
         level: map.cluster_version.0,
-        knows: node.config.knows.0,
+        knows: node.config.cluster_version_max.0,
         ready: unready.is_empty(),
         unready,
         differences: node.differences().into_iter().map(|(shard, how)| format!("{shard}: {how}")).collect(),

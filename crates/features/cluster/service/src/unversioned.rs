@@ -50,7 +50,7 @@ async fn run_command(
     Extension(caller): Extension<Caller>,
     Json(mut order): Json<AdminCommand>,
 ) -> Result<&'static str, TextError> {
-    recording::describe_order(&node, &order);
+    recording::describe_command(&node, &order);
     caller.require(access_of(&order)).map_err(|error| (StatusCode::FORBIDDEN, error.message + "\n"))?;
     if order.is_for_leaders() {
         return Err(refused("only a shard's leader may send this command"));

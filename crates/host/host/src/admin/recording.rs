@@ -112,7 +112,7 @@ fn with_parameters(mut event: Event, body: Value) -> Event {
 }
 
 /// Describes a command that came through an unversioned route.
-pub fn describe_order(node: &Node, order: &AdminCommand) {
+pub fn describe_command(node: &Node, order: &AdminCommand) {
     describe(node, serde_json::to_value(order).unwrap_or_default());
 }
 

@@ -34,9 +34,11 @@ pub async fn inherit(
     check_backups: BackupCheck,
 ) -> Result<Inherited, StartError> {
     let Some(sources) = config.encryption.sources.clone().filter(|_| config.inherits) else { return Ok(Vec::new()) };
-    let (own, standing) = (config.clone(), DirectoryStatus { directory, ..DirectoryStatus::default() });
-    let offer =
-        run_rounds(&own, &standing, listener, reason, || find_offer(&own, listener.transport(), &standing)).await?;
+    let (own, directory_status) = (config.clone(), DirectoryStatus { directory, ..DirectoryStatus::default() });
+    let offer = run_rounds(&own, &directory_status, listener, reason, || {
+        find_offer(&own, listener.transport(), &directory_status)
+    })
+    .await?;
     let Some(offer) = offer else { return Ok(Vec::new()) };
     let accepted = tasks::blocking(move || accept(&offer, &own, &sources, check_backups)).await;
     let (extended, inherited) =
@@ -50,10 +52,14 @@ pub async fn inherit(
 }
 
 /// There is no offer for an initial member of a new cluster, or below the cluster version that has them.
-async fn find_offer(config: &Config, transport: &Transport, standing: &DirectoryStatus) -> Round<Option<Offer>> {
-    let members = roles::query_versions(config, transport, standing).await;
-    cluster_version(config.knows, &members.hellos)?;
-    match evaluate(config.node.0, config.peers.keys(), standing.directory, &members.statuses()) {
+async fn find_offer(
+    config: &Config,
+    transport: &Transport,
+    directory_status: &DirectoryStatus,
+) -> Round<Option<Offer>> {
+    let members = roles::query_versions(config, transport, directory_status).await;
+    cluster_version(config.cluster_version_max, &members.hellos)?;
+    match evaluate(config.node.0, config.peers.keys(), directory_status.directory, &members.statuses()) {
         Verdict::Decided(Decision::Join(_)) => {}
         Verdict::AllEmpty(_) | Verdict::Waits(_) if config.join != Join::default() => {
             return members.keep_waiting(NO_MEMBER);
@@ -62,7 +68,8 @@ async fn find_offer(config: &Config, transport: &Transport, standing: &Directory
         Verdict::Decided(Decision::Found(_)) | Verdict::AllEmpty(_) => return Ok(ControlFlow::Break(None)),
     }
     let offers = |theirs: &&Hello| {
-        theirs.standing.founded && theirs.standing.level.min(theirs.knows).allows(Feature::Resilience)
+        theirs.directory_status.bootstrapped
+            && theirs.directory_status.cluster_version.min(theirs.cluster_version_max).allows(Feature::Resilience)
     };
     let listed = |theirs: &Hello| config.peers.get(&theirs.node.0).filter(|_| theirs.node != config.node);
     let address = |theirs: &Hello| listed(theirs).map(|record| &record.peer).or(config.join.address.as_ref());
@@ -71,7 +78,7 @@ async fn find_offer(config: &Config, transport: &Transport, standing: &Directory
         return Ok(ControlFlow::Break(None));
     }
     for address in addresses {
-        let offer = offer::request(transport, address, &query_hello(config, standing.clone())).await;
+        let offer = offer::request(transport, address, &query_hello(config, directory_status.clone())).await;
         if offer.as_ref().is_some_and(|offer| !offer.is_gateway || config.is_gateway()) {
             return Ok(ControlFlow::Break(offer));
         }

@@ -84,12 +84,14 @@ pub async fn decide(
     listener: &Listener,
     reason: &WaitReason,
 ) -> Result<(Decision, Joined, ClusterVersion), StartError> {
-    let standing = DirectoryStatus { directory, ..DirectoryStatus::default() };
+    let directory_status = DirectoryStatus { directory, ..DirectoryStatus::default() };
     // A cluster that does not know this node treats the query as an application to join.
     let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
-    let hello = Hello { applies, token, ..query_hello(config, standing.clone()) };
-    run_rounds(config, &standing, listener, reason, || empty_directory_round(config, listener.transport(), &hello))
-        .await
+    let hello = Hello { applies, token, ..query_hello(config, directory_status.clone()) };
+    run_rounds(config, &directory_status, listener, reason, || {
+        empty_directory_round(config, listener.transport(), &hello)
+    })
+    .await
 }
 
 /// The outcome of a round of queries: a result, or the reasons to keep waiting.
@@ -98,7 +100,7 @@ type Round<T, E = StartError> = Result<ControlFlow<T, Vec<String>>, E>;
 /// Repeats `round` until it has a result. Answers handshakes on `listener` meanwhile.
 async fn run_rounds<T, E>(
     config: &Config,
-    standing: &DirectoryStatus,
+    directory_status: &DirectoryStatus,
     listener: &Listener,
     reason: &WaitReason,
     mut round: impl AsyncFnMut() -> Round<T, E>,
@@ -121,7 +123,7 @@ async fn run_rounds<T, E>(
     };
     tokio::select! {
         settled = asking => settled,
-        never = answer_handshakes(config, standing.clone(), listener) => match never {},
+        never = answer_handshakes(config, directory_status.clone(), listener) => match never {},
     }
 }
 
@@ -131,9 +133,9 @@ async fn empty_directory_round(
     transport: &Transport,
     hello: &Hello,
 ) -> Round<(Decision, Joined, ClusterVersion)> {
-    let directory = hello.standing.directory;
+    let directory = hello.directory_status.directory;
     if !config.advertise.role.is_all() {
-        let members = roles::query_versions(config, transport, &hello.standing).await;
+        let members = roles::query_versions(config, transport, &hello.directory_status).await;
         if let Some(why) = roles::obstacle(config, directory, &members) {
             return members.keep_waiting(why);
         }
@@ -142,7 +144,7 @@ async fn empty_directory_round(
     loop {
         let responses =
             query_all(config, transport, &config.peers, &Hello { wall: clock::wall(), ..hello.clone() }).await;
-        let level = cluster_version(config.knows, &responses.hellos)?;
+        let level = cluster_version(config.cluster_version_max, &responses.hellos)?;
         let (decision, joined) = match evaluate(config.node.0, config.peers.keys(), directory, &responses.statuses()) {
             Verdict::Decided(Decision::Join(initial_members)) => match responses.admission(config, &initial_members) {
                 Ok(joined) => (Decision::Join(initial_members), joined),
@@ -205,27 +207,28 @@ pub async fn confirm_identity(
             }
         }
     };
-    run_rounds(config, &hello.standing, listener, reason, round).await
+    run_rounds(config, &hello.directory_status, listener, reason, round).await
 }
 
 /// Waits until all other configured nodes are intact. Only then is a damaged engine set aside, so that a fault that
 /// hits all nodes leaves their data in place.
 pub async fn wait_for_intact_peers(
     config: &Config,
-    standing: DirectoryStatus,
+    directory_status: DirectoryStatus,
     listener: &Listener,
     reason: &WaitReason,
 ) {
     let round = async || -> Round<(), Infallible> {
         // The cluster map was lost with the engine, so it is unknown which peers matter. Require all of them.
         let responses =
-            query_all(config, listener.transport(), &config.peers, &query_hello(config, standing.clone())).await;
+            query_all(config, listener.transport(), &config.peers, &query_hello(config, directory_status.clone()))
+                .await;
         if responses.intact_nodes().len() + 1 < config.peers.len() {
             return responses.keep_waiting("the engine is damaged; it is rebuilt when enough other nodes are intact (if a majority is damaged, stop those nodes and run `polder cluster recover` with their IDs)");
         }
         Ok(ControlFlow::Break(()))
     };
-    let Ok(()) = run_rounds(config, &standing, listener, reason, round).await;
+    let Ok(()) = run_rounds(config, &directory_status, listener, reason, round).await;
 }
 
 /// Whether enough peers are intact to rebuild this node's replicas; never in a cluster of one.
@@ -233,9 +236,9 @@ pub async fn enough_peers_intact(
     config: &Config,
     transport: &Transport,
     map: &ClusterMap,
-    standing: &DirectoryStatus,
+    directory_status: &DirectoryStatus,
 ) -> bool {
-    let responses = query_all(config, transport, &map.nodes, &query_hello(config, standing.clone())).await;
+    let responses = query_all(config, transport, &map.nodes, &query_hello(config, directory_status.clone())).await;
     can_rebuild(config.node.0, map, &responses.intact_nodes())
 }
 
@@ -258,7 +261,7 @@ enum Verdict {
 }
 
 fn evaluate<'a>(me: u64, members: impl Iterator<Item = &'a u64>, directory: u64, answers: &Statuses) -> Verdict {
-    let founded: Vec<&DirectoryStatus> = answers.values().filter(|s| s.founded).collect();
+    let founded: Vec<&DirectoryStatus> = answers.values().filter(|s| s.bootstrapped).collect();
     if let Some(other) = founded.iter().find(|s| s.initial_members.get(&me) != Some(&directory)) {
         return Verdict::Decided(Decision::Join(other.initial_members.clone()));
     }
@@ -316,12 +319,12 @@ impl fmt::Display for Failure {
 
 impl Responses {
     fn statuses(&self) -> Statuses {
-        self.hellos.iter().map(|(id, hello)| (*id, hello.standing.clone())).collect()
+        self.hellos.iter().map(|(id, hello)| (*id, hello.directory_status.clone())).collect()
     }
 
     /// The peers that report no damaged or missing replica.
     fn intact_nodes(&self) -> BTreeSet<u64> {
-        self.hellos.iter().filter(|(_, theirs)| theirs.standing.whole).map(|(id, _)| *id).collect()
+        self.hellos.iter().filter(|(_, theirs)| theirs.directory_status.intact).map(|(id, _)| *id).collect()
     }
 
     /// The first refusal, preferring a final one.
@@ -349,7 +352,7 @@ impl Responses {
             let version = self.hellos.values().map(|theirs| theirs.map_version).max().unwrap_or(0);
             return Ok(Joined { version, map: None });
         }
-        Err(Refused::for_now("its nodes may be electing a leader; otherwise see their logs"))
+        Err(Refused::retryable("its nodes may be electing a leader; otherwise see their logs"))
     }
 
     /// The outcome of a round after which the node goes on waiting.
@@ -401,9 +404,14 @@ async fn query_each(
     responses
 }
 
-fn query_hello(config: &Config, standing: DirectoryStatus) -> Hello {
+fn query_hello(config: &Config, directory_status: DirectoryStatus) -> Hello {
     // A query has no incarnation number: it starts no link.
-    Hello { standing, asks_only: true, knows: config.knows, ..Hello::new(config.cluster.clone(), config.node, 0) }
+    Hello {
+        directory_status,
+        asks_only: true,
+        cluster_version_max: config.cluster_version_max,
+        ..Hello::new(config.cluster.clone(), config.node, 0)
+    }
 }
 
 /// Returns a peer's `Hello`, and its cluster map if this node is applying and the peer counts it as a member.
@@ -439,8 +447,8 @@ async fn read_message(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesM
 }
 
 /// Answers handshakes on the peer port while the node waits.
-async fn answer_handshakes(config: &Config, standing: DirectoryStatus, listener: &Listener) -> Infallible {
-    let hello = query_hello(config, standing);
+async fn answer_handshakes(config: &Config, directory_status: DirectoryStatus, listener: &Listener) -> Infallible {
+    let hello = query_hello(config, directory_status);
     let connection = |mut stream: Stream| {
         let (hello, offer) = (hello.clone(), Offer::of(config));
         async move {
@@ -463,12 +471,17 @@ async fn answer_handshakes(config: &Config, standing: DirectoryStatus, listener:
 /// highest that all initial members know.
 ///
 /// # Errors
-/// The cluster's version is above `knows`, the highest that this release supports.
-fn cluster_version(knows: ClusterVersion, hellos: &BTreeMap<u64, Hello>) -> Result<ClusterVersion, StartError> {
-    let founded = hellos.values().filter(|theirs| theirs.standing.founded);
-    match founded.map(|theirs| theirs.standing.level).max() {
-        Some(level) if level > knows => Err(StartError::Outdated { level, knows }),
+/// The cluster's version is above `cluster_version_max`, the highest that this release supports.
+fn cluster_version(
+    cluster_version_max: ClusterVersion,
+    hellos: &BTreeMap<u64, Hello>,
+) -> Result<ClusterVersion, StartError> {
+    let founded = hellos.values().filter(|theirs| theirs.directory_status.bootstrapped);
+    match founded.map(|theirs| theirs.directory_status.cluster_version).max() {
+        Some(level) if level > cluster_version_max => Err(StartError::Outdated { level, cluster_version_max }),
         Some(level) => Ok(level),
-        None => Ok(hellos.values().map(|theirs| theirs.knows).fold(knows, ClusterVersion::min)),
+        None => {
+            Ok(hellos.values().map(|theirs| theirs.cluster_version_max).fold(cluster_version_max, ClusterVersion::min))
+        }
     }
 }

@@ -66,7 +66,7 @@ impl Offer {
 
 /// Whether a request may follow this `Hello`.
 pub fn may_request(theirs: &Hello) -> bool {
-    theirs.asks_only && !theirs.standing.founded && theirs.applies.is_none()
+    theirs.asks_only && !theirs.directory_status.bootstrapped && theirs.applies.is_none()
 }
 
 /// The offer for a node that joins here. It is another node's if this one is a gateway, or is not encrypted yet.

@@ -20,32 +20,33 @@ pub async fn join_as_gateway(
     listener: &Listener,
     reason: &WaitReason,
 ) -> Result<(ClusterMap, DirectoryStatus), StartError> {
-    let standing = DirectoryStatus { directory, ..DirectoryStatus::default() };
-    run_rounds(config, &standing, listener, reason, || apply(config, listener.transport(), &standing)).await
+    let directory_status = DirectoryStatus { directory, ..DirectoryStatus::default() };
+    run_rounds(config, &directory_status, listener, reason, || apply(config, listener.transport(), &directory_status))
+        .await
 }
 
 async fn apply(
     config: &Config,
     transport: &Transport,
-    standing: &DirectoryStatus,
+    directory_status: &DirectoryStatus,
 ) -> Round<(ClusterMap, DirectoryStatus)> {
-    let members = query_versions(config, transport, standing).await;
-    let level = cluster_version(config.knows, &members.hellos)?;
-    let Some(member) = members.hellos.values().find(|theirs| theirs.standing.founded) else {
+    let members = query_versions(config, transport, directory_status).await;
+    let cluster_version = cluster_version(config.cluster_version_max, &members.hellos)?;
+    let Some(member) = members.hellos.values().find(|theirs| theirs.directory_status.bootstrapped) else {
         return members.keep_waiting(NO_MEMBER);
     };
-    if let Some(why) = obstacle(config, standing.directory, &members) {
+    if let Some(why) = obstacle(config, directory_status.directory, &members) {
         return members.keep_waiting(why);
     }
     let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
-    let hello = Hello { applies, token, wall: clock::wall(), ..query_hello(config, standing.clone()) };
+    let hello = Hello { applies, token, wall: clock::wall(), ..query_hello(config, directory_status.clone()) };
     let responses = query_all(config, transport, &config.peers, &hello).await;
     let listing = responses.maps.iter().filter(|map| map.is_gateway(config.node.0));
     if let Some(map) = listing.max_by_key(|map| map.version) {
-        let initial_members = member.standing.initial_members.clone();
+        let initial_members = member.directory_status.initial_members.clone();
         return Ok(ControlFlow::Break((
             map.clone(),
-            DirectoryStatus { founded: true, initial_members, level, ..standing.clone() },
+            DirectoryStatus { bootstrapped: true, initial_members, cluster_version, ..directory_status.clone() },
         )));
     }
     match responses.refused() {
@@ -58,19 +59,34 @@ async fn apply(
 }
 
 /// Asks the configured peers and the join address for their status, without applying.
-pub(super) async fn query_versions(config: &Config, transport: &Transport, standing: &DirectoryStatus) -> Responses {
-    query_each(config, transport, &config.peers, config.join.address.as_ref(), &query_hello(config, standing.clone()))
-        .await
+pub(super) async fn query_versions(
+    config: &Config,
+    transport: &Transport,
+    directory_status: &DirectoryStatus,
+) -> Responses {
+    query_each(
+        config,
+        transport,
+        &config.peers,
+        config.join.address.as_ref(),
+        &query_hello(config, directory_status.clone()),
+    )
+    .await
 }
 
 /// Why this node cannot apply with its role yet. An initial member need not apply, and the others may be waiting for its vote.
 pub(super) fn obstacle(config: &Config, directory: u64, members: &Responses) -> Option<String> {
     let applies_to = |theirs: &&Hello| {
-        theirs.standing.founded && theirs.standing.initial_members.get(&config.node.0) != Some(&directory)
+        theirs.directory_status.bootstrapped
+            && theirs.directory_status.initial_members.get(&config.node.0) != Some(&directory)
     };
     // During a raise a member reports the target version, which it may not know itself.
-    let version =
-        members.hellos.values().filter(applies_to).map(|theirs| theirs.standing.level.min(theirs.knows)).min()?;
+    let version = members
+        .hellos
+        .values()
+        .filter(applies_to)
+        .map(|theirs| theirs.directory_status.cluster_version.min(theirs.cluster_version_max))
+        .min()?;
     (!version.allows(Feature::Roles)).then(|| {
         format!(
             "the role {} needs cluster version {}, and the cluster is at {version}; see `polder cluster upgrade`",

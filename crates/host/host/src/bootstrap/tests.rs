@@ -1,14 +1,14 @@
 use super::*;
 use config::{Sources, load};
 
-fn standing(directory: u64, initial_members: &[(u64, u64)]) -> DirectoryStatus {
+fn directory_status(directory: u64, initial_members: &[(u64, u64)]) -> DirectoryStatus {
     let initial_members: Directories = initial_members.iter().copied().collect();
     DirectoryStatus {
         directory,
-        founded: !initial_members.is_empty(),
-        whole: true,
+        bootstrapped: !initial_members.is_empty(),
+        intact: true,
         initial_members,
-        level: ClusterVersion::FIRST,
+        cluster_version: ClusterVersion::FIRST,
     }
 }
 
@@ -26,10 +26,13 @@ fn check(answers: &[(u64, DirectoryStatus)], expected: &str) {
 fn bootstraps_only_with_all_nodes_or_as_an_initial_member() {
     let initial_members = [(1, 11), (2, 22), (3, 33)];
     check(&[], "waits for [1, 2]");
-    check(&[(1, standing(11, &[]))], "waits for [2]");
-    check(&[(1, standing(11, &[])), (2, standing(22, &[]))], "all empty {1: 11, 2: 22, 3: 33}");
-    check(&[(1, standing(11, &initial_members))], "Found({1: 11, 2: 22, 3: 33})");
-    check(&[(1, standing(11, &initial_members)), (2, standing(22, &[]))], "Found({1: 11, 2: 22, 3: 33})");
+    check(&[(1, directory_status(11, &[]))], "waits for [2]");
+    check(&[(1, directory_status(11, &[])), (2, directory_status(22, &[]))], "all empty {1: 11, 2: 22, 3: 33}");
+    check(&[(1, directory_status(11, &initial_members))], "Found({1: 11, 2: 22, 3: 33})");
+    check(
+        &[(1, directory_status(11, &initial_members)), (2, directory_status(22, &[]))],
+        "Found({1: 11, 2: 22, 3: 33})",
+    );
 }
 
 #[test]
@@ -50,7 +53,7 @@ async fn other(config: &mut Config, id: u64, after: Duration, doubt: Option<&'st
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let peer = listener.local_addr().unwrap().to_string();
     config.peers.insert(id, NodeRecord { peer, ..NodeRecord::at("h", [1, 2, 3, 4, 5]) });
-    let refused = doubt.map(Refused::for_now);
+    let refused = doubt.map(Refused::retryable);
     let hello = Hello { refused, ..Hello::new(config.cluster.clone(), NodeId(id), id) };
     tokio::spawn(async move {
         loop {
@@ -87,17 +90,24 @@ async fn one_objection_rejects_a_copied_directory_despite_a_majority() {
 fn joins_a_cluster_that_was_bootstrapped_with_another_directory() {
     let initial_members = [(1, 11), (2, 22), (3, 32)];
     let join = "Join({1: 11, 2: 22, 3: 32})";
-    check(&[(1, standing(11, &initial_members))], join);
-    check(&[(2, standing(22, &[])), (1, standing(11, &initial_members))], join);
-    check(&[(1, standing(11, &[(1, 11), (2, 22), (3, 33)])), (2, standing(22, &initial_members))], join);
-    check(&[(1, standing(11, &[(1, 11)]))], "Join({1: 11})");
+    check(&[(1, directory_status(11, &initial_members))], join);
+    check(&[(2, directory_status(22, &[])), (1, directory_status(11, &initial_members))], join);
+    check(
+        &[(1, directory_status(11, &[(1, 11), (2, 22), (3, 33)])), (2, directory_status(22, &initial_members))],
+        join,
+    );
+    check(&[(1, directory_status(11, &[(1, 11)]))], "Join({1: 11})");
 }
 
 #[test]
 fn a_new_directory_gets_the_version_that_the_whole_cluster_supports() {
-    let hello = |node: u64, knows: u32, founded: Option<u32>| {
-        let mut hello = Hello { knows: ClusterVersion(knows), ..Hello::new("c".into(), NodeId(node), 1) };
-        (hello.standing.founded, hello.standing.level) = (founded.is_some(), ClusterVersion(founded.unwrap_or(1)));
+    let hello = |node: u64, cluster_version_max: u32, founded: Option<u32>| {
+        let mut hello = Hello {
+            cluster_version_max: ClusterVersion(cluster_version_max),
+            ..Hello::new("c".into(), NodeId(node), 1)
+        };
+        (hello.directory_status.bootstrapped, hello.directory_status.cluster_version) =
+            (founded.is_some(), ClusterVersion(founded.unwrap_or(1)));
         (node, hello)
     };
     let level = |hellos: &[(u64, Hello)]| match cluster_version(ClusterVersion(3), &hellos.iter().cloned().collect()) {

@@ -122,7 +122,7 @@ pub async fn classify(node: &Node, order: &AdminCommand, why: String) -> Error {
         Some(refusal) => (&refusal).into(),
         None => {
             // A leader of an earlier release may word the same refusal differently.
-            let is_mixed = node.shared.table().map.cluster_version < node.config.knows;
+            let is_mixed = node.shared.table().map.cluster_version < node.config.cluster_version_max;
             let local = local_refusal(node, order).filter(|_| is_mixed);
             Error::new(local.map_or(ErrorCode::Conflict, |refusal| Error::from(&refusal).code), why)
         }

@@ -1,6 +1,6 @@
 //! The file of inherited settings. `config` reads it.
 
-use super::{DataDir, write_whole};
+use super::{DataDir, write_atomically};
 use crate::error::StartError;
 use config::{INHERITED_FILE, render_inherited};
 
@@ -14,7 +14,7 @@ impl DataDir {
             return Ok(());
         }
         let path = self.path.join(INHERITED_FILE);
-        write_whole(&path, render_inherited(inherited).as_bytes())
+        write_atomically(&path, render_inherited(inherited).as_bytes())
             .map_err(|error| StartError::Directory { path, error })
     }
 }

@@ -259,13 +259,13 @@ impl DataDir {
 
     /// The number of this process among all that the directory has had. It counts once it is begun.
     #[must_use]
-    pub fn life(&self) -> u64 {
+    pub fn incarnation_number(&self) -> u64 {
         self.identity.lives + 1
     }
 
     /// This process takes part in the cluster from here on: no copy that was made before may do so after it. 0 where that cannot be
     /// written down: a node with a full disk starts all the same, and is not told from its copies.
-    pub fn begin_life(&mut self) -> u64 {
+    pub fn begin_incarnation(&mut self) -> u64 {
         self.identity.lives += 1;
         match self.write_identity() {
             Ok(()) => self.identity.lives,
@@ -282,7 +282,7 @@ impl DataDir {
     /// When the identity cannot be written.
     pub fn decided(&mut self, decision: Decision, joined: &Joined, level: ClusterVersion) -> Result<(), StartError> {
         if let Some(map) = &joined.map {
-            let written = write_whole(&self.path.join(JOINED), &map.to_json());
+            let written = write_atomically(&self.path.join(JOINED), &map.to_json());
             written.map_err(|error| StartError::Directory { path: self.path.clone(), error })?;
         }
         (self.identity.joined, self.identity.format) = (joined.version, level.0.into());
@@ -444,7 +444,7 @@ fn check(path: &Path, file: &Path, bytes: &[u8], config: &Config) -> Result<Iden
     }
     let damaged = |why: String| StartError::Identity { path: file.to_path_buf(), why };
     let Format { format } = serde_json::from_slice(bytes).map_err(|e| damaged(e.to_string()))?;
-    let known = u64::from(config.knows.0);
+    let known = u64::from(config.cluster_version_max.0);
     if format > known {
         return Err(StartError::NewerFormat { path: path.to_path_buf(), found: format, known });
     }
@@ -471,7 +471,7 @@ fn write(path: &Path, identity: &Identity) -> io::Result<()> {
         Err(error) => return Err(error),
     };
     fields.extend(serde_json::from_value::<Fields>(serde_json::to_value(identity)?)?);
-    write_whole(&file, &serde_json::to_vec_pretty(&fields)?)
+    write_atomically(&file, &serde_json::to_vec_pretty(&fields)?)
 }
 
 /// Notes that whatever starts on a directory has to know a level. What else its identity says stays.
@@ -485,14 +485,14 @@ pub fn note_level(data_dir: &Path, level: ClusterVersion) -> io::Result<()> {
         return Ok(());
     }
     identity.insert("format".to_owned(), level.0.into());
-    write_whole(&file, &serde_json::to_vec_pretty(&identity)?)
+    write_atomically(&file, &serde_json::to_vec_pretty(&identity)?)
 }
 
 /// Writes a file that only its owner can read, durably, so that it is there whole or not at all.
 ///
 /// # Errors
 /// Of the file system.
-pub fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let unfinished = path.with_extension(UNFINISHED);
     let mut file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
     file.write_all(bytes)?;
@@ -527,7 +527,7 @@ pub fn load_map(store: &Store, config: &Config, data: &DataDir) -> Result<Arc<Cl
 pub fn save_map_copy(data_dir: &Path, map: &ClusterMap) -> io::Result<()> {
     let save = |name: &str, bytes: &[u8]| {
         let file = data_dir.join(name);
-        if std::fs::read(&file).is_ok_and(|known| known == bytes) { Ok(()) } else { write_whole(&file, bytes) }
+        if std::fs::read(&file).is_ok_and(|known| known == bytes) { Ok(()) } else { write_atomically(&file, bytes) }
     };
     // A start must not wait for a gateway, nor count it as a source of data.
     let nodes: BTreeMap<_, _> = map.nodes.iter().filter(|(_, record)| !record.role.is_gateway()).collect();

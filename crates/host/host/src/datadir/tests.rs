@@ -37,7 +37,7 @@ fn a_level_is_noted_for_good() {
         note_level(dir.path(), ClusterVersion(noted)).unwrap();
         let mut known = open(dir.path(), 5);
         assert_eq!(known.level(), ClusterVersion(level));
-        assert_ne!(known.begin_life(), 0, "that writes the identity");
+        assert_ne!(known.begin_incarnation(), 0, "that writes the identity");
     }
     assert!(std::fs::read_to_string(&file).unwrap().contains("\"later\": 7"));
     note_level(dir.path(), ClusterVersion(ClusterVersion::LATEST.0 + 1)).unwrap();

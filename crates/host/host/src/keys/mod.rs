@@ -15,7 +15,7 @@ pub use start::Unlocked;
 pub use trial::Trial;
 
 use crate::clock;
-use crate::datadir::{KEY_RING, write_whole};
+use crate::datadir::{KEY_RING, write_atomically};
 use config::EncryptionSettings;
 use encryption::{DataKey, KeyError, KeyId, KeyRing, Keys, MasterKey, Salt, StoredRing};
 use parking_lot::{Mutex, RwLock};
@@ -200,7 +200,7 @@ impl NodeKeys {
         if self.is_closed.load(SeqCst) {
             return Err(io::Error::other("the node is stopping"));
         }
-        write_whole(&self.file, &ring.stored().encode())
+        write_atomically(&self.file, &ring.stored().encode())
     }
 }
 

@@ -70,13 +70,13 @@ pub enum LinkError {
     Removed,
     /// The node's release does not support the cluster version.
     #[error(
-        "{node} runs a release that supports cluster versions up to {knows}, and the cluster is at version {level}: upgrade that node"
+        "{node} runs a release that supports cluster versions up to {cluster_version_max}, and the cluster is at version {level}: upgrade that node"
     )]
     Outdated {
         /// The node.
         node: stdx::NodeId,
         /// The highest cluster version that it supports.
-        knows: ClusterVersion,
+        cluster_version_max: ClusterVersion,
         /// The cluster version.
         level: ClusterVersion,
     },
@@ -116,7 +116,7 @@ pub async fn handshake(
     stream.flush().await?;
     let theirs = read_hello(stream, buffer).await?;
     let version = ours.agree(&theirs)?;
-    if ours.standing.is_foreign_to(&theirs.standing) {
+    if ours.directory_status.is_foreign_to(&theirs.directory_status) {
         return Err(LinkError::OtherCluster);
     }
     if expected.is_some_and(|node| node != theirs.node) {

@@ -81,12 +81,12 @@ impl Lane {
             | PeerMessage::SnapshotGone { .. }
             | PeerMessage::SnapshotDone { .. } => Lane::Entries,
             PeerMessage::Forward { .. }
-            | PeerMessage::Strange { .. }
+            | PeerMessage::UnknownRequest { .. }
             | PeerMessage::ForwardReply { .. }
             | PeerMessage::SessionClosed { .. }
             | PeerMessage::Pause(_)
-            | PeerMessage::Listen
-            | PeerMessage::Deaf
+            | PeerMessage::TrackingOn
+            | PeerMessage::TrackingOff
             | PeerMessage::Unblock { .. } => Lane::Requests,
             PeerMessage::Publish(_) => Lane::PubSub,
             PeerMessage::Changed(_) | PeerMessage::Clients(ClientMessage::Invalidate { .. }) => Lane::Invalidations,

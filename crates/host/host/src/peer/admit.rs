@@ -25,7 +25,7 @@ impl Verdict {
 
     /// Who is not believed at this moment may be later: the process before it has died, and its death is not noticed yet.
     pub fn doubted(member: bool, why: impl ToString) -> Verdict {
-        Verdict { member, refused: Some(Refused::for_now(why)) }
+        Verdict { member, refused: Some(Refused::retryable(why)) }
     }
 }
 
@@ -40,8 +40,8 @@ pub async fn judge(node: &Node, theirs: &Hello, last: Option<(Incarnation, bool)
     }
     let joined = known.as_ref().map_or(0, |known| known.joined);
     let runs = last.is_some_and(|(_, stands)| stands) && node.alive(theirs.node);
-    let last = last.map(|(life, _)| life);
-    match believe(theirs.node.0, joined, last.as_ref(), runs, &theirs.life()) {
+    let last = last.map(|(incarnation_number, _)| incarnation_number);
+    match believe(theirs.node.0, joined, last.as_ref(), runs, &theirs.incarnation_number()) {
         Ok(()) => Verdict { member: known.is_some(), refused: None },
         Err(doubt) => Verdict::doubted(known.is_some(), doubt),
     }
@@ -94,7 +94,7 @@ async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<No
     }
     // A gateway joins anew at every start, and its clock has no part in the cluster time.
     let ignores_own_clock = record.role == Role::Gateway && map.cluster_version.allows(Feature::Resilience);
-    let (directory, token) = (theirs.standing.directory, theirs.token.clone());
+    let (directory, token) = (theirs.directory_status.directory, theirs.token.clone());
     let applicant = Applicant { node: theirs.node.0, record, directory, token };
     let order = match applicant.order(known.as_ref(), node.alive(theirs.node)) {
         Ok(Some(order)) => order,

@@ -54,7 +54,7 @@ async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, 
         // Earlier events concern earlier links.
         let mut events = outbox.health.events();
         match open(&node, peer, &address, &hello).await {
-            Ok(Connection { stream, version, boot, knows }) => {
+            Ok(Connection { stream, version, boot, cluster_version_max }) => {
                 (log, refused_since) = (RetryLog::default(), None);
                 backoff.reset();
                 outbox.health.set_failure(None);
@@ -64,7 +64,7 @@ async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, 
                 let end = tokio::select! {
                     biased;
                     end = events.stale(boot) => end,
-                    end = carry(stream, version, knows, &mut link, &outbox) => end,
+                    end = carry(stream, version, cluster_version_max, &mut link, &outbox) => end,
                 };
                 outbox.set_up(false);
                 tracing::info!(%peer, why = %end, "link down");
@@ -113,7 +113,7 @@ fn address(node: &Node, peer: NodeId, attempt: usize) -> Option<String> {
 struct Connection {
     stream: Stream,
     /// The highest cluster version that the peer supports.
-    knows: ClusterVersion,
+    cluster_version_max: ClusterVersion,
     /// The protocol version agreed on.
     version: u8,
     /// The incarnation of the peer.
@@ -134,7 +134,7 @@ async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result
     let greet = |socket: TcpStream| async move {
         platform::set_tcp_user_timeout(&socket, WRITE_TIMEOUT)?;
         let mut stream = node.transport.dial(socket, address, HELLO_TIMEOUT).await?;
-        let ours = Hello { standing: node.standing(), wall: clock::wall(), ..hello.clone() };
+        let ours = Hello { directory_status: node.directory_status(), wall: clock::wall(), ..hello.clone() };
         let (theirs, version) = handshake(&mut stream, &mut BytesMut::new(), &ours, Some(peer)).await?;
         Ok((stream, theirs, version))
     };
@@ -150,16 +150,22 @@ async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result
         node.not_a_member(theirs.map_version);
         return Err(LinkError::NotReady.into());
     }
-    Ok(Connection { stream, version, boot: theirs.boot, knows: theirs.knows })
+    Ok(Connection { stream, version, boot: theirs.boot, cluster_version_max: theirs.cluster_version_max })
 }
 
 /// Writes batches until the connection breaks. The peer says nothing on it after its introduction, so reading only
 /// notices the end. What is found out about the link stays in `link`, for the next connection.
-async fn carry(stream: Stream, version: u8, knows: ClusterVersion, link: &mut Link, outbox: &Outbox) -> LinkError {
+async fn carry(
+    stream: Stream,
+    version: u8,
+    cluster_version_max: ClusterVersion,
+    link: &mut Link,
+    outbox: &Outbox,
+) -> LinkError {
     let reader = SharedStream::new(stream);
     let mut wire = Wire::new(reader.clone(), version, *link);
-    wire.takes_large_frames = knows.allows(Feature::LargeValues);
-    wire.takes_fragments = knows.allows(Feature::Fragments);
+    wire.takes_large_frames = cluster_version_max.allows(Feature::LargeValues);
+    wire.takes_fragments = cluster_version_max.allows(Feature::Fragments);
     wire.sent_bytes = outbox.sent_bytes.clone();
     let mut messages = Vec::new();
     let mut ignored = [0; 64];

@@ -37,15 +37,15 @@ struct Latest(Mutex<BTreeMap<NodeId, (Incarnation, oneshot::Sender<()>)>>);
 
 impl Latest {
     /// A peer made a connection: what is returned completes when it makes another one. Also says whether an earlier one still stood.
-    fn replace(&self, peer: NodeId, life: Incarnation) -> (oneshot::Receiver<()>, bool) {
+    fn replace(&self, peer: NodeId, incarnation_number: Incarnation) -> (oneshot::Receiver<()>, bool) {
         let (replaced, is_replaced) = oneshot::channel();
-        let earlier = self.0.lock().insert(peer, (life, replaced));
+        let earlier = self.0.lock().insert(peer, (incarnation_number, replaced));
         (is_replaced, earlier.is_some_and(|(_, earlier)| !earlier.is_closed()))
     }
 
     /// The process that made the last connection of a peer, and whether that still stands.
     fn of(&self, peer: NodeId) -> Option<(Incarnation, bool)> {
-        self.0.lock().get(&peer).map(|(life, replaced)| (*life, !replaced.is_closed()))
+        self.0.lock().get(&peer).map(|(incarnation_number, replaced)| (*incarnation_number, !replaced.is_closed()))
     }
 }
 
@@ -77,7 +77,7 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
         theirs => theirs?,
     };
     let is_of_us = hello.agree(&theirs).is_ok();
-    let is_foreign = node.standing().is_foreign_to(&theirs.standing);
+    let is_foreign = node.directory_status().is_foreign_to(&theirs.directory_status);
     let Verdict { member, refused } = match node.check_peer_version(&theirs) {
         _ if !is_of_us => Verdict::default(),
         _ if is_foreign => Verdict::doubted(false, LinkError::OtherCluster),
@@ -89,9 +89,9 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
     // A node of another cluster must not take this one's map for a later one of its own, which has forgotten it.
     let map_version = if is_foreign { 0 } else { map.version };
     // Read behind the map: whoever is given that hears of its level here.
-    let standing = node.standing();
+    let directory_status = node.directory_status();
     let (wall, why) = (clock::wall(), refused.as_ref().map(|refused| refused.why.clone()));
-    Hello { standing, member, map_version, wall, refused, ..hello.clone() }.encode_into(&mut out)?;
+    Hello { directory_status, member, map_version, wall, refused, ..hello.clone() }.encode_into(&mut out)?;
     if member && why.is_none() && theirs.applies.is_some() {
         encode_into(&mut out, &PeerMessage::Map { json: map.to_json() })?;
     }
@@ -115,7 +115,7 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
     warn_on_clock_skew(&theirs);
     let boot = theirs.boot;
     let is_new_incarnation = latest.of(theirs.node).is_none_or(|(last, _)| last.boot != boot);
-    let (is_replaced, earlier_stood) = latest.replace(theirs.node, theirs.life());
+    let (is_replaced, earlier_stood) = latest.replace(theirs.node, theirs.incarnation_number());
     if earlier_stood {
         node.return_path_down(theirs.node, None);
     }

@@ -63,7 +63,7 @@ impl Router {
             }
             PeerMessage::Hibernate { shards } => self.hibernate(shards),
             PeerMessage::Forward { id, request } => self.forward(id, request),
-            PeerMessage::Strange { id } => {
+            PeerMessage::UnknownRequest { id } => {
                 let outcome = ForwardedReply::Done(Reply::error(STRANGE), 0);
                 self.wakes.send(self.from, PeerMessage::ForwardReply { id, outcome });
             }
@@ -89,8 +89,8 @@ impl Router {
             notice @ PeerMessage::Backup(_) => self.node.take_notice(self.from, &notice),
             PeerMessage::Clients(message) => self.node.client_message(self.from, message),
             PeerMessage::Pause(pause) => self.node.adopt_pause(pause),
-            PeerMessage::Listen => self.node.set_tracking_peer(self.from, true),
-            PeerMessage::Deaf => self.node.set_tracking_peer(self.from, false),
+            PeerMessage::TrackingOn => self.node.set_tracking_peer(self.from, true),
+            PeerMessage::TrackingOff => self.node.set_tracking_peer(self.from, false),
             PeerMessage::Changed(changes) => self.node.peer_keys_changed(self.from, &changes),
             PeerMessage::Liveness { .. }
             | PeerMessage::MapWanted

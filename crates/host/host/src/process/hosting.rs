@@ -52,7 +52,7 @@ impl Node {
         let is_removed = table.map.nodes.contains_key(&self.id.0) && !map.lists(self.id.0, self.config.advertise.role);
         // The cluster version may have risen because this node was removed. Report the removal rather than an outdated
         // release.
-        if is_removed && map.cluster_version > self.config.knows {
+        if is_removed && map.cluster_version > self.config.cluster_version_max {
             self.end(End::Removed);
             return;
         }

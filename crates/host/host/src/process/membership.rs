@@ -111,18 +111,18 @@ impl Node {
         for output in out {
             match output {
                 LivenessOutput::Send(to, message) => wakes.send(to, message),
-                LivenessOutput::Silent(id) => {
+                LivenessOutput::Unreachable(id) => {
                     self.log_suspected(id);
                     self.membership.peer_unreachable.notify_one();
                     suspects = true;
                     leaders = true;
-                    self.broadcast_to_consensus(|| ConsensusInput::Silent(id));
+                    self.broadcast_to_consensus(|| ConsensusInput::Unreachable(id));
                     self.peer_lost(id);
                     // Requests sent there will not be answered in time, if ever. Their waiters are notified at once,
                     // and later requests wait for the election instead of for a paused node.
                     self.dispatch(wakes, |dispatcher, out| dispatcher.link_down(id, clock::now(), out));
                 }
-                LivenessOutput::Heard(id) => {
+                LivenessOutput::Reachable(id) => {
                     self.log_heard(id);
                     suspects = true;
                     self.broadcast_to_consensus(|| ConsensusInput::LinkUp(id));
@@ -192,7 +192,7 @@ impl Node {
         self.gateway.share_state(Some(id));
         // This must precede any request of a tracking client.
         if self.gateway.tracker.counts().clients > 0 {
-            self.peers.send(id, PeerMessage::Listen);
+            self.peers.send(id, PeerMessage::TrackingOn);
         }
         self.liveness(&mut wakes, |liveness, _| liveness.link_up(id));
         self.resume_forwarding(id, &mut wakes);

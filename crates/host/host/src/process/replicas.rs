@@ -29,28 +29,28 @@ pub struct Replicas {
     /// New replicas that wait for a snapshot.
     pub(super) arriving: Mutex<BTreeSet<ShardId>>,
     /// The constant part of the data-directory status.
-    standing: DirectoryStatus,
+    directory_status: DirectoryStatus,
     engine_damage: Mutex<Option<String>>,
     /// When damage was last found.
     damaged_at: Mutex<Option<Mono>>,
 }
 
 impl Replicas {
-    pub(super) fn new(standing: DirectoryStatus) -> Replicas {
+    pub(super) fn new(directory_status: DirectoryStatus) -> Replicas {
         let (logs, wants_flush, differences, quarantined, arriving, engine_damage, damaged_at) = Default::default();
-        Replicas { logs, wants_flush, differences, quarantined, arriving, standing, engine_damage, damaged_at }
+        Replicas { logs, wants_flush, differences, quarantined, arriving, directory_status, engine_damage, damaged_at }
     }
 }
 
 impl Node {
     /// The data-directory status that this node reports in handshakes.
     #[must_use]
-    pub fn standing(&self) -> DirectoryStatus {
-        let whole = self.replicas.quarantined.lock().is_empty()
+    pub fn directory_status(&self) -> DirectoryStatus {
+        let intact = self.replicas.quarantined.lock().is_empty()
             && self.replicas.arriving.lock().is_empty()
             && self.replicas.engine_damage.lock().is_none();
-        let level = self.shared.table().map.required().max(self.replicas.standing.level);
-        DirectoryStatus { whole, level, ..self.replicas.standing.clone() }
+        let cluster_version = self.shared.table().map.required().max(self.replicas.directory_status.cluster_version);
+        DirectoryStatus { intact, cluster_version, ..self.replicas.directory_status.clone() }
     }
 
     /// Narrows damage in the engine down to the replicas that it touches. Where that fails, the whole engine is replaced.

@@ -35,7 +35,7 @@ impl Node {
             wakes.send(*id, PeerMessage::Changed(changes.clone()));
         }
         if tracking_peers.is_empty() {
-            self.gateway.tracker.if_idle(|| self.set_heard(false));
+            self.gateway.tracker.if_idle(|| self.set_tracked(false));
         }
     }
 
@@ -43,7 +43,7 @@ impl Node {
     /// the `Listen` of a client that starts later follows that message.
     pub fn peer_keys_changed(&self, from: NodeId, changes: &Changes) {
         self.gateway.tracker.changed(changes, self.gateway.push_context(clock::now()));
-        self.gateway.tracker.if_idle(|| self.peers.send(from, PeerMessage::Deaf));
+        self.gateway.tracker.if_idle(|| self.peers.send(from, PeerMessage::TrackingOff));
     }
 
     /// Records whether a peer has tracking clients.
@@ -55,11 +55,11 @@ impl Node {
         }
         tracking_peers.insert(id);
         drop(tracking_peers);
-        self.set_heard(true);
+        self.set_tracked(true);
     }
 
-    fn set_heard(&self, heard: bool) {
-        self.shared.table().shards.values().for_each(|shard| shard.set_heard(heard));
+    fn set_tracked(&self, heard: bool) {
+        self.shared.table().shards.values().for_each(|shard| shard.set_tracked(heard));
     }
 
     /// Tells all tracking clients to flush their caches, because this node may have missed changes.

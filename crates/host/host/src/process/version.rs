@@ -23,19 +23,20 @@ impl Node {
     pub fn check_peer_version(&self, theirs: &Hello) -> Result<(), LinkError> {
         // A node that applies to join must also support the target of an upgrade in progress.
         let applies = theirs.applies.is_some();
-        let level = if applies { self.standing().level } else { self.shared.table().map.cluster_version };
-        if theirs.knows >= level {
+        let level =
+            if applies { self.directory_status().cluster_version } else { self.shared.table().map.cluster_version };
+        if theirs.cluster_version_max >= level {
             Ok(())
         } else {
-            Err(LinkError::Outdated { node: theirs.node, knows: theirs.knows, level })
+            Err(LinkError::Outdated { node: theirs.node, cluster_version_max: theirs.cluster_version_max, level })
         }
     }
 
     /// Persists a cluster version before any of its features is used here. Returns whether that succeeded.
     pub fn persist_version(&self, level: ClusterVersion) -> bool {
-        let knows = self.config.knows;
-        if level > knows {
-            self.fail(StartError::Outdated { level, knows }.to_string());
+        let cluster_version_max = self.config.cluster_version_max;
+        if level > cluster_version_max {
+            self.fail(StartError::Outdated { level, cluster_version_max }.to_string());
             return false;
         }
         // A gateway has no data directory. Its release is checked each time it joins.
@@ -51,7 +52,7 @@ impl Node {
 
     /// The version that the cluster waits for this node to acknowledge, if this release supports it.
     fn unacknowledged_version(&self) -> Option<ClusterVersion> {
-        self.shared.table().map.unacknowledged_version(self.id.0, self.config.knows)
+        self.shared.table().map.unacknowledged_version(self.id.0, self.config.cluster_version_max)
     }
 
     /// Persists a version, then acknowledges it to the cluster. Blocks on the disk.

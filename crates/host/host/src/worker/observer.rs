@@ -40,12 +40,14 @@ impl RaftObserver {
                 self.shards.entry(*shard).or_default().cause = Some(Cause::Transfer { term: message.term });
             }
             ConsensusInput::LinkDown(node) => self.blame(*node, Cause::ConnectionLost),
-            ConsensusInput::Silent(node) => self.blame(*node, Cause::LeaderUnreachable),
+            ConsensusInput::Unreachable(node) => self.blame(*node, Cause::LeaderUnreachable),
             ConsensusInput::LinkUp(node) => {
                 let led = self.shards.values_mut().filter(|history| history.leader == Some(*node));
                 led.filter(|history| history.leaderless_since.is_none()).for_each(|history| history.cause = None);
             }
-            ConsensusInput::DecideAlone(shard) => self.shards.entry(*shard).or_default().cause = Some(Cause::Recovery),
+            ConsensusInput::ForceSoleVoter(shard) => {
+                self.shards.entry(*shard).or_default().cause = Some(Cause::Recovery)
+            }
             ConsensusInput::SnapshotReported { shard, to, installed: true } => {
                 tracing::info!(event = "snapshot-sent", %shard, peer = %to, "a replica has installed a snapshot from this node");
             }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
 
 /// So many threads a node has for each worker and each kind of loan. Further shards that are lent wait for one of them; nothing else does.
-pub const LOAN_THREADS_PER_WORKER: usize = 4;
+pub const OFFLOAD_THREADS_PER_WORKER: usize = 4;
 
 /// A shard, with its worker's number.
 type Lent = (usize, Offload<Waiter>);

@@ -167,7 +167,7 @@ impl Effects {
                     node.gateway.publish(&publication, clock::now());
                     node.publish_to_peers(vec![publication]);
                 }
-                StateOutput::Tell(shard, order) => node.send_to_leader(shard, order, &mut self.wakes),
+                StateOutput::SendControl(shard, order) => node.send_to_leader(shard, order, &mut self.wakes),
                 StateOutput::Compared(shard, how) => node.record_comparison(shard, how),
                 StateOutput::Send(to, message) => self.wakes.send(to, message),
                 // Should those threads have panicked, the process ends.
@@ -183,7 +183,7 @@ impl Effects {
                 }
                 StateOutput::MapChanged(map) => node.adopt_map(&map),
                 StateOutput::UsersChanged(users) => node.adopt_users(&users),
-                StateOutput::Fenced(shard, why) => node.quarantine(shard, why),
+                StateOutput::Quarantined(shard, why) => node.quarantine(shard, why),
                 StateOutput::Failed(why) => node.fail(why),
                 StateOutput::Restored(shard) => node.rebuilt(shard),
                 StateOutput::Released(shard) => node.release(shard),

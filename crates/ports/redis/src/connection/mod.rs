@@ -300,9 +300,9 @@ impl Connection {
 
     fn may_encode(&self) -> bool {
         let unwritten = self.output.unwritten();
-        let has_room =
+        let has_capacity =
             unwritten < OUTPUT_FREE_BYTES || (unwritten < OUTPUT_PAUSE_BYTES && !self.memory.budget().is_exhausted());
-        has_room && self.phase != Phase::HungUp
+        has_capacity && self.phase != Phase::HungUp
     }
 
     /// Whether a command is blocked or paused.

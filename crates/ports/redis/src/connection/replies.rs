@@ -57,7 +57,7 @@ impl Connection {
             node.users_changed();
         }
         if starts_tracking {
-            node.peers.send_to_all(&PeerMessage::Listen);
+            node.peers.send_to_all(&PeerMessage::TrackingOn);
         }
         if let Some(pause) = pause {
             node.broadcast_pause(pause);

@@ -86,7 +86,7 @@ pub struct Cluster {
     pub ports: Vec<Ports>,
     pub nodes: Vec<Option<Server>>,
     /// The highest level that nodes know which are started from here on.
-    pub knows: ClusterVersion,
+    pub cluster_version_max: ClusterVersion,
     name: String,
     extra: Vec<(String, String)>,
 }
@@ -98,18 +98,19 @@ impl Cluster {
     }
 
     /// The same with nodes that act as a version which knows levels up to this one.
-    pub fn start_knowing(knows: ClusterVersion, n: usize, extra: &[(&str, &str)]) -> Cluster {
-        let cluster = Cluster::launch(knows, n, extra);
+    pub fn start_knowing(cluster_version_max: ClusterVersion, n: usize, extra: &[(&str, &str)]) -> Cluster {
+        let cluster = Cluster::launch(cluster_version_max, n, extra);
         cluster.wait_ready();
         cluster
     }
 
     /// Starts the nodes, and does not wait until they are ready.
-    pub fn launch(knows: ClusterVersion, n: usize, extra: &[(&str, &str)]) -> Cluster {
+    pub fn launch(cluster_version_max: ClusterVersion, n: usize, extra: &[(&str, &str)]) -> Cluster {
         let extra = extra.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         let ports = Ports::free(n);
         let nodes = (0..n).map(|_| None).collect();
-        let mut cluster = Cluster { dir: Scratch::new(), ports, nodes, knows, name: "test".into(), extra };
+        let mut cluster =
+            Cluster { dir: Scratch::new(), ports, nodes, cluster_version_max, name: "test".into(), extra };
         // All at once: a cluster is founded by all of its nodes together.
         let starting: Vec<_> =
             (0..n).map(|i| cluster.config(i)).map(|config| std::thread::spawn(|| Server::start(config))).collect();
@@ -143,7 +144,10 @@ impl Cluster {
         let file = self.dir.path().join(format!("n{}.toml", i + 1));
         std::fs::write(&file, text).unwrap();
         let sources = Sources { file: Some(file), overrides: self.extra.clone(), ..Sources::default() };
-        Config { knows: self.knows, ..load(&sources).unwrap_or_else(|errors| panic!("{errors}")) }
+        Config {
+            cluster_version_max: self.cluster_version_max,
+            ..load(&sources).unwrap_or_else(|errors| panic!("{errors}"))
+        }
     }
 
     pub fn start_node(&mut self, i: usize) -> Result<(), StartError> {

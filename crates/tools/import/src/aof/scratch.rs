@@ -10,7 +10,7 @@ use crate::source::temporary_folder;
 use bytes::{Bytes, BytesMut};
 use command::{Command, Group, Reply};
 use protocol::resp::{ReplyDecoder, Version, encode};
-use state::{Awaited, Env, Layout, Leading, Overlay, ProposalBuilder, Scripts, Watches};
+use state::{Awaited, Env, Layout, LeaderContext, Overlay, ProposalBuilder, Scripts, Watches};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -155,7 +155,7 @@ impl Store {
     fn evaluate(&mut self, db: u16, now_ms: u64, command: &Command) -> Result<Reply, EngineError> {
         self.sequence += 1;
         let mut builder = ProposalBuilder::new(self.sequence);
-        let mut on = Leading {
+        let mut on = LeaderContext {
             base: &self.engine,
             overlay: &mut self.overlay,
             watches: &mut self.watches,

@@ -4,7 +4,7 @@ use super::{b, listen};
 use crate::Address;
 use bytes::Bytes;
 use command::{Command, Reply, SessionId};
-use state::{Awaited, Directory, Env, Layout, Leading, Overlay, ProposalBuilder, Scripts, Transaction, Watches};
+use state::{Awaited, Directory, Env, Layout, LeaderContext, Overlay, ProposalBuilder, Scripts, Transaction, Watches};
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -71,11 +71,11 @@ struct Shard {
 impl Shard {
     fn lead<T>(
         &mut self,
-        work: impl FnOnce(&mut ProposalBuilder, &mut Leading<'_>, Env) -> Result<T, EngineError>,
+        work: impl FnOnce(&mut ProposalBuilder, &mut LeaderContext<'_>, Env) -> Result<T, EngineError>,
     ) -> T {
         self.sequence += 1;
         let mut builder = ProposalBuilder::new(self.sequence);
-        let mut on = Leading {
+        let mut on = LeaderContext {
             base: &self.applied,
             overlay: &mut self.overlay,
             watches: &mut self.watches,

@@ -245,8 +245,8 @@ impl Kit {
 }
 
 /// The names of the master keys that the backups at a destination need.
-fn needed_keys(url: &str, patience: Retries) -> Result<Vec<String>, ::backup::Error> {
-    let store = Destination::parse(url).map_err(StoreError::Refused)?.open(patience)?;
+fn needed_keys(url: &str, retries: Retries) -> Result<Vec<String>, ::backup::Error> {
+    let store = Destination::parse(url).map_err(StoreError::Refused)?.open(retries)?;
     let archive = Archive::new(store, Vec::new());
     let (timelines, rewraps) = (archive.timelines()?, archive.rewraps()?);
     let labels = Vec::from_iter(timelines.iter().flatten().flat_map(|timeline| rewraps.needed_keys(timeline)));

@@ -50,7 +50,8 @@ impl Advisor for Rules {
             replicas: map.held(id),
             is_redundant: is_redundant(&map, &found, id),
         };
-        let supported = ordinals.keys().filter_map(|id| found.get(id)).map(|node| node.program.knows).min();
+        let supported =
+            ordinals.keys().filter_map(|id| found.get(id)).map(|node| node.program.cluster_version_max).min();
         let factors = map.namespaces.values().map(|namespace| (namespace.name.clone(), namespace.replication_factor));
         Ok(Membership {
             members: ordinals.iter().map(|(id, ordinal)| (*ordinal, member(*id))).collect(),
@@ -71,7 +72,7 @@ impl Advisor for Rules {
 
 /// Later than every release, so that the advice puts all nodes in order. Which pods are outdated is a matter of their templates.
 pub fn unreleased() -> Program {
-    Program { version: String::new(), knows: ClusterVersion(u32::MAX) }
+    Program { version: String::new(), cluster_version_max: ClusterVersion(u32::MAX) }
 }
 
 /// Whether each of a node's replicas can be rebuilt: the healthy others are a majority of its shard, or all of the others.

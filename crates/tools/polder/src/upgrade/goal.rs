@@ -31,7 +31,8 @@ impl Goal {
             return Err("the upgrade is being finished, so no node can roll back; nothing was changed".to_owned());
         }
         // A node that still runs an earlier release shows that this release supports the cluster version.
-        if map.cluster_version >= from.knows && !found.values().any(|node| node.program.is_before(&from)) {
+        if map.cluster_version >= from.cluster_version_max && !found.values().any(|node| node.program.is_before(&from))
+        {
             return Err(format!(
                 "the upgrade to {} is finished, so no node can roll back; nothing was changed\n    if the earlier release also supports cluster version {}, install it with --restart",
                 named(&from),
@@ -64,7 +65,7 @@ impl Goal {
         let mut pending = found.clone();
         pending.retain(|id, node| !excluded.contains(id) && (*self == Goal::Restart || !self.accepts(&node.program)));
         // Every release is before this one, so all pending nodes are put in order.
-        let last = Program { version: String::new(), knows: ClusterVersion(u32::MAX) };
+        let last = Program { version: String::new(), cluster_version_max: ClusterVersion(u32::MAX) };
         Advice { obstacles: advise(map, found, &last).obstacles, ..advise(map, &pending, &last) }
     }
 
@@ -86,8 +87,11 @@ mod tests {
     use super::super::tests::look;
     use super::*;
 
-    fn release(knows: u32) -> Program {
-        Program { version: format!("0.{knows}.0"), knows: ClusterVersion(knows) }
+    fn release(cluster_version_max: u32) -> Program {
+        Program {
+            version: format!("0.{cluster_version_max}.0"),
+            cluster_version_max: ClusterVersion(cluster_version_max),
+        }
     }
 
     #[test]
@@ -130,7 +134,7 @@ mod tests {
         let why = Goal::rollback(&look(2, [2, 2, 2]), release(2)).unwrap_err();
         assert!(why.starts_with("the upgrade to Polder 0.2.0 (cluster version 2) is finished"), "{why}");
         let mut patch_releases = look(2, [2, 2, 2]);
-        let patch = Program { version: "0.2.1".to_owned(), knows: ClusterVersion(2) };
+        let patch = Program { version: "0.2.1".to_owned(), cluster_version_max: ClusterVersion(2) };
         patch_releases.found.get_mut(&3).unwrap().program = patch.clone();
         assert!(Goal::rollback(&patch_releases, patch).is_ok());
     }

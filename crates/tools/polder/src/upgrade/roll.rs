@@ -154,7 +154,12 @@ impl Roll<'_> {
             show_span(began.elapsed())
         ));
         let seconds = began.elapsed().as_millis() as f64 / 1000.0;
-        self.restarted.push(Restarted { id, version: program.version, cluster_version_max: program.knows.0, seconds });
+        self.restarted.push(Restarted {
+            id,
+            version: program.version,
+            cluster_version_max: program.cluster_version_max.0,
+            seconds,
+        });
         Ok(())
     }
 

@@ -149,8 +149,8 @@ impl View for CheckedEngine {
 }
 
 impl Engine for CheckedEngine {
-    fn check_room(&self, purpose: Purpose) -> Result<(), EngineError> {
-        self.inner.check_room(purpose)
+    fn check_free_space(&self, purpose: Purpose) -> Result<(), EngineError> {
+        self.inner.check_free_space(purpose)
     }
 
     fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), EngineError> {
@@ -224,6 +224,10 @@ impl Engine for CheckedEngine {
 
     fn stats(&self) -> Option<EngineStats> {
         self.inner.stats()
+    }
+
+    fn check_invariants(&self) {
+        self.inner.check_invariants();
     }
 
     fn compact(&self) {

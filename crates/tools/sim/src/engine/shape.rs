@@ -42,7 +42,7 @@ impl TableShape {
             compression: self.compression,
             group_bytes: TableOptions::STORE_GROUP_BYTES,
             reserve_bytes: RESERVE_BYTES,
-            scarce_bytes: SCARCE_BYTES,
+            low_space_bytes: SCARCE_BYTES,
             // The atlas damages only what other nodes have, and any other damage breaks an invariant.
             is_replicated: true,
             ..TableOptions::default()

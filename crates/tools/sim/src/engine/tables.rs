@@ -152,7 +152,7 @@ impl TableDisk {
         let Some(running) = &mut self.running else { return };
         running.idle_ticks = if running.compactor.is_awake() { 0 } else { running.idle_ticks + 1 };
         if running.idle_ticks >= CALM_TICKS {
-            running.compactor.wake_calmly();
+            running.compactor.wake_idle();
         }
         if round.is_multiple_of(self.shape.round_ticks) && !self.disk.is_halted() {
             if running.compactor.step() {

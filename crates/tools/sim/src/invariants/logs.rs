@@ -31,7 +31,7 @@ pub struct Recovery {
     /// The worker whose log it shares.
     worker: usize,
     /// It serves nothing before it is rebuilt.
-    pub fenced: bool,
+    pub quarantined: bool,
     start: u64,
     entries: Vec<(u64, u32)>,
 }
@@ -42,7 +42,7 @@ impl Recovery {
         let (shard, start) = (handle.id, restored.start.0);
         let entries = log.entries(shard, start + 1, restored.last.0 + 1, READ_BYTES_MAX).unwrap_or_default();
         let entries = entries.iter().map(|e| (e.term, crc::crc32c(&e.data))).collect();
-        Recovery { shard, applied: restored.applied, worker, fenced: handle.is_quarantined(), start, entries }
+        Recovery { shard, applied: restored.applied, worker, quarantined: handle.is_quarantined(), start, entries }
     }
 }
 
@@ -104,7 +104,7 @@ impl Logs {
                 Damage { shard: Some(shard), .. } => *shard == replica.shard,
                 Damage { shard: None, .. } => is_new(damage),
             };
-            if !replica.fenced && found.damage[replica.worker].iter().any(concerns) {
+            if !replica.quarantined && found.damage[replica.worker].iter().any(concerns) {
                 return Err(format!("{node} goes on with the log of {}, which is damaged", replica.shard));
             }
             let log = ReplicaLog { start: replica.start, entries: replica.entries.iter().copied().collect() };
@@ -207,8 +207,8 @@ mod tests {
     #[test]
     fn a_replica_with_a_damaged_log_must_be_fenced() {
         let mut logs = Logs::default();
-        let mut start = |owners: &[Option<ShardId>], fenced| {
-            let replica = Recovery { shard: SHARD, applied: 1, worker: 0, fenced, start: 1, entries: Vec::new() };
+        let mut start = |owners: &[Option<ShardId>], quarantined| {
+            let replica = Recovery { shard: SHARD, applied: 1, worker: 0, quarantined, start: 1, entries: Vec::new() };
             let damage =
                 (0..).zip(owners).map(|(offset, shard)| Damage { shard: *shard, segment: 1, offset }).collect();
             logs.recovered(NodeId(1), &Recoveries { replicas: vec![replica], damage: vec![damage] })

@@ -42,7 +42,7 @@ impl<R: Clone + PartialEq> Retries<R> {
         let to = match output {
             StateOutput::Reply(to, _) | StateOutput::Read(to, _) => to,
             StateOutput::Bounce(task, _) => &task.to,
-            StateOutput::Fenced(shard, _) => {
+            StateOutput::Quarantined(shard, _) => {
                 self.0.retain(|open| open.shard != *shard);
                 return Ok(());
             }

@@ -99,7 +99,7 @@ impl<R: Clone> Wait<R> {
             return None;
         }
         let (lists, timeout) = Queue::wait(&command.args)?;
-        let since = task.patience.as_ref()?.since;
+        let since = task.blocking.as_ref()?.since;
         let (shard, session) = (task.request.shard, task.request.session);
         Some(Wait { to: task.to.clone(), shard, session, lists: lists.to_vec(), since, timeout })
     }

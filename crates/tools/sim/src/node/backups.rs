@@ -17,7 +17,7 @@ const CHUNK_BYTES: u64 = 1_500;
 /// What a node keeps for backups.
 pub struct Backups {
     agent: Agent,
-    logs: Vec<LogReader<MemDisk>>,
+    pub logs: Vec<LogReader<MemDisk>>,
     questions: BTreeMap<u64, Question>,
     next_question: u64,
 }

@@ -166,7 +166,7 @@ pub struct SimNode {
     backups: backups::Backups,
     /// Requests of peers under way here, by node and connection there.
     forwarded: BTreeMap<(NodeId, u64), u32>,
-    fenced: BTreeSet<ShardId>,
+    quarantined: BTreeSet<ShardId>,
     condition: Eligibility,
     /// Whether ballast fills the disk up to its reserve.
     is_at_reserve: bool,
@@ -225,12 +225,12 @@ impl SimNode {
                 let message = backup::Message::decode(&encoded).expect("all nodes encode alike");
                 self.with_agent(now, wall, out, |agent, cx| agent.receive(cx, from, message));
             }
-            PeerMessage::Listen
-            | PeerMessage::Deaf
+            PeerMessage::TrackingOn
+            | PeerMessage::TrackingOff
             | PeerMessage::Changed(_)
             | PeerMessage::Pause(_)
             | PeerMessage::Clients(_)
-            | PeerMessage::Strange { .. } => {}
+            | PeerMessage::UnknownRequest { .. } => {}
             PeerMessage::SnapshotOffer { shard, .. }
             | PeerMessage::SnapshotFetch { shard, .. }
             | PeerMessage::SnapshotData { shard, .. }
@@ -386,12 +386,21 @@ impl SimNode {
 
     /// Whether no replica here is damaged.
     pub fn is_whole(&self) -> bool {
-        self.fenced.is_empty()
+        self.quarantined.is_empty()
+    }
+
+    /// Panics if one of its machines has broken an invariant.
+    pub fn check_invariants(&self) {
+        self.dispatcher.check_invariants();
+        self.liveness.check_invariants();
+        self.workers.iter().for_each(Worker::check_invariants);
+        self.backups.logs.iter().for_each(storage::log::LogReader::check_invariants);
+        self.store.check_invariants();
     }
 
     /// Whether a replica here is being rebuilt.
-    pub fn is_fenced(&self, shard: ShardId) -> bool {
-        self.fenced.contains(&shard)
+    pub fn is_quarantined(&self, shard: ShardId) -> bool {
+        self.quarantined.contains(&shard)
     }
 
     /// Where everything is, as this process sees it.
@@ -405,7 +414,7 @@ impl SimNode {
         let sum = |r: &storage::Replica| r.snapshot().and_then(|s| Ok((s.applied().index, s.checksum()?)));
         replicas
             .iter()
-            .filter(|r| !self.is_fenced(r.shard()))
+            .filter(|r| !self.is_quarantined(r.shard()))
             .filter_map(|r| sum(r).ok().map(|(index, checksum)| (r.shard(), index, checksum)))
             .collect()
     }
@@ -492,13 +501,13 @@ impl SimNode {
         for effect in effects {
             match effect {
                 LivenessOutput::Send(to, message) => out.push(NodeEffect::send(to, message)),
-                LivenessOutput::Silent(node) => {
-                    self.tell_consensus(|| ConsensusInput::Silent(node), out);
+                LivenessOutput::Unreachable(node) => {
+                    self.tell_consensus(|| ConsensusInput::Unreachable(node), out);
                     self.peer_lost(node, out);
                     self.dispatch(out, |d, o| d.link_down(node, now, o));
                     self.dispatch(out, |d, o| d.leaders_changed(now, o));
                 }
-                LivenessOutput::Heard(node) => {
+                LivenessOutput::Reachable(node) => {
                     self.tell_consensus(|| ConsensusInput::LinkUp(node), out);
                     self.peer_found(node, out);
                     if self.links.contains(&node) {

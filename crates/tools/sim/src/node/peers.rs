@@ -15,7 +15,7 @@ impl SimNode {
     }
 
     /// Whether the cluster has such a node, as far as this process has heard.
-    pub fn knows(&self, node: NodeId) -> bool {
+    pub fn cluster_version_max(&self, node: NodeId) -> bool {
         self.shared.table().map.nodes.contains_key(&node.0)
     }
 

@@ -33,7 +33,7 @@ const BALANCE_INTERVAL: Duration = Duration::from_secs(5);
 const TRANSFER_IDLE: Duration = Duration::from_secs(5);
 /// Replicas are compared often, in several spans, and groups fall asleep in between.
 const CHECK: CheckConfig =
-    CheckConfig { interval: Duration::from_secs(6), patience: Duration::from_secs(1), span_bytes: 32 << 10 };
+    CheckConfig { interval: Duration::from_secs(6), timeout: Duration::from_secs(1), span_bytes: 32 << 10 };
 /// Segment files kept for the next segments.
 const RECYCLED: usize = 2;
 /// Hot values kept in memory.
@@ -158,7 +158,7 @@ impl Start {
             connections: BTreeMap::new(),
             watching: Watching::default(),
             forwarded: BTreeMap::new(),
-            fenced: rebuilt.iter().map(|(shard, _)| *shard).collect(),
+            quarantined: rebuilt.iter().map(|(shard, _)| *shard).collect(),
             condition: Eligibility::Eligible,
             is_at_reserve: false,
             proxies: shape.proxies,
@@ -223,7 +223,7 @@ impl SimNode {
         for boot in hosted {
             let (handle, shard) = (boot.handle.clone(), boot.handle.id);
             let seen = if handle.is_quarantined() {
-                self.fenced.insert(shard);
+                self.quarantined.insert(shard);
                 Seen::Forgot(shard)
             } else {
                 Seen::Members(shard, 0, boot.restored.membership.clone())
@@ -247,7 +247,7 @@ impl SimNode {
 
     /// A replica here belongs to its group no more.
     pub(super) fn release(&mut self, shard: ShardId, now: Mono, out: &mut Vec<NodeEffect>) {
-        self.fenced.remove(&shard);
+        self.quarantined.remove(&shard);
         let table = without(&self.shared.table(), shard, now);
         let map = table.map.clone();
         self.shared.replace(table);
@@ -290,11 +290,11 @@ fn state_config(shape: &Shape, level: ClusterVersion) -> StateConfig {
         check: CheckConfig { interval: if shape.check { CHECK.interval } else { Duration::ZERO }, ..CHECK },
         split: SplitConfig {
             part_bytes: shape.chunk_bytes as usize,
-            patience: shape.split_patience,
+            timeout: shape.split_patience,
             merge_bytes: shape.merge_bytes,
             measured_after: if shape.merge_cold { MEASURED_AFTER } else { SplitConfig::default().measured_after },
         },
-        level,
+        cluster_version: level,
     }
 }
 

@@ -66,6 +66,12 @@ pub struct Worker {
 }
 
 impl Worker {
+    /// Panics if one of its machines has broken an invariant.
+    pub fn check_invariants(&self) {
+        self.consensus.check_invariants();
+        self.state.check_invariants();
+    }
+
     /// A worker with empty queues.
     pub fn new(consensus: ConsensusSide<MemDisk>, state: StateSide<Waiter>, writer: LogWriter<MemDisk>) -> Worker {
         Worker {
@@ -214,7 +220,7 @@ impl SimNode {
                     }
                     self.consensus_input(worker, input, out);
                 }
-                StateOutput::Tell(shard, order) => self.tell_leader(shard, order, now, out),
+                StateOutput::SendControl(shard, order) => self.tell_leader(shard, order, now, out),
                 StateOutput::Compared(shard, how) => out.extend(how.map(|how| NodeEffect::Differ(shard, how))),
                 StateOutput::Send(to, message) => {
                     assert!(!matches!(message, PeerMessage::Raft { .. }), "the consensus side speaks Raft");
@@ -243,11 +249,11 @@ impl SimNode {
                     out.push(NodeEffect::Released(shard));
                 }
                 StateOutput::Restored(shard) => {
-                    self.fenced.remove(&shard);
+                    self.quarantined.remove(&shard);
                     out.push(NodeEffect::Rebuilt(shard));
                 }
-                StateOutput::Fenced(shard, why) => {
-                    self.fenced.insert(shard);
+                StateOutput::Quarantined(shard, why) => {
+                    self.quarantined.insert(shard);
                     out.push(NodeEffect::Fenced(shard, why));
                 }
                 StateOutput::Failed(why) => out.push(NodeEffect::Fatal(why)),

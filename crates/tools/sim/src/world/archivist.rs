@@ -196,26 +196,29 @@ impl World {
     }
 
     /// Schedules a step. The store takes up to 40 ms.
-    pub(super) fn backup_later(&mut self, id: NodeId, life: u64, step: BackupStep) {
+    pub(super) fn backup_later(&mut self, id: NodeId, incarnation: u64, step: BackupStep) {
         let Some(archivist) = &mut self.archivist else { return };
         let most_us = if matches!(step, BackupStep::Answered(..)) { 100 } else { 20_000 };
         let delay = Duration::from_micros(1 + archivist.rng.below(most_us));
-        self.after(delay, Event::Backup(id, life, step));
+        self.after(delay, Event::Backup(id, incarnation, step));
     }
 
-    pub(super) fn backup_step(&mut self, id: NodeId, life: u64, step: BackupStep) {
+    pub(super) fn backup_step(&mut self, id: NodeId, incarnation: u64, step: BackupStep) {
         match step {
             BackupStep::Answered(number, reply) => {
-                self.with(id, Some(life), |node, now, wall, out| {
+                self.with(id, Some(incarnation), |node, now, wall, out| {
                     node.cut_answered(number, reply.as_ref(), now, wall, out)
                 });
             }
-            BackupStep::Finished(ticket, result) => self.with(id, Some(life), |node, now, wall, out| {
+            BackupStep::Finished(ticket, result) => self.with(id, Some(incarnation), |node, now, wall, out| {
                 node.with_agent(now, wall, out, |agent, cx| agent.finished(cx, ticket, *result));
             }),
             BackupStep::Run(assignment) => {
-                let process =
-                    self.nodes.get(&id).filter(|slot| slot.life == life).and_then(|slot| slot.process.as_ref());
+                let process = self
+                    .nodes
+                    .get(&id)
+                    .filter(|slot| slot.incarnation == incarnation)
+                    .and_then(|slot| slot.process.as_ref());
                 let Some((process, archivist)) = process.zip(self.archivist.as_mut()) else { return };
                 let Assignment { ticket, task, .. } = *assignment;
                 let salt = Salt(u128::from(archivist.rng.next_u64()).to_le_bytes());
@@ -227,7 +230,7 @@ impl World {
                 let done = (!fails_before).then(|| process.run_backup_task(&writer, task, salt));
                 let result =
                     done.filter(|_| !fails_after).unwrap_or(Err(Failure::Transient("the store is away".into())));
-                self.backup_later(id, life, BackupStep::Finished(ticket, Box::new(result)));
+                self.backup_later(id, incarnation, BackupStep::Finished(ticket, Box::new(result)));
             }
         }
     }

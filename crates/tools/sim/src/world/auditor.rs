@@ -39,8 +39,12 @@ impl World {
     /// One step of the auditor.
     pub(super) fn audit(&mut self) {
         let Some(mut auditor) = self.auditor.take() else { return };
-        auditor.queued.retain(|(number, node, life, ticket)| {
-            let process = self.nodes.get(node).filter(|slot| slot.life == *life).and_then(|slot| slot.process.as_ref());
+        auditor.queued.retain(|(number, node, incarnation, ticket)| {
+            let process = self
+                .nodes
+                .get(node)
+                .filter(|slot| slot.incarnation == *incarnation)
+                .and_then(|slot| slot.process.as_ref());
             let is_written = process.is_some_and(|process| process.has_written(*ticket));
             auditor.claims.written.extend(is_written.then_some(*number));
             process.is_some() && !is_written
@@ -79,7 +83,7 @@ impl World {
             1 => self.with(by, None, |node, now, _, out| node.request_checkpoint(number, now, out)),
             _ => auditor
                 .queued
-                .extend(process.record(checker::event(number)).map(|ticket| (number, by, slot.life, ticket))),
+                .extend(process.record(checker::event(number)).map(|ticket| (number, by, slot.incarnation, ticket))),
         }
     }
 

@@ -37,11 +37,13 @@ impl World {
     pub(super) fn with(
         &mut self,
         id: NodeId,
-        life: Option<u64>,
+        incarnation: Option<u64>,
         f: impl FnOnce(&mut SimNode, Mono, WallMs, &mut Vec<NodeEffect>),
     ) {
-        let Some(slot) = self.nodes.get_mut(&id).filter(|s| life.is_none_or(|l| l == s.life)) else { return };
-        let (now, wall, life) = (slot.mono(self.now), slot.wall(self.now), slot.life);
+        let Some(slot) = self.nodes.get_mut(&id).filter(|s| incarnation.is_none_or(|l| l == s.incarnation)) else {
+            return;
+        };
+        let (now, wall, incarnation) = (slot.mono(self.now), slot.wall(self.now), slot.incarnation);
         let Some(process) = slot.process.as_mut() else { return };
         let mut effects = self.spare.pop().unwrap_or_default();
         match &mut self.meter {
@@ -49,59 +51,65 @@ impl World {
             None => f(process, now, wall, &mut effects),
         }
         let is_cut = slot.disks.is_engine_halted();
+        process.check_invariants();
         if let Some((before, after)) = process.take_news() {
+            after.check_invariants();
             self.adopted(id, &before, &after);
         }
         // Nothing leaves a machine that has lost power within the step.
-        self.carry_out(id, life, effects.drain(..).filter(|effect| !is_cut || matches!(effect, NodeEffect::Seen(_))));
+        self.carry_out(
+            id,
+            incarnation,
+            effects.drain(..).filter(|effect| !is_cut || matches!(effect, NodeEffect::Seen(_))),
+        );
         self.spare.push(effects);
         if is_cut {
             self.end_if_cut(id);
         }
     }
 
-    pub(super) fn carry_out(&mut self, id: NodeId, life: u64, effects: impl IntoIterator<Item = NodeEffect>) {
+    pub(super) fn carry_out(&mut self, id: NodeId, incarnation: u64, effects: impl IntoIterator<Item = NodeEffect>) {
         for effect in effects {
             // These only observe, so they are no step at which a process dies.
             if let NodeEffect::Seen(seen @ (Seen::Entries(..) | Seen::Acknowledged(..))) = effect {
                 self.see(id, seen);
                 continue;
             }
-            if self.dies_here(id, life) {
+            if self.dies_here(id, incarnation) {
                 return;
             }
-            self.effect(id, life, effect);
+            self.effect(id, incarnation, effect);
         }
     }
 
     /// A thread takes up what is in its queue.
-    pub(super) fn step_consensus(&mut self, id: NodeId, life: u64, worker: usize) {
+    pub(super) fn step_consensus(&mut self, id: NodeId, incarnation: u64, worker: usize) {
         let until = self.nodes.get(&id).map_or(Mono(0), |slot| slot.stuck.consensus);
         let step = |node: &mut SimNode, now, _, out: &mut Vec<NodeEffect>| node.step_consensus(worker, now, out);
         if until > self.now {
-            if let Some(effects) = self.take_up(id, life, step) {
+            if let Some(effects) = self.take_up(id, incarnation, step) {
                 self.counts.hit(Kind::StuckConsensus);
-                self.at(until, Event::EndConsensus(id, life, worker, effects));
+                self.at(until, Event::EndConsensus(id, incarnation, worker, effects));
             }
             return;
         }
-        self.due(id, life, worker, |due| due.consensus = false);
-        self.with(id, Some(life), step);
+        self.due(id, incarnation, worker, |due| due.consensus = false);
+        self.with(id, Some(incarnation), step);
     }
 
     /// The same of the thread that evaluates and applies.
-    pub(super) fn step_state(&mut self, id: NodeId, life: u64, worker: usize) {
+    pub(super) fn step_state(&mut self, id: NodeId, incarnation: u64, worker: usize) {
         let until = self.nodes.get(&id).map_or(Mono(0), |slot| slot.stuck.state);
         let step = |node: &mut SimNode, now, wall, out: &mut Vec<NodeEffect>| node.step_state(worker, now, wall, out);
         if until > self.now {
-            if let Some(effects) = self.take_up(id, life, step) {
+            if let Some(effects) = self.take_up(id, incarnation, step) {
                 self.counts.hit(Kind::StuckState);
-                self.at(until, Event::EndState(id, life, worker, effects));
+                self.at(until, Event::EndState(id, incarnation, worker, effects));
             }
             return;
         }
-        self.due(id, life, worker, |due| due.state = false);
-        self.with(id, Some(life), step);
+        self.due(id, incarnation, worker, |due| due.state = false);
+        self.with(id, Some(incarnation), step);
     }
 
     /// A step that is stuck has taken its inputs, and what it makes of them is not there yet. What the rules are about is
@@ -109,10 +117,10 @@ impl World {
     fn take_up(
         &mut self,
         id: NodeId,
-        life: u64,
+        incarnation: u64,
         step: impl FnOnce(&mut SimNode, Mono, WallMs, &mut Vec<NodeEffect>),
     ) -> Option<Vec<NodeEffect>> {
-        let slot = self.nodes.get_mut(&id).filter(|s| s.life == life)?;
+        let slot = self.nodes.get_mut(&id).filter(|s| s.incarnation == incarnation)?;
         let (now, wall) = (slot.mono(self.now), slot.wall(self.now));
         let mut effects = Vec::new();
         let process = slot.process.as_mut()?;
@@ -126,14 +134,14 @@ impl World {
             }
         }
         let (seen, rest) = effects.into_iter().partition(|e| matches!(e, NodeEffect::Seen(_)));
-        self.carry_out(id, life, seen);
+        self.carry_out(id, incarnation, seen);
         Some(rest)
     }
 
     /// Counts an effect of a process that is to die after some. Whether it is dead.
-    fn dies_here(&mut self, id: NodeId, life: u64) -> bool {
+    fn dies_here(&mut self, id: NodeId, incarnation: u64) -> bool {
         let Some(slot) = self.nodes.get_mut(&id) else { return true };
-        if slot.life != life || slot.process.is_none() {
+        if slot.incarnation != incarnation || slot.process.is_none() {
             return true;
         }
         let Some(doom) = &mut slot.doom else { return false };
@@ -147,7 +155,7 @@ impl World {
         true
     }
 
-    fn effect(&mut self, id: NodeId, life: u64, effect: NodeEffect) {
+    fn effect(&mut self, id: NodeId, incarnation: u64, effect: NodeEffect) {
         match effect {
             NodeEffect::Send(to, message) => self.send(id, to, message),
             NodeEffect::Replies(connection, replies) => {
@@ -163,7 +171,14 @@ impl World {
             }
             NodeEffect::StepConsensus(w) => {
                 let delay = Duration::from_micros(1 + self.steps.below(STEP_US_MAX));
-                self.schedule(id, life, w, delay, |d| &mut d.consensus, Event::StepConsensus(id, life, w));
+                self.schedule(
+                    id,
+                    incarnation,
+                    w,
+                    delay,
+                    |d| &mut d.consensus,
+                    Event::StepConsensus(id, incarnation, w),
+                );
             }
             NodeEffect::StepState(w) => {
                 if self.nodes[&id].due[w].state {
@@ -172,7 +187,7 @@ impl World {
                 let stalls = self.steps.one_in(APPLY_STALL_ONE_IN);
                 let limit = if stalls { self.plan.rates.apply_stall_max.as_micros() as u64 } else { STATE_STEP_US_MAX };
                 let delay = Duration::from_micros(1 + self.steps.below(limit)) + self.nodes[&id].slow_engine;
-                self.schedule(id, life, w, delay, |d| &mut d.state, Event::StepState(id, life, w));
+                self.schedule(id, incarnation, w, delay, |d| &mut d.state, Event::StepState(id, incarnation, w));
             }
             NodeEffect::SyncLog(w) => {
                 if self.nodes[&id].due[w].sync {
@@ -181,14 +196,16 @@ impl World {
                 let slow = self.steps.one_in(SYNC_SLOW_ONE_IN);
                 let limit = if slow { self.plan.rates.sync_max.as_micros() as u64 } else { SYNC_US_MAX };
                 let delay = Duration::from_micros(1 + self.steps.below(limit)) + self.nodes[&id].slow_disk;
-                self.schedule(id, life, w, delay, |d| &mut d.sync, Event::SyncLog(id, life, w));
+                self.schedule(id, incarnation, w, delay, |d| &mut d.sync, Event::SyncLog(id, incarnation, w));
             }
             NodeEffect::Wake(after, wake) => {
                 let delay = after + Duration::from_micros(1 + self.steps.below(WAKE_US_MAX));
-                self.after(delay, Event::Wake(id, life, wake));
+                self.after(delay, Event::Wake(id, incarnation, wake));
             }
-            NodeEffect::BackupTask(assignment) => self.backup_later(id, life, BackupStep::Run(assignment)),
-            NodeEffect::CutAnswered(number, reply) => self.backup_later(id, life, BackupStep::Answered(number, reply)),
+            NodeEffect::BackupTask(assignment) => self.backup_later(id, incarnation, BackupStep::Run(assignment)),
+            NodeEffect::CutAnswered(number, reply) => {
+                self.backup_later(id, incarnation, BackupStep::Answered(number, reply))
+            }
             NodeEffect::BackupWarning(why) => self.note(format!("{id} warns of its backup: {why}")),
             NodeEffect::Seen(seen) => self.see(id, seen),
             NodeEffect::Broken(why) => self.break_rule(format!("on {id}, {why}")),
@@ -212,7 +229,7 @@ impl World {
             // Every fault of a disk is one that checksums find: no data changes in silence.
             NodeEffect::Differ(shard, how) => self.break_rule(format!("{id} compared replicas of {shard}: {how}")),
             NodeEffect::Audited(number, answer) => self.audit_answered(number, answer),
-            NodeEffect::LayerAnswered(number, answer) => self.layer_answered(id, life, number, answer),
+            NodeEffect::LayerAnswered(number, answer) => self.layer_answered(id, incarnation, number, answer),
             NodeEffect::Ordered(number, outcome) => self.ordered(number, outcome),
             NodeEffect::FillerAnswered(number, answer) => self.fill_answered(number, &answer),
             NodeEffect::RestorerAnswered(number, answer) => self.restore_answered(number, answer),
@@ -252,7 +269,9 @@ impl World {
     }
 
     fn send(&mut self, from: NodeId, to: NodeId, message: Box<PeerMessage>) {
-        let Some(life) = self.nodes.get(&to).filter(|s| s.process.is_some()).map(|s| s.life) else { return };
+        let Some(incarnation) = self.nodes.get(&to).filter(|s| s.process.is_some()).map(|s| s.incarnation) else {
+            return;
+        };
         if from != to && !self.speaks(from, to, &message) {
             return;
         }
@@ -264,12 +283,12 @@ impl World {
         }
         for arrival in self.network.send(from, to, message, self.now).into_iter().flatten() {
             let (generation, message) = (arrival.generation, arrival.message);
-            self.at(arrival.at, Event::Deliver { from, to, life, generation, message });
+            self.at(arrival.at, Event::Deliver { from, to, incarnation, generation, message });
         }
     }
 
-    pub(super) fn due(&mut self, id: NodeId, life: u64, worker: usize, f: impl FnOnce(&mut Due)) {
-        if let Some(slot) = self.nodes.get_mut(&id).filter(|s| s.life == life) {
+    pub(super) fn due(&mut self, id: NodeId, incarnation: u64, worker: usize, f: impl FnOnce(&mut Due)) {
+        if let Some(slot) = self.nodes.get_mut(&id).filter(|s| s.incarnation == incarnation) {
             f(&mut slot.due[worker]);
         }
     }
@@ -277,27 +296,27 @@ impl World {
     fn schedule(
         &mut self,
         id: NodeId,
-        life: u64,
+        incarnation: u64,
         worker: usize,
         delay: Duration,
         due: impl FnOnce(&mut Due) -> &mut bool,
         event: Event,
     ) {
-        let Some(slot) = self.nodes.get_mut(&id).filter(|s| s.life == life) else { return };
+        let Some(slot) = self.nodes.get_mut(&id).filter(|s| s.incarnation == incarnation) else { return };
         if !std::mem::replace(due(&mut slot.due[worker]), true) {
             self.after(delay, event);
         }
     }
 
-    pub(super) fn sync_log(&mut self, id: NodeId, life: u64, worker: usize) {
-        let Some(slot) = self.nodes.get_mut(&id).filter(|s| s.life == life) else { return };
+    pub(super) fn sync_log(&mut self, id: NodeId, incarnation: u64, worker: usize) {
+        let Some(slot) = self.nodes.get_mut(&id).filter(|s| s.incarnation == incarnation) else { return };
         if self.now < slot.hung_until {
             let until = slot.hung_until;
-            self.at(until, Event::SyncLog(id, life, worker));
+            self.at(until, Event::SyncLog(id, incarnation, worker));
             return;
         }
         slot.due[worker].sync = false;
-        self.with(id, Some(life), |node, now, _, out| node.sync_log(worker, now, out));
+        self.with(id, Some(incarnation), |node, now, _, out| node.sync_log(worker, now, out));
     }
 
     /// A process stopped by itself. With a broken disk that is right: after a failed write or fsync nobody knows what
@@ -328,11 +347,11 @@ impl World {
         }
         self.keep_time_decidable(1);
         let Some(slot) = self.nodes.get_mut(&id) else { return };
-        slot.life += 1;
+        slot.incarnation += 1;
         slot.due.iter_mut().for_each(|due| *due = Due::default());
         slot.deferred.clear();
         (slot.doom, slot.down) = (None, Duration::ZERO);
-        let (life, now) = (slot.life, slot.mono(self.now));
+        let (incarnation, now) = (slot.incarnation, slot.mono(self.now));
         let origin = if slot.founded { Origin::Existing } else { Origin::Bootstrap };
         match Start::run(id, &self.plan.shape, &mut slot.disks, origin, now, &mut self.disks) {
             Ok(Start { mut process, recovered }) => {
@@ -360,9 +379,9 @@ impl World {
         }
         self.check_engine(id);
         self.note(format!("{id} starts"));
-        self.mix(id.0 << 32 | life);
-        self.after(TICK, Event::Tick(id, life, 0));
-        self.start_layer(id, life);
+        self.mix(id.0 << 32 | incarnation);
+        self.after(TICK, Event::Tick(id, incarnation, 0));
+        self.start_layer(id, incarnation);
         for peer in self.living() {
             self.relink(id, peer);
         }

@@ -50,7 +50,7 @@ pub struct Layers {
 }
 
 struct Process {
-    life: u64,
+    incarnation: u64,
     host: Host,
     executor: Executor,
     /// Writes whose answers are replaced by an unknown outcome.
@@ -96,58 +96,58 @@ impl World {
         Some(Clocks { virtual_time: self.now, mono: slot.mono(self.now), wall: slot.wall(self.now), phase })
     }
 
-    fn runs(&self, id: NodeId, life: u64) -> bool {
-        self.nodes.get(&id).is_some_and(|slot| slot.life == life && slot.process.is_some())
+    fn runs(&self, id: NodeId, incarnation: u64) -> bool {
+        self.nodes.get(&id).is_some_and(|slot| slot.incarnation == incarnation && slot.process.is_some())
     }
 
     /// Starts the layer in a new process. The tasks of the node's previous process are never polled again.
-    pub(super) fn start_layer(&mut self, id: NodeId, life: u64) {
+    pub(super) fn start_layer(&mut self, id: NodeId, incarnation: u64) {
         let (Some(clocks), Some(layers)) = (self.layer_clocks(id), &mut self.layers) else { return };
         let (host, mut executor) = (Host::new(id, clocks, layers.rng.fork()), Executor::default());
         layers.scenario.start(&host, &mut executor);
-        layers.processes.insert(id, Process { life, host, executor, lost_answers: BTreeSet::new() });
-        self.poll_layer(id, life, |_, _| {});
+        layers.processes.insert(id, Process { incarnation, host, executor, lost_answers: BTreeSet::new() });
+        self.poll_layer(id, incarnation, |_, _| {});
     }
 
-    pub(super) fn layer_step(&mut self, id: NodeId, life: u64, step: LayerStep) {
+    pub(super) fn layer_step(&mut self, id: NodeId, incarnation: u64, step: LayerStep) {
         match step {
             LayerStep::Send(number, work, level) => {
                 let freshness = if level == Consistency::Eventual { Freshness::Any } else { Freshness::Latest };
-                self.with(id, Some(life), |node, now, wall, out| {
+                self.with(id, Some(incarnation), |node, now, wall, out| {
                     node.coordinate(Waiter::Layer(number), work, freshness, now, wall, out);
                 });
             }
             LayerStep::Control(number, shard, control) => {
-                self.with(id, Some(life), |node, now, _, out| {
+                self.with(id, Some(incarnation), |node, now, _, out| {
                     node.submit_order(shard, *control, Waiter::Layer(number), now, out);
                 });
             }
-            LayerStep::Purge(number, request) if self.runs(id, life) => {
+            LayerStep::Purge(number, request) if self.runs(id, incarnation) => {
                 let reports = self.gather_purge(id, &request);
-                self.layer_answered(id, life, number, Ok(reports));
+                self.layer_answered(id, incarnation, number, Ok(reports));
             }
             LayerStep::Purge(..) => {}
             LayerStep::Complete(number, answer) => {
                 self.mix(number << 8 | id.0);
                 self.mix_replies(answer.as_ref().map_or(&[], std::slice::from_ref));
-                self.poll_layer(id, life, |_, process| process.host.complete(number, answer));
+                self.poll_layer(id, incarnation, |_, process| process.host.complete(number, answer));
             }
         }
     }
 
     /// The gateway has answered a request.
-    pub(super) fn layer_answered(&mut self, id: NodeId, life: u64, number: u64, answer: Answer) {
+    pub(super) fn layer_answered(&mut self, id: NodeId, incarnation: u64, number: u64, answer: Answer) {
         let Some(layers) = &mut self.layers else { return };
         let is_lost = layers.processes.get_mut(&id).is_some_and(|process| process.lost_answers.remove(&number));
         let answer = if is_lost { Err(Fault::OutcomeUnknown) } else { answer };
         let delay = layers.delay();
         self.count_operation(!matches!(answer, Err(Fault::OutcomeUnknown)));
-        self.after(delay, Event::Layer(id, life, Box::new(LayerStep::Complete(number, answer))));
+        self.after(delay, Event::Layer(id, incarnation, Box::new(LayerStep::Complete(number, answer))));
     }
 
     /// Changes a running process, polls its tasks, and carries out what they ask for.
-    fn poll_layer(&mut self, id: NodeId, life: u64, change: impl FnOnce(&dyn Scenario, &mut Process)) {
-        let clocks = self.layer_clocks(id).filter(|_| self.runs(id, life));
+    fn poll_layer(&mut self, id: NodeId, incarnation: u64, change: impl FnOnce(&dyn Scenario, &mut Process)) {
+        let clocks = self.layer_clocks(id).filter(|_| self.runs(id, incarnation));
         let surroundings = self.surroundings(id);
         let (Some(clocks), Some(layers)) = (clocks, &mut self.layers) else { return };
         let (Some(process), Some(surroundings)) = (layers.processes.get_mut(&id), surroundings) else { return };
@@ -156,11 +156,11 @@ impl World {
         change(&*layers.scenario, process);
         process.executor.run();
         for effect in process.host.take_effects() {
-            self.layer_effect(id, life, effect);
+            self.layer_effect(id, incarnation, effect);
         }
     }
 
-    fn layer_effect(&mut self, id: NodeId, life: u64, effect: Effect) {
+    fn layer_effect(&mut self, id: NodeId, incarnation: u64, effect: Effect) {
         let Some(layers) = &mut self.layers else { return };
         let (name, mut steps) = (layers.layer.name(), Vec::new());
         match effect {
@@ -179,7 +179,7 @@ impl World {
             Effect::Violation(why) => self.break_rule(format!("{name}: {why}")),
         }
         for (delay, step) in steps {
-            self.after(delay, Event::Layer(id, life, Box::new(step)));
+            self.after(delay, Event::Layer(id, incarnation, Box::new(step)));
         }
     }
 
@@ -190,7 +190,7 @@ impl World {
     /// Starts the layer's final checks on the first running node.
     pub(super) fn conclude_layer(&mut self) {
         let Some(&id) = self.living().first() else { return };
-        self.poll_layer(id, self.nodes[&id].life, |scenario, process| {
+        self.poll_layer(id, self.nodes[&id].incarnation, |scenario, process| {
             scenario.conclude(&process.host, &mut process.executor);
         });
     }
@@ -199,7 +199,7 @@ impl World {
     pub(super) fn layer_clients(&self) -> usize {
         let processes = self.layers.iter().flat_map(|layers| &layers.processes);
         processes
-            .filter(|(id, process)| self.runs(**id, process.life))
+            .filter(|(id, process)| self.runs(**id, process.incarnation))
             .map(|(_, process)| process.executor.clients())
             .sum()
     }

@@ -114,7 +114,7 @@ impl World {
     /// A node connects to one that it has heard of, as soon as it can. Whoever starts later connects by itself.
     pub(super) fn meet(&mut self, id: NodeId, peer: NodeId) {
         let process = |id| self.nodes.get(&id).and_then(|slot| slot.process.as_ref());
-        if process(peer).is_none() || !process(id).is_some_and(|process| process.knows(peer)) {
+        if process(peer).is_none() || !process(id).is_some_and(|process| process.cluster_version_max(peer)) {
             return;
         }
         if self.know_each_other(id, peer) && self.network.passes(id, peer) {
@@ -126,16 +126,17 @@ impl World {
 
     /// Whether two processes each take the other for a node of the cluster.
     pub(super) fn know_each_other(&self, a: NodeId, b: NodeId) -> bool {
-        let knows = |a, b| self.nodes.get(&a).and_then(|s| s.process.as_ref()).is_some_and(|p| p.knows(b));
-        knows(a, b) && knows(b, a)
+        let cluster_version_max =
+            |a, b| self.nodes.get(&a).and_then(|s| s.process.as_ref()).is_some_and(|p| p.cluster_version_max(b));
+        cluster_version_max(a, b) && cluster_version_max(b, a)
     }
 
     /// Whether a message leaves and is taken. Who is forgotten is told so, and is heard until its link ends.
     pub(super) fn speaks(&self, from: NodeId, to: NodeId, message: &PeerMessage) -> bool {
         let process = |id| self.nodes.get(&id).and_then(|slot| slot.process.as_ref());
         let (Some(sender), Some(receiver)) = (process(from), process(to)) else { return false };
-        let leaves = sender.knows(to) || matches!(message, PeerMessage::Map { .. });
-        leaves && (receiver.knows(from) || receiver.is_linked(from))
+        let leaves = sender.cluster_version_max(to) || matches!(message, PeerMessage::Map { .. });
+        leaves && (receiver.cluster_version_max(from) || receiver.is_linked(from))
     }
 
     /// What a process sees to now and then: it connects again to whoever it has no link with, hears why others do not speak with it any more,

@@ -41,7 +41,7 @@ impl World {
         world.agenda.cancel(|event| matches!(event, Event::Tick(..) | Event::Checkpoint));
         for id in ids {
             let offset = TICK_SPREAD.mul_f64(world.steps.unit());
-            world.after(offset, Event::Tick(id, world.nodes[&id].life, 0));
+            world.after(offset, Event::Tick(id, world.nodes[&id].incarnation, 0));
         }
         Ok(world)
     }

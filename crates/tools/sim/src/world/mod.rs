@@ -52,7 +52,7 @@ use stdx::{Mono, NodeId, Rng, ShardId};
 #[derive(Debug)]
 enum Event {
     /// A message arrives at a life of a process, on a connection between nodes.
-    Deliver { from: NodeId, to: NodeId, life: u64, generation: u64, message: Box<PeerMessage> },
+    Deliver { from: NodeId, to: NodeId, incarnation: u64, generation: u64, message: Box<PeerMessage> },
     /// A consensus side has something to do.
     StepConsensus(NodeId, u64, usize),
     /// A state side has something to do.
@@ -323,27 +323,31 @@ impl World {
             return;
         }
         match event {
-            Event::Deliver { from, to, life, generation, message } => {
+            Event::Deliver { from, to, incarnation, generation, message } => {
                 if self.network.stands(from, to, generation) {
                     self.mix(from.0 << 8 | to.0);
-                    self.with(to, Some(life), |node, now, wall, out| node.receive(from, *message, now, wall, out));
+                    self.with(to, Some(incarnation), |node, now, wall, out| {
+                        node.receive(from, *message, now, wall, out)
+                    });
                 }
             }
-            Event::StepConsensus(id, life, worker) => self.step_consensus(id, life, worker),
-            Event::StepState(id, life, worker) => self.step_state(id, life, worker),
-            Event::EndConsensus(id, life, worker, effects) => {
-                self.due(id, life, worker, |due| due.consensus = false);
-                self.carry_out(id, life, effects);
-                self.with(id, Some(life), |_, _, _, out| out.push(NodeEffect::StepConsensus(worker)));
+            Event::StepConsensus(id, incarnation, worker) => self.step_consensus(id, incarnation, worker),
+            Event::StepState(id, incarnation, worker) => self.step_state(id, incarnation, worker),
+            Event::EndConsensus(id, incarnation, worker, effects) => {
+                self.due(id, incarnation, worker, |due| due.consensus = false);
+                self.carry_out(id, incarnation, effects);
+                self.with(id, Some(incarnation), |_, _, _, out| out.push(NodeEffect::StepConsensus(worker)));
             }
-            Event::EndState(id, life, worker, effects) => {
-                self.due(id, life, worker, |due| due.state = false);
-                self.carry_out(id, life, effects);
-                self.with(id, Some(life), |_, _, _, out| out.push(NodeEffect::StepState(worker)));
+            Event::EndState(id, incarnation, worker, effects) => {
+                self.due(id, incarnation, worker, |due| due.state = false);
+                self.carry_out(id, incarnation, effects);
+                self.with(id, Some(incarnation), |_, _, _, out| out.push(NodeEffect::StepState(worker)));
             }
-            Event::SyncLog(id, life, worker) => self.sync_log(id, life, worker),
-            Event::Tick(id, life, round) => self.tick(id, life, round),
-            Event::Wake(id, life, wake) => self.with(id, Some(life), |node, now, _, out| node.wake(*wake, now, out)),
+            Event::SyncLog(id, incarnation, worker) => self.sync_log(id, incarnation, worker),
+            Event::Tick(id, incarnation, round) => self.tick(id, incarnation, round),
+            Event::Wake(id, incarnation, wake) => {
+                self.with(id, Some(incarnation), |node, now, _, out| node.wake(*wake, now, out))
+            }
             Event::Commands { node, connection, port, commands } => {
                 self.mix(connection << 16 | node.0);
                 self.with(node, None, |n, now, wall, out| {
@@ -371,8 +375,8 @@ impl World {
             Event::Fill(number) => self.fill(number),
             Event::Restore => self.restore(),
             Event::Archive => self.archive(),
-            Event::Backup(id, life, step) => self.backup_step(id, life, step),
-            Event::Layer(id, life, step) => self.layer_step(id, life, *step),
+            Event::Backup(id, incarnation, step) => self.backup_step(id, incarnation, step),
+            Event::Layer(id, incarnation, step) => self.layer_step(id, incarnation, *step),
             Event::Fault(number) => self.fault(number),
             Event::Silence(number) => self.silence(number),
             Event::End(number) => self.end_fault(number),
@@ -384,8 +388,10 @@ impl World {
         }
     }
 
-    fn tick(&mut self, id: NodeId, life: u64, round: u64) {
-        let Some(process) = self.nodes.get(&id).filter(|s| s.life == life).and_then(|s| s.process.as_ref()) else {
+    fn tick(&mut self, id: NodeId, incarnation: u64, round: u64) {
+        let Some(process) =
+            self.nodes.get(&id).filter(|s| s.incarnation == incarnation).and_then(|s| s.process.as_ref())
+        else {
             return;
         };
         // The bounds are sized for the shards of a seed, and a measurement may have thousands.
@@ -394,15 +400,17 @@ impl World {
         {
             self.break_rule(why);
         }
-        self.after(TICK, Event::Tick(id, life, round + 1));
+        self.after(TICK, Event::Tick(id, incarnation, round + 1));
         let machine = self.nodes[&id].machine_clock(self.now);
-        self.with(id, Some(life), |node, now, _, out| node.tick(round, now, machine, out));
+        self.with(id, Some(incarnation), |node, now, _, out| node.tick(round, now, machine, out));
         self.compact(id, round);
         if self.filler.is_some() {
-            self.with(id, Some(life), |node, _, _, out| node.weigh_ballast(round, out));
+            self.with(id, Some(incarnation), |node, _, _, out| node.weigh_ballast(round, out));
         }
         if self.archivist.is_some() {
-            self.with(id, Some(life), |node, now, wall, out| node.with_agent(now, wall, out, backup::Agent::tick));
+            self.with(id, Some(incarnation), |node, now, wall, out| {
+                node.with_agent(now, wall, out, backup::Agent::tick)
+            });
         }
         if round.is_multiple_of(ATTEND_TICKS) {
             self.attend(id);

@@ -349,7 +349,7 @@ impl World {
     }
 
     /// A node as the operator of an upgrade finds it.
-    fn found(&self, knows: ClusterVersion, process: &SimNode) -> Found {
+    fn found(&self, cluster_version_max: ClusterVersion, process: &SimNode) -> Found {
         let table = process.table();
         let leads = table.shards.values().filter(|shard| shard.leader().is_some_and(|id| process.is(id)));
         let lags = |shard: &ShardId| {
@@ -357,7 +357,7 @@ impl World {
             handle.local.is_some() && handle.applied() + BEHIND_ENTRIES < self.invariants.committed(*shard)
         };
         Found {
-            program: program(knows),
+            program: program(cluster_version_max),
             ready: process.is_whole(),
             leads: leads.map(|shard| shard.id.0).collect(),
             behind: table.shards.keys().filter(|shard| lags(shard)).map(|shard| shard.0).collect(),
@@ -382,6 +382,6 @@ fn application(by: &SimNode, joining: &Joining, record: NodeRecord, place: usize
 }
 
 /// The program of which this is the highest level that it knows.
-fn program(knows: ClusterVersion) -> Program {
-    Program { version: format!("0.{knows}.0"), knows }
+fn program(cluster_version_max: ClusterVersion) -> Program {
+    Program { version: format!("0.{cluster_version_max}.0"), cluster_version_max }
 }

@@ -55,7 +55,7 @@ pub struct Slot {
     /// The process.
     pub process: Option<SimNode>,
     /// Counts lives, so that events of an earlier one are void.
-    pub life: u64,
+    pub incarnation: u64,
     /// Whether it is paused.
     pub paused: bool,
     /// What it should have done meanwhile.
@@ -102,7 +102,7 @@ impl Slot {
             founded: false,
             program,
             process: None,
-            life: 0,
+            incarnation: 0,
             paused: false,
             deferred: Vec::new(),
             due: vec![Due::default(); shape.workers],

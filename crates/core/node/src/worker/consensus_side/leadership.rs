@@ -43,7 +43,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         if eligibility == Eligibility::Eligible {
             self.hand_back_to(node, now);
         }
-        self.find_room(now);
+        self.shed_leadership(now);
     }
 
     /// A node is eligible again: wakes the groups that prefer it and are led here, so that idle ones transfer leadership too.
@@ -58,7 +58,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     }
 
     /// Transfers leadership from a full disk to nodes with free space, and from an impaired node to eligible nodes.
-    pub(super) fn find_room(&mut self, now: Mono) {
+    pub(super) fn shed_leadership(&mut self, now: Mono) {
         if !self.disk_full && !self.impaired {
             return;
         }
@@ -85,7 +85,7 @@ impl<D: Disk + Clone> Slot<D> {
         if now.since(self.transferred_at) < raft.election_timeout {
             return;
         }
-        if let Some(to) = self.group.fit_transferee() {
+        if let Some(to) = self.group.eligible_transferee() {
             self.transferred_at = now;
             self.group.transfer_leader(to, now);
         }
@@ -93,7 +93,7 @@ impl<D: Disk + Clone> Slot<D> {
 
     /// Whether an eligible node is caught up, so that a transfer would not make clients wait.
     fn has_successor(&self) -> bool {
-        self.group.fit_transferee().is_some_and(|to| self.group.is_caught_up(to))
+        self.group.eligible_transferee().is_some_and(|to| self.group.is_caught_up(to))
     }
 
     /// As leader, offers leadership to the preferred node once it is caught up. A failed transfer costs the term's

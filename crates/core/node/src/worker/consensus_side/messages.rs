@@ -32,7 +32,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             }
             slot.group.set_eager(slot.handle.is_tailed(now));
             // Any other error means a stale or foreign message, whose loss Raft tolerates.
-            if let Err(error @ (StepError::LogLost { .. } | StepError::Fenced(_))) = slot.group.step(message, now) {
+            if let Err(error @ (StepError::LogLost { .. } | StepError::LogFault(_))) = slot.group.step(message, now) {
                 damage = Some(error.to_string());
             }
         });

@@ -91,7 +91,7 @@ impl<D: Disk + Clone> Slot<D> {
             Some(Fault::NotLeader { leader: self.group.leader() })
         } else if free_space.here && free_space.majority {
             None
-        } else if free_space.majority && self.group.fit_transferee().is_some() {
+        } else if free_space.majority && self.group.eligible_transferee().is_some() {
             // Leadership is moving to a node with free space.
             Some(Fault::NotLeader { leader: None })
         } else {

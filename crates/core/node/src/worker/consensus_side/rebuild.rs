@@ -52,7 +52,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     pub(super) fn stop_group(&mut self, shard: ShardId, now: Mono, out: &mut Vec<ConsensusOutput>) -> Option<Slot<D>> {
         let mut old = self.slots.remove(&shard)?;
         old.handle.set_lease(Mono(0));
-        old.handle.forget_leader(self.node, now);
+        old.handle.clear_leader(self.node, now);
         for token in std::mem::take(&mut old.barriers).into_values() {
             out.push(ConsensusOutput::State(StateEvent::BarrierFailed { shard, token }));
         }
@@ -89,7 +89,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
 /// The first log records of a replica that starts from `restored`.
 fn first_records(shard: ShardId, restored: &Restored) -> Vec<Record> {
     if restored.membership.voters.is_empty() {
-        return forget_records(shard).to_vec();
+        return discard_log_records(shard).to_vec();
     }
     let ((index, term), HardState { term: reached, vote, commit }) = (restored.start, restored.hard_state);
     let state = storage::log::HardState { term: reached, vote: vote.0, commit };
@@ -98,6 +98,6 @@ fn first_records(shard: ShardId, restored: &Restored) -> Vec<Record> {
 
 /// The records that discard a replica's log. A hard state without a log start marks the replica as being rebuilt, in
 /// case the process ends first.
-pub fn forget_records(shard: ShardId) -> [Record; 2] {
+pub fn discard_log_records(shard: ShardId) -> [Record; 2] {
     [Record::Remove { shard }, Record::HardState { shard, state: storage::log::HardState::default() }]
 }

@@ -46,7 +46,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         self.budget_catch_up();
         self.review_rationing(out);
         self.remove_released(now, out);
-        self.find_room(now);
+        self.shed_leadership(now);
         out.extend(asleep.into_iter().map(|(to, shards)| ConsensusOutput::Send(to, PeerMessage::Hibernate { shards })));
     }
 

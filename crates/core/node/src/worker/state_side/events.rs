@@ -56,7 +56,7 @@ impl<R: Clone> StateSide<R> {
                 self.transfers.cancel(id);
                 shard.stop_serving(now, out);
                 shard.trusts_log = false;
-                out.push(StateOutput::Fenced(id, why));
+                out.push(StateOutput::Quarantined(id, why));
             }
             StateEvent::SnapshotAccepted(_, meta) => shard.accepted(meta.index, out),
             StateEvent::MembershipChanged(_, index, membership) => shard.membership(index, membership.encode()),

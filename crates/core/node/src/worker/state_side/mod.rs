@@ -73,7 +73,7 @@ pub struct StateConfig {
     /// How shards are split.
     pub split: SplitConfig,
     /// The cluster version, until `StateInput::ClusterVersion` changes it.
-    pub level: ClusterVersion,
+    pub cluster_version: ClusterVersion,
     /// The memory for replies.
     pub memory: Arc<MemoryBudget>,
 }
@@ -183,7 +183,7 @@ impl<R: Clone> StateSide<R> {
             }
             StateInput::PeerFound(node) => self.presence.found(node),
             StateInput::Eligibility(node, eligibility) => self.presence.eligibility(node, eligibility),
-            StateInput::ClusterVersion(version) => self.config.level = version,
+            StateInput::ClusterVersion(version) => self.config.cluster_version = version,
             StateInput::Host(handle) => {
                 if let Some(replica) = handle.local.as_ref().map(|local| local.replica.clone()) {
                     let mut shard = new_shard(self.node, &self.config, handle, replica);
@@ -280,11 +280,11 @@ impl<R: Clone> StateSide<R> {
             }
             self.touched.extend(shard.deferred.checksum.map(|_| shard.handle.id));
         }
-        if is_busy || self.draining || now < self.span_at || !self.config.level.allows(Feature::Comparing) {
+        if is_busy || self.draining || now < self.span_at || !self.config.cluster_version.allows(Feature::Comparing) {
             return;
         }
         if self.shards.values_mut().any(|shard| shard.begin_span(&config, now, wall, &mut self.rng, out)) {
-            self.span_at = now + config.patience / SPANS_PER_TIMEOUT;
+            self.span_at = now + config.timeout / SPANS_PER_TIMEOUT;
         }
     }
 }

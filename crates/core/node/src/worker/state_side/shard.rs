@@ -17,13 +17,13 @@ mod cut;
 mod erasing;
 mod evaluate;
 mod exactly_once;
+mod leadership;
 mod long_read;
 mod misses;
 mod notifications;
 mod propose;
 mod queue;
 mod rationing;
-mod reign;
 mod repair;
 mod restore;
 mod retry;
@@ -31,7 +31,7 @@ mod rewind;
 mod split;
 mod subjects;
 mod sweep;
-mod turn;
+mod time_slice;
 mod waits;
 
 pub use check::CheckConfig;
@@ -66,7 +66,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, WallMs};
 use storage::{Applied, EngineError, Replica};
-use turn::Deferred;
+use time_slice::Deferred;
 
 /// The number of a shard's entries in flight at which the builder stays open, so that a busy shard makes larger entries
 /// instead of more.

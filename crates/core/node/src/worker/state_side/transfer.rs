@@ -80,6 +80,8 @@ pub struct Transfers {
     next_id: u64,
     outgoing: BTreeMap<SnapshotId, Outgoing>,
     incoming: BTreeMap<ShardId, Incoming>,
+    /// Incoming transfers that were begun.
+    attempts: u64,
     /// When the bytes received so far are paid for at the permitted rate.
     paid_until: Mono,
 }
@@ -93,6 +95,7 @@ impl Transfers {
             next_id: first_id,
             outgoing: BTreeMap::new(),
             incoming: BTreeMap::new(),
+            attempts: 0,
             paid_until: Mono(0),
         }
     }
@@ -193,7 +196,9 @@ impl Transfers {
             Some(current) if (current.id, current.from) == (id, from) => current.asked_at = None,
             _ => {
                 let install = replica.begin_install(applied)?;
-                self.incoming.insert(shard, Incoming::new(id, from, install, directory.clone(), message, now));
+                self.attempts += 1;
+                self.incoming
+                    .insert(shard, Incoming::new(id, from, self.attempts, install, directory.clone(), message, now));
             }
         }
         self.ask(shard, now, out);
@@ -244,7 +249,10 @@ impl Transfers {
         let Copied { shard, peer, id, outcome } = copied;
         let result = match outcome {
             Outcome::Read { after, result } => return self.read(id, after, result, out).map(|()| false),
-            Outcome::Written(result) => result.map(Some),
+            Outcome::Written(attempt, _) if self.incoming.get(&shard).is_none_or(|t| t.attempt != attempt) => {
+                return Ok(false);
+            }
+            Outcome::Written(_, result) => result.map(Some),
             Outcome::Installed(result) => result.map(|()| None),
         };
         let Some(transfer) = self.incoming.get_mut(&shard).filter(|t| (t.id, t.from) == (id, peer)) else {

@@ -104,7 +104,7 @@ pub fn founded_whole<R: Clone>(
         placement: Rules::default(),
         check,
         split: SplitConfig { part_bytes: 10_000, ..SplitConfig::default() },
-        level: ClusterVersion::LATEST,
+        cluster_version: ClusterVersion::LATEST,
         memory: Arc::default(),
     };
     let side = StateSide::new(node, config, std::mem::take(&mut boot.workers[0].states), Rng::new(1));

@@ -53,7 +53,7 @@ fn is_granted(space: &Keyspace<'_>, permissions: &[Permission], work: &Coordinat
 
 /// Whether a client may send this request to the system keyspace: it may only read the cluster map.
 #[must_use]
-pub fn is_for_onlookers(work: &Coordinate) -> bool {
+pub fn is_cluster_map_read(work: &Coordinate) -> bool {
     let (key, range_end) = (MAP_PREFIX.into(), Bytes::copy_from_slice(&successor(MAP_PREFIX.as_bytes())));
     let permissions = vec![Permission { perm_type: Type::Read as i32, key, range_end }];
     let reader = Rights { leases: None, name: None, roles: Vec::new(), permissions: permissions.into() };

@@ -17,7 +17,7 @@
 mod asker;
 mod change;
 
-pub use asker::is_for_onlookers;
+pub use asker::is_cluster_map_read;
 pub(super) use asker::permit;
 pub(super) use change::change;
 

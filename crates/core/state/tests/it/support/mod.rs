@@ -12,9 +12,9 @@ pub mod text;
 use access::User;
 use bytes::Bytes;
 use command::{Command, Coordinate, Reply, SessionId};
-use state::coordination::{Limits, Tended, Watched};
+use state::coordination::{Limits, Maintained, Watched};
 use state::{
-    Awaited, Directory, Env, Evaluated, Layout, Leading, Notice, Overlay, ProposalBuilder, ScriptLimits, Scripts,
+    Awaited, Directory, Env, Evaluated, Layout, LeaderContext, Notice, Overlay, ProposalBuilder, ScriptLimits, Scripts,
     Transaction, WatchOutcome, Watches, evaluate_read,
 };
 use std::cell::Cell;
@@ -55,7 +55,7 @@ fn visit_all<'a>(pairs: impl Iterator<Item = (&'a Bytes, &'a Bytes)>, visit: Vis
 }
 
 /// Starts the work again and again, each time with a miss at a later record, until it ends.
-fn with_misses<T>(on: &mut Leading<'_>, mut work: impl FnMut(&mut Leading<'_>) -> T) -> T {
+fn with_misses<T>(on: &mut LeaderContext<'_>, mut work: impl FnMut(&mut LeaderContext<'_>) -> T) -> T {
     let (rng, mut warm) = (on.rng.clone(), 0);
     loop {
         COLD_FROM.set(LOOKED_AT.get() + warm);
@@ -174,7 +174,7 @@ impl Shard {
         }
     }
 
-    pub fn lead<T>(&mut self, work: impl FnOnce(&mut ProposalBuilder, &mut Leading<'_>, Env) -> T) -> T {
+    pub fn lead<T>(&mut self, work: impl FnOnce(&mut ProposalBuilder, &mut LeaderContext<'_>, Env) -> T) -> T {
         if self.open.is_none() {
             self.sequence += 1;
             self.open = Some((ProposalBuilder::new(self.sequence), 0));
@@ -182,7 +182,7 @@ impl Shard {
         let Some((builder, units)) = self.open.as_mut() else { unreachable!() };
         *units += 1;
         let full = *units >= self.pace.group;
-        let mut on = Leading {
+        let mut on = LeaderContext {
             base: &self.base,
             overlay: &mut self.overlay,
             watches: &mut self.watches,
@@ -206,7 +206,7 @@ impl Shard {
             return;
         }
         let size = builder.size();
-        let mut on = Leading {
+        let mut on = LeaderContext {
             base: &self.base,
             overlay: &mut self.overlay,
             watches: &mut self.watches,
@@ -342,7 +342,7 @@ impl Shard {
         self.lead(|b, on, env| b.coordinate(on, env, &limits, work)).unwrap().reply
     }
 
-    pub fn tend(&mut self, ms: u64) -> Tended {
+    pub fn tend(&mut self, ms: u64) -> Maintained {
         let watched = Watched { elapsed: Duration::from_millis(ms), leads: true, written: 0 };
         let limits = self.limits;
         self.lead(|b, on, env| b.tend(on, env, &limits, watched)).unwrap()

@@ -66,7 +66,7 @@ pub(super) struct Compaction {
     /// Bytes of one table.
     pub(super) table_bytes: u64,
     /// Free bytes below which free space counts as low.
-    pub(super) scarce_bytes: u64,
+    pub(super) low_space_bytes: u64,
     /// Free bytes below which nothing is compacted: the attempt alone would fill the disk.
     pub(super) least_bytes: u64,
     /// The free bytes with which a compaction failed, and when.
@@ -82,14 +82,14 @@ impl Compaction {
         // Best effort: the compaction reports any lasting error.
         let _ = self.tree.damage.contained(|| self.tree.release_old_versions());
         let free = self.tree.file_system()?.free;
-        if free >= self.scarce_bytes {
+        if free >= self.low_space_bytes {
             self.failed = None;
             if self.tree.compaction_bytes()? >= self.table_bytes.saturating_mul(COMPACT_AT_TABLES) {
                 let table_bytes = self.table_bytes * u64::from(BUSY_TABLES / LARGE_TABLES);
                 return self.tree.compact(leveled(LARGE_TABLES, table_bytes, LEVEL_RATIO));
             }
             let is_copying = self.tree.copied_at.lock().is_some_and(|at| at.elapsed() < COPY_PAUSE);
-            if is_copying && self.tree.first_level()?.can_wait(free - self.scarce_bytes) {
+            if is_copying && self.tree.first_level()?.can_wait(free - self.low_space_bytes) {
                 return Ok(Round::Idle);
             }
             return self.tree.compact(match pace {

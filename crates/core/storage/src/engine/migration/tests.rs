@@ -10,7 +10,13 @@ const MARKER: &[u8] = b"ada@example.org";
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn options() -> TableOptions {
-    TableOptions { table_bytes: 32 << 10, reserve_bytes: 0, scarce_bytes: 0, compression: false, ..Default::default() }
+    TableOptions {
+        table_bytes: 32 << 10,
+        reserve_bytes: 0,
+        low_space_bytes: 0,
+        compression: false,
+        ..Default::default()
+    }
 }
 
 fn fjall(path: &Path) -> Arc<dyn Engine> {

@@ -133,7 +133,7 @@ impl Compaction {
     }
 
     fn is_scarce(&self, free_bytes: u64) -> bool {
-        free_bytes < self.tree.options.scarce_bytes.saturating_add(self.tree.compaction_reserve_bytes())
+        free_bytes < self.tree.options.low_space_bytes.saturating_add(self.tree.compaction_reserve_bytes())
     }
 
     /// Whether snapshots hold more than a step's worth of replaced tables. Compaction then only uses space up.

@@ -82,9 +82,9 @@ pub struct TableOptions {
     /// Free bytes below which an ingestion of applied state answers `Full`; see [`Purpose`] for the others.
     pub reserve_bytes: u64,
     /// Free bytes below which tables are compacted for the space that this frees. It refuses nothing.
-    pub scarce_bytes: u64,
+    pub low_space_bytes: u64,
     /// After this long without an ingestion, tables are compacted to speed up reads.
-    pub calm_after: Duration,
+    pub idle_after: Duration,
     /// Whether other nodes have all of its data. With protected records, a table that cannot be opened or read then counts as
     /// damaged, and the engine goes on without it.
     pub is_replicated: bool,
@@ -102,8 +102,8 @@ impl Default for TableOptions {
             compression: true,
             group_bytes: 0,
             reserve_bytes: 64 << 20,
-            scarce_bytes: 256 << 20,
-            calm_after: Duration::from_secs(10),
+            low_space_bytes: 256 << 20,
+            idle_after: Duration::from_secs(10),
             is_replicated: false,
         }
     }
@@ -148,7 +148,7 @@ impl TableEngine {
     ) -> Result<TableEngine, EngineError> {
         let tree = open_tree(Box::new(disk), path, options, keys)?;
         let mut compaction = Compaction::new(tree.clone());
-        let compactor = Compactor::start(tree.options.calm_after, move |pace| compaction.round(pace))?;
+        let compactor = Compactor::start(tree.options.idle_after, move |pace| compaction.round(pace))?;
         Ok(TableEngine::new(tree, Arc::new(compactor)))
     }
 
@@ -197,8 +197,8 @@ fn open_tree(
 }
 
 impl Engine for TableEngine {
-    fn check_room(&self, purpose: Purpose) -> Result<(), EngineError> {
-        self.tree.check_room(purpose)
+    fn check_free_space(&self, purpose: Purpose) -> Result<(), EngineError> {
+        self.tree.check_free_space(purpose)
     }
 
     fn compaction_reserve_bytes(&self) -> u64 {

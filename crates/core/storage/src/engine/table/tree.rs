@@ -113,8 +113,8 @@ impl Tree {
         }
     }
 
-    /// See [`crate::Engine::check_room`].
-    pub(super) fn check_room(&self, purpose: Purpose) -> Result<(), EngineError> {
+    /// See [`crate::Engine::check_free_space`].
+    pub(super) fn check_free_space(&self, purpose: Purpose) -> Result<(), EngineError> {
         let (free, reserve) = (self.files.free_bytes()?, purpose.reserve(self.options.reserve_bytes));
         if free < reserve {
             return Err(EngineError::Full(format!("{free} bytes free, {reserve} are kept in reserve")));
@@ -129,7 +129,7 @@ impl Tree {
         changes: &mut dyn Iterator<Item = Change<'_>>,
     ) -> Result<(), EngineError> {
         let _one_at_a_time = self.ingesting.lock();
-        self.check_room(purpose)?;
+        self.check_free_space(purpose)?;
         let result = self.write_run(purpose, changes).and_then(|(tables, records)| {
             if tables.is_empty() && records.is_empty() && self.is_manifest_settled() {
                 return Ok(());

@@ -80,7 +80,7 @@ fn a_scan_that_waits_in_pieces_visits_every_pair_once() {
         apply(&replica, 3, (0..KEYS).step_by(11).map(|n| put(&format!("{}+", key(n)), "between")).collect());
         let scan =
             |view: &dyn View| if is_reverse { scanned_reverse(view, b"", b"z") } else { scanned(view, b"", b"z") };
-        let (found, has_waited) = counting_waits(|| scan(&replica.piecemeal()));
+        let (found, has_waited) = counting_waits(|| scan(&replica.long_read_view()));
         assert!(has_waited && found == scan(&replica.read()));
     }
 }

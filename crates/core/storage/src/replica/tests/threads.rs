@@ -69,7 +69,7 @@ fn a_flush_does_not_wait_for_the_end_of_a_long_scan() {
     let store = open(&(Arc::new(MemEngine::new()) as Arc<dyn Engine>));
     let replica = store.create_replica(ShardId(1), at(0)).unwrap();
     apply(&replica, 1, (0..KEYS).map(|k| put(&format!("key{k:04}"), "v")).collect());
-    let (mut all, view) = (scanned(&replica.read(), b"key", b"kez"), replica.piecemeal());
+    let (mut all, view) = (scanned(&replica.read(), b"key", b"kez"), replica.long_read_view());
     let (mut seen, mut flushed_meanwhile) = (Vec::new(), false);
     std::thread::scope(|scope| {
         let mut flush = None;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use command::{Command, Coordinate, Reply};
 use privacy::{Action, Answer, Binary, Request, Rules, Target};
 use state::subjects::{Published, SessionKeys};
-use state::{Awaited, Env, Layout, Leading, Overlay, ProposalBuilder, ScriptLimits, Scripts, Watches};
+use state::{Awaited, Env, Layout, LeaderContext, Overlay, ProposalBuilder, ScriptLimits, Scripts, Watches};
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use stdx::Rng;
@@ -84,7 +84,7 @@ impl Shard {
     /// Evaluates and applies one entry.
     fn lead<T>(
         &mut self,
-        work: impl FnOnce(&mut ProposalBuilder, &mut Leading<'_>, Env) -> Result<T, EngineError>,
+        work: impl FnOnce(&mut ProposalBuilder, &mut LeaderContext<'_>, Env) -> Result<T, EngineError>,
     ) -> T {
         let layout = if self.layout == cluster::Layout::Sharded { Layout::Sharded } else { Layout::Colocated };
         let (now_ms, proven_ms) = (1_000, u64::MAX);
@@ -100,7 +100,7 @@ impl Shard {
             storage_limit: None,
         };
         let (mut state, mut builder) = (self.state().clone(), ProposalBuilder::new(1));
-        let mut on = Leading {
+        let mut on = LeaderContext {
             base: &state,
             overlay: &mut Overlay::new(),
             watches: &mut Watches::new(),

@@ -11,7 +11,7 @@ use host::Node;
 use std::sync::Arc;
 
 pub async fn findings(node: Arc<Node>) -> Vec<Finding> {
-    let mut findings = topology::of_map(&node.shared.table().map, node.config.knows);
+    let mut findings = topology::of_map(&node.shared.table().map, node.config.cluster_version_max);
     let (damaged, differences) = join(damaged_shards(&node), settings::differences(node.clone())).await;
     findings.extend(damaged.into_iter().map(|shard| {
         let severity = if shard.is_repairing { Warning } else { Critical };

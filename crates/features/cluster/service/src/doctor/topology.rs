@@ -8,8 +8,8 @@ use host::admin::listed;
 use host::redundancy;
 use std::collections::BTreeSet;
 
-/// `knows` is the highest cluster version that this node supports.
-pub fn of_map(map: &ClusterMap, knows: ClusterVersion) -> Vec<Finding> {
+/// `cluster_version_max` is the highest cluster version that this node supports.
+pub fn of_map(map: &ClusterMap, cluster_version_max: ClusterVersion) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut add = |severity, check, message: String, remedy: &str| {
         findings.push(Finding::of_cluster(severity, check, message, remedy));
@@ -71,9 +71,11 @@ pub fn of_map(map: &ClusterMap, knows: ClusterVersion) -> Vec<Finding> {
         let message = "placement is paused, so lost replicas are not replaced".to_owned();
         add(Warning, "placement-paused", message, "`polder cluster resume`");
     }
-    if map.cluster_version < knows {
-        let message =
-            format!("an upgrade is not finished: the cluster is at version {} of {knows}", map.cluster_version);
+    if map.cluster_version < cluster_version_max {
+        let message = format!(
+            "an upgrade is not finished: the cluster is at version {} of {cluster_version_max}",
+            map.cluster_version
+        );
         add(
             Warning,
             "unfinished-upgrade",

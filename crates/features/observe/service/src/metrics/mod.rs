@@ -151,5 +151,9 @@ fn cluster(node: &Node, metrics: &mut Registry) {
     metrics.gauge("polder_data_damaged", help, usize::from(node.has_recent_damage()));
     metrics.gauge("polder_shards_differing", "Shards that failed a consistency check.", node.differences().len());
     metrics.gauge("polder_level", "The cluster version, as known to this node.", table.map.cluster_version.0);
-    metrics.gauge("polder_level_known", "The highest cluster version that this node supports.", node.config.knows.0);
+    metrics.gauge(
+        "polder_level_known",
+        "The highest cluster version that this node supports.",
+        node.config.cluster_version_max.0,
+    );
 }

@@ -67,7 +67,7 @@ impl Shell for NodeShell<'_> {
         }
         let failed = |error| format!("delete an engine that was set aside: {error}");
         for path in damaged_engines(&node.config.data_dir).map_err(failed)? {
-            if !node.standing().whole {
+            if !node.directory_status().intact {
                 return Err("rebuild its replicas, so that the engine that was set aside can be deleted".to_owned());
             }
             std::fs::remove_dir_all(&path).map_err(failed)?;

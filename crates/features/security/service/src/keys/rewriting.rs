@@ -24,7 +24,7 @@ fn finish_rewrite(node: &Node) -> io::Result<()> {
     }
     // An engine that was set aside cannot be rewritten. It is kept until its replicas have been rebuilt.
     for path in damaged_engines(&node.config.data_dir)? {
-        if !node.standing().whole {
+        if !node.directory_status().intact {
             return Ok(());
         }
         std::fs::remove_dir_all(&path)?;

@@ -127,7 +127,9 @@ impl<R: Clone> Shard<R> {
                 {
                     self.overlay.retire(p.sequence);
                     self.proven(p.sequence, out);
-                    out.extend(self.split.applied(p.sequence).map(|(to, message)| StateOutput::Tell(to, message)));
+                    out.extend(
+                        self.split.applied(p.sequence).map(|(to, message)| StateOutput::SendControl(to, message)),
+                    );
                 }
             }
             let changes = self.announce((index, term), payload.as_ref(), begins, out);
@@ -144,7 +146,7 @@ impl<R: Clone> Shard<R> {
     fn read_deleted_ranges(&self, batches: &[Batch]) -> Step {
         batches.iter().flat_map(|batch| &batch.ops).try_for_each(|op| match op {
             Op::DeleteRange(start, end) => {
-                self.replica.piecemeal().scan(start, end, &mut |_, _| ControlFlow::Continue(()))
+                self.replica.long_read_view().scan(start, end, &mut |_, _| ControlFlow::Continue(()))
             }
             Op::Put(..) | Op::Delete(_) => Ok(()),
         })

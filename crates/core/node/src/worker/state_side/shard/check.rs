@@ -26,7 +26,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, WallMs};
-use storage::{Batch, Checksum, EngineError, Op, Summed, View};
+use storage::{Batch, Checksum, EngineError, Op, SpanChecksum, View};
 
 /// How replicas are compared.
 #[derive(Clone, Copy, Debug)]
@@ -34,18 +34,14 @@ pub struct CheckConfig {
     /// How often each shard is checked; zero means only on request.
     pub interval: Duration,
     /// How long a replica that has its checksum waits for the others. Also the pause between two spans of a shard.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// Keys and values of one span, in bytes. While a replica checksums them, its snapshot retains overwritten data.
     pub span_bytes: u64,
 }
 
 impl Default for CheckConfig {
     fn default() -> Self {
-        CheckConfig {
-            interval: Duration::from_secs(24 * 3600),
-            patience: Duration::from_secs(30),
-            span_bytes: 64 << 20,
-        }
+        CheckConfig { interval: Duration::from_secs(24 * 3600), timeout: Duration::from_secs(30), span_bytes: 64 << 20 }
     }
 }
 
@@ -161,7 +157,7 @@ impl<R: Clone> Shard<R> {
             return false;
         }
         // Retry after the timeout, unless the span completes.
-        self.check.due_at = Some(now + config.patience);
+        self.check.due_at = Some(now + config.timeout);
         // A sole voter has no peer to rebuild from, so there is no use in looking for latent damage.
         if self.members().voters.len() < 2 {
             self.check.conclude(CheckResult::SingleReplica);
@@ -259,12 +255,12 @@ impl<R: Clone> Shard<R> {
             self.check.give_up();
             return Ok(false);
         };
-        let Some(Summed { checksum, last }) = step else { return Ok(true) };
-        (round.making, round.until) = (None, now + config.patience);
+        let Some(SpanChecksum { checksum, last }) = step else { return Ok(true) };
+        (round.making, round.until) = (None, now + config.timeout);
         round.sums.insert(self.node, checksum);
         let step = CheckStep::Sum { node: self.node, index: round.index, checksum };
-        out.push(StateOutput::Tell(self.handle.id, Control::Check(step)));
-        let pause = if last.is_some() { config.patience } else { config.interval };
+        out.push(StateOutput::SendControl(self.handle.id, Control::Check(step)));
+        let pause = if last.is_some() { config.timeout } else { config.interval };
         self.check.due_at = (!pause.is_zero()).then(|| now + pause);
         self.check.after = last.unwrap_or_default();
         self.compare(false, out).map(|()| false)

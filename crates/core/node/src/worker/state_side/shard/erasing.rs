@@ -102,7 +102,7 @@ impl<R: Clone> Shard<R> {
             }
         };
         settling.since = Some((term, since.0));
-        let scrubbed = stored.scrub(&Merged::new(&self.replica.piecemeal(), &self.overlay), since, now)?;
+        let scrubbed = stored.scrub(&Merged::new(&self.replica.long_read_view(), &self.overlay), since, now)?;
         if scrubbed.has_changes {
             self.build(rng, |builder, _| builder.prove_time());
             self.seal(wall, rng, out);
@@ -125,7 +125,7 @@ impl<R: Clone> Shard<R> {
 
     fn has_garbage(&self) -> Result<bool, EngineError> {
         let (kind, mut is_found) = (Kind::Garbage as u8, false);
-        Merged::new(&self.replica.piecemeal(), &self.overlay).scan(&[kind], &[kind + 1], &mut |_, _| {
+        Merged::new(&self.replica.long_read_view(), &self.overlay).scan(&[kind], &[kind + 1], &mut |_, _| {
             is_found = true;
             ControlFlow::Break(())
         })?;
@@ -134,7 +134,7 @@ impl<R: Clone> Shard<R> {
 
     /// Whether the history that was compacted at the first call is deleted.
     fn is_history_collected(&self, compacted: &mut Option<i64>) -> Result<bool, EngineError> {
-        let stored = self.replica.piecemeal().get(&HEAD_KEY)?;
+        let stored = self.replica.long_read_view().get(&HEAD_KEY)?;
         let head = stored.map(|value| Head::decode(&value)).transpose()?.unwrap_or_default();
         Ok(head.collected >= *compacted.get_or_insert(head.compacted))
     }

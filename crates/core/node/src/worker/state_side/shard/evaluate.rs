@@ -8,7 +8,7 @@ use crate::shared::Local;
 use crate::space::Claim;
 use cluster::{Control, Freshness, Layout, Principal, RestoreStep, Work};
 use command::{Fault, Reply};
-use state::{Env, Evaluated, Leading, ProposalBuilder, Transaction, WatchOutcome, evaluate_read};
+use state::{Env, Evaluated, LeaderContext, ProposalBuilder, Transaction, WatchOutcome, evaluate_read};
 use stdx::{Mono, Rng, WallMs};
 use storage::{EngineError, View, counting_waits, without_waiting};
 
@@ -157,7 +157,8 @@ impl<R: Clone> Shard<R> {
             let reply = if brief.is_some() {
                 brief
             } else {
-                let base: &dyn View = if self.is_offloaded { &self.replica.piecemeal() } else { &self.replica.read() };
+                let base: &dyn View =
+                    if self.is_offloaded { &self.replica.long_read_view() } else { &self.replica.read() };
                 evaluate_read(command, base, directory, env, rng)?
             };
             if let Some(reply) = reply {
@@ -168,7 +169,7 @@ impl<R: Clone> Shard<R> {
             && !self.is_behind_client(task)
         {
             // etcd requests are not pipelined, so a read need not see what is proposed.
-            let base: &dyn View = if self.is_offloaded { &self.replica.piecemeal() } else { &self.replica.read() };
+            let base: &dyn View = if self.is_offloaded { &self.replica.long_read_view() } else { &self.replica.read() };
             let reply = if brief.is_some() { brief } else { state::coordination::read(base, request)? };
             if let Some(reply) = reply {
                 return Ok((order, Outcome::Read(reply)));
@@ -279,14 +280,14 @@ impl<R: Clone> Shard<R> {
     pub(super) fn build<T>(
         &mut self,
         rng: &mut Rng,
-        work: impl FnOnce(&mut ProposalBuilder, &mut Leading<'_>) -> T,
+        work: impl FnOnce(&mut ProposalBuilder, &mut LeaderContext<'_>) -> T,
     ) -> T {
         debug_assert!(self.leads(), "only a leader builds an entry");
         let (builder, _) =
             self.builder.get_or_insert_with(|| (notifications::begin(&self.handle, self.next_sequence), Vec::new()));
         // While a long task holds the lock, a flush would wait for it, and readers for the flush.
-        let base: &dyn View = if self.is_offloaded { &self.replica.piecemeal() } else { &self.replica.read() };
-        let on = &mut Leading {
+        let base: &dyn View = if self.is_offloaded { &self.replica.long_read_view() } else { &self.replica.read() };
+        let on = &mut LeaderContext {
             base,
             overlay: &mut self.overlay,
             watches: &mut self.watches,

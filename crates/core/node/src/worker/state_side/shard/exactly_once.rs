@@ -47,7 +47,7 @@ impl<R: Clone> Shard<R> {
 
     fn admission(&mut self, task: &Task<R>, now: Mono) -> Result<Admission, EngineError> {
         self.load_replies(now)?;
-        let (stored, base) = (self.stored.get_or_insert_default(), self.replica.piecemeal());
+        let (stored, base) = (self.stored.get_or_insert_default(), self.replica.long_read_view());
         stored.admit(&task.request, &Merged::new(&base, &self.overlay), now)
     }
 
@@ -68,7 +68,7 @@ impl<R: Clone> Shard<R> {
 
     pub(super) fn load_replies(&mut self, now: Mono) -> Step {
         if self.stored.is_none() {
-            self.stored = Some(StoredReplies::load(&self.replica.piecemeal(), now)?);
+            self.stored = Some(StoredReplies::load(&self.replica.long_read_view(), now)?);
         }
         Ok(())
     }

@@ -176,7 +176,7 @@ impl<R: Clone> Shard<R> {
         if task.misses == 0 {
             task.seed = rng.next_u64() as u32;
         }
-        if task.patience.is_some() {
+        if task.blocking.is_some() {
             // Blocked clients are served in their order of arrival, so it keeps its place and waits offloaded.
             task.misses = ATTEMPTS_MAX;
             return self.waiting.push_front(task);

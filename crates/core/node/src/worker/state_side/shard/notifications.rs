@@ -24,7 +24,7 @@ impl Notifications {
 /// The builder of the next entry.
 pub(super) fn begin(handle: &ShardHandle, sequence: u64) -> ProposalBuilder {
     let builder = ProposalBuilder::new(sequence);
-    if handle.heard() { builder.noting_changes() } else { builder }
+    if handle.is_tracked() { builder.noting_changes() } else { builder }
 }
 
 impl<R: Clone> Shard<R> {
@@ -54,7 +54,7 @@ impl<R: Clone> Shard<R> {
     }
 
     fn changes(&self, keys: ChangedKeys) -> Option<Changes> {
-        self.handle.heard().then(|| Changes { namespace: self.handle.namespace, keys })
+        self.handle.is_tracked().then(|| Changes { namespace: self.handle.namespace, keys })
     }
 
     /// Redis Cluster clients subscribe to keyspace events on every master, and to a shard channel on its slot's leader,

@@ -5,7 +5,7 @@ use crate::io::{ConsensusInput, StateOutput};
 use crate::worker::entry::{Payload, Stamp};
 use crate::worker::state_side::pending::Waiter;
 use crate::worker::state_side::stored_replies::StoredReplies;
-use state::Leading;
+use state::LeaderContext;
 use stdx::{Rng, WallMs};
 use storage::{Batch, Op};
 
@@ -41,7 +41,7 @@ impl<R: Clone> Shard<R> {
         let batch = {
             let base = self.replica.read();
             let replies = self.stored.as_mut().map(StoredReplies::take_changes).unwrap_or_default();
-            let on = &mut Leading {
+            let on = &mut LeaderContext {
                 base: &base,
                 overlay: &mut self.overlay,
                 watches: &mut self.watches,

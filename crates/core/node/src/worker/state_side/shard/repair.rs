@@ -37,7 +37,7 @@ impl<R: Clone> Shard<R> {
             self.replica.quarantine(&why);
         }
         self.trusts_log &= is_repairable;
-        out.push(StateOutput::Fenced(id, why.clone()));
+        out.push(StateOutput::Quarantined(id, why.clone()));
         let input = if self.trusts_log { ConsensusInput::Quarantine(id) } else { ConsensusInput::Rebuild(id, why) };
         out.push(StateOutput::Consensus(input));
     }
@@ -58,7 +58,7 @@ impl<R: Clone> Shard<R> {
         let (id, map) =
             (self.handle.id, self.handle.map().filter(|map| map.cluster_version.allows(Feature::Resilience)));
         if map.is_some_and(|map| map.shards.get(&id.0).is_some_and(|s| s.newcomers().any(|n| n == self.node.0))) {
-            out.push(StateOutput::Tell(ShardId::SYSTEM, Control::NoSpace(id, self.node)));
+            out.push(StateOutput::SendControl(ShardId::SYSTEM, Control::NoSpace(id, self.node)));
         }
         if self.quarantined && !self.rebuilt && self.applied.index > 0 && self.is_repairable() {
             self.replica.quarantine(self.replica.damage().as_deref().unwrap_or(why));

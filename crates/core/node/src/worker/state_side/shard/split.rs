@@ -43,7 +43,7 @@ pub struct SplitConfig {
     /// Keys and values of one part of a copy, in bytes: a millisecond or two of both leaders' time.
     pub part_bytes: usize,
     /// A split is abandoned if the new shard acknowledges nothing for this long, and a merge if the neighbour is not ready.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// A shard that holds more, in bytes, is not merged.
     pub merge_bytes: usize,
     /// This long after a change of the cluster map, every leader has reported its load. A shard without a report is cold.
@@ -54,7 +54,7 @@ impl Default for SplitConfig {
     fn default() -> Self {
         SplitConfig {
             part_bytes: 256 << 10,
-            patience: Duration::from_secs(60),
+            timeout: Duration::from_secs(60),
             merge_bytes: MERGE_BYTES_MAX,
             // Requests are counted for a minute.
             measured_after: Duration::from_secs(120),
@@ -105,7 +105,7 @@ pub struct Split {
     held: Option<SlotRange>,
     /// The slots have changed, and `handle_slot_change` has not run yet.
     slots_changed: bool,
-    giving: Option<Giving>,
+    giving: Option<SlotTransfer>,
     merge: Merge,
     /// Copies begun in this term.
     copies: u64,
@@ -117,7 +117,7 @@ pub struct Split {
 
 /// A transfer of slots to another shard.
 #[derive(Debug)]
-struct Giving {
+struct SlotTransfer {
     to: ShardId,
     copying: Copying,
     /// The latest part.
@@ -222,10 +222,10 @@ impl Split {
     }
 }
 
-impl Giving {
-    fn new(to: ShardId, slots: SlotRange, mark: Mark, tries: u32, now: Mono) -> Giving {
+impl SlotTransfer {
+    fn new(to: ShardId, slots: SlotRange, mark: Mark, tries: u32, now: Mono) -> SlotTransfer {
         let pace = Pace::Used { pause_from: now };
-        Giving { to, copying: Copying::new(slots), mark, sent: None, heard_at: now, tries, pace }
+        SlotTransfer { to, copying: Copying::new(slots), mark, sent: None, heard_at: now, tries, pace }
     }
 
     fn pause(&self) -> Duration {
@@ -299,7 +299,10 @@ impl<R: Clone> Shard<R> {
         let begins_empty = || self.handle.extent().forming && self.split.held.is_none() && !self.handle.awaits_slots();
         if self.leads() && now >= self.split.remind_at && begins_empty() {
             self.split.remind_at = now + REMIND;
-            out.push(StateOutput::Tell(ShardId::SYSTEM, AdminCommand::Formed { shard: self.handle.id.0 }.into()));
+            out.push(StateOutput::SendControl(
+                ShardId::SYSTEM,
+                AdminCommand::Formed { shard: self.handle.id.0 }.into(),
+            ));
         }
     }
 
@@ -360,7 +363,7 @@ impl<R: Clone> Shard<R> {
             left_behind => {
                 self.split.copies += 1;
                 let tries = left_behind.map_or(0, |giving| giving.tries + 1);
-                Giving::new(to, slots, Mark { term, copy: self.split.copies, part: 0 }, tries, now)
+                SlotTransfer::new(to, slots, Mark { term, copy: self.split.copies, part: 0 }, tries, now)
             }
         };
         let is_idle = self.pending.is_empty() && self.builder.is_none();
@@ -377,7 +380,7 @@ impl<R: Clone> Shard<R> {
                 giving.pace = Pace::Given;
             }
             Pace::Used { .. }
-                if giving.tries >= TRIES_MAX || now.since(giving.heard_at) >= self.split.config.patience =>
+                if giving.tries >= TRIES_MAX || now.since(giving.heard_at) >= self.split.config.timeout =>
             {
                 self.log_alone(split::withhold(to), Vec::new(), wall, rng, out);
                 self.split.measure_at = now + AFTER_FAILURE;
@@ -388,7 +391,7 @@ impl<R: Clone> Shard<R> {
                 if let Some((part, again_at)) = &mut giving.sent {
                     if now >= *again_at {
                         *again_at = now + RESEND;
-                        out.push(StateOutput::Tell(to, part.clone()));
+                        out.push(StateOutput::SendControl(to, part.clone()));
                     }
                 } else if matches!(pace, Pace::Used { .. }) || is_idle {
                     self.send_part(&mut giving, now, out)?;
@@ -400,7 +403,7 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Sends the next part of a copy, or pauses requests when little is left.
-    fn send_part(&mut self, giving: &mut Giving, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
+    fn send_part(&mut self, giving: &mut SlotTransfer, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
         let part_bytes = self.split.config.part_bytes;
         let is_nearly_complete = giving.copying.is_through() && giving.copying.changed_bytes() <= part_bytes;
         if let Pace::Used { pause_from } = giving.pace
@@ -420,7 +423,7 @@ impl<R: Clone> Shard<R> {
             self.deferred.split = true;
             return Ok(());
         }
-        let batch = giving.copying.part(&self.replica.piecemeal(), part_bytes)?;
+        let batch = giving.copying.part(&self.replica.long_read_view(), part_bytes)?;
         let is_paused = matches!(giving.pace, Pace::Paused { .. });
         let is_last = is_paused && giving.copying.is_through() && giving.copying.changed_bytes() == 0;
         giving.mark.part += 1;
@@ -430,7 +433,7 @@ impl<R: Clone> Shard<R> {
             is_last,
             records: encode_records(&batch),
         });
-        out.push(StateOutput::Tell(giving.to, part.clone()));
+        out.push(StateOutput::SendControl(giving.to, part.clone()));
         giving.sent = Some((part, now + RESEND));
         Ok(())
     }
@@ -498,7 +501,7 @@ impl<R: Clone> Shard<R> {
         let before = split::taken(&self.replica.read())?.map(|taken| taken.mark);
         let (batch, mark) = match before {
             Some(before) if before == mark => {
-                out.push(StateOutput::Tell(from, Handoff::Ack(mark).into()));
+                out.push(StateOutput::SendControl(from, Handoff::Ack(mark).into()));
                 return Ok(());
             }
             Some(before) if before.is_of(mark) && before.part + 1 == mark.part => (split::take(part, taken), mark),
@@ -518,7 +521,7 @@ impl<R: Clone> Shard<R> {
     /// Repeats the messages that this shard's state implies, to the system shard and the new shard.
     fn remind(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
         let extent = self.handle.extent();
-        let mut send = |command: AdminCommand| out.push(StateOutput::Tell(ShardId::SYSTEM, command.into()));
+        let mut send = |command: AdminCommand| out.push(StateOutput::SendControl(ShardId::SYSTEM, command.into()));
         if extent.forming && self.split.held.is_some() {
             send(AdminCommand::Formed { shard: self.handle.id.0 });
         }
@@ -534,9 +537,9 @@ impl<R: Clone> Shard<R> {
         if let Some(Given { to, last, slots }) = given {
             let stamp_ms = self.applied.stamp_ms;
             if extent.slots.end >= slots.start {
-                out.push(StateOutput::Tell(to, Handoff::Open { last, slots, stamp_ms }.into()));
+                out.push(StateOutput::SendControl(to, Handoff::Open { last, slots, stamp_ms }.into()));
             } else if self.evaluates() && self.pending.is_empty() {
-                self.log_alone(split::forget_given(), Vec::new(), wall, rng, out);
+                self.log_alone(split::clear_given(), Vec::new(), wall, rng, out);
             }
         }
         Ok(())

@@ -42,7 +42,7 @@ impl<R: Clone> Shard<R> {
         let (expired, collected) = self.build(rng, |builder, on| {
             builder.on_behalf_of(SessionId::default());
             if let Some(budget) = &budget {
-                builder.found_budget(on, env, budget)?;
+                builder.init_budget(on, env, budget)?;
             }
             Ok::<_, EngineError>((
                 builder.expire_due(on, env, EXPIRE_STEP)?,

@@ -25,7 +25,7 @@ impl<R: Clone> Shard<R> {
         now: Mono,
         out: &mut Vec<StateOutput<R>>,
     ) {
-        let (Some(wait), Some(blocking)) = (evaluated.wait.take(), &task.patience) else {
+        let (Some(wait), Some(blocking)) = (evaluated.wait.take(), &task.blocking) else {
             return self.answer(order, task, evaluated, now, out);
         };
         let until = wait.timeout.and_then(|timeout| end(blocking.since, timeout));
@@ -123,7 +123,7 @@ impl<R: Clone> Shard<R> {
         };
         if let Some(wait) = &evaluated.wait {
             // The attempt may have recorded itself in the key. That must wake no other wait, or two would wake each other for ever.
-            self.wait_queue.awaited.forget_touched(touched);
+            self.wait_queue.awaited.clear_touched(touched);
             self.drop_empty_builder();
             self.wait_queue.put_back(ticket, waiting, wait.due_ms);
             return Ok(());
@@ -167,8 +167,8 @@ impl<R: Clone> Shard<R> {
 
     /// A node is unreachable: drops the watches of its clients and ends their waits.
     pub fn peer_lost(&mut self, node: NodeId, out: &mut Vec<StateOutput<R>>) {
-        self.watches.forget_node(node);
-        let is_theirs = |task: &Task<R>| task.request.session.node == node && task.patience.is_some();
+        self.watches.remove_watches_of(node);
+        let is_theirs = |task: &Task<R>| task.request.session.node == node && task.blocking.is_some();
         self.end_evaluated(Unblock::Gone, is_theirs);
         self.waiting.iter().filter(|task| is_theirs(task)).for_each(|task| end_wait(task, Unblock::Gone));
         let gone = self.wait_queue.remove_node(node);
@@ -200,7 +200,7 @@ impl<R: Clone> Shard<R> {
 }
 
 fn end_wait<R>(task: &Task<R>, how: Unblock) {
-    if let Some(blocking) = &task.patience {
+    if let Some(blocking) = &task.blocking {
         blocking.ended.set(how);
     }
 }

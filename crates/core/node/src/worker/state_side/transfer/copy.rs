@@ -26,7 +26,7 @@ pub(super) enum Work {
     /// Read the chunk after a key.
     Read { snapshot: Arc<ReplicaSnapshot>, after: Option<Bytes>, max_bytes: usize },
     /// Write the received chunks.
-    Write { install: Install, chunks: Vec<Pairs> },
+    Write { attempt: u64, install: Install, chunks: Vec<Pairs> },
     /// Write the last chunks, then replace the replica's state and directory.
     Install { install: Install, chunks: Vec<Pairs>, directory: Arc<Directory> },
 }
@@ -40,8 +40,12 @@ pub struct Copied {
 }
 
 pub(super) enum Outcome {
-    Read { after: Option<Bytes>, result: Result<SnapshotChunk, EngineError> },
-    Written(Result<Install, EngineError>),
+    Read {
+        after: Option<Bytes>,
+        result: Result<SnapshotChunk, EngineError>,
+    },
+    /// With the attempt that the chunks belong to.
+    Written(u64, Result<Install, EngineError>),
     Installed(Result<(), EngineError>),
 }
 
@@ -59,7 +63,7 @@ impl CopyTask {
                 });
                 Outcome::Read { after, result }
             }
-            Work::Write { install, chunks } => Outcome::Written(write(install, chunks)),
+            Work::Write { attempt, install, chunks } => Outcome::Written(attempt, write(install, chunks)),
             Work::Install { install, chunks, directory } => {
                 let written = write(install, chunks);
                 Outcome::Installed(written.and_then(|install| install.finish_with(|view| directory.prepare(view))))
@@ -107,7 +111,7 @@ impl fmt::Debug for Copied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let error = match &self.outcome {
             Outcome::Read { result, .. } => result.as_ref().err(),
-            Outcome::Written(result) => result.as_ref().err(),
+            Outcome::Written(_, result) => result.as_ref().err(),
             Outcome::Installed(result) => result.as_ref().err(),
         };
         write!(f, "Copied({:?} of {} with {}, error: {error:?})", self.id, self.shard, self.peer)

@@ -14,6 +14,8 @@ use storage::{Applied, Install};
 pub(super) struct Incoming {
     pub(super) id: SnapshotId,
     pub(super) from: NodeId,
+    /// Tells this transfer from a cancelled one of the same offer, whose last write may still be running.
+    pub(super) attempt: u64,
     pub(super) message: Message,
     /// The position at which the snapshot was taken.
     pub(super) applied: Applied,
@@ -43,6 +45,7 @@ impl Incoming {
     pub(super) fn new(
         id: SnapshotId,
         from: NodeId,
+        attempt: u64,
         install: Install,
         directory: Arc<Directory>,
         message: Message,
@@ -51,6 +54,7 @@ impl Incoming {
         Incoming {
             id,
             from,
+            attempt,
             message,
             applied: install.applied().clone(),
             after: None,
@@ -113,7 +117,7 @@ impl Incoming {
         let work = if self.is_complete {
             Work::Install { install, chunks, directory: self.directory.clone() }
         } else {
-            Work::Write { install, chunks }
+            Work::Write { attempt: self.attempt, install, chunks }
         };
         Some(CopyTask { shard, peer: self.from, id: self.id, work })
     }

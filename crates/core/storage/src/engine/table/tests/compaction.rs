@@ -145,11 +145,11 @@ fn a_snapshot_keeps_its_tables_until_it_is_dropped() {
 
 #[test]
 fn a_disk_that_was_filled_by_overwriting_is_compacted_in_little_space() {
-    let mut fixture = Fixture::new(TableOptions { reserve_bytes: 128 << 10, scarce_bytes: 256 << 10, ..options() });
+    let mut fixture = Fixture::new(TableOptions { reserve_bytes: 128 << 10, low_space_bytes: 256 << 10, ..options() });
     (0..3).for_each(|_| fixture.put(0..4000, 200));
     let full = fixture.disk.used_bytes();
     fixture.disk.set_capacity(Some(full + (100 << 10)));
-    assert!(matches!(fixture.tree.check_room(Purpose::State), Err(EngineError::Full(_))));
+    assert!(matches!(fixture.tree.check_free_space(Purpose::State), Err(EngineError::Full(_))));
     fixture.settle(Pace::Busy);
     assert!(fixture.disk.used_bytes() < full * 2 / 5 && fixture.disk.stats().full == 0);
     fixture.put(0..10, 200);
@@ -158,7 +158,7 @@ fn a_disk_that_was_filled_by_overwriting_is_compacted_in_little_space() {
 
 #[test]
 fn a_full_disk_gets_back_the_space_of_one_large_value_among_many_runs() {
-    let mut fixture = Fixture::new(TableOptions { reserve_bytes: 32 << 10, scarce_bytes: 512 << 10, ..options() });
+    let mut fixture = Fixture::new(TableOptions { reserve_bytes: 32 << 10, low_space_bytes: 512 << 10, ..options() });
     (0..7).for_each(|round| fixture.put((round..4000).step_by(7), 200));
     fixture.put([5000], 50_000);
     let full = fixture.disk.used_bytes();
@@ -171,7 +171,7 @@ fn a_full_disk_gets_back_the_space_of_one_large_value_among_many_runs() {
 
 #[test]
 fn a_compaction_that_does_not_fit_is_undone_and_waits_for_space() {
-    let mut fixture = Fixture::new(TableOptions { reserve_bytes: 32 << 10, scarce_bytes: 256 << 10, ..options() });
+    let mut fixture = Fixture::new(TableOptions { reserve_bytes: 32 << 10, low_space_bytes: 256 << 10, ..options() });
     (0..8).for_each(|round| fixture.put((round..1000).step_by(8), 200));
     let used = fixture.disk.used_bytes();
     fixture.disk.set_capacity(Some(used + (40 << 10)));
@@ -201,12 +201,12 @@ fn a_first_level_that_does_not_fit_at_once_is_compacted_in_parts() {
 
 #[test]
 fn a_snapshot_does_not_let_compaction_use_up_the_disk() {
-    let mut fixture = Fixture::new(TableOptions { reserve_bytes: 32 << 10, scarce_bytes: 512 << 10, ..options() });
+    let mut fixture = Fixture::new(TableOptions { reserve_bytes: 32 << 10, low_space_bytes: 512 << 10, ..options() });
     (0..3).for_each(|_| fixture.put(0..4000, 200));
     let (snapshot, full) = (fixture.tree.current(), fixture.disk.used_bytes());
     fixture.disk.set_capacity(Some(full + (400 << 10)));
     (0..200).for_each(|_| drop(fixture.compaction.round(Pace::Busy)));
-    assert_eq!(fixture.tree.check_room(Purpose::State), Ok(()));
+    assert_eq!(fixture.tree.check_free_space(Purpose::State), Ok(()));
     drop(snapshot);
     fixture.settle(Pace::Busy);
     assert!(fixture.disk.used_bytes() < full * 2 / 5);
@@ -290,6 +290,6 @@ fn a_stepped_engine_compacts_when_it_is_stepped_or_an_ingestion_has_to_wait() {
     };
     assert_eq!(Vec::from_iter((0..15).map(flush)), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 1, 2, 3, 4]);
     assert!(compactor.is_awake() && !compactor.step() && !compactor.is_awake(), "four runs are not due during writes");
-    compactor.wake_calmly();
+    compactor.wake_idle();
     assert!(compactor.step() && engine.first_level_runs() == 0);
 }

@@ -24,7 +24,7 @@ fn options() -> TableOptions {
         block_cache_bytes: 256 << 10,
         table_bytes: 16 << 10,
         reserve_bytes: 0,
-        scarce_bytes: 0,
+        low_space_bytes: 0,
         ..TableOptions::default()
     }
 }

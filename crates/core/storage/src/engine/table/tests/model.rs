@@ -150,7 +150,7 @@ fn histories_with_faults_equal_a_map() {
         let options = TableOptions {
             table_bytes: [2 << 10, 16 << 10, 64 << 10][seed % 3],
             group_bytes: seed % 2 * 7,
-            scarce_bytes: if seed % 4 == 3 { u64::MAX } else { 100_000 },
+            low_space_bytes: if seed % 4 == 3 { u64::MAX } else { 100_000 },
             ..options()
         };
         let fixture = Fixture { rng: Rng::new(seed as u64), ..Fixture::new(options) };

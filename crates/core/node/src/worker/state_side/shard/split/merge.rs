@@ -81,11 +81,11 @@ impl<R: Clone> Shard<R> {
         if !self.split.is_retired() {
             self.split.merge.halt = Some(Halt::Retire(number));
         } else if now >= self.split.merge.resend_at
-            && let Some(records) = merge::estate(&self.replica.read(), extent.slots, usize::MAX)?
+            && let Some(records) = merge::merge_payload(&self.replica.read(), extent.slots, usize::MAX)?
         {
             self.split.merge.resend_at = now + RESEND;
             let payload = MergePayload { number, stamp_ms: self.applied.stamp_ms, records: encode_records(&records) };
-            out.push(StateOutput::Tell(ShardId(merging.into), Handoff::Merge(payload).into()));
+            out.push(StateOutput::SendControl(ShardId(merging.into), Handoff::Merge(payload).into()));
         }
         Ok(())
     }
@@ -172,7 +172,7 @@ impl<R: Clone> Shard<R> {
         if self.open_merging(extent)?.is_none_or(|merging| merging.number != number) {
             return Ok(None);
         }
-        if merge::estate(&self.replica.read(), extent.slots, self.split.config.merge_bytes)?.is_none() {
+        if merge::merge_payload(&self.replica.read(), extent.slots, self.split.config.merge_bytes)?.is_none() {
             self.split.merge.is_too_large = true;
             return Ok(Some(merge::close(number)));
         }
@@ -204,14 +204,14 @@ impl<R: Clone> Shard<R> {
         let waits = &mut self.split.merge.waits;
         waits.take_if(|(waited_for, _)| *waited_for != number);
         waits.get_or_insert((number, now));
-        let over = waits.take_if(|(_, since)| now.since(*since) >= self.split.config.patience);
+        let over = waits.take_if(|(_, since)| now.since(*since) >= self.split.config.timeout);
         Ok(over.map(|_| merge::close(number)))
     }
 
     /// Repeats the messages that this shard's state implies, to the system shard and the neighbour.
     pub(super) fn remind_of_merge(&self, extent: &Extent, out: &mut Vec<StateOutput<R>>) -> Step {
         let end = |shard: ShardId, number, merged| {
-            StateOutput::Tell(ShardId::SYSTEM, AdminCommand::EndMerge { shard: shard.0, number, merged }.into())
+            StateOutput::SendControl(ShardId::SYSTEM, AdminCommand::EndMerge { shard: shard.0, number, merged }.into())
         };
         if let Some(Merging { number, .. }) = extent.merging
             && self.open_merging(extent)?.is_none()
@@ -222,7 +222,7 @@ impl<R: Clone> Shard<R> {
         if self.open_absorbed(extent)?.is_none() {
             out.push(end(shard, number, true));
         } else if self.evaluates() && merge::can_absorb(&self.replica.read())? {
-            out.push(StateOutput::Tell(shard, Handoff::Ready { number }.into()));
+            out.push(StateOutput::SendControl(shard, Handoff::Ready { number }.into()));
         }
         Ok(())
     }

@@ -72,7 +72,7 @@ impl<R: Clone> Shard<R> {
         let size = Measured { amount: size, half: if is_large { self.half_of_size(slots, size)? } else { None } };
         let load = Load { slots, size, rate };
         if !load.is_cold(&rules) {
-            out.push(StateOutput::Tell(ShardId::SYSTEM, Control::Load(self.handle.id, load)));
+            out.push(StateOutput::SendControl(ShardId::SYSTEM, Control::Load(self.handle.id, load)));
         }
         Ok(())
     }
@@ -99,10 +99,10 @@ impl<R: Clone> Shard<R> {
         Ok((before.min(all.saturating_sub(before)) * 4 >= all).then_some(at))
     }
 
-    /// The slot at which the second half of the shard's data begins; `None` if it owns a single slot.
+    /// The slot at which the second half of the shard's data begins; `None` if it owns a single slot, or none after a merge.
     pub(super) fn middle(&self) -> Result<Option<u16>, EngineError> {
         let slots = self.split.held.unwrap_or(self.handle.extent().slots);
-        if slots.start == slots.end {
+        if slots.start >= slots.end {
             return Ok(None);
         }
         let all = self.bytes_of(slots)?;
