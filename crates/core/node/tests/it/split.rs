@@ -460,6 +460,15 @@ fn a_merge_goes_on_under_other_leaders_and_nothing_is_taken_twice() {
 }
 
 #[test]
+fn a_merged_shard_has_no_middle() {
+    let mut bench = merging();
+    bench.pass(Duration::from_secs(100));
+    assert_eq!(bench.orders.last(), Some(&AdminCommand::EndMerge { shard: NEW.0, number: 5, merged: true }));
+    let answer = bench.ask(NEW, Work::Control(cluster::Handoff::Middle.into()));
+    assert!(matches!(answer, Some(Reply::Error(_))), "{answer:?}");
+}
+
+#[test]
 fn a_merge_for_which_the_neighbour_is_not_ready_is_declined_for_good() {
     let mut bench = merging();
     bench.deaf = true;

@@ -54,6 +54,8 @@ enum Link {
     Lossy,
     /// Every other one is late by a step.
     Uneven,
+    /// It repeats the offer after the receiver has cancelled the transfer during its first write.
+    Repeating,
 }
 
 /// Sends a snapshot. A read or write takes a step of the clock.
@@ -70,6 +72,11 @@ fn story(config: TransferConfig, link: Link) -> Story {
     ends[0].transfers.announce(SHARD, Message::new(MessageKind::Snapshot, NodeId(1), NodeId(2), 1), now, &mut out);
     let mut queue: VecDeque<(usize, StateOutput<()>)> = out.drain(..).map(|output| (0, output)).collect();
 
+    let offer = queue
+        .iter()
+        .find_map(|(_, output)| if let StateOutput::Send(_, offer) = output { Some(offer.clone()) } else { None });
+    let mut repeated = offer.filter(|_| link == Link::Repeating);
+
     let (mut under_way_max, mut installed) = (0_usize, false);
     while !installed && now.since(began) < Duration::from_secs(120) {
         now = now + STEP;
@@ -82,6 +89,10 @@ fn story(config: TransferConfig, link: Link) -> Story {
             let other = 1 - at;
             match output {
                 StateOutput::Copy(task) => {
+                    if let Some(offer) = repeated.take_if(|_| matches!(task.work, Work::Write { .. })) {
+                        ends[at].transfers.cancel(SHARD);
+                        ends[at].hear(NodeId(1), offer, now, &mut out);
+                    }
                     let End { transfers, held, .. } = &mut ends[at];
                     installed |= transfers.copied(task.run(), *held, now, &mut out).unwrap();
                     queue.extend(out.drain(..).map(|output| (at, output)));
@@ -143,6 +154,11 @@ fn several_chunks_are_under_way_and_no_more_than_the_window() {
     assert!(story.took < STEP * 2 * chunks as u32, "{:?} for {chunks} chunks", story.took);
     assert!(story.under_way_max > 2 * CONFIG.chunk_bytes as usize);
     assert!(story.under_way_max <= (CONFIG.window_chunks * CONFIG.chunk_bytes) as usize);
+}
+
+#[test]
+fn a_write_of_a_cancelled_transfer_stays_out_of_its_repetition() {
+    story(CONFIG, Link::Repeating).assert_intact();
 }
 
 #[test]
