@@ -107,12 +107,12 @@ pub enum Finish {
 impl Finish {
     /// Builds the reply to the client. The first failure becomes the reply, except with `Always`.
     #[must_use]
-    pub fn apply(self, mut answers: Vec<Result<Reply, Fault>>) -> Reply {
+    pub fn apply(self, answers: Vec<Result<Reply, Fault>>) -> Reply {
         if let Finish::Always(reply) = self {
             return reply;
         }
         let mut replies = Vec::with_capacity(answers.len());
-        for answer in answers.drain(..) {
+        for answer in answers {
             match answer {
                 Err(fault) => return fault.into(),
                 Ok(error @ Reply::Error(_)) => return error,

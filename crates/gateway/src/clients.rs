@@ -7,7 +7,6 @@ use cluster::{DEFAULT_NAMESPACE, NamespaceId, Unblock};
 use command::Reply;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -253,9 +252,8 @@ impl Client {
     pub fn line(&self, now: Mono) -> String {
         let p = self.profile.lock().clone();
         let a = *self.activity.lock();
-        let mut flags = String::new();
         let [sub, psub, ssub] = self.subscriptions();
-        for (set, flag) in [
+        let flags = [
             (self.is_monitoring(), 'O'),
             (self.is_subscribed(), 'P'),
             (p.multi.is_some(), 'x'),
@@ -265,20 +263,14 @@ impl Client {
             (p.no_touch, 'T'),
             (p.redirect.is_some(), 't'),
             (p.broadcasts, 'B'),
-        ] {
-            if set {
-                flags.push(flag);
-            }
-        }
+        ];
+        let mut flags: String = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).collect();
         if flags.is_empty() {
             flags.push('N');
         }
         let multi = p.multi.map_or(-1, |n| i64::try_from(n).unwrap_or(i64::MAX));
         let (pushes, push_bytes) = self.handle.queued_pushes();
-        let mut line = String::with_capacity(300);
-        // Writing to a String cannot fail.
-        let _ = write!(
-            line,
+        format!(
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={sub} psub={psub} ssub={ssub} multi={multi} qbuf={} \
              qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll={pushes} omem={} tot-mem={} events=r cmd={} \
              user={} redir={} resp={} lib-name={} lib-ver={}",
@@ -299,8 +291,7 @@ impl Client {
             p.resp,
             p.lib_name,
             p.lib_version,
-        );
-        line
+        )
     }
 }
 
@@ -522,11 +513,8 @@ impl Clients {
 
     /// Wakes the connections that have a paused command.
     pub(super) fn resume(&self) {
-        self.live
-            .lock()
-            .values()
-            .filter(|client| client.paused.load(Relaxed))
-            .for_each(|client| client.handle.resume());
+        let live = self.live.lock();
+        live.values().filter(|client| client.paused.load(Relaxed)).for_each(|client| client.handle.resume());
     }
 
     /// Kills connections that were idle for longer than `idle`, or left output unread for longer than `stall`.

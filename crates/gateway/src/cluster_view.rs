@@ -5,6 +5,7 @@
 //! is redirected.
 
 use super::context::Context;
+use crate::commands::{number, text};
 use crate::connection::Port;
 use ::cluster::{ClusterMap, NamespaceId, SLOT_COUNT, SlotRange};
 use command::Reply;
@@ -72,15 +73,11 @@ fn bare_endpoint(map: &ClusterMap, port: Port, node: NodeId) -> Option<(&str, u1
     endpoint(map, port, node).map(|(host, port)| (host.trim_start_matches('[').trim_end_matches(']'), port))
 }
 
-fn bulk(s: impl Into<String>) -> Reply {
-    Reply::Bulk(s.into().into())
-}
-
 /// CLUSTER SLOTS.
 pub(super) fn slots(namespace: NamespaceId, entry: Port, cx: Context<'_>) -> Reply {
     let node = |id: NodeId| {
         let (host, port) = bare_endpoint(&cx.table.map, entry, id)?;
-        Some(Reply::Array(vec![bulk(host), Reply::Integer(port.into()), bulk(node_name(id)), Reply::Array(Vec::new())]))
+        Some(Reply::Array(vec![text(host), Reply::Integer(port.into()), text(node_name(id)), Reply::Array(Vec::new())]))
     };
     let entry = |range: Range<'_>| {
         let mut items = vec![Reply::Integer(range.slots.start.into()), Reply::Integer(range.slots.end.into())];
@@ -98,16 +95,16 @@ pub(super) fn shards(namespace: NamespaceId, entry: Port, cx: Context<'_>) -> Re
         let (host, port) = bare_endpoint(&cx.table.map, entry, id)?;
         let health = if cx.gateway.alive(id) { "online" } else { "failed" };
         let mut fields = vec![
-            (bulk("id"), bulk(node_name(id))),
-            (bulk("port"), Reply::Integer(port.into())),
-            (bulk("ip"), bulk(host)),
-            (bulk("endpoint"), bulk(host)),
-            (bulk("role"), bulk(role)),
-            (bulk("replication-offset"), Reply::Integer(i64::try_from(applied).unwrap_or(i64::MAX))),
-            (bulk("health"), bulk(health)),
+            (text("id"), text(node_name(id))),
+            (text("port"), Reply::Integer(port.into())),
+            (text("ip"), text(host)),
+            (text("endpoint"), text(host)),
+            (text("role"), text(role)),
+            (text("replication-offset"), number(applied)),
+            (text("health"), text(health)),
         ];
         if announces_tls {
-            fields.insert(2, (bulk("tls-port"), Reply::Integer(port.into())));
+            fields.insert(2, (text("tls-port"), Reply::Integer(port.into())));
         }
         Some(Reply::Map(fields))
     };
@@ -116,7 +113,7 @@ pub(super) fn shards(namespace: NamespaceId, entry: Port, cx: Context<'_>) -> Re
         let mut nodes = Vec::from_iter(node(range.master, "master", applied));
         nodes.extend(range.replicas.into_iter().filter_map(|n| node(n, "replica", applied)));
         let slots = vec![Reply::Integer(range.slots.start.into()), Reply::Integer(range.slots.end.into())];
-        Reply::Map(vec![(bulk("slots"), Reply::Array(slots)), (bulk("nodes"), Reply::Array(nodes))])
+        Reply::Map(vec![(text("slots"), Reply::Array(slots)), (text("nodes"), Reply::Array(nodes))])
     };
     Reply::Array(ranges(namespace, cx).into_iter().map(entry).collect())
 }
@@ -175,12 +172,12 @@ pub(super) fn links(cx: Context<'_>) -> Reply {
     for id in cx.table.map.nodes.keys().map(|n| NodeId(*n)).filter(|n| *n != cx.gateway.node && cx.gateway.alive(*n)) {
         for (direction, events) in [("to", "w"), ("from", "r")] {
             out.push(Reply::Map(vec![
-                (bulk("direction"), bulk(direction)),
-                (bulk("node"), bulk(node_name(id))),
-                (bulk("create-time"), Reply::Integer(0)),
-                (bulk("events"), bulk(events)),
-                (bulk("send-buffer-allocated"), Reply::Integer(0)),
-                (bulk("send-buffer-used"), Reply::Integer(0)),
+                (text("direction"), text(direction)),
+                (text("node"), text(node_name(id))),
+                (text("create-time"), Reply::Integer(0)),
+                (text("events"), text(events)),
+                (text("send-buffer-allocated"), Reply::Integer(0)),
+                (text("send-buffer-used"), Reply::Integer(0)),
             ]));
         }
     }

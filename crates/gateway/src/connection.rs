@@ -13,9 +13,8 @@ use super::pause::PausedCommand;
 use super::tenant::Tenancy;
 use super::transaction::Queue;
 use crate::pubsub::Subscriber;
-use cluster::Work;
 use cluster::{
-    CLUSTER_NAMESPACE, Consistency, DEFAULT_NAMESPACE, Freshness, Layout, NamespaceId, Request, Slot, SlotRange,
+    CLUSTER_NAMESPACE, Consistency, DEFAULT_NAMESPACE, Freshness, Layout, NamespaceId, Request, Slot, SlotRange, Work,
 };
 use command::{Args, Command, Flag, Group, Reply, SessionId};
 use node::{Read, RouteTable, ShardHandle};
@@ -287,12 +286,8 @@ impl ConnectionState {
         if let Some(pause) = self.namespace_state.pauses.active(cx.now)
             && self.is_paused_by(pause, &command, cx)
         {
-            return Action::Paused(PausedCommand::new(
-                command.args,
-                pause,
-                self.namespace_state.pauses.clone(),
-                cx.now,
-            ));
+            let pauses = self.namespace_state.pauses.clone();
+            return Action::Paused(PausedCommand::new(command.args, pause, pauses, cx.now));
         }
         if !self.admit_tenant_at_once(spec)
             && let Some(action) = self.admit_tenant(&command, cx)
@@ -448,7 +443,7 @@ impl ConnectionState {
 
     /// Whether a command must wait until no request is in flight.
     fn must_wait(&self, command: &Command) -> bool {
-        // Reads at other replicas are unordered, so only reads that promise no order may run alongside them.
+        // Reads at other replicas are unordered, so only reads that guarantee no order may run alongside them.
         if self.reads.at_replicas > 0 {
             return self.queue.is_some()
                 || self.login.is_none()
@@ -476,9 +471,7 @@ impl ConnectionState {
 
     /// Makes the open transaction, if any, abort at `EXEC`.
     pub(super) fn fail_transaction(&mut self) {
-        if let Some(queue) = &mut self.queue {
-            queue.fail_transaction();
-        }
+        self.queue.iter_mut().for_each(Queue::fail_transaction);
     }
 }
 

@@ -11,9 +11,7 @@ use crate::pubsub::Hub;
 use crate::tracking::{PushContext, Tracker};
 use access::Users;
 use cluster::{Layout, NamespaceId, Publication, slot_of};
-use node::KnownUsers;
-use node::MemoryBudget;
-use node::RouteTable;
+use node::{KnownUsers, MemoryBudget, RouteTable};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +29,7 @@ pub struct ProcessInfo {
     pub pid: u32,
     /// 40 hexadecimal digits that differ between runs.
     pub run_id: String,
-    /// Port of the co-located namespace.
+    /// Port of the namespace `default`.
     pub port: u16,
     /// Port of the sharded namespace.
     pub cluster_port: u16,

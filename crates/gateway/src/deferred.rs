@@ -292,7 +292,7 @@ impl ConnectionState {
 
     /// Whether the connection is a RESP2 subscriber, which can use only a few commands.
     pub(super) fn in_subscriber_mode(&self) -> bool {
-        self.profile.resp == 2 && self.subscriber.as_ref().is_some_and(|s| s.is_subscribed())
+        self.profile.resp == 2 && self.subscriber.as_ref().is_some_and(|s| s.client.is_subscribed())
     }
 
     /// Checks that a command is allowed in subscriber mode, if the connection is in it.

@@ -1,7 +1,7 @@
 //! Routes an etcd request: it is read from the local replica, or sent to a worker or the dispatcher.
 //!
 //! Permissions are checked where the request is evaluated, atomically with the data, so the work carries the auth token
-//! of a keyspace's user, or the grants of a cluster user.
+//! of an etcd namespace's user, or the grants of a cluster user.
 
 mod grants;
 
@@ -31,7 +31,7 @@ pub enum Route {
     Send(RequestPath, Request),
 }
 
-/// Routes a request to the keyspace in `shard`.
+/// Routes a request to the etcd namespace in `shard`.
 ///
 /// # Errors
 /// When this node does not know the shard.
@@ -57,7 +57,7 @@ pub fn route(shard: ShardId, work: Coordinate, freshness: Freshness, cx: Context
     })
 }
 
-/// The session of one connection to the etcd port: its position in each keyspace that it has used.
+/// The session of one connection to the etcd port: its position in each etcd namespace that it has used.
 #[derive(Debug, Default)]
 pub struct Session(BTreeMap<ShardId, Position>);
 
@@ -65,7 +65,7 @@ fn namespace(table: &RouteTable, shard: ShardId) -> NamespaceId {
     table.map.namespace_of(shard).unwrap_or_default()
 }
 
-/// The level of a keyspace's reads that choose none.
+/// The consistency level of an etcd namespace's reads that choose none.
 #[must_use]
 pub fn default_level(table: &RouteTable, shard: ShardId) -> Consistency {
     table.map.namespaces.get(&namespace(table, shard)).and_then(|record| record.consistency).unwrap_or_default()
@@ -93,7 +93,7 @@ impl Session {
         self.position(table, ticket.shard).observe(ticket, index).map(|()| ticket.served(index))
     }
 
-    /// The session's consistency token for a keyspace.
+    /// The session's consistency token for an etcd namespace.
     pub fn token(&mut self, table: &RouteTable, shard: ShardId, key: &[u8]) -> String {
         self.position(table, shard).token(namespace(table, shard), key)
     }
@@ -101,7 +101,7 @@ impl Session {
     /// Merges the position of a consistency token into this session.
     ///
     /// # Errors
-    /// The token is not of this cluster and keyspace.
+    /// The token is not of this cluster and namespace.
     pub fn resume(&mut self, table: &RouteTable, shard: ShardId, token: &[u8], key: &[u8]) -> Result<(), BadToken> {
         let other = Position::from_token(token, namespace(table, shard), key)?;
         self.position(table, shard).merge(&other);

@@ -12,7 +12,7 @@
 //! Invariants: no clock, thread or I/O. A connection sees nothing of another namespace. A connection to a namespace of
 //! one shard is never redirected.
 //!
-//! Not here: sockets and codecs (`server`, `protocol`), evaluating commands (`state`), replication (`node`).
+//! Not here: sockets and codecs (`port-*`, `protocol`), evaluating commands (`state`), replication (`node`).
 
 mod action;
 mod admin;

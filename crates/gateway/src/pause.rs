@@ -14,10 +14,8 @@ use cluster::{NamespaceId, Pause};
 use command::Args;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{
-    AtomicU64,
-    Ordering::{Acquire, Release},
-};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::Duration;
 use stdx::{Mono, WallMs};
 

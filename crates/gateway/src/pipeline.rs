@@ -6,12 +6,9 @@ use super::action::{DeferredCommand, Finish};
 use super::connection::ConnectionState;
 use crate::consistency::{Ticket, read_fault};
 use crate::namespaces::DELETED;
-use cluster::Work;
-use cluster::{Request, Unblock};
+use cluster::{Request, Unblock, Work};
 use command::{Fault, Reply, Retry, Scope, SessionId};
-use node::Ended;
-use node::RouteTable;
-use node::Task;
+use node::{Ended, RouteTable, Task};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -380,12 +377,10 @@ impl<M> Pipeline<M> {
                 let denial = ended.and_then(|ended| ended.denial).filter(|_| answer == Unblock::Error.answer());
                 refused |= denial.is_some();
                 let answer = denial.map_or(answer, Ok);
-                match (
-                    std::mem::replace(finish, Finish::Plain),
-                    complete(*sent, answer, index, &mut self.paths, connection),
-                ) {
-                    (Finish::Plain, answer) => answer.unwrap_or_else(Reply::from),
-                    (finish, answer) => finish.apply(vec![answer]),
+                let answer = complete(*sent, answer, index, &mut self.paths, connection);
+                match std::mem::replace(finish, Finish::Plain) {
+                    Finish::Plain => answer.unwrap_or_else(Reply::from),
+                    finish => finish.apply(vec![answer]),
                 }
             }
             State::FannedOut { parts, answers, missing, finish } => {

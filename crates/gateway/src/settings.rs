@@ -7,6 +7,7 @@ mod kind;
 mod sharing;
 mod table;
 
+use crate::commands::error;
 use crate::pubsub::PushLimits;
 use cluster::SettingUpdate;
 use command::{Reply, glob};
@@ -152,10 +153,7 @@ impl Settings {
     /// `timeout`: how long a connection may be idle; `None` for no limit.
     #[must_use]
     pub fn idle_timeout(&self) -> Option<Duration> {
-        match self.timeout_s.load(Relaxed) {
-            0 => None,
-            s => Some(Duration::from_secs(s)),
-        }
+        Some(self.timeout_s.load(Relaxed)).filter(|s| *s > 0).map(Duration::from_secs)
     }
 
     /// Bytes of replies a client may leave unread before it is closed.
@@ -315,10 +313,6 @@ impl Settings {
         self.min_replicas.store(if is_off { 0 } else { values["min-replicas-to-write"].parse().unwrap_or(0) }, Relaxed);
         changed
     }
-}
-
-fn error(line: String) -> Reply {
-    Reply::Error(line.replace(['\r', '\n'], " ").into())
 }
 
 #[cfg(test)]

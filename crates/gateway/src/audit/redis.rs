@@ -251,12 +251,8 @@ impl ConnectionState {
     }
 
     fn refresh_caller(&mut self, cx: Context<'_>) {
-        if self
-            .audit
-            .caller
-            .as_ref()
-            .is_none_or(|caller| caller.identity.as_ref().map(Arc::as_ptr) != self.identity().map(Arc::as_ptr))
-        {
+        let identity = self.identity().map(Arc::as_ptr);
+        if self.audit.caller.as_ref().is_none_or(|caller| caller.identity.as_ref().map(Arc::as_ptr) != identity) {
             self.audit.caller = Some(Arc::new(Caller {
                 identity: self.identity().cloned(),
                 actor: self.actor(cx),

@@ -1,5 +1,6 @@
 //! `ACL LOG`: the commands and logins that this node denied.
 
+use crate::commands::number;
 use command::Reply;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -50,7 +51,6 @@ impl Entry {
     fn reply(&self, now: WallMs) -> Reply {
         let text = |s: &str| Reply::bulk(s.as_bytes());
         let age = now.0.saturating_sub(self.updated.0) as f64 / 1000.0;
-        let time = |at: WallMs| Reply::Integer(i64::try_from(at.0).unwrap_or(i64::MAX));
         Reply::Map(vec![
             (text("count"), Reply::Integer(self.count)),
             (text("reason"), text(self.reason)),
@@ -60,8 +60,8 @@ impl Entry {
             (text("age-seconds"), Reply::Double(age)),
             (text("client-info"), text(&self.client)),
             (text("entry-id"), Reply::Integer(self.id)),
-            (text("timestamp-created"), time(self.created)),
-            (text("timestamp-last-updated"), time(self.updated)),
+            (text("timestamp-created"), number(self.created.0)),
+            (text("timestamp-last-updated"), number(self.updated.0)),
         ])
     }
 }

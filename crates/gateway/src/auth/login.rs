@@ -1,4 +1,4 @@
-//! Who a connection is: logging in, and following changes of its user.
+//! A connection's identity: logging in, and following changes of its user.
 //!
 //! The gateway does not check secrets, because that may take a slow hash, a delay or a network request. `AUTH` and `HELLO`
 //! first yield [`Action::Authenticate`], and run once the server has passed the verdict to `finish_login`.

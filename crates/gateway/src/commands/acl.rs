@@ -1,14 +1,13 @@
 //! `ACL` and its subcommands. Changes to users run on the system shard.
 
-use super::{NOT_AN_INTEGER, error, integer, text, word, wrong_arguments};
+use super::{NOT_AN_INTEGER, error, integer, text, unsupported, word, wrong_arguments};
 use crate::action::{Action, Finish};
 use crate::auth::AccessLog;
 use crate::connection::ConnectionState;
 use crate::context::Context;
 use access::{Digest, Selector, User};
 use bytes::Bytes;
-use cluster::Work;
-use cluster::{ClusterVersion, Feature, Layout};
+use cluster::{ClusterVersion, Feature, Layout, Work};
 use command::{Category, Command, Reply, specs};
 
 /// The default count of `ACL LOG`.
@@ -42,7 +41,7 @@ impl ConnectionState {
                 None => error(format!("ERR User '{}' not found", word(&args[0]))),
             },
             "acl|load" | "acl|save" => NO_FILE,
-            _ => error(format!("ERR Polder does not serve '{}' yet", command.spec.display_name())),
+            _ => unsupported(command),
         }
     }
 
@@ -89,9 +88,9 @@ pub(crate) fn required_password(command: &Command) -> Option<&Bytes> {
 }
 
 /// Refuses rules that a node of the cluster may be unable to decode.
-fn check_version(rules: &[Bytes], level: ClusterVersion) -> Result<(), Reply> {
+fn check_version(rules: &[Bytes], version: ClusterVersion) -> Result<(), Reply> {
     let check = |needed: Feature, what: &str, is_one: fn(&[u8]) -> bool| {
-        if level.allows(needed) || !rules.iter().any(|rule| is_one(rule)) {
+        if version.allows(needed) || !rules.iter().any(|rule| is_one(rule)) {
             return Ok(());
         }
         let why = format!("need cluster version {}; `polder cluster upgrade` says how to get there", needed as u32);
@@ -111,9 +110,8 @@ fn hash_password(rule: &mut Bytes) {
 }
 
 fn details(user: &User) -> Reply {
-    let list = |words: Vec<Reply>| words;
-    let flags = list(user.flags().into_iter().map(text).collect());
-    let passwords = list(user.passwords().into_iter().map(text).collect());
+    let flags = user.flags().into_iter().map(text).collect();
+    let passwords = user.passwords().into_iter().map(text).collect();
     let mut fields = vec![(text("flags"), Reply::Set(flags)), (text("passwords"), Reply::Array(passwords))];
     fields.extend(permissions(user.root()));
     let selectors = user.selectors().iter().map(|selector| Reply::Map(permissions(selector)));

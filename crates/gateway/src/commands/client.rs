@@ -1,7 +1,7 @@
 //! CLIENT and its subcommands.
 
 use super::connection::is_printable;
-use super::{NOT_AN_INTEGER, SYNTAX_ERROR, error, integer, text, word};
+use super::{NOT_AN_INTEGER, SYNTAX_ERROR, error, integer, number, text, unsupported, word};
 use crate::clients::{Client, ClientKind, Filter};
 use crate::connection::{ConnectionState, ReplyMode};
 use crate::context::Context;
@@ -15,7 +15,7 @@ impl ConnectionState {
     pub(super) fn client(&mut self, command: &Command, cx: Context<'_>) -> Reply {
         let args = &command.args[1..];
         match command.spec.name {
-            "client|id" => Reply::Integer(i64::try_from(self.id.client).unwrap_or(i64::MAX)),
+            "client|id" => number(self.id.client),
             "client|getname" if self.profile.name.is_empty() => Reply::Null,
             "client|getname" => text(self.profile.name.clone()),
             "client|setname" => self.set_name(&args[1]),
@@ -33,7 +33,7 @@ impl ConnectionState {
             "client|getredir" => self.redirect(),
             "client|trackinginfo" => self.tracking_info(cx),
             "client|unblock" => unblock(&args[1..], self.namespace, cx),
-            _ => error(format!("ERR Polder does not serve '{}' yet", command.spec.display_name())),
+            _ => unsupported(command),
         }
     }
 
@@ -173,11 +173,8 @@ fn list(args: &[Bytes], namespace: NamespaceId, cx: Context<'_>) -> Reply {
         }
         _ => return SYNTAX_ERROR,
     }
-    let mut lines = String::new();
-    for client in cx.gateway.clients.select(&filter, cx.now) {
-        lines.push_str(&client.line(cx.now));
-        lines.push('\n');
-    }
+    let lines: String =
+        cx.gateway.clients.select(&filter, cx.now).iter().map(|client| client.line(cx.now) + "\n").collect();
     Reply::Verbatim(*b"txt", lines.into())
 }
 

@@ -1,13 +1,12 @@
 //! CLUSTER and its subcommands.
 
-use super::{NOT_AN_INTEGER, error, integer, word};
+use super::{NOT_AN_INTEGER, error, integer, unsupported, word};
 use crate::action::Action;
 use crate::cluster_view as view;
 use crate::connection::ConnectionState;
 use crate::context::Context;
 use ::cluster::{SLOT_COUNT, Slot, slot_of};
-use command::Consistency;
-use command::{Command, Reply};
+use command::{Command, Consistency, Reply};
 use stdx::NodeId;
 
 impl ConnectionState {
@@ -23,7 +22,7 @@ impl ConnectionState {
             "cluster|replicas" | "cluster|slaves" => replicas(&command.args[2], cx),
             "cluster|keyslot" => Reply::Integer(slot_of(&command.args[2]).0.into()),
             "cluster|countkeysinslot" | "cluster|getkeysinslot" => return self.keys_of_slot(command, cx),
-            _ => error(format!("ERR Polder does not serve '{}' yet", command.spec.display_name())),
+            _ => unsupported(command),
         })
     }
 
@@ -51,12 +50,8 @@ impl ConnectionState {
             return Action::Reply(none);
         };
         let is_led_here = shard.leader() == Some(cx.gateway.node);
-        self.run_on(
-            shard,
-            command.clone(),
-            if is_led_here { Consistency::Linearizable } else { Consistency::Eventual },
-            cx,
-        )
+        let level = if is_led_here { Consistency::Linearizable } else { Consistency::Eventual };
+        self.run_on(shard, command.clone(), level, cx)
     }
 }
 

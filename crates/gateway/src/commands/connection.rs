@@ -1,6 +1,6 @@
 //! HELLO, AUTH, PING, ECHO, SELECT, QUIT, RESET.
 
-use super::{NOT_AN_INTEGER, error, integer, text, word};
+use super::{NOT_AN_INTEGER, error, integer, number, text, word};
 use crate::action::Action;
 use crate::clients::Profile;
 use crate::connection::{ConnectionState, ReplyMode};
@@ -110,7 +110,7 @@ impl ConnectionState {
             (text("server"), text("redis")),
             (text("version"), text(REDIS_VERSION)),
             (text("proto"), Reply::Integer(resp.into())),
-            (text("id"), Reply::Integer(i64::try_from(self.id.client).unwrap_or(i64::MAX))),
+            (text("id"), number(self.id.client)),
             (text("mode"), text(mode)),
             (text("role"), text(if self.reported_master(cx).is_some() { "replica" } else { "master" })),
             (text("modules"), Reply::Array(Vec::new())),

@@ -1,6 +1,6 @@
 //! LATENCY and its subcommands.
 
-use super::{error, text, word};
+use super::{error, number, text, word};
 use crate::connection::ConnectionState;
 use crate::context::Context;
 use bytes::Bytes;
@@ -9,7 +9,6 @@ use command::{COMMAND_COUNT, Command, Reply, Spec, lookup, specs};
 impl ConnectionState {
     pub(super) fn latency(&mut self, command: &Command, cx: Context<'_>) -> Reply {
         let (args, events, now_s) = (&command.args[2..], &cx.gateway.latency, cx.wall.0 / 1000);
-        let number = |n: u64| Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX));
         match command.spec.name {
             "latency|latest" => {
                 let rows = events.all().into_iter().filter_map(|(name, series)| {

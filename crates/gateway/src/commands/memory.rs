@@ -1,6 +1,6 @@
 //! The `MEMORY` subcommands that describe the node rather than a key.
 
-use super::text;
+use super::{number, text};
 use crate::context::Context;
 use command::{Command, Reply};
 
@@ -16,13 +16,12 @@ pub(super) fn memory(command: &Command, cx: Context<'_>) -> Reply {
 /// The memory use of the process. Keys are on disk behind a cache, so Redis's per-key figures are unknown and left out.
 fn stats(cx: Context<'_>) -> Reply {
     let usage = cx.gateway.usage();
-    let bytes = |n: u64| Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX));
     Reply::Map(vec![
-        (text("peak.allocated"), bytes(usage.resident_peak)),
-        (text("total.allocated"), bytes(usage.resident)),
-        (text("allocator.resident"), bytes(usage.resident)),
+        (text("peak.allocated"), number(usage.resident_peak)),
+        (text("total.allocated"), number(usage.resident)),
+        (text("allocator.resident"), number(usage.resident)),
         (text("peak.percentage"), Reply::Double(usage.resident as f64 * 100.0 / usage.resident_peak.max(1) as f64)),
-        (text("clients.normal"), bytes(cx.gateway.clients.buffered_bytes() as u64)),
+        (text("clients.normal"), number(cx.gateway.clients.buffered_bytes() as u64)),
     ])
 }
 

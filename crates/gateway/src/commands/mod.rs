@@ -44,7 +44,7 @@ impl ConnectionState {
         match name.split('|').next().unwrap_or(name) {
             "acl" => Action::Reply(self.acl(command, cx)),
             "client" => Action::Reply(self.client(command, cx)),
-            "cluster" if self.layout != Layout::Sharded => {
+            "cluster" | "asking" | "readonly" | "readwrite" if self.layout != Layout::Sharded => {
                 Action::Reply(Reply::error("ERR This instance has cluster support disabled"))
             }
             "cluster" => self.cluster(command, cx),
@@ -71,9 +71,6 @@ impl ConnectionState {
     }
 
     fn cluster_mode(&mut self, name: &str) -> Reply {
-        if self.layout != Layout::Sharded {
-            return Reply::error("ERR This instance has cluster support disabled");
-        }
         match name {
             "readonly" => self.profile.readonly = true,
             "readwrite" => self.profile.readonly = false,
@@ -112,6 +109,16 @@ pub(crate) fn wrong_arguments(command: &Command) -> Reply {
         "ERR unknown subcommand or wrong number of arguments for '{own}'. Try {} HELP.",
         container.to_uppercase()
     ))
+}
+
+/// The error for a subcommand that Redis has and Polder lacks.
+fn unsupported(command: &Command) -> Reply {
+    error(format!("ERR Polder does not serve '{}' yet", command.spec.display_name()))
+}
+
+/// An integer reply, which saturates at `i64::MAX`.
+pub(crate) fn number(n: u64) -> Reply {
+    Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX))
 }
 
 pub(crate) fn text(s: impl Into<String>) -> Reply {

@@ -1,6 +1,6 @@
 //! INFO, ROLE, TIME, DEBUG.
 
-use super::{REDIS_VERSION, SYNTAX_ERROR, error, text};
+use super::{REDIS_VERSION, SYNTAX_ERROR, error, text, unsupported};
 use crate::connection::ConnectionState;
 use crate::context::Context;
 use crate::info::{self, Report, Sections};
@@ -38,7 +38,7 @@ impl ConnectionState {
             "module|list" => Reply::Array(Vec::new()),
             "wait" | "waitaof" => self.wait(command, cx),
             "debug" => debug(command),
-            _ => error(format!("ERR Polder does not serve '{}' yet", command.spec.display_name())),
+            _ => unsupported(command),
         }
     }
 

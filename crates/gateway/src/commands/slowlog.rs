@@ -1,6 +1,6 @@
 //! SLOWLOG and its subcommands.
 
-use super::{integer, text};
+use super::{integer, number, text};
 use crate::observe::SlowLog;
 use command::{Command, Reply};
 
@@ -28,7 +28,6 @@ fn get(command: &Command, log: &SlowLog) -> Reply {
         },
         _ => return super::wrong_arguments(command),
     };
-    let number = |n: u64| Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX));
     let calls = log.newest(count).into_iter().map(|call| {
         Reply::Array(vec![
             number(call.id),

@@ -1,7 +1,7 @@
 //! The consistency state of a Redis connection, and the `POLDER` commands that show and change it.
 
 use super::{FutureToken, LastRead, Position, Ticket, check_level};
-use crate::commands::{error, text, wrong_arguments};
+use crate::commands::{error, number, text, wrong_arguments};
 use crate::connection::ConnectionState;
 use crate::context::Context;
 use bytes::Bytes;
@@ -114,6 +114,6 @@ fn last_read(LastRead { level, shard, index }: LastRead) -> Reply {
     Reply::Map(vec![
         (text("level"), text(level.to_string())),
         (text("shard"), Reply::Integer(shard.0.into())),
-        (text("index"), Reply::Integer(i64::try_from(index).unwrap_or(i64::MAX))),
+        (text("index"), number(index)),
     ])
 }

@@ -48,7 +48,7 @@ impl Keys {
     }
 }
 
-/// What a user may do in a coordination namespace.
+/// A user's permissions in an etcd namespace.
 #[must_use]
 pub fn grants(user: &User, namespace: &str) -> Grants {
     let keys = |command, write| -> Vec<Keys> {

@@ -71,10 +71,8 @@ impl Report {
     /// here count.
     pub(crate) fn collect(namespace: NamespaceId, keyspace: bool, cx: Context<'_>) -> Report {
         let read = |shard: &ShardHandle| {
-            let local = shard
-                .local
-                .as_ref()
-                .filter(|_| !shard.is_quarantined() && !shard.awaits_slots() && !shard.is_restoring())?;
+            let is_readable = !shard.is_quarantined() && !shard.awaits_slots() && !shard.is_restoring();
+            let local = shard.local.as_ref().filter(|_| is_readable)?;
             let is_counted = shard.layout != cluster::Layout::Sharded || shard.leader() == Some(cx.gateway.node);
             // The replica goes on applying during the count. The report with the highest index wins, so this one
             // claims only the index that all its figures reflect.

@@ -32,7 +32,7 @@ pub struct SampledKey {
     pub shard: ShardId,
     /// Its Redis database.
     pub db: u16,
-    /// Whether a user of an etcd keyspace asked for it, whose permissions the cluster's users do not share.
+    /// Whether a user of an etcd namespace asked for it, whose permissions the cluster's users do not share.
     pub is_private: bool,
 }
 

@@ -30,12 +30,7 @@ impl Monitors {
     pub(crate) fn remove(&self, id: u64) {
         if self.count.load(Relaxed) > 0 {
             let mut clients = self.clients.write();
-            clients.retain(|c| {
-                if c.id == id {
-                    c.set_monitoring(false);
-                }
-                c.id != id
-            });
+            clients.extract_if(.., |client| client.id == id).for_each(|client| client.set_monitoring(false));
             self.count.store(clients.len(), Relaxed);
         }
     }

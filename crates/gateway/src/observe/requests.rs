@@ -212,9 +212,6 @@ pub struct RequestMetrics {
 }
 
 impl RequestMetrics {
-    /// The most series that a node has: the named ones, the shared ones, and a last one for each protocol.
-    pub const SERIES_MAX: usize = NAMED_MAX + SHARED_MAX + 5;
-
     /// Without `is_enabled`, nothing is counted.
     #[must_use]
     pub fn new(is_enabled: bool) -> RequestMetrics {

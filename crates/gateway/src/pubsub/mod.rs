@@ -17,7 +17,7 @@
 //! Invariants: a publisher never waits for a subscriber. A subscriber's queue is bounded, and overflowing it closes the
 //! connection. No message of a channel arrives before the subscribe confirmation or after the unsubscribe confirmation.
 //!
-//! Not here: the commands (`deferred`), encoding and writing messages (`server`).
+//! Not here: the commands (`deferred`), encoding and writing messages (`port-redis`).
 
 mod hub;
 mod lease;

@@ -42,12 +42,6 @@ impl Subscriber {
         if kind == Kind::Shard { shards } else { channels + patterns }
     }
 
-    /// Whether it has any subscription.
-    #[must_use]
-    pub fn is_subscribed(&self) -> bool {
-        self.client.subscriptions() != [0; 3]
-    }
-
     /// The total size of its patterns.
     pub(super) fn pattern_bytes(&self) -> usize {
         self.pattern_bytes.load(Relaxed)

@@ -48,10 +48,7 @@ impl Table {
 
     /// Evicts one key, round-robin.
     pub(super) fn evict_one(&mut self) -> Option<(Bytes, Readers)> {
-        let behind = self
-            .evict_cursor
-            .take()
-            .and_then(|evict_cursor| self.keys.range((Excluded(evict_cursor), Unbounded)).next());
+        let behind = self.evict_cursor.take().and_then(|last| self.keys.range((Excluded(last), Unbounded)).next());
         let (namespace, key) = behind.or_else(|| self.keys.first_key_value())?.0.clone();
         let readers = self.take(namespace, &key);
         self.evict_cursor = Some((namespace, key.clone()));
