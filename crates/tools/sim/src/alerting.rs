@@ -47,7 +47,7 @@ pub struct Coverage {
 /// Runs the history of a seed.
 ///
 /// # Errors
-/// The promise that was broken.
+/// The guarantee that was violated.
 pub fn run(seed: u64) -> Result<Coverage, String> {
     let mut world = World::new(seed);
     for phase in 0..PHASES {

@@ -1,18 +1,18 @@
-//! The fault atlas: which faults may happen now, so that whatever was acknowledged stays recoverable and every violation is a
-//! bug.
+//! The fault atlas: which faults are allowed at the moment, so that every acknowledged write stays recoverable and
+//! every violation is a bug.
 //!
-//! Faults that keep what was synced (kills, torn writes, cuts, pauses, clocks, full and slow disks, failed reads,
-//! writes and fsyncs) may happen to any nodes at any time: the promise covers them. Faults that destroy what was synced
-//! happen to one node at a time, and only while each other node runs and is whole, and each other replica of the node's
-//! shards holds durably whatever is known to be committed. So until the node is rebuilt, each entry that was
-//! acknowledged is on every other replica, or will be on a majority without it.
+//! Faults that keep synced data (kills, torn writes, cuts, pauses, clocks, full and slow disks, failed reads, writes
+//! and fsyncs) may hit any nodes at any time: Polder's guarantees cover them. Faults that destroy synced data hit one
+//! node at a time, and only while every other node runs and is intact, and every other replica of the node's shards
+//! durably holds all entries that are known to be committed. So until the node is rebuilt, each acknowledged entry is
+//! on every other replica, or will be on a majority without it.
 //!
-//! Damage to a log at rest is judged more strictly, because a rotten last round cannot be told from one that was torn:
-//! the replica may come back without entries (or a vote) that it had promised, and be none the wiser. So the node must
-//! have been down for a while, and every other replica must have *applied* all that its log holds.
+//! Damage to a log at rest is restricted further, because a corrupt last write cannot be told from a torn one: the
+//! replica may come back without entries (or a vote) that it had acknowledged, and not notice. So the node must have
+//! been down for a while, and every other replica must have *applied* all that its log holds.
 //!
-//! Damage may lie unnoticed, and an order may be long on its way. So no namespace is ordered to have fewer than three replicas
-//! in a history in which anything may be destroyed.
+//! Damage may go unnoticed, and an admin command may be delayed for long. So no command asks for fewer than three
+//! replicas in a history with destructive faults.
 
 use crate::fault::Kind;
 use crate::invariants::Invariants;
@@ -23,14 +23,14 @@ use stdx::{NodeId, ShardId};
 
 /// Below this a destroyed replica cannot be rebuilt from a majority.
 const REPLICAS_MIN: usize = 3;
-/// Most replicas that are ordered.
+/// The highest replication factor that a command asks for.
 const REPLICAS_MAX: usize = 5;
 
 /// A node as the atlas sees it.
 pub struct NodeView {
-    /// Which.
+    /// The node's ID.
     pub id: NodeId,
-    /// It runs, is not paused, no replica is being rebuilt and nothing that destroys is going on.
+    /// It runs, is not paused, rebuilds no replica, and has no destructive fault.
     pub well: bool,
     /// How far its replica of a shard has applied.
     pub applied: Box<dyn Fn(ShardId) -> u64>,
@@ -62,11 +62,11 @@ pub fn may_destroy(
     })
 }
 
-/// How many replicas a namespace may be ordered to have. Where there are operators, no more than the cluster was founded with: they would
-/// wait for ever for nodes that are not there.
+/// The replication factors that a command may ask for. With operators, at most the bootstrap factor: they would wait
+/// forever for nodes that do not exist.
 pub fn factors(plan: &Plan) -> RangeInclusive<usize> {
     let destroys = plan.faults.iter().any(|fault| fault.kind.destroys() || fault.kind == Kind::KillInRebuild);
     let least = if destroys { REPLICAS_MIN } else { 1 };
-    let most = if plan.upkeep.chores.is_empty() { REPLICAS_MAX } else { plan.founding_factor() };
+    let most = if plan.upkeep.chores.is_empty() { REPLICAS_MAX } else { plan.bootstrap_factor() };
     least..=most
 }

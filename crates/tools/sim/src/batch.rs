@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// In a batch of so many seeds every kind of fault must have happened: one that misses some tests less than it says.
+/// In a batch of this many seeds, every kind of fault must occur. Otherwise the batch tests less than it claims.
 pub const SEEDS_FOR_ALL_KINDS: u64 = 200;
-/// Of so many seeds one may be left undecided: a checker that gives up more often proves too little.
+/// One seed in this many may stay undecided: a checker that gives up more often proves too little.
 pub const SEEDS_PER_UNDECIDED: u64 = 200;
 
 /// Sums over a batch.
@@ -23,7 +23,7 @@ pub struct Summary {
     pub unknown: u64,
     /// Virtual time.
     pub simulated: Duration,
-    /// The longest time from the last fault until everybody was answered and whole.
+    /// The longest time from the last fault until all clients were answered and all replicas intact.
     pub settled_max: Duration,
     /// Faults.
     pub counts: Counts,
@@ -33,37 +33,37 @@ pub struct Summary {
     pub snapshots: u64,
     /// Replicas rebuilt.
     pub rebuilt: u64,
-    /// Splits, merges and keyspaces that were given up, or deleted.
+    /// Splits, merges and etcd namespaces that were abandoned or deleted.
     pub given_up: u64,
     /// Requests by workload.
     pub requests: BTreeMap<&'static str, u64>,
     /// Seeds with a history that no search decided.
     pub undecided: u64,
-    /// Failed seeds with what they broke.
+    /// The seeds that failed, with their failures.
     pub failures: Vec<(u64, Failure)>,
 }
 
 impl Summary {
-    /// Adds what a seed led to.
+    /// Adds the outcome of a seed.
     pub fn add(&mut self, seed: u64, outcome: &Outcome) {
-        self.seeds += 1;
-        self.answered += outcome.answered;
-        self.unknown += outcome.unknown;
-        self.simulated += outcome.simulated;
-        self.settled_max = self.settled_max.max(outcome.settled);
-        self.counts.merge(&outcome.counts);
-        self.add_cases(&outcome.cases);
-        self.snapshots += outcome.snapshots;
-        self.rebuilt += outcome.rebuilt;
-        self.given_up += outcome.given_up;
-        for (name, n) in &outcome.requests {
-            *self.requests.entry(name).or_default() += n;
-        }
-        self.undecided += u64::from(outcome.undecided > 0);
-        self.failures.extend(outcome.failure.clone().map(|failure| (seed, failure)));
+        self.merge(Summary {
+            seeds: 1,
+            answered: outcome.answered,
+            unknown: outcome.unknown,
+            simulated: outcome.simulated,
+            settled_max: outcome.settled,
+            counts: outcome.counts.clone(),
+            cases: outcome.cases.clone(),
+            snapshots: outcome.snapshots,
+            rebuilt: outcome.rebuilt,
+            given_up: outcome.given_up,
+            requests: outcome.requests.clone(),
+            undecided: u64::from(outcome.undecided > 0),
+            failures: Vec::from_iter(outcome.failure.clone().map(|failure| (seed, failure))),
+        });
     }
 
-    /// Adds another batch's.
+    /// Adds the sums of another batch.
     pub fn merge(&mut self, other: Summary) {
         self.seeds += other.seeds;
         self.answered += other.answered;
@@ -71,19 +71,13 @@ impl Summary {
         self.simulated += other.simulated;
         self.settled_max = self.settled_max.max(other.settled_max);
         self.counts.merge(&other.counts);
-        self.add_cases(&other.cases);
+        other.cases.into_iter().for_each(|(case, n)| *self.cases.entry(case).or_default() += n);
         self.snapshots += other.snapshots;
         self.rebuilt += other.rebuilt;
         self.given_up += other.given_up;
-        for (name, n) in other.requests {
-            *self.requests.entry(name).or_default() += n;
-        }
+        other.requests.into_iter().for_each(|(name, n)| *self.requests.entry(name).or_default() += n);
         self.undecided += other.undecided;
         self.failures.extend(other.failures);
-    }
-
-    fn add_cases(&mut self, cases: &Cases) {
-        cases.iter().for_each(|(case, n)| *self.cases.entry(case).or_default() += n);
     }
 
     /// Whether more seeds were left undecided than a sound batch has.
@@ -92,13 +86,13 @@ impl Summary {
         self.undecided > self.seeds.div_ceil(SEEDS_PER_UNDECIDED)
     }
 
-    /// The names of what should have happened in so many seeds and did not: kinds of fault, or the cases of a layer.
+    /// The names of the kinds of fault, or a layer's cases, that should have occurred in a batch of this size and did not.
     #[must_use]
     pub fn missing(&self) -> Vec<&'static str> {
         if self.seeds < SEEDS_FOR_ALL_KINDS {
             Vec::new()
         } else if self.cases.is_empty() {
-            self.counts.silent().into_iter().map(Kind::name).collect()
+            self.counts.missing().into_iter().map(Kind::name).collect()
         } else {
             self.cases.iter().filter(|(_, n)| **n == 0).map(|(case, _)| *case).collect()
         }

@@ -1,4 +1,4 @@
-//! What can go wrong, as data: a plan lists it, the world does it, a count proves that it happened.
+//! Faults as data: a plan lists them, the world injects them, and counts prove that they occurred.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,7 +32,7 @@ pub enum Kind {
     SlowLink,
     /// A message was refused because it exceeded the link's limit.
     SizeLimit,
-    /// What was sent to a node queued up longer and longer, and then the node was not heard any more.
+    /// The queue of messages to a node kept growing, and then the node became unreachable.
     Congestion,
     /// A connection between two nodes was reset.
     Reset,
@@ -50,9 +50,9 @@ pub enum Kind {
     RollingRestart,
     /// A process did nothing for a while.
     Pause,
-    /// A state side stood still within a step, between taking its inputs and what it made of them.
+    /// A state side stalled within a step, between taking its inputs and emitting its outputs.
     StuckState,
-    /// A consensus side did.
+    /// A consensus side stalled in the same way.
     StuckConsensus,
     /// A crash took back a sector that was not synced.
     LostSector,
@@ -68,7 +68,7 @@ pub enum Kind {
     WriteError,
     /// An fsync failed.
     SyncError,
-    /// The disk had no room for a while.
+    /// The disk had no free space for a while.
     FullDisk,
     /// A client filled the disks of all replicas, and emptied them again.
     FullCluster,
@@ -92,26 +92,26 @@ pub enum Kind {
     ClockStep,
     /// One of a minority of wall clocks was off by hours or years.
     ClockLeap,
-    /// All of them were, until they were corrected.
+    /// All wall clocks were off by hours or years, until they were corrected.
     AllClocksLeap,
     /// A replica moved to another node.
     Move,
-    /// A new node took part.
+    /// A new node joined.
     Join,
-    /// A token was refused to a second data directory.
+    /// A second data directory was refused with a used join token.
     TokenUsed,
-    /// A node was forgotten, and ended.
-    Forget,
+    /// A node was removed, and its process ended.
+    NodeRemoved,
     /// A dead gateway was removed from the cluster map.
     Gateway,
-    /// A node went on with a later program.
+    /// A node restarted with a later release.
     Upgrade,
-    /// A node went on with an earlier program.
+    /// A node restarted with an earlier release.
     Downgrade,
-    /// An earlier program was not let near data of a cluster that it may not understand.
+    /// An earlier release refused to start on data of a cluster version that it does not support.
     Outdated,
-    /// The cluster rose to another level.
-    Rise,
+    /// The cluster version was raised.
+    VersionRaised,
     /// An audited admin command was answered.
     Audit,
     /// A shard's size was counted for a storage quota.
@@ -126,14 +126,14 @@ pub enum Kind {
     PointInTime,
     /// A shard was merged into its neighbour.
     Merge,
-    /// A coordination keyspace was created.
-    Keyspace,
+    /// An etcd namespace was created.
+    EtcdNamespace,
     /// The nodes of a cluster were in zones.
     Zones,
-    /// A namespace was to have another number of replicas.
+    /// The replication factor of a namespace changed.
     Replicate,
-    /// A namespace was to be kept in other regions.
-    Reside,
+    /// The region constraint of a namespace changed.
+    RegionConstraint,
     /// The cluster merged a cold shard by itself.
     ColdMerge,
     /// A Redis namespace was created.
@@ -183,7 +183,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Those of every batch, in the order of reports.
+    /// The kinds that every batch must cover, in the order of reports.
     pub const ALL: [Kind; 71] = [
         Kind::Loss,
         Kind::Delay,
@@ -229,23 +229,23 @@ impl Kind {
         Kind::Move,
         Kind::Join,
         Kind::TokenUsed,
-        Kind::Forget,
+        Kind::NodeRemoved,
         Kind::Gateway,
         Kind::Upgrade,
         Kind::Downgrade,
         Kind::Outdated,
-        Kind::Rise,
+        Kind::VersionRaised,
         Kind::Audit,
         Kind::Quota,
         Kind::SubjectIndex,
         Kind::Restore,
         Kind::Split,
         Kind::Merge,
-        Kind::Keyspace,
+        Kind::EtcdNamespace,
         Kind::PointInTime,
         Kind::Zones,
         Kind::Replicate,
-        Kind::Reside,
+        Kind::RegionConstraint,
         Kind::ColdMerge,
         Kind::Namespace,
         Kind::NamespaceDeleted,
@@ -258,7 +258,7 @@ impl Kind {
         Kind::Resend,
     ];
 
-    /// Those that only the table engine has.
+    /// The kinds that only the table engine has.
     pub const OF_TABLES: [Kind; 13] = [
         Kind::Tables,
         Kind::Compaction,
@@ -324,22 +324,22 @@ impl Kind {
             Kind::Join => "node joined",
             Kind::Gateway => "dead gateway removed",
             Kind::TokenUsed => "used token refused",
-            Kind::Forget => "node forgotten",
+            Kind::NodeRemoved => "node forgotten",
             Kind::Upgrade => "node upgraded",
             Kind::Downgrade => "node back at an earlier version",
             Kind::Outdated => "earlier version refused",
-            Kind::Rise => "level raised",
+            Kind::VersionRaised => "level raised",
             Kind::Audit => "admin command audited",
             Kind::Quota => "size counted for a quota",
             Kind::SubjectIndex => "keys indexed by subject",
             Kind::Restore => "restore loaded",
             Kind::Split => "shard split",
             Kind::Merge => "shard merged",
-            Kind::Keyspace => "keyspace created",
+            Kind::EtcdNamespace => "keyspace created",
             Kind::PointInTime => "restore to a point in time",
             Kind::Zones => "cluster in zones",
             Kind::Replicate => "number of replicas changed",
-            Kind::Reside => "regions changed",
+            Kind::RegionConstraint => "regions changed",
             Kind::ColdMerge => "cold shard merged",
             Kind::Namespace => "namespace created",
             Kind::NamespaceDeleted => "namespace deleted",
@@ -366,7 +366,8 @@ impl Kind {
         }
     }
 
-    /// What a seed may draw as an event of its schedule; the others follow from rates, shape or other faults, or are drawn with the placement.
+    /// The kinds that a seed may draw for its schedule. The others follow from rates, shape or other faults, or are
+    /// drawn with the placement.
     pub const SCHEDULED: [Kind; 32] = [
         Kind::Partition,
         Kind::PartialPartition,
@@ -399,7 +400,7 @@ impl Kind {
         Kind::Move,
         Kind::Split,
         Kind::Merge,
-        Kind::Keyspace,
+        Kind::EtcdNamespace,
     ];
 
     /// Destroys data on one node: the atlas decides whether it may happen.
@@ -422,31 +423,35 @@ impl From<Coverage> for Kind {
     }
 }
 
-/// One fault of a plan. What its kind does not need is ignored.
+/// One fault of a plan. Fields that its kind does not need are ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fault {
-    /// When, after the start.
+    /// Its time, from the start of the history.
     pub at: Duration,
-    /// What.
+    /// Its kind.
     pub kind: Kind,
-    /// To whom.
+    /// The node that it hits.
     pub node: NodeId,
     /// The other end of a link.
     pub peer: NodeId,
-    /// For how long.
+    /// Its duration.
     pub lasts: Duration,
     /// A number that decides the details: which file, which byte, which side, after how many effects.
     pub dice: u64,
 }
 
+impl Fault {
+    /// A fault of one node, without a duration.
+    pub(crate) fn instant(at: Duration, kind: Kind, node: NodeId, dice: u64) -> Fault {
+        Fault { at, kind, node, peer: node, lasts: Duration::ZERO, dice }
+    }
+}
+
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of node {}", self.kind.name(), self.node.0)?;
-        match self.kind {
-            Kind::PartialPartition | Kind::OneWayCut | Kind::SlowLink | Kind::Reset => {
-                write!(f, " and node {}", self.peer.0)?;
-            }
-            _ => {}
+        if matches!(self.kind, Kind::PartialPartition | Kind::OneWayCut | Kind::SlowLink | Kind::Reset) {
+            write!(f, " and node {}", self.peer.0)?;
         }
         write!(f, " for {:.3} s", self.lasts.as_secs_f64())
     }
@@ -457,30 +462,30 @@ impl fmt::Display for Fault {
 pub struct Counts(BTreeMap<Kind, u64>);
 
 impl Counts {
-    /// One more.
+    /// Counts one occurrence.
     pub fn hit(&mut self, kind: Kind) {
         self.add(kind, 1);
     }
 
-    /// Some more.
+    /// Counts `n` occurrences.
     pub fn add(&mut self, kind: Kind, n: u64) {
         *self.0.entry(kind).or_default() += n;
     }
 
-    /// How many of a kind.
+    /// The count of a kind.
     #[must_use]
     pub fn of(&self, kind: Kind) -> u64 {
         self.0.get(&kind).copied().unwrap_or(0)
     }
 
-    /// Adds another run's.
+    /// Adds the counts of another run.
     pub fn merge(&mut self, other: &Counts) {
         other.0.iter().for_each(|(kind, n)| self.add(*kind, *n));
     }
 
     /// Kinds that never happened. Those of the table engine count once enough clusters have run it.
     #[must_use]
-    pub fn silent(&self) -> Vec<Kind> {
+    pub fn missing(&self) -> Vec<Kind> {
         let of_tables = Kind::OF_TABLES.into_iter().filter(|_| self.of(Kind::Tables) >= SEEDS_FOR_TABLE_KINDS);
         Kind::ALL.into_iter().chain(of_tables).filter(|kind| self.of(*kind) == 0).collect()
     }

@@ -1,5 +1,5 @@
-//! The other shell: a whole cluster in one thread, with a virtual clock, a network, disks and clocks that fail, driving the
-//! very machines that the server drives. One seed is one history.
+//! The deterministic simulator: a cluster in one thread, with virtual time and a network, disks and clocks that fail.
+//! It drives the same state machines as the server. One seed is one history.
 //!
 //! ```text
 //!   seed ─▶ Plan: shape, rates, faults, workloads ─▶ World ── events by virtual time ──▶ SimNode: gateway, Dispatcher,
@@ -16,7 +16,7 @@
 //! Invariants: no clock, no thread, no randomness but the seed's; the same plan gives the same trace hash. Faults are done by the
 //! simulated environment; the machines have no hook for them.
 //!
-//! Not here: anything that decides about data, and what clients do and how it is judged (`workload`). A bug found here is in
+//! Not here: decisions about data, and the clients' operations and their checkers (`workload`). A bug found here is in
 //! the core or in this shell, and a seed reproduces it.
 
 pub mod alerting;
@@ -31,6 +31,7 @@ mod network;
 mod node;
 mod plan;
 pub mod pubsub;
+mod random;
 mod regressions;
 mod run;
 mod shrink;

@@ -1,4 +1,4 @@
-//! The network between nodes: every message is a question to the dice.
+//! The network between nodes, which loses, delays, duplicates and reorders messages at random.
 
 use crate::fault::{Counts, Kind};
 use crate::plan::{Plan, Rates};
@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng};
 
-/// A message takes at least so long.
+/// The least delay of a message.
 const DELAY_MIN_NS: u64 = 50_000;
-/// What was lost of a stream is sent again after so long.
+/// The delay of a stream's retransmission.
 const RETRANSMIT: Duration = Duration::from_millis(200);
-/// Most messages take up to so much longer.
+/// The most that the usual message adds to the least delay.
 const DELAY_USUAL_NS: u64 = 300_000;
 /// The mean delay of a link without faults.
 pub const DELAY_MEAN: Duration = Duration::from_nanos(DELAY_MIN_NS + DELAY_USUAL_NS / 2);
@@ -20,41 +20,41 @@ pub const DELAY_MEAN: Duration = Duration::from_nanos(DELAY_MIN_NS + DELAY_USUAL
 /// One direction between two nodes.
 #[derive(Default)]
 struct Link {
-    /// Faults that cut it at the moment.
+    /// The number of faults that currently cut it.
     cuts: u32,
-    /// What is added to each delay.
+    /// Added to each delay.
     slow: Duration,
-    /// Since when more comes in than goes out, and how much longer each second of that makes the delay.
+    /// When its congestion began, and how many seconds of delay each second of it adds.
     congested: Option<(Mono, f64)>,
-    /// Part of the stream was lost to a cut: nothing more of it arrives before the connection is made anew.
+    /// A cut lost part of the stream, so the rest is lost too until the connection is reset.
     torn: bool,
     last_arrival: Mono,
-    /// Rises with each reset: what was under way before is lost.
+    /// Rises with each reset, which loses the messages in flight.
     generation: u64,
 }
 
-/// Where a message arrives.
+/// The delivery of a message.
 pub struct Arrival {
-    /// When.
+    /// Its time.
     pub at: Mono,
-    /// On which connection.
+    /// The generation of its connection.
     pub generation: u64,
-    /// What arrives.
+    /// The message.
     pub message: Box<PeerMessage>,
 }
 
-/// Cuts, delays and chance.
+/// All links, and their fault rates.
 pub struct Network {
     links: BTreeMap<(NodeId, NodeId), Link>,
     rates: Rates,
     frame_bytes_max: usize,
     rng: Rng,
-    /// What happened so far.
+    /// The faults so far.
     pub counts: Counts,
 }
 
 impl Network {
-    /// A network as the plan wants it.
+    /// A network with the plan's rates.
     pub fn new(plan: &Plan, rng: Rng) -> Network {
         Network {
             links: BTreeMap::new(),
@@ -65,8 +65,9 @@ impl Network {
         }
     }
 
-    /// When a message sent now arrives: nowhere, once or twice. Links are TCP: what is not idempotent comes at most once, in
-    /// order, without gaps; chance only delays it, and a cut loses it with all that follows on the connection.
+    /// The deliveries of a message that is sent now: none, one or two. Links are TCP: a message that is not idempotent
+    /// arrives at most once, in order, without gaps. Random loss only delays it, and a cut loses it with all that
+    /// follows on the connection.
     pub fn send(&mut self, from: NodeId, to: NodeId, message: Box<PeerMessage>, now: Mono) -> [Option<Arrival>; 2] {
         let link = self.links.entry((from, to)).or_default();
         let stream = matches!(
@@ -115,7 +116,7 @@ impl Network {
         })
     }
 
-    /// Whether what was sent on this connection still arrives.
+    /// Whether the connection of this generation is still up.
     pub fn stands(&self, from: NodeId, to: NodeId, generation: u64) -> bool {
         self.links.get(&(from, to)).is_none_or(|l| l.generation == generation)
     }
@@ -131,12 +132,12 @@ impl Network {
         self.links.entry((from, to)).or_default().slow = by;
     }
 
-    /// From now on each second makes the delay of what is sent in one direction longer by so many seconds; none ends it.
+    /// From now on, each second adds `growth` seconds to the delay of one direction. `None` ends the congestion.
     pub fn congest(&mut self, from: NodeId, to: NodeId, growth: Option<f64>, now: Mono) {
         self.links.entry((from, to)).or_default().congested = growth.map(|growth| (now, growth));
     }
 
-    /// Loses everything under way between two nodes.
+    /// Loses all messages in flight between two nodes.
     pub fn reset(&mut self, a: NodeId, b: NodeId) {
         for ends in [(a, b), (b, a)] {
             let link = self.links.entry(ends).or_default();
@@ -169,7 +170,7 @@ impl Network {
     }
 }
 
-/// With a limit, messages travel as the bytes of their frames; what is larger is refused if it may be.
+/// With a limit, encodes and decodes a message. A larger frame is refused if `may_refuse` is set.
 fn through_the_wire(message: Box<PeerMessage>, bytes_max: usize, may_refuse: bool) -> Option<Box<PeerMessage>> {
     if bytes_max == 0 {
         return Some(message);

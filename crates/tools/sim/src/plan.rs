@@ -1,10 +1,11 @@
-//! What one seed draws: the shape of the cluster, rates of chance, a list of faults, the workloads. A plan is explicit, so
-//! that shrinking can leave something out and everything else stays as it was.
+//! The plan of one seed: the cluster's shape, fault rates, a schedule of faults, and the workloads. A plan is explicit,
+//! so that shrinking can leave out one part without changing the others.
 
 use crate::engine::TableShape;
 use crate::fault::{Fault, Kind};
 use crate::layers::Layer;
-use crate::upkeep::{REPLICAS, Upkeep};
+use crate::random::pick;
+use crate::upkeep::{REPLICAS, Upkeep, Work};
 use cluster::SHARDS_DEFAULT;
 use std::fmt;
 use std::time::Duration;
@@ -27,14 +28,14 @@ const HOLDOVER_S_MAX: u64 = 200;
 const LEAPS_STREAM: u64 = 0x6c65_6170;
 /// One suitable seed in this many has leaps. In one of this many of those, all clocks leap.
 const LEAPS_ONE_IN: u64 = 3;
-/// After one of these, in milliseconds, a client gives up waiting, closes its connection and never learns the outcome.
-const PATIENCE_MS: [u64; 4] = [7_000, 7_000, 2_000, 400];
+/// The clients' timeouts. At its timeout a client closes its connection, and never learns the outcome.
+const CLIENT_TIMEOUTS_MS: [u64; 4] = [7_000, 7_000, 2_000, 400];
 /// Before this no fault happens, so that there is something to lose.
 const CALM: Duration = Duration::from_secs(2);
-/// One seed in so many has zones; as many each are ordered other numbers of replicas and other regions, and merge cold shards.
+/// One seed in so many has zones. As many each change replication factors, change region constraints, and merge cold shards.
 const PLACEMENT_ONE_IN: u64 = 5;
-/// Orders of each of these kinds, at most.
-const ORDERS_MAX: u64 = 4;
+/// The most admin commands of each of these kinds.
+const COMMANDS_MAX: u64 = 4;
 /// Separates the random stream of weak reads from the rest of the plan.
 const WEAK_READS_STREAM: u64 = 0x7765_616b;
 /// One seed in this many has clients that read at weak levels. Of those, one in this many speaks etcd's protocol.
@@ -51,27 +52,28 @@ const ACCIDENTS_STREAM: u64 = 0x6469_736b;
 const ACCIDENTS_ONE_IN: u64 = 10;
 /// Most seeds with backups keep this many times as much log.
 const ARCHIVED_LOG_FACTOR: u64 = 30;
-/// Longest time between two orders of a series, in milliseconds.
+/// The longest time between two faults of a series, in milliseconds.
 const SERIES_PAUSE_MS_MAX: u64 = 2_500;
 
 /// One drawn experiment.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Plan {
-    /// What the streams of chance are derived from.
+    /// The seed of all random streams.
     pub seed: u64,
     /// The cluster.
     pub shape: Shape,
-    /// What happens by chance.
+    /// The rates of random faults.
     pub rates: Rates,
-    /// What happens at its time, in order.
+    /// The scheduled faults, in time order.
     pub faults: Vec<Fault>,
     /// How long faults are injected.
     pub faulty: Duration,
-    /// How long clients wait for an answer. The impatient come back while what they gave up is still open.
-    pub patience: Duration,
+    /// How long clients wait for an answer. With a short timeout they reconnect while their abandoned requests are
+    /// still in flight.
+    pub client_timeout: Duration,
     /// Clients of each workload, and the seed it is drawn from.
     pub workloads: Vec<Load>,
-    /// What operators do meanwhile, if they do anything.
+    /// The operators' tasks, if any.
     pub upkeep: Upkeep,
     /// The layer that runs on every node. Only [`Layer::plan`] sets it.
     pub layer: Option<Layer>,
@@ -80,7 +82,7 @@ pub struct Plan {
 /// One workload of a plan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Load {
-    /// What its clients do.
+    /// The workload.
     pub kind: LoadKind,
     /// Decides the details.
     pub seed: u64,
@@ -129,13 +131,13 @@ pub struct Shape {
     pub skew_ms_max: u64,
     /// How wrong the rate of each monotonic clock is, up to so many parts in a million.
     pub drift_ppm_max: u64,
-    /// A node that is silent for so long is replaced.
+    /// A node that is unreachable for this long is replaced.
     pub repair_after: Duration,
     /// Whether replicas are compared in the background.
     pub check: bool,
     /// Shards that hold more bytes are split; 0: none are.
     pub split_above: u64,
-    /// A new shard that takes nothing for so long is given up.
+    /// A new shard that accepts no data for this long is abandoned.
     pub split_patience: Duration,
     /// A shard that holds more bytes declines to be merged.
     pub merge_bytes: usize,
@@ -152,7 +154,7 @@ pub struct Shape {
     pub tables: Option<TableShape>,
 }
 
-/// Chance.
+/// The rates of random faults and delays.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rates {
     /// Messages lost, one in so many; 0 none.
@@ -180,7 +182,7 @@ impl Plan {
         plan
     }
 
-    /// All of it but the choice of the engine.
+    /// The plan of a seed, without the choice of the engine.
     pub(crate) fn draw_in_memory(seed: u64) -> Plan {
         let mut rng = Rng::new(seed);
         let mut shape = Shape::draw(&mut rng.fork());
@@ -196,23 +198,23 @@ impl Plan {
             })
             .collect();
         let mut faults = schedule(&shape, faulty, &mut rng.fork());
-        let patience = Duration::from_millis(PATIENCE_MS[rng.below(PATIENCE_MS.len() as u64) as usize]);
-        // A check wakes groups, and hides whoever fell asleep too early.
+        let client_timeout = Duration::from_millis(pick(&mut rng, &CLIENT_TIMEOUTS_MS));
+        // A comparison of replicas wakes groups, which hides any that hibernated too early.
         shape.check = rng.one_in(2);
         let upkeep = Upkeep::draw(seed, shape.nodes, faulty);
         faults.extend(upkeep.troubles(seed, faulty));
-        let mut plan = Plan { seed, shape, rates, faults, faulty, patience, workloads, upkeep, layer: None };
+        let mut plan = Plan { seed, shape, rates, faults, faulty, client_timeout, workloads, upkeep, layer: None };
         plan.draw_placement(&mut rng.fork());
         plan.draw_weak_reads(&mut Rng::new(seed ^ WEAK_READS_STREAM));
         plan.draw_namespaces(&mut Rng::new(seed ^ NAMESPACES_STREAM));
         plan.draw_leaps(&mut Rng::new(seed ^ LEAPS_STREAM));
         plan.draw_disk_accidents(&mut Rng::new(seed ^ ACCIDENTS_STREAM));
         // With the usual short log, the archive would have little but gaps.
-        if plan.upkeep.chores.iter().any(|chore| chore.work == crate::Work::Backup && chore.dice % 4 != 0) {
+        if plan.upkeep.chores.iter().any(|chore| chore.work == Work::Backup && chore.dice % 4 != 0) {
             plan.shape.log_bytes_kept *= ARCHIVED_LOG_FACTOR;
         }
         // A cut keeps the strict order only within a region, and one zone is one region.
-        if plan.upkeep.chores.iter().any(|chore| chore.work == crate::Work::Backup && chore.dice & 4 == 0) {
+        if plan.upkeep.chores.iter().any(|chore| chore.work == Work::Backup && chore.dice & 4 == 0) {
             plan.shape.zones = plan.shape.zones.max(1);
         }
         plan.shape.proxies = Rng::new(seed ^ PROXIES_STREAM).one_in(2);
@@ -220,14 +222,14 @@ impl Plan {
         plan
     }
 
-    /// Zones, and what makes the rules of placement move replicas and merge shards.
+    /// Zones, and the changes that make placement move replicas and merge shards.
     fn draw_placement(&mut self, rng: &mut Rng) {
         if rng.one_in(PLACEMENT_ONE_IN) {
-            self.shape.zones = [2, 3, 3, 5][rng.below(4) as usize];
+            self.shape.zones = pick(rng, &[2, 3, 3, 5]);
         }
-        let mut kinds = vec![Kind::Replicate, Kind::Reside];
+        let mut kinds = vec![Kind::Replicate, Kind::RegionConstraint];
         kinds.retain(|_| rng.one_in(PLACEMENT_ONE_IN));
-        if rng.one_in(PLACEMENT_ONE_IN) && self.faults.iter().all(|fault| fault.kind != Kind::Merge) {
+        if rng.one_in(PLACEMENT_ONE_IN) && !self.has(Kind::Merge) {
             // Only what was split is merged. That would never end if shards declined, or were split again for their size.
             self.shape =
                 Shape { merge_cold: true, split_above: 0, merge_bytes: Shape::usual().merge_bytes, ..self.shape };
@@ -236,10 +238,10 @@ impl Plan {
         for kind in kinds {
             // Splits come early: their merges are to meet faults, too.
             let within = (self.faulty - CALM) / if kind == Kind::Split { 3 } else { 1 };
-            for _ in 0..rng.range(1, ORDERS_MAX + 1) {
+            for _ in 0..rng.range(1, COMMANDS_MAX + 1) {
                 let at = CALM + within.mul_f64(rng.unit());
                 let node = NodeId(1 + rng.below(self.shape.nodes));
-                self.faults.push(Fault { at, kind, node, peer: node, lasts: Duration::ZERO, dice: rng.next_u64() });
+                self.faults.push(Fault::instant(at, kind, node, rng.next_u64()));
             }
         }
     }
@@ -250,11 +252,8 @@ impl Plan {
             return;
         }
         let protocol = if rng.one_in(WEAK_READS_ONE_IN) { Protocol::Etcd } else { Protocol::Redis };
-        self.workloads.push(Load {
-            kind: LoadKind::WeakReads(protocol),
-            seed: rng.next_u64(),
-            clients: rng.range(3, 7),
-        });
+        let kind = LoadKind::WeakReads(protocol);
+        self.workloads.push(Load { kind, seed: rng.next_u64(), clients: rng.range(3, 7) });
         if protocol == Protocol::Redis && !self.shape.merge_cold && rng.one_in(2) {
             self.draw_series(&[Kind::Split, Kind::Merge], rng);
         }
@@ -271,11 +270,10 @@ impl Plan {
     /// Clocks that are off by hours and years, and keys that expire meanwhile. Members and replication factors are fixed, so that a minority
     /// stays one. A node that starts under a wrong clock is part of the fault.
     fn draw_leaps(&mut self, rng: &mut Rng) {
-        let changes_members =
-            |work| matches!(work, crate::Work::Join(_) | crate::Work::Leave(_) | crate::Work::Upgrade);
+        let changes_members = |work| matches!(work, Work::Join(_) | Work::Leave(_) | Work::Upgrade);
         if !rng.one_in(LEAPS_ONE_IN)
             || self.has(Kind::Replicate)
-            || self.has(Kind::Reside)
+            || self.has(Kind::RegionConstraint)
             || self.upkeep.chores.iter().any(|chore| changes_members(chore.work))
         {
             return;
@@ -284,7 +282,7 @@ impl Plan {
         let kind = if minority == 0 || rng.one_in(LEAPS_ONE_IN) { Kind::AllClocksLeap } else { Kind::ClockLeap };
         if kind == Kind::AllClocksLeap {
             // Join tokens would expire and backups have gaps, as they should. Audit records must stay.
-            let chores = self.upkeep.chores.iter().copied().filter(|chore| chore.work == crate::Work::Audit).collect();
+            let chores = self.upkeep.chores.iter().copied().filter(|chore| chore.work == Work::Audit).collect();
             self.upkeep = Upkeep { chores, ..Upkeep::default() };
             self.faults.retain(|fault| fault.node.0 <= self.shape.nodes);
         }
@@ -312,32 +310,25 @@ impl Plan {
     fn draw_disk_accidents(&mut self, rng: &mut Rng) {
         if rng.one_in(ACCIDENTS_ONE_IN) {
             let (at, node) = (CALM + (self.faulty - CALM).mul_f64(rng.unit() / 2.0), NodeId(1));
-            self.faults.push(Fault {
-                at,
-                kind: Kind::FullCluster,
-                node,
-                peer: node,
-                lasts: Duration::ZERO,
-                dice: rng.next_u64(),
-            });
+            self.faults.push(Fault::instant(at, Kind::FullCluster, node, rng.next_u64()));
         }
         if rng.one_in(ACCIDENTS_ONE_IN) {
             self.draw_series(&[Kind::DoubleDamage], rng);
         }
     }
 
-    /// Orders of these kinds throughout the faulty phase.
+    /// Schedules faults of these kinds throughout the faulty phase.
     pub(crate) fn draw_series(&mut self, kinds: &[Kind], rng: &mut Rng) {
         let mut at = CALM;
         while at < self.faulty {
-            let (kind, node) = (kinds[rng.below(kinds.len() as u64) as usize], NodeId(1 + rng.below(self.shape.nodes)));
-            self.faults.push(Fault { at, kind, node, peer: node, lasts: Duration::ZERO, dice: rng.next_u64() });
+            let (kind, node) = (pick(rng, kinds), NodeId(1 + rng.below(self.shape.nodes)));
+            self.faults.push(Fault::instant(at, kind, node, rng.next_u64()));
             at += Duration::from_millis(rng.range(1, SERIES_PAUSE_MS_MAX));
         }
     }
 
-    /// Replicas of each shard when the cluster is founded.
-    pub(crate) fn founding_factor(&self) -> usize {
+    /// The replication factor at bootstrap.
+    pub(crate) fn bootstrap_factor(&self) -> usize {
         self.shape.nodes.min(REPLICAS) as usize
     }
 
@@ -366,7 +357,7 @@ impl Plan {
         plan.faults.clear();
         plan.upkeep = Upkeep::default();
         plan.faulty = lasts;
-        plan.patience = Duration::from_millis(PATIENCE_MS[0]);
+        plan.client_timeout = Duration::from_millis(CLIENT_TIMEOUTS_MS[0]);
         plan.workloads = (0..workloads)
             .map(|i| Load { kind: LoadKind::Linearizable, seed: seed.wrapping_add(i), clients: 4 })
             .collect();
@@ -402,26 +393,25 @@ impl Shape {
     }
 
     fn draw(rng: &mut Rng) -> Shape {
-        let pick = |rng: &mut Rng, from: &[u64]| from[rng.below(from.len() as u64) as usize];
         Shape {
             nodes: pick(rng, &[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7, 9]),
-            workers: pick(rng, &[1, 1, 2, 3]) as usize,
-            shards: pick(rng, &[1, 3, 16, 16, 16]) as u16,
+            workers: pick(rng, &[1, 1, 2, 3]),
+            shards: pick(rng, &[1, 3, 16, 16, 16]),
             flush_bytes: rng.range(500, 20_000),
             log_bytes_kept: rng.range(2_000, 50_000),
-            segment_bytes: pick(rng, &[16, 32, 64, 64]) as u32 * 1024,
+            segment_bytes: pick(rng, &[16, 32, 64, 64]) * 1024,
             append_bytes: pick(rng, &[200, 2_000, 1 << 20, 1 << 20]),
-            chunk_bytes: pick(rng, &[1_000, 5_000, 50_000]) as u32,
-            frame_bytes_max: pick(rng, &[0, 0, 0, 4_000, 64_000]) as usize,
+            chunk_bytes: pick(rng, &[1_000, 5_000, 50_000]),
+            frame_bytes_max: pick(rng, &[0, 0, 0, 4_000, 64_000]),
             skew_ms_max: pick(rng, &[0, 1_000, 10_000]),
             drift_ppm_max: pick(rng, &[0, 100, 500]),
-            // Short enough that a node which comes back finds others in its place.
+            // Short enough that a node may be replaced before it returns.
             repair_after: Duration::from_secs(pick(rng, &[2, 5, 30])),
             check: false,
             split_above: pick(rng, &[0, 0, 0, 30_000]),
-            // Hardly longer than it takes to found a shard, so that some splits are given up.
+            // Hardly longer than it takes to create a shard, so that some splits are abandoned.
             split_patience: Duration::from_secs(pick(rng, &[2, 8])),
-            merge_bytes: pick(rng, &[2_000, 1 << 20, 1 << 20]) as usize,
+            merge_bytes: pick(rng, &[2_000, 1 << 20, 1 << 20]),
             merge_cold: false,
             zones: 0,
             proxies: false,
@@ -446,9 +436,9 @@ impl Rates {
 
     fn draw(rng: &mut Rng) -> Rates {
         Rates {
-            lose_one_in: [0, 0, 200, 50, 20][rng.below(5) as usize],
-            duplicate_one_in: [0, 100, 20][rng.below(3) as usize],
-            delay_one_in: [0, 10, 10, 4][rng.below(4) as usize],
+            lose_one_in: pick(rng, &[0, 0, 200, 50, 20]),
+            duplicate_one_in: pick(rng, &[0, 100, 20]),
+            delay_one_in: pick(rng, &[0, 10, 10, 4]),
             reorder: rng.one_in(3),
             delay_max: Duration::from_millis(rng.range(1, 60)),
             sync_max: Duration::from_millis(rng.range(1, 20)),
@@ -457,14 +447,11 @@ impl Rates {
     }
 }
 
-/// Draws a subset of the kinds, how often something happens, and then what happens when.
+/// Draws a subset of the kinds, a frequency, and then the faults with their times.
 fn schedule(shape: &Shape, faulty: Duration, rng: &mut Rng) -> Vec<Fault> {
     let most = rng.range(1, 9);
-    let mut kinds = Vec::new();
-    for _ in 0..most {
-        kinds.push(Kind::SCHEDULED[rng.below(Kind::SCHEDULED.len() as u64) as usize]);
-    }
-    // Slots that go and come back meet what they left behind.
+    let mut kinds: Vec<Kind> = (0..most).map(|_| pick(rng, &Kind::SCHEDULED)).collect();
+    // Slots that leave a shard and return meet their old data.
     if kinds.contains(&Kind::Merge) {
         kinds.extend([Kind::Split, Kind::Merge]);
     }
@@ -480,7 +467,7 @@ fn schedule(shape: &Shape, faulty: Duration, rng: &mut Rng) -> Vec<Fault> {
         if at >= faulty {
             break;
         }
-        let kind = kinds[rng.below(kinds.len() as u64) as usize];
+        let kind = pick(rng, &kinds);
         let node = NodeId(1 + rng.below(shape.nodes));
         let peer = NodeId(1 + (node.0 - 1 + 1 + rng.below(shape.nodes.saturating_sub(1).max(1))) % shape.nodes);
         let lasts = Duration::from_millis(match kind {
@@ -509,7 +496,7 @@ impl fmt::Display for Plan {
         )?;
         writeln!(f, "{:?}", self.shape)?;
         writeln!(f, "{:?}", self.rates)?;
-        writeln!(f, "clients wait {:?}", self.patience)?;
+        writeln!(f, "clients wait {:?}", self.client_timeout)?;
         for fault in &self.faults {
             writeln!(f, "  {:>8.3} s  {fault}", fault.at.as_secs_f64())?;
         }

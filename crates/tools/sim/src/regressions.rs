@@ -9,7 +9,7 @@ pub struct Regression {
     pub what: &'static str,
 }
 
-/// All of them.
+/// All regression seeds.
 #[must_use]
 pub fn regressions() -> Vec<Regression> {
     include_str!("../seeds.txt").lines().filter_map(parse).collect()

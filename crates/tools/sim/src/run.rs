@@ -1,4 +1,4 @@
-//! Runs one plan: a faulty phase in which only safety counts, then a healed one that must answer everybody.
+//! Runs one plan: a faulty phase in which only safety counts, then a healed one in which every client must be answered.
 
 use crate::fault::Counts;
 use crate::layers::Cases;
@@ -11,17 +11,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 use workload::Operation;
 
-/// Within so long after the last fault every client is answered and every replica is whole.
+/// The limit, from the last fault, until every client is answered and every replica is intact.
 const SETTLE_MAX: Duration = Duration::from_secs(30);
-/// Then within so long what is open is answered, and all concluding requests are.
+/// The limit for answering the open requests, and again for the concluding ones.
 const CONCLUDE_MAX: Duration = Duration::from_secs(60);
-/// Then within so long operators have done what they wanted to: nodes that leave are emptied first.
+/// The limit for the operators' tasks. Nodes that leave are drained first.
 const UPKEEP_MAX: Duration = Duration::from_secs(240);
-/// Then within so long every replica is where it belongs: a few move at a time.
+/// The limit for placing every replica. Only a few move at a time.
 const PLACE_MAX: Duration = Duration::from_secs(180);
-/// Then within so long all replicas stand at the same index, and all watchers at the last revision.
+/// The limit until all replicas are at the same index, and all watchers at the last revision.
 const CATCH_UP_MAX: Duration = Duration::from_secs(20);
-/// How often it is looked whether a phase is over.
+/// How often the end of a phase is checked.
 const LOOK: Duration = Duration::from_millis(250);
 
 /// How a history went wrong.
@@ -31,7 +31,7 @@ pub enum Failure {
     Workload(workload::Violation),
     /// An invariant of the protocol was broken, or a process stopped without a reason.
     Invariant(String),
-    /// The healed cluster did not become whole, or did not answer.
+    /// The healed cluster did not become intact, or did not answer.
     NotLive(String),
     /// An assertion of the core failed.
     Panic(String),
@@ -59,7 +59,7 @@ impl Failure {
     }
 }
 
-/// What one plan led to.
+/// The result of one plan.
 #[derive(Debug, Default)]
 pub struct Outcome {
     /// Hash of the whole history.
@@ -72,9 +72,9 @@ pub struct Outcome {
     pub fault_replies: BTreeMap<String, u64>,
     /// Virtual time.
     pub simulated: Duration,
-    /// Virtual time from the last fault until everybody was answered and whole.
+    /// Virtual time from the last fault until all clients were answered and all replicas intact.
     pub settled: Duration,
-    /// What was injected.
+    /// The faults that occurred.
     pub counts: Counts,
     /// The cases of the plan's layer.
     pub cases: Cases,
@@ -82,17 +82,17 @@ pub struct Outcome {
     pub snapshots: u64,
     /// Replicas rebuilt.
     pub rebuilt: u64,
-    /// Splits, merges and keyspaces that were given up, or deleted.
+    /// Splits, merges and etcd namespaces that were abandoned or deleted.
     pub given_up: u64,
     /// Requests by workload.
     pub requests: BTreeMap<&'static str, u64>,
     /// Histories of a workload that no search decided: no failure, and no proof either.
     pub undecided: u64,
-    /// The first broken promise.
+    /// The first violation.
     pub failure: Option<Failure>,
-    /// What happened to the nodes, for the story.
+    /// The nodes' events, for the story.
     pub notes: Vec<Note>,
-    /// What the clients of the workload that failed saw.
+    /// The history of the workload that failed.
     pub history: Vec<Operation>,
 }
 
@@ -130,7 +130,7 @@ pub fn run(plan: &Plan) -> Outcome {
         notes: std::mem::take(&mut world.notes),
         ..Outcome::default()
     };
-    // What clients saw is judged in any case: it says more than a rule that was broken on the way.
+    // Histories are checked in any case: a violation that clients saw says more than a broken invariant.
     for Group { workload, history, .. } in world.into_groups() {
         *outcome.requests.entry(workload.name()).or_default() += history.len() as u64;
         if matches!(failure, Some(Failure::Workload(_))) {
@@ -155,7 +155,7 @@ fn words_of(payload: &(dyn Any + Send)) -> String {
         .unwrap_or_else(|| "without words".to_owned())
 }
 
-/// Everything after the last fault.
+/// The phases after the last fault.
 fn phases(world: &mut World) -> Result<(), Failure> {
     wait(world, SETTLE_MAX, |w| w.unsettled())?;
     world.settled = world.elapsed();
@@ -172,7 +172,7 @@ fn phases(world: &mut World) -> Result<(), Failure> {
     wait(world, CATCH_UP_MAX, World::untimely)?;
     world.conclude_backups();
     wait(world, UPKEEP_MAX, |w| w.unarchived())?;
-    wait(world, CATCH_UP_MAX, |w| w.lagging().or_else(|| w.untold()))?;
+    wait(world, CATCH_UP_MAX, |w| w.lagging().or_else(|| w.lagging_watchers()))?;
     world.checkpoint();
     world.check_audit_log();
     world.check_sizes();

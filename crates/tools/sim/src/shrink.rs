@@ -1,6 +1,6 @@
-//! The smallest plan that still fails: kinds of fault, single faults, chance, nodes, clients and time are left out one after
-//! another, and what does not matter stays out. Every draw hangs on the plan's seed and on the thing itself, so the
-//! rest stays as it was.
+//! Shrinks a failing plan: kinds of fault, single faults, rates, nodes, clients and time are left out one after
+//! another, as long as it still fails. Every draw depends only on the plan's seed and on its own subject, so the rest
+//! stays as it was.
 
 use crate::fault::Kind;
 use crate::plan::Plan;
@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Most runs spent on one failure.
 pub const RUNS_MAX: u32 = 150;
 
-/// What shrinking came to.
+/// The result of shrinking.
 #[derive(Debug)]
 pub struct Shrunk {
     /// The smallest plan found.
@@ -29,7 +29,7 @@ struct Shrinker {
     runs: u32,
 }
 
-/// Makes a failing plan smaller. `outcome` is what it led to.
+/// Shrinks a failing plan, given its outcome.
 #[must_use]
 pub fn shrink(plan: Plan, outcome: Outcome) -> Option<Shrunk> {
     let failure = outcome.failure.clone()?;

@@ -16,7 +16,7 @@ const BEFORE: Duration = Duration::from_secs(3);
 /// Longest text of a reply or a word shown, in characters.
 const TEXT_MAX: usize = 60;
 
-/// Something to be printed at its time.
+/// A line of the story, with its time.
 struct Line {
     at: Mono,
     text: String,
@@ -26,7 +26,7 @@ struct Line {
 pub struct Story<'a> {
     /// The plan that led to it.
     pub plan: &'a Plan,
-    /// What came out.
+    /// The plan's outcome.
     pub outcome: &'a Outcome,
 }
 

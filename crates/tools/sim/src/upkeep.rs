@@ -1,5 +1,5 @@
-//! What operators do to a cluster while it runs, as data: nodes join and leave, and all of them are upgraded. Few seeds draw any of it. It
-//! has a stream of chance of its own, so that the rest of a plan is as it would be without.
+//! The operators' tasks as data: nodes join and leave, and all are upgraded. Few seeds draw any. They have a random
+//! stream of their own, so that they do not change the rest of a plan.
 
 use crate::fault::{Fault, Kind};
 use cluster::ClusterVersion;
@@ -7,20 +7,20 @@ use std::fmt;
 use std::time::Duration;
 use stdx::{NodeId, Rng};
 
-/// Sets the stream of chance apart from those of the plan.
+/// Separates the operators' random stream from the rest of the plan.
 const STREAM: u64 = 0x7570_6b65_6570;
 /// One seed in so many has operators.
 const ONE_IN: u64 = 3;
 /// Nodes that join, and nodes that leave, at most.
 const NODES_MAX: u64 = 2;
-/// Replicas of a shard, where there are so many founders.
+/// The replication factor, if there are that many initial members.
 pub const REPLICAS: u64 = 3;
-/// Before this nothing is done.
+/// No task begins earlier.
 const CALM_MS: u64 = 1_500;
-/// What happens to newcomers: plans draw their faults for founders.
+/// The faults of joining nodes. A plan's schedule covers only the initial members.
 const TROUBLES: [Kind; 6] =
     [Kind::Kill, Kind::KillAtEffect, Kind::KillInWrite, Kind::Pause, Kind::DiskLost, Kind::OneWayCut];
-/// How many of these each of them has, at most.
+/// The most faults of each joining node.
 const TROUBLES_MAX: u64 = 4;
 
 /// One seed in so many takes backups.
@@ -52,34 +52,34 @@ const POLICIES_ONE_IN: u64 = 6;
 /// Separates their random stream from that of the other chores.
 const POLICIES_STREAM: u64 = 0x7175_6f74_6173;
 
-/// Everything that operators do.
+/// All tasks of the operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Upkeep {
-    /// The highest level that the program of the founders knows. Later ones know the latest.
+    /// The highest cluster version that the initial members' release supports. Later releases support the latest.
     pub begins: ClusterVersion,
-    /// What is done, each in its own time.
+    /// The tasks, each with its own start time.
     pub chores: Vec<Chore>,
 }
 
-/// Something that is done until it is done, whatever happens meanwhile.
+/// A task that operators retry until it is done, whatever faults occur.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Chore {
     /// When it begins, after the start.
     pub at: Duration,
-    /// What it is.
+    /// Its kind.
     pub work: Work,
     /// A number that decides the details.
     pub dice: u64,
 }
 
-/// What is done.
+/// The kind of a task.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Work {
     /// A new node joins.
     Join(NodeId),
-    /// A founder is drained and forgotten.
+    /// An initial member is drained and removed.
     Leave(NodeId),
-    /// All nodes are restarted with a later program, and then the level is raised.
+    /// All nodes are restarted with a later release, and then the cluster version is raised.
     Upgrade,
     /// Backups are scheduled, and restored to random times.
     Backup,
@@ -100,33 +100,21 @@ impl Default for Upkeep {
 }
 
 impl Upkeep {
-    /// That of a seed, for a cluster of so many founders with faults for so long.
+    /// The tasks of a seed, for a cluster with `nodes` initial members and a faulty phase of this length.
     pub fn draw(seed: u64, nodes: u64, faulty: Duration) -> Upkeep {
         let mut upkeep = Upkeep::draw_members(seed, nodes, faulty);
-        let mut rng = Rng::new(seed ^ BACKUP_STREAM);
-        if rng.one_in(BACKUP_ONE_IN) {
-            upkeep.chores.push(Chore { at: Duration::from_millis(CALM_MS), work: Work::Backup, dice: rng.next_u64() });
-        }
-        let mut rng = Rng::new(seed ^ GATEWAY_STREAM);
-        if rng.one_in(GATEWAY_ONE_IN) {
-            let at = Duration::from_millis(CALM_MS + rng.below(CALM_MS));
-            upkeep.chores.push(Chore { at, work: Work::Gateway, dice: rng.next_u64() });
-        }
-        let mut rng = Rng::new(seed ^ RESTORE_STREAM);
-        if rng.one_in(RESTORE_ONE_IN) {
-            upkeep.chores.push(Chore { at: Duration::from_millis(CALM_MS), work: Work::Restore, dice: rng.next_u64() });
-        }
-        let mut rng = Rng::new(seed ^ AUDIT_STREAM);
-        if rng.one_in(AUDIT_ONE_IN) {
-            upkeep.chores.push(Chore { at: Duration::from_millis(CALM_MS), work: Work::Audit, dice: rng.next_u64() });
-        }
-        let mut rng = Rng::new(seed ^ POLICIES_STREAM);
-        if rng.one_in(POLICIES_ONE_IN) {
-            upkeep.chores.push(Chore {
-                at: Duration::from_millis(CALM_MS),
-                work: Work::Policies,
-                dice: rng.next_u64(),
-            });
+        for (work, stream, one_in) in [
+            (Work::Backup, BACKUP_STREAM, BACKUP_ONE_IN),
+            (Work::Gateway, GATEWAY_STREAM, GATEWAY_ONE_IN),
+            (Work::Restore, RESTORE_STREAM, RESTORE_ONE_IN),
+            (Work::Audit, AUDIT_STREAM, AUDIT_ONE_IN),
+            (Work::Policies, POLICIES_STREAM, POLICIES_ONE_IN),
+        ] {
+            let mut rng = Rng::new(seed ^ stream);
+            if rng.one_in(one_in) {
+                let delay_ms = if work == Work::Gateway { rng.below(CALM_MS) } else { 0 };
+                upkeep.chores.push(Chore { at: Duration::from_millis(CALM_MS + delay_ms), work, dice: rng.next_u64() });
+            }
         }
         upkeep
     }
@@ -153,23 +141,15 @@ impl Upkeep {
         upkeep
     }
 
-    /// Leaves out what cannot be done with so many founders: shards keep their number of replicas.
+    /// Drops the tasks that are impossible with `nodes` initial members: shards keep their number of replicas.
     pub fn fit(&mut self, nodes: u64) {
         let joins = self.chores.iter().filter(|chore| matches!(chore.work, Work::Join(_))).count() as u64;
         let mut spare = (nodes + joins).saturating_sub(nodes.min(REPLICAS));
-        self.chores.retain(|chore| match chore.work {
-            Work::Join(_)
-            | Work::Upgrade
-            | Work::Gateway
-            | Work::Backup
-            | Work::Restore
-            | Work::Audit
-            | Work::Policies => true,
-            Work::Leave(node) => {
-                let is_possible = node.0 <= nodes && spare > 0;
-                spare -= u64::from(is_possible);
-                is_possible
-            }
+        self.chores.retain(|chore| {
+            let Work::Leave(node) = chore.work else { return true };
+            let is_possible = node.0 <= nodes && spare > 0;
+            spare -= u64::from(is_possible);
+            is_possible
         });
         if !self.chores.iter().any(|chore| chore.work == Work::Upgrade) {
             self.begins = ClusterVersion::LATEST;

@@ -1,6 +1,6 @@
 //! Judges what the receiver gets.
 //!
-//! | promise | checked |
+//! | guarantee | checked |
 //! |---|---|
 //! | A notification is repeated only by a node that cannot know of its delivery | on receipt |
 //! | `resolved` follows `firing` | on receipt |

@@ -84,7 +84,7 @@ impl Driver {
             if driver.world.elapsed() > TIMEOUT {
                 return Err("the system shard accepts no change of the cluster map".into());
             }
-            driver.world.order_at(NodeId(1), &AdminCommand::Resume);
+            driver.world.submit_at(NodeId(1), &AdminCommand::Resume);
             driver.count_for(PERIOD)?;
         }
         driver.count_for(WARM_UP.saturating_sub(driver.world.elapsed()))?;
@@ -189,7 +189,7 @@ impl Driver {
         let sender = map.nodes.keys().map(|id| NodeId(*id)).find(|id| *id != leader).ok_or("there is only one node")?;
         let shard = ShardId(map.shards.keys().copied().max().unwrap_or(0));
         self.world.call(sender, |node, now, out| {
-            node.submit_order(ShardId::SYSTEM, Control::Load(shard, LOAD), Waiter::Operator(0), now, out);
+            node.submit_control(ShardId::SYSTEM, Control::Load(shard, LOAD), Waiter::Operator(0), now, out);
         });
         Ok(Cost::per_operation(&self.count_for(self.aftermath)?, 1))
     }
@@ -197,7 +197,7 @@ impl Driver {
     /// Pauses placement, which changes one field of the map. Returns the counts, and the time until every node had the map.
     pub fn change_map(&mut self) -> Result<(Tally, Duration), String> {
         let (began, version) = (self.world.now, self.map().version);
-        self.world.order_at(self.world.leader_of(ShardId::SYSTEM)?, &AdminCommand::Pause);
+        self.world.submit_at(self.world.leader_of(ShardId::SYSTEM)?, &AdminCommand::Pause);
         while self.world.oldest_map_version() <= version {
             if self.world.now.since(began) > TIMEOUT {
                 return Err("a change of the cluster map did not reach every node".into());

@@ -39,8 +39,8 @@ pub fn balanced(nodes: u64, shards: u16) -> Result<ClusterMap, String> {
     Err(format!("placement still moves replicas after {ROUNDS_MAX} rounds"))
 }
 
-fn after(map: ClusterMap, order: &AdminCommand) -> Result<ClusterMap, String> {
-    let changed = map.after(order).map_err(|refusal| format!("{order:?} was refused: {refusal}"))?;
+fn after(map: ClusterMap, command: &AdminCommand) -> Result<ClusterMap, String> {
+    let changed = map.after(command).map_err(|refusal| format!("{command:?} was refused: {refusal}"))?;
     Ok(changed.unwrap_or(map))
 }
 

@@ -1,7 +1,7 @@
 //! Compares the table engine with a map that gets the same ingestions and never loses power.
 //!
 //! The engine must hold exactly the ingestions that it has acknowledged. After a restart it may also hold one that failed with `Io`, whole.
-//! Without this rule a lost flush would pass for damage, and the cluster would repair it in silence.
+//! Without this rule a lost flush would pass for damage, and the cluster would repair it unnoticed.
 
 use crate::fault::{Counts, Kind};
 use crate::invariants::Broken;
@@ -115,7 +115,7 @@ fn difference(expected: &Contents, found: &Contents) -> Option<String> {
     Some(format!("the engine lacks {wrong} of {} acknowledged pairs, and has {surplus} keys too many", expected.len()))
 }
 
-/// The table engine, which tells its model what it was given.
+/// The table engine, which repeats every ingestion in its model.
 pub(super) struct CheckedEngine {
     pub(super) inner: TableEngine,
     pub(super) model: Model,

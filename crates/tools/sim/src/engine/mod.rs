@@ -1,4 +1,4 @@
-//! What is below a node's store: a map in memory, or the table engine that the server uses, on a simulated disk.
+//! The engine below a node's store: a map in memory, or the server's table engine on a simulated disk.
 
 mod checked;
 mod shape;
@@ -20,7 +20,7 @@ pub enum EngineDisk {
 }
 
 impl EngineDisk {
-    /// An empty one, for the table engine if there is a shape.
+    /// An empty disk, for the table engine if there is a shape.
     pub fn new(tables: Option<TableShape>) -> EngineDisk {
         match tables {
             Some(shape) => EngineDisk::Tables(Box::new(TableDisk::new(shape))),
@@ -31,7 +31,7 @@ impl EngineDisk {
     /// Opens the engine for a process that starts.
     ///
     /// # Errors
-    /// Of the engine.
+    /// The engine's error.
     pub fn open(&mut self, keys: &Arc<MemKeys>) -> Result<Arc<dyn Engine>, EngineError> {
         match self {
             EngineDisk::Memory(engine) => Ok(Arc::new(engine.clone())),
@@ -47,7 +47,7 @@ impl EngineDisk {
         }
     }
 
-    /// The table engine's disk, if it is that.
+    /// The table engine's disk; `None` for the engine in memory.
     pub fn tables(&self) -> Option<&TableDisk> {
         match self {
             EngineDisk::Memory(_) => None,

@@ -2,6 +2,7 @@
 
 use crate::fault::Kind;
 use crate::plan::{Load, LoadKind, Plan};
+use crate::random::pick;
 use cluster::ClusterVersion;
 use stdx::Rng;
 use storage::TableOptions;
@@ -57,12 +58,11 @@ impl Plan {
             return;
         }
         let rng = &mut Rng::new(seed ^ STREAM);
-        let mut pick = |from: &[u64]| from[rng.below(from.len() as u64) as usize];
         self.shape.tables = Some(TableShape {
-            table_bytes: pick(&[1 << 10, 4 << 10, 32 << 10]),
-            block_cache_bytes: pick(&[32 << 10, 128 << 10]),
-            compression: pick(&[0, 1, 1]) == 1,
-            round_ticks: pick(&[1, 4, 16]),
+            table_bytes: pick(rng, &[1 << 10, 4 << 10, 32 << 10]),
+            block_cache_bytes: pick(rng, &[32 << 10, 128 << 10]),
+            compression: pick(rng, &[false, true, true]),
+            round_ticks: pick(rng, &[1, 4, 16]),
         });
         if !rng.one_in(NO_CUTS_ONE_IN) {
             self.draw_series(&[Kind::PowerCut], rng);

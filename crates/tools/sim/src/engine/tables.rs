@@ -27,7 +27,7 @@ const START_CHANGES_MAX: u64 = 4;
 /// At one end of a process in so many, the engine's unsynced writes stay in the page cache. A later power cut may still lose them.
 const CACHE_SURVIVES_ONE_IN: u64 = 4;
 
-/// What is wrong with the disk for a while.
+/// A temporary fault of the disk.
 #[derive(Clone, Copy)]
 pub enum DiskFault {
     /// It holds only so many bytes.
@@ -79,7 +79,7 @@ pub struct TableDisk {
     /// The power fails again after so many changes of the next start.
     second_cut: Option<u64>,
     is_cut_in_compaction: bool,
-    /// What was wrong when it was opened.
+    /// The violation that was found when the engine was opened.
     broken: Option<Broken>,
 }
 
@@ -121,7 +121,7 @@ impl TableDisk {
         Some(self.running.as_ref()?.engine.as_ref())
     }
 
-    /// The process is gone, and mostly the power too.
+    /// The process dies, and usually the machine loses power too.
     pub fn crash(&mut self, rng: &mut Rng) {
         if self.disk.is_halted() {
             let kind = match &self.running {
@@ -147,7 +147,7 @@ impl TableDisk {
         self.model.count(Kind::LostName, after.lost_names - before.lost_names);
     }
 
-    /// What the compaction thread does in one tick; `round` counts them.
+    /// One tick of the compaction thread; `round` counts the ticks.
     pub fn compact(&mut self, round: u64) {
         let Some(running) = &mut self.running else { return };
         running.idle_ticks = if running.compactor.is_awake() { 0 } else { running.idle_ticks + 1 };
@@ -188,7 +188,7 @@ impl TableDisk {
         }
     }
 
-    /// Removes all of those.
+    /// Removes all injected faults.
     pub fn heal(&self) {
         self.disk.heal();
         self.disk.set_capacity(None);
@@ -214,7 +214,7 @@ impl TableDisk {
         !self.rotten.is_empty() && self.names().iter().any(|name| self.rotten.iter().any(|rot| rot.name == *name))
     }
 
-    /// Flips back the bits that the engine has not noticed. Nothing may ever read them, so the cluster would never be whole.
+    /// Flips back the bits that the engine has not noticed. They may never be read, so the cluster would never become intact.
     pub fn undo_unnoticed_rot(&mut self) {
         if !self.rotten.is_empty() && self.engine().is_some_and(|engine| engine.damage().is_none()) {
             for Rot { name, offset, mask } in self.rotten.drain(..) {
@@ -223,7 +223,7 @@ impl TableDisk {
         }
     }
 
-    /// What has happened since the previous call.
+    /// The counts since the previous call.
     pub fn take_counts(&self) -> Counts {
         self.model.take_counts()
     }

@@ -1,4 +1,4 @@
-//! The audit log against what its users were told, at the end of a history.
+//! Checks the audit log against the answers that its users got, at the end of a history.
 //!
 //! - The chain verifies, against every checkpoint that was handed out.
 //! - No command or event has two records, and each that was acknowledged has one, with the outcome that was reported.

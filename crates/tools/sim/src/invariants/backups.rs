@@ -14,7 +14,7 @@ use storage::{Batch, Op};
 /// An entry's payload has a version, a proposer and a sequence number before its time.
 const STAMP_AT: usize = 17;
 
-pub(super) type Records = BTreeMap<Bytes, Bytes>;
+pub type Records = BTreeMap<Bytes, Bytes>;
 
 struct Write {
     stamp_ms: u64,
@@ -126,11 +126,8 @@ impl History {
         };
         // A backup leaves out entries without records of its own.
         let has_records = |(_, write): &Indexed<'_>| {
-            write
-                .batch
-                .ops
-                .iter()
-                .any(|op| !matches!(op, Op::Put(key, _) | Op::Delete(key) if !node::is_backed_up(key)))
+            let ops = &write.batch.ops;
+            ops.iter().any(|op| !matches!(op, Op::Put(key, _) | Op::Delete(key) if !node::is_backed_up(key)))
         };
         let mut writes = self.writes(shard.id).filter(has_records).peekable();
         (std::iter::from_fn(|| writes.next_if(is_held)).collect(), writes.next())
@@ -139,7 +136,7 @@ impl History {
 
 type Indexed<'a> = (u64, &'a Write);
 
-pub(super) fn apply(records: &mut Records, batch: &Batch) {
+pub fn apply(records: &mut Records, batch: &Batch) {
     for op in &batch.ops {
         match op {
             Op::Put(key, value) => drop(records.insert(key.clone(), value.clone())),

@@ -1,7 +1,8 @@
-//! A read barrier passes only when a majority has answered to something that the leader sent after the barrier was asked for. An answer
-//! to anything earlier says nothing about who leads since.
+//! A read barrier passes only when a majority has answered a message that the leader sent after the barrier was
+//! requested. An answer to an earlier message does not prove that it still leads.
 //!
-//! This looks at what goes into a consensus side and what comes out; whether those who answered are a majority is for `members` to say.
+//! This checker observes the inputs and outputs of a consensus side. `members` decides whether the followers that
+//! answered are a majority.
 
 use super::Seen;
 use consensus::MessageKind;
@@ -9,12 +10,13 @@ use node::{ConsensusInput, StateEvent};
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{Mono, NodeId, ShardId};
 
-/// The open barriers of one consensus side by shard and token: when each was asked for, and who has confirmed the leader since.
+/// The open barriers of one consensus side, by shard and token: when each was requested, and the followers that have
+/// confirmed the leader since.
 #[derive(Default)]
 pub struct Barriers(BTreeMap<(ShardId, u64), (Mono, BTreeSet<NodeId>)>);
 
 impl Barriers {
-    /// The consensus side is given something.
+    /// Notes an input of the consensus side.
     pub fn input(&mut self, input: &ConsensusInput, now: Mono) {
         match input {
             ConsensusInput::Barrier { shard, token } => drop(self.0.insert((*shard, *token), (now, BTreeSet::new()))),
@@ -25,7 +27,7 @@ impl Barriers {
         }
     }
 
-    /// A follower answers to what left at this time.
+    /// A follower answers the heartbeat that was sent at `sent_at`.
     fn answered(&mut self, shard: ShardId, from: NodeId, sent_at: Mono) {
         for (asked, confirmed) in self.0.range_mut((shard, 0)..=(shard, u64::MAX)).map(|(_, barrier)| barrier) {
             if *asked <= sent_at {
@@ -34,7 +36,7 @@ impl Barriers {
         }
     }
 
-    /// It tells the state side something. Of a barrier that passed: who had confirmed.
+    /// Notes an event for the state side. For a barrier that passed, returns the followers that confirmed it.
     pub fn event(&mut self, event: &StateEvent) -> Option<Seen> {
         match event {
             StateEvent::BarrierPassed { shard, token, .. } => {

@@ -7,7 +7,7 @@ use stdx::{Mono, NodeId};
 const QUEUE_MAX: usize = 20_000;
 /// Tables in memory may grow to so many times the size at which a flush is due, while the engine does not take them.
 const TABLES_FACTOR: usize = 200;
-/// Room for the smallest flush sizes.
+/// The lowest bound, for the smallest flush sizes.
 const TABLES_MIN: usize = 32 << 20;
 
 /// The bounds of a cluster.

@@ -4,7 +4,7 @@ use super::Broken;
 use std::collections::BTreeMap;
 use stdx::{NodeId, ShardId};
 
-/// Who led when.
+/// The leader of each shard and term.
 #[derive(Default)]
 pub struct Leaders(BTreeMap<(ShardId, u64), NodeId>);
 

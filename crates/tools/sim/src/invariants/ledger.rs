@@ -1,11 +1,10 @@
-//! One history for all: an entry that one node took as committed stands at its place on every other, and each node
-//! takes them one by one.
+//! All nodes commit the same entry at each index, and each node commits entries in order, without gaps.
 
 use super::{Broken, Print};
 use std::collections::BTreeMap;
 use stdx::{NodeId, ShardId};
 
-/// What was committed, by shard and index, and how far each node is.
+/// The committed entries by shard and index, and the next index of each replica.
 #[derive(Default)]
 pub struct Ledger {
     entries: BTreeMap<(ShardId, u64), (u64, u32)>,
@@ -26,34 +25,24 @@ impl Ledger {
 
     /// The last index of a shard that is known to be committed.
     pub fn last(&self, shard: ShardId) -> u64 {
-        self.entries
-            .range(..=(shard, u64::MAX))
-            .next_back()
-            .filter(|((s, _), _)| *s == shard)
-            .map_or(0, |((_, i), _)| *i)
+        self.entries.range((shard, 0)..=(shard, u64::MAX)).next_back().map_or(0, |((_, index), _)| *index)
     }
 
     /// A replica lost its state.
-    pub fn forgot(&mut self, node: NodeId, shard: ShardId) {
+    pub fn lost_state(&mut self, node: NodeId, shard: ShardId) {
         self.next.remove(&(node, shard));
     }
 
-    /// A node took an entry as committed. Whether it is the first one to do so.
+    /// A node committed an entry. Returns whether it is the first node to do so.
     pub fn committed(&mut self, node: NodeId, shard: ShardId, entry: &Print) -> Result<bool, Broken> {
-        if let Some(next) = self.next.get_mut(&(node, shard)) {
-            if entry.index != *next {
-                return Err(format!("{node} took entry {} of {shard} as committed, not {next}", entry.index));
-            }
-            *next += 1;
-        } else {
-            self.next.insert((node, shard), entry.index + 1);
+        let next = self.next.entry((node, shard)).or_insert(entry.index);
+        if entry.index != *next {
+            return Err(format!("{node} took entry {} of {shard} as committed, not {next}", entry.index));
         }
+        *next += 1;
         let mine = (entry.term, entry.sum);
-        let mut first = false;
-        let known = *self.entries.entry((shard, entry.index)).or_insert_with(|| {
-            first = true;
-            mine
-        });
+        let first = !self.entries.contains_key(&(shard, entry.index));
+        let known = *self.entries.entry((shard, entry.index)).or_insert(mine);
         if known == mine {
             return Ok(first);
         }

@@ -12,7 +12,7 @@ use storage::log::{Damage, LogReader, Record, WriteSet};
 /// Bytes of entries read at once when a process starts: more than any log of a simulation holds.
 const READ_BYTES_MAX: u64 = 1 << 30;
 
-/// What a process found in its logs when it started.
+/// The state of a process's logs at its start.
 #[derive(Default)]
 pub struct Recoveries {
     /// Each replica's log.
@@ -26,7 +26,7 @@ pub struct Recoveries {
 pub struct Recovery {
     /// The shard.
     pub shard: ShardId,
-    /// How far its state is.
+    /// Its applied index.
     pub applied: u64,
     /// The worker whose log it shares.
     worker: usize,
@@ -86,15 +86,16 @@ impl ReplicaLog {
 #[derive(Default)]
 pub struct Logs {
     logs: BTreeMap<(ShardId, NodeId), ReplicaLog>,
-    /// What replicas held that lost everything, until they continue from a snapshot. They had confirmed it truthfully, and the answer
-    /// may still be on its way to the leader.
+    /// The former logs of replicas that lost everything, until they continue from a snapshot. Their acknowledgements
+    /// were truthful, and may still be on their way to the leader.
     lost: BTreeMap<(ShardId, NodeId), ReplicaLog>,
     /// The damage that each node found at its latest start, by worker.
     known_damage: BTreeMap<NodeId, Vec<Vec<Damage>>>,
 }
 
 impl Logs {
-    /// A process has started. A replica whose log is damaged may have forgotten what it promised, so it must be quarantined.
+    /// A process has started. A replica whose log is damaged may have lost acknowledged entries or a vote, so it must
+    /// be quarantined.
     /// Damage of unknown ownership concerns all replicas of the log, but only at the start that first finds it.
     pub fn recovered(&mut self, node: NodeId, found: &Recoveries) -> Result<(), Broken> {
         let known = self.known_damage.insert(node, found.damage.clone()).unwrap_or_default();

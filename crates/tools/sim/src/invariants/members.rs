@@ -1,5 +1,5 @@
-//! Nothing is committed that a majority of the members does not hold durably, whoever the members are at that moment; while they change,
-//! a majority of both halves. And whoever the cluster forgets votes nowhere any more. A gateway gets neither a replica nor a vote.
+//! An entry is committed only when a majority of the current members holds it durably; during a change of members, a
+//! majority of both configurations. A removed node votes in no shard. A gateway gets neither a replica nor a vote.
 
 use super::{Broken, Print};
 use cluster::{ClusterMap, Role};
@@ -7,26 +7,26 @@ use consensus::Membership;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{NodeId, ShardId};
 
-/// Who the members are, and who may be one.
+/// The members of each shard, and the nodes that may be members.
 #[derive(Default)]
 pub struct Members {
     /// The memberships of all shards, each from the index of the entry that brought it.
     shards: BTreeMap<ShardId, BTreeMap<u64, Membership>>,
-    /// The latest cluster map that somebody acts by: its version and its nodes, without gateways.
+    /// The newest cluster map that any node has adopted: its version and its nodes, without gateways.
     cluster: (u64, BTreeSet<NodeId>),
-    /// Shards that are no more: nobody needs their votes.
+    /// Shards that no longer exist, whose voters do not matter.
     gone: BTreeSet<ShardId>,
 }
 
 impl Members {
-    /// Shards as they are founded.
+    /// The shards at bootstrap.
     pub fn new(initial_members: BTreeMap<ShardId, Vec<NodeId>>) -> Members {
         let first = |voters| BTreeMap::from([(0, Membership::of_voters(voters))]);
         let shards = initial_members.into_iter().map(|(shard, voters)| (shard, first(voters))).collect();
         Members { shards, ..Members::default() }
     }
 
-    /// A node acts by this cluster map.
+    /// A node adopted this cluster map.
     pub fn adopted(&mut self, map: &ClusterMap) -> Result<(), Broken> {
         if map.version <= self.cluster.0 {
             return Ok(());
@@ -40,19 +40,19 @@ impl Members {
         }
         self.cluster = (map.version, map.nodes.keys().filter(|id| !is_gateway(id)).map(|id| NodeId(*id)).collect());
         self.gone = (0..map.next_shard).map(ShardId).filter(|shard| map.is_gone(*shard)).collect();
-        self.shards.keys().try_for_each(|shard| self.no_strangers(*shard))
+        self.shards.keys().try_for_each(|shard| self.check_voters_are_members(*shard))
     }
 
-    /// Everybody who votes in a shard is a node of the cluster.
-    fn no_strangers(&self, shard: ShardId) -> Result<(), Broken> {
+    /// Every voter of a shard is a node of the cluster.
+    fn check_voters_are_members(&self, shard: ShardId) -> Result<(), Broken> {
         let (version, nodes) = &self.cluster;
         let Some((_, members)) = self.shards.get(&shard).and_then(|known| known.last_key_value()) else {
             return Ok(());
         };
         let mut voters = members.voters.iter().chain(&members.voters_outgoing);
         match voters.find(|id| !nodes.contains(id)) {
-            Some(stranger) if !nodes.is_empty() && !self.gone.contains(&shard) => {
-                Err(format!("{stranger} votes in {shard}, and version {version} of the cluster map has no such node"))
+            Some(outsider) if !nodes.is_empty() && !self.gone.contains(&shard) => {
+                Err(format!("{outsider} votes in {shard}, and version {version} of the cluster map has no such node"))
             }
             _ => Ok(()),
         }
@@ -67,7 +67,7 @@ impl Members {
             )),
             _ => {
                 known.insert(index, members);
-                self.no_strangers(shard)
+                self.check_voters_are_members(shard)
             }
         }
     }
@@ -86,7 +86,8 @@ impl Members {
         Err(format!("entry {index} of {shard} in term {term} was committed on {holders} of {of} replicas"))
     }
 
-    /// Whether a leader and those who confirmed it are a majority. Of which members, a barrier does not say: any that the shard has had will do.
+    /// Checks that a leader and the followers that confirmed it are a majority. A barrier does not name its membership,
+    /// so any that the shard has had will do.
     pub fn confirm(&self, shard: ShardId, leader: NodeId, others: &BTreeSet<NodeId>) -> Result<(), Broken> {
         let suffices = |members| is_majority(members, |id| id == leader || others.contains(&id));
         if self.shards.get(&shard).is_none_or(|known| known.values().any(suffices)) {
@@ -96,7 +97,7 @@ impl Members {
     }
 }
 
-/// Whether most voters of each half are among some nodes.
+/// Whether some nodes are a majority of both the incoming and the outgoing voters.
 fn is_majority(members: &Membership, is_among: impl Fn(NodeId) -> bool) -> bool {
     let most = |half: &[NodeId]| half.is_empty() || half.iter().filter(|id| is_among(**id)).count() > half.len() / 2;
     most(&members.voters) && most(&members.voters_outgoing)

@@ -1,15 +1,15 @@
-//! What must hold at every moment, whatever clients see. The world tells what its nodes do; each rule is a module.
+//! Invariants that hold at every moment, whatever clients see. The world reports what its nodes do; each rule is a module.
 //!
 //! ```text
-//!   Durable, Recovery ──▶ logs      what each replica's log holds durably; log matching; a damaged one is fenced
+//!   Durable, Recovery ──▶ logs      what each replica's log holds durably; log matching; a damaged one is quarantined
 //!   Committed ──────────▶ ledger    one history for all; committed only on a quorum; handed out one by one
-//!   Durable, cluster map▶ levels    nobody meets what his program does not know
+//!   Durable, cluster map▶ levels    no process meets a cluster version that it does not support
 //!   cluster map ────────▶ maps      a version is the same on every node
 //!   Role ───────────────▶ leaders   one leader in a term
 //!   first commit ───────▶ leases    no older leader may still read
 //!   barrier, answers ───▶ barriers  a read is confirmed by a majority after it came
 //!   acknowledgements ───▶ hibernation  no follower is left behind
-//!   tasks, replies ─────▶ waits     who waited first is served first
+//!   tasks, replies ─────▶ waits     blocked commands are served in order of arrival
 //!   tasks, replies ─────▶ retries   a deposed leader retries its own clients' requests, in order
 //!   checksums ──────────▶ replicas  equal at an equal index, whether replayed or installed
 //!   the audit log ──────▶ audit     one record for each acknowledged command, and a chain that verifies
@@ -46,7 +46,7 @@ use cluster::{ClusterMap, ClusterVersion};
 use consensus::{Entry, Membership, Role};
 use leaders::Leaders;
 use ledger::Ledger;
-use levels::Levels;
+use levels::ClusterVersions;
 use logs::Logs;
 use maps::Maps;
 use members::Members;
@@ -69,13 +69,13 @@ impl Print {
         Print { index: entry.index, term: entry.term, sum: crc::crc32c(&entry.data) }
     }
 
-    /// All of it in one number, for the trace.
+    /// The index, term and checksum in one number, for the trace.
     pub fn digest(&self) -> u64 {
         u64::from(self.sum) << 32 ^ self.term << 24 ^ self.index
     }
 }
 
-/// Something a node did that the rules are about.
+/// An action of a node that the invariants observe.
 #[derive(Debug)]
 pub enum Seen {
     /// These changes of its log are durable.
@@ -88,18 +88,18 @@ pub enum Seen {
     Acknowledged(ShardId, u64),
     /// It leads a shard in a term.
     Leads(ShardId, u64),
-    /// A read barrier passed, for which these others had confirmed that it leads.
+    /// A read barrier passed, after these followers had confirmed the leader.
     Confirmed(ShardId, BTreeSet<NodeId>),
     /// The members of a shard from this index on.
     Members(ShardId, u64, Membership),
     /// Its replica continues from a snapshot at this index.
     Installed(ShardId, u64),
-    /// Its replica starts from nothing.
-    Forgot(ShardId),
+    /// Its replica has lost its state.
+    LostState(ShardId),
 }
 
 impl Seen {
-    /// What an event of the consensus side tells.
+    /// The observation in an event of the consensus side, if any.
     pub fn of(event: &StateEvent) -> Option<Seen> {
         match event {
             StateEvent::Committed(shard, entries) => {
@@ -110,7 +110,7 @@ impl Seen {
                 Some(Seen::Members(*shard, *index, members.clone()))
             }
             StateEvent::SnapshotAccepted(shard, meta) => Some(Seen::Installed(*shard, meta.index)),
-            StateEvent::Damaged(shard, _) => Some(Seen::Forgot(*shard)),
+            StateEvent::Damaged(shard, _) => Some(Seen::LostState(*shard)),
             _ => None,
         }
     }
@@ -128,17 +128,17 @@ pub struct Invariants {
     replicas: Replicas,
     bounds: Bounds,
     members: Members,
-    levels: Levels,
+    versions: ClusterVersions,
     maps: Maps,
 }
 
-/// A lease as a node publishes it: whose, of which term, and whether it is valid at this moment on its own clock.
+/// A leader lease as a node publishes it.
 pub struct LeaseView {
     /// The node.
     pub node: NodeId,
     /// The term it believes in.
     pub term: u64,
-    /// Whether a read would be served under it.
+    /// Whether a read would be served under it at this moment, by the node's own clock.
     pub valid: bool,
 }
 
@@ -157,7 +157,7 @@ impl Invariants {
         self.logs.recovered(node, recovered)
     }
 
-    /// A node did something. `leases` tells who could read a shard at this moment.
+    /// Checks an action of a node. `leases` returns the current leader leases of a shard.
     ///
     /// # Errors
     /// The rule that was broken.
@@ -165,7 +165,7 @@ impl Invariants {
         match seen {
             Seen::Durable(set) => {
                 self.logs.durable(node, &set);
-                self.levels.durable(node, &set)
+                self.versions.durable(node, &set)
             }
             Seen::Committed(shard, entries) => {
                 for entry in &entries {
@@ -185,19 +185,19 @@ impl Invariants {
                 self.ledger.installed(node, shard, index);
                 Ok(())
             }
-            Seen::Forgot(shard) => {
-                self.ledger.forgot(node, shard);
+            Seen::LostState(shard) => {
+                self.ledger.lost_state(node, shard);
                 Ok(())
             }
         }
     }
 
-    /// A process whose program knows levels up to `program` acts by this cluster map.
+    /// A process that supports cluster versions up to `program` adopted this cluster map.
     ///
     /// # Errors
     /// The rule that was broken.
     pub fn adopted(&mut self, node: NodeId, program: ClusterVersion, map: &ClusterMap) -> Result<(), Broken> {
-        self.levels.adopted(node, program, map)?;
+        self.versions.adopted(node, program, map)?;
         self.maps.adopted(node, map)?;
         self.members.adopted(map)
     }

@@ -6,7 +6,7 @@ use command::{Fault, Scope, SessionId};
 use node::{StateInput, StateOutput};
 use stdx::{NodeId, ShardId};
 
-/// The requests of a node's own clients at one state side, in order of arrival. `R` says who waits.
+/// The requests of a node's own clients at one state side, in order of arrival. `R` identifies the waiter.
 pub struct Retries<R>(Vec<Open<R>>);
 
 struct Open<R> {

@@ -1,9 +1,10 @@
-//! First come, first served: of the commands that reach one leader and wait for one list, none gets an element while an earlier one
-//! waits on. No client can tell which of two came first, so this looks at what goes into a state side and what comes out.
+//! First come, first served: of the commands that block on one list at one leader, none gets an element while an
+//! earlier one still waits. No client can tell which of two came first, so this checker observes the inputs and outputs
+//! of a state side.
 //!
-//! It is about the workload `queue`, whose commands fill one list at a time. Where a transaction fills two, whoever is asked for the one
-//! may take from the other, as in Redis. A command that is pipelined behind one that waits for the disk has not begun to wait, so it has no
-//! place yet.
+//! It applies to the workload `queue`, whose commands fill one list at a time. If a transaction fills two, a command
+//! that is woken for one may take from the other, as in Redis. A command that is pipelined behind one that waits for
+//! the disk has not begun to wait, so it has no place in the wait queue yet.
 
 use super::Broken;
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use workload::Queue;
 /// A node may round a time-out down by so much.
 const ROUNDING: Duration = Duration::from_millis(1);
 
-/// The commands that may wait at one state side and are not answered, in the order in which they came. `R` says who waits.
+/// The unanswered blocking commands at one state side, in order of arrival. `R` identifies the waiter.
 pub struct Waits<R> {
     waits: Vec<Wait<R>>,
     /// The fetches that have not ended.
@@ -40,7 +41,7 @@ impl<R> Default for Waits<R> {
 }
 
 impl<R: Clone + PartialEq> Waits<R> {
-    /// The state side is given something.
+    /// Notes an input of the state side.
     pub fn input(&mut self, input: &StateInput<R>) {
         match input {
             StateInput::Tasks(tasks) => {
@@ -52,13 +53,13 @@ impl<R: Clone + PartialEq> Waits<R> {
                     self.fetches.swap_remove(place);
                 }
             }
-            // Places count under one leader.
+            // A wait queue lasts only as long as its leader.
             StateInput::Event(StateEvent::Role { shard, .. }) => self.waits.retain(|wait| wait.shard != *shard),
             _ => {}
         }
     }
 
-    /// It wants something done.
+    /// Checks an output of the state side.
     pub fn output(&mut self, output: &StateOutput<R>, now: Mono) -> Result<(), Broken> {
         let (to, reply) = match output {
             StateOutput::Reply(to, outcome) => (to, outcome.as_ref().ok()),
@@ -78,7 +79,7 @@ impl<R: Clone + PartialEq> Waits<R> {
             _ => None,
         };
         let Some(list) = list else { return Ok(()) };
-        // Elements are answered in the order in which they were taken. That time is up may be answered later.
+        // Elements are answered in the order in which they were taken. A timeout may be answered later.
         let is_passed_over = |earlier: &Wait<R>| {
             earlier.shard == shard
                 && earlier.lists.contains(list)

@@ -160,8 +160,7 @@ impl Process {
         let target = self.targets().into_iter().find(|target| !target.patterns.is_empty());
         if target.is_none() {
             let change = PrivacyChange::AddRule { namespace: NAMESPACE.to_owned(), pattern: "{subject}:*".to_owned() };
-            let control = Box::new(Control::Admin(AdminCommand::Privacy { change }.into()));
-            let _ = self.0.issue(|number| Effect::Control(number, ShardId::SYSTEM, control)).await;
+            let _ = self.0.control(ShardId::SYSTEM, Control::Admin(AdminCommand::Privacy { change }.into())).await;
         }
         target
     }
@@ -208,8 +207,7 @@ impl Cluster for Process {
     }
 
     async fn ask(&self, shard: u32, message: Bytes) -> Result<Bytes, String> {
-        let control = Box::new(Control::Erasure(ErasureMessage(message)));
-        match self.0.issue(|number| Effect::Control(number, ShardId(shard), control)).await {
+        match self.0.control(ShardId(shard), Control::Erasure(ErasureMessage(message))).await {
             Ok(Reply::Bulk(answer)) => Ok(answer),
             other => Err(format!("{other:?}")),
         }

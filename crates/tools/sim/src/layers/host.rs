@@ -34,7 +34,7 @@ pub enum Effect {
     Note(String),
     /// A case that a checker depends on has occurred.
     Covered(&'static str),
-    /// A promise is broken.
+    /// A guarantee is violated.
     Violation(String),
 }
 
@@ -147,6 +147,11 @@ impl Host {
             completion.waker = Some(cx.waker().clone());
             completion.answer.take().map_or(Poll::Pending, Poll::Ready)
         }))
+    }
+
+    /// Sends a control message to the leader of a shard, and waits for its answer.
+    pub fn control(&self, shard: ShardId, control: Control) -> BoxFuture<'static, Answer> {
+        self.issue(|number| Effect::Control(number, shard, Box::new(control)))
     }
 
     /// The client for a layer's code.

@@ -3,7 +3,7 @@
 //! Each round loads three hidden shards: the present, the past, and the model's result. Afterwards the past must have exactly the
 //! sessions and users of the model.
 
-use super::{Effect, Executor, Host, Phase, Scenario};
+use super::{Executor, Host, Phase, Scenario};
 use bytes::Bytes;
 use cluster::{
     AdminCommand, Control, Layout, NamespacePlan, NamespaceSettings, RestoreChange, RestoreMessage, RestorePlan,
@@ -25,7 +25,7 @@ const LARGE_BYTES: usize = 130 << 10;
 const LARGE_ONE_IN: u64 = 8;
 const THINK_MS_MAX: u64 = 8_000;
 const RETRY_MS_MAX: u64 = 200;
-/// Nobody renews a restore, so this ends the rounds that a fault holds up.
+/// The restore is never renewed, so this ends the rounds that a fault holds up.
 const TIMEOUT_MS: u64 = 5_000;
 
 /// The scenario.
@@ -59,8 +59,7 @@ impl Scenario for RollbackScenario {
 }
 
 async fn change(host: &Host, change: RestoreChange) {
-    let control = Box::new(Control::from(AdminCommand::from(change)));
-    let _ = host.issue(|number| Effect::Control(number, ShardId::SYSTEM, control)).await;
+    let _ = host.control(ShardId::SYSTEM, AdminCommand::from(change).into()).await;
 }
 
 /// A session or a user. `secret` stands for its id or its password.
@@ -169,8 +168,7 @@ impl<'a> Round<'a> {
     }
 
     async fn ask(&self, shard: ShardId, message: RestoreMessage) -> Result<Reply, ()> {
-        let control = Box::new(Control::Restore(Box::new(message)));
-        let answer = self.host.issue(|number| Effect::Control(number, shard, control)).await;
+        let answer = self.host.control(shard, Control::Restore(Box::new(message))).await;
         answer.ok().filter(|reply| !matches!(reply, Reply::Error(_))).ok_or(())
     }
 }

@@ -42,7 +42,7 @@ impl SimNode {
         let Some(batch) = self.gateway.audit.recorder().next_batch(writer, WallMs(0)) else { return };
         self.audit.is_sending = true;
         let to = Waiter::AuditBatch(batch.number);
-        self.submit_order(ShardId::SYSTEM, control(&Message::Append(batch)), to, now, out);
+        self.submit_control(ShardId::SYSTEM, control(&Message::Append(batch)), to, now, out);
     }
 
     pub(super) fn audit_batch_answered(&mut self, number: u64, answer: &Result<Reply, Fault>) {
@@ -55,7 +55,7 @@ impl SimNode {
         self.gateway.audit.record(event, WallMs(0))
     }
 
-    /// Whether this node was told that an event is committed.
+    /// Whether this node knows that an event is committed.
     pub fn has_written(&self, ticket: Ticket) -> bool {
         self.gateway.audit.recorder().is_written(ticket)
     }
@@ -64,12 +64,12 @@ impl SimNode {
     pub fn audited_command(
         &mut self,
         number: u64,
-        order: AdminCommand,
+        command: AdminCommand,
         event: &Event,
         now: Mono,
         out: &mut Vec<NodeEffect>,
     ) {
-        let mut request = self.gateway.control(ShardId::SYSTEM, order.into());
+        let mut request = self.gateway.control(ShardId::SYSTEM, command.into());
         let Some(principal) = self.gateway.audit.principal(event, &self.table().map) else { return };
         request.principal = principal;
         self.dispatch(out, |d, o| d.submit(Task::new(request, now, Waiter::Auditor(number)), now, o));
@@ -78,7 +78,7 @@ impl SimNode {
     /// Asks for a checkpoint. The answer comes under `number`.
     pub fn request_checkpoint(&mut self, number: u64, now: Mono, out: &mut Vec<NodeEffect>) {
         let message = Message::Read { cursor: None, sign: Some(signer(number as u8)) };
-        self.submit_order(ShardId::SYSTEM, control(&message), Waiter::Auditor(number), now, out);
+        self.submit_control(ShardId::SYSTEM, control(&message), Waiter::Auditor(number), now, out);
     }
 
     /// Reads the local replica of the system shard, if there is one.

@@ -14,7 +14,7 @@ use storage::log::LogReader;
 /// Small, so that a shard has several chunks, taken at different entries.
 const CHUNK_BYTES: u64 = 1_500;
 
-/// What a node keeps for backups.
+/// A node's backup agent and its open questions.
 pub struct Backups {
     agent: Agent,
     pub logs: Vec<LogReader<MemDisk>>,
@@ -49,7 +49,7 @@ impl SimNode {
         for output in step(&mut self.backups.agent, &cx) {
             match output {
                 Output::Send(to, message) => out.push(NodeEffect::send(to, PeerMessage::Backup(message.encode()))),
-                Output::AdminCommand(order) => self.suggest(&order, now, out),
+                Output::AdminCommand(command) => self.suggest(&command, now, out),
                 Output::Warn(_, why) => out.push(NodeEffect::BackupWarning(why)),
                 Output::Run(assignment) => out.push(NodeEffect::BackupTask(Box::new(assignment))),
                 Output::Archived(job, shards) => {
@@ -61,7 +61,7 @@ impl SimNode {
                     self.backups.next_question += 1;
                     self.backups.questions.insert(self.backups.next_question, question);
                     let to = Waiter::Cut(self.backups.next_question);
-                    self.submit_order(question.shard, Control::Cut(question.step), to, now, out);
+                    self.submit_control(question.shard, Control::Cut(question.step), to, now, out);
                 }
             }
         }

@@ -1,10 +1,9 @@
 //! A disk that the filler's keys fill. Each stands for a large value, and takes its space for as long as the engine holds it.
 
-use super::{NodeEffect, SimNode, Waiter};
-use cluster::Work;
-use node::{ConsensusInput, Space, StateInput, Task};
+use super::{NodeEffect, SimNode};
+use node::{ConsensusInput, Space, StateInput};
 use std::ops::ControlFlow;
-use stdx::{Mono, ShardId};
+use stdx::ShardId;
 
 /// The number of such keys.
 pub const BALLAST_KEYS: u64 = 6;
@@ -12,7 +11,7 @@ pub const BALLAST_KEYS: u64 = 6;
 const CAPACITY_KEYS: usize = 4;
 const SUFFIX: &str = ":ballast";
 /// The shard of the default namespace.
-const SHARD: ShardId = ShardId(1);
+pub const BALLAST_SHARD: ShardId = ShardId(1);
 /// Ticks between two flushes, which a full server makes early too.
 const WEIGH_TICKS: u64 = 10;
 
@@ -22,20 +21,15 @@ pub fn ballast_key(number: u64) -> String {
 }
 
 impl SimNode {
-    /// Sends a request of the filler. The answer comes under `number`.
-    pub fn ask_as_filler(&mut self, number: u64, work: Work, now: Mono, out: &mut Vec<NodeEffect>) {
-        let task = Task::new(self.gateway.own_request(SHARD, work), now, Waiter::Filler(number));
-        self.dispatch(out, |dispatcher, out| dispatcher.submit(task, now, out));
-    }
-
     /// Flushes, and measures the disk.
     pub fn weigh_ballast(&mut self, round: u64, out: &mut Vec<NodeEffect>) {
         if !round.is_multiple_of(WEIGH_TICKS) || self.store.flush().is_err() {
             return;
         }
-        (0..self.workers.len()).for_each(|worker| self.state_input(worker, StateInput::Flushed, out));
+        self.tell_state(|| StateInput::Flushed, out);
         let mut keys = 0;
-        let scanned = self.store.engine().scan(&SHARD.0.to_be_bytes(), &(SHARD.0 + 1).to_be_bytes(), &mut |key, _| {
+        let (start, end) = (BALLAST_SHARD.0.to_be_bytes(), (BALLAST_SHARD.0 + 1).to_be_bytes());
+        let scanned = self.store.engine().scan(&start, &end, &mut |key, _| {
             keys += usize::from(key.ends_with(SUFFIX.as_bytes()));
             ControlFlow::Continue(())
         });

@@ -1,4 +1,4 @@
-//! Clients come, ask and go.
+//! Client connections: opening, running commands, and closing.
 
 use super::connection::Connection;
 use super::{NodeEffect, SimNode};

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId, WallMs};
 use workload::{EtcdCall, Isolation};
 
-/// Nobody kills simulated clients through CLIENT KILL: their connections end from their own side.
-struct NoHandle;
+/// The handle of a simulated client, which is never killed with `CLIENT KILL` and whose pushes are not checked.
+pub struct NoHandle;
 
 impl ConnectionHandle for NoHandle {
     fn close(&self) {}
@@ -35,7 +35,7 @@ impl ConnectionHandle for NoHandle {
     fn push(&self, _message: &Arc<Reply>, _limits: PushLimits, _now: Mono) {}
 }
 
-/// A task and how it travels.
+/// A task and its path.
 pub type Sent = (RequestPath, Task<Waiter>);
 
 /// A connection being served.
@@ -47,11 +47,11 @@ pub struct Connection {
     etcd: EtcdSession,
     /// Whether CLIENT REPLY throws the reply away.
     pipeline: Pipeline<bool>,
-    /// Commands that were read and not taken up.
+    /// Commands that were read and have not run.
     input: VecDeque<Args>,
-    /// A command that waits until no request is under way.
+    /// A command that waits until no request is in flight.
     awaiting_in_flight: Option<Args>,
-    /// Where everything was when the latest command was taken up.
+    /// The route table when the latest command ran.
     table: Arc<RouteTable>,
     /// See `Shape::proxies`.
     pub proxies: bool,
@@ -87,7 +87,7 @@ impl Connection {
         })
     }
 
-    /// Who this is for the shards.
+    /// The connection's ID in requests to shards.
     pub fn session_id(&self) -> SessionId {
         self.id
     }
@@ -97,12 +97,12 @@ impl Connection {
         self.state.watched_shards(table)
     }
 
-    /// The command that may wait and is not answered.
+    /// The blocking command in flight, if any.
     pub fn blocked(&self) -> Option<&Blocked> {
         self.pipeline.blocked()
     }
 
-    /// Whether commands can be taken up.
+    /// Whether another command can run.
     pub fn has_more(&self) -> bool {
         let has_next =
             if self.awaiting_in_flight.is_some() { self.state.has_nothing_in_flight() } else { !self.input.is_empty() };
@@ -114,7 +114,7 @@ impl Connection {
         self.input.extend(commands.into_iter().map(|words| words.into_iter().collect::<Args>()));
     }
 
-    /// Takes up what was read, up to a command that waits.
+    /// Runs the commands that were read, up to one that waits.
     pub fn run(&mut self, gateway: &Gateway, table: &Arc<RouteTable>, now: Mono, wall: WallMs, out: &mut Vec<Sent>) {
         self.follow(table);
         while self.has_more()
@@ -134,14 +134,14 @@ impl Connection {
 
     /// Runs one command through the gateway.
     fn command(&mut self, args: Args, cx: Context<'_>, out: &mut Vec<Sent>) {
-        // In the server, clients of a coordination keyspace have a port of their own.
+        // In the server, clients of an etcd namespace have a port of their own.
         if let Some(work) = workload::coordination::request(&args)
-            && let Some(shard) = keyspace(cx.table)
+            && let Some(shard) = etcd_shard(cx.table)
         {
             return self.call(shard.id, work, None, cx, out);
         }
         if let Some(call) = EtcdCall::parse(&args)
-            && let Some(shard) = keyspace(cx.table)
+            && let Some(shard) = etcd_shard(cx.table)
         {
             return match self.etcd.begin(shard.id, &call, cx) {
                 Ok(ticket) => self.call(shard.id, call.work(), Some(ticket), cx, out),
@@ -252,19 +252,13 @@ impl Connection {
         self.pipeline.deliver((slot, part), answer, index, &mut self.state, table);
     }
 
-    /// Replies that may leave.
+    /// The replies that are ready to be sent.
     pub fn ready(&mut self) -> Vec<Reply> {
-        let mut out = Vec::new();
-        while let Some((reply, _, mute)) = self.pipeline.pop() {
-            if !mute {
-                out.push(reply);
-            }
-        }
-        out
+        std::iter::from_fn(|| self.pipeline.pop()).filter(|(.., mute)| !mute).map(|(reply, ..)| reply).collect()
     }
 }
 
-/// The coordination keyspace that clients use: the one that the cluster was founded with.
-pub fn keyspace(table: &RouteTable) -> Option<&Arc<ShardHandle>> {
+/// The shard of the built-in etcd namespace, which clients use.
+pub fn etcd_shard(table: &RouteTable) -> Option<&Arc<ShardHandle>> {
     table.shards.values().find(|shard| shard.layout == Layout::Coordination)
 }

@@ -1,6 +1,6 @@
 //! The node's own requests to the coordination namespace, routed as `Api::answer` in crates/ports/etcd/src/call.rs routes them.
 
-use super::connection::keyspace;
+use super::connection::etcd_shard;
 use super::{NodeEffect, SimNode, Waiter};
 use cluster::Freshness;
 use command::{Coordinate, Fault};
@@ -21,7 +21,7 @@ impl SimNode {
         out: &mut Vec<NodeEffect>,
     ) {
         let table = self.table();
-        let Some(shard) = keyspace(&table) else { return self.answer(to, Err(Fault::NoLeader), out) };
+        let Some(shard) = etcd_shard(&table) else { return self.answer(to, Err(Fault::NoLeader), out) };
         match etcd::route(shard.id, work, freshness, Context { gateway: &self.gateway, table: &table, now, wall }) {
             Err(fault) => self.answer(to, Err(fault), out),
             Ok(Route::Done(reply, _)) => self.answer(to, Ok(reply), out),

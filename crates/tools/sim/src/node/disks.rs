@@ -1,4 +1,4 @@
-//! What survives a process: the disks of its logs and of its engine, and what was done to them.
+//! The disks of a node's logs and engine, which outlive its processes, and their faults.
 
 use super::Identity;
 use crate::engine::{DiskFault, EngineDisk, TableDisk, TableShape};
@@ -9,10 +9,10 @@ use std::sync::Arc;
 use stdx::{Rng, ShardId};
 use storage::{Disk, Engine, EngineError, Fault, MemDisk, SECTOR_BYTES, Store, StoreOptions};
 
-/// A disk that nobody filled up reports more.
+/// A disk without an injected capacity reports more free bytes than this.
 const FREE_ALWAYS: u64 = 1 << 40;
 /// The table engine gets this part (1/n) of a log's free space when the disks fill up, because it writes less.
-const ENGINE_ROOM_PART: u64 = 4;
+const ENGINE_SPACE_DIVISOR: u64 = 4;
 
 /// The disks of a node.
 pub struct Disks {
@@ -22,9 +22,9 @@ pub struct Disks {
     pub engine: EngineDisk,
     /// The data keys of the logs and the tables.
     pub keys: Arc<MemKeys>,
-    /// Whose they are; `None` as long as they are empty.
+    /// The identity of the data directory; `None` while the disks are empty.
     pub identity: Option<Identity>,
-    /// What is wrong with the engine, by the number of the fault that did it.
+    /// The engine's active faults, by their number in the plan.
     wrong: BTreeMap<usize, EngineFault>,
 }
 
@@ -49,7 +49,7 @@ impl Disks {
     /// Opens the engine, and the store above it.
     ///
     /// # Errors
-    /// When the engine refuses, in words.
+    /// The engine's error message.
     pub fn open_store(&mut self, options: StoreOptions) -> Result<Store, String> {
         self.engine.open(&self.keys).and_then(|engine| Store::open(engine, options)).map_err(|e| e.to_string())
     }
@@ -65,10 +65,10 @@ impl Disks {
         self.logs.iter().map(lost).sum::<u64>() - before
     }
 
-    /// Ends all errors and gives room.
+    /// Ends all errors and capacity limits.
     pub fn heal(&mut self) {
         self.end_log_errors();
-        self.give_room();
+        self.lift_log_capacity();
         self.wrong.clear();
         self.apply_engine_faults();
         if let Some(tables) = self.engine.tables_mut() {
@@ -82,11 +82,11 @@ impl Disks {
     }
 
     /// The logs may grow again.
-    pub fn give_room(&self) {
+    pub fn lift_log_capacity(&self) {
         self.logs.iter().for_each(|disk| disk.set_capacity(None));
     }
 
-    /// Ends what a fault did to the engine.
+    /// Ends the engine's fault with this number.
     pub fn end_engine(&mut self, number: usize) {
         if self.wrong.remove(&number).is_some() {
             self.apply_engine_faults();
@@ -98,7 +98,7 @@ impl Disks {
         self.apply_engine_faults();
     }
 
-    /// Gives the engine the faults that are going on, and no others.
+    /// Injects the active faults into the engine, and removes all others.
     fn apply_engine_faults(&self) {
         match &self.engine {
             EngineDisk::Memory(engine) => engine.heal(),
@@ -119,7 +119,7 @@ impl Disks {
             .is_some_and(|(disk, name, length)| disk.rot(&name, rng.below(length.max(1)), 1 << rng.below(8)))
     }
 
-    /// A sector that was to be written somewhere landed at another place.
+    /// Copies a sector of a log segment over another, as a misdirected write does. Returns whether that changed anything.
     pub fn misdirect(&self, rng: &mut Rng) -> bool {
         let Some((disk, name, _)) = self.segment(rng) else { return false };
         let Some(mut bytes) = disk.contents(&name) else { return false };
@@ -154,14 +154,14 @@ impl Disks {
         self.logs.iter().for_each(|disk| disk.fail_syncs(1));
     }
 
-    /// So many more bytes, then there is no room.
-    pub fn fill_up(&mut self, number: usize, room: u64) {
+    /// Limits the logs to `free_bytes` more bytes, and the engine's space too.
+    pub fn fill_up(&mut self, number: usize, free_bytes: u64) {
         for disk in &self.logs {
-            disk.set_capacity(Some(disk.used_bytes() + room));
+            disk.set_capacity(Some(disk.used_bytes() + free_bytes));
         }
         let fault = match self.engine.tables() {
             Some(tables) => {
-                EngineFault::Tables(DiskFault::Capacity(tables.disk.used_bytes() + room / ENGINE_ROOM_PART))
+                EngineFault::Tables(DiskFault::Capacity(tables.disk.used_bytes() + free_bytes / ENGINE_SPACE_DIVISOR))
             }
             None => EngineFault::Memory(Fault::Ingests(EngineError::Full("no room (injected)".into()))),
         };
@@ -185,7 +185,7 @@ impl Disks {
         };
         let mut keys: Vec<Vec<u8>> = Vec::new();
         let all = engine.scan(&[0], &[u8::MAX; 4], &mut |key, _| {
-            // Records of a replica and of the node itself are not what this fault is about.
+            // This fault spares the metadata of replicas and of the node.
             if key.get(4..8).is_some_and(|incarnation| incarnation != [0; 4]) {
                 keys.push(key.to_vec());
             }
@@ -232,12 +232,12 @@ impl Disks {
         self.logs.iter().any(MemDisk::is_halted) || self.is_engine_halted()
     }
 
-    /// Whether a fault of the engine is going on.
+    /// Whether the engine has an active fault.
     pub fn is_engine_broken(&self) -> bool {
         !self.wrong.is_empty()
     }
 
-    /// Whether a fault that refuses calls is going on.
+    /// Whether an active fault makes calls fail.
     pub fn refuses(&self) -> bool {
         !self.wrong.is_empty() || self.logs.iter().any(|disk| disk.free_bytes().is_ok_and(|free| free < FREE_ALWAYS))
     }

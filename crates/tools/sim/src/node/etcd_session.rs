@@ -11,11 +11,11 @@ use workload::EtcdCall;
 /// Signs consistency tokens.
 pub const TOKEN_KEY: &[u8] = b"sim";
 
-/// A session and its calls under way.
+/// A session and its calls in flight.
 #[derive(Default)]
 pub struct EtcdSession {
     session: etcd::Session,
-    /// The tickets of the calls under way, by their slots in the pipeline.
+    /// The tickets of the calls in flight, by their slots in the pipeline.
     pub pending: BTreeMap<u64, Ticket>,
 }
 

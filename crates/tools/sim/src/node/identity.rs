@@ -1,4 +1,4 @@
-//! What a data directory says of its node besides logs and engine (crates/host/host/src/datadir).
+//! The identity in a node's data directory, as in crates/host/host/src/datadir.
 
 use cluster::{ClusterMap, ClusterVersion};
 use std::sync::Arc;
@@ -8,22 +8,22 @@ use std::sync::Arc;
 pub struct Identity {
     /// The cluster map with which the node begins; its engine holds later ones.
     pub first: Arc<ClusterMap>,
-    /// The version of the map with which the directory joined; 0 for a founder's.
+    /// The version of the map with which the directory joined; 0 for an initial member.
     pub joined: u64,
-    /// Whatever program runs here has to know this level.
-    pub level: ClusterVersion,
-    /// The highest level known to the program that ran last.
+    /// The cluster version that a release must support to run on the directory.
+    pub cluster_version: ClusterVersion,
+    /// The highest cluster version that the previous process supported.
     pub ran: ClusterVersion,
 }
 
 impl Identity {
-    /// The directory of a founder, whose program knows levels up to `ran`.
-    pub fn of_founder(map: Arc<ClusterMap>, ran: ClusterVersion) -> Identity {
-        Identity { joined: 0, level: map.cluster_version, ran, first: map }
+    /// The directory of an initial member, whose release supports cluster versions up to `ran`.
+    pub fn of_initial_member(map: Arc<ClusterMap>, ran: ClusterVersion) -> Identity {
+        Identity { joined: 0, cluster_version: map.cluster_version, ran, first: map }
     }
 
-    /// The directory of a node that was given this map when it was let in.
+    /// The directory of a node that got this map when it was admitted.
     pub fn of_newcomer(map: Arc<ClusterMap>, ran: ClusterVersion) -> Identity {
-        Identity { joined: map.version, level: map.required(), ran, first: map }
+        Identity { joined: map.version, cluster_version: map.required(), ran, first: map }
     }
 }

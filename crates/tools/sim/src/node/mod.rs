@@ -1,16 +1,16 @@
-//! One simulated process: the same machines as in the server, joined by queues that this shell steps when it pleases.
-//! It carries out what they want as `server` does (crates/host/host/src/process, peer/route.rs, worker/).
+//! One simulated process: the server's state machines, joined by queues that the simulator steps at random times. It
+//! carries out their outputs as crate `host` does (crates/host/host/src/process, peer/route.rs, worker/).
 
 mod audit;
 mod backups;
 mod ballast;
 mod clients;
 mod connection;
+mod control;
 mod coordination;
 mod disks;
 mod etcd_session;
 mod identity;
-mod orders;
 mod peers;
 mod purging;
 mod restore;
@@ -19,7 +19,8 @@ mod watching;
 mod worker;
 
 pub use audit::StoredLog;
-pub use ballast::{BALLAST_KEYS, ballast_key};
+pub use ballast::{BALLAST_KEYS, BALLAST_SHARD, ballast_key};
+pub use connection::NoHandle;
 pub use disks::Disks;
 pub use identity::Identity;
 pub use start::{Start, gateway, record, records};
@@ -43,29 +44,29 @@ use storage::Store;
 use watching::{Ask, Watching};
 use worker::Worker;
 
-/// Ticks are so far apart, as configured in the server.
+/// The interval between ticks, as in the server.
 pub const TICK: Duration = Duration::from_millis(25);
 /// The state side ticks every so many ticks.
 const STATE_TICKS: u64 = 2;
-/// Liveness is exchanged every so many ticks.
+/// Heartbeats are exchanged every so many ticks.
 const LIVENESS_TICKS: u64 = 4;
-/// How others know this node is looked at every so many ticks.
+/// The node's record in the cluster map is checked every so many ticks.
 const RECORD_TICKS: u64 = 40;
-/// Watchers that want it are told how far they are every so many ticks: in the server after ten minutes.
+/// Watchers that ask for progress notifications get one every so many ticks. The server sends one after ten minutes.
 const PROGRESS_TICKS: u64 = 20;
 /// The flusher looks for garbage every so many ticks.
 const GARBAGE_TICKS: u64 = 16;
 /// Keys removed in one step of garbage collection.
 const GARBAGE_KEYS: usize = 64;
 
-/// Who waits for a task.
+/// The receiver of a task's answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiter {
     /// A connection, at this place of its pipeline, for a part of the request.
     Client { connection: u64, slot: u64, part: u32, shard: ShardId },
     /// A forwarded request, on behalf of a connection there.
     Peer { node: NodeId, id: u64, client: u64, shard: ShardId },
-    /// Whoever gave an order, by the number of that.
+    /// An operator, by the number of its admin command.
     Operator(u64),
     /// The auditor, by the number of its request.
     Auditor(u64),
@@ -83,14 +84,14 @@ pub enum Waiter {
     Layer(u64),
 }
 
-/// What a node asks of the world.
+/// An output of a node, for the world to carry out.
 #[derive(Debug)]
 pub enum NodeEffect {
     /// Deliver a message.
     Send(NodeId, Box<PeerMessage>),
     /// Replies leave a connection.
     Replies(u64, Vec<Reply>),
-    /// A connection takes up the commands behind one that waited.
+    /// A connection runs the commands behind one that waited.
     GoOn(u64),
     /// The consensus side of a worker has something to do.
     StepConsensus(usize),
@@ -98,23 +99,23 @@ pub enum NodeEffect {
     StepState(usize),
     /// The log thread of a worker has something to do.
     SyncLog(usize),
-    /// The watchers go on, not before so long.
+    /// Wake the watchers after at least this delay.
     Wake(Duration, Box<Wake>),
-    /// Something that the invariants are about.
+    /// An observation for the invariants.
     Seen(Seen),
     /// An invariant of a single machine is broken.
     Broken(Broken),
     /// The process cannot go on.
     Fatal(String),
-    /// A replica is being rebuilt, and why.
-    Fenced(ShardId, String),
-    /// A fenced replica was rebuilt.
+    /// A replica is quarantined until it is rebuilt, and why.
+    Quarantined(ShardId, String),
+    /// A quarantined replica was rebuilt.
     Rebuilt(ShardId),
     /// The backup agent has a task for the store.
     BackupTask(Box<backup::Assignment>),
     /// The answer to its question with this number.
     CutAnswered(u64, Option<Reply>),
-    /// It logs a warning.
+    /// The backup agent logs a warning.
     BackupWarning(String),
     /// A replica moved away, and is gone.
     Released(ShardId),
@@ -124,8 +125,8 @@ pub enum NodeEffect {
     SnapshotInstalled(ShardId),
     /// Replicas that were compared differ, and how.
     Differ(ShardId, String),
-    /// What became of the order with this number.
-    Ordered(u64, Result<Reply, Fault>),
+    /// The answer to the operator's admin command with this number.
+    OperatorAnswered(u64, Result<Reply, Fault>),
     /// The answer to the restorer's request with this number.
     RestorerAnswered(u64, Result<Reply, Fault>),
     /// The answer to the filler's request with this number.
@@ -149,10 +150,10 @@ impl NodeEffect {
 /// A running process.
 pub struct SimNode {
     id: NodeId,
-    /// How it is to stand on the cluster map.
+    /// The record that the cluster map should have of this node.
     record: NodeRecord,
-    /// A newer cluster map that it heard of, behind the one that it had. The world takes it.
-    news: Option<(Arc<ClusterMap>, Arc<ClusterMap>)>,
+    /// The cluster maps before and after the changes that the world has not taken yet.
+    map_change: Option<(Arc<ClusterMap>, Arc<ClusterMap>)>,
     shared: Arc<Shared>,
     gateway: Gateway,
     dispatcher: Dispatcher<Waiter>,
@@ -164,7 +165,7 @@ pub struct SimNode {
     watching: Watching,
     audit: audit::AuditWriter,
     backups: backups::Backups,
-    /// Requests of peers under way here, by node and connection there.
+    /// The number of forwarded requests in flight, by their node and connection.
     forwarded: BTreeMap<(NodeId, u64), u32>,
     quarantined: BTreeSet<ShardId>,
     condition: Eligibility,
@@ -213,11 +214,7 @@ impl SimNode {
                     shard.note_running_script(now);
                 }
             }
-            PeerMessage::SessionClosed { session } => {
-                for worker in 0..self.workers.len() {
-                    self.state_input(worker, StateInput::SessionClosed(session), out);
-                }
-            }
+            PeerMessage::SessionClosed { session } => self.tell_state(|| StateInput::SessionClosed(session), out),
             PeerMessage::Publish(publication) => {
                 self.gateway.publish(&publication, now);
             }
@@ -253,7 +250,7 @@ impl SimNode {
         }
     }
 
-    /// A read is answered here if the replica qualifies, unless the same connection's earlier requests are under way.
+    /// A read is answered here if the replica qualifies, unless the same connection has earlier requests in flight.
     fn forward(&mut self, from: NodeId, id: u64, request: Request, now: Mono, wall: WallMs, out: &mut Vec<NodeEffect>) {
         let (client, shard, table) = (request.session.client, request.shard, self.table());
         let is_first = request.is_replica_read() || !self.forwarded.contains_key(&(from, client));
@@ -276,18 +273,18 @@ impl SimNode {
         }
     }
 
-    /// A link stands or broke.
+    /// A link came up or went down.
     pub fn link(&mut self, peer: NodeId, up: bool, now: Mono, out: &mut Vec<NodeEffect>) {
         if up {
             self.links.insert(peer);
-            self.peer_found(peer, out);
+            self.tell_state(|| StateInput::PeerFound(peer), out);
             self.liveness.link_up(peer);
             self.dispatch(out, |d, o| d.link_up(peer, now, o));
         } else {
             self.links.remove(&peer);
             self.liveness.link_down(peer, now);
             self.tell_consensus(|| ConsensusInput::LinkDown(peer), out);
-            self.peer_lost(peer, out);
+            self.tell_state(|| StateInput::PeerLost(peer), out);
             self.dispatch(out, |d, o| d.link_down(peer, now, o));
         }
     }
@@ -297,7 +294,7 @@ impl SimNode {
         self.liveness.compare_clocks(now, machine);
     }
 
-    /// The result of that.
+    /// The state of the cluster time.
     pub fn clock(&self) -> node::ClockStatus {
         self.liveness.clock()
     }
@@ -342,7 +339,7 @@ impl SimNode {
         self.flush(round, now, out);
     }
 
-    /// Tells everybody whether this node can lead, when that changed.
+    /// Announces the node's leader eligibility, if it has changed.
     fn publish_condition(&mut self, now: Mono, out: &mut Vec<NodeEffect>) {
         let condition = if self.is_at_reserve || self.workers.iter().any(|w| w.full) {
             Eligibility::Full
@@ -358,7 +355,7 @@ impl SimNode {
         }
     }
 
-    /// What the server's flush thread does.
+    /// One tick of the server's flush thread.
     fn flush(&mut self, round: u64, now: Mono, out: &mut Vec<NodeEffect>) {
         const AGE_MAX: Duration = Duration::from_secs(10);
         let bytes = self.store.memory_bytes();
@@ -366,9 +363,7 @@ impl SimNode {
             self.flushed_at = now;
             // A flush that fails is tried again: it stays in memory, and the log still holds it.
             if self.store.flush().is_ok_and(|report| report.replicas > 0) {
-                for worker in 0..self.workers.len() {
-                    self.state_input(worker, StateInput::Flushed, out);
-                }
+                self.tell_state(|| StateInput::Flushed, out);
             }
         }
         if !self.has_tables || self.table().map.cluster_version.allows(Feature::Resilience) {
@@ -376,16 +371,16 @@ impl SimNode {
         }
         if round.is_multiple_of(GARBAGE_TICKS) {
             for worker in &self.workers {
-                // Without room there is nothing to prepare.
+                // Without free space there is nothing to prepare.
                 let _ = worker.preparer.prepare();
             }
-            // Garbage that cannot be removed stays garbage.
+            // A later step retries what cannot be removed.
             let _ = self.store.collect_garbage(GARBAGE_KEYS);
         }
     }
 
     /// Whether no replica here is damaged.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_intact(&self) -> bool {
         self.quarantined.is_empty()
     }
 
@@ -403,7 +398,7 @@ impl SimNode {
         self.quarantined.contains(&shard)
     }
 
-    /// Where everything is, as this process sees it.
+    /// The route table of this process.
     pub fn table(&self) -> Arc<RouteTable> {
         self.shared.table()
     }
@@ -473,7 +468,7 @@ impl SimNode {
             Waiter::Restorer(number) => out.push(NodeEffect::RestorerAnswered(number, outcome)),
             Waiter::Filler(number) => out.push(NodeEffect::FillerAnswered(number, outcome)),
             Waiter::Layer(number) => out.push(NodeEffect::LayerAnswered(number, outcome)),
-            Waiter::Operator(number) => out.push(NodeEffect::Ordered(number, outcome)),
+            Waiter::Operator(number) => out.push(NodeEffect::OperatorAnswered(number, outcome)),
             Waiter::Auditor(number) => out.push(NodeEffect::Audited(number, outcome)),
             Waiter::AuditBatch(number) => self.audit_batch_answered(number, &outcome),
             Waiter::Cut(number) => out.push(NodeEffect::CutAnswered(number, outcome.ok())),
@@ -503,18 +498,19 @@ impl SimNode {
                 LivenessOutput::Send(to, message) => out.push(NodeEffect::send(to, message)),
                 LivenessOutput::Unreachable(node) => {
                     self.tell_consensus(|| ConsensusInput::Unreachable(node), out);
-                    self.peer_lost(node, out);
+                    // The node's blocked clients must not take elements that cannot be delivered.
+                    self.tell_state(|| StateInput::PeerLost(node), out);
                     self.dispatch(out, |d, o| d.link_down(node, now, o));
                     self.dispatch(out, |d, o| d.leaders_changed(now, o));
                 }
                 LivenessOutput::Reachable(node) => {
                     self.tell_consensus(|| ConsensusInput::LinkUp(node), out);
-                    self.peer_found(node, out);
+                    self.tell_state(|| StateInput::PeerFound(node), out);
                     if self.links.contains(&node) {
                         self.dispatch(out, |d, o| d.link_up(node, now, o));
                     }
                 }
-                LivenessOutput::Eligibility(node, eligibility) => self.tell_fitness(node, eligibility, out),
+                LivenessOutput::Eligibility(node, eligibility) => self.tell_eligibility(node, eligibility, out),
                 LivenessOutput::LeadersChanged => self.dispatch(out, |d, o| d.leaders_changed(now, o)),
                 LivenessOutput::NewMap(map) => self.adopt(&map, now, out),
                 LivenessOutput::NewUsers(users) => drop(self.gateway.adopt_users(&users)),
@@ -522,28 +518,19 @@ impl SimNode {
         }
     }
 
-    fn tell_fitness(&mut self, node: NodeId, eligibility: Eligibility, out: &mut Vec<NodeEffect>) {
+    fn tell_eligibility(&mut self, node: NodeId, eligibility: Eligibility, out: &mut Vec<NodeEffect>) {
         self.tell_consensus(|| ConsensusInput::Eligibility(node, eligibility), out);
-        for worker in 0..self.workers.len() {
-            self.state_input(worker, StateInput::Eligibility(node, eligibility), out);
-        }
-    }
-
-    /// Nothing is to be taken for clients of a node that cannot be told.
-    fn peer_lost(&mut self, peer: NodeId, out: &mut Vec<NodeEffect>) {
-        for worker in 0..self.workers.len() {
-            self.state_input(worker, StateInput::PeerLost(peer), out);
-        }
-    }
-
-    fn peer_found(&mut self, peer: NodeId, out: &mut Vec<NodeEffect>) {
-        for worker in 0..self.workers.len() {
-            self.state_input(worker, StateInput::PeerFound(peer), out);
-        }
+        self.tell_state(|| StateInput::Eligibility(node, eligibility), out);
     }
 
     fn worker_of(&self, shard: ShardId) -> usize {
         worker_of(shard, self.workers.len())
+    }
+
+    fn tell_state(&mut self, input: impl Fn() -> StateInput<Waiter>, out: &mut Vec<NodeEffect>) {
+        for worker in 0..self.workers.len() {
+            self.state_input(worker, input(), out);
+        }
     }
 
     fn tell_consensus(&mut self, input: impl Fn() -> ConsensusInput, out: &mut Vec<NodeEffect>) {
@@ -552,7 +539,7 @@ impl SimNode {
         }
     }
 
-    /// What can wait is handled with whatever comes next, a tick at the latest.
+    /// An input that can wait is handled with the next one, a tick at the latest.
     fn consensus_input(&mut self, worker: usize, input: ConsensusInput, out: &mut Vec<NodeEffect>) {
         // A gateway has no workers.
         let Some(queues) = self.workers.get_mut(worker) else { return };

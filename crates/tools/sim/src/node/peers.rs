@@ -1,4 +1,4 @@
-//! Whom a process speaks with.
+//! The peers of a process.
 
 use super::{NodeEffect, SimNode};
 use cluster::{ClusterMap, Eligibility};
@@ -6,16 +6,16 @@ use std::sync::Arc;
 use stdx::{Mono, NodeId};
 
 impl SimNode {
-    /// Speaks with the other nodes of the cluster map from here on, and with nobody else.
+    /// Makes the other nodes of the cluster map the only peers.
     pub(super) fn meet(&mut self, now: Mono, out: &mut Vec<NodeEffect>) {
         let others = self.table().map.nodes.keys().map(|id| NodeId(*id)).filter(|id| *id != self.id).collect();
         for gone in self.liveness.meet(&others, now) {
-            self.tell_fitness(gone, Eligibility::Eligible, out);
+            self.tell_eligibility(gone, Eligibility::Eligible, out);
         }
     }
 
-    /// Whether the cluster has such a node, as far as this process has heard.
-    pub fn cluster_version_max(&self, node: NodeId) -> bool {
+    /// Whether this process's cluster map has a node.
+    pub fn knows(&self, node: NodeId) -> bool {
         self.shared.table().map.nodes.contains_key(&node.0)
     }
 
@@ -24,18 +24,18 @@ impl SimNode {
         self.id == node
     }
 
-    /// Whether a node is heard.
+    /// Whether a node's heartbeats arrive.
     pub fn hears(&self, node: NodeId) -> bool {
         self.liveness.alive(node)
     }
 
-    /// Whether a link to a node stands.
+    /// Whether the link to a node is up.
     pub fn is_linked(&self, node: NodeId) -> bool {
         self.links.contains(&node)
     }
 
-    /// The cluster map that it had, and the newer one that it has heard of since this was asked last.
-    pub fn take_news(&mut self) -> Option<(Arc<ClusterMap>, Arc<ClusterMap>)> {
-        self.news.take()
+    /// The cluster maps before and after the changes since the previous call.
+    pub fn take_map_change(&mut self) -> Option<(Arc<ClusterMap>, Arc<ClusterMap>)> {
+        self.map_change.take()
     }
 }

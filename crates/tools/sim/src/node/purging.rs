@@ -27,7 +27,7 @@ impl Shell for SimShell<'_> {
     }
 
     fn flush(&mut self) {
-        // One that fails is asked for again.
+        // A flush that fails is requested again.
         let _ = self.node.store.flush();
     }
 

@@ -1,9 +1,9 @@
-//! What the restorer asks of a simulated node.
+//! The restorer's access to a simulated node.
 
-use super::{NodeEffect, SimNode, Waiter};
+use super::{NodeEffect, SimNode};
 use bytes::Bytes;
-use cluster::{Freshness, Work};
-use node::{ConsensusInput, Task};
+use cluster::Freshness;
+use node::ConsensusInput;
 use state::records::successor;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -11,12 +11,6 @@ use stdx::{Mono, NodeId, ShardId};
 use storage::View;
 
 impl SimNode {
-    /// Sends a request to a shard's leader. The answer comes under `number`.
-    pub fn ask_as_restorer(&mut self, number: u64, shard: ShardId, work: Work, now: Mono, out: &mut Vec<NodeEffect>) {
-        let task = Task::new(self.gateway.own_request(shard, work), now, Waiter::Restorer(number));
-        self.dispatch(out, |dispatcher, out| dispatcher.submit(task, now, out));
-    }
-
     /// Hands a shard's leadership to another replica, if this node leads it.
     pub fn transfer_leadership(&mut self, shard: ShardId, to: NodeId, out: &mut Vec<NodeEffect>) {
         if self.table().shards.get(&shard).is_some_and(|handle| handle.local.is_some()) {

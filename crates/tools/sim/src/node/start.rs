@@ -1,4 +1,4 @@
-//! Starting a process on what its disks hold, as crates/server/src/assembly.rs does.
+//! Starts a process from its disks, as crates/server/src/assembly.rs does.
 
 use super::backups::Backups;
 use super::etcd_session::TOKEN_KEY;
@@ -29,9 +29,9 @@ const LEADER_WAIT: Duration = Duration::from_secs(2);
 /// Idle groups stop ticking soon, so that the runs show it.
 const HIBERNATE_AFTER: Duration = Duration::from_secs(3);
 const BALANCE_INTERVAL: Duration = Duration::from_secs(5);
-/// A snapshot that nobody asked for is given up soon, so that one whose offer was lost is offered again within a run.
+/// A snapshot that is not fetched is abandoned soon, so that a lost offer is repeated within a run.
 const TRANSFER_IDLE: Duration = Duration::from_secs(5);
-/// Replicas are compared often, in several spans, and groups fall asleep in between.
+/// Replicas are compared often, in several spans, and groups hibernate in between.
 const CHECK: CheckConfig =
     CheckConfig { interval: Duration::from_secs(6), timeout: Duration::from_secs(1), span_bytes: 32 << 10 };
 /// Segment files kept for the next segments.
@@ -40,15 +40,15 @@ const RECYCLED: usize = 2;
 const CACHE_BYTES: u64 = 1 << 20;
 /// Shards that move at a time.
 const MOVES_MAX: usize = 2;
-/// Where cold shards are merged, one that nobody spoke of counts as cold so soon: while clients work and faults happen.
+/// If cold shards are merged, a shard without load reports counts as cold this soon, so that merges meet clients and faults.
 const MEASURED_AFTER: Duration = Duration::from_secs(1);
-/// Regions that there are.
+/// The number of regions.
 const REGIONS: u64 = 3;
-/// Where a node keeps the cluster map.
+/// The local record that holds the cluster map.
 const MAP_RECORD: &str = "map";
-/// Where it keeps the number of its engine.
+/// The local record that holds the engine's number.
 const ENGINE_RECORD: &str = "engine";
-/// More than clients of any plan.
+/// More than the clients of any plan.
 const CLIENTS_MAX: usize = 1_000;
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 
@@ -56,11 +56,12 @@ const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 pub struct Start {
     /// The process.
     pub process: SimNode,
-    /// What its log held, by shard.
+    /// The state of its logs, by shard.
     pub recovered: Recoveries,
 }
 
-/// How a node is reached, and where it is: nodes take turns in so many zones, and zones in the regions. Without zones, nodes do.
+/// A node's addresses and location. Nodes are assigned to zones round-robin, and zones to regions. Without zones, nodes
+/// are assigned to regions.
 pub fn record(id: u64, zones: u64) -> NodeRecord {
     let zone = id.checked_rem(zones);
     NodeRecord {
@@ -71,7 +72,7 @@ pub fn record(id: u64, zones: u64) -> NodeRecord {
     }
 }
 
-/// The founders as everybody's configuration lists them.
+/// The initial members, as every node's configuration lists them.
 pub fn records(nodes: u64, zones: u64) -> BTreeMap<u64, NodeRecord> {
     (1..=nodes).map(|id| (id, record(id, zones))).collect()
 }
@@ -81,7 +82,7 @@ impl Start {
     /// empty disks.
     ///
     /// # Errors
-    /// When the disks refuse, in words.
+    /// The disks' error message.
     pub fn run(
         id: NodeId,
         shape: &Shape,
@@ -112,13 +113,13 @@ impl Start {
             Some(json) => Arc::new(ClusterMap::from_json(&json)?),
             None => identity.first.clone(),
         };
-        let level = map.cluster_version;
+        let cluster_version = map.cluster_version;
         let peers: Vec<NodeId> = map.nodes.keys().map(|n| NodeId(*n)).filter(|n| *n != id).collect();
         let (joined, engine) = match id {
             GATEWAY => (0, 0),
             _ => (identity.joined, engine_number(&store, rng).map_err(|e| e.to_string())?),
         };
-        // Of one worker: each of them may get a replica here.
+        // Shards per worker. Any shard may get a replica here.
         let shards = map.shards.len().div_ceil(disks.logs.len().max(1)) as u64;
         let Boot { table, workers: boots, rebuilt } =
             boot(id, map, &store, &recovered, origin, now).map_err(|e| e.to_string())?;
@@ -137,7 +138,7 @@ impl Start {
             }
             let config = consensus_config(id, shape, shards);
             let consensus = ConsensusSide::new(id, config, reader, boot.replicas, rng, now)?;
-            let state = StateSide::new(id, state_config(shape, level), boot.states, rng.fork());
+            let state = StateSide::new(id, state_config(shape, cluster_version), boot.states, rng.fork());
             workers.push(Worker::new(consensus, state, writer));
         }
         let gateway = gateway(id, now);
@@ -147,7 +148,7 @@ impl Start {
             backups: Backups::new(hash_seed, recovered.into_iter().map(|(reader, _)| reader).collect()),
             id,
             record: NodeRecord { joined, engine, ..record(id.0, shape.zones) },
-            news: None,
+            map_change: None,
             dispatcher: Dispatcher::new(shared.clone(), LEADER_WAIT, rng.next_u64() >> 1),
             liveness: Liveness::new(shared.clone(), gateway.users.clone(), peers, Duration::from_secs(1)),
             gateway,
@@ -175,7 +176,7 @@ impl Start {
     /// Gives an engine its number ahead of the node's first start, and returns it.
     ///
     /// # Errors
-    /// When the engine refuses, in words.
+    /// The engine's error message.
     pub fn create_engine(disks: &mut Disks, rng: &mut Rng) -> Result<u64, String> {
         let store = disks.open_store(StoreOptions::default())?;
         engine_number(&store, rng).map_err(|e| e.to_string())
@@ -193,20 +194,20 @@ fn engine_number(store: &Store, rng: &mut Rng) -> Result<u64, EngineError> {
 }
 
 impl SimNode {
-    /// Takes over a newer cluster map, as crates/host/host/src/process/hosting.rs does.
+    /// Adopts a newer cluster map, as crates/host/host/src/process/hosting.rs does.
     pub(super) fn adopt(&mut self, map: &Arc<ClusterMap>, now: Mono, out: &mut Vec<NodeEffect>) {
         let before = self.table().map.clone();
-        // One that cannot be kept will be learned again.
+        // A map that cannot be stored will be received again.
         if map.version <= before.version || self.store.put_local(MAP_RECORD, map.to_json()).is_err() {
             return;
         }
-        let first = self.news.take().map_or_else(|| before.clone(), |(first, _)| first);
-        self.news = Some((first, map.clone()));
-        // Its process ends.
+        let first = self.map_change.take().map_or_else(|| before.clone(), |(first, _)| first);
+        self.map_change = Some((first, map.clone()));
+        // The node was removed, and its process ends.
         if !map.nodes.contains_key(&self.id.0) {
             return;
         }
-        // Whoever is forgotten hears it from those who did so.
+        // A removed node learns of its removal from the remaining ones.
         for gone in before.nodes.keys().filter(|id| !map.nodes.contains_key(id)) {
             out.push(NodeEffect::send(NodeId(*gone), PeerMessage::Map { json: map.to_json() }));
         }
@@ -216,7 +217,7 @@ impl SimNode {
     }
 
     fn host(&mut self, map: Arc<ClusterMap>, now: Mono, out: &mut Vec<NodeEffect>) {
-        let (level, before) = (map.cluster_version, self.table().map.cluster_version);
+        let (cluster_version, before) = (map.cluster_version, self.table().map.cluster_version);
         let host = Host { node: self.id, engine: self.record.engine, workers: self.workers.len() };
         let adoption = adopt(host, &self.table(), map, &self.store, now);
         let Ok(Adoption { hosted, placed, abandoned, table }) = adoption else { return };
@@ -224,7 +225,7 @@ impl SimNode {
             let (handle, shard) = (boot.handle.clone(), boot.handle.id);
             let seen = if handle.is_quarantined() {
                 self.quarantined.insert(shard);
-                Seen::Forgot(shard)
+                Seen::LostState(shard)
             } else {
                 Seen::Members(shard, 0, boot.restored.membership.clone())
             };
@@ -240,18 +241,18 @@ impl SimNode {
             self.consensus_input(self.worker_of(shard), ConsensusInput::Place(shard, placement), out);
         }
         self.shared.replace(table);
-        if level != before {
-            (0..self.workers.len()).for_each(|worker| self.state_input(worker, StateInput::ClusterVersion(level), out));
+        if cluster_version != before {
+            self.tell_state(|| StateInput::ClusterVersion(cluster_version), out);
         }
     }
 
-    /// A replica here belongs to its group no more.
+    /// Removes a local replica that is no longer a member of its group.
     pub(super) fn release(&mut self, shard: ShardId, now: Mono, out: &mut Vec<NodeEffect>) {
         self.quarantined.remove(&shard);
         let table = without(&self.shared.table(), shard, now);
         let map = table.map.clone();
         self.shared.replace(table);
-        // One that cannot be removed is asked about again after the next start.
+        // A replica that cannot be removed is checked again after the next start.
         let _ = self.store.remove_replica(shard);
         if map.hosts(self.id, shard) {
             self.host(map, now, out);
@@ -268,7 +269,7 @@ fn consensus_config(id: NodeId, shape: &Shape, shards: u64) -> ConsensusConfig {
     }
 }
 
-fn state_config(shape: &Shape, level: ClusterVersion) -> StateConfig {
+fn state_config(shape: &Shape, cluster_version: ClusterVersion) -> StateConfig {
     StateConfig {
         transfer: TransferConfig { chunk_bytes: shape.chunk_bytes, idle: TRANSFER_IDLE, ..TransferConfig::default() },
         sweep_interval: node::SWEEP_INTERVAL,
@@ -294,7 +295,7 @@ fn state_config(shape: &Shape, level: ClusterVersion) -> StateConfig {
             merge_bytes: shape.merge_bytes,
             measured_after: if shape.merge_cold { MEASURED_AFTER } else { SplitConfig::default().measured_after },
         },
-        cluster_version: level,
+        cluster_version,
     }
 }
 

@@ -1,7 +1,7 @@
-//! Watchers of the coordination keyspace, served by a `Hub` as crates/ports/etcd/src/watch.rs serves them: one tail of events for the
-//! node, and reads of the history for streams that are behind. Where the server awaits something, the world wakes this a moment later.
+//! Watchers of the etcd namespace, served by a `Hub` as in crates/ports/etcd/src/watch.rs: one tail of events for the
+//! node, and reads of the history for streams that are behind. Each `await` of the server is a `Wake` event here.
 
-use super::connection::keyspace;
+use super::connection::etcd_shard;
 use super::{NodeEffect, SimNode, Waiter};
 use cluster::Freshness;
 use command::{Coordinate, Fault, Reply};
@@ -20,7 +20,7 @@ const READ_BYTES: u32 = 4_000;
 const TAIL_WAIT_MS: u32 = 5_000;
 const RETRY: Duration = Duration::from_millis(100);
 
-/// What the keyspace is asked for.
+/// A request to the etcd namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ask {
     /// Its revision, before the stream of this connection is opened.
@@ -33,31 +33,31 @@ pub enum Ask {
     History { connection: u64, stream: StreamId, after: i64 },
 }
 
-/// What was awaited.
+/// An event that resumes the watchers.
 #[derive(Debug)]
 pub enum Wake {
-    /// The keyspace has answered.
+    /// The etcd namespace has answered.
     Answer(Ask, Result<Reply, Fault>),
     /// The tail tries again.
     Follow,
     /// A stream of a connection may read the history again.
     Read(u64, StreamId),
-    /// The client of a connection waits no longer in this turn.
-    TurnEnds(u64, u64),
+    /// A connection's poll with this number times out.
+    PollEnds(u64, u64),
 }
 
 /// The watchers of a node.
 #[derive(Default)]
 pub struct Watching {
-    /// Made when the keyspace's revision is known. It names streams by their connections.
+    /// Created once the namespace's revision is known. It names streams by their connections.
     hub: Option<Hub<u64>>,
     /// The tail runs.
     follows: bool,
-    /// What connections have asked for whose streams are not open yet.
+    /// The requests of connections whose streams are not open yet.
     opening: BTreeMap<u64, Vec<RequestUnion>>,
     sessions: BTreeMap<u64, Session>,
-    /// Turns so far.
-    turns: u64,
+    /// The number of polls so far.
+    polls: u64,
 }
 
 /// The stream of a connection.
@@ -65,14 +65,14 @@ struct Session {
     stream: StreamId,
     /// It waits for the history.
     reads: bool,
-    /// The number of its client's latest turn; 0 for the one that opened it.
-    turn: u64,
+    /// The number of its client's latest poll; 0 for the one that opened the stream.
+    poll: u64,
     /// Its client is reading.
     listens: bool,
 }
 
 impl Watching {
-    /// A connection watches no more.
+    /// Closes a connection's stream.
     pub fn close(&mut self, connection: u64) {
         self.opening.remove(&connection);
         if let (Some(session), Some(hub)) = (self.sessions.remove(&connection), &mut self.hub) {
@@ -82,27 +82,27 @@ impl Watching {
 }
 
 impl SimNode {
-    /// A client begins a turn.
+    /// A client polls for events.
     pub(super) fn listen(&mut self, connection: u64, listen: Listen, now: Mono, out: &mut Vec<NodeEffect>) {
         if listen.anew {
             self.watching.close(connection);
         }
         let progress = listen.progress.then_some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-        let Watching { hub, sessions, opening, turns, .. } = &mut self.watching;
+        let Watching { hub, sessions, opening, polls, .. } = &mut self.watching;
         let (Some(hub), Some(session)) = (hub, sessions.get_mut(&connection)) else {
             let creates = listen.watchers.into_iter().map(RequestUnion::CreateRequest);
             opening.insert(connection, creates.chain(progress).collect());
             return self.ask(Ask::Admit(connection), now, out);
         };
         hub.request(session.stream, WatchRequest { request_union: progress }, 0);
-        *turns += 1;
-        (session.turn, session.listens) = (*turns, true);
+        *polls += 1;
+        (session.poll, session.listens) = (*polls, true);
         let wait = Duration::from_millis(u64::from(listen.wait_ms));
-        out.push(NodeEffect::wake(wait, Wake::TurnEnds(connection, session.turn)));
+        out.push(NodeEffect::wake(wait, Wake::PollEnds(connection, session.poll)));
         self.tell(connection, now, out);
     }
 
-    /// What was awaited is there.
+    /// Handles a wake-up.
     pub fn wake(&mut self, wake: Wake, now: Mono, out: &mut Vec<NodeEffect>) {
         match wake {
             Wake::Answer(Ask::Admit(connection), answer) => self.open(connection, answer, now, out),
@@ -136,8 +136,8 @@ impl SimNode {
                     self.tell(connection, now, out);
                 }
             }
-            Wake::TurnEnds(connection, turn) => {
-                if let Some(session) = self.watching.sessions.get_mut(&connection).filter(|s| s.turn == turn)
+            Wake::PollEnds(connection, poll) => {
+                if let Some(session) = self.watching.sessions.get_mut(&connection).filter(|s| s.poll == poll)
                     && std::mem::take(&mut session.listens)
                 {
                     out.push(NodeEffect::Replies(connection, vec![Listen::reply(&[])]));
@@ -146,7 +146,7 @@ impl SimNode {
         }
     }
 
-    /// Tells watchers that want it how far they are.
+    /// Sends progress notifications to the watchers that asked for them.
     pub(super) fn notify_progress(&mut self, now: Mono, out: &mut Vec<NodeEffect>) {
         self.with_hub(now, out, Hub::progress);
     }
@@ -156,10 +156,10 @@ impl SimNode {
         self.watching.hub.as_ref().filter(|hub| hub.is_watched()).map(Hub::revision)
     }
 
-    /// The revision of the keyspace's replica here, if there is one that can be read.
-    pub fn keyspace_revision(&self) -> Option<i64> {
+    /// The revision of the etcd namespace's local replica, if there is a readable one.
+    pub fn etcd_revision(&self) -> Option<i64> {
         let table = self.table();
-        let view = keyspace(&table).filter(|shard| !shard.is_quarantined())?.local.as_ref()?.replica.read();
+        let view = etcd_shard(&table).filter(|shard| !shard.is_quarantined())?.local.as_ref()?.replica.read();
         let status: StatusResponse = decode(Ok(state::coordination::read(&view, &Coordinate::Status).ok()??)).ok()?;
         Some(revision(status.header))
     }
@@ -175,7 +175,7 @@ impl SimNode {
         for request in requests {
             hub.request(stream, WatchRequest { request_union: Some(request) }, present);
         }
-        self.watching.sessions.insert(connection, Session { stream, reads: false, turn: 0, listens: true });
+        self.watching.sessions.insert(connection, Session { stream, reads: false, poll: 0, listens: true });
         self.tell(connection, now, out);
         if !std::mem::replace(&mut self.watching.follows, true) {
             self.ask(Ask::Skip, now, out);
@@ -198,7 +198,7 @@ impl SimNode {
         woken.into_iter().for_each(|connection| self.tell(connection, now, out));
     }
 
-    /// Gives a client that reads what there is for it. For one that does not, answers pile up in the hub.
+    /// Sends the pending responses to a client that is polling. Those of other clients pile up in the hub.
     fn tell(&mut self, connection: u64, now: Mono, out: &mut Vec<NodeEffect>) {
         let Watching { hub: Some(hub), sessions, .. } = &mut self.watching else { return };
         let Some(session) = sessions.get_mut(&connection).filter(|s| s.listens && !s.reads) else { return };
@@ -233,7 +233,7 @@ impl SimNode {
     }
 }
 
-/// The message in an answer, or the refusal that it is.
+/// The message in an answer, or its error reply.
 fn decode<T: Message + Default>(answer: Result<Reply, Fault>) -> Result<T, Reply> {
     match answer? {
         Reply::Bulk(bytes) => Ok(T::decode(bytes).expect("the keyspace answers with the message that was asked for")),

@@ -15,7 +15,7 @@ use stdx::{Mono, Rng, WallMs};
 use storage::MemDisk;
 use storage::log::{Damage, LogError, LogWriter, Preparer, Reclaimed, WriteSet};
 
-/// A sync that takes longer means a disk that stalls: leaderships are better held by others.
+/// A sync that takes longer means that the disk stalls, and the node hands its leaderships over.
 const STALL_LIMIT: Duration = Duration::from_secs(2);
 /// A disk that did not stall for so long is trusted again.
 const STALL_RECOVERY: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ const SLOW_FETCH_MS_MAX: u64 = 100;
 /// Segments to free are looked for after so many syncs: in the server after more, but segments are larger there.
 const RECLAIM_ROUNDS: u64 = 64;
 
-/// What one worker owns.
+/// A worker's machines, log and queues.
 pub struct Worker {
     consensus: ConsensusSide<MemDisk>,
     /// The machine that evaluates and applies.
@@ -39,23 +39,23 @@ pub struct Worker {
     pub to_consensus: VecDeque<ConsensusInput>,
     /// Inputs in order of arrival.
     pub to_state: VecDeque<StateInput<Waiter>>,
-    /// Shards that are away to run scripts.
-    loans: Vec<Offload<Waiter>>,
+    /// Shards that are offloaded to run scripts.
+    offloads: Vec<Offload<Waiter>>,
     /// Reads from the disk, each with the time from which it is done.
     fetches: Vec<(Mono, Fetch)>,
     /// Write sets in order of their tickets.
     pub to_log: VecDeque<(u64, WriteSet)>,
     /// Since when a write set waits for the disk.
     waiting_since: Option<Mono>,
-    /// Syncs since the last look, and what they took together.
+    /// The number and total duration of the syncs since the last health sample.
     synced: (u32, Duration),
-    /// When the disk last stalled; nothing when it is trusted.
+    /// When the disk last stalled; `None` once it is trusted again.
     pub stalled_at: Option<Mono>,
-    /// Whether the disk has no room.
+    /// Whether the disk has no free space.
     pub full: bool,
     /// Syncs since segments to free were last looked for.
     rounds: u64,
-    /// What goes into the two machines and comes out, as far as invariants are about it.
+    /// The checkers of the two machines' inputs and outputs.
     barriers: Barriers,
     hibernation: Hibernation,
     waits: Waits<Waiter>,
@@ -81,7 +81,7 @@ impl Worker {
             writer,
             to_consensus: VecDeque::new(),
             to_state: VecDeque::new(),
-            loans: Vec::new(),
+            offloads: Vec::new(),
             fetches: Vec::new(),
             to_log: VecDeque::new(),
             waiting_since: None,
@@ -98,7 +98,7 @@ impl Worker {
         }
     }
 
-    /// Whether the log thread has something to do that nobody tells it: to try again what found no room.
+    /// Whether the log thread has to retry writes that found no free space. No input wakes it for that.
     pub fn log_has_work(&self) -> bool {
         self.full || !self.to_log.is_empty()
     }
@@ -153,7 +153,7 @@ impl SimNode {
                     }
                     self.state_input(worker, StateInput::Event(event), out);
                 }
-                ConsensusOutput::AdminCommand(order) => self.suggest(&order, now, out),
+                ConsensusOutput::AdminCommand(command) => self.suggest(&command, now, out),
                 ConsensusOutput::Failed(why) => out.push(NodeEffect::Fatal(why)),
             }
         }
@@ -178,9 +178,9 @@ impl SimNode {
             w.waits.input(&input);
             w.state.handle(input, now, wall, &mut effects);
         }
-        // They come back behind whatever has arrived since they left.
-        for loan in w.loans.drain(..) {
-            w.state.handle(StateInput::Returned(loan.run(|| (now, wall))), now, wall, &mut effects);
+        // Offloaded shards return after all inputs that arrived meanwhile.
+        for offload in w.offloads.drain(..) {
+            w.state.handle(StateInput::Returned(offload.run(|| (now, wall))), now, wall, &mut effects);
         }
         w.state.advance(now, wall, &mut effects);
         out.extend(effects.iter().try_for_each(|effect| w.waits.output(effect, now)).err().map(NodeEffect::Broken));
@@ -220,7 +220,7 @@ impl SimNode {
                     }
                     self.consensus_input(worker, input, out);
                 }
-                StateOutput::SendControl(shard, order) => self.tell_leader(shard, order, now, out),
+                StateOutput::SendControl(shard, control) => self.tell_leader(shard, control, now, out),
                 StateOutput::Compared(shard, how) => out.extend(how.map(|how| NodeEffect::Differ(shard, how))),
                 StateOutput::Send(to, message) => {
                     assert!(!matches!(message, PeerMessage::Raft { .. }), "the consensus side speaks Raft");
@@ -228,8 +228,8 @@ impl SimNode {
                 }
                 // What came in before the result is handled first, as if it had taken a while.
                 StateOutput::Copy(task) => self.state_input(worker, StateInput::Copied(task.run()), out),
-                StateOutput::Offload(loan) => {
-                    self.workers[worker].loans.push(loan);
+                StateOutput::Offload(offload) => {
+                    self.workers[worker].offloads.push(offload);
                     out.push(NodeEffect::StepState(worker));
                 }
                 StateOutput::Fetch(fetch) => {
@@ -239,7 +239,7 @@ impl SimNode {
                     fetches.push((now + Duration::from_millis(ms), fetch));
                     out.extend([NodeEffect::Fetch, NodeEffect::StepState(worker)]);
                 }
-                // Simulated clients neither subscribe nor keep copies.
+                // Simulated clients use neither pub/sub nor client-side caching.
                 StateOutput::Publish(_) | StateOutput::PublishHere(_) | StateOutput::Changed(_) => {}
                 StateOutput::Planned(_) => {}
                 StateOutput::UsersChanged(users) => drop(self.gateway.adopt_users(&users)),
@@ -254,7 +254,7 @@ impl SimNode {
                 }
                 StateOutput::Quarantined(shard, why) => {
                     self.quarantined.insert(shard);
-                    out.push(NodeEffect::Fenced(shard, why));
+                    out.push(NodeEffect::Quarantined(shard, why));
                 }
                 StateOutput::Failed(why) => out.push(NodeEffect::Fatal(why)),
             }
@@ -262,7 +262,7 @@ impl SimNode {
         self.workers[worker].state_out = effects;
     }
 
-    /// The log thread's round: everything queued becomes durable at once. Without room it is tried again later.
+    /// One round of the log thread: all queued write sets become durable at once. Without free space they are retried later.
     pub fn sync_log(&mut self, worker: usize, now: Mono, out: &mut Vec<NodeEffect>) {
         if let Err(error) = self.write_all(worker, now, out) {
             out.push(NodeEffect::Fatal(error.to_string()));
@@ -312,7 +312,7 @@ impl SimNode {
         Ok(())
     }
 
-    /// Writes a set, without the records of shards whose log is fenced.
+    /// Writes a set, without the records of shards whose log is damaged.
     fn append(
         &mut self,
         worker: usize,
@@ -330,7 +330,7 @@ impl SimNode {
     fn reclaim(&mut self, worker: usize, out: &mut Vec<NodeEffect>) -> Result<(), LogError> {
         let damaged = match self.workers[worker].writer.reclaim() {
             Ok(Reclaimed { damaged, .. }) => damaged,
-            // The log goes on as it was, and a later attempt may find room.
+            // The log is unchanged, and a later attempt may find free space.
             Err(LogError::Full) => return Ok(()),
             Err(error) => return Err(error),
         };
@@ -342,7 +342,7 @@ impl SimNode {
         Ok(())
     }
 
-    /// What the log thread does for a purge. Returns whether the log is done.
+    /// The log thread's part of a purge. Returns whether the log is done.
     pub(super) fn purge_log(&mut self, worker: usize, pass: u64, out: &mut Vec<NodeEffect>) -> bool {
         let purged = self.workers[worker].writer.purge(pass);
         match purged.and_then(|is_done| self.reclaim(worker, out).map(|()| is_done)) {
@@ -360,7 +360,7 @@ impl SimNode {
         }
     }
 
-    /// What the logs did since the last look.
+    /// The logs' health sample since the previous call.
     pub fn log_times(&mut self, now: Mono) -> LogTimes {
         let mut times = LogTimes { free_bytes: u64::MAX, ..LogTimes::default() };
         for w in &mut self.workers {
@@ -385,13 +385,13 @@ impl SimNode {
         }
     }
 
-    /// What was appended but not synced when the process dies: some of it reached the disk.
+    /// Appends some of the queued write sets without a sync, for a process that dies.
     pub fn append_unsynced(&mut self, rng: &mut Rng) {
         for w in &mut self.workers {
             while rng.one_in(2)
                 && let Some((_, set)) = w.to_log.pop_front()
             {
-                // A log that refuses writes nothing, which is as good an end as any.
+                // A refused append writes nothing, which is a valid outcome of a crash too.
                 let _ = w.writer.append(&set);
             }
         }

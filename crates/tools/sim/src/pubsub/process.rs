@@ -1,9 +1,9 @@
 //! A gateway whose messages to other nodes are collected.
 
-use cluster::{ClusterMap, DEFAULT_NAMESPACE, NamespaceId, NodeRecord, PeerMessage, Unblock, bootstrap};
-use command::Reply;
-use gateway::pubsub::{PushLimits, Subscriber};
-use gateway::{ConnectionHandle, Gateway, PeerSender};
+use crate::node::NoHandle;
+use cluster::{ClusterMap, DEFAULT_NAMESPACE, NamespaceId, NodeRecord, PeerMessage, bootstrap};
+use gateway::pubsub::Subscriber;
+use gateway::{Gateway, PeerSender};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use stdx::{Mono, NodeId};
@@ -31,7 +31,7 @@ impl Process {
 
     /// A new connection to `default` or to a sharded namespace.
     pub fn connect(&self, namespace: NamespaceId, now: Mono) -> Arc<Subscriber> {
-        let client = self.gateway.clients.connect(String::new(), String::new(), now, Box::new(Discard));
+        let client = self.gateway.clients.connect(String::new(), String::new(), now, Box::new(NoHandle));
         let client = client.expect("a simulated node has only a few subscribers at a time");
         Arc::new(Subscriber::new(client, namespace).shared(namespace == DEFAULT_NAMESPACE))
     }
@@ -51,16 +51,4 @@ impl PeerSender for Outbox {
     fn send_to_all(&self, message: &PeerMessage) {
         self.peers.iter().for_each(|peer| self.send(*peer, message.clone()));
     }
-}
-
-/// A connection whose output is not checked.
-struct Discard;
-
-impl ConnectionHandle for Discard {
-    fn close(&self) {}
-    fn drain(&self) {}
-    fn resume(&self) {}
-    fn unblock(&self, _number: u64, _how: Unblock) {}
-    fn close_after_replies(&self) {}
-    fn push(&self, _message: &Arc<Reply>, _limits: PushLimits, _now: Mono) {}
 }

@@ -1,7 +1,7 @@
-//! What happens next: events by virtual time, those of one moment in the order in which they were put down.
+//! The event queue: events by virtual time, and those of one moment in the order in which they were added.
 //!
-//! Most of what is put down happens within a millisecond. What comes much later, such as the end of each client's patience,
-//! lies apart: it would only be in the way.
+//! Most events are due within a millisecond. Much later ones, such as the clients' timeouts, have a heap of their own,
+//! which keeps the busy heap small.
 
 use super::Event;
 use std::cmp::Ordering;
@@ -9,7 +9,7 @@ use std::collections::BinaryHeap;
 use std::time::Duration;
 use stdx::Mono;
 
-/// What is farther away lies apart.
+/// Later events go to the second heap.
 const SOON: Duration = Duration::from_millis(50);
 
 /// Events to come.
@@ -29,7 +29,7 @@ struct Entry {
 }
 
 impl Agenda {
-    /// Puts an event down.
+    /// Schedules an event.
     pub fn add(&mut self, at: Mono, event: Event) {
         self.count += 1;
         let entry = Entry { at, number: self.count, event };
@@ -38,7 +38,7 @@ impl Agenda {
 
     /// The next event, if it happens by `end`.
     pub fn next(&mut self, end: Mono) -> Option<(Mono, Event)> {
-        // The greatest is the next one, and nothing is less than anything.
+        // The greatest entry is the next one, and `None` is less than any entry.
         let heap = if self.soon.peek() >= self.later.peek() { &mut self.soon } else { &mut self.later };
         heap.peek().filter(|entry| entry.at <= end)?;
         let entry = heap.pop()?;
@@ -46,7 +46,7 @@ impl Agenda {
         Some((entry.at, entry.event))
     }
 
-    /// These do not happen.
+    /// Removes the events that `which` selects.
     pub fn cancel(&mut self, which: impl Fn(&Event) -> bool) {
         self.soon.retain(|entry| !which(&entry.event));
         self.later.retain(|entry| !which(&entry.event));

@@ -6,6 +6,7 @@ use super::{Event, World};
 use crate::fault::Kind;
 use crate::invariants::StandbyModel;
 use crate::invariants::backups::History;
+use crate::random::choose;
 use backup::{Archive, Assignment, Failure, MemStore, Outcome, Ticket, Writer};
 use cluster::{AdminCommand, BackupChange, BackupKey, BackupSchedule, BackupSpec, Feature};
 use encryption::Salt;
@@ -48,7 +49,7 @@ pub enum BackupStep {
 }
 
 impl Archivist {
-    /// It records the history from the start, and acts once it is employed.
+    /// It records the history from the start, and acts from the start of its task.
     pub fn new(dice: u64) -> Archivist {
         let (mut rng, store) = (Rng::new(dice), Arc::new(MemStore::default()));
         Archive::new(store.clone(), Vec::new()).claim(SOURCE).expect("an empty store can be claimed");
@@ -58,18 +59,8 @@ impl Archivist {
             ..BackupSchedule::default()
         };
         let (takes_single, history) = (rng.one_in(3), History::default());
-        let standby = (StandbyModel::default(), Rng::new(dice));
-        Archivist {
-            standby,
-            rng,
-            store,
-            schedule,
-            takes_single,
-            outage_until: Mono(0),
-            oldest: None,
-            end: None,
-            history,
-        }
+        let (standby, outage_until) = ((StandbyModel::default(), Rng::new(dice)), Mono(0));
+        Archivist { standby, rng, store, schedule, takes_single, outage_until, oldest: None, end: None, history }
     }
 
     fn archive(&self) -> Archive {
@@ -143,9 +134,9 @@ impl World {
     /// One step of the archivist.
     pub(super) fn archive(&mut self) {
         let (map, clock_error, now) = (self.map(), self.plan.clock_error(), self.now);
-        let running: Vec<_> = self.living().into_iter().filter(|id| !self.nodes[id].paused).collect();
+        let running = self.unpaused();
         let Some(archivist) = &mut self.archivist else { return };
-        let by = running.get(archivist.rng.below(running.len().max(1) as u64) as usize).copied();
+        let by = choose(&mut archivist.rng, &running);
         if !self.healed && archivist.rng.one_in(OUTAGE_ONE_IN) {
             archivist.outage_until = now + Duration::from_millis(archivist.rng.range(500, 6_000));
         }
@@ -179,18 +170,14 @@ impl World {
             Ok(has_restored) => self.counts.add(Kind::PointInTime, has_restored.into()),
             Err(why) => self.break_rule(why),
         }
-        let is_ready = |by: &NodeId| {
-            self.nodes[by].process.as_ref().is_some_and(|p| p.table().map.cluster_version.allows(Feature::Backups))
-        };
-        if let Some((by, change)) = by.filter(is_ready).zip(change) {
+        if let Some((by, change)) = by.filter(|by| self.allows(*by, Feature::Backups)).zip(change) {
             // The store is in no region, so a job starts only while no namespace has a constraint.
             let bound = map.namespaces.values().find(|namespace| !namespace.regions.is_empty());
             let free = bound.map(|bound| AdminCommand::ConstrainRegions {
                 namespace: bound.name.clone(),
                 regions: Default::default(),
             });
-            let order = free.unwrap_or(AdminCommand::Backup { change });
-            self.with(by, None, |node, now, _, out| node.suggest(&order, now, out));
+            self.suggest_at(by, &free.unwrap_or(AdminCommand::Backup { change }));
         }
         self.after(INTERVAL, Event::Archive);
     }
@@ -214,11 +201,7 @@ impl World {
                 node.with_agent(now, wall, out, |agent, cx| agent.finished(cx, ticket, *result));
             }),
             BackupStep::Run(assignment) => {
-                let process = self
-                    .nodes
-                    .get(&id)
-                    .filter(|slot| slot.incarnation == incarnation)
-                    .and_then(|slot| slot.process.as_ref());
+                let process = self.nodes.get(&id).and_then(|slot| slot.incarnation(incarnation));
                 let Some((process, archivist)) = process.zip(self.archivist.as_mut()) else { return };
                 let Assignment { ticket, task, .. } = *assignment;
                 let salt = Salt(u128::from(archivist.rng.next_u64()).to_le_bytes());
@@ -241,7 +224,7 @@ impl World {
         self.archivist.iter_mut().for_each(|archivist| archivist.end = Some((now, false)));
     }
 
-    /// What the archivist still waits for; `None` when there is nothing.
+    /// The backup work that is still outstanding; `None` if there is none.
     pub fn unarchived(&self) -> Option<String> {
         let (_, is_done) = self.archivist.as_ref()?.end?;
         let single = self.map().backups.find_running(false).map(|(job, _)| format!("backup {job} does not end"));

@@ -4,6 +4,7 @@
 use super::{Event, World};
 use crate::fault::Kind;
 use crate::invariants::audit::{self as checker, AuditClaims};
+use crate::random::choose;
 use audit::{Outcome, Page, Ticket};
 use cluster::{AdminCommand, AuditChange, AuditRule, Feature};
 use command::{Fault, Reply};
@@ -19,7 +20,7 @@ const ONE_IN: u64 = 12;
 pub struct Auditor {
     rng: Rng,
     next_number: u64,
-    /// The events that are not known to be committed: number, node, the node's life, and ticket.
+    /// The events that are not known to be committed: number, node, incarnation and ticket.
     queued: Vec<(u64, NodeId, u64, Ticket)>,
     claims: AuditClaims,
 }
@@ -40,17 +41,13 @@ impl World {
     pub(super) fn audit(&mut self) {
         let Some(mut auditor) = self.auditor.take() else { return };
         auditor.queued.retain(|(number, node, incarnation, ticket)| {
-            let process = self
-                .nodes
-                .get(node)
-                .filter(|slot| slot.incarnation == *incarnation)
-                .and_then(|slot| slot.process.as_ref());
+            let process = self.incarnation(*node, *incarnation);
             let is_written = process.is_some_and(|process| process.has_written(*ticket));
             auditor.claims.written.extend(is_written.then_some(*number));
             process.is_some() && !is_written
         });
-        let running: Vec<_> = self.living().into_iter().filter(|id| !self.nodes[id].paused).collect();
-        let by = running.get(auditor.rng.below(running.len().max(1) as u64) as usize).copied();
+        let running = self.unpaused();
+        let by = choose(&mut auditor.rng, &running);
         let (number, choice) = (auditor.next_number, auditor.rng.below(ONE_IN));
         auditor.next_number += 1;
         if !self.healed || !auditor.queued.is_empty() {
@@ -68,16 +65,14 @@ impl World {
         let map = process.table().map.clone();
         match choice {
             _ if !map.cluster_version.allows(Feature::Audit) => {}
-            0 if !map.audit.enabled => {
-                self.with(by, None, |node, now, _, out| node.suggest(&add_rule("*".into(), true), now, out))
-            }
+            0 if !map.audit.enabled => self.suggest_at(by, &add_rule("*".into(), true)),
             _ if !map.audit.enabled => {}
             0 => {
                 // A rule that selects nothing is refused.
-                let order = add_rule(checker::name(number), !auditor.rng.one_in(4));
+                let command = add_rule(checker::name(number), !auditor.rng.one_in(4));
                 auditor.claims.commands.insert(number, None);
                 self.with(by, None, |node, now, _, out| {
-                    node.audited_command(number, order, &checker::event(number), now, out)
+                    node.audited_command(number, command, &checker::event(number), now, out)
                 });
             }
             1 => self.with(by, None, |node, now, _, out| node.request_checkpoint(number, now, out)),
@@ -111,8 +106,6 @@ impl World {
         let mut hosts = self.nodes.iter().filter(|(id, _)| map.hosts(**id, ShardId::SYSTEM));
         let log = hosts.find_map(|(_, slot)| slot.process.as_ref()?.stored_audit_log());
         let checked = log.ok_or_else(|| "no replica has a readable audit log".to_owned());
-        if let Err(why) = checked.and_then(|log| auditor.claims.check(&log)) {
-            self.break_rule(why);
-        }
+        self.require(checked.and_then(|log| auditor.claims.check(&log)));
     }
 }

@@ -12,26 +12,26 @@ use std::time::Duration;
 use stdx::{Mono, NodeId, Rng};
 use workload::{ClientId, Namespace, Operation, Options, Outcome, Request, Step, Workload};
 
-/// So long the concluding requests are waited for: longer than any request stays open on a node.
-const PATIENCE: Duration = Duration::from_secs(7);
+/// The timeout of concluding requests, which is longer than any request stays open on a node.
+const CONCLUDE_TIMEOUT: Duration = Duration::from_secs(7);
 /// A client thinks for up to so long before its next request, in microseconds.
 const THINK_US_MAX: u64 = 20_000;
 /// It waits for up to so long after a refusal, in milliseconds.
 const BACK_OFF_MS_MAX: u64 = 50;
-/// It looks again so soon when no node accepts connections.
-const NOBODY: Duration = Duration::from_millis(50);
+/// The pause before the next attempt when no node accepts connections.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 /// A request takes up to so long to its node, in microseconds.
 const REQUEST_US_MAX: u64 = 200;
 /// The client of a group that sends the concluding requests, counted from the group's first.
 const CONCLUDER: u64 = 999;
-/// One group in so many uses a coordination keyspace.
+/// One group in so many uses an etcd namespace.
 const COORDINATION_ONE_IN: u64 = 8;
 /// The client with long keys pauses for so long on average, because each request moves 64 KiB for each command.
 const LONG_KEYS_THINK: Duration = Duration::from_secs(1);
 /// Numbers of clients of two groups are so far apart.
 const GROUP_STRIDE: u64 = 1_000;
 
-/// One workload with all its clients and what they saw.
+/// One workload, and the history of its clients.
 pub struct Group {
     /// The workload.
     pub workload: Box<dyn Workload>,
@@ -40,7 +40,7 @@ pub struct Group {
     concluding: VecDeque<Request>,
 }
 
-/// An operation under way.
+/// An operation in flight.
 struct Open {
     number: u64,
     place: usize,
@@ -48,6 +48,7 @@ struct Open {
     replies: Vec<Reply>,
 }
 
+#[derive(Default)]
 struct Client {
     group: usize,
     /// Connections by namespace and node.
@@ -56,7 +57,7 @@ struct Client {
     leaders: BTreeMap<u16, NodeId>,
     home: BTreeMap<Namespace, NodeId>,
     open: Option<Open>,
-    /// Connections on which a WATCH stands: the next request to that namespace goes there, or nowhere.
+    /// Connections with an active `WATCH`. The next request to that namespace must use the same connection.
     watching: BTreeMap<Namespace, (NodeId, u64)>,
     answered_since_heal: bool,
 }
@@ -91,7 +92,7 @@ impl Clients {
             let workload = draw(*load, group, plan);
             groups.push(Group { workload, history: Vec::new(), concluding: VecDeque::new() });
             for client in 0..load.clients.min(CONCLUDER) {
-                clients.insert(group as u64 * GROUP_STRIDE + client, Client::new(group));
+                clients.insert(group as u64 * GROUP_STRIDE + client, Client { group, ..Client::default() });
             }
         }
         Clients {
@@ -112,17 +113,17 @@ impl Clients {
         self.clients.keys().copied().collect()
     }
 
-    /// A client that was not answered since `forget_answers`.
+    /// A client that was not answered since `reset_answered`.
     pub fn unanswered(&self) -> Option<u64> {
         self.clients.iter().find(|(_, c)| !c.answered_since_heal).map(|(number, _)| *number)
     }
 
-    /// What was answered so far does not count any more.
-    pub fn forget_answers(&mut self) {
+    /// Marks all clients as unanswered.
+    pub fn reset_answered(&mut self) {
         self.clients.values_mut().for_each(|c| c.answered_since_heal = false);
     }
 
-    /// The groups; what is still open is lost.
+    /// The groups. Open operations count as lost.
     pub fn into_groups(mut self, now: Mono) -> Vec<Group> {
         for client in self.clients.values() {
             if let Some(open) = &client.open {
@@ -130,26 +131,6 @@ impl Clients {
             }
         }
         self.groups
-    }
-
-    /// Whether somebody waits for an answer or has still to conclude.
-    fn busy(&self) -> usize {
-        let open = self.clients.values().filter(|c| c.open.is_some()).count();
-        open + self.groups.iter().map(|g| g.concluding.len()).sum::<usize>()
-    }
-}
-
-impl Client {
-    fn new(group: usize) -> Client {
-        Client {
-            group,
-            connections: BTreeMap::new(),
-            leaders: BTreeMap::new(),
-            home: BTreeMap::new(),
-            open: None,
-            watching: BTreeMap::new(),
-            answered_since_heal: false,
-        }
     }
 }
 
@@ -183,14 +164,16 @@ impl World {
             let requests = self.clients.groups[group].workload.conclusion();
             self.clients.groups[group].concluding = requests.into_iter().flat_map(split).collect();
             let client = group as u64 * GROUP_STRIDE + CONCLUDER;
-            self.clients.clients.insert(client, Client::new(group));
+            self.clients.clients.insert(client, Client { group, ..Client::default() });
             self.after(Duration::ZERO, Event::Client(client));
         }
     }
 
     /// Operations that are open, and concluding requests not answered.
     pub fn busy(&self) -> usize {
-        self.clients.busy() + self.layer_clients()
+        let Clients { clients, groups, .. } = &self.clients;
+        let open = clients.values().filter(|c| c.open.is_some()).count();
+        open + groups.iter().map(|g| g.concluding.len()).sum::<usize>() + self.layer_clients()
     }
 
     pub(super) fn client(&mut self, number: u64) {
@@ -221,21 +204,22 @@ impl World {
 
     fn send_request(&mut self, number: u64, request: Request) {
         let Some((node, connection, port)) = self.connection(number, &request) else {
-            self.after(NOBODY, Event::Client(number));
+            self.after(RECONNECT_PAUSE, Event::Client(number));
             return;
         };
         let delay = Duration::from_micros(20 + self.clients.rng.below(REQUEST_US_MAX));
         if self.clients.connections.contains_key(&connection) {
-            let patience = if number % GROUP_STRIDE == CONCLUDER { PATIENCE } else { self.plan.patience };
-            self.begin(number, node, connection, &request, patience);
+            let client_timeout =
+                if number % GROUP_STRIDE == CONCLUDER { CONCLUDE_TIMEOUT } else { self.plan.client_timeout };
+            self.begin(number, node, connection, &request, client_timeout);
             self.after(delay, Event::Commands { node, connection, port, commands: request.commands });
         } else {
-            // It broke while a WATCH stood on it: what is written there is lost.
+            // The connection broke during a `WATCH`, so the request is lost.
             self.begin(number, node, connection, &request, delay);
         }
     }
 
-    fn begin(&mut self, number: u64, node: NodeId, connection: u64, request: &Request, patience: Duration) {
+    fn begin(&mut self, number: u64, node: NodeId, connection: u64, request: &Request, client_timeout: Duration) {
         let now = self.now;
         let Clients { groups, clients, next_number, .. } = &mut self.clients;
         let Some(client) = clients.get_mut(&number) else { return };
@@ -252,7 +236,7 @@ impl World {
             ended: now,
             outcome: Outcome::Lost,
         });
-        self.after(patience, Event::GiveUp(number, operation));
+        self.after(client_timeout, Event::GiveUp(number, operation));
     }
 
     /// The connection a request goes to; its port when it is a fresh one.
@@ -371,7 +355,7 @@ impl World {
     /// The client sees that its connection is gone.
     pub(super) fn connection_broke(&mut self, connection: u64) {
         let Some(number) = self.clients.connections.get(&connection).map(|c| c.client) else { return };
-        self.forget_connection(connection);
+        self.remove_connection(connection);
         let waits = self.clients.clients.get(&number).and_then(|c| c.open.as_ref()).map(|o| o.connection);
         if waits == Some(connection) {
             self.ended(number, Outcome::Lost);
@@ -387,12 +371,12 @@ impl World {
 
     /// A client closes a connection.
     fn close(&mut self, connection: u64) {
-        if let Some(Connection { node, .. }) = self.forget_connection(connection) {
+        if let Some(Connection { node, .. }) = self.remove_connection(connection) {
             self.after(Duration::from_micros(100), Event::Disconnect(node, connection));
         }
     }
 
-    fn forget_connection(&mut self, connection: u64) -> Option<Connection> {
+    fn remove_connection(&mut self, connection: u64) -> Option<Connection> {
         let known = self.clients.connections.remove(&connection)?;
         if let Some(client) = self.clients.clients.get_mut(&known.client) {
             client.connections.remove(&(known.namespace, known.node));
@@ -401,7 +385,7 @@ impl World {
         Some(known)
     }
 
-    /// All clients of a node lose their connections to it. How many there were.
+    /// Breaks all client connections to a node, and returns their number.
     pub(super) fn break_connections(&mut self, node: NodeId) -> usize {
         let theirs: Vec<u64> =
             self.clients.connections.iter().filter(|(_, c)| c.node == node).map(|(number, _)| *number).collect();
@@ -410,11 +394,6 @@ impl World {
             self.after(Duration::from_micros(150), Event::Disconnect(node, *connection));
         }
         theirs.len()
-    }
-
-    /// From here on it counts who is answered.
-    pub(super) fn forget_answers(&mut self) {
-        self.clients.forget_answers();
     }
 }
 
@@ -453,7 +432,7 @@ fn split(request: Request) -> Vec<Request> {
     }
 }
 
-/// What a client library makes of an error.
+/// How a client library classifies an error.
 enum Refusal {
     Moved(u16, NodeId),
     Refused,
@@ -477,7 +456,8 @@ fn refusal(reply: &Reply) -> Option<Refusal> {
     }
 }
 
-/// Whether a request only reads, and chooses a level or uses a token. A library sends it to its nearest node, whoever leads the slot.
+/// Whether a request only reads, and chooses a consistency level or uses a consistency token. A library sends it to its
+/// nearest node, whichever leads the slot.
 fn is_for_any_node(request: &Request) -> bool {
     let is = |words: &Vec<Bytes>, name: &str| words.first().is_some_and(|word| word == name);
     let commands = &request.commands;

@@ -23,16 +23,14 @@ impl World {
 
     /// Corrects one clock, or all.
     pub(super) fn end_leap(&mut self, node: Option<NodeId>) {
-        self.nodes
-            .iter_mut()
-            .filter(|(id, _)| node.is_none_or(|node| node == **id))
-            .for_each(|(_, slot)| slot.leap_ms = 0);
+        let slots = self.nodes.iter_mut().filter(|(id, _)| node.is_none_or(|node| node == **id));
+        slots.for_each(|(_, slot)| slot.leap_ms = 0);
     }
 
     /// Two nodes that have just started and hear only each other cannot tell whose clock is wrong. Keys then expire late, which the
     /// checkers would report. So no clock is wrong while two nodes are unsynchronised, of which `starting` are not running yet.
     pub(super) fn keep_time_decidable(&mut self, starting: usize) {
-        let clocks = self.nodes.values().filter_map(|slot| Some(slot.process.as_ref()?.clock()));
+        let clocks = self.processes().map(|process| process.clock());
         if !self.plan.has(Kind::AllClocksLeap)
             && starting + clocks.filter(|clock| clock.state < ClockState::Holdover).count() > 1
         {

@@ -22,13 +22,7 @@ impl World {
             }
         }
         let Some((shard, victims)) = choices.get(rng.below(choices.len().max(1) as u64) as usize) else { return false };
-        let can_repair = |node: &NodeId| {
-            self.nodes[node]
-                .process
-                .as_ref()
-                .is_some_and(|process| process.table().map.cluster_version.allows(Feature::Resilience))
-        };
-        if !victims.iter().all(|(node, _)| can_repair(node) && self.may_destroy(*node, false)) {
+        if !victims.iter().all(|(node, _)| self.allows(*node, Feature::Resilience) && self.may_destroy(*node, false)) {
             return false;
         }
         for (node, key) in victims {

@@ -1,4 +1,4 @@
-//! Carrying out what nodes want, their starts and their ends.
+//! Carries out the effects of nodes, and starts and kills their processes.
 
 use super::archivist::BackupStep;
 use super::slot::{Doom, Due};
@@ -11,11 +11,11 @@ use node::Origin;
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId, WallMs};
 
-/// How soon a thread takes up what is in its queue, at most, in microseconds.
+/// The longest delay until a thread takes its queued inputs, in microseconds.
 const STEP_US_MAX: u64 = 50;
-/// The same of the thread that applies.
+/// The same for a state side.
 const STATE_STEP_US_MAX: u64 = 100;
-/// The same of a task that serves watchers.
+/// The same for a task that serves watchers.
 const WAKE_US_MAX: u64 = 1_000;
 /// Most fsyncs take up to so long, in microseconds.
 const SYNC_US_MAX: u64 = 500;
@@ -29,11 +29,11 @@ const RESTART: Duration = Duration::from_millis(500);
 const RESTART_FAILED: Duration = Duration::from_millis(200);
 /// A connection that broke is noticed after so long.
 const NOTICE: Duration = Duration::from_micros(100);
-/// It stands again after so long.
+/// A broken connection is up again after this long.
 const DIAL: Duration = Duration::from_millis(5);
 
 impl World {
-    /// Lets a node act and carries out what it wants.
+    /// Runs one step of a node, and carries out its effects.
     pub(super) fn with(
         &mut self,
         id: NodeId,
@@ -52,16 +52,13 @@ impl World {
         }
         let is_cut = slot.disks.is_engine_halted();
         process.check_invariants();
-        if let Some((before, after)) = process.take_news() {
+        if let Some((before, after)) = process.take_map_change() {
             after.check_invariants();
             self.adopted(id, &before, &after);
         }
         // Nothing leaves a machine that has lost power within the step.
-        self.carry_out(
-            id,
-            incarnation,
-            effects.drain(..).filter(|effect| !is_cut || matches!(effect, NodeEffect::Seen(_))),
-        );
+        let leaving = effects.drain(..).filter(|effect| !is_cut || matches!(effect, NodeEffect::Seen(_)));
+        self.carry_out(id, incarnation, leaving);
         self.spare.push(effects);
         if is_cut {
             self.end_if_cut(id);
@@ -82,7 +79,7 @@ impl World {
         }
     }
 
-    /// A thread takes up what is in its queue.
+    /// A consensus side takes its queued inputs.
     pub(super) fn step_consensus(&mut self, id: NodeId, incarnation: u64, worker: usize) {
         let until = self.nodes.get(&id).map_or(Mono(0), |slot| slot.stuck.consensus);
         let step = |node: &mut SimNode, now, _, out: &mut Vec<NodeEffect>| node.step_consensus(worker, now, out);
@@ -97,7 +94,7 @@ impl World {
         self.with(id, Some(incarnation), step);
     }
 
-    /// The same of the thread that evaluates and applies.
+    /// A state side takes its queued inputs.
     pub(super) fn step_state(&mut self, id: NodeId, incarnation: u64, worker: usize) {
         let until = self.nodes.get(&id).map_or(Mono(0), |slot| slot.stuck.state);
         let step = |node: &mut SimNode, now, wall, out: &mut Vec<NodeEffect>| node.step_state(worker, now, wall, out);
@@ -112,8 +109,8 @@ impl World {
         self.with(id, Some(incarnation), step);
     }
 
-    /// A step that is stuck has taken its inputs, and what it makes of them is not there yet. What the rules are about is
-    /// told at once.
+    /// Runs a stuck step, which takes its inputs now. Returns its effects, which are held back. The invariants get its
+    /// observations at once.
     fn take_up(
         &mut self,
         id: NodeId,
@@ -125,7 +122,7 @@ impl World {
         let mut effects = Vec::new();
         let process = slot.process.as_mut()?;
         step(process, now, wall, &mut effects);
-        if let Some((before, after)) = process.take_news() {
+        if let Some((before, after)) = process.take_map_change() {
             self.adopted(id, &before, &after);
         }
         for effect in &mut effects {
@@ -138,7 +135,7 @@ impl World {
         Some(rest)
     }
 
-    /// Counts an effect of a process that is to die after some. Whether it is dead.
+    /// Counts an effect of a process that is to die after some number of them. Returns whether it is dead.
     fn dies_here(&mut self, id: NodeId, incarnation: u64) -> bool {
         let Some(slot) = self.nodes.get_mut(&id) else { return true };
         if slot.incarnation != incarnation || slot.process.is_none() {
@@ -171,14 +168,8 @@ impl World {
             }
             NodeEffect::StepConsensus(w) => {
                 let delay = Duration::from_micros(1 + self.steps.below(STEP_US_MAX));
-                self.schedule(
-                    id,
-                    incarnation,
-                    w,
-                    delay,
-                    |d| &mut d.consensus,
-                    Event::StepConsensus(id, incarnation, w),
-                );
+                let event = Event::StepConsensus(id, incarnation, w);
+                self.schedule(id, incarnation, w, delay, |d| &mut d.consensus, event);
             }
             NodeEffect::StepState(w) => {
                 if self.nodes[&id].due[w].state {
@@ -210,7 +201,7 @@ impl World {
             NodeEffect::Seen(seen) => self.see(id, seen),
             NodeEffect::Broken(why) => self.break_rule(format!("on {id}, {why}")),
             NodeEffect::Fatal(why) => self.fatal(id, &why),
-            NodeEffect::Fenced(shard, why) => {
+            NodeEffect::Quarantined(shard, why) => {
                 self.note(format!("{id} rebuilds {shard}: {why}"));
                 if let Some(slot) = self.nodes.get_mut(&id)
                     && let Some(doom) = slot.doom_in_rebuild.take()
@@ -226,11 +217,11 @@ impl World {
                 self.counts.add(Kind::Move, u64::from(!self.map().is_gone(shard)));
                 self.note(format!("{id} has given its replica of {shard} up"));
             }
-            // Every fault of a disk is one that checksums find: no data changes in silence.
+            // Checksums detect every injected disk fault, so no data changes unnoticed.
             NodeEffect::Differ(shard, how) => self.break_rule(format!("{id} compared replicas of {shard}: {how}")),
             NodeEffect::Audited(number, answer) => self.audit_answered(number, answer),
             NodeEffect::LayerAnswered(number, answer) => self.layer_answered(id, incarnation, number, answer),
-            NodeEffect::Ordered(number, outcome) => self.ordered(number, outcome),
+            NodeEffect::OperatorAnswered(number, outcome) => self.application_answered(number, outcome),
             NodeEffect::FillerAnswered(number, answer) => self.fill_answered(number, &answer),
             NodeEffect::RestorerAnswered(number, answer) => self.restore_answered(number, answer),
             NodeEffect::Fetch => self.counts.hit(Kind::Fetch),
@@ -241,7 +232,7 @@ impl World {
         }
     }
 
-    /// A node did something that the rules are about.
+    /// Passes an observation to the invariants.
     fn see(&mut self, id: NodeId, seen: Seen) {
         if let Seen::Committed(_, entries) = &seen {
             entries.iter().for_each(|entry| self.mix(entry.digest()));
@@ -263,9 +254,8 @@ impl World {
             };
             nodes.iter().filter_map(|(id, slot)| lease(id, slot)).collect()
         };
-        if let Err(why) = self.invariants.saw(id, seen, leases) {
-            self.break_rule(why);
-        }
+        let checked = self.invariants.saw(id, seen, leases);
+        self.require(checked);
     }
 
     fn send(&mut self, from: NodeId, to: NodeId, message: Box<PeerMessage>) {
@@ -319,8 +309,8 @@ impl World {
         self.with(id, Some(incarnation), |node, now, _, out| node.sync_log(worker, now, out));
     }
 
-    /// A process stopped by itself. With a broken disk that is right: after a failed write or fsync nobody knows what
-    /// the disk holds. Without one it is a bug.
+    /// A process stopped by itself. With a faulty disk that is correct: after a failed write or fsync, the disk's
+    /// contents are unknown. Otherwise it is a bug.
     fn fatal(&mut self, id: NodeId, why: &str) {
         let Some(slot) = self.nodes.get_mut(&id) else { return };
         let faults = slot.disks.faults();
@@ -352,19 +342,18 @@ impl World {
         slot.deferred.clear();
         (slot.doom, slot.down) = (None, Duration::ZERO);
         let (incarnation, now) = (slot.incarnation, slot.mono(self.now));
-        let origin = if slot.founded { Origin::Existing } else { Origin::Bootstrap };
+        let origin = if slot.has_run { Origin::Existing } else { Origin::Bootstrap };
         match Start::run(id, &self.plan.shape, &mut slot.disks, origin, now, &mut self.disks) {
             Ok(Start { mut process, recovered }) => {
                 process.compare_clocks(now, slot.machine_clock(self.now));
-                (slot.process, slot.founded) = (Some(process), true);
-                if let Err(why) = self.invariants.started(id, &recovered) {
-                    self.break_rule(why);
-                }
+                (slot.process, slot.has_run) = (Some(process), true);
+                let checked = self.invariants.started(id, &recovered);
+                self.require(checked);
                 self.takes_part(id);
             }
             Err(why) => {
                 let (faults, is_cut) = (slot.disks.faults(), slot.disks.is_engine_halted());
-                // As everywhere here, the end of a process is one of its machine, too.
+                // As everywhere here, a process that ends also crashes its machine.
                 slot.disks.crash(&mut self.disks);
                 let injected = faults > std::mem::replace(&mut slot.faults_seen, faults) || slot.disks.refuses();
                 self.check_engine(id);
@@ -387,9 +376,9 @@ impl World {
         }
     }
 
-    /// The connections between two nodes are made anew, if the network lets them; what was under way is lost.
+    /// Reconnects two nodes, if the network allows it. Messages in flight are lost.
     pub(super) fn relink(&mut self, a: NodeId, b: NodeId) {
-        let alive = |id| self.nodes.get(&id).is_some_and(|s| s.process.is_some());
+        let alive = |id| self.process(id).is_some();
         if a == b || !alive(a) || !alive(b) || !self.network.passes(a, b) || !self.know_each_other(a, b) {
             return;
         }
@@ -400,7 +389,7 @@ impl World {
         }
     }
 
-    /// Kills a process. What was not synced is lost in part.
+    /// Kills a process. Part of its unsynced data is lost.
     pub(super) fn kill(&mut self, id: NodeId, down: Duration) {
         let Some(slot) = self.nodes.get_mut(&id) else { return };
         let Some(mut process) = slot.process.take() else { return };
@@ -416,7 +405,7 @@ impl World {
         self.note(format!("{id} is dead for {:.3} s", down.as_secs_f64()));
         self.mix(id.0 << 40);
         for peer in self.living() {
-            // The kernel of a dead process says so, if the network lets it.
+            // The kernel closes a dead process's connections, which peers notice unless they are cut off.
             if self.network.passes(id, peer) {
                 self.after(Duration::from_micros(200), Event::Link(peer, id, false));
             }

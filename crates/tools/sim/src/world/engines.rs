@@ -22,7 +22,7 @@ impl World {
         self.end_if_cut(id);
     }
 
-    /// Takes over what a node's engine has counted, and what it has done wrong.
+    /// Collects the counts and violations of a node's engine.
     pub(super) fn check_engine(&mut self, id: NodeId) {
         let Some(tables) = self.tables_of(id) else { return };
         let (counts, checked) = (tables.take_counts(), tables.check());
@@ -39,9 +39,7 @@ impl World {
     }
 
     fn judge_engine(&mut self, id: NodeId, checked: Result<(), Broken>) {
-        if let Err(why) = checked {
-            self.break_rule(format!("on {id}, {why}"));
-        }
+        self.require(checked.map_err(|why| format!("on {id}, {why}")));
     }
 
     /// Kills a process if the power has failed within a write of its engine.

@@ -13,7 +13,7 @@ use storage::Disk;
 impl World {
     /// What a running process knows of the cluster.
     pub(super) fn surroundings(&self, id: NodeId) -> Option<Surroundings> {
-        Some(Surroundings { table: self.nodes.get(&id)?.process.as_ref()?.table(), reachable: self.reachable_from(id) })
+        Some(Surroundings { table: self.process(id)?.table(), reachable: self.reachable_from(id) })
     }
 
     fn reachable_from(&self, from: NodeId) -> Vec<NodeId> {

@@ -1,8 +1,8 @@
-//! Doing the faults of the plan.
+//! Injects and ends the faults of the plan.
 
 use super::reshape;
 use super::slot::{Doom, Slot, Stuck};
-use super::{Event, World, told};
+use super::{Event, World, describe};
 use crate::atlas::{NodeView, may_destroy};
 use crate::fault::{Fault, Kind};
 use crate::layers::Phase;
@@ -19,8 +19,8 @@ const CONGESTION: [f64; 3] = [0.3, 0.6, 0.9];
 const SLOW_DISK_MS_MAX: u64 = 200;
 /// A slow engine adds up to so much to each step, in milliseconds.
 const SLOW_ENGINE_MS_MAX: u64 = 100;
-/// A disk that fills up has room for up to so many bytes.
-const ROOM_BYTES_MAX: u64 = 100_000;
+/// The most free bytes of a disk that fills up.
+const FREE_BYTES_MAX: u64 = 100_000;
 /// A process that is to die in a step does so after up to so many effects.
 const EFFECTS_MAX: u64 = 200;
 /// A process that is to die between two writes does so after up to so many of them.
@@ -57,12 +57,12 @@ impl World {
             Kind::Move
             | Kind::Split
             | Kind::Merge
-            | Kind::Keyspace
+            | Kind::EtcdNamespace
             | Kind::Namespace
             | Kind::Replicate
-            | Kind::Reside => {
-                if let Some(order) = reshape::order(&self.map(), &self.plan, fault) {
-                    self.with(fault.node, None, |node, now, _, out| node.suggest(&order, now, out));
+            | Kind::RegionConstraint => {
+                if let Some(command) = reshape::command(&self.map(), &self.plan, fault) {
+                    self.suggest_at(fault.node, &command);
                 }
                 // It counts when it is carried out.
                 false
@@ -78,7 +78,7 @@ impl World {
         if counted {
             self.counts.hit(fault.kind);
         }
-        self.note(told(&fault));
+        self.note(describe(&fault));
         self.after(fault.lasts, Event::End(number));
     }
 
@@ -94,16 +94,11 @@ impl World {
                 self.network.slow(node, peer, by);
                 self.network.slow(peer, node, by);
             }
-            Kind::Reset => {
-                let alive = |id| self.nodes.get(&id).is_some_and(|s: &Slot| s.process.is_some());
-                if !alive(node) || !alive(peer) {
-                    return false;
-                }
-                self.relink(node, peer);
-            }
+            Kind::Reset if self.process(node).is_none() || self.process(peer).is_none() => return false,
+            Kind::Reset => self.relink(node, peer),
             Kind::Congestion => {
                 self.congest(node, Some(CONGESTION[dice as usize % CONGESTION.len()]));
-                // The rest of its time nobody hears the node, which hears what was queued up.
+                // In the second half the node is unreachable, but still receives the queued messages.
                 self.after(fault.lasts / 2, Event::Silence(number));
             }
             Kind::PartialPartition if self.nodes.len() < 3 => return false,
@@ -118,14 +113,14 @@ impl World {
         }
     }
 
-    /// The second half of a congestion: nothing leaves the node any more.
+    /// The second half of a congestion: all messages from the node are lost.
     pub(super) fn silence(&mut self, number: usize) {
         if !self.healed {
             self.cut(self.plan.faults[number], true);
         }
     }
 
-    /// Connections that lost a part of their stream are made anew where the network lets them.
+    /// Reconnects the connections that lost part of their stream, where the network allows it.
     fn relink_torn(&mut self) {
         for a in self.ids() {
             for b in self.ids().into_iter().filter(|b| a < *b) {
@@ -151,7 +146,7 @@ impl World {
                 self.network.cut(peer, node, cut);
             }
             _ => {
-                // The node is on one side; the dice say who is with it, never everybody.
+                // The node is on one side, and `dice` chooses its companions. The peer is always on the other.
                 let side = |id: NodeId| id == node || (id != peer && dice >> (id.0 % 64) & 1 == 1);
                 for a in self.ids() {
                     for b in self.ids() {
@@ -189,7 +184,7 @@ impl World {
                 }
             }
             Kind::KillInRebuild if allowed => {
-                // All that the replica holds, so that it is noticed soon.
+                // The damage covers the entire replica, so that it is noticed soon.
                 slot.being_destroyed |= slot.disks.damage_engine(number, true, &mut Rng::new(dice));
                 slot.doom_in_rebuild = Some(Doom { effects: dice % EFFECTS_MAX, down, kind });
             }
@@ -237,7 +232,7 @@ impl World {
             }
             Kind::WriteError => slot.disks.fail_writes(),
             Kind::SyncError => slot.disks.fail_syncs(),
-            Kind::FullDisk => slot.disks.fill_up(number, dice % ROOM_BYTES_MAX),
+            Kind::FullDisk => slot.disks.fill_up(number, dice % FREE_BYTES_MAX),
             Kind::SlowDisk => slot.slow_disk = Duration::from_millis(1 + dice % SLOW_DISK_MS_MAX),
             Kind::HungDisk => slot.hung_until = slot.hung_until.max(now + lasts),
             Kind::SlowEngine => slot.slow_engine = Duration::from_millis(1 + dice % SLOW_ENGINE_MS_MAX),
@@ -277,14 +272,14 @@ impl World {
                 slot.doom_in_rebuild = None;
             }
             Kind::ReadError | Kind::WriteError | Kind::SyncError => slot.disks.end_log_errors(),
-            Kind::FullDisk => slot.disks.give_room(),
+            Kind::FullDisk => slot.disks.lift_log_capacity(),
             Kind::SlowDisk => slot.slow_disk = Duration::ZERO,
             Kind::SlowEngine => slot.slow_engine = Duration::ZERO,
             _ => {}
         }
     }
 
-    /// What a fault does to the data of a process that is down, if the atlas still allows it when it starts again.
+    /// Destroys data of a node that is down, if the atlas still allows it at the node's restart.
     pub(super) fn destroy_at_rest(&mut self, id: NodeId) {
         let Some((kind, dice)) = self.nodes.get_mut(&id).and_then(|s| s.destruction.take()) else { return };
         if self.healed || !self.may_destroy(id, true) {
@@ -297,7 +292,7 @@ impl World {
             Kind::Misdirected => slot.disks.misdirect(&mut rng),
             _ => {
                 slot.disks = Disks::new(slot.disks.logs.len(), self.plan.shape.tables);
-                // The new disks count their failures from nothing.
+                // The new disks count their failures from zero.
                 slot.faults_seen = 0;
                 true
             }
@@ -329,7 +324,7 @@ impl World {
         }
     }
 
-    /// No more faults: everything is joined, resumed, and has room. What is dead starts again in its time.
+    /// Ends all faults: links are restored, processes resumed, and disks have free space. Dead nodes restart as scheduled.
     pub fn heal(&mut self) {
         self.healed = true;
         self.note("the cluster is healed".into());
@@ -347,7 +342,7 @@ impl World {
             slot.stuck = Stuck::default();
         }
         self.agenda.cancel(|event| matches!(event, Event::Roll(..)));
-        self.forget_answers();
+        self.clients.reset_answered();
         self.enter_layer_phase(Phase::Healed);
     }
 }

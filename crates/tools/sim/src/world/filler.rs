@@ -4,7 +4,8 @@
 
 use super::{Event, World};
 use crate::fault::Kind;
-use crate::node::{BALLAST_KEYS, SimNode, ballast_key};
+use crate::node::{BALLAST_KEYS, BALLAST_SHARD, SimNode, Waiter, ballast_key};
+use crate::random::choose;
 use bytes::Bytes;
 use cluster::Work;
 use command::{Command, Fault, Reply};
@@ -15,7 +16,7 @@ use stdx::Rng;
 /// The pause between an answer and the next request.
 const PAUSE: Duration = Duration::from_millis(40);
 /// A request without an answer for this long has died with its node.
-const PATIENCE: Duration = Duration::from_secs(6);
+const TIMEOUT: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
@@ -60,21 +61,21 @@ impl World {
 
     /// Sends the request that follows `last`, through any node.
     pub(super) fn fill(&mut self, last: u64) {
-        let running: Vec<_> = self.living().into_iter().filter(|id| !self.nodes[id].paused).collect();
+        let running = self.unpaused();
         let Some(filler) = self.filler.as_mut().filter(|filler| filler.number == last) else { return };
         filler.number += 1;
         let (number, work) = (filler.number, Work::Single(filler.command()));
-        let by = running.get(filler.rng.below(running.len().max(1) as u64) as usize).copied();
-        self.after(PATIENCE, Event::Fill(number));
+        let by = choose(&mut filler.rng, &running);
+        self.after(TIMEOUT, Event::Fill(number));
         if let Some(by) = by {
-            self.with(by, None, |node, now, _, out| node.ask_as_filler(number, work, now, out));
+            self.with(by, None, |node, now, _, out| node.submit(BALLAST_SHARD, work, Waiter::Filler(number), now, out));
         }
     }
 
     pub(super) fn fill_answered(&mut self, number: u64, answer: &Result<Reply, Fault>) {
         // That fault takes the reserve too.
-        let has_reserve = self.plan.faults.iter().all(|fault| fault.kind != Kind::FullDisk);
-        let is_any_full = self.nodes.values().flat_map(|slot| &slot.process).any(SimNode::is_at_reserve);
+        let has_reserve = !self.plan.has(Kind::FullDisk);
+        let is_any_full = self.processes().any(SimNode::is_at_reserve);
         let Some(filler) = self.filler.as_mut().filter(|filler| filler.number == number) else { return };
         match (filler.step, answer) {
             (Step::Fill, Err(Fault::DiskFull)) if is_any_full => filler.step = Step::Read,

@@ -11,7 +11,7 @@ use stdx::Rng;
 /// The server closes a link that delivers nothing for so long.
 const LINK_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How far the gateway has come.
+/// The stage of the gateway node.
 #[derive(Clone, Copy)]
 pub enum Phase {
     /// It serves clients, or tries to. It is killed after running at so many more of the operators' checks.
@@ -41,7 +41,7 @@ impl World {
         }
         if !self.nodes.contains_key(&GATEWAY) {
             let mut slot = Slot::draw(&self.plan.shape, ClusterVersion::LATEST, rng, &mut Counts::default());
-            slot.founded = true;
+            slot.has_run = true;
             self.nodes.insert(GATEWAY, slot);
             self.after(Duration::ZERO, Event::Start(GATEWAY));
         }

@@ -58,7 +58,7 @@ struct Process {
 }
 
 impl Layers {
-    /// That of a plan, if it has one.
+    /// The layer of a plan, if it has one.
     pub fn new(plan: &Plan) -> Option<Layers> {
         let (layer, mut rng) = (plan.layer?, Rng::new(plan.seed ^ STREAM));
         let scenario = layer.scenario(plan, &mut rng);
@@ -97,7 +97,7 @@ impl World {
     }
 
     fn runs(&self, id: NodeId, incarnation: u64) -> bool {
-        self.nodes.get(&id).is_some_and(|slot| slot.incarnation == incarnation && slot.process.is_some())
+        self.incarnation(id, incarnation).is_some()
     }
 
     /// Starts the layer in a new process. The tasks of the node's previous process are never polled again.
@@ -119,7 +119,7 @@ impl World {
             }
             LayerStep::Control(number, shard, control) => {
                 self.with(id, Some(incarnation), |node, now, _, out| {
-                    node.submit_order(shard, *control, Waiter::Layer(number), now, out);
+                    node.submit_control(shard, *control, Waiter::Layer(number), now, out);
                 });
             }
             LayerStep::Purge(number, request) if self.runs(id, incarnation) => {

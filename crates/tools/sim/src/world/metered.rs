@@ -30,8 +30,8 @@ impl World {
             let slot = world.nodes.get_mut(&NodeId(*id)).ok_or("the map has a node that the plan lacks")?;
             record.engine = Start::create_engine(&mut slot.disks, &mut world.disks)?;
         }
-        world.founded = Arc::new(map);
-        world.latest = world.founded.clone();
+        world.bootstrap_map = Arc::new(map);
+        world.latest = world.bootstrap_map.clone();
         world.meter = Some(meter);
         let ids = world.ids();
         for (from, to) in ids.iter().flat_map(|from| ids.iter().map(move |to| (*from, *to))).filter(|(a, b)| a != b) {
@@ -68,7 +68,7 @@ impl World {
 
     /// Whether an event would happen without any operation.
     fn is_periodic(&self, event: &Event) -> bool {
-        let process = |id| self.nodes.get(id).and_then(|slot| slot.process.as_ref());
+        let process = |id: &NodeId| self.process(*id);
         match event {
             Event::Tick(..) => true,
             Event::Deliver { message, .. } => match &**message {
@@ -99,8 +99,8 @@ impl World {
     }
 
     /// Submits an admin command to a node, and does not wait for its outcome.
-    pub fn order_at(&mut self, id: NodeId, order: &AdminCommand) {
-        self.call(id, |node, now, out| node.suggest(order, now, out));
+    pub fn submit_at(&mut self, id: NodeId, command: &AdminCommand) {
+        self.call(id, |node, now, out| node.suggest(command, now, out));
     }
 
     /// Opens a connection to a node's Redis port. This is not counted as a step.
@@ -129,9 +129,5 @@ impl World {
     /// The lowest version of the cluster map that a process has.
     pub fn oldest_map_version(&self) -> u64 {
         self.processes().map(|process| process.table().map.version).min().unwrap_or(0)
-    }
-
-    fn processes(&self) -> impl Iterator<Item = &SimNode> {
-        self.nodes.values().filter_map(|slot| slot.process.as_ref())
     }
 }

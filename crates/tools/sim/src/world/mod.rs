@@ -1,4 +1,4 @@
-//! The event queue: what happens next, and to whom.
+//! The simulated world: nodes, network and clients, and the loop that runs their events.
 
 mod agenda;
 mod archivist;
@@ -30,13 +30,13 @@ use crate::costs::meter::Meter;
 use crate::fault::{Counts, Fault, Kind};
 use crate::invariants::{Broken, Invariants};
 use crate::network::Network;
-use crate::node::{NodeEffect, TICK, Wake, records};
+use crate::node::{NodeEffect, SimNode, TICK, Wake, records};
 use crate::plan::Plan;
 use agenda::Agenda;
 use bytes::Bytes;
 use clients::Clients;
 use cluster::placement::{Rules, plan};
-use cluster::{ClusterMap, PeerMessage, bootstrap};
+use cluster::{AdminCommand, ClusterMap, Feature, PeerMessage, bootstrap};
 use command::Reply;
 use gateway::Port;
 use operators::Operators;
@@ -48,22 +48,22 @@ use std::time::Duration;
 use stdx::crc::crc32c;
 use stdx::{Mono, NodeId, Rng, ShardId};
 
-/// Something that happens.
+/// An event in virtual time.
 #[derive(Debug)]
 enum Event {
-    /// A message arrives at a life of a process, on a connection between nodes.
+    /// A message arrives at an incarnation of a node, on a connection between nodes.
     Deliver { from: NodeId, to: NodeId, incarnation: u64, generation: u64, message: Box<PeerMessage> },
     /// A consensus side has something to do.
     StepConsensus(NodeId, u64, usize),
     /// A state side has something to do.
     StepState(NodeId, u64, usize),
-    /// A step of a consensus side that was stuck ends, with what it wants.
+    /// A stuck step of a consensus side ends, with its effects.
     EndConsensus(NodeId, u64, usize, Vec<NodeEffect>),
-    /// The same of a state side.
+    /// A stuck step of a state side ends, with its effects.
     EndState(NodeId, u64, usize, Vec<NodeEffect>),
     /// A log has something to do.
     SyncLog(NodeId, u64, usize),
-    /// Time passes in a process; the count of its ticks.
+    /// A tick of a process, with its number.
     Tick(NodeId, u64, u64),
     /// The watchers of a process go on.
     Wake(NodeId, u64, Box<Wake>),
@@ -77,15 +77,15 @@ enum Event {
     Broken(u64),
     /// A client does something.
     Client(u64),
-    /// A client's patience ends for its request of this number.
+    /// A client's request with this number times out.
     GiveUp(u64, u64),
     /// A process starts.
     Start(NodeId),
-    /// A node sees that a connection to a peer stands or broke.
+    /// A node notices that its link to a peer is up or down.
     Link(NodeId, NodeId, bool),
-    /// A node tries to connect to one that it has heard of.
+    /// A node tries to connect to a new member.
     Meet(NodeId, NodeId),
-    /// Operators see to what they have to do.
+    /// Operators advance their tasks.
     Operate,
     /// The auditor acts.
     Audit,
@@ -99,17 +99,17 @@ enum Event {
     Restore,
     /// The archivist acts.
     Archive,
-    /// A backup goes on in a life of a process.
+    /// A step of a backup, in an incarnation of a node.
     Backup(NodeId, u64, archivist::BackupStep),
-    /// A layer's tasks go on in a life of a process.
+    /// A step of a layer's tasks, in an incarnation of a node.
     Layer(NodeId, u64, Box<layers::LayerStep>),
     /// A pause ends.
     Resume(NodeId),
     /// A fault of the plan begins.
     Fault(usize),
-    /// Its second half begins.
+    /// The second half of a congestion begins.
     Silence(usize),
-    /// It ends.
+    /// A fault of the plan ends.
     End(usize),
     /// A process is killed for a rolling restart.
     Roll(NodeId, Duration),
@@ -120,9 +120,9 @@ enum Event {
 /// A line of the story.
 #[derive(Clone, Debug)]
 pub struct Note {
-    /// When.
+    /// Its time.
     pub at: Mono,
-    /// What.
+    /// Its text.
     pub text: String,
 }
 
@@ -130,7 +130,7 @@ pub struct Note {
 const NOTES_MAX: usize = 100_000;
 /// Logs and replicas are compared so often.
 const CHECKPOINT: Duration = Duration::from_secs(5);
-/// What a node seldom sees to is done every so many ticks.
+/// A node's rare periodic work runs every so many ticks.
 const ATTEND_TICKS: u64 = 40;
 /// Virtual time begins here.
 const BEGIN: Mono = Mono(1_000_000_000);
@@ -138,11 +138,11 @@ const BEGIN: Mono = Mono(1_000_000_000);
 /// A cluster and its clients.
 pub struct World {
     plan: Plan,
-    /// As the cluster is founded.
-    founded: Arc<ClusterMap>,
-    /// The newest one that a process has had, whether it runs or not.
+    /// The cluster map at bootstrap.
+    bootstrap_map: Arc<ClusterMap>,
+    /// The newest cluster map that any process has had, running or not.
     latest: Arc<ClusterMap>,
-    /// Virtual time, by a clock that nobody in the cluster has.
+    /// Virtual time, which no node can read.
     pub now: Mono,
     agenda: Agenda,
     nodes: BTreeMap<NodeId, Slot>,
@@ -159,20 +159,20 @@ pub struct World {
     /// The first rule that was broken.
     pub broken: Option<Broken>,
     counts: Counts,
-    /// Buffers for what a node wants.
+    /// Spare buffers for the effects of nodes.
     spare: Vec<Vec<NodeEffect>>,
     /// Replies of stuck steps, by connection. They leave when the step ends, or ahead of a later reply of their connection.
     held_replies: BTreeMap<u64, Vec<Reply>>,
     /// Snapshots installed, replicas rebuilt.
     pub transfers: (u64, u64),
-    /// What happened to whom, for the story.
+    /// The nodes' events, for the story.
     pub notes: Vec<Note>,
-    /// When the healed cluster was whole and everybody answered, after the start.
+    /// When the healed cluster was intact and all clients were answered, from the start.
     pub settled: Duration,
     healed: bool,
     steps: Rng,
     disks: Rng,
-    /// A running hash of everything that happened: who, when, and the bytes of all replies and committed entries.
+    /// A running hash of the history: nodes, times, and the bytes of all replies and committed entries.
     pub trace: u64,
     /// A buffer for the bytes of replies.
     encoded: Vec<u8>,
@@ -194,8 +194,8 @@ impl World {
         counts.add(Kind::Zones, u64::from(plan.shape.zones > 0));
         counts.add(Kind::Tables, u64::from(plan.shape.tables.is_some()));
         let mut clocks = rng.fork();
-        let founder = |i| (NodeId(i), Slot::draw(&plan.shape, map.cluster_version, &mut clocks, &mut counts));
-        let nodes = (1..=plan.shape.nodes).map(founder).collect();
+        let initial_member = |i| (NodeId(i), Slot::draw(&plan.shape, map.cluster_version, &mut clocks, &mut counts));
+        let nodes = (1..=plan.shape.nodes).map(initial_member).collect();
         let backup = plan.upkeep.chores.iter().find(|chore| chore.work == crate::Work::Backup).copied();
         let network = Network::new(&plan, rng.fork());
         let mut world = World {
@@ -209,7 +209,7 @@ impl World {
             archivist: backup.map(|chore| archivist::Archivist::new(chore.dice)),
             layers: layers::Layers::new(&plan),
             meter: None,
-            founded: Arc::new(map),
+            bootstrap_map: Arc::new(map),
             now: BEGIN,
             agenda: Agenda::default(),
             nodes,
@@ -261,7 +261,7 @@ impl World {
         }
     }
 
-    /// What was injected, and what else happened.
+    /// The counts of faults and covered cases.
     pub fn counts(&self) -> Counts {
         let mut counts = self.counts.clone();
         counts.merge(&self.network.counts);
@@ -269,7 +269,7 @@ impl World {
         counts
     }
 
-    /// Splits, merges and keyspaces that were given up, or deleted.
+    /// Splits, merges and etcd namespaces that were abandoned or deleted.
     pub fn given_up(&self) -> u64 {
         reshape::count(&self.map(), &self.plan, &mut Counts::default())
     }
@@ -280,6 +280,34 @@ impl World {
 
     fn living(&self) -> Vec<NodeId> {
         self.nodes.iter().filter(|(_, s)| s.process.is_some()).map(|(id, _)| *id).collect()
+    }
+
+    /// The nodes whose process runs and is not paused.
+    fn unpaused(&self) -> Vec<NodeId> {
+        self.living().into_iter().filter(|id| !self.nodes[id].paused).collect()
+    }
+
+    fn process(&self, id: NodeId) -> Option<&SimNode> {
+        self.nodes.get(&id)?.process.as_ref()
+    }
+
+    fn processes(&self) -> impl Iterator<Item = &SimNode> {
+        self.nodes.values().filter_map(|slot| slot.process.as_ref())
+    }
+
+    /// A node's process, if it is still this incarnation.
+    fn incarnation(&self, id: NodeId, incarnation: u64) -> Option<&SimNode> {
+        self.nodes.get(&id)?.incarnation(incarnation)
+    }
+
+    /// Whether a node runs, and the cluster version that it knows allows a feature.
+    fn allows(&self, id: NodeId, feature: Feature) -> bool {
+        self.process(id).is_some_and(|process| process.table().map.cluster_version.allows(feature))
+    }
+
+    /// Submits an admin command through a node, and drops its answer.
+    fn suggest_at(&mut self, id: NodeId, command: &AdminCommand) {
+        self.with(id, None, |node, now, _, out| node.suggest(command, now, out));
     }
 
     fn after(&mut self, time: Duration, event: Event) {
@@ -297,7 +325,7 @@ impl World {
         self.trace = x ^ (x >> 29);
     }
 
-    /// Mixes in what a client is told.
+    /// Mixes a client's replies into the trace.
     fn mix_replies(&mut self, replies: &[Reply]) {
         self.encoded.clear();
         replies.iter().for_each(|reply| resp::encode(reply, resp::Version::V3, &mut self.encoded));
@@ -314,8 +342,13 @@ impl World {
         self.broken.get_or_insert(why);
     }
 
+    /// Fails the history if a checker has found a violation.
+    fn require(&mut self, checked: Result<(), Broken>) {
+        self.broken = self.broken.take().or(checked.err());
+    }
+
     fn happen(&mut self, event: Event) {
-        // A paused process does nothing; the world goes on and what it should have done waits.
+        // The events of a paused process wait until it resumes.
         if let Some(slot) = event.process().and_then(|id| self.nodes.get_mut(&id))
             && slot.paused
         {
@@ -389,11 +422,7 @@ impl World {
     }
 
     fn tick(&mut self, id: NodeId, incarnation: u64, round: u64) {
-        let Some(process) =
-            self.nodes.get(&id).filter(|s| s.incarnation == incarnation).and_then(|s| s.process.as_ref())
-        else {
-            return;
-        };
+        let Some(process) = self.incarnation(id, incarnation) else { return };
         // The bounds are sized for the shards of a seed, and a measurement may have thousands.
         if self.meter.is_none()
             && let Err(why) = self.invariants.amounts(id, &process.amounts(), self.now)
@@ -422,17 +451,16 @@ impl World {
     pub fn checkpoint(&mut self) {
         self.compare_engines();
         let nodes = self.nodes.iter().filter_map(|(id, s)| Some((*id, s.process.as_ref()?.checksums())));
-        if let Err(why) = self.invariants.checkpoint(nodes.collect::<Vec<_>>()) {
-            self.break_rule(why);
-        }
+        let checked = self.invariants.checkpoint(nodes.collect::<Vec<_>>());
+        self.require(checked);
     }
 
-    /// What keeps the healed cluster from being whole; `None` when it is.
+    /// Why the healed cluster has not settled; `None` once it has.
     pub fn unsettled(&self) -> Option<String> {
         for (id, slot) in &self.nodes {
             match &slot.process {
                 None => return Some(format!("{id} is down")),
-                Some(process) if !process.is_whole() => return Some(format!("{id} has replicas to be rebuilt")),
+                Some(process) if !process.is_intact() => return Some(format!("{id} has replicas to be rebuilt")),
                 Some(_) if slot.disks.is_corrupt() => return Some(format!("{id} still has a damaged table")),
                 Some(_) => {}
             }
@@ -445,13 +473,11 @@ impl World {
 
     /// The newest cluster map that a process has, or had.
     pub fn map(&self) -> Arc<ClusterMap> {
-        let maps = self.nodes.values().filter_map(|slot| Some(slot.process.as_ref()?.table().map.clone()));
-        maps.max_by_key(|map| map.version)
-            .filter(|map| map.version > self.latest.version)
-            .unwrap_or_else(|| self.latest.clone())
+        let newest = self.processes().map(|process| process.table().map.clone()).max_by_key(|map| map.version);
+        newest.filter(|map| map.version > self.latest.version).unwrap_or_else(|| self.latest.clone())
     }
 
-    /// What keeps replicas from being where the rules want them; `None` when they are there.
+    /// Why placement has not finished; `None` once it has.
     pub fn misplaced(&self) -> Option<String> {
         let map = self.map();
         if let Some((id, _)) = map.shards.iter().find(|(_, record)| record.moving) {
@@ -487,11 +513,11 @@ impl World {
         None
     }
 
-    /// The watchers that the last events of the coordination keyspace have not reached; `None` when there are none.
-    pub fn untold(&self) -> Option<String> {
+    /// The watchers that lack the last events of the etcd namespace; `None` if there are none.
+    pub fn lagging_watchers(&self) -> Option<String> {
         let processes = || self.nodes.iter().filter_map(|(id, slot)| Some((id, slot.process.as_ref()?)));
         let (reached, id) = processes().filter_map(|(id, process)| Some((process.watched_revision()?, id))).min()?;
-        let present = processes().filter_map(|(_, process)| process.keyspace_revision()).max()?;
+        let present = processes().filter_map(|(_, process)| process.etcd_revision()).max()?;
         (reached < present).then(|| format!("the watchers of {id} stand at revision {reached} of {present}"))
     }
 
@@ -524,7 +550,7 @@ impl Event {
 }
 
 /// A fault of the plan as the story tells it.
-fn told(fault: &Fault) -> String {
+fn describe(fault: &Fault) -> String {
     if fault.kind == Kind::ClockStep {
         format!("fault: wall clock step of node {}", fault.node.0)
     } else {

@@ -1,11 +1,12 @@
-//! Operators do what the plan has for them, and look again and again until it is done: nodes join, nodes are drained and forgotten, and all
-//! are restarted with a later program. They ask any node that runs, as they would over HTTP.
+//! Operators carry out the plan's tasks, and retry until each is done: nodes join, nodes are drained and removed, and
+//! all are restarted with a later release. They send their admin commands to any running node, as they would over HTTP.
 
 use super::gateway_node::Phase;
 use super::{Event, Slot, World};
 use crate::fault::{Counts, Kind};
 use crate::node::{SimNode, record};
 use crate::plan::Plan;
+use crate::random::{choose, pick};
 use crate::upkeep::{Chore, Work};
 use cluster::upgrade::{Found, Program, advise};
 use cluster::{AdminCommand, Applicant, ClusterVersion, Feature, NodeRecord, Refused, TOKEN_SECRET_BYTES, Token};
@@ -13,9 +14,9 @@ use command::{Fault, Reply};
 use std::time::Duration;
 use stdx::{NodeId, Rng, ShardId};
 
-/// How often operators look.
+/// How often operators check their tasks.
 const LOOK: Duration = Duration::from_millis(400);
-/// A token is good for longer than any history lasts.
+/// A join token is valid for longer than any history lasts.
 const TOKEN_TTL_MS: u64 = 24 * 3600 * 1000;
 /// Two nodes that lack at most so many entries of each other's shards have caught up.
 const BEHIND_ENTRIES: u64 = 100;
@@ -23,7 +24,7 @@ const BEHIND_ENTRIES: u64 = 100;
 const AWAY_MS_MAX: u64 = 1_500;
 /// Marks the number of a request for a certificate, as opposed to an application.
 const CERTIFY: u64 = 0x80;
-/// Sets their stream of chance apart from others.
+/// Separates the operators' random stream from the world's.
 const STREAM: u64 = 0x6f70_7321;
 
 /// All operators.
@@ -60,13 +61,13 @@ enum State {
 #[derive(Clone)]
 struct Joining {
     node: NodeId,
-    /// What it shows, if it shows anything.
+    /// Its join token, if it uses one.
     token: Option<Token>,
-    /// Data directories that want to be the node: two where the machine was copied with its token.
+    /// The data directories that apply as the node: two if the machine was cloned with its join token.
     directories: Vec<u64>,
     /// Which of them were refused for good.
     refused: Vec<bool>,
-    /// The one that was let in.
+    /// The directory that was admitted.
     member: Option<u64>,
     /// Whether they still ask for certificates, each for a key of its own, before they apply.
     enrols: bool,
@@ -79,12 +80,12 @@ struct Joining {
 struct Upgrading {
     /// Whether a node is restarted though others miss something.
     careless: bool,
-    /// So many looks after the level was ordered to rise somebody goes back to the version from before.
+    /// This many checks after the command to raise the cluster version, one node is downgraded to the earlier release.
     regrets: Option<u64>,
 }
 
 impl Operators {
-    /// Those of a plan.
+    /// The operators of a plan.
     pub fn new(plan: &Plan) -> Operators {
         let rng = Rng::new(plan.seed ^ STREAM);
         let task = |chore: &Chore| Task { chore: *chore, state: State::of(chore) };
@@ -120,7 +121,7 @@ impl State {
 }
 
 impl Joining {
-    /// The places of the data directories that have not heard the last word.
+    /// The positions of the data directories that are neither admitted nor finally refused.
     fn applies(&self) -> impl Iterator<Item = usize> {
         let all = self.directories.iter().zip(&self.refused).enumerate();
         all.filter(|(_, (directory, refused))| !**refused && self.member != Some(**directory)).map(|(place, _)| place)
@@ -135,13 +136,13 @@ impl World {
         }
     }
 
-    /// What operators have not brought about yet; `None` when they are content.
+    /// A task that is not done; `None` once all are.
     pub fn undone(&self) -> Option<String> {
         let open = self.operators.tasks.iter().find(|task| !matches!(task.state, State::Done));
         open.map(|task| format!("operators wait: {}", task.chore.work))
     }
 
-    /// Each chore whose time has come is looked at.
+    /// Advances each task whose start time has come.
     pub(super) fn operate(&mut self) {
         for number in 0..self.operators.tasks.len() {
             let Task { chore, state } = self.operators.tasks[number].clone();
@@ -186,17 +187,17 @@ impl World {
     /// Any node that runs.
     fn anybody(&mut self) -> Option<NodeId> {
         let living = self.living();
-        living.get(self.operators.rng.below(living.len().max(1) as u64) as usize).copied()
+        choose(&mut self.operators.rng, &living)
     }
 
-    /// Orders something by way of any node, and does not wait for what becomes of it.
-    pub(super) fn suggest(&mut self, order: &AdminCommand) {
+    /// Submits an admin command through any node, and drops its answer.
+    pub(super) fn suggest(&mut self, command: &AdminCommand) {
         if let Some(by) = self.anybody() {
-            self.with(by, None, |node, now, _, out| node.suggest(order, now, out));
+            self.suggest_at(by, command);
         }
     }
 
-    /// A new node starts when it was let in, and whoever came with a copy of its token was not.
+    /// A new node starts once it is admitted. The task is done when any clone with its join token has been refused.
     fn join(&mut self, mut joining: Joining) -> State {
         let map = self.map();
         let id = joining.node;
@@ -214,7 +215,7 @@ impl World {
         if !self.nodes.contains_key(&id) {
             self.switch_on(id);
         }
-        let takes_part = self.nodes.get(&id).is_some_and(|slot| slot.process.is_some());
+        let takes_part = self.process(id).is_some();
         if takes_part && joining.applies().next().is_none() {
             self.counts.hit(Kind::Join);
             return State::Done;
@@ -222,26 +223,24 @@ impl World {
         State::Joining(joining)
     }
 
-    /// Whether the cluster knows the token with which a node comes.
+    /// Whether the cluster knows a node's join token.
     fn has_invited(&self, joining: &Joining) -> bool {
         let Some(token) = &joining.token else { return true };
         self.map().admission.tokens.get(&joining.node.0).is_some_and(|known| known.digest == token.digest())
     }
 
-    /// The machine of a new node is there. What it begins with it asks itself.
+    /// Creates the machine of a new node, which fetches its first cluster map itself.
     fn switch_on(&mut self, id: NodeId) {
         let rng = &mut self.operators.rng;
-        let programs = [ClusterVersion::LATEST, self.plan.upkeep.begins];
-        let program = programs[rng.below(programs.len() as u64) as usize];
-        // How wrong clocks are was counted for the founders.
+        let program = pick(rng, &[ClusterVersion::LATEST, self.plan.upkeep.begins]);
+        // Clock errors were already counted for the initial members.
         let mut slot = Slot::draw(&self.plan.shape, program, rng, &mut Counts::default());
-        slot.founded = true;
+        slot.has_run = true;
         self.nodes.insert(id, slot);
         self.after(Duration::ZERO, Event::Start(id));
     }
 
-    /// The data directories that want to be a new node apply, each to any node, which asks the cluster. They have no token before there is
-    /// one.
+    /// Each data directory of a new node applies through any node. Those with a join token wait until the cluster knows it.
     fn apply(&mut self, task: usize) {
         let State::Joining(joining) = self.operators.tasks[task].state.clone() else { return };
         if !self.has_invited(&joining) {
@@ -253,19 +252,19 @@ impl World {
             let number = (task as u64) << 8 | place as u64;
             if let Some(token) = joining.token.as_ref().filter(|_| enrols) {
                 let key = format!("{:064x}", joining.directories[place]);
-                let order = AdminCommand::Certify { node: token.node, digest: token.digest(), key };
-                self.with(by, None, |node, now, _, out| node.order(number | CERTIFY, &order, now, out));
+                let command = AdminCommand::Certify { node: token.node, digest: token.digest(), key };
+                self.with(by, None, |node, now, _, out| node.submit_command(number | CERTIFY, &command, now, out));
                 continue;
             }
-            let asked = self.nodes.get(&by).and_then(|slot| slot.process.as_ref());
+            let asked = self.process(by);
             let record = record(joining.node.0, self.plan.shape.zones);
-            let Some(order) = asked.and_then(|by| application(by, &joining, record, place)) else { continue };
-            self.with(by, None, |node, now, _, out| node.order(number, &order, now, out));
+            let Some(command) = asked.and_then(|by| application(by, &joining, record, place)) else { continue };
+            self.with(by, None, |node, now, _, out| node.submit_command(number, &command, now, out));
         }
     }
 
-    /// The cluster has answered to an application.
-    pub(super) fn ordered(&mut self, number: u64, outcome: Result<Reply, Fault>) {
+    /// Handles the cluster's answer to an application.
+    pub(super) fn application_answered(&mut self, number: u64, outcome: Result<Reply, Fault>) {
         let (task, place) = ((number >> 8) as usize, (number & (CERTIFY - 1)) as usize);
         let Some(State::Joining(mut joining)) = self.operators.tasks.get(task).map(|task| task.state.clone()) else {
             return;
@@ -292,7 +291,7 @@ impl World {
         self.operators.tasks[task].state = State::Joining(joining);
     }
 
-    /// A node is drained, and forgotten as soon as the cluster lets it go: whoever asks too early is refused.
+    /// Drains a node, and removes it as soon as the cluster allows. Earlier attempts are refused.
     fn let_go(&mut self, id: NodeId) -> State {
         let map = self.map();
         if map.nodes.contains_key(&id.0) {
@@ -303,7 +302,7 @@ impl World {
             return State::Leaving(id);
         }
         match self.nodes.get(&id) {
-            // It hears of it by itself.
+            // It learns of its removal by itself.
             Some(slot) if slot.process.is_some() || slot.disks.identity.is_some() => State::Leaving(id),
             // With empty disks it would apply as a new node.
             Some(_) => {
@@ -314,7 +313,7 @@ impl World {
         }
     }
 
-    /// Restarts the next node with the later program, and raises the level when all run it.
+    /// Restarts the next node with the later release, and raises the cluster version once all run it.
     fn upgrade(&mut self, mut upgrading: Upgrading) -> State {
         let map = self.map();
         let running = self.nodes.iter().filter(|(_, slot)| !slot.paused);
@@ -333,7 +332,7 @@ impl World {
         if map.cluster_version < ClusterVersion::LATEST {
             self.suggest(&AdminCommand::Raise { level: ClusterVersion::LATEST });
         } else if upgrading.regrets.is_none() {
-            self.counts.hit(Kind::Rise);
+            self.counts.hit(Kind::VersionRaised);
             return State::Done;
         }
         upgrading.regrets = match upgrading.regrets {
@@ -358,13 +357,13 @@ impl World {
         };
         Found {
             program: program(cluster_version_max),
-            ready: process.is_whole(),
+            ready: process.is_intact(),
             leads: leads.map(|shard| shard.id.0).collect(),
             behind: table.shards.keys().filter(|shard| lags(shard)).map(|shard| shard.0).collect(),
         }
     }
 
-    /// Restarts a node with another program.
+    /// Restarts a node with another release.
     fn restart(&mut self, id: NodeId, program: ClusterVersion) {
         self.note(format!("operators: {id} is restarted with a program for cluster version {program}"));
         self.run_program(id, program);
@@ -373,7 +372,7 @@ impl World {
     }
 }
 
-/// What a node orders for one of the data directories that want to be a new node.
+/// The admin command that a node submits for one of a new node's data directories.
 fn application(by: &SimNode, joining: &Joining, record: NodeRecord, place: usize) -> Option<AdminCommand> {
     let Joining { node, token, directories, .. } = joining;
     let directory = *directories.get(place)?;
@@ -381,7 +380,7 @@ fn application(by: &SimNode, joining: &Joining, record: NodeRecord, place: usize
     applicant.order(by.table().map.nodes.get(&node.0), by.hears(*node)).ok()?
 }
 
-/// The program of which this is the highest level that it knows.
+/// The release that supports cluster versions up to this one.
 fn program(cluster_version_max: ClusterVersion) -> Program {
     Program { version: format!("0.{cluster_version_max}.0"), cluster_version_max }
 }

@@ -3,6 +3,7 @@
 
 use super::{Event, World};
 use crate::fault::Kind;
+use crate::random::choose;
 use cluster::{AdminCommand, Feature, PrivacyChange};
 use std::time::Duration;
 use stdx::Rng;
@@ -19,8 +20,7 @@ impl World {
         }
         self.check_subject_indexes();
         let mut rng = Rng::new(dice);
-        let running: Vec<_> = self.living().into_iter().filter(|id| !self.nodes[id].paused).collect();
-        let by = running.get(rng.below(running.len().max(1) as u64) as usize).copied();
+        let by = choose(&mut rng, &self.unpaused());
         let map = by.and_then(|by| Some(self.nodes[&by].process.as_ref()?.table().map.clone()));
         if let Some((by, map)) = by.zip(map).filter(|(_, map)| map.cluster_version.allows(Feature::Privacy)) {
             let namespace = if rng.one_in(2) { "default" } else { "cluster" }.to_owned();
@@ -29,7 +29,7 @@ impl World {
                 Some((rule, _)) => PrivacyChange::Remove(rule),
                 None => PrivacyChange::AddRule { namespace, pattern },
             };
-            self.with(by, None, |node, now, _, out| node.suggest(&AdminCommand::Privacy { change }, now, out));
+            self.suggest_at(by, &AdminCommand::Privacy { change });
         }
         self.after(INTERVAL, Event::PrivacyRule(rng.next_u64()));
     }
@@ -37,7 +37,7 @@ impl World {
     /// Checks the subject indexes of all replicas that serve.
     pub fn check_subject_indexes(&mut self) {
         let mut verdicts = Vec::new();
-        let tables = self.nodes.values().filter_map(|slot| Some(slot.process.as_ref()?.table()));
+        let tables = self.processes().map(|process| process.table());
         for table in tables.filter(|table| !table.map.privacy.is_default()) {
             for shard in table.serving().filter(|shard| shard.layout.is_redis() && !shard.is_quarantined()) {
                 let Some(view) = shard.local.as_ref().map(|local| local.replica.read()) else { continue };

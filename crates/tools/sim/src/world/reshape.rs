@@ -1,4 +1,4 @@
-//! Orders that change which shards there are, and where: given at any time, to any node, and never repeated.
+//! Admin commands that create, remove and move shards. They are sent at any time, to any node, and never repeated.
 
 use crate::atlas;
 use crate::fault::{Counts, Fault, Kind};
@@ -12,13 +12,13 @@ use std::collections::BTreeSet;
 use stdx::{NodeId, Rng};
 use workload::Isolation;
 
-/// One order about regions in so many lets a namespace be anywhere again.
+/// One region constraint in so many lets a namespace be anywhere again.
 const ANYWHERE_ONE_IN: u64 = 4;
 /// Most shards of a new sharded namespace.
 const TENANT_SHARDS_MAX: u64 = 3;
 
-/// What a fault orders, if there is anything to order.
-pub fn order(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<AdminCommand> {
+/// The admin command of a fault, if one applies.
+pub fn command(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<AdminCommand> {
     let dice = fault.dice;
     let pick = |fits: &dyn Fn(&ShardRecord) -> bool| {
         let shards: Vec<_> = map.shards.iter().filter(|(_, record)| fits(record)).collect();
@@ -34,7 +34,7 @@ pub fn order(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<AdminCommand
         Kind::Merge => {
             pick(&|record| has_slots(record) && record.slots.start > 0).map(|(shard, _)| AdminCommand::Merge { shard })
         }
-        Kind::Keyspace => {
+        Kind::EtcdNamespace => {
             let name = format!("k{}", dice % 2);
             Some(match map.keyspace(&name) {
                 Ok(_) => AdminCommand::DeleteKeyspace { name },
@@ -43,7 +43,7 @@ pub fn order(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<AdminCommand
         }
         Kind::Namespace => Some(created_or_deleted(map, &mut Rng::new(dice))),
         Kind::Replicate => replicated(map, plan, &mut Rng::new(dice)),
-        Kind::Reside => resident(map, plan, &mut Rng::new(dice)),
+        Kind::RegionConstraint => constrained(map, plan, &mut Rng::new(dice)),
         _ => None,
     }
 }
@@ -78,13 +78,13 @@ fn replicated(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<AdminComma
     Some(AdminCommand::Replicate { namespace, replicas })
 }
 
-/// A namespace is kept in as few regions as have nodes enough, those that are to leave not counted; or anywhere.
-fn resident(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<AdminCommand> {
+/// Constrains a namespace to as few regions as have enough nodes, not counting those that will leave; or lifts its constraint.
+fn constrained(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<AdminCommand> {
     let namespace = any_namespace(map, rng)?;
     let stays = |id: u64| !plan.upkeep.chores.iter().any(|chore| chore.work == Work::Leave(NodeId(id)));
     let mut staying: Vec<&String> =
         map.nodes.iter().filter(|(id, _)| stays(**id) && !map.is_gateway(**id)).map(|(_, n)| &n.region).collect();
-    let needed = usize::from(namespace.replication_factor).max(plan.founding_factor());
+    let needed = usize::from(namespace.replication_factor).max(plan.bootstrap_factor());
     let mut regions = BTreeSet::new();
     let (all, anywhere) = (staying.len(), rng.one_in(ANYWHERE_ONE_IN));
     while !anywhere && all - staying.len() < needed {
@@ -116,20 +116,19 @@ pub fn count_changes(before: &ClusterMap, after: &ClusterMap, counts: &mut Count
     counts.add(Kind::NamespaceDeleted, only_in(before, after));
     for (old, new) in before.namespaces.iter().filter_map(|(id, old)| Some((old, after.namespaces.get(id)?))) {
         counts.add(Kind::Replicate, u64::from(old.replication_factor != new.replication_factor));
-        counts.add(Kind::Reside, u64::from(old.regions != new.regions));
+        counts.add(Kind::RegionConstraint, u64::from(old.regions != new.regions));
     }
 }
 
-/// Counts what a map shows to have been carried out. Gives how many splits, merges and keyspaces it shows to be no more: they were given up,
-/// or deleted.
+/// Counts the splits, merges and etcd namespaces that a map shows as completed. Returns how many were abandoned or deleted.
 pub fn count(map: &ClusterMap, plan: &Plan, counts: &mut Counts) -> u64 {
     let present = |fits: fn(&ShardRecord) -> bool| map.shards.values().filter(|record| fits(record)).count() as u64;
     let ended = || map.retired.values().filter(|s| map.namespaces[&s.namespace].layout == Layout::Sharded);
     let (merged, split_and_merged) = (ended().count() as u64, ended().filter(|s| !s.founded).count() as u64);
     counts.add(Kind::Split, present(|s| s.split_off && s.forming.is_none()) + split_and_merged);
-    // Where the cluster merges by itself, nobody orders it.
+    // If the cluster merges cold shards by itself, the plan has no merge commands.
     counts.add(if plan.shape.merge_cold { Kind::ColdMerge } else { Kind::Merge }, merged);
-    counts.add(Kind::Keyspace, present(|s| s.created && s.keyspace.is_some() && s.forming.is_none()));
+    counts.add(Kind::EtcdNamespace, present(|s| s.created && s.keyspace.is_some() && s.forming.is_none()));
     // Each shard and each merge has drawn a number.
     u64::from(map.next_shard).saturating_sub(present(|_| true) + present(|s| s.merging.is_some()) + 2 * merged)
 }

@@ -10,6 +10,8 @@
 
 use super::{Event, World};
 use crate::fault::Kind;
+use crate::invariants::backups::apply;
+use crate::node::Waiter;
 use bytes::Bytes;
 use cluster::{
     AdminCommand, ClusterMap, Control, Feature, Layout, NamespacePlan, NamespaceSettings, RestoreChange,
@@ -30,7 +32,7 @@ const EPOCH: u32 = 2;
 /// The restored records: parts of a collection in a keyspace that no database uses.
 const PREFIX: [u8; 2] = [state::records::Kind::Sub as u8, 0x7f];
 /// Requests whose answer does not matter have this number, and the write of round `n` has `WRITE + n`.
-const UNHEARD: u64 = 0;
+const IGNORED: u64 = 0;
 const WRITE: u64 = 1 << 32;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -54,7 +56,7 @@ enum Stage {
 struct Round {
     number: u64,
     stage: Stage,
-    /// The stage in which the client disappears, and that in which somebody writes.
+    /// The stage in which the client disappears, and the one in which the namespace is written to.
     vanishes_in: Option<Stage>,
     writes_in: Option<Stage>,
     is_written: bool,
@@ -94,13 +96,7 @@ fn part(number: u64) -> Batch {
 
 fn model() -> BTreeMap<Bytes, Bytes> {
     let mut records = BTreeMap::new();
-    for op in (0..PARTS).flat_map(|number| part(number).ops) {
-        match op {
-            Op::Put(key, value) => drop(records.insert(key, value)),
-            Op::Delete(key) => drop(records.remove(&key)),
-            Op::DeleteRange(start, end) => records.retain(|key, _| *key < start || *key >= end),
-        }
-    }
+    (0..PARTS).for_each(|number| apply(&mut records, &part(number)));
     records
 }
 
@@ -179,10 +175,10 @@ impl Round {
 
     fn request(&self, map: &ClusterMap) -> Option<(ShardId, Work)> {
         let (name, layout, settings) = (self.name(), Layout::Colocated, NamespaceSettings::default());
-        let order = |order: AdminCommand| Some((ShardId::SYSTEM, Work::Control(order.into())));
+        let admin = |command: AdminCommand| Some((ShardId::SYSTEM, Work::Control(command.into())));
         let step = |shard, step| Some((shard, message(step, Bytes::new())));
         match (self.stage, self.hidden) {
-            (Stage::Create, _) => order(AdminCommand::CreateNamespace { name, layout, shards: None, settings }),
+            (Stage::Create, _) => admin(AdminCommand::CreateNamespace { name, layout, shards: None, settings }),
             (Stage::Begin, _) => {
                 let (first_slots, retention) = (vec![0], Retention::default());
                 let namespaces = vec![NamespacePlan {
@@ -197,7 +193,7 @@ impl Round {
                 let (request_id, timeout_ms) = (self.number, TIMEOUT_MS);
                 let plan =
                     RestorePlan { request_id, time_ms: 0, timeout_ms, replace: false, namespaces, policies: None };
-                order(RestoreChange::Begin(Box::new(plan)).into())
+                admin(RestoreChange::Begin(Box::new(plan)).into())
             }
             (Stage::Load, Some((_, shard))) => Some((shard, load(self.next_part))),
             (Stage::Claim, Some((_, shard))) => step(shard, RestoreStep::Claim { epoch: EPOCH, parts: PARTS }),
@@ -213,7 +209,7 @@ impl Round {
                 step(ShardId::SYSTEM, RestoreStep::Publish { publication, users: None })
             }
             (Stage::Read, _) => Some((self.serving(map)?, command("GET written"))),
-            (Stage::Delete, _) => order(AdminCommand::DeleteNamespace { name }),
+            (Stage::Delete, _) => admin(AdminCommand::DeleteNamespace { name }),
             _ => None,
         }
     }
@@ -258,7 +254,7 @@ impl World {
         if self.restorer.is_none() {
             let mut rng = Rng::new(dice);
             let round = Some(Round::draw(1, &mut rng));
-            self.restorer = Some(Restorer { rng, round, request: (UNHEARD, self.now) });
+            self.restorer = Some(Restorer { rng, round, request: (IGNORED, self.now) });
             self.after(INTERVAL, Event::Restore);
         }
         self.restorer.as_ref().is_some_and(|restorer| restorer.round.is_none()) && self.map().restores.is_empty()
@@ -288,20 +284,20 @@ impl World {
         if let Some((id, _)) =
             map.restore_of_request(seen.number).filter(|_| seen.stage < Stage::Abandon && rng.one_in(10))
         {
-            sent.push((UNHEARD, ShardId::SYSTEM, message(RestoreStep::Renew(id), Bytes::new())));
+            sent.push((IGNORED, ShardId::SYSTEM, message(RestoreStep::Renew(id), Bytes::new())));
         }
         if let Some((_, shard)) =
             seen.hidden.filter(|_| seen.confirmed > 0 && seen.stage < Stage::Abandon && rng.one_in(8))
         {
-            sent.push((UNHEARD, shard, load(rng.below(seen.confirmed))));
+            sent.push((IGNORED, shard, load(rng.below(seen.confirmed))));
         }
         if let Some((_, shard)) = seen.hidden.filter(|_| seen.claims && seen.stage == Stage::Finish && rng.one_in(2)) {
-            sent.push((UNHEARD, shard, superseded_request(rng)));
+            sent.push((IGNORED, shard, superseded_request(rng)));
         }
         let (dice, moves_leader) = (rng.next_u64() as usize, rng.one_in(10));
-        let running: Vec<_> = self.living().into_iter().filter(|id| !self.nodes[id].paused).collect();
+        let running = self.unpaused();
         for ((number, shard, work), by) in sent.into_iter().zip(running.iter().cycle().skip(dice % 16)) {
-            self.with(*by, None, |node, now, _, out| node.ask_as_restorer(number, shard, work, now, out));
+            self.with(*by, None, |node, now, _, out| node.submit(shard, work, Waiter::Restorer(number), now, out));
         }
         // Faults alone seldom let a replica lead, follow and lead again within one restore.
         if let Some((_, shard)) = seen.hidden.filter(|_| seen.stage == Stage::Load && moves_leader && !healed)

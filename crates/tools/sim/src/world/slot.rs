@@ -1,4 +1,4 @@
-//! A node's place in the world: its disks, its clocks, its process if one runs, and what is wrong with it.
+//! A simulated machine: its disks, its clocks, its process if one runs, and its active faults.
 
 use super::Event;
 use crate::fault::{Counts, Kind};
@@ -24,7 +24,7 @@ pub struct Due {
     pub sync: bool,
 }
 
-/// Until when a step of a machine that begins does not end.
+/// Until when the steps of a worker's sides are stuck.
 #[derive(Clone, Copy, Default)]
 pub struct Stuck {
     /// Of a consensus side.
@@ -40,31 +40,31 @@ pub struct Doom {
     pub effects: u64,
     /// Then it is down for so long.
     pub down: Duration,
-    /// What this is counted as.
+    /// The kind of fault that the kill is counted as.
     pub kind: Kind,
 }
 
 /// A node.
 pub struct Slot {
-    /// What survives.
+    /// The disks, which outlive its processes.
     pub disks: Disks,
     /// It has run before: whatever its disks hold, it belongs to a cluster that exists.
-    pub founded: bool,
-    /// The highest level known to the program that is started.
+    pub has_run: bool,
+    /// The highest cluster version that its release supports.
     pub program: ClusterVersion,
     /// The process.
     pub process: Option<SimNode>,
-    /// Counts lives, so that events of an earlier one are void.
+    /// Counts its starts, so that the events of an earlier process are dropped.
     pub incarnation: u64,
     /// Whether it is paused.
     pub paused: bool,
-    /// What it should have done meanwhile.
+    /// The events that came during its pause.
     pub deferred: Vec<Event>,
     /// By worker.
     pub due: Vec<Due>,
-    /// It dies soon.
+    /// A kill after some more effects.
     pub doom: Option<Doom>,
-    /// It dies so soon after a replica was fenced.
+    /// A kill that is armed when a replica is quarantined.
     pub doom_in_rebuild: Option<Doom>,
     /// The fault that destroys its data while it is down, as (kind, dice).
     pub destruction: Option<(Kind, u64)>,
@@ -76,7 +76,7 @@ pub struct Slot {
     pub faults_seen: u64,
     /// Added to each fsync.
     pub slow_disk: Duration,
-    /// No fsync returns before.
+    /// No fsync returns before this time.
     pub hung_until: Mono,
     /// Threads that stand still.
     pub stuck: Stuck,
@@ -84,14 +84,14 @@ pub struct Slot {
     pub slow_engine: Duration,
     uptime: u64,
     drift_ppm: i64,
-    /// What the wall clock is off.
+    /// The error of the wall clock.
     pub wall_offset_ms: i64,
     /// Added to that during a leap.
     pub leap_ms: i64,
 }
 
 impl Slot {
-    /// A node that was never started, with a program that knows levels up to `program`.
+    /// A node that was never started, with a release that supports cluster versions up to `program`.
     pub fn draw(shape: &Shape, program: ClusterVersion, rng: &mut Rng, counts: &mut Counts) -> Slot {
         let around = |rng: &mut Rng, max: u64| rng.range(0, 2 * max + 1) as i64 - max as i64;
         let (drift_ppm, wall_offset_ms) = (around(rng, shape.drift_ppm_max), around(rng, shape.skew_ms_max));
@@ -99,7 +99,7 @@ impl Slot {
         counts.add(Kind::Skew, u64::from(wall_offset_ms != 0));
         Slot {
             disks: Disks::new(shape.workers, shape.tables),
-            founded: false,
+            has_run: false,
             program,
             process: None,
             incarnation: 0,
@@ -137,10 +137,13 @@ impl Slot {
 
     /// The cluster time of its process.
     pub fn wall(&self, now: Mono) -> WallMs {
-        self.process
-            .as_ref()
-            .map_or_else(|| self.machine_clock(now), |process| process.clock().cluster)
-            .wall(self.mono(now))
+        let offset = self.process.as_ref().map_or_else(|| self.machine_clock(now), |process| process.clock().cluster);
+        offset.wall(self.mono(now))
+    }
+
+    /// Its process, if that is still this incarnation.
+    pub fn incarnation(&self, incarnation: u64) -> Option<&SimNode> {
+        self.process.as_ref().filter(|_| self.incarnation == incarnation)
     }
 
     /// How far the process has applied a shard; 0 without one.
@@ -149,12 +152,12 @@ impl Slot {
         self.process.as_ref().and_then(handle).unwrap_or(0)
     }
 
-    /// Whether it runs, is not paused, and its data is whole.
+    /// Whether it runs, is not paused, and its data is intact.
     pub fn is_well(&self) -> bool {
         !self.paused
             && !self.being_destroyed
             && !self.disks.is_corrupt()
             && self.destruction.is_none()
-            && self.process.as_ref().is_some_and(SimNode::is_whole)
+            && self.process.as_ref().is_some_and(SimNode::is_intact)
     }
 }

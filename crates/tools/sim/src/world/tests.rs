@@ -62,7 +62,7 @@ fn who_reaches_everybody_leads_while_two_nodes_are_cut_from_each_other() {
 /// A checker that is told nothing finds nothing wrong.
 #[test]
 fn watchers_are_told_events_and_progress_on_every_node() {
-    // Loads with such a seed use the coordination keyspace. Two of the nodes have no replica of it.
+    // Loads with such a seed use the etcd namespace. Two of the nodes have no replica of it.
     let mut world = World::new(Plan::steady(8, 5, 1, Duration::ZERO));
     world.run_for(Duration::from_secs(3));
     for node in world.ids().into_iter().cycle().take(30) {

@@ -205,8 +205,8 @@ impl Client {
             .cover(RACED_TOUCH, expected.end.is_none() && self.expect(expected.number).end == Some(End::Revocation));
         // A clock that steps back during the touch shortens it.
         if let Ok((session, _)) = answer {
-            let promised = began.min(self.host.wall()).0 + session.idle_timeout.as_millis() as u64;
-            let is_extended = session.expires.0 >= promised.min(session.absolute_deadline.0);
+            let expected_ms = began.min(self.host.wall()).0 + session.idle_timeout.as_millis() as u64;
+            let is_extended = session.expires.0 >= expected_ms.min(session.absolute_deadline.0);
             self.host.require(is_extended, || format!("a touch did not extend id {}", expected.number));
         }
     }

@@ -1,0 +1,43 @@
+//! The node's own requests to the leaders of shards, as crates/host/host/src/process/hosting.rs sends them.
+
+use super::{NodeEffect, SimNode, Waiter};
+use cluster::{AdminCommand, Control, Work};
+use node::Task;
+use stdx::{Mono, ShardId};
+
+impl SimNode {
+    /// Submits an admin command, and drops its answer.
+    pub fn suggest(&mut self, command: &AdminCommand, now: Mono, out: &mut Vec<NodeEffect>) {
+        self.tell_leader(ShardId::SYSTEM, command.clone().into(), now, out);
+    }
+
+    /// Sends a control message to the leader of a shard, and drops its answer.
+    pub(super) fn tell_leader(&mut self, shard: ShardId, control: Control, now: Mono, out: &mut Vec<NodeEffect>) {
+        // No connection has this number.
+        let nobody = Waiter::Client { connection: u64::MAX, slot: 0, part: 0, shard };
+        self.submit_control(shard, control, nobody, now, out);
+    }
+
+    /// Submits an operator's admin command. The answer comes under `number`.
+    pub fn submit_command(&mut self, number: u64, command: &AdminCommand, now: Mono, out: &mut Vec<NodeEffect>) {
+        self.submit_control(ShardId::SYSTEM, command.clone().into(), Waiter::Operator(number), now, out);
+    }
+
+    /// Sends a control message to the leader of a shard, and gives its answer to `to`.
+    pub fn submit_control(
+        &mut self,
+        shard: ShardId,
+        control: Control,
+        to: Waiter,
+        now: Mono,
+        out: &mut Vec<NodeEffect>,
+    ) {
+        self.submit(shard, Work::Control(control), to, now, out);
+    }
+
+    /// Sends a request to the leader of a shard, and gives its answer to `to`.
+    pub fn submit(&mut self, shard: ShardId, work: Work, to: Waiter, now: Mono, out: &mut Vec<NodeEffect>) {
+        let task = Task::new(self.gateway.own_request(shard, work), now, to);
+        self.dispatch(out, |d, o| d.submit(task, now, o));
+    }
+}
