@@ -178,10 +178,8 @@ const EDGES: &[(&str, &[&str])] = &[
     ("bench", &["protocol", "command", "etcd", "telemetry", "tls", "stdx"]),
     // A client of the admin API and of Kubernetes.
     ("controller", &["api", "platform", "tls", "stdx"]),
-    ("nemesis", &["chaos", "workload", "stdx"]),
     ("protobuf-build", &[]),
     ("polder-fuzz", &["command", "dns", "import", "protocol", "registry", "script", "state", "stdx", "storage"]),
-    ("load", &[]),
     ("rust-client", &[]),
     ("xtask", &[]),
 ];
@@ -241,8 +239,8 @@ const OWNERS: &[(&str, &[&str], &str)] = &[
     ("lsm-tree", &["storage"], "it comes with fjall, and is named to pin its version"),
     (
         "tokio",
-        &[SHELL, "polder", "remote", "controller", "bench", "load", "nemesis"],
-        "the core is deterministic and free of IO; nemesis catches signals with it",
+        &[SHELL, "polder", "remote", "controller", "bench", "chaos"],
+        "the core is deterministic and free of IO; chaos catches signals with it in `nemesis`",
     ),
     ("object_store", &["remote"], "stores are reached in one place"),
     ("kube", &["controller"], "Kubernetes is reached in one place"),

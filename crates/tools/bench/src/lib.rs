@@ -12,7 +12,9 @@
 //! either deleted at the end or counted in [`Cleanup`]; a failed request is never throughput; in an open loop, latency starts
 //! at the scheduled send time.
 //!
-//! Not here: flags, profiles, signals and output (the binary).
+//! The package's binary `load` is the generator of the project's own benchmarks. It shares the connections ([`Dialer`]).
+//!
+//! Not here: flags, profiles, signals and output (crate `polder`).
 
 mod bulk;
 mod client;
@@ -35,6 +37,7 @@ mod tests;
 
 pub use control::{Control, Phase, Progress};
 pub use error::{ConnectError, Error};
+pub use link::{Dialer, GrpcChannel, RespLink, frame, take_message};
 pub use plan::{Plan, PlanError};
 pub use report::{Cleanup, ErrorCount, Latency, RateReport, Report, Series};
 pub use request::{Operation, RequestError};

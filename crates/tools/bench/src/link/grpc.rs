@@ -1,10 +1,10 @@
-//! An HTTP/2 connection to an etcd port, with concurrent unary gRPC calls.
+//! An HTTP/2 connection to an etcd port, with concurrent gRPC calls.
 
 use super::{Dialer, Link, broken_at_start};
 use crate::error::ConnectError;
 use crate::request::{Completion, Operation, Request, RequestError};
 use crate::target::{Endpoint, Login, Protocol};
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use etcd::etcdserverpb::{
     AuthenticateRequest, AuthenticateResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, RangeRequest,
     RangeResponse,
@@ -12,7 +12,8 @@ use etcd::etcdserverpb::{
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use h2::client::SendRequest;
+use h2::SendStream;
+use h2::client::{ResponseFuture, SendRequest};
 use http::header::{CONTENT_TYPE, TE};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderValue, Uri};
@@ -33,7 +34,7 @@ const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 const WINDOW_BYTES: u32 = 8 << 20;
 /// A gRPC message starts with a compression flag and its length.
 const MESSAGE_HEADER_BYTES: usize = 5;
-/// The largest value, and room for its key and the response header.
+/// The largest value, plus its key and the response header.
 const RESPONSE_BYTES_MAX: usize = command::MAX_VALUE_BYTES + (1 << 20);
 
 /// gRPC's status codes, by number.
@@ -44,15 +45,20 @@ const CODES: [&str; 17] = [
     "DataLoss", "Unauthenticated",
 ];
 
-pub(super) struct GrpcLink {
+/// An open connection to an etcd port, which any number of calls may share.
+pub struct GrpcChannel {
     sender: SendRequest<Bytes>,
-    head: Arc<Head>,
+    head: Head,
+    /// Runs the connection. Dropping it closes the socket.
+    _connection: JoinSet<Result<(), h2::Error>>,
+}
+
+pub(super) struct GrpcLink {
+    channel: Arc<GrpcChannel>,
     calls: FuturesUnordered<BoxFuture<'static, (u64, Result<bool, RequestError>)>>,
     /// By the number of their call.
     in_flight: BTreeMap<u64, Request>,
     next_call: u64,
-    /// Runs the connection. Dropping it closes the socket.
-    _connection: JoinSet<Result<(), h2::Error>>,
 }
 
 /// What all calls of a connection send before their message.
@@ -62,10 +68,10 @@ struct Head {
     metadata: HeaderMap,
 }
 
-impl GrpcLink {
+impl GrpcChannel {
     /// Connects, checks that the server speaks HTTP/2, and logs in unless the dialer has an auth token.
-    pub async fn open(dialer: &Dialer, endpoint: &Endpoint) -> Result<GrpcLink, ConnectError> {
-        let mut head = Head::new(dialer, endpoint)?;
+    pub(super) async fn open(dialer: &Dialer, endpoint: &Endpoint) -> Result<GrpcChannel, ConnectError> {
+        let head = Head::new(dialer, endpoint)?;
         let mut settings = h2::client::Builder::new();
         settings.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
         let (sender, mut connection) = settings.handshake(dialer.socket(endpoint).await?).await.map_err(not_etcd)?;
@@ -80,11 +86,53 @@ impl GrpcLink {
         }
         let mut task = JoinSet::new();
         task.spawn(connection);
-        if let Some(token) = auth_token(dialer, &sender, &head).await?.filter(|token| !token.is_empty()) {
-            head.metadata.insert("token", metadata_value("the token", token)?);
+        let mut channel = GrpcChannel { sender, head, _connection: task };
+        if let Some(token) = auth_token(dialer, &channel).await?.filter(|token| !token.is_empty()) {
+            channel.head.metadata.insert("token", metadata_value("the token", token)?);
         }
-        let (head, calls, in_flight) = (Arc::new(head), FuturesUnordered::new(), BTreeMap::new());
-        Ok(GrpcLink { sender, head, calls, in_flight, next_call: 0, _connection: task })
+        Ok(channel)
+    }
+
+    /// Starts a call of the method with this path. The caller sends [`frame`]s, and reads with [`take_message`].
+    pub async fn start(&self, method: &'static str) -> Result<(ResponseFuture, SendStream<Bytes>), h2::Error> {
+        self.sender.clone().ready().await?.send_request(self.head.request(method), false)
+    }
+
+    /// One unary call with a [`frame`]. Returns the response's message.
+    pub async fn call(&self, method: &'static str, request: Bytes) -> Result<Bytes, RequestError> {
+        let lost = |error: h2::Error| RequestError::connection_lost(&error.to_string());
+        let (response, mut stream) = self.start(method).await.map_err(lost)?;
+        // A server may answer before it has read the request, and its answer is the better explanation.
+        let _ = stream.send_data(request, true);
+        let (response, mut body) = response.await.map_err(lost)?.into_parts();
+        // A call that fails at once has its status in the headers.
+        if response.headers.contains_key("grpc-status") || response.status != http::StatusCode::OK {
+            check_status(&response.headers)?;
+        }
+        let mut received = Vec::new();
+        while let Some(data) = body.data().await.transpose().map_err(lost)? {
+            body.flow_control().release_capacity(data.len()).map_err(lost)?;
+            received.extend_from_slice(&data);
+            if received.len() > RESPONSE_BYTES_MAX {
+                return Err(RequestError::bad_reply("the response is too large"));
+            }
+        }
+        check_status(&body.trailers().await.map_err(lost)?.unwrap_or_default())?;
+        if received.len() < MESSAGE_HEADER_BYTES {
+            return Err(RequestError::bad_reply("the response has no message"));
+        }
+        Ok(Bytes::from(received).slice(MESSAGE_HEADER_BYTES..))
+    }
+}
+
+impl GrpcLink {
+    pub fn new(channel: GrpcChannel) -> GrpcLink {
+        GrpcLink {
+            channel: Arc::new(channel),
+            calls: FuturesUnordered::new(),
+            in_flight: BTreeMap::new(),
+            next_call: 0,
+        }
     }
 }
 
@@ -98,11 +146,11 @@ impl Link for GrpcLink {
             }
             Operation::Delete => (DELETE_RANGE, frame(&DeleteRangeRequest { key, ..DeleteRangeRequest::default() })),
         };
-        let (number, sender, head) = (self.next_call, self.sender.clone(), self.head.clone());
+        let (number, channel) = (self.next_call, self.channel.clone());
         self.next_call += 1;
         self.in_flight.insert(number, request);
         self.calls.push(Box::pin(async move {
-            let response = call(sender, &head, method, message).await;
+            let response = channel.call(method, message).await;
             (number, response.and_then(|response| interpret(operation, response)))
         }));
     }
@@ -158,17 +206,13 @@ fn metadata_value(what: &str, text: &str) -> Result<HeaderValue, ConnectError> {
 }
 
 /// The token for the target's login. It is empty if the server has authentication turned off.
-async fn auth_token<'a>(
-    dialer: &'a Dialer,
-    sender: &SendRequest<Bytes>,
-    head: &Head,
-) -> Result<Option<&'a String>, ConnectError> {
+async fn auth_token<'a>(dialer: &'a Dialer, channel: &GrpcChannel) -> Result<Option<&'a String>, ConnectError> {
     let (name, password) = match (&dialer.target.login, dialer.auth_token.get(), dialer.target.user_and_password()) {
         (Some(Login::Token(token)), ..) | (_, Some(token), _) => return Ok(Some(token)),
         (Some(Login::Password { .. }), None, Some((name, password))) => (name, password.to_owned()),
         _ => return Ok(None),
     };
-    let response = call(sender.clone(), head, AUTHENTICATE, frame(&AuthenticateRequest { name, password })).await;
+    let response = channel.call(AUTHENTICATE, frame(&AuthenticateRequest { name, password })).await;
     let token = match response.and_then(decode::<AuthenticateResponse>) {
         Ok(response) => response.token,
         Err(error) if error.message == etcd::Error::AuthNotEnabled.text() => String::new(),
@@ -176,38 +220,6 @@ async fn auth_token<'a>(
         Err(error) => return Err(ConnectError::Refused(error.message)),
     };
     Ok(Some(dialer.auth_token.get_or_init(|| token)))
-}
-
-/// One unary call. Returns the response's message.
-async fn call(
-    sender: SendRequest<Bytes>,
-    head: &Head,
-    method: &'static str,
-    message: Bytes,
-) -> Result<Bytes, RequestError> {
-    let lost = |error: h2::Error| RequestError::connection_lost(&error.to_string());
-    let mut sender = sender.ready().await.map_err(lost)?;
-    let (response, mut stream) = sender.send_request(head.request(method), false).map_err(lost)?;
-    // A server may answer before it has read the request, and its answer is the better explanation.
-    let _ = stream.send_data(message, true);
-    let (response, mut body) = response.await.map_err(lost)?.into_parts();
-    // A call that fails at once has its status in the headers.
-    if response.headers.contains_key("grpc-status") || response.status != http::StatusCode::OK {
-        check_status(&response.headers)?;
-    }
-    let mut received = Vec::new();
-    while let Some(data) = body.data().await.transpose().map_err(lost)? {
-        body.flow_control().release_capacity(data.len()).map_err(lost)?;
-        received.extend_from_slice(&data);
-        if received.len() > RESPONSE_BYTES_MAX {
-            return Err(RequestError::bad_reply("the response is too large"));
-        }
-    }
-    check_status(&body.trailers().await.map_err(lost)?.unwrap_or_default())?;
-    if received.len() < MESSAGE_HEADER_BYTES {
-        return Err(RequestError::bad_reply("the response has no message"));
-    }
-    Ok(Bytes::from(received).slice(MESSAGE_HEADER_BYTES..))
 }
 
 fn check_status(headers: &HeaderMap) -> Result<(), RequestError> {
@@ -222,13 +234,24 @@ fn check_status(headers: &HeaderMap) -> Result<(), RequestError> {
     Err(RequestError::new(code, message, is_overload || matches!(code, "Unavailable" | "DeadlineExceeded")))
 }
 
-fn frame(message: &impl Message) -> Bytes {
+/// A message with its gRPC header.
+pub fn frame(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
     let mut frame = Vec::with_capacity(MESSAGE_HEADER_BYTES + length);
     frame.put_u8(0);
     frame.put_u32(length as u32);
     message.encode(&mut frame).expect("a vector grows as needed");
     frame.into()
+}
+
+/// Takes the first message from the bytes of a stream, without its gRPC header; `None` while it is incomplete.
+pub fn take_message(received: &mut BytesMut) -> Option<Bytes> {
+    let length = received.get(1..MESSAGE_HEADER_BYTES)?.get_u32() as usize;
+    if received.len() < MESSAGE_HEADER_BYTES + length {
+        return None;
+    }
+    received.advance(MESSAGE_HEADER_BYTES);
+    Some(received.split_to(length).freeze())
 }
 
 fn decode<M: Message + Default>(message: Bytes) -> Result<M, RequestError> {
@@ -256,6 +279,18 @@ mod tests {
         headers.insert("grpc-status", HeaderValue::from_static(code));
         headers.insert("grpc-message", HeaderValue::from_static(message));
         check_status(&headers).map_err(|error| (error.kind.into_owned(), error.message, error.is_transient))
+    }
+
+    #[test]
+    fn messages_arrive_in_pieces() {
+        let put = PutRequest { key: "one".into(), ..PutRequest::default() };
+        let sent = [frame(&put), frame(&PutRequest::default())].concat();
+        let mut received = BytesMut::from(&sent[..6]);
+        assert_eq!(take_message(&mut received), None);
+        received.extend_from_slice(&sent[6..]);
+        assert_eq!(take_message(&mut received).map(decode), Some(Ok(put)));
+        assert_eq!(take_message(&mut received), Some(Bytes::new()));
+        assert_eq!(take_message(&mut received), None);
     }
 
     #[test]

@@ -3,7 +3,8 @@
 mod grpc;
 mod resp;
 
-pub(crate) use resp::RespLink;
+pub use grpc::{GrpcChannel, frame, take_message};
+pub use resp::RespLink;
 
 use crate::error::{ConnectError, Error};
 use crate::request::{Completion, Request, RequestError};
@@ -38,7 +39,7 @@ trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
 
 /// Opens connections with the target's TLS settings and login.
-pub(crate) struct Dialer {
+pub struct Dialer {
     target: Target,
     tls: Option<TlsConnector>,
     timeout: Duration,
@@ -57,23 +58,32 @@ impl Dialer {
         Ok(Dialer { target: target.clone(), tls, timeout, auth_token: OnceLock::new() })
     }
 
-    pub fn protocol(&self) -> Protocol {
+    pub(crate) fn protocol(&self) -> Protocol {
         self.target.protocol
     }
 
-    pub async fn open(&self, endpoint: &Endpoint) -> Result<Box<dyn Link>, ConnectError> {
+    pub(crate) async fn open(&self, endpoint: &Endpoint) -> Result<Box<dyn Link>, ConnectError> {
         Ok(match self.target.protocol {
             Protocol::Redis => Box::new(self.open_resp(endpoint).await?),
-            Protocol::Etcd => Box::new(self.in_time(GrpcLink::open(self, endpoint)).await?),
+            Protocol::Etcd => Box::new(GrpcLink::new(self.open_grpc(endpoint).await?)),
         })
     }
 
+    /// Connects to a Redis port.
     pub async fn open_resp(&self, endpoint: &Endpoint) -> Result<RespLink, ConnectError> {
         self.in_time(RespLink::open(self, endpoint)).await
     }
 
+    /// Connects to an etcd port.
+    pub async fn open_grpc(&self, endpoint: &Endpoint) -> Result<GrpcChannel, ConnectError> {
+        self.in_time(GrpcChannel::open(self, endpoint)).await
+    }
+
     /// Applies the timeout to a step of setting up a connection.
-    pub async fn in_time<T>(&self, step: impl Future<Output = Result<T, ConnectError>>) -> Result<T, ConnectError> {
+    pub(crate) async fn in_time<T>(
+        &self,
+        step: impl Future<Output = Result<T, ConnectError>>,
+    ) -> Result<T, ConnectError> {
         tokio::time::timeout(self.timeout, step).await.unwrap_or(Err(ConnectError::Timeout))
     }
 

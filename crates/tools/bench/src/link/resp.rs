@@ -23,7 +23,8 @@ const CODE_BYTES_MAX: usize = 32;
 const TRANSIENT_CODES: [&str; 8] =
     ["BUSY", "CLUSTERDOWN", "LOADING", "MOVED", "STALE", "THROTTLED", "TRYAGAIN", "UNKNOWNOUTCOME"];
 
-pub(crate) struct RespLink {
+/// An open connection to a Redis port.
+pub struct RespLink {
     socket: Box<dyn Socket>,
     output: Vec<u8>,
     /// How much of `output` the socket has taken.
@@ -53,9 +54,19 @@ impl RespLink {
     }
 
     /// Sends one command while no request is in flight.
-    pub async fn call(&mut self, words: &[&str]) -> Result<Reply, ConnectError> {
+    pub(crate) async fn call(&mut self, words: &[&str]) -> Result<Reply, ConnectError> {
+        self.queue(words);
+        self.reply().await.map_err(|error| broken_at_start(&error, Protocol::Redis))
+    }
+
+    /// Queues a command, which the next [`RespLink::reply`] sends.
+    pub fn queue<W: AsRef<[u8]>>(&mut self, words: &[W]) {
         encode_request(words, &mut self.output);
-        let reply = poll_fn(|context| {
+    }
+
+    /// Sends all queued commands, then waits for the next reply.
+    pub async fn reply(&mut self) -> io::Result<Reply> {
+        poll_fn(|context| {
             ready!(self.poll_send(context))?;
             loop {
                 if let Some(reply) = self.decode()? {
@@ -63,8 +74,8 @@ impl RespLink {
                 }
                 ready!(self.poll_receive(context))?;
             }
-        });
-        reply.await.map_err(|error| broken_at_start(&error, Protocol::Redis))
+        })
+        .await
     }
 
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -116,9 +127,9 @@ impl RespLink {
 impl Link for RespLink {
     fn send(&mut self, request: Request, key: &[u8], value: &[u8]) {
         match request.operation {
-            Operation::Read => encode_request::<&[u8]>(&[b"GET", key], &mut self.output),
-            Operation::Write => encode_request::<&[u8]>(&[b"SET", key, value], &mut self.output),
-            Operation::Delete => encode_request::<&[u8]>(&[b"DEL", key], &mut self.output),
+            Operation::Read => self.queue::<&[u8]>(&[b"GET", key]),
+            Operation::Write => self.queue::<&[u8]>(&[b"SET", key, value]),
+            Operation::Delete => self.queue::<&[u8]>(&[b"DEL", key]),
         }
         self.in_flight.push_back(request);
     }

@@ -1,8 +1,8 @@
-//! Consul's blocking queries, and how long a registration takes to reach everybody who waits for its service.
+//! Consul's blocking queries, and how long a registration takes to reach all queries for its service.
 
 use crate::http1::Connection;
-use crate::{Failure, Measured, Run};
-use std::rc::Rc;
+use crate::measure::Measured;
+use crate::{Outcome, Run};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
@@ -13,21 +13,21 @@ const PAUSE: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Changes a service again and again. Each response to a blocking query counts, from the moment at which its change was sent.
-pub async fn run(run: &Run) -> Result<serde_json::Value, Failure> {
-    let mut writer = Connection::open(run.port(0)).await?;
+pub async fn run(run: &Run) -> Outcome<serde_json::Value> {
+    let mut writer = Connection::open(run.target.port(0)).await?;
     register(&mut writer, 0).await?;
     let mut readers = Vec::new();
     for number in 0..run.clients {
-        let mut reader = Connection::open(run.port(number)).await?;
+        let mut reader = Connection::open(run.target.port(number)).await?;
         reader.send("GET", QUERY.as_bytes(), b"", b"").await?;
         reader.receive().await?;
         readers.push(reader);
     }
-    let measured = run.measured();
+    let measured = Measured::start(run);
     let mut round = 0;
     while Instant::now() < measured.until {
         round += 1;
-        readers = change(&mut writer, readers, round, &measured).await?;
+        readers = change(&mut writer, readers, round, measured).await?;
     }
     Ok(measured.result())
 }
@@ -37,8 +37,8 @@ async fn change(
     writer: &mut Connection,
     mut readers: Vec<Connection>,
     round: u64,
-    measured: &Rc<Measured>,
-) -> Result<Vec<Connection>, Failure> {
+    measured: &'static Measured,
+) -> Outcome<Vec<Connection>> {
     for reader in &mut readers {
         block(reader).await?;
     }
@@ -46,11 +46,10 @@ async fn change(
     let began = Instant::now();
     let mut waiting = JoinSet::new();
     for mut reader in readers {
-        let measured = measured.clone();
         waiting.spawn_local(async move {
             wait_for(&mut reader, &tag(round)).await?;
             measured.count(began);
-            Ok::<_, Failure>(reader)
+            Outcome::Ok(reader)
         });
     }
     register(writer, round).await?;
@@ -58,13 +57,13 @@ async fn change(
     done.map_err(|_| "some blocking queries never saw a change")?.into_iter().collect()
 }
 
-async fn block(reader: &mut Connection) -> Result<(), Failure> {
+async fn block(reader: &mut Connection) -> Outcome {
     let path = format!("{QUERY}?index={}", reader.index);
     reader.send("GET", path.as_bytes(), b"", b"").await
 }
 
 /// A blocking query may return early, so the reader asks again until the response has the tag.
-async fn wait_for(reader: &mut Connection, tag: &str) -> Result<(), Failure> {
+async fn wait_for(reader: &mut Connection, tag: &str) -> Outcome {
     loop {
         reader.receive().await?;
         if reader.contains(tag) {
@@ -74,7 +73,7 @@ async fn wait_for(reader: &mut Connection, tag: &str) -> Result<(), Failure> {
     }
 }
 
-async fn register(writer: &mut Connection, round: u64) -> Result<(), Failure> {
+async fn register(writer: &mut Connection, round: u64) -> Outcome {
     let service = format!(r#"{{"Service":"watched","Port":80,"Tags":[{}]}}"#, tag(round));
     let body = format!(r#"{{"Node":"watched","Address":"127.0.0.1","Service":{service}}}"#);
     writer.send("PUT", b"/v1/catalog/register", b"", body.as_bytes()).await?;

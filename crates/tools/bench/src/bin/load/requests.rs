@@ -2,11 +2,11 @@
 
 use crate::http1::Connection;
 use crate::keys::Keys;
+use crate::measure::{self, Measured, run_all};
 use crate::template::{Template, Values};
-use crate::{Failure, Run, finish, spawn};
+use crate::{Outcome, Run};
 use clap::Args;
 use std::path::PathBuf;
-use std::rc::Rc;
 use std::time::{Instant, SystemTime};
 
 /// What to send. Templates may hold `{n}` (the key's number), `{group}` (a tenth of it), `{serial}`, `{value}` and `{line}`.
@@ -34,12 +34,13 @@ pub struct Requests {
 }
 
 struct Plan {
-    requests: Requests,
+    requests: &'static Requests,
     lines: Vec<String>,
+    first_serial: u64,
 }
 
 struct Client {
-    plan: Rc<Plan>,
+    plan: &'static Plan,
     connection: Connection,
     keys: Keys,
     serial: u64,
@@ -49,71 +50,58 @@ struct Client {
 }
 
 /// Sends requests for random keys until the measured time is over.
-pub async fn repeat(requests: Requests) -> Result<serde_json::Value, Failure> {
-    let plan = Plan::new(requests)?;
-    let clients = plan.connect().await?;
-    let measured = plan.requests.run.measured();
-    let running = clients.into_iter().map(|mut client| {
-        let measured = measured.clone();
-        spawn(async move {
-            loop {
-                let (number, began) = (client.keys.number(), Instant::now());
-                client.request(number).await?;
-                if !measured.count(began) {
-                    return Ok(());
-                }
+pub async fn repeat(requests: &'static Requests) -> Outcome<serde_json::Value> {
+    let (plan, mut clients) = (Plan::new(requests)?, Vec::new());
+    for number in 0..requests.run.clients {
+        clients.push(plan.connect(number).await?);
+    }
+    let measured = Measured::start(&requests.run);
+    let running = clients.into_iter().map(|mut client| async move {
+        loop {
+            let (number, began) = (client.keys.number(), Instant::now());
+            client.request(number).await?;
+            if !measured.count(began) {
+                return Ok(());
             }
-        })
+        }
     });
-    finish(running.collect()).await?;
+    run_all(running).await?;
     Ok(measured.result())
 }
 
 /// Sends one request for each key.
-pub async fn fill(requests: Requests) -> Result<serde_json::Value, Failure> {
-    let plan = Plan::new(requests)?;
-    let (keys, step, began) = (plan.requests.run.target.keys, plan.requests.run.clients, Instant::now());
-    let running = plan.connect().await?.into_iter().zip(0..).map(|(mut client, first)| {
-        spawn(async move {
-            for number in (first..keys).step_by(step) {
-                client.request(number).await?;
-            }
-            Ok(())
-        })
-    });
-    finish(running.collect()).await?;
-    Ok(serde_json::json!({ "requests": keys, "rate": keys as f64 / began.elapsed().as_secs_f64() }))
+pub async fn fill(requests: &'static Requests) -> Outcome<serde_json::Value> {
+    let (plan, run) = (Plan::new(requests)?, &requests.run);
+    let client = |first| async move {
+        let mut client = plan.connect(first).await?;
+        for number in (first as u64..run.target.keys).step_by(run.clients) {
+            client.request(number).await?;
+        }
+        Ok(())
+    };
+    measure::fill(&run.target, run.clients, client).await
 }
 
 impl Plan {
-    fn new(requests: Requests) -> Result<Rc<Plan>, Failure> {
+    /// The plan is never freed, so that the tasks of all clients can borrow it.
+    fn new(requests: &'static Requests) -> Outcome<&'static Plan> {
         let text = requests.lines.as_ref().map(std::fs::read_to_string).transpose()?.unwrap_or_default();
-        Ok(Rc::new(Plan { requests, lines: text.lines().map(str::to_owned).collect() }))
-    }
-
-    async fn connect(self: &Rc<Plan>) -> Result<Vec<Client>, Failure> {
-        let run = &self.requests.run;
         // A later run must not repeat the writes of an earlier one.
         let first_serial = u64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_micros())?;
-        let mut clients = Vec::new();
-        for number in 0..run.clients {
-            clients.push(Client {
-                plan: self.clone(),
-                connection: Connection::open(run.port(number)).await?,
-                keys: run.keys(number),
-                serial: first_serial + number as u64,
-                path: Vec::new(),
-                headers: Vec::new(),
-                body: Vec::new(),
-            });
-        }
-        Ok(clients)
+        Ok(Box::leak(Box::new(Plan { requests, lines: text.lines().map(str::to_owned).collect(), first_serial })))
+    }
+
+    async fn connect(&'static self, number: usize) -> Outcome<Client> {
+        let target = &self.requests.run.target;
+        let connection = Connection::open(target.port(number)).await?;
+        let (keys, serial) = (target.keys(number), self.first_serial + number as u64);
+        Ok(Client { plan: self, connection, keys, serial, path: Vec::new(), headers: Vec::new(), body: Vec::new() })
     }
 }
 
 impl Client {
-    async fn request(&mut self, number: u64) -> Result<(), Failure> {
-        let Plan { requests, lines } = &*self.plan;
+    async fn request(&mut self, number: u64) -> Outcome {
+        let Plan { requests, lines, .. } = self.plan;
         self.serial += requests.run.clients as u64;
         let line = lines.get(number as usize).map_or("", String::as_str);
         let values = Values { number, serial: self.serial, line };

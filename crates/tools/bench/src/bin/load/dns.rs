@@ -1,10 +1,9 @@
 //! DNS questions over UDP in a closed loop.
 
-use crate::keys::Keys;
+use crate::measure::{Measured, run_all};
 use crate::template::{Template, Values};
-use crate::{Failure, Measured, Run, finish, spawn};
+use crate::{Outcome, Run};
 use clap::Args;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::net::UdpSocket;
 
@@ -32,19 +31,14 @@ pub struct Questions {
 }
 
 /// Asks for random names until the measured time is over.
-pub async fn repeat(questions: Questions) -> Result<serde_json::Value, Failure> {
-    let questions = Rc::new(questions);
-    let measured = questions.run.measured();
-    let clients = (0..questions.run.clients).map(|client| {
-        let (questions, measured) = (questions.clone(), measured.clone());
-        let (port, keys) = (questions.run.port(client), questions.run.keys(client));
-        spawn(async move { ask_until(port, &questions, keys, &measured).await })
-    });
-    finish(clients.collect()).await?;
+pub async fn repeat(questions: &'static Questions) -> Outcome<serde_json::Value> {
+    let measured = Measured::start(&questions.run);
+    run_all((0..questions.run.clients).map(|client| ask(questions, client, measured))).await?;
     Ok(measured.result())
 }
 
-async fn ask_until(port: u16, questions: &Questions, mut keys: Keys, measured: &Measured) -> Result<(), Failure> {
+async fn ask(questions: &Questions, client: usize, measured: &Measured) -> Outcome {
+    let (port, mut keys) = (questions.run.target.port(client), questions.run.target.keys(client));
     let socket = UdpSocket::bind(("127.0.0.1", 0)).await?;
     socket.connect(("127.0.0.1", port)).await?;
     let (mut name, mut query, mut response) = (Vec::new(), Vec::new(), [0; PAYLOAD_BYTES as usize]);

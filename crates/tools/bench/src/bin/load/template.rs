@@ -67,7 +67,7 @@ impl Template {
                 Piece::Number => decimal(out, values.number),
                 Piece::Group => decimal(out, values.number / GROUP_SIZE),
                 Piece::Serial => decimal(out, values.serial),
-                Piece::Value => out.extend(keys.value()),
+                Piece::Value => out.extend_from_slice(keys.value()),
                 Piece::Line => out.extend_from_slice(values.line.as_bytes()),
             }
         }

@@ -1,6 +1,6 @@
 //! An HTTP/1.1 client with keep-alive that does no more work than reading a response needs.
 
-use crate::Failure;
+use crate::Outcome;
 use std::io::Write as _;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -21,7 +21,7 @@ pub struct Connection {
 
 impl Connection {
     /// Connects to a port on 127.0.0.1.
-    pub async fn open(port: u16) -> Result<Connection, Failure> {
+    pub async fn open(port: u16) -> Outcome<Connection> {
         let stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true)?;
         let stream = BufReader::with_capacity(READ_BUFFER_BYTES, stream);
@@ -29,7 +29,7 @@ impl Connection {
     }
 
     /// Sends a request. `headers` are whole lines, each with its CRLF.
-    pub async fn send(&mut self, method: &str, path: &[u8], headers: &[u8], body: &[u8]) -> Result<(), Failure> {
+    pub async fn send(&mut self, method: &str, path: &[u8], headers: &[u8], body: &[u8]) -> Outcome {
         let request = &mut self.request;
         request.clear();
         for part in [method.as_bytes(), b" ", path, b" HTTP/1.1\r\nHost: 127.0.0.1\r\n", headers] {
@@ -41,7 +41,7 @@ impl Connection {
     }
 
     /// Reads a response. It is a failure unless its status is 2xx.
-    pub async fn receive(&mut self) -> Result<(), Failure> {
+    pub async fn receive(&mut self) -> Outcome {
         let status: u16 = self.read_line().await?.split(' ').nth(1).ok_or("no status line")?.parse()?;
         let (mut length, mut is_chunked) = (0, false);
         while let Some((name, value)) = self.read_line().await?.split_once(':') {
@@ -63,7 +63,7 @@ impl Connection {
     }
 
     /// Fails unless the last response's body contains `text`.
-    pub fn expect(&self, text: &str) -> Result<(), Failure> {
+    pub fn expect(&self, text: &str) -> Outcome {
         match self.contains(text) {
             true => Ok(()),
             false => Err(format!("the response lacks {text:?}: {}", self.shown()).into()),
@@ -79,7 +79,7 @@ impl Connection {
         String::from_utf8_lossy(&self.body[..self.body.len().min(SHOWN_BYTES_MAX)]).into_owned()
     }
 
-    async fn read_line(&mut self) -> Result<&str, Failure> {
+    async fn read_line(&mut self) -> Outcome<&str> {
         self.line.clear();
         if self.stream.read_line(&mut self.line).await? == 0 {
             return Err("the server closed the connection".into());
@@ -87,14 +87,14 @@ impl Connection {
         Ok(self.line.trim_end())
     }
 
-    async fn read_body(&mut self, length: usize) -> Result<(), Failure> {
+    async fn read_body(&mut self, length: usize) -> Outcome {
         let start = self.body.len();
         self.body.resize(start + length, 0);
         self.stream.read_exact(&mut self.body[start..]).await?;
         Ok(())
     }
 
-    async fn read_chunks(&mut self) -> Result<(), Failure> {
+    async fn read_chunks(&mut self) -> Outcome {
         loop {
             let length = usize::from_str_radix(self.read_line().await?, 16)?;
             self.read_body(length).await?;

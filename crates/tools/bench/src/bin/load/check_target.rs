@@ -1,6 +1,6 @@
 //! The target of HTTP health checks: it answers every request with 200, and counts them.
 
-use crate::Failure;
+use crate::Outcome;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -11,7 +11,7 @@ const BACKLOG: u32 = 4096;
 const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok";
 
 /// Prints its port on 127.0.0.1, then the count for each line of input, until the input ends.
-pub async fn serve() -> Result<serde_json::Value, Failure> {
+pub async fn serve() -> Outcome<serde_json::Value> {
     let socket = TcpSocket::new_v4()?;
     socket.bind(([127, 0, 0, 1], 0).into())?;
     let listener = socket.listen(BACKLOG)?;
