@@ -10,12 +10,14 @@
 //! Invariants: clients touch only the run's own namespaces or keys; one fault is in effect at a time, and it is undone however the run
 //! ends; only a run in which everything could be checked passes.
 //!
-//! Not here: what clients do and what is right (`workload`), and flags, signals and the terminal (`polder`).
+//! Not here: what clients do and what is right (`workload`), and flags and the terminal (`polder`). The binary `nemesis`
+//! is not shipped: it adds a driver that needs root, and a loop in which faults overlap.
 
 mod client;
 pub mod drivers;
 mod experiment;
 mod expiry;
+mod interrupts;
 mod judge;
 mod load;
 mod lock;
@@ -27,6 +29,7 @@ mod watches;
 
 pub use client::{Cleartext, Endpoints, Node};
 pub use experiment::{Console, Experiment};
-pub use judge::{Class, is_write, story};
+pub use interrupts::Interrupts;
+pub use judge::{Class, is_write, longest_pause, story};
 pub use load::{Clock, Load, Subject};
 pub use plan::{Options, Plan, WORKLOADS};

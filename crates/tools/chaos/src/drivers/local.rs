@@ -1,26 +1,20 @@
 //! A cluster of child processes on this machine.
 
-use super::faketime::FakeClock;
 use super::proxy::{Cut, Network};
-use super::{Driver, FaultKind, process};
+use super::{Driver, FaultKind, Server, process};
 use crate::Node;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use std::fmt::Write as _;
 use std::fs::{self, File};
-use std::io::{self, Seek as _, SeekFrom};
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::Range;
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::path::Path;
 use stdx::Rng;
 
 /// Below the ephemeral ports, so that no outgoing connection takes the port of a node while it is down.
 const PORTS: Range<u64> = 10_000..32_000;
 const PORT_ATTEMPTS_MAX: usize = 1000;
-/// How long a node may take to exit after SIGTERM: `timeouts.drain` is 10 s, and the disk may be slow.
-const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 
 const FAULTS: [(&str, &str); 6] = [
     ("kill", "SIGKILL, then a restart"),
@@ -34,17 +28,17 @@ const FAULTS: [(&str, &str); 6] = [
 /// It needs a library in every node, so it is offered only on request.
 const CLOCK: &str = "clock";
 /// Successive clock faults go this far ahead and behind in turn.
-const CLOCK_STEP_DAYS: i32 = 30;
+const CLOCK_STEP_MS: i64 = 30 * 86_400_000;
 /// A node logs this event when it finds its clock wrong.
 const CLOCK_EVENT: &str = "clock-skew";
 
 /// A local cluster. Its nodes are killed when it is dropped and, on Linux, when the thread that started them ends in any way.
 #[derive(Debug)]
 pub struct Local {
-    processes: Vec<Process>,
+    processes: Vec<Server>,
     network: Network,
     /// The step of the last clock fault, and the length of its node's log before it.
-    last_step: (i32, u64),
+    last_step: (i64, u64),
 }
 
 impl Local {
@@ -54,7 +48,7 @@ impl Local {
     /// # Errors
     /// A port, a file or a process cannot be had.
     pub fn start(binary: &Path, directory: &Path, count: u8, faults: &[String]) -> io::Result<Local> {
-        let mut local = Local { processes: Vec::new(), network: Network::default(), last_step: (-CLOCK_STEP_DAYS, 0) };
+        let mut local = Local { processes: Vec::new(), network: Network::default(), last_step: (-CLOCK_STEP_MS, 0) };
         let mut ports = FreePorts::of_process(std::process::id());
         let (mut peers, mut listens) = (String::new(), Vec::new());
         for id in 1..=u64::from(count) {
@@ -68,14 +62,7 @@ impl Local {
             let name = format!("n{id}");
             let directory = directory.join(&name);
             let node = Node { id, name, redis, redis_cluster, etcd, http, peer, ..Node::default() };
-            local.processes.push(Process {
-                node,
-                binary: binary.to_owned(),
-                directory,
-                clock: None,
-                child: None,
-                is_stopping: false,
-            });
+            local.processes.push(Server::new(node, binary, directory));
         }
         drop(ports);
         for (process, listen) in local.processes.iter_mut().zip(listens) {
@@ -83,7 +70,7 @@ impl Local {
             let settings = format!("node = {}\n{SETTINGS}{listen}{peers}", process.node.id);
             fs::write(process.directory.join("polder.toml"), settings)?;
             if faults.iter().any(|fault| fault == CLOCK) {
-                process.clock = Some(FakeClock::new(&process.directory)?);
+                process.fake_clock()?;
             }
             process.start()?;
         }
@@ -96,7 +83,7 @@ impl Local {
         self.processes.iter().map(|process| process.node.clone()).collect()
     }
 
-    fn process(&mut self, node: &Node) -> Result<&mut Process, String> {
+    fn process(&mut self, node: &Node) -> Result<&mut Server, String> {
         let found = self.processes.iter_mut().find(|process| process.node.id == node.id);
         found.ok_or_else(|| format!("{} is not a local node", node.name))
     }
@@ -133,9 +120,9 @@ impl Driver for Local {
             "one-way" => self.network.set(Some(Cut::Inbound(node.id))),
             "pause" => self.process(node)?.signal(Signal::STOP)?,
             CLOCK => {
-                let days = -self.last_step.0;
-                self.last_step = (days, self.process(node)?.log().metadata().map_or(0, |log| log.len()));
-                self.process(node)?.step_clock(days)?;
+                let offset_ms = -self.last_step.0;
+                self.last_step = (offset_ms, self.process(node)?.log().metadata().map_or(0, |log| log.len()));
+                self.process(node)?.step_clock(offset_ms)?;
             }
             "restart" => self.process(node)?.stop(Signal::TERM)?,
             _ => self.process(node)?.stop(Signal::KILL)?,
@@ -169,89 +156,12 @@ impl Driver for Local {
 
     fn check(&mut self) -> Result<(), String> {
         for process in self.processes.iter_mut().filter(|process| !process.is_stopping) {
-            if let Some(Ok(Some(status))) = process.child.as_mut().map(Child::try_wait) {
-                process.child = None;
+            if let Some(status) = process.reap() {
                 let log = File::open(process.log()).map(process::quote).unwrap_or_default();
                 return Err(format!("{} exited by itself ({status}){log}", process.node.name));
             }
         }
         Ok(())
-    }
-}
-
-#[derive(Debug)]
-struct Process {
-    node: Node,
-    binary: PathBuf,
-    directory: PathBuf,
-    clock: Option<FakeClock>,
-    /// Not reaped yet, so its process ID is still its own.
-    child: Option<Child>,
-    /// Whether a fault has told it to exit.
-    is_stopping: bool,
-}
-
-impl Process {
-    fn log(&self) -> PathBuf {
-        self.directory.join("log.txt")
-    }
-
-    fn log_since(&self, offset: u64) -> io::Result<String> {
-        let mut log = File::open(self.log())?;
-        log.seek(SeekFrom::Start(offset))?;
-        io::read_to_string(log)
-    }
-
-    fn step_clock(&self, days: i32) -> Result<(), String> {
-        let clock = self.clock.as_ref().ok_or_else(|| format!("{} has the machine's clock", self.node.name))?;
-        clock.set(days).map_err(|error| format!("{}: {error}", self.node.name))
-    }
-
-    fn start(&mut self) -> io::Result<()> {
-        let log = File::options().create(true).append(true).open(self.log())?;
-        let mut command = Command::new(&self.binary);
-        command.arg("start").arg("--config").arg(self.directory.join("polder.toml"));
-        command.arg("--die-with-parent").arg(std::process::id().to_string());
-        // These would override the file, and could name a real node's data.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"POLDER_")) {
-            command.env_remove(name);
-        }
-        if let Some(clock) = &self.clock {
-            clock.attach(&mut command);
-        }
-        // A process group of its own keeps Ctrl-C from it.
-        command.process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        (self.child, self.is_stopping) = (Some(command.spawn()?), false);
-        Ok(())
-    }
-
-    fn signal(&self, signal: Signal) -> Result<(), String> {
-        let child = self.child.as_ref().ok_or_else(|| format!("{} does not run", self.node.name))?;
-        kill_process(Pid::from_child(child), signal).map_err(|error| format!("{}: {error}", self.node.name))
-    }
-
-    fn stop(&mut self, signal: Signal) -> Result<(), String> {
-        self.is_stopping = true;
-        self.signal(signal)
-    }
-
-    fn restart(&mut self) -> Result<(), String> {
-        if !self.is_stopping {
-            return Ok(());
-        }
-        if self.child.as_mut().is_some_and(|child| process::wait(child, STOP_TIMEOUT).is_none()) {
-            return Err(format!("{} did not exit within {STOP_TIMEOUT:?}", self.node.name));
-        }
-        self.child = None;
-        self.start().map_err(|error| format!("{} cannot be started: {error}", self.node.name))
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        if let Some(child) = &mut self.child {
-            let _ = child.kill().and_then(|()| child.wait());
-        }
     }
 }
 

@@ -7,11 +7,13 @@ mod kubernetes;
 mod local;
 pub mod process;
 mod proxy;
+mod server;
 
 pub use commands::{CommandFault, Commands};
 pub use docker::{Containers, Docker};
 pub use kubernetes::{Kubernetes, Pods};
 pub use local::Local;
+pub use server::Server;
 
 use crate::Node;
 use std::time::Duration;

@@ -82,7 +82,7 @@ pub(super) fn quote(file: File) -> String {
     tail(file, QUOTED_BYTES_MAX).lines().flat_map(|line| ["\n    ", line]).collect()
 }
 
-fn tail(mut file: File, limit: u64) -> String {
+pub(super) fn tail(mut file: File, limit: u64) -> String {
     let length = file.metadata().map_or(0, |metadata| metadata.len());
     let mut bytes = Vec::new();
     let _ =

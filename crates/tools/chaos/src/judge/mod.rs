@@ -7,6 +7,7 @@ mod story;
 pub(crate) mod tests;
 mod timeline;
 
+pub use pauses::longest_pause;
 pub use story::story;
 
 use crate::client::parse;
@@ -87,15 +88,20 @@ fn is_blocking(operation: &Operation) -> bool {
     operation.request.commands.iter().any(|words| Queue::wait(words).is_some() || Listen::of(words).is_some())
 }
 
-fn count<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> Counts {
-    let mut counts = Counts::default();
-    for operation in operations {
+impl Counts {
+    /// Counts an operation by its class.
+    pub fn add(&mut self, operation: &Operation) {
         *match Class::of(operation) {
-            Class::Acknowledged => &mut counts.acknowledged,
-            Class::Refused => &mut counts.refused,
-            Class::Unknown => &mut counts.unknown,
+            Class::Acknowledged => &mut self.acknowledged,
+            Class::Refused => &mut self.refused,
+            Class::Unknown => &mut self.unknown,
         } += 1;
     }
+}
+
+fn count<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> Counts {
+    let mut counts = Counts::default();
+    operations.into_iter().for_each(|operation| counts.add(operation));
     counts
 }
 
@@ -143,7 +149,7 @@ pub(crate) fn judge(plan: &Plan, record: &Record) -> Report {
         undecided,
         left_behind: record.left_behind.clone(),
         seconds: seconds(record.end),
-        baseline_pause_seconds: seconds(Mono(0) + pauses::longest(&record.probes, Mono(0), first_fault)),
+        baseline_pause_seconds: seconds(Mono(0) + longest_pause(&record.probes, Mono(0), first_fault)),
         faults,
         workloads,
         plan: plan.clone(),
@@ -195,7 +201,7 @@ fn fault_report(record: &Record, index: usize, prompt: &[&Operation], lost: &[Mo
         recovered_at: fault.recovered.map(seconds),
         effect: fault.evidence.clone(),
         availability: pauses::availability(&record.probes, from, to),
-        longest_pause_seconds: seconds(Mono(0) + pauses::longest(&record.probes, from, to)),
+        longest_pause_seconds: seconds(Mono(0) + longest_pause(&record.probes, from, to)),
         operations: count(prompt.iter().copied().filter(|operation| (from..to).contains(&operation.invoked))),
         writes_lost: lost.iter().filter(|at| losses.contains(*at)).count(),
         stale_reads: stale.iter().filter(|at| (from..next).contains(*at)).count(),

@@ -22,7 +22,8 @@ pub(super) fn outages(times: &[Mono], from: Mono, to: Mono) -> impl Iterator<Ite
 }
 
 /// The longest time in which some shard acknowledged no write, of those that overlap `from..to`. It counts from the last write before it.
-pub(super) fn longest(probes: &Probes, from: Mono, to: Mono) -> Duration {
+#[must_use]
+pub fn longest_pause(probes: &Probes, from: Mono, to: Mono) -> Duration {
     let all = probes.iter().flat_map(|(_, times)| gaps(times, from, to));
     all.map(|(start, end)| end.min(to).since(start)).max().unwrap_or_default()
 }
@@ -55,15 +56,15 @@ mod tests {
     fn overlapping_outages_of_shards_count_once() {
         let probes = [shard((1000, 3000)), shard((2000, 3500)), shard((6000, 6400))];
         assert_eq!(availability(&probes, ms(0), ms(10_000)), 0.75);
-        assert_eq!(longest(&probes, ms(0), ms(10_000)), Duration::from_secs(2));
+        assert_eq!(longest_pause(&probes, ms(0), ms(10_000)), Duration::from_secs(2));
         assert_eq!(availability(&probes, ms(5000), ms(7000)), 1.0);
-        assert_eq!(longest(&probes, ms(5000), ms(7000)), Duration::from_millis(400));
+        assert_eq!(longest_pause(&probes, ms(5000), ms(7000)), Duration::from_millis(400));
     }
 
     #[test]
     fn a_shard_that_never_returns_is_down_to_the_end() {
         let probes = [shard((1000, 99_000))];
         assert_eq!(availability(&probes, ms(2000), ms(12_000)), 0.0);
-        assert_eq!(longest(&probes, ms(2000), ms(12_000)), Duration::from_secs(11));
+        assert_eq!(longest_pause(&probes, ms(2000), ms(12_000)), Duration::from_secs(11));
     }
 }

@@ -1,43 +1,26 @@
 //! Progress, the question before a run, and signals.
 
 use crate::admin::Failure;
-use chaos::Console;
+use chaos::{Console, Interrupts};
 use std::io::{self, IsTerminal, Write};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
-use tokio::signal::unix::{SignalKind, signal};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Standard error, and the number of signals that asked to stop.
-pub struct Terminal(Arc<AtomicUsize>);
+pub struct Terminal(Interrupts);
 
 impl Terminal {
-    /// From now on SIGINT, SIGTERM and SIGHUP do not end the process. Only SIGINT counts more than once: one hang-up can
-    /// send several signals.
+    /// After this call SIGINT, SIGTERM and SIGHUP do not end the process.
     pub fn listen() -> io::Result<Terminal> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-        let count = Arc::new(AtomicUsize::new(0));
-        for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
-            let (mut signals, count) = (runtime.block_on(async { signal(kind) })?, Arc::clone(&count));
-            runtime.spawn(async move {
-                while signals.recv().await.is_some() {
-                    let is_ctrl_c = kind == SignalKind::interrupt();
-                    let before = if is_ctrl_c { count.fetch_add(1, Ordering::Relaxed) } else { count.fetch_max(1, Ordering::Relaxed) };
-                    write(match before {
-                        0 => "\nStopping: faults are undone and scratch data is deleted. Press Ctrl-C again to wait less.\n",
-                        _ if is_ctrl_c => "\nNot waiting for the cluster any more. Faults are still undone.\n",
-                        _ => continue,
-                    });
-                }
+        let notify = |count: usize| {
+            write(match count {
+                1 => "\nStopping: faults are undone and scratch data is deleted. Press Ctrl-C again to wait less.\n",
+                _ => "\nNot waiting for the cluster any more. Faults are still undone.\n",
             });
-        }
-        std::thread::Builder::new()
-            .name("signals".to_owned())
-            .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-        Ok(Terminal(count))
+        };
+        Interrupts::listen(notify).map(Terminal)
     }
 
     /// Fails unless the user answers yes.
@@ -66,7 +49,7 @@ impl Console for Terminal {
     }
 
     fn interrupts(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
+        self.0.count()
     }
 }
 

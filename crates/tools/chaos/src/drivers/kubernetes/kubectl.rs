@@ -5,11 +5,12 @@ use serde::Deserialize;
 use std::io::Write;
 use std::process::Command;
 use std::time::{Duration, Instant};
+use stdx::Backoff;
 use tempfile::NamedTempFile;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
-/// Every look at a pod starts a process.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Every attempt starts a process. The longest pause bounds how late the end of a pod's termination is noticed.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(1));
 
 /// Runs kubectl in one context and namespace, whatever becomes of the kubeconfig's defaults during a run.
 #[derive(Clone, Debug)]
@@ -56,10 +57,10 @@ fn unreadable(error: serde_json::Error) -> String {
 
 /// Repeats an attempt until it succeeds or `timeout` has passed.
 pub(super) fn retry<T>(timeout: Duration, mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
-    let began = Instant::now();
+    let (began, mut backoff) = (Instant::now(), BACKOFF);
     loop {
         match attempt() {
-            Err(_) if began.elapsed() < timeout => std::thread::sleep(POLL_INTERVAL),
+            Err(_) if began.elapsed() < timeout => std::thread::sleep(backoff.next_pause()),
             result => return result,
         }
     }

@@ -11,7 +11,7 @@ use super::{Driver, FaultKind};
 use crate::Node;
 use crate::client::{join_address, split_address};
 use forward::Forward;
-use kubectl::{Kubectl, POLL_INTERVAL, Pod, json_file, retry};
+use kubectl::{Kubectl, Pod, json_file, retry};
 use partition::Partition;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -26,6 +26,8 @@ const PARTITION: &str = "partition";
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Above the chart's termination grace period.
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a list of pods is reused: every listing starts a process.
+const LISTING_AGE_MAX: Duration = Duration::from_millis(500);
 /// A pod is replaced as soon as it is gone, so its removal cannot be made to last.
 const REMOVAL_DURATION: Duration = Duration::from_secs(1);
 /// Long enough for the other nodes to report the node as unreachable, which is the evidence of the fault.
@@ -115,7 +117,7 @@ impl Kubernetes {
 
     /// The node's pod, which must be ready. One listing serves all the calls of a health check.
     fn ready_pod(&mut self, node: &Node) -> Result<Pod, String> {
-        if self.listed.0.is_empty() || self.listed.1.elapsed() > POLL_INTERVAL {
+        if self.listed.0.is_empty() || self.listed.1.elapsed() > LISTING_AGE_MAX {
             self.listed = (self.kubectl.pods(&self.options.selector)?, Instant::now());
         }
         let name = self.names.get(&node.id).ok_or("it has no pod")?;

@@ -1,15 +1,15 @@
-//! Which fault begins when: drawn from the seed alone, before the run.
+//! Which fault begins when. The seed alone determines it, before the run.
 
 use crate::faults::{Kind, shuffle};
 use stdx::Rng;
 
-/// Quiet at the beginning and at least between two faults that do not overlap, in milliseconds.
+/// The time without faults at the beginning, and the least between two faults that do not overlap.
 const QUIET_MS: u64 = 1500;
 
-/// What may be added to the quiet.
+/// The most that is added to it at random.
 const QUIET_MORE_MS: u64 = 2500;
 
-/// A fault to be.
+/// A scheduled fault.
 pub struct Planned {
     /// Its kind.
     pub kind: &'static Kind,
@@ -17,7 +17,7 @@ pub struct Planned {
     pub at_ms: u64,
     /// How long it lasts, in milliseconds.
     pub lasts_ms: u64,
-    /// What decides everything else about it.
+    /// Determines its victims and its details.
     pub seed: u64,
 }
 

@@ -1,38 +1,38 @@
-//! The simulator's workloads and checkers against the real binary: nodes as processes in network namespaces, and faults done
-//! to them by the machine's own means.
+//! Runs the simulator's workloads and checkers against the real binary, with nodes in network namespaces and faults that need root.
 //!
 //! ```text
-//!   schedule (seed) ─▶ run ─▶ faults ─▶ cluster ─▶ node: process, signals, disk, preloaded libraries
+//!   schedule (seed) ─▶ run ─▶ driver (a chaos Driver) ─▶ cluster ─▶ node: a chaos Server, its disk, libfiu, libfaketime
 //!                       │        └────▶ net: namespaces, bridge, rules
 //!                       └─▶ chaos::Load: client threads ═ Redis' protocol, etcd's ═▶ nodes
 //!                              └─▶ histories ─▶ Workload::check ─▶ report
 //! ```
 //!
-//! Invariants: a violation, a node that ends without an excuse, and a kind of fault that never had an effect each fail the run;
+//! Invariants: a violation, a node that exits without a disk fault, and a kind of fault that never had an effect each fail the run;
 //! namespaces, disks and processes are removed however the run ends, at the latest by the next one.
 //!
-//! Not here: what clients do and what is right (crate `workload`), and their connections (crate `chaos`).
+//! Not here: what clients do and what is right (`workload`); their connections, child processes and signals (`chaos`).
 
 mod cluster;
+mod delay;
+mod disk;
+mod driver;
 mod faults;
-mod http;
 mod net;
 mod node;
-mod preload;
 mod report;
 mod run;
 mod schedule;
-mod signals;
 mod tools;
 
+use chaos::Interrupts;
 use clap::Parser;
-use report::Figures;
+use report::Summary;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::atomic::Ordering;
 
 /// Histories of real processes under faults, judged by the simulator's checkers.
 #[derive(Parser)]
+#[command(name = "nemesis")]
 pub struct Options {
     /// The polder binary
     #[arg(long, env = "E2E_BIN", default_value = "target/release/polder")]
@@ -72,56 +72,30 @@ pub struct Options {
     result: Option<PathBuf>,
 }
 
-/// Most nodes of a cluster here: what one machine runs at a pace worth judging.
+/// The most nodes that one machine runs at a useful pace.
 const NODES_MAX: usize = 9;
 
-/// Exit code of an interrupted run, as of a shell's.
-const INTERRUPTED: u8 = 130;
-
-/// What all runs together came to.
-#[derive(Default)]
-pub struct Summary {
-    figures: Figures,
-    passed: u64,
-    failures: Vec<String>,
-    skipped: Vec<String>,
-}
+/// The exit code of an interrupted run, as in a shell.
+const EXIT_INTERRUPTED: u8 = 130;
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    let asked = match signals::asked_to_end() {
-        Ok(asked) => asked,
+    let interrupts = match Interrupts::listen(drop) {
+        Ok(interrupts) => interrupts,
         Err(error) => {
-            eprintln!("nemesis: {error}");
+            eprintln!("nemesis: signals cannot be caught: {error}");
             return ExitCode::FAILURE;
         }
     };
     let mut summary = Summary::default();
     if options.nodes == 0 || options.nodes > NODES_MAX {
         summary.failures.push(format!("--nodes is a number from 1 to {NODES_MAX}"));
-    } else if let Err(error) = run::all(&options, &asked, &mut summary) {
+    } else if let Err(error) = run::all(&options, &interrupts, &mut summary) {
         summary.failures.push(error);
     }
     summary.print(options.result.as_deref());
-    if asked.load(Ordering::Relaxed) {
-        return ExitCode::from(INTERRUPTED);
+    if interrupts.count() > 0 {
+        return ExitCode::from(EXIT_INTERRUPTED);
     }
     if summary.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-impl Summary {
-    fn print(&self, result: Option<&std::path::Path>) {
-        let lines = self.figures.lines();
-        lines.iter().for_each(|line| println!("{line}"));
-        self.skipped.iter().for_each(|what| println!("DID NOT RUN  {what}"));
-        self.failures.iter().for_each(|what| println!("FAILED       {what}"));
-        let json = serde_json::json!({
-            "passed": self.passed, "failures": self.failures, "skipped": self.skipped, "notes": lines,
-        });
-        if let Some(path) = result
-            && let Err(error) = std::fs::write(path, json.to_string())
-        {
-            eprintln!("nemesis: {}: {error}", path.display());
-        }
-    }
 }

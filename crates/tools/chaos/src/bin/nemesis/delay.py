@@ -36,7 +36,6 @@ def main() -> None:
     for port in ports:
         poll.register(port, select.EPOLLIN)
     poll.register(0, select.EPOLLIN)
-    print("ready", flush=True)
     held: list[tuple[float, int, int, bytes]] = []
     delay, jitter, frames, number = 0.0, 0.0, 0, 0
     while True:
