@@ -1,4 +1,4 @@
-//! Bringing the parts of a node together.
+//! Assembles a node from its parts.
 
 use super::engine::{check_space_to_encrypt, is_replicated, migrate_engine, open_store};
 use super::listeners::{Entrance, Listeners};
@@ -10,22 +10,17 @@ use encryption::Keys;
 use gateway::{Gateway, HotSpots, Port, ProcessInfo, RequestMetrics, Settings};
 use host::admin::Routes;
 use host::bootstrap::{WaitReason, confirm_identity, decide, inherit, wait_for_intact_peers};
-use host::clock;
-use host::datadir::SharedDisk;
-use host::datadir::{DataDir, Stage, engine_number, load_map, load_users, save_map_copy};
+use host::datadir::{DataDir, SharedDisk, Stage, engine_number, load_map, load_users, save_map_copy};
 use host::error::StartError;
 use host::inbox::{Inbox, Outlet};
 use host::keys::{NodeKeys, Unlocked};
 use host::mailbox::Waiter;
 use host::net::{Transport, until};
-use host::peer;
-use host::redundancy;
-use host::tasks;
 use host::worker::{
-    Aides, ConsensusMachine, ConsensusStage, CopyThread, DiskPool, LogThread, OFFLOAD_THREADS_PER_WORKER, OffloadQueue,
-    OffloadThread, StateThread, spawn,
+    ConsensusMachine, ConsensusStage, CopyThread, DiskPool, Helpers, LogThread, OFFLOAD_THREADS_PER_WORKER,
+    OffloadQueue, OffloadThread, StateThread, spawn,
 };
-use host::{Memory, Node, Step, WorkerInbox};
+use host::{Memory, Node, Step, WorkerInbox, clock, peer, redundancy, tasks};
 use node::{
     Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, Origin, RouteTable, SWEEP_INTERVAL,
     ScriptLimits, Shared, SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, WorkerBoot, boot,
@@ -76,10 +71,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     let mut unlocked = Unlocked::open(&config, &data)?;
     config.workers = data.workers;
     config.peers = data.members(&config.peers)?;
-    let mut hello = Hello {
-        cluster_version_max: config.cluster_version_max,
-        ..Hello::new(config.cluster.clone(), config.node, entropy())
-    };
+    let mut hello = new_hello(&config);
     let reason = WaitReason::default();
     if data.stage() == Stage::Empty {
         let directory = data.directory();
@@ -88,12 +80,17 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
         if !inherited.is_empty() {
             unlocked = Unlocked::open(&config, &data)?;
         }
-        let (decision, joined, level) =
+        let (decision, joined, cluster_version) =
             entrance.wait(&reason, decide(&config, directory, &entrance.peer, &reason))??;
-        let action = if matches!(decision, host::datadir::Decision::Found(_)) { "bootstrap" } else { "join" };
-        tracing::info!(event = "data-directory-new", action, cluster_version = level.0, "the data directory is empty");
+        let action = if matches!(decision, host::datadir::Decision::Bootstrap(_)) { "bootstrap" } else { "join" };
+        tracing::info!(
+            event = "data-directory-new",
+            action,
+            cluster_version = cluster_version.0,
+            "the data directory is empty"
+        );
         data.save_inherited(&inherited)?;
-        data.decided(decision, &joined, level)?;
+        data.decided(decision, &joined, cluster_version)?;
     } else {
         (hello.directory_status, hello.joined, hello.incarnation_number) =
             (directory_status(&data), data.joined(), data.incarnation_number());
@@ -135,21 +132,27 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     node.replicas.logs.get_or_init(|| logs.iter().map(|log| log.reader.clone()).collect());
     let mut preparers = Vec::new();
     let mut workers = Vec::new();
-    let (to_aides, aides) = start_aides(&node, &runtime)?;
+    let (to_helpers, helpers) = start_helpers(&node, &runtime)?;
     for (worker, ((boot, queues), log)) in boots.into_iter().zip(queues).zip(logs).enumerate() {
         preparers.push(log.preparer);
-        workers.push(start_worker(&node, worker, boot, queues, log.writer, log.reader, to_aides.clone())?);
+        workers.push(start_worker(&node, worker, boot, queues, log.writer, log.reader, to_helpers.clone())?);
     }
-    drop(to_aides);
-    let flush = start_flusher(&node, &store, preparers)?;
+    drop(to_helpers);
+    let flush = start_flusher(&node, preparers)?;
     {
         let _runtime = runtime.enter();
         tasks::spawn_job("engine-watch", &(node.clone(), data.engine_mark()), watch_engine);
     }
-    Ok(Server { workers, aides, flush: Some(flush), data: Some(data), ..serve(runtime, node, store, hello, listeners) })
+    Ok(Server { workers, helpers, flush: Some(flush), data: Some(data), ..serve(runtime, node, hello, listeners) })
 }
 
-fn log_recovery(boot: &Boot, logs: &[Found], took: Duration) {
+/// The handshake of a new incarnation of the node.
+pub(super) fn new_hello(config: &Config) -> Hello {
+    let hello = Hello::new(config.cluster.clone(), config.node, entropy());
+    Hello { cluster_version_max: config.cluster_version_max, ..hello }
+}
+
+fn log_recovery(boot: &Boot, logs: &[OpenedLog], took: Duration) {
     let groups = logs.iter().flat_map(|(_, log)| log.groups.values());
     tracing::info!(
         event = "recovered",
@@ -186,17 +189,8 @@ pub(super) fn new_node(
     gateway.tenants.adopt_map(&shared.table().map, gateway.started);
     let gateway = Arc::new(gateway);
     gateway.users.doubt(gateway.started);
-    let node = Arc::new(Node::new(
-        config,
-        shared,
-        gateway,
-        inboxes,
-        store.clone(),
-        directory_status,
-        memory,
-        transport.clone(),
-        keys,
-    ));
+    let (store, transport) = (store.clone(), transport.clone());
+    let node = Arc::new(Node::new(config, shared, gateway, inboxes, store, directory_status, memory, transport, keys));
     node.admission.knows_users.send_replace(knows_users);
     node.connect_gateway();
     audit_refused_certificates(&node);
@@ -207,21 +201,14 @@ pub(super) fn new_node(
 /// Records a refused certificate as a denied login.
 fn audit_refused_certificates(node: &Node) {
     let auditor = node.gateway.audit.clone();
-    node.transport.report_refused_certificates(move |service, from, cause| {
-        let port = match service {
-            tls::Service::Redis => audit::Port::Redis,
-            tls::Service::Etcd => audit::Port::Etcd,
-            tls::Service::Http => audit::Port::Http,
-            tls::Service::Consul => audit::Port::Consul,
-            tls::Service::Peer => audit::Port::Peer,
-        };
+    node.transport.report_refused_certificates(move |port, from, cause| {
         let actor = audit::Actor { method: audit::Method::Certificate, ..audit::Actor::anonymous(&from, port) };
         auditor.record(audit::Event::login(actor, audit::Outcome::Denied).with_detail(cause), clock::wall());
     });
 }
 
 /// Starts serving clients and peers. The result lacks what only a node with a data directory has.
-pub(super) fn serve(runtime: Runtime, node: Arc<Node>, store: Store, hello: Hello, listeners: Listeners) -> Server {
+pub(super) fn serve(runtime: Runtime, node: Arc<Node>, hello: Hello, listeners: Listeners) -> Server {
     let (stop_clients, clients_stopped) = watch::channel(false);
     let (stop_peers, peers_stopped) = watch::channel(false);
     let features = start_tasks(&runtime, &node, hello, listeners, clients_stopped, peers_stopped);
@@ -243,9 +230,8 @@ pub(super) fn serve(runtime: Runtime, node: Arc<Node>, store: Store, hello: Hell
     Server {
         node,
         runtime,
-        store,
         workers: Vec::new(),
-        aides: Vec::new(),
+        helpers: Vec::new(),
         flush: None,
         features,
         stop_clients,
@@ -254,14 +240,14 @@ pub(super) fn serve(runtime: Runtime, node: Arc<Node>, store: Store, hello: Hell
     }
 }
 
-/// A log as `boot` wants it: to be read, and what opening it found.
-type Found = (LogReader<SharedDisk>, Recovered);
+/// A log's reader and its recovered state, as `boot` takes them.
+type OpenedLog = (LogReader<SharedDisk>, Recovered);
 
 fn open_logs(
     config: &Config,
     data: &DataDir,
     keys: &Arc<dyn Keys>,
-) -> Result<(Vec<WorkerLog>, Vec<Found>), StartError> {
+) -> Result<(Vec<WorkerLog>, Vec<OpenedLog>), StartError> {
     let mut logs = Vec::new();
     let mut all = Vec::new();
     for worker in 0..data.workers {
@@ -285,20 +271,21 @@ fn open_logs(
     Ok((logs, all))
 }
 
-/// How this node stands for others, as far as its data directory says.
+/// The data-directory status that this node reports to its peers.
 fn directory_status(data: &DataDir) -> DirectoryStatus {
     let bootstrapped = data.stage() != Stage::Empty;
-    let (directory, initial_members, level) = (data.directory(), data.initial_members().clone(), data.level());
-    DirectoryStatus { directory, bootstrapped, intact: false, initial_members, cluster_version: level }
+    let (directory, initial_members, cluster_version) =
+        (data.directory(), data.initial_members().clone(), data.cluster_version());
+    DirectoryStatus { directory, bootstrapped, intact: false, initial_members, cluster_version }
 }
 
-/// Opens the state and brings it together with the logs. A damaged engine is set aside for an empty one when enough others
-/// are whole: what it held is rebuilt from them. What no other node can rebuild ends the start.
+/// Opens the applied state and reconciles it with the logs. A damaged engine is replaced by an empty one once enough
+/// peers are intact to rebuild it. Data that no peer can rebuild fails the start.
 fn open_state(
     config: &Config,
     data: &DataDir,
     keys: &Arc<dyn Keys>,
-    recovered: &[(LogReader<SharedDisk>, Recovered)],
+    recovered: &[OpenedLog],
     entrance: &Entrance<'_>,
 ) -> Result<(Store, Boot), StartError> {
     let is_rebuildable = is_replicated(config, data);
@@ -339,12 +326,12 @@ fn try_open_state(
     config: &Config,
     data: &DataDir,
     keys: &Arc<dyn Keys>,
-    recovered: &[(LogReader<SharedDisk>, Recovered)],
+    recovered: &[OpenedLog],
 ) -> Result<(Store, Boot), StartError> {
     let store = open_store(config, data, keys, entropy())?;
     let map = load_map(&store, config, data)?;
     let origin = match data.stage() {
-        Stage::Founding => Origin::Bootstrap,
+        Stage::Bootstrapping => Origin::Bootstrap,
         Stage::Empty | Stage::Member => Origin::Existing,
     };
     let boot = boot(config.node, map, &store, recovered, origin, clock::now())?;
@@ -381,23 +368,12 @@ fn gateway(config: &Config, users: Users, directory_status: &DirectoryStatus) ->
             ("protected-mode", if config.protected_mode { "yes" } else { "no" }.to_owned()),
         ]);
     let ms = |d: Duration| u32::try_from(d.as_millis()).unwrap_or(u32::MAX);
-    Gateway::new(
-        config.node,
-        process,
-        settings,
-        users,
-        clock::now(),
-        ms(config.timeouts.request),
-        ms(config.timeouts.leader_wait),
-    )
+    let (request_ms, leader_wait_ms) = (ms(config.timeouts.request), ms(config.timeouts.leader_wait));
+    Gateway::new(config.node, process, settings, users, clock::now(), request_ms, leader_wait_ms)
 }
 
 fn secret() -> io::Result<u64> {
-    let mut bytes = [0; 8];
-    let filled = fill_secret(&mut bytes);
-    filled
-        .then(|| u64::from_le_bytes(bytes))
-        .ok_or_else(|| io::Error::other("the system's random number generator failed"))
+    host::keys::random().map(u64::from_le_bytes)
 }
 
 /// Bits that differ from process to process: for seeds, not for secrets.
@@ -411,22 +387,22 @@ fn queues(worker_queue: usize) -> (WorkerInbox, Queues) {
     (WorkerInbox::new(consensus, state, worker_queue), Queues { consensus: consensus_queue, state: state_queue })
 }
 
-fn start_aides(node: &Arc<Node>, runtime: &Runtime) -> io::Result<(Aides, Vec<JoinHandle<()>>)> {
+fn start_helpers(node: &Arc<Node>, runtime: &Runtime) -> io::Result<(Helpers, Vec<JoinHandle<()>>)> {
     let (copies, queue) = mpsc::channel();
     let copier = CopyThread { node: node.clone(), queue };
     let mut threads = vec![spawn("copy".into(), move || copier.run())?];
-    let mut borrowers = |name: &str| -> io::Result<OffloadQueue> {
-        let (loans, queue) = mpsc::channel();
+    let mut start_pool = |name: &str| -> io::Result<OffloadQueue> {
+        let (offloads, queue) = mpsc::channel();
         let runner = OffloadThread { node: node.clone(), queue: Arc::new(queue.into()) };
         for number in 0..OFFLOAD_THREADS_PER_WORKER * node.workers.len() {
             let runner = runner.clone();
             threads.push(spawn(format!("{name}-{number}"), move || runner.run())?);
         }
-        Ok(loans)
+        Ok(offloads)
     };
     let (disk, runtime) = (DiskPool::new(node.clone()), runtime.handle().clone());
-    let aides = Aides { copies, scripts: borrowers("script")?, walks: borrowers("walk")?, disk, runtime };
-    Ok((aides, threads))
+    let helpers = Helpers { copies, scripts: start_pool("script")?, walks: start_pool("walk")?, disk, runtime };
+    Ok((helpers, threads))
 }
 
 fn start_worker(
@@ -436,7 +412,7 @@ fn start_worker(
     queues: Queues,
     writer: LogWriter<SharedDisk>,
     reader: LogReader<SharedDisk>,
-    aides: Aides,
+    helpers: Helpers,
 ) -> Result<Threads, StartError> {
     let mut rng = Rng::new(entropy());
     let consensus = consensus_config(&node.config);
@@ -470,7 +446,7 @@ fn start_worker(
         memory: node.memory.budget.clone(),
     };
     let side = StateSide::new(node.id, config, boot.states, rng).with_stamper(Waiter::stamp);
-    let state = StateThread { node: node.clone(), worker, side, queue: queues.state, aides };
+    let state = StateThread { node: node.clone(), worker, side, queue: queues.state, helpers };
     let log = LogThread { node: node.clone(), worker, writer, queue: log_queue };
     Ok(Threads {
         state: spawn(format!("state-{worker}"), move || state.run())?,
@@ -529,10 +505,8 @@ fn start_tasks(
         node.spawn_essential("consul-port", serve);
     }
     if let Some(sockets) = listeners.dns {
-        node.spawn_essential(
-            "dns-port",
-            until(drain.clone(), port_dns::serve(node.clone(), registries.clone(), sockets)),
-        );
+        let serve = port_dns::serve(node.clone(), registries.clone(), sockets);
+        node.spawn_essential("dns-port", until(drain.clone(), serve));
     }
     node.spawn_essential("etcd-port", etcd.serve(listeners.etcd, None, drain));
 

@@ -67,7 +67,7 @@ fn open_engine(config: &Config, data: &DataDir, keys: &Arc<dyn Keys>) -> Result<
     let (path, options, format) = (data.engine(), table_options(config), data.engine_format()?);
     if keys.active().is_some() && format == EngineFormat::Fjall {
         return Err(StartError::EngineNotMigrated {
-            why: format!("its cluster is at version {}", data.level()),
+            why: format!("its cluster is at version {}", data.cluster_version()),
             remedy: "run `polder cluster upgrade --finish` first",
         });
     }
@@ -150,7 +150,7 @@ fn run_migration(
             *reason.lock() = vec![progress];
             if sender.is_closed() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        // Nobody listens after a signal.
+        // The receiver is gone after a signal.
         let _ = sender.send(result.map(drop));
     };
     std::thread::scope(|scope| {

@@ -29,26 +29,22 @@ pub use node::CoordinationLimits as EtcdLimits;
 use crate::features::Features;
 use ::cluster::Eligibility;
 use config::Config;
-use host::bootstrap;
-use host::clock;
-use host::datadir::{DataDir, write_atomically};
-use host::logging;
+use host::datadir::{DataDir, SharedDisk, write_atomically};
 use host::mailbox::Wakes;
 use host::worker::FlushThread;
-use host::{End, LogSampler, Node};
+use host::{End, LogSampler, Node, bootstrap, clock, logging};
 use node::{ConsensusInput, StateInput};
 use signals::Signals;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use storage::Store;
+use storage::log::Preparer;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-/// How often waiting conditions of the drain are looked at.
+/// How often the drain checks its conditions.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 /// How long connections have to notice that they are closed.
 const CLOSE_LIMIT: Duration = Duration::from_secs(1);
@@ -70,7 +66,7 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
-    let signals = Signals::hear().map_err(StartError::System)?;
+    let signals = Signals::listen().map_err(StartError::System)?;
     loop {
         let server = match assembly::start(config.clone(), &signals) {
             Err(StartError::Stopped) => {
@@ -88,7 +84,7 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
             }
             // Nothing that is in memory may be trusted to be durable: no drain, no flush; the peers take over.
             Some(End::Failed(why)) => {
-                let engine = server.store.engine();
+                let engine = server.node.store.engine();
                 let unconfined = engine.damage().filter(|_| engine.protected_records().is_none());
                 if let Some((damage, data)) = unconfined.zip(server.data.as_ref()) {
                     // The next process would fail as soon as it meets it.
@@ -126,10 +122,10 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
     }
 }
 
-/// How often it is looked whether a damaged engine may be set aside.
+/// How often the node checks whether a damaged engine may be set aside.
 const ENGINE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Ends the node for a new beginning when its engine is damaged and enough others are whole.
+/// Restarts the node when its engine is damaged and enough peers are intact.
 async fn watch_engine((node, mark): (Arc<Node>, PathBuf)) {
     loop {
         tokio::time::sleep(ENGINE_INTERVAL).await;
@@ -139,36 +135,24 @@ async fn watch_engine((node, mark): (Arc<Node>, PathBuf)) {
     }
 }
 
-/// Notes for the next start that the engine is to be set aside, if it is damaged and enough others are whole. Returns
-/// whether that is so.
+/// Marks the engine to be set aside at the next start, if it is damaged and enough peers are intact. Returns whether it
+/// was marked.
 async fn mark_engine(node: &Node, mark: &Path) -> bool {
     let Some(why) = node.engine_damage() else { return false };
-    if !bootstrap::enough_peers_intact(
-        &node.config,
-        &node.transport,
-        &node.shared.table().map,
-        &node.directory_status(),
-    )
-    .await
-    {
+    let (map, status) = (node.shared.table().map.clone(), node.directory_status());
+    if !bootstrap::enough_peers_intact(&node.config, &node.transport, &map, &status).await {
         return false;
     }
-    match write_atomically(mark, why.as_bytes()) {
-        Ok(()) => true,
-        Err(error) => {
-            tracing::error!(%error, "the engine could not be marked as damaged");
-            false
-        }
-    }
+    let marked = write_atomically(mark, why.as_bytes());
+    marked.inspect_err(|error| tracing::error!(%error, "the engine could not be marked as damaged")).is_ok()
 }
 
 /// A running node.
 pub struct Server {
     node: Arc<Node>,
     runtime: Runtime,
-    store: Store,
     workers: Vec<Threads>,
-    aides: Vec<JoinHandle<()>>,
+    helpers: Vec<JoinHandle<()>>,
     /// `None` on a gateway.
     flush: Option<Flusher>,
     features: Arc<Features>,
@@ -199,20 +183,14 @@ impl Server {
     /// # Errors
     /// When anything of that fails; nothing is left running then.
     pub fn start(config: Config) -> Result<Server, StartError> {
-        assembly::start(config, &Signals::UNHEARD)
+        assembly::start(config, &Signals::NONE)
     }
 
-    /// Whether this node leads every shard it prefers to, and all shards here have leaders: for tests.
-    #[must_use]
-    pub fn has_leaders(&self) -> bool {
-        self.node.shared.table().shards.values().all(|s| s.leader().is_some())
-    }
-
-    /// Hands leaderships over, finishes what is under way, writes everything down and ends. Takes at most the
-    /// configured time for the drain, and that of a flush.
+    /// Transfers leaderships, completes requests in flight, flushes and stops. Takes at most `timeouts.drain`, plus one
+    /// flush.
     ///
-    /// While leaderships move, clients are served as ever. Then each connection is answered what it asked and refused what
-    /// it asks after that, before it is closed: a request without an answer was not carried out.
+    /// Clients are served normally while leaderships move. Then each connection gets the replies to its earlier
+    /// requests and refusals of later ones before it is closed, so a request without a reply was not executed.
     pub fn stop(self) {
         let deadline = Instant::now() + self.node.config.timeouts.drain;
         // While the system shard still has a leader: all nodes may be stopping.
@@ -248,14 +226,14 @@ impl Server {
             let _ = threads.log.join();
         }
         // They end with the last state thread.
-        self.aides.into_iter().for_each(|thread| drop(thread.join()));
+        self.helpers.into_iter().for_each(|thread| drop(thread.join()));
         if let Some(flush) = self.flush {
             drop(flush.stop);
             let _ = flush.thread.join();
         }
         self.stop_peers.send_replace(true);
         self.runtime.shutdown_timeout(CLOSE_LIMIT);
-        if let Err(error) = self.store.engine().close() {
+        if let Err(error) = self.node.store.engine().close() {
             tracing::warn!(%error, "the engine's background work had failed");
         }
     }
@@ -268,7 +246,7 @@ fn wait(deadline: Instant, done: impl Fn() -> bool) {
     }
 }
 
-/// Lets time pass for what has no thread of its own: requests that wait, and liveness.
+/// Ticks the state machines that have no thread of their own: the dispatcher and the failure detector.
 async fn keep_time(node: Arc<Node>) {
     let mut tick = tokio::time::interval(node.config.raft.tick);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
@@ -316,16 +294,9 @@ async fn keep_time(node: Arc<Node>) {
 }
 
 /// Starts the flush thread.
-fn start_flusher<D: storage::Disk + Send + Sync + 'static>(
-    node: &Arc<Node>,
-    store: &Store,
-    preparers: Vec<storage::log::Preparer<D>>,
-) -> std::io::Result<Flusher>
-where
-    storage::log::Preparer<D>: Send,
-{
+fn start_flusher(node: &Arc<Node>, preparers: Vec<Preparer<SharedDisk>>) -> std::io::Result<Flusher> {
     let (stop, stopped) = mpsc::channel();
-    let thread = FlushThread { node: node.clone(), store: store.clone(), preparers, stop: stopped };
+    let thread = FlushThread { node: node.clone(), preparers, stop: stopped };
     let thread = host::worker::spawn("flush".into(), move || thread.run())?;
     Ok(Flusher { stop, thread })
 }

@@ -7,7 +7,7 @@ use host::bootstrap::WaitReason;
 use host::error::StartError;
 use host::net::{BoundDns, BoundPort, DnsSockets, Listener, Transport};
 use host::tasks;
-use std::future::Future;
+
 use tls::Service;
 use tokio::runtime::Runtime;
 
@@ -22,8 +22,8 @@ pub(super) struct Listeners {
     pub dns: Option<DnsSockets>,
 }
 
-/// The ports of a node that does not take part in its cluster yet. Other nodes ask for the status of its data directory, and operators
-/// for what it waits. The ports for clients are bound but refuse connections, so that clients go to another node.
+/// The ports of a node that does not take part in its cluster yet. Peers can ask for its data-directory status, and
+/// operators why it waits. The client ports are bound but refuse connections, so that clients go to another node.
 pub(super) struct Entrance<'a> {
     runtime: &'a Runtime,
     pub peer: Listener,
@@ -61,20 +61,12 @@ impl<'a> Entrance<'a> {
         })
     }
 
-    /// Runs a wait, which puts into `reason` for what it waits.
+    /// Runs `work`, and meanwhile reports over HTTP the `reason` that it sets.
     pub fn wait<T>(&self, reason: &WaitReason, work: impl Future<Output = T>) -> Result<T, StartError> {
         self.runtime.block_on(async {
-            let serving = tasks::spawn(
-                "admin-port",
-                port_http::serve_waiting(
-                    reason.clone(),
-                    self.guard.clone(),
-                    self.auth_required,
-                    console::mount,
-                    self.http.clone(),
-                ),
-            )
-            .owned();
+            let (guard, http) = (self.guard.clone(), self.http.clone());
+            let serve = port_http::serve_waiting(reason.clone(), guard, self.auth_required, console::mount, http);
+            let serving = tasks::spawn("admin-port", serve).owned();
             let done = self.signals.unless_stopped(work).await.ok_or(StartError::Stopped);
             serving.stop().await;
             done

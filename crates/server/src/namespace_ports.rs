@@ -64,16 +64,12 @@ fn listen(
     let listener =
         BoundPort::new(SocketAddr::new(standard.ip(), port), "a namespace")?.listen(&node.transport, service)?;
     let accepting = if is_etcd {
-        let keyspace = map
-            .shards_of(id)
-            .find_map(|(_, shard)| shard.keyspace.clone())
-            .unwrap_or_else(|| DEFAULT_KEYSPACE.to_owned());
+        let keyspace = map.shards_of(id).find_map(|(_, shard)| shard.keyspace.clone());
+        let keyspace = keyspace.unwrap_or_else(|| DEFAULT_KEYSPACE.to_owned());
         node.spawn_essential("etcd-port", etcd.clone().serve(listener, Some(keyspace), stop.clone()))
     } else {
-        node.spawn_essential(
-            "redis-port",
-            port_redis::listen(node.clone(), exports.clone(), listener, Port::Namespace(id)),
-        )
+        let listen = port_redis::listen(node.clone(), exports.clone(), listener, Port::Namespace(id));
+        node.spawn_essential("redis-port", listen)
     };
     Ok(accepting.owned())
 }

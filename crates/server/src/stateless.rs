@@ -1,17 +1,16 @@
 //! Starting and stopping a gateway node. It has no data directory, log or workers; its map and users live in memory, and it forwards every
 //! request that needs a replica.
 
-use super::assembly::{entropy, new_node, serve};
+use super::assembly::{entropy, new_hello, new_node, serve};
 use super::listeners::Entrance;
 use super::{Server, Signals};
 use cluster::AdminCommand;
 use config::Config;
-use host::Node;
 use host::bootstrap::{WaitReason, inherit, join_as_gateway};
-use host::clock;
 use host::datadir::SharedDisk;
 use host::error::StartError;
 use host::keys::NodeKeys;
+use host::{Node, clock};
 use node::{Origin, boot};
 use protocol::peer::Hello;
 use std::sync::Arc;
@@ -36,15 +35,11 @@ pub(super) fn start(mut config: Config, runtime: Runtime, signals: &Signals) -> 
     let store = Store::open(Arc::new(MemEngine::new()), StoreOptions::default())?;
     let table = boot::<SharedDisk>(config.node, Arc::new(map), &store, &[], Origin::Existing, clock::now())?.table;
     assert!(store.replicas().is_empty(), "the cluster map gives a gateway no replica");
-    let hello = Hello {
-        cluster_version_max: config.cluster_version_max,
-        map_version: table.map.version,
-        ..Hello::new(config.cluster.clone(), config.node, entropy())
-    };
+    let hello = Hello { map_version: table.map.version, ..new_hello(&config) };
     let listeners = entrance.listen()?;
     let node =
         new_node(config, table, Vec::new(), &store, directory_status, listeners.peer.transport(), Arc::new(keys))?;
-    Ok(serve(runtime, node, store, hello, listeners))
+    Ok(serve(runtime, node, hello, listeners))
 }
 
 /// Removes this gateway from the cluster map. Its peers close their links as a result, so its clients must have been answered.

@@ -74,11 +74,7 @@ impl ReceiverSettings {
 }
 
 pub(super) fn read(typed: &Typed<'_>, report: &mut Report) -> AlertSettings {
-    let ca = typed.file("alerts.ca");
-    if let Some(Err(why)) = ca.as_deref().map(tls::Authorities::load) {
-        let what = format!("`alerts.ca` cannot be used: {} {}", why.path.display(), why.problem);
-        report.error(&typed.origin("alerts.ca"), what, why.problem.remedy());
-    }
+    let ca = typed.ca_file("alerts.ca", report);
     let receivers = Receiver::ALL.into_iter().filter_map(|kind| read_receiver(kind, typed, report)).collect();
     AlertSettings { interval: typed.duration("alerts.interval"), ca, receivers }
 }

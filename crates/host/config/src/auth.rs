@@ -1,9 +1,8 @@
 //! The `[auth]` table, and files that hold a password.
 
 use super::error::Report;
-use super::file;
 use super::typed::Typed;
-use super::{Config, TlsMode};
+use super::{TlsMode, TlsSettings, file};
 use access::Digest;
 use std::path::Path;
 
@@ -40,11 +39,11 @@ pub fn password_in(text: &str) -> Result<String, String> {
     }
 }
 
-pub(super) fn read(typed: &Typed<'_>, config: &Config, report: &mut Report) -> AuthSettings {
+pub(super) fn read(typed: &Typed<'_>, tls: &TlsSettings, report: &mut Report) -> AuthSettings {
     let required = typed.flag("auth.required");
     let Some(path) = typed.file(ROOT_PASSWORD_FILE) else {
         let takes_certificates =
-            config.tls.clients != TlsMode::Off && config.tls.files.as_ref().is_some_and(|files| files.ca.is_some());
+            tls.clients != TlsMode::Off && tls.files.as_ref().is_some_and(|files| files.ca.is_some());
         if required && !takes_certificates {
             let remedy = "set auth.root_password_file or turn on TLS, unless a user has the role admin";
             report.warning(&typed.origin("auth.required"), "`auth.required`: root cannot log in on this node", remedy);
@@ -55,9 +54,6 @@ pub(super) fn read(typed: &Typed<'_>, config: &Config, report: &mut Report) -> A
         let what = format!("`{ROOT_PASSWORD_FILE}`: {path:?} {why}");
         report.error(&typed.origin(ROOT_PASSWORD_FILE), what, "name a file with root's password on one line");
     });
-    AuthSettings {
-        required,
-        root_password: password.ok().map(|password| Digest::of(password.as_bytes())),
-        root_password_file: Some(path),
-    }
+    let root_password = password.ok().map(|password| Digest::of(password.as_bytes()));
+    AuthSettings { required, root_password, root_password_file: Some(path) }
 }

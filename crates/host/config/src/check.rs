@@ -3,7 +3,7 @@
 use super::error::Report;
 use super::quantity::{show_duration, show_size};
 use super::typed::Typed;
-use super::{Config, Listen, auth, data_dir, encryption, join, listeners, oidc, peers, telemetry, tls};
+use super::{Config, Listen, data_dir, encryption, join, listeners, peers, tls};
 use cluster::NodeRecord;
 
 /// Checks everything. The result is consistent only if the report has no errors.
@@ -19,11 +19,7 @@ pub(super) fn check(typed: &Typed<'_>, report: &mut Report) -> Config {
         consul: typed.optional_address("listen.consul"),
         dns: typed.optional_address("listen.dns"),
     };
-    let config = typed.assemble(listen, peers::read(typed.written, &listen, report));
-    let config = Config { auth: auth::read(typed, &config, report), oidc: oidc::read(typed, report), ..config };
-    let config = Config { telemetry: telemetry::read(typed, report), ..config };
-    let config = Config { alerts: super::alerts::read(typed, report), ..config };
-    let config = Config { registry: super::registry::read(typed, report), ..config };
+    let config = typed.assemble(listen, peers::read(typed.written, &listen, report), report);
     if !typed.written.incomplete {
         listeners::check(typed, &config, report);
         peers::check(typed, &config, report);
@@ -140,11 +136,8 @@ fn check_times(typed: &Typed<'_>, config: &Config, report: &mut Report) {
         let (tick, heartbeat) = (show_duration(config.raft.tick), show_duration(config.raft.heartbeat));
         let what =
             format!("`raft.tick` ({tick}) is longer than `raft.heartbeat` ({heartbeat}), so heartbeats would be late");
-        report.error(
-            &typed.culprit(&["raft.tick", "raft.heartbeat"]),
-            what,
-            "lower `raft.tick` or raise `raft.heartbeat`",
-        );
+        let remedy = "lower `raft.tick` or raise `raft.heartbeat`";
+        report.error(&typed.culprit(&["raft.tick", "raft.heartbeat"]), what, remedy);
     }
     for relation in &RELATIONS {
         check_shorter(typed, relation, report);
@@ -157,12 +150,9 @@ fn check_sizes(typed: &Typed<'_>, config: &Config, report: &mut Report) {
         if bytes < least * log.segment_bytes && typed.usable(&[key, "limits.log.segment"]) {
             let (bytes, segment) = (show_size(bytes), show_size(log.segment_bytes));
             let what = format!("`{key}` ({bytes}) is less than {least} segments of {segment}: {why}");
-            let least = show_size(least * log.segment_bytes);
-            report.error(
-                &typed.culprit(&[key, "limits.log.segment"]),
-                what,
-                format!("raise it to \"{least}\" or lower `limits.log.segment`"),
-            );
+            let remedy =
+                format!("raise it to \"{}\" or lower `limits.log.segment`", show_size(least * log.segment_bytes));
+            report.error(&typed.culprit(&[key, "limits.log.segment"]), what, remedy);
         }
     };
     segments("limits.log.max", log.max_log_bytes, 4, "the log could not free one while writing another");
@@ -199,11 +189,8 @@ fn check_maxmemory_units(typed: &Typed<'_>, report: &mut Report) {
         let (text, bytes) = (typed.written_text(key).unwrap_or_default(), typed.number(key));
         if bytes > 0 && ["kb", "mb", "gb"].iter().any(|unit| text.to_ascii_lowercase().ends_with(unit)) {
             let what = format!("`{key}`: {text:?} is {bytes} bytes, while Redis reads this unit as a power of 1024");
-            report.warning(
-                &typed.origin(key),
-                what,
-                "write KiB, MiB or GiB for Redis' value, or k, M or G for this one",
-            );
+            let remedy = "write KiB, MiB or GiB for Redis' value, or k, M or G for this one";
+            report.warning(&typed.origin(key), what, remedy);
         }
     }
 }

@@ -105,11 +105,7 @@ fn prefix(ip: IpAddr, bits: u8) -> u128 {
 }
 
 pub(super) fn read(typed: &Typed<'_>, report: &mut Report) -> CheckTargets {
-    let ca = typed.file("registry.checks.ca");
-    if let Some(Err(why)) = ca.as_deref().map(tls::Authorities::load) {
-        let what = format!("`registry.checks.ca` cannot be used: {} {}", why.path.display(), why.problem);
-        report.error(&typed.origin("registry.checks.ca"), what, why.problem.remedy());
-    }
+    let ca = typed.ca_file("registry.checks.ca", report);
     let ranges = |key| typed.list(key).iter().filter_map(|entry| AddressRange::parse(entry)).collect();
     CheckTargets { allow: ranges("registry.checks.allow"), deny: ranges("registry.checks.deny"), ca }
 }

@@ -21,7 +21,7 @@ pub struct EncryptionSettings {
     pub previous_keys: Vec<String>,
     /// The time between two trials of the master keys.
     pub check_interval: Duration,
-    /// Where the configuration came from, for reading it again. Set by whoever starts the node.
+    /// Where the configuration came from, for reading it again. Set by the caller that starts the node.
     pub sources: Option<Sources>,
 }
 

@@ -21,7 +21,7 @@ const HTTP_ABOVE_PEER: u16 = 1000;
 pub struct Join {
     /// The peer address of a member, besides those in `peers`.
     pub address: Option<String>,
-    /// What lets this node in.
+    /// The join token.
     pub token: Option<Token>,
     /// The fingerprint of the cluster's CAs, if the token has one.
     pub pin: Option<Pin>,

@@ -11,7 +11,7 @@
 //!                   Config, or every error at once
 //! ```
 //!
-//! Invariants: a [`Config`] that exists is consistent, so nobody checks it again; the table in `settings` is the only list of
+//! Invariants: a [`Config`] that exists is consistent, so it is never checked again; the table in `settings` is the only list of
 //! keys, and the parser, the environment's names, `polder config print-default` and docs/reference/settings.md all come from it.
 //!
 //! Not here: reading it again while the node runs (`CONFIG SET` is a command and lives with the commands).
@@ -48,31 +48,26 @@ mod typed;
 
 pub use self::alerts::{AlertSettings, ReceiverSettings};
 pub use address::{Address, AddressError, Host};
-pub use allowed::Allowed;
-pub use allowed::normalize_origin;
+pub use allowed::{Allowed, normalize_origin};
 pub use auth::{AuthSettings, password_in, read_password_file};
 pub use check_targets::{AddressRange, CheckTargets};
-/// How many shards a namespace may have, and has unless told otherwise.
+/// The default and the maximum number of shards of a namespace.
 pub use cluster::{SHARDS_DEFAULT, SHARDS_MAX};
 pub use data_dir::{HomeError, expand_home};
 pub use encryption::EncryptionSettings;
 pub use error::{ConfigError, ConfigErrors, Origin};
 pub use file::{lookalike_remedy, read_text};
-pub use join::{CERTIFICATES_DIRECTORY, parse_token, show_token};
-pub use join::{Join, http_beside};
+pub use join::{CERTIFICATES_DIRECTORY, Join, http_beside, parse_token, show_token};
 pub use oidc::{OidcClient, OidcSettings};
 pub use peers::endpoints;
 pub use quantity::{QuantityError, parse_duration, parse_size};
-pub use record::check_name;
-pub use record::check_record;
+pub use record::{check_name, check_record};
 pub use reference::{annotated_default, markdown, plain_default};
 pub use registry::RegistrySettings;
-pub use shared::SharedSettings;
-pub use shared::{INHERITED_FILE, Inherited, render_inherited};
+pub use shared::{INHERITED_FILE, Inherited, SharedSettings, render_inherited};
 pub use source::Sources;
 pub use telemetry::{Collector, TelemetrySettings};
-pub use tls::certificate_warnings;
-pub use tls::{TlsMode, TlsSettings};
+pub use tls::{TlsMode, TlsSettings, certificate_warnings};
 pub use typed::default_memory_budget;
 
 use cluster::placement::Rules;
@@ -113,14 +108,14 @@ pub struct Audit {
     pub checkpoint_interval: Duration,
 }
 
-/// Everything a node is told from outside, checked.
+/// A node's validated configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// This node.
     pub node: NodeId,
     /// Name of the cluster: nodes and data directories of another one are refused.
     pub cluster: String,
-    /// How this node comes into a cluster that exists.
+    /// How this node joins an existing cluster.
     pub join: Join,
     /// Whether it inherits the shared settings when it joins.
     pub inherits: bool,
@@ -150,7 +145,7 @@ pub struct Config {
     pub serves_remote_data: bool,
     /// Transport security.
     pub tls: TlsSettings,
-    /// Who is served.
+    /// Authentication.
     pub auth: AuthSettings,
     /// Encryption at rest.
     pub encryption: EncryptionSettings,
@@ -168,7 +163,7 @@ pub struct Config {
     pub shards: u16,
     /// What a shard of a namespace may hold until CONFIG SET says something else.
     pub budgets: BTreeMap<NamespaceId, Budget>,
-    /// What a coordination keyspace without a quota of its own may hold, history included.
+    /// The quota of an etcd namespace that has none of its own, history included.
     pub coordination_quota_bytes: u64,
     /// Limits and timing of the etcd API.
     pub etcd: EtcdSettings,
@@ -178,9 +173,9 @@ pub struct Config {
     pub raft: Raft,
     /// Where replicas go when nodes come, go and fail.
     pub placement: Rules,
-    /// What this node receives per second at most for replicas that are made anew here, in bytes.
+    /// The most that this node receives for new and rebuilt replicas, in bytes per second.
     pub copy_bytes_per_second: u64,
-    /// How often the replicas of each shard are compared; zero: only when somebody asks for it.
+    /// How often the replicas of each shard are compared; zero for on request only.
     pub check_every: Duration,
     /// Workers: each owns some replicas and one log. At least one.
     pub workers: usize,
@@ -192,10 +187,10 @@ pub struct Config {
     pub timeouts: Timeouts,
     /// What is logged, and how.
     pub log: Logging,
-    /// The highest level of a cluster that this node knows. No setting: it is the program's, unless a test has it act as an
-    /// earlier one.
+    /// The highest cluster version that this node supports. It is not a setting: only tests lower it, to imitate an
+    /// earlier release.
     pub cluster_version_max: ClusterVersion,
-    /// The effective values as [`explain`] renders them, for debug bundles. Set by whoever starts the node.
+    /// The effective values as [`explain`] renders them, for debug bundles. Set by the caller that starts the node.
     pub effective: String,
     /// Things that are allowed but that the operator should know; to be logged at start.
     pub warnings: Vec<String>,
@@ -244,15 +239,16 @@ impl Listen {
 /// Timing of consensus: `tick ≤ heartbeat < lease / 2`, `lease < 0.9 × vote_guard`, `vote_guard < election_timeout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Raft {
-    /// How often the groups look at the clock.
+    /// The interval between ticks of the Raft groups.
     pub tick: Duration,
-    /// How often a leader is heard when it has nothing to say.
+    /// The interval between an idle leader's heartbeats.
     pub heartbeat: Duration,
     /// How long after *sending* a heartbeat round that a majority answered a leader may serve reads alone.
     pub lease: Duration,
-    /// How long after hearing from a leader a follower helps nobody to replace it, even when the connection to it broke.
+    /// How long after a leader's message a follower refuses to vote for another node, even if the connection broke.
     pub vote_guard: Duration,
-    /// How long a follower bears silence before it stands for election (the shortest of the randomized timeouts).
+    /// How long a follower waits for a heartbeat before it starts an election (the shortest of the randomized
+    /// timeouts).
     pub election_timeout: Duration,
 }
 
@@ -325,7 +321,7 @@ pub struct Timeouts {
     pub request: Duration,
     /// How long a command waits for a leader to be elected before an error says that there is none.
     pub leader_wait: Duration,
-    /// How long a large request or a long read waits for its turn.
+    /// How long a large request or a long read waits in its queue.
     pub busy: Duration,
     /// At shutdown, handing leaderships over and finishing requests.
     pub drain: Duration,
@@ -383,7 +379,7 @@ pub struct EtcdSettings {
 }
 
 impl Config {
-    /// What a coordination keyspace accepts unless it has limits of its own.
+    /// The limits of an etcd namespace that has none of its own.
     #[must_use]
     pub fn coordination_limits(&self) -> node::CoordinationLimits {
         node::CoordinationLimits {

@@ -81,7 +81,7 @@ fn check_protection(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     let remote = enabled(typed).into_iter().filter(|key| !typed.address(key).ip().is_loopback());
     let open = remote.filter_map(|key| Some((key, missing_protection(typed, config, key)?)));
     if typed.flag("protected_mode") {
-        // Redis' clients have users; who speaks to the other ports need not say who it is.
+        // Redis clients have users; the other ports may accept unauthenticated clients.
         for (key, missing) in open.filter(|(key, _)| !matches!(*key, "listen.redis" | "listen.redis_cluster")) {
             if key == DNS {
                 warn_of_open_dns(typed, report);
@@ -128,7 +128,7 @@ fn warn_of_open_dns(typed: &Typed<'_>, report: &mut Report) {
     report.warning(&typed.origin(DNS), what, "limit it with a firewall, or listen on 127.0.0.1");
 }
 
-/// Whether somebody chose the host of a listener, as opposed to leaving it at the default.
+/// Whether the configuration names a listener's host, as opposed to leaving it at the default.
 fn has_host(typed: &Typed<'_>, key: &str) -> bool {
     typed.written_text(key).is_some_and(|text| Address::parse(text).is_ok_and(|address| address.host.is_some()))
 }

@@ -39,11 +39,8 @@ pub(super) fn read(typed: &Typed<'_>, report: &mut Report) -> Option<OidcSetting
     let roles: Vec<_> = mappings.iter().filter_map(|entry| parse_mapping(entry)).collect();
     let mut error = |key: &str, what: &str, remedy: &str| {
         if typed.usable(&[key]) {
-            report.error(
-                &typed.culprit(&[key, "oidc.issuer", "oidc.audience", "oidc.roles"]),
-                format!("`{key}` {what}"),
-                remedy,
-            );
+            let origin = typed.culprit(&[key, "oidc.issuer", "oidc.audience", "oidc.roles"]);
+            report.error(&origin, format!("`{key}` {what}"), remedy);
         }
     };
     if issuer.is_empty() {
@@ -74,9 +71,6 @@ pub(super) fn read(typed: &Typed<'_>, report: &mut Report) -> Option<OidcSetting
     let (id, scopes) = (typed.text("oidc.client_id"), typed.text("oidc.scopes"));
     let client = (!id.is_empty()).then_some(OidcClient { id, secret, scopes });
     let roles = roles.into_iter().map(|(group, role)| (group.to_owned(), role.to_owned())).collect();
-    Some(OidcSettings {
-        policy: Policy { issuer, audience, groups_claim: typed.text("oidc.groups_claim"), roles },
-        ca,
-        client,
-    })
+    let policy = Policy { issuer, audience, groups_claim: typed.text("oidc.groups_claim"), roles };
+    Some(OidcSettings { policy, ca, client })
 }

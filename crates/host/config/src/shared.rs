@@ -194,11 +194,8 @@ pub(super) fn read_inherited(values: &mut Values, report: &mut Report) {
     inherited.settings.retain(|key, written| {
         let is_shared = shared(false).any(|setting| setting.key == *key);
         if !is_shared {
-            report.error(
-                &written.origin,
-                format!("`{key}` is not a shared setting"),
-                "set it in the node's own configuration",
-            );
+            let what = format!("`{key}` is not a shared setting");
+            report.error(&written.origin, what, "set it in the node's own configuration");
         }
         is_shared && !is_overridden(values, key)
     });

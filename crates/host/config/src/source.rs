@@ -19,7 +19,7 @@ pub struct Sources {
     pub environment: Vec<(String, String)>,
     /// `key=value` overrides of the command line, in order.
     pub overrides: Vec<(String, String)>,
-    /// Settings that hold where nothing of the above says otherwise, in place of the defaults.
+    /// Settings that replace the defaults, and that all other sources override.
     pub assumed: Vec<(&'static str, String)>,
 }
 
@@ -122,9 +122,7 @@ fn target(key: &str) -> Option<Target> {
 /// An orchestrator sets variables of its own that begin with the name of the service (`POLDER_SERVICE_HOST`), so an unknown
 /// one is no error; one that nearly names a setting is worth a warning.
 fn read_variable(name: &str, text: &str, values: &mut Values, report: &mut Report) {
-    let Some(rest) = name.strip_prefix("POLDER_") else {
-        return;
-    };
+    let Some(rest) = name.strip_prefix("POLDER_") else { return };
     let origin = Origin::Environment(name.to_owned());
     if let Some(setting) = SETTINGS.iter().find(|s| s.variable() == name) {
         values.put(Target::Setting(setting.key), text.to_owned(), origin);
@@ -185,9 +183,7 @@ type Place<'a> = &'a dyn Fn(usize) -> Option<Origin>;
 fn walk(prefix: &str, table: &DeTable<'_>, place: Place<'_>, values: &mut Values, report: &mut Report) {
     for (name, value) in table {
         let key = if prefix.is_empty() { name.get_ref().to_string() } else { format!("{prefix}.{}", name.get_ref()) };
-        let Some(at) = place(name.span().start) else {
-            continue;
-        };
+        let Some(at) = place(name.span().start) else { continue };
         match (target(&key), value.get_ref()) {
             (Some(target), written) => match value_text(&key, written) {
                 Some(text) => values.put(target, text, at),

@@ -146,11 +146,7 @@ fn read_collector(typed: &Typed<'_>, report: &mut Report) -> Option<Collector> {
         });
         headers.ok()
     });
-    let collector = Collector { url, headers: headers.unwrap_or_default(), ca: typed.file(CA) };
-    if let Some(Err(why)) = collector.ca.as_deref().map(::tls::Authorities::load) {
-        let what = format!("`{CA}` cannot be used: {} {}", why.path.display(), why.problem);
-        report.error(&typed.origin(CA), what, why.problem.remedy());
-    }
+    let collector = Collector { url, headers: headers.unwrap_or_default(), ca: typed.ca_file(CA, report) };
     if let Some(hint) = collector.grpc_hint() {
         report.warning(&typed.origin(ENDPOINT), format!("`{ENDPOINT}`: {hint}"), "use the collector's HTTP port");
     }

@@ -9,10 +9,8 @@ use ::tls::{Certificate, Credentials, Files};
 use cluster::NodeRecord;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::time::Duration;
-use std::time::UNIX_EPOCH;
-use stdx::show_time;
-use stdx::{WallMs, escape};
+use std::time::{Duration, UNIX_EPOCH};
+use stdx::{WallMs, escape, show_time};
 
 const FILE_KEYS: [&str; 4] = ["tls.cert", "tls.key", "tls.ca", "tls.crl"];
 /// A certificate is due for renewal in the last fifth of its life, but no earlier than this before its end.
@@ -83,6 +81,16 @@ impl Typed<'_> {
             Origin::File(file, _) => Some(file.with_file_name("").join(path)),
             _ => Some(path),
         }
+    }
+
+    /// As [`Typed::file`], for a file of CAs. Reports one that cannot be loaded.
+    pub fn ca_file(&self, key: &str, report: &mut Report) -> Option<PathBuf> {
+        let path = self.file(key)?;
+        if let Err(why) = ::tls::Authorities::load(&path) {
+            let what = format!("`{key}` cannot be used: {} {}", why.path.display(), why.problem);
+            report.error(&self.origin(key), what, why.problem.remedy());
+        }
+        Some(path)
     }
 
     pub fn tls(&self) -> TlsSettings {

@@ -22,7 +22,7 @@ const OPEN_TABLES_MIN: usize = 768;
 /// A client of the Consul port opens a connection for each thing that it watches.
 const CONSUL_CLIENTS_FACTOR: usize = 5;
 
-/// Of less than so many bytes the engine says too roughly where they are.
+/// Below this size the engine's estimate of a split point is too coarse.
 const SPLIT_ABOVE_MIN: u64 = 256 << 20;
 
 /// Typed values by key. A setting that was rejected carries its default, and is marked so that no relation complains about it.
@@ -66,7 +66,7 @@ impl<'a> Typed<'a> {
         self.written.settings.get(key).map_or(Origin::Default, |w| w.origin.clone())
     }
 
-    /// Of keys in a broken relation, the one that somebody wrote, the first by preference.
+    /// The origin of the first of `keys` that is set, for an error about their relation.
     pub fn culprit(&self, keys: &[&str]) -> Origin {
         let written = keys.iter().map(|k| self.origin(k)).find(|o| *o != Origin::Default);
         written.unwrap_or(Origin::Default)
@@ -134,22 +134,22 @@ impl<'a> Typed<'a> {
         if let Value::Text(t) = self.value(key) { t.clone() } else { String::new() }
     }
 
-    pub fn assemble(&self, listen: Listen, mut peers: BTreeMap<u64, NodeRecord>) -> Config {
+    pub fn assemble(&self, listen: Listen, mut peers: BTreeMap<u64, NodeRecord>, report: &mut Report) -> Config {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let token = self.join().token;
-        // Whoever has a token knows by it who he is.
-        let told = |key: &str| token.as_ref().filter(|_| !self.is_written(key));
-        let role = match told("role") {
+        let (token, tls) = (self.join().token, self.tls());
+        // A join token implies the role, the node and the cluster, unless they are set.
+        let token_for = |key: &str| token.as_ref().filter(|_| !self.is_written(key));
+        let role = match token_for("role") {
             Some(token) if token.is_for_gateways() => Role::Gateway,
             _ => Role::named(&self.text("role")).unwrap_or_default(),
         };
         let advertise = self.own_record(&listen);
-        let node = match told("node") {
+        let node = match token_for("node") {
             _ if role.is_gateway() && !self.is_written("node") => gateway_number(&advertise.peer),
             Some(token) if !token.is_for_gateways() => token.node,
             _ => self.number("node"),
         };
-        let cluster = told("cluster").map_or_else(|| self.text("cluster"), |token| token.cluster.clone());
+        let cluster = token_for("cluster").map_or_else(|| self.text("cluster"), |token| token.cluster.clone());
         if peers.is_empty() || role.is_gateway() {
             peers.entry(node).or_insert_with(|| advertise.clone());
         }
@@ -176,14 +176,15 @@ impl<'a> Typed<'a> {
                 },
                 checkpoint_interval: self.duration("audit.checkpoint_interval"),
             },
-            alerts: super::AlertSettings::default(),
+
             allowed: Allowed { hosts: self.list("http.allowed_hosts"), origins: self.list("http.allowed_origins") },
             serves_remote_data: self.flag("http.remote_data"),
-            tls: self.tls(),
-            auth: super::AuthSettings::default(),
-            oidc: None,
-            registry: super::RegistrySettings::default(),
-            telemetry: super::TelemetrySettings::default(),
+            auth: super::auth::read(self, &tls, report),
+            tls,
+            oidc: super::oidc::read(self, report),
+            telemetry: super::telemetry::read(self, report),
+            alerts: super::alerts::read(self, report),
+            registry: super::registry::read(self, report),
             encryption: super::encryption::read(self),
             node: NodeId(node),
             cluster,

@@ -1,4 +1,4 @@
-//! The clocks of the process. Everything else is told the time.
+//! The clocks of the process. The state machines get the time as an input.
 
 use node::{ClockState, ClockStatus};
 use std::sync::atomic::Ordering::{Acquire, Release};
@@ -34,7 +34,7 @@ pub fn is_compared() -> bool {
 }
 
 /// The offset of `wall` to `now`.
-pub fn cluster_offset() -> WallOffset {
+pub(crate) fn cluster_offset() -> WallOffset {
     match CLUSTER_TIME.load(Acquire) {
         UNKNOWN => machine_offset(),
         offset => WallOffset(offset),
@@ -43,7 +43,7 @@ pub fn cluster_offset() -> WallOffset {
 
 /// The time at which certificates must be valid. A node without a majority uses its machine's clock: if a wrong cluster time has
 /// expired the certificates of its links, it could not learn of the correction otherwise.
-pub fn for_certificates() -> WallMs {
+pub(crate) fn for_certificates() -> WallMs {
     if HEARS_MAJORITY.load(Acquire) { wall() } else { machine() }
 }
 
@@ -53,7 +53,7 @@ pub fn machine() -> WallMs {
 }
 
 /// The offset of the machine's wall clock to `now`. A thread that is preempted between the two readings repeats them.
-pub fn machine_offset() -> WallOffset {
+pub(crate) fn machine_offset() -> WallOffset {
     let mut best = (Duration::MAX, WallOffset(0));
     for _ in 0..READINGS_MAX {
         let (before, wall, after) = (now(), SystemTime::now(), now());

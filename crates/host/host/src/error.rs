@@ -61,17 +61,17 @@ pub enum StartError {
     NewerFormat {
         /// The path.
         path: PathBuf,
-        /// Its format: the level of its cluster.
+        /// Its format, which is its cluster version.
         found: u64,
         /// The latest one known here.
         known: u64,
     },
-    /// Nodes of the cluster write and say what this version does not understand.
+    /// The cluster version is higher than this release supports.
     #[error(
         "the cluster is at version {level}, and this release supports cluster versions up to {cluster_version_max}\n    start the release that its other nodes run"
     )]
     Outdated {
-        /// The level of the cluster.
+        /// The cluster version.
         level: ClusterVersion,
         /// The highest one known here.
         cluster_version_max: ClusterVersion,
@@ -97,10 +97,10 @@ pub enum StartError {
         /// What to do.
         remedy: &'static str,
     },
-    /// It was removed.
+    /// The node was removed from the cluster.
     #[error("this node was removed from the cluster\n    give it an empty data_dir to let it join again")]
     Forgotten,
-    /// Other nodes do not let it take part. They say why, and what to do.
+    /// The cluster refuses the node. The text gives the reason and the remedy.
     #[error("the cluster refuses this node: {0}")]
     Refused(String),
     /// The log cannot be opened.

@@ -1,22 +1,21 @@
 //! The queues in front of a worker's threads.
 //!
-//! A queue itself has no limit; what comes from outside is admitted by count before it is sent (`Admission`), and what
-//! comes from inside is bounded by its producer: the log writer answers each write set once, the consensus side hands on
-//! entries it was allowed to take, the state side has at most the admitted tasks.
+//! A queue has no limit of its own. External inputs are admitted by count before they are sent (`Admission`). Internal
+//! ones are bounded by their producer: the log writer answers each write set once, the consensus side passes on only
+//! the entries that it was allowed to take, and the state side has at most the admitted tasks.
 //!
-//! The receiver takes everything at once, so that a batch costs one lock. A wake costs more than most of what is sent, so
-//! few are made: what matters only together with something later wakes nobody, and a receiver that waits for one thing
-//! (the disk) sleeps through the rest. Before it sleeps it offers its core to others: those who are about to send get to
-//! run, and nobody pays for waking it.
+//! The receiver takes all items at once, so a batch costs one lock. A wake-up costs more than most items, so they are
+//! rare: an item that matters only with a later one causes none, and a receiver that waits for the disk sleeps through
+//! other items. Before it sleeps, the receiver yields its core, so that senders can run without having to wake it.
 //!
-//! A sender may also do without a wake: `hand_over` tells it that the receiver sleeps, and the sender does what it would
-//! have done (`worker::Stage`).
+//! A sender can also avoid the wake-up: `hand_over` reports that the receiver sleeps, and the sender does its work
+//! (`worker::Stage`).
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How often the receiver offers its core before it sleeps.
+/// How often the receiver yields before it sleeps.
 const YIELDS: usize = 2;
 
 #[derive(Debug)]
@@ -28,10 +27,10 @@ struct Shared<T> {
 #[derive(Debug)]
 struct Queue<T> {
     items: Vec<T>,
-    /// How much the most urgent of the items hurries.
+    /// The highest urgency among the items.
     hurry: Hurry,
     asleep: Asleep,
-    /// Until when a receiver that sleeps lightly is left alone by all but what it waits for.
+    /// Until this time, only `Hurry::Now` wakes a receiver that sleeps lightly.
     quiet_until: Option<Instant>,
     stop: bool,
 }
@@ -48,7 +47,7 @@ impl<T> Queue<T> {
         self.hurry = Hurry::Later;
     }
 
-    /// Whether what is queued is to be acted on now, by whoever can.
+    /// Whether the queued items must be handled at once, by the receiver or by a sender.
     fn is_due(&self) -> bool {
         let quiet = self.quiet_until.is_some_and(|until| Instant::now() < until);
         self.hurry > if quiet { Hurry::Soon } else { Hurry::Later }
@@ -60,13 +59,13 @@ impl<T> Queue<T> {
 enum Asleep {
     /// It is awake, or about to look anyway.
     No,
-    /// It waits for what it asked for; anything else it takes along then.
+    /// Only `Hurry::Now` wakes it. It takes the other items then.
     Quietly,
     /// It waits for anything.
     Lightly,
 }
 
-/// How much a message hurries.
+/// The urgency of an item.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Hurry {
     /// It is needed only with whatever comes next.
@@ -79,11 +78,11 @@ pub enum Hurry {
 
 impl<T> Shared<T> {
     fn lock(&self) -> MutexGuard<'_, Queue<T>> {
-        // Whoever panicked while holding it was only pushing: the queue is whole.
+        // A thread that panicked under the lock was only pushing, so the queue is intact.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the queue. Whether the receiver sleeps and has to act on it.
+    /// Changes the queue. Also returns whether the receiver sleeps and has to handle the change.
     fn change(&self, hurry: Hurry, f: impl FnOnce(&mut Queue<T>)) -> (MutexGuard<'_, Queue<T>>, bool) {
         let mut queue = self.lock();
         f(&mut queue);
@@ -151,15 +150,15 @@ impl<T> Inbox<T> {
         }
     }
 
-    /// The same without waking anybody. True when the receiver sleeps and has to act on it: then the sender sees to that.
+    /// The same without a wake-up. If it returns true, the receiver sleeps, and the sender must wake it or do its work.
     #[must_use]
-    pub fn hand_over(&self, items: &mut Vec<T>, hurry: Hurry) -> bool {
+    pub(crate) fn hand_over(&self, items: &mut Vec<T>, hurry: Hurry) -> bool {
         !items.is_empty() && self.0.change(hurry, |queue| queue.push(hurry, |all| all.append(items))).1
     }
 
     /// Whether the receiver sleeps.
     #[cfg(test)]
-    pub fn is_asleep(&self) -> bool {
+    pub(crate) fn is_asleep(&self) -> bool {
         self.0.lock().asleep != Asleep::No
     }
 
@@ -180,8 +179,7 @@ impl<T> Outlet<T> {
         round
     }
 
-    /// Waits up to `wait` for something. For the first `quiet` of it only what the receiver waits for ends the wait
-    /// (`Hurry::Now`).
+    /// Waits up to `wait` for an item. During the first `quiet`, only `Hurry::Now` ends the wait.
     pub fn wait(&self, wait: Duration, quiet: Duration) -> Round {
         let mut queue = self.0.lock();
         queue.quiet_until = None;
@@ -207,8 +205,8 @@ impl<T> Outlet<T> {
         self.0.lock().take(out);
     }
 
-    /// The same when something of it is due: for a sender that does the receiver's work. Whether it was.
-    pub fn take_due(&self, out: &mut Vec<T>) -> bool {
+    /// The same if an item is due, for a sender that does the receiver's work. Returns whether one was.
+    pub(crate) fn take_due(&self, out: &mut Vec<T>) -> bool {
         let mut queue = self.0.lock();
         let due = queue.is_due();
         if due {
@@ -222,8 +220,8 @@ impl<T> Outlet<T> {
         self.0.lock().is_due()
     }
 
-    /// For so long only what the receiver waits for is due (`Hurry::Now`), if it sleeps at all.
-    pub fn quieten(&self, quiet: Duration) {
+    /// For this long, only `Hurry::Now` is due while the receiver sleeps.
+    pub(crate) fn quieten(&self, quiet: Duration) {
         let mut queue = self.0.lock();
         queue.quiet_until = (!quiet.is_zero()).then(|| Instant::now() + quiet);
     }
@@ -239,7 +237,7 @@ impl<T> Outlet<T> {
             return queue;
         }
         queue.asleep = how;
-        // A wake without a cause ends the wait early, which only costs a round.
+        // A spurious wake-up ends the wait early, which only costs a round.
         let mut queue = self.0.ready.wait_timeout(queue, wait).unwrap_or_else(PoisonError::into_inner).0;
         queue.asleep = Asleep::No;
         queue
@@ -268,7 +266,7 @@ impl Admission {
 
     /// The same under a limit that is higher by `reserve`.
     #[must_use]
-    pub fn admit_with_reserve(&self, n: usize, reserve: usize) -> bool {
+    pub(crate) fn admit_with_reserve(&self, n: usize, reserve: usize) -> bool {
         if self.queued.fetch_add(n, Relaxed) + n <= self.limit + reserve {
             return true;
         }

@@ -1,21 +1,17 @@
 //! Connects the layers (registry, sessions, idempotency keys) to their coordination namespaces.
 
-use crate::Node;
-use crate::clock;
 use crate::control::{commands, namespaces};
-use crate::tasks;
+use crate::{Node, clock, tasks};
 use access::User;
 use api::{CreateNamespace, ErrorCode};
 use bytes::Bytes;
 use cluster::{Feature, Freshness, Layout};
-use command::Fault;
-use command::{Caller, Coordinate, Grants, Reply};
+use command::{Caller, Coordinate, Fault, Grants, Reply};
 use futures_util::future::{FutureExt as _, OptionFuture};
 use layer::{BoxFuture, Consistency, Error, Keyspace, Permissions, Transport};
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::ShardId;
-use stdx::{Mono, WallMs};
+use stdx::{Mono, ShardId, WallMs};
 use tokio::sync::Mutex;
 
 /// The cluster version from which every node understands the layers' requests and audit records.
@@ -101,7 +97,7 @@ impl Layers {
     async fn create(&self, name: &str) -> Result<LayerNamespace, Error> {
         let failed = |why: &str| Error::Unavailable(format!("cannot open namespace {name:?}: {why}"));
         let timeout = self.node.config.timeouts.leader_wait;
-        let _turn =
+        let _guard =
             tokio::time::timeout(timeout, self.creating.lock()).await.map_err(|_| failed("it is being created"))?;
         let map = self.node.shared.table().map.clone();
         if !map.cluster_version.allows(REQUIRED) {

@@ -47,7 +47,12 @@ pub mod tasks;
 pub mod trace;
 pub mod worker;
 
-pub use process::*;
+pub(crate) use process::STALL_LIMIT;
+pub use process::{
+    AdminOutcome, Call, DiskUse, End, Evidence, Gathered, HEADROOM_MIN_BYTES, Json, LogSampler, Memory, Node,
+    NodeState, Notice, PendingEvent, ReplicationLag, Step, WorkerInbox, admin_outcome, cache_bytes, first_request,
+    large_write_bytes, system_event, users_in,
+};
 
 /// Polder's version.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -1,4 +1,4 @@
-//! How answers find those who wait for them.
+//! Delivers answers to the connections and peers that wait for them.
 //!
 //! A worker answers many requests of many connections in one round. It puts each answer into the connection's mailbox and
 //! wakes each connection once, when the round is over: a wake costs more than an answer.
@@ -21,7 +21,7 @@ use std::task::{Context, Poll, Waker};
 use stdx::{Mono, NodeId, ShardId};
 use tokio::runtime::Handle;
 
-/// Who waits for an answer.
+/// The recipient of an answer.
 #[derive(Clone, Debug)]
 pub enum Waiter {
     /// A connection, at this place of its pipeline.
@@ -69,13 +69,13 @@ impl Waiter {
     }
 
     /// Where its request was last sent.
-    pub fn hop_mut(&mut self) -> &mut Hop {
+    pub(crate) fn hop_mut(&mut self) -> &mut Hop {
         let (Waiter::Client { hop, .. } | Waiter::Peer { hop, .. }) = self;
         hop
     }
 
     /// Its request was queued on this node.
-    pub fn stamp_queued(&mut self, shard: ShardId, now: Mono) {
+    pub(crate) fn stamp_queued(&mut self, shard: ShardId, now: Mono) {
         *self.hop_mut() = Hop::Local(Milestones::new(shard, now));
     }
 
@@ -85,7 +85,7 @@ impl Waiter {
     }
 
     /// Its request is about to be answered. A client gets the milestones with the answer; a peer finds them in the journal.
-    pub fn stamp_answered(&mut self, now: Mono, recorder: &mut Recorder) {
+    pub(crate) fn stamp_answered(&mut self, now: Mono, recorder: &mut Recorder) {
         match self {
             Waiter::Client { hop: Hop::Local(milestones), .. } => milestones.answered = now,
             Waiter::Peer { node, id, hop: Hop::Local(milestones), .. } => {
@@ -127,13 +127,13 @@ pub struct Mailbox {
 #[derive(Debug, Default)]
 struct Inner {
     deliveries: Vec<Delivery>,
-    /// What the client is told without having asked.
+    /// Pushes: messages that the client gets without a command.
     pushes: Pushes,
-    /// Whether there is more of that than the connection has heard of.
+    /// Whether pushes have arrived since the connection was last notified.
     pushed: bool,
     /// The size of a shared payload that has left the queue and is being written.
     sending_bytes: usize,
-    /// A wait of the connection that is to end, and how.
+    /// The blocking command to unblock, and how.
     unblock: Option<(u64, Unblock)>,
     waker: Option<Waker>,
 }
@@ -143,9 +143,9 @@ struct Inner {
 pub enum Mail {
     /// Answers were moved into the connection's buffer.
     Answers,
-    /// There is something to tell the client that it has not asked for: `next_push`.
+    /// Pushes are queued: see `next_push`.
     Pushes,
-    /// This wait is to end, if the connection is still in it.
+    /// Unblocks this command, if the connection is still blocked in it.
     Unblock(u64, Unblock),
     /// The connection is to be closed.
     Closed,
@@ -190,25 +190,25 @@ impl Mailbox {
         self.closed.load(Relaxed)
     }
 
-    /// Whether the connection is to come to its end. Asked after `poll`, which registers for news of it.
+    /// Whether the connection must drain. Check it after `poll`, which registers the waker.
     #[must_use]
     pub fn is_draining(&self) -> bool {
         self.draining.load(Relaxed)
     }
 
-    /// Whether nothing more is to be taken up. Asked as `is_draining`.
+    /// Whether the connection must start no further command. Check it after `poll` too.
     #[must_use]
     pub fn closes_after_replies(&self) -> bool {
         self.close_after_replies.load(Relaxed)
     }
 
-    /// The next thing to tell the client that it has not asked for.
+    /// The next push.
     #[must_use]
     pub fn next_push(&self) -> Option<Arc<Reply>> {
         self.inner.lock().pushes.pop()
     }
 
-    /// As `next_push`, unless answers have arrived that were given before: `poll` gives those first, and then says that there is more.
+    /// As `next_push`, unless earlier answers are waiting. `poll` returns those first, and then reports the pushes.
     #[must_use]
     pub fn next_push_behind_answers(&self) -> Option<Arc<Reply>> {
         let mut inner = self.inner.lock();
@@ -219,7 +219,7 @@ impl Mailbox {
         None
     }
 
-    /// How many there are.
+    /// The number of queued pushes.
     #[must_use]
     pub fn pushes(&self) -> usize {
         self.inner.lock().pushes.len()
@@ -298,7 +298,7 @@ impl ConnectionHandle for MailboxHandle {
             drop(inner);
             return self.close();
         }
-        // A connection that has not taken up what came before will find this, too.
+        // A connection that has yet to take earlier pushes needs no further wake-up.
         let waker = if std::mem::replace(&mut inner.pushed, true) { None } else { inner.waker.take() };
         drop(inner);
         if let Some(waker) = waker {
@@ -312,7 +312,7 @@ impl ConnectionHandle for MailboxHandle {
     }
 }
 
-/// What one round of work leaves to be done at its end: connections to wake, messages for peers.
+/// The effects that are deferred to the end of a round: connections to wake, and messages for peers.
 #[derive(Debug, Default)]
 pub struct Wakes {
     mailboxes: Vec<Arc<Mailbox>>,
@@ -332,15 +332,15 @@ impl Wakes {
         self.messages.entry(to).or_default().push(message);
     }
 
-    /// Ends a round of a worker, which has few and large ones: it writes to peers itself where it can.
-    pub fn finish_round(&mut self, peers: &Peers) {
+    /// Ends a worker's round. Those are few and large, so the worker writes to idle links itself.
+    pub(crate) fn finish_round(&mut self, peers: &Peers) {
         self.messages.iter_mut().for_each(|(to, messages)| peers.send_round(*to, messages));
         self.finish(peers);
     }
 
     /// Lets a task of the runtime wake the connections, for a caller outside it. Each wake from there may interrupt an I/O thread,
     /// which would serve that one connection and go back to sleep.
-    pub fn wake_together(&mut self, runtime: &Handle) {
+    pub(crate) fn wake_together(&mut self, runtime: &Handle) {
         if self.mailboxes.len() > 1 {
             let mailboxes = std::mem::take(&mut self.mailboxes);
             tasks::spawn_on(runtime, "wake", async move { mailboxes.iter().for_each(|mailbox| mailbox.wake()) });

@@ -19,8 +19,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use stdx::Backoff;
-use stdx::Mono;
+use stdx::{Backoff, Mono};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -95,7 +94,7 @@ pub fn catching<T>(name: &'static str, work: impl FnOnce() -> T) -> Option<T> {
 }
 
 /// The same for a future. It is built of combinators, because an async block would hold the future twice.
-pub fn supervised<F: Future>(name: &'static str, work: F) -> impl Future<Output = Option<F::Output>> {
+pub(crate) fn supervised<F: Future>(name: &'static str, work: F) -> impl Future<Output = Option<F::Output>> {
     AssertUnwindSafe(work).catch_unwind().map(move |result| result.map_err(|_| note_panic(name)).ok())
 }
 

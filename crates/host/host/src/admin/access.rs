@@ -1,13 +1,12 @@
-//! Who calls the admin port, and whether they may.
+//! Authentication and authorization on the admin port.
 //!
 //! Invariant: every request passes [`Gate::admit`] before a handler sees it. An operation of the API needs the access in its
 //! row of the table. Any other path needs that of the operation it stands for, and the right `admin` if it stands for none.
 
 use super::cookies;
-use crate::Node;
 use crate::admission::Client;
-use crate::clock;
 use crate::login::{self, Credentials, LoginError, Port};
+use crate::{Node, clock};
 use access::{ClientCertificate, DEFAULT_USER, Identity, Proof, ROOT_USER, User};
 use api::{Access, Error, ErrorCode, Operation, Right};
 use axum::http::{HeaderMap, header};
@@ -28,7 +27,7 @@ pub struct Remote {
     pub certificate: Option<Arc<ClientCertificate>>,
 }
 
-/// Who made a request. Handlers outside the API find it in the request's extensions.
+/// The sender of a request. Handlers outside the API find it in the request's extensions.
 #[derive(Clone, Debug)]
 pub struct Caller {
     /// `None` for a client without valid credentials.
@@ -41,7 +40,7 @@ pub struct Caller {
     is_open: bool,
 }
 
-/// What decides about requests.
+/// Authorizes requests.
 #[derive(Clone)]
 pub enum Gate {
     /// The node's users decide.
@@ -73,9 +72,9 @@ pub fn operation_of(path: &str) -> Option<Operation> {
 }
 
 /// What an admin command needs. Those that admit nodes or destroy data, and any that is not listed, are for admins.
-pub fn access_of(order: &AdminCommand) -> Access {
+pub fn access_of(command: &AdminCommand) -> Access {
     use AdminCommand::*;
-    match order {
+    match command {
         Place { .. }
         | Drain { .. }
         | Undrain { .. }
@@ -127,7 +126,8 @@ impl Caller {
         Err(Error::new(ErrorCode::PermissionDenied, why))
     }
 
-    /// The same caller under the node's current users. It is nobody if its password has changed, or its name is another user's.
+    /// The same caller under the node's current users. It loses its identity if its password has changed, or its name
+    /// is another user's.
     pub fn refreshed(&self, node: &Node) -> Caller {
         let now = Caller::new(node, self.identity.clone(), self.address);
         let by_password = self.identity.as_ref().is_some_and(|identity| identity.proof == Proof::Password);
@@ -258,7 +258,7 @@ async fn identify(
     }
 }
 
-/// What the client is told of a failed login.
+/// The client's error for a failed login.
 pub fn login_error(error: LoginError) -> Error {
     match error {
         LoginError::Refused(_) => {

@@ -3,8 +3,7 @@
 //! Invariant: every operation that `Operation::is_read`, `continues_restore` or `audits_itself` does not exempt runs inside [`recorded`], so a new one is recorded by default.
 
 use super::access::Caller;
-use crate::Node;
-use crate::clock;
+use crate::{Node, clock};
 use api::{Error, ErrorCode, Operation};
 use audit::{Actor, Category, Event, Outcome, Port};
 use cluster::{AdminCommand, ClusterMap};
@@ -112,8 +111,8 @@ fn with_parameters(mut event: Event, body: Value) -> Event {
 }
 
 /// Describes a command that came through an unversioned route.
-pub fn describe_command(node: &Node, order: &AdminCommand) {
-    describe(node, serde_json::to_value(order).unwrap_or_default());
+pub fn describe_command(node: &Node, command: &AdminCommand) {
+    describe(node, serde_json::to_value(command).unwrap_or_default());
 }
 
 /// Describes the request to an unversioned route by its parameters.
@@ -141,7 +140,7 @@ pub fn outcome_of<T>(result: &Result<T, Error>) -> Outcome {
 }
 
 /// The outcome of an operation that has failed.
-pub fn outcome_of_error(error: &Error) -> Outcome {
+pub(crate) fn outcome_of_error(error: &Error) -> Outcome {
     if error.code == ErrorCode::OutcomeUnknown { Outcome::Unknown } else { outcome_of_status(error.code.status()) }
 }
 

@@ -1,7 +1,6 @@
 //! A client's connection: its address, and the tenant that pays for it.
 
-use crate::Node;
-use crate::clock;
+use crate::{Node, clock};
 use cluster::NamespaceId;
 use parking_lot::Mutex;
 use std::net::SocketAddr;

@@ -3,10 +3,9 @@
 use super::exemptions::Check;
 use super::permit::{Admitted, Permit};
 use super::{Caller, Client, Errors, Form, Operation, Refusal};
-use crate::Node;
-use crate::clock;
 use crate::process::namespaces::Namespace;
 use crate::trace::{CANCELLED, Details, Sampling, Scope, TraceContext};
+use crate::{Node, clock};
 use access::DEFAULT_USER;
 use cluster::NamespaceId;
 use gateway::{ErrorKind, Protocol};
@@ -126,7 +125,7 @@ impl Request {
             let (account, unpaid) = client.switch_tenant(&self.node, namespace, user);
             self.count(&account, cost, unpaid);
             if self.operation.has(Check::Quota) {
-                let limited = self.await_turn(client, &account, cost).await;
+                let limited = self.await_quota(client, &account, cost).await;
                 limited.map_err(|refusal| (errors.of_refusal)(Refusal::Throttled(*refusal)))?;
             }
             self.charge_body(&account, cost);
@@ -162,7 +161,7 @@ impl Request {
         Admitted { node, operation, namespace, client, caller, account: None }
     }
 
-    /// Cluster users count only with `auth.required`, because whoever has the Redis password can create them.
+    /// Cluster users count only with `auth.required`, because any client with the Redis password can create them.
     fn authorize<'a>(&self, admitted: &'a Admitted) -> Result<(), Refusal<'a>> {
         match &admitted.caller {
             _ if !self.node.config.auth.required || !self.operation.has(Check::Rights) => Ok(()),
@@ -201,7 +200,7 @@ impl Request {
         account.record(&Tally::of(usage), clock::now());
     }
 
-    async fn await_turn(&self, client: &Client, account: &Account, cost: Cost) -> Result<(), Box<tenancy::Refusal>> {
+    async fn await_quota(&self, client: &Client, account: &Account, cost: Cost) -> Result<(), Box<tenancy::Refusal>> {
         client.take_seat()?;
         if !account.is_restricted() {
             return Ok(());
@@ -213,10 +212,10 @@ impl Request {
             match admission {
                 Admission::Granted => return Ok(()),
                 Admission::Refused(refusal) => return Err(refusal),
-                // The port refuses it, and a shutdown must not wait for its turn.
+                // The port refuses it, and a shutdown must not wait for its delay.
                 Admission::Delayed(_) if self.node.is_refusing() => return Ok(()),
                 Admission::Delayed(ticket) => {
-                    // Boxed, so that the timer takes no room in requests that are not delayed.
+                    // Boxed, so that the timer takes no space in requests that are not delayed.
                     Box::pin(tokio::time::sleep(ticket.until.since(clock::now()))).await;
                     admission = account.resume(ticket, clock::now());
                 }

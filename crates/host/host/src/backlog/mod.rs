@@ -110,7 +110,7 @@ impl Backlogs {
     }
 
     /// Waits until the next sweep is due.
-    pub async fn next_sweep(&self) {
+    pub(crate) async fn next_sweep(&self) {
         if self.listed.lock().is_empty() {
             self.first_listed.notified().await;
         }

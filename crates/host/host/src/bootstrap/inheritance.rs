@@ -34,11 +34,8 @@ pub async fn inherit(
     check_backups: BackupCheck,
 ) -> Result<Inherited, StartError> {
     let Some(sources) = config.encryption.sources.clone().filter(|_| config.inherits) else { return Ok(Vec::new()) };
-    let (own, directory_status) = (config.clone(), DirectoryStatus { directory, ..DirectoryStatus::default() });
-    let offer = run_rounds(&own, &directory_status, listener, reason, || {
-        find_offer(&own, listener.transport(), &directory_status)
-    })
-    .await?;
+    let (own, status) = (config.clone(), DirectoryStatus { directory, ..DirectoryStatus::default() });
+    let offer = run_rounds(&own, &status, listener, reason, || find_offer(&own, listener.transport(), &status)).await?;
     let Some(offer) = offer else { return Ok(Vec::new()) };
     let accepted = tasks::blocking(move || accept(&offer, &own, &sources, check_backups)).await;
     let (extended, inherited) =
@@ -52,20 +49,16 @@ pub async fn inherit(
 }
 
 /// There is no offer for an initial member of a new cluster, or below the cluster version that has them.
-async fn find_offer(
-    config: &Config,
-    transport: &Transport,
-    directory_status: &DirectoryStatus,
-) -> Round<Option<Offer>> {
-    let members = roles::query_versions(config, transport, directory_status).await;
+async fn find_offer(config: &Config, transport: &Transport, status: &DirectoryStatus) -> Round<Option<Offer>> {
+    let members = roles::query_versions(config, transport, status).await;
     cluster_version(config.cluster_version_max, &members.hellos)?;
-    match evaluate(config.node.0, config.peers.keys(), directory_status.directory, &members.statuses()) {
+    match evaluate(config.node.0, config.peers.keys(), status.directory, &members.statuses()) {
         Verdict::Decided(Decision::Join(_)) => {}
         Verdict::AllEmpty(_) | Verdict::Waits(_) if config.join != Join::default() => {
             return members.keep_waiting(NO_MEMBER);
         }
         Verdict::Waits(missing) => return members.keep_waiting(waiting_for(&missing)),
-        Verdict::Decided(Decision::Found(_)) | Verdict::AllEmpty(_) => return Ok(ControlFlow::Break(None)),
+        Verdict::Decided(Decision::Bootstrap(_)) | Verdict::AllEmpty(_) => return Ok(ControlFlow::Break(None)),
     }
     let offers = |theirs: &&Hello| {
         theirs.directory_status.bootstrapped
@@ -78,7 +71,7 @@ async fn find_offer(
         return Ok(ControlFlow::Break(None));
     }
     for address in addresses {
-        let offer = offer::request(transport, address, &query_hello(config, directory_status.clone())).await;
+        let offer = offer::request(transport, address, &query_hello(config, status.clone())).await;
         if offer.as_ref().is_some_and(|offer| !offer.is_gateway || config.is_gateway()) {
             return Ok(ControlFlow::Break(offer));
         }

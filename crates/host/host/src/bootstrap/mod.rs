@@ -45,13 +45,12 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use stdx::Backoff;
-use stdx::NodeId;
+use stdx::{Backoff, NodeId};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 
 /// The timeout of each step of a query: resolving the name, connecting, and the answer.
-pub const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between rounds doubles up to the maximum, so that nodes that start together find each other quickly.
 const ROUND_PAUSE: Duration = Duration::from_millis(20);
 const ROUND_PAUSE_MAX: Duration = Duration::from_millis(200);
@@ -65,7 +64,7 @@ const IDENTITY_GRACE_ELECTIONS: u32 = 5;
 
 /// How long a node tolerates a peer that rejects its identity. One such peer is enough to stop it: that peer has talked
 /// to another process of this node, whose votes and acknowledgements are unknown here (`confirm_identity`).
-pub fn identity_grace(config: &Config) -> Duration {
+pub(crate) fn identity_grace(config: &Config) -> Duration {
     config.raft.election_timeout * IDENTITY_GRACE_ELECTIONS
 }
 
@@ -84,14 +83,11 @@ pub async fn decide(
     listener: &Listener,
     reason: &WaitReason,
 ) -> Result<(Decision, Joined, ClusterVersion), StartError> {
-    let directory_status = DirectoryStatus { directory, ..DirectoryStatus::default() };
+    let status = DirectoryStatus { directory, ..DirectoryStatus::default() };
     // A cluster that does not know this node treats the query as an application to join.
     let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
-    let hello = Hello { applies, token, ..query_hello(config, directory_status.clone()) };
-    run_rounds(config, &directory_status, listener, reason, || {
-        empty_directory_round(config, listener.transport(), &hello)
-    })
-    .await
+    let hello = Hello { applies, token, ..query_hello(config, status.clone()) };
+    run_rounds(config, &status, listener, reason, || empty_directory_round(config, listener.transport(), &hello)).await
 }
 
 /// The outcome of a round of queries: a result, or the reasons to keep waiting.
@@ -100,7 +96,7 @@ type Round<T, E = StartError> = Result<ControlFlow<T, Vec<String>>, E>;
 /// Repeats `round` until it has a result. Answers handshakes on `listener` meanwhile.
 async fn run_rounds<T, E>(
     config: &Config,
-    directory_status: &DirectoryStatus,
+    status: &DirectoryStatus,
     listener: &Listener,
     reason: &WaitReason,
     mut round: impl AsyncFnMut() -> Round<T, E>,
@@ -123,7 +119,7 @@ async fn run_rounds<T, E>(
     };
     tokio::select! {
         settled = asking => settled,
-        never = answer_handshakes(config, directory_status.clone(), listener) => match never {},
+        never = answer_handshakes(config, status.clone(), listener) => match never {},
     }
 }
 
@@ -158,7 +154,7 @@ async fn empty_directory_round(
                 return responses.keep_waiting(NO_MEMBER);
             }
             Verdict::AllEmpty(directories) if before.as_ref() == Some(&directories) => {
-                (Decision::Found(directories), Joined::default())
+                (Decision::Bootstrap(directories), Joined::default())
             }
             Verdict::AllEmpty(directories) => {
                 before = Some(directories);
@@ -212,23 +208,17 @@ pub async fn confirm_identity(
 
 /// Waits until all other configured nodes are intact. Only then is a damaged engine set aside, so that a fault that
 /// hits all nodes leaves their data in place.
-pub async fn wait_for_intact_peers(
-    config: &Config,
-    directory_status: DirectoryStatus,
-    listener: &Listener,
-    reason: &WaitReason,
-) {
+pub async fn wait_for_intact_peers(config: &Config, status: DirectoryStatus, listener: &Listener, reason: &WaitReason) {
     let round = async || -> Round<(), Infallible> {
         // The cluster map was lost with the engine, so it is unknown which peers matter. Require all of them.
         let responses =
-            query_all(config, listener.transport(), &config.peers, &query_hello(config, directory_status.clone()))
-                .await;
+            query_all(config, listener.transport(), &config.peers, &query_hello(config, status.clone())).await;
         if responses.intact_nodes().len() + 1 < config.peers.len() {
             return responses.keep_waiting("the engine is damaged; it is rebuilt when enough other nodes are intact (if a majority is damaged, stop those nodes and run `polder cluster recover` with their IDs)");
         }
         Ok(ControlFlow::Break(()))
     };
-    let Ok(()) = run_rounds(config, &directory_status, listener, reason, round).await;
+    let Ok(()) = run_rounds(config, &status, listener, reason, round).await;
 }
 
 /// Whether enough peers are intact to rebuild this node's replicas; never in a cluster of one.
@@ -236,19 +226,19 @@ pub async fn enough_peers_intact(
     config: &Config,
     transport: &Transport,
     map: &ClusterMap,
-    directory_status: &DirectoryStatus,
+    status: &DirectoryStatus,
 ) -> bool {
-    let responses = query_all(config, transport, &map.nodes, &query_hello(config, directory_status.clone())).await;
+    let responses = query_all(config, transport, &map.nodes, &query_hello(config, status.clone())).await;
     can_rebuild(config.node.0, map, &responses.intact_nodes())
 }
 
 /// Whether each replica of node `me` can be rebuilt: its shard's intact replicas are a majority without it, or all of
 /// the others.
-fn can_rebuild(me: u64, map: &ClusterMap, whole: &BTreeSet<u64>) -> bool {
+fn can_rebuild(me: u64, map: &ClusterMap, intact: &BTreeSet<u64>) -> bool {
     map.shards.values().filter(|s| s.replicas.contains(&me)).all(|shard| {
         let others = || shard.replicas.iter().filter(move |id| **id != me);
         let enough = (shard.replicas.len() / 2 + 1).min(others().count());
-        enough > 0 && others().filter(|id| whole.contains(*id)).count() >= enough
+        enough > 0 && others().filter(|id| intact.contains(*id)).count() >= enough
     })
 }
 
@@ -261,12 +251,12 @@ enum Verdict {
 }
 
 fn evaluate<'a>(me: u64, members: impl Iterator<Item = &'a u64>, directory: u64, answers: &Statuses) -> Verdict {
-    let founded: Vec<&DirectoryStatus> = answers.values().filter(|s| s.bootstrapped).collect();
-    if let Some(other) = founded.iter().find(|s| s.initial_members.get(&me) != Some(&directory)) {
+    let bootstrapped: Vec<&DirectoryStatus> = answers.values().filter(|s| s.bootstrapped).collect();
+    if let Some(other) = bootstrapped.iter().find(|s| s.initial_members.get(&me) != Some(&directory)) {
         return Verdict::Decided(Decision::Join(other.initial_members.clone()));
     }
-    if let Some(peer) = founded.first() {
-        return Verdict::Decided(Decision::Found(peer.initial_members.clone()));
+    if let Some(peer) = bootstrapped.first() {
+        return Verdict::Decided(Decision::Bootstrap(peer.initial_members.clone()));
     }
     let missing: Vec<u64> = members.filter(|id| **id != me && !answers.contains_key(id)).copied().collect();
     if !missing.is_empty() {
@@ -378,8 +368,8 @@ async fn query_each(
     let mut asking = JoinSet::new();
     let others = nodes.iter().filter(|(id, record)| **id != config.node.0 && !record.role.is_gateway());
     let known = others.map(|(id, record)| (Some(NodeId(*id)), record.peer.clone()));
-    let told = join_address.map(|address| (None, address.clone()));
-    for (node, address) in known.chain(told) {
+    let unlisted = join_address.map(|address| (None, address.clone()));
+    for (node, address) in known.chain(unlisted) {
         let (hello, transport) = (hello.clone(), transport.clone());
         asking.spawn(async move {
             let ask =
@@ -404,10 +394,10 @@ async fn query_each(
     responses
 }
 
-fn query_hello(config: &Config, directory_status: DirectoryStatus) -> Hello {
+fn query_hello(config: &Config, status: DirectoryStatus) -> Hello {
     // A query has no incarnation number: it starts no link.
     Hello {
-        directory_status,
+        directory_status: status,
         asks_only: true,
         cluster_version_max: config.cluster_version_max,
         ..Hello::new(config.cluster.clone(), config.node, 0)
@@ -447,8 +437,8 @@ async fn read_message(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesM
 }
 
 /// Answers handshakes on the peer port while the node waits.
-async fn answer_handshakes(config: &Config, directory_status: DirectoryStatus, listener: &Listener) -> Infallible {
-    let hello = query_hello(config, directory_status);
+async fn answer_handshakes(config: &Config, status: DirectoryStatus, listener: &Listener) -> Infallible {
+    let hello = query_hello(config, status);
     let connection = |mut stream: Stream| {
         let (hello, offer) = (hello.clone(), Offer::of(config));
         async move {
@@ -476,8 +466,8 @@ fn cluster_version(
     cluster_version_max: ClusterVersion,
     hellos: &BTreeMap<u64, Hello>,
 ) -> Result<ClusterVersion, StartError> {
-    let founded = hellos.values().filter(|theirs| theirs.directory_status.bootstrapped);
-    match founded.map(|theirs| theirs.directory_status.cluster_version).max() {
+    let bootstrapped = hellos.values().filter(|theirs| theirs.directory_status.bootstrapped);
+    match bootstrapped.map(|theirs| theirs.directory_status.cluster_version).max() {
         Some(level) if level > cluster_version_max => Err(StartError::Outdated { level, cluster_version_max }),
         Some(level) => Ok(level),
         None => {

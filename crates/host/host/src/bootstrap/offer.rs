@@ -1,4 +1,4 @@
-//! What a member tells a node that is about to join.
+//! The offer: the settings that a member sends to a node that is about to join.
 //!
 //! The node sends a `Hello` that does not apply. If the answer has cluster version 25, it sends one query on the same connection.
 
@@ -41,17 +41,12 @@ pub struct Offer {
 impl Offer {
     /// What a node knows before it runs.
     pub fn of(config: &Config) -> Offer {
-        let offer = Offer {
-            settings: config.shared.clone(),
-            is_gateway: config.is_gateway(),
-            master_key: None,
-            schedule: None,
-        };
-        offer.fit_to_send(config)
+        let (settings, is_gateway) = (config.shared.clone(), config.is_gateway());
+        Offer { settings, is_gateway, master_key: None, schedule: None }.fit_to_send(config)
     }
 
     /// Without secrets, unless this node's peers must all show a node's certificate.
-    pub fn fit_to_send(mut self, config: &Config) -> Offer {
+    pub(crate) fn fit_to_send(mut self, config: &Config) -> Offer {
         if config.tls.peers != TlsMode::Require {
             self.settings.withhold_secrets();
         }

@@ -20,34 +20,31 @@ pub async fn join_as_gateway(
     listener: &Listener,
     reason: &WaitReason,
 ) -> Result<(ClusterMap, DirectoryStatus), StartError> {
-    let directory_status = DirectoryStatus { directory, ..DirectoryStatus::default() };
-    run_rounds(config, &directory_status, listener, reason, || apply(config, listener.transport(), &directory_status))
-        .await
+    let status = DirectoryStatus { directory, ..DirectoryStatus::default() };
+    run_rounds(config, &status, listener, reason, || apply(config, listener.transport(), &status)).await
 }
 
 async fn apply(
     config: &Config,
     transport: &Transport,
-    directory_status: &DirectoryStatus,
+    status: &DirectoryStatus,
 ) -> Round<(ClusterMap, DirectoryStatus)> {
-    let members = query_versions(config, transport, directory_status).await;
+    let members = query_versions(config, transport, status).await;
     let cluster_version = cluster_version(config.cluster_version_max, &members.hellos)?;
     let Some(member) = members.hellos.values().find(|theirs| theirs.directory_status.bootstrapped) else {
         return members.keep_waiting(NO_MEMBER);
     };
-    if let Some(why) = obstacle(config, directory_status.directory, &members) {
+    if let Some(why) = obstacle(config, status.directory, &members) {
         return members.keep_waiting(why);
     }
     let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
-    let hello = Hello { applies, token, wall: clock::wall(), ..query_hello(config, directory_status.clone()) };
+    let hello = Hello { applies, token, wall: clock::wall(), ..query_hello(config, status.clone()) };
     let responses = query_all(config, transport, &config.peers, &hello).await;
     let listing = responses.maps.iter().filter(|map| map.is_gateway(config.node.0));
     if let Some(map) = listing.max_by_key(|map| map.version) {
         let initial_members = member.directory_status.initial_members.clone();
-        return Ok(ControlFlow::Break((
-            map.clone(),
-            DirectoryStatus { bootstrapped: true, initial_members, cluster_version, ..directory_status.clone() },
-        )));
+        let status = DirectoryStatus { bootstrapped: true, initial_members, cluster_version, ..status.clone() };
+        return Ok(ControlFlow::Break((map.clone(), status)));
     }
     match responses.refused() {
         Some(Refused { is_final: true, why }) => Err(StartError::Refused(why)),
@@ -59,19 +56,9 @@ async fn apply(
 }
 
 /// Asks the configured peers and the join address for their status, without applying.
-pub(super) async fn query_versions(
-    config: &Config,
-    transport: &Transport,
-    directory_status: &DirectoryStatus,
-) -> Responses {
-    query_each(
-        config,
-        transport,
-        &config.peers,
-        config.join.address.as_ref(),
-        &query_hello(config, directory_status.clone()),
-    )
-    .await
+pub(super) async fn query_versions(config: &Config, transport: &Transport, status: &DirectoryStatus) -> Responses {
+    query_each(config, transport, &config.peers, config.join.address.as_ref(), &query_hello(config, status.clone()))
+        .await
 }
 
 /// Why this node cannot apply with its role yet. An initial member need not apply, and the others may be waiting for its vote.

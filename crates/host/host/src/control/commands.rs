@@ -1,8 +1,7 @@
 //! Submits admin commands to the leader of the system shard, and gives its refusals an error code.
 
-use crate::clock;
 use crate::process::admin_outcome;
-use crate::{AdminOutcome, Node};
+use crate::{AdminOutcome, Node, clock};
 use api::{Error, ErrorCode};
 use config::{check_name, check_record};
 
@@ -19,28 +18,23 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Validates and commits a command.
-pub async fn run(node: &Node, order: &AdminCommand) -> Result<(), Error> {
-    check_names(order).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
-    if let Some(refusal) = local_refusal(node, order).filter(is_independent_of_map) {
+pub async fn run(node: &Node, command: &AdminCommand) -> Result<(), Error> {
+    check_names(command).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
+    if let Some(refusal) = local_refusal(node, command).filter(is_independent_of_map) {
         return Err((&refusal).into());
     }
-    await_registration(node, order).await;
-    let mut order = order.clone();
-    match submit(node, &mut order).await.map_err(unavailable)? {
+    await_registration(node, command).await;
+    let mut command = command.clone();
+    match submit(node, &mut command).await.map_err(unavailable)? {
         Ok(()) => Ok(()),
-        Err(refused) => Err(classify(node, &order, refused.why).await),
+        Err(refused) => Err(classify(node, &command, refused.why).await),
     }
 }
 
 /// A shard can be added only once every node has registered its engine in the cluster map. A new cluster is ready a moment earlier.
-pub async fn await_registration(node: &Node, order: &AdminCommand) {
-    if matches!(
-        order,
-        AdminCommand::CreateNamespace { .. }
-            | AdminCommand::CreateKeyspace { .. }
-            | AdminCommand::Split { .. }
-            | AdminCommand::Restore { .. }
-    ) {
+pub async fn await_registration(node: &Node, command: &AdminCommand) {
+    use AdminCommand::{CreateKeyspace, CreateNamespace, Restore, Split};
+    if matches!(command, CreateNamespace { .. } | CreateKeyspace { .. } | Split { .. } | Restore { .. }) {
         let are_registered = || {
             let map = node.shared.table().map.clone();
             map.stateful_nodes().all(|id| map.nodes[&id].engine != 0 || !node.alive(NodeId(id))).then_some(())
@@ -50,16 +44,16 @@ pub async fn await_registration(node: &Node, order: &AdminCommand) {
 }
 
 /// Completes a command, and sends it to the leader.
-pub async fn submit(node: &Node, order: &mut AdminCommand) -> AdminOutcome {
-    match complete(node, order).await? {
-        Ok(()) => node.run_admin_command(order).await,
+pub async fn submit(node: &Node, command: &mut AdminCommand) -> AdminOutcome {
+    match complete(node, command).await? {
+        Ok(()) => node.run_admin_command(command).await,
         refused => Ok(refused),
     }
 }
 
 /// Fills in what a command leaves open: a split without a slot gets the one that halves the shard.
-pub async fn complete(node: &Node, order: &mut AdminCommand) -> AdminOutcome {
-    if let AdminCommand::Split { shard, at: at @ None } = order {
+pub async fn complete(node: &Node, command: &mut AdminCommand) -> AdminOutcome {
+    if let AdminCommand::Split { shard, at: at @ None } = command {
         let map = node.shared.table().map.clone();
         // Otherwise the leader refuses the split, and says why.
         if map.cluster_version.allows(Feature::Splits) && map.shards.contains_key(shard) {
@@ -74,8 +68,8 @@ pub async fn complete(node: &Node, order: &mut AdminCommand) -> AdminOutcome {
 
 /// Checks the names that a command would put into the cluster map. The leader does not: it must go on admitting members whose
 /// records an earlier release accepted.
-pub fn check_names(order: &AdminCommand) -> Result<(), String> {
-    let regions = match order {
+pub fn check_names(command: &AdminCommand) -> Result<(), String> {
+    let regions = match command {
         AdminCommand::Admit { record, .. } | AdminCommand::Join { record, .. } => return check_record(record),
         AdminCommand::ConstrainRegions { regions, .. } => Some(regions),
         AdminCommand::CreateNamespace { settings, .. } | AdminCommand::SetNamespace { settings, .. } => {
@@ -87,8 +81,8 @@ pub fn check_names(order: &AdminCommand) -> Result<(), String> {
 }
 
 /// Why this node's cluster map would refuse a command.
-pub fn local_refusal(node: &Node, order: &AdminCommand) -> Option<Refusal> {
-    node.shared.table().map.after_at(order, clock::wall()).err()
+pub fn local_refusal(node: &Node, command: &AdminCommand) -> Option<Refusal> {
+    node.shared.table().map.after_at(command, clock::wall()).err()
 }
 
 /// Whether the leader would refuse the command too, whatever its map holds. Such a refusal needs no leader.
@@ -111,19 +105,19 @@ fn is_independent_of_map(refusal: &Refusal) -> bool {
 
 /// A leader's refusal arrives as text. Its code is that of the refusal with the same text from this node's map, which may first
 /// have to catch up.
-pub async fn classify(node: &Node, order: &AdminCommand, why: String) -> Error {
+pub async fn classify(node: &Node, command: &AdminCommand, why: String) -> Error {
     let mut evaluated = None;
     let same_refusal = || {
         let version = Some(node.shared.table().map.version);
         let is_new = std::mem::replace(&mut evaluated, version) != version;
-        is_new.then(|| local_refusal(node, order)).flatten().filter(|refusal| refusal.to_string() == why)
+        is_new.then(|| local_refusal(node, command)).flatten().filter(|refusal| refusal.to_string() == why)
     };
     match poll(MAP_LAG_MAX, same_refusal).await {
         Some(refusal) => (&refusal).into(),
         None => {
             // A leader of an earlier release may word the same refusal differently.
             let is_mixed = node.shared.table().map.cluster_version < node.config.cluster_version_max;
-            let local = local_refusal(node, order).filter(|_| is_mixed);
+            let local = local_refusal(node, command).filter(|_| is_mixed);
             Error::new(local.map_or(ErrorCode::Conflict, |refusal| Error::from(&refusal).code), why)
         }
     }

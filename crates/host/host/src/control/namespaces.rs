@@ -2,8 +2,7 @@
 //! any of them at once.
 
 use super::commands::{self, MAP_LAG_MAX, poll};
-use crate::Node;
-use crate::clock;
+use crate::{Node, clock};
 use api::{
     CreateNamespace, Endpoint, Error, ErrorCode, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceShard,
     UpdateNamespace,
@@ -39,8 +38,8 @@ pub async fn create(node: &Node, request: CreateNamespace) -> Result<Namespace, 
     let CreateNamespace { name, layout, shards, replicas, regions, consistency, port } = request;
     let settings = settings(UpdateNamespace { replicas, regions: Some(regions), consistency, port })?;
     let has_port = settings.port.is_some();
-    let order = AdminCommand::CreateNamespace { name: name.clone(), layout: layout.into(), shards, settings };
-    let before = commit(node, &name, &order, has_port).await?;
+    let command = AdminCommand::CreateNamespace { name: name.clone(), layout: layout.into(), shards, settings };
+    let before = commit(node, &name, &command, has_port).await?;
     // A lagging map may still hold a deleted namespace of this name.
     let is_new = |id| !before.namespaces.contains_key(&id);
     await_everywhere(node, &name, &|map| map.namespace(&name).is_some_and(|(id, _)| is_new(id) && map.is_ready(id)))
@@ -52,12 +51,12 @@ pub async fn create(node: &Node, request: CreateNamespace) -> Result<Namespace, 
 pub async fn update(node: &Node, name: &str, request: UpdateNamespace) -> Result<Namespace, Error> {
     let settings = settings(request)?;
     let has_port = settings.port.is_some();
-    let order = AdminCommand::SetNamespace { name: name.to_owned(), settings };
-    let before = commit(node, name, &order, has_port).await?;
+    let command = AdminCommand::SetNamespace { name: name.to_owned(), settings };
+    let before = commit(node, name, &command, has_port).await?;
     let committed = Instant::now();
     // A concurrent change may replace this one before this node has seen it.
     let is_superseded = |map: &ClusterMap| map.version > before.version && committed.elapsed() > MAP_LAG_MAX;
-    await_everywhere(node, name, &|map| is_superseded(map) || map.after(&order) == Ok(None)).await?;
+    await_everywhere(node, name, &|map| is_superseded(map) || map.after(&command) == Ok(None)).await?;
     get(node, name)
 }
 
@@ -85,14 +84,14 @@ pub fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
 }
 
 /// Commits a change, and returns this node's map from before it.
-async fn commit(node: &Node, name: &str, order: &AdminCommand, has_port: bool) -> Result<Arc<ClusterMap>, Error> {
-    commands::await_registration(node, order).await;
+async fn commit(node: &Node, name: &str, command: &AdminCommand, has_port: bool) -> Result<Arc<ClusterMap>, Error> {
+    commands::await_registration(node, command).await;
     let before = catch_up(node).await;
     // Only this node's map can tell which ports to probe, so its refusal is final.
-    if has_port && let Some(after) = before.after(order).map_err(|refusal| Error::from(&refusal))? {
+    if has_port && let Some(after) = before.after(command).map_err(|refusal| Error::from(&refusal))? {
         probe_ports(node, name, &before, &after).await?;
     }
-    commands::run(node, order).await?;
+    commands::run(node, command).await?;
     Ok(before)
 }
 

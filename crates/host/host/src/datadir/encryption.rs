@@ -12,7 +12,7 @@ pub const KEY_RING: &str = "keyring.json";
 impl DataDir {
     /// The ID of the key ring, if the directory is encrypted.
     #[must_use]
-    pub fn key_ring(&self) -> Option<&str> {
+    pub(crate) fn key_ring(&self) -> Option<&str> {
         self.identity.key_ring.as_deref()
     }
 
@@ -20,7 +20,7 @@ impl DataDir {
     ///
     /// # Errors
     /// When the identity cannot be written.
-    pub fn note_key_ring(&mut self, id: &str) -> Result<(), StartError> {
+    pub(crate) fn note_key_ring(&mut self, id: &str) -> Result<(), StartError> {
         if self.key_ring() == Some(id) {
             return Ok(());
         }

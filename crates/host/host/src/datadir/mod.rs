@@ -1,10 +1,10 @@
-//! The data directory: whose it is, in which format, and what lies where.
+//! The data directory: its owner, its format and its layout.
 //!
 //! ```text
 //!   data_dir/         mode 0700
 //!     LOCK            locked while a process uses the directory
-//!     identity.json   format, cluster, node, number of workers, and how far this directory has come (`Stage`). The format is the
-//!                     level of the cluster: only programs that know it start here
+//!     identity.json   format, cluster, node, number of workers, and the `Stage`. The format is the
+//!                     cluster version: only releases that support it start here
 //!     joined.json     the cluster map with which the node joined, if it did: for when the engine holds none
 //!     nodes.json      the nodes of the cluster as they were last known, without gateways: also for when the engine is damaged
 //!     map.json        a copy of the last cluster map, which takes precedence over joined.json
@@ -60,19 +60,19 @@ const LOG: &str = "log-";
 /// Name of the engine's directory, and the beginning of those of damaged ones.
 const ENGINE: &str = config::ENGINE_DIRECTORY;
 const ENGINE_DAMAGED: &str = "engine.damaged-";
-/// Name of the note that the engine is to be set aside.
+/// Name of the marker that the engine is to be set aside.
 const ENGINE_MARK: &str = "engine.rebuild";
 /// Extension of a file while it is written.
 const UNFINISHED: &str = "new";
-/// Under which name the engine keeps the cluster map.
+/// The engine's record of the cluster map.
 const MAP_RECORD: &str = "cluster-map";
-/// Under which name the engine keeps the users.
+/// The engine's record of the users.
 const USERS_RECORD: &str = "users";
-/// Under which name the engine keeps its number.
+/// The engine's record of its own number.
 const ENGINE_RECORD: &str = "engine";
 
 /// The version of the map that every initial member makes by itself.
-pub const FIRST_MAP: u64 = 1;
+pub(crate) const FIRST_MAP: u64 = 1;
 
 /// Data directories by node.
 pub type Directories = BTreeMap<u64, u64>;
@@ -80,18 +80,18 @@ pub type Directories = BTreeMap<u64, u64>;
 /// What a node with an empty data directory does.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Decision {
-    /// It founds the cluster, with these directories.
-    Found(Directories),
-    /// It joins a cluster that was founded with these directories.
+    /// It bootstraps the cluster, with these directories.
+    Bootstrap(Directories),
+    /// It joins a cluster that was bootstrapped with these directories.
     Join(Directories),
 }
 
-/// What a node that joins begins with; nothing of it where it founds.
+/// The initial state of a joining node; the default for an initial member.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Joined {
     /// The version of the cluster map at that time.
     pub version: u64,
-    /// That map, with this node in it. Older versions do not give it.
+    /// That map, with this node in it. Older releases do not send it.
     pub map: Option<ClusterMap>,
 }
 
@@ -106,34 +106,35 @@ struct Identity {
     /// Drawn when the directory was created; 0 in those that are older than this number.
     #[serde(default)]
     directory: u64,
-    /// Goes into the identity of the logs; 0 in directories that are older than it. Nobody outside this node may know it.
+    /// Part of the logs' identity; 0 in directories that predate it. It must not leave this node.
     #[serde(default)]
     secret: u64,
-    /// The directories that the cluster was founded with, by node.
+    /// The directory IDs of the initial members, by node.
     #[serde(rename = "founders", default)]
     initial_members: Directories,
     /// The version of the cluster map with which the directory joined; 0 for an initial member's.
     #[serde(default)]
     joined: u64,
-    /// How many processes have taken part in the cluster with it.
-    #[serde(default)]
-    lives: u64,
+    /// The number of incarnations that have taken part in the cluster with this directory.
+    #[serde(rename = "lives", default)]
+    incarnations: u64,
     /// The ID of the key ring, if the directory is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key_ring: Option<String>,
 }
 
-/// The identity as it is written, with what this version does not know.
+/// The identity file's fields, including those that this release does not know.
 type Fields = serde_json::Map<String, serde_json::Value>;
 
-/// How far a data directory has come. It decides what a replica is that the directory does not hold.
+/// The stage of a data directory. It decides whether a missing replica is new or lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
-    /// Nothing is known yet, neither of this node nor of the cluster.
+    /// The node has neither bootstrapped nor joined a cluster.
     Empty,
-    /// The cluster is founded, but this node has promised nothing yet.
-    Founding,
+    /// The cluster is bootstrapped, but this node has not voted or acknowledged an entry yet.
+    #[serde(rename = "founding")]
+    Bootstrapping,
     /// The node has taken part in the cluster: what is missing was lost.
     #[default]
     Member,
@@ -150,7 +151,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens the configured directory, creating it under the number `directory`, with a secret that nobody can guess, when there is none.
+    /// Opens the configured directory. A new one gets the ID `directory` and the unguessable `secret`.
     ///
     /// # Errors
     /// When it is in use, of another cluster, node or newer format, damaged, or not usable at all.
@@ -169,10 +170,8 @@ impl DataDir {
                 // The identity is written before anything else, and the logs cannot be read without its secret.
                 if let Some(data) = [ENGINE, &format!("{LOG}0")].into_iter().find(|name| has_entries(&path.join(name)))
                 {
-                    return Err(StartError::Identity {
-                        path: file,
-                        why: format!("it is missing, although {data} exists"),
-                    });
+                    let why = format!("it is missing, although {data} exists");
+                    return Err(StartError::Identity { path: file, why });
                 }
                 let identity = Identity {
                     format: ClusterVersion::FIRST.0.into(),
@@ -184,7 +183,7 @@ impl DataDir {
                     secret,
                     initial_members: Directories::new(),
                     joined: 0,
-                    lives: 0,
+                    incarnations: 0,
                     key_ring: None,
                 };
                 write(&path, &identity).map_err(|error| StartError::Directory { path: path.clone(), error })?;
@@ -203,32 +202,32 @@ impl DataDir {
         Ok(DataDir { path, workers, identity, _lock: lock })
     }
 
-    /// How far the directory has come.
+    /// The directory's stage.
     #[must_use]
     pub fn stage(&self) -> Stage {
         self.identity.stage
     }
 
-    /// The number of this directory.
+    /// The directory's ID.
     #[must_use]
     pub fn directory(&self) -> u64 {
         self.identity.directory
     }
 
-    /// The level of the cluster that whatever runs here has to know.
+    /// The cluster version that a release must support to run on this directory.
     #[must_use]
-    pub fn level(&self) -> ClusterVersion {
+    pub fn cluster_version(&self) -> ClusterVersion {
         ClusterVersion(u32::try_from(self.identity.format).unwrap_or(u32::MAX))
     }
 
-    /// The directories that the cluster was founded with, by node.
+    /// The directory IDs of the initial members, by node.
     #[must_use]
     pub fn initial_members(&self) -> &Directories {
         &self.identity.initial_members
     }
 
-    /// The nodes that the cluster has, as far as the directory knows: what the configuration lists is where it began. Addresses of the
-    /// configuration count, because they may be newer.
+    /// The last known members; the configuration lists only the initial ones. Configured addresses take precedence,
+    /// because they may be newer.
     ///
     /// # Errors
     /// When the list cannot be read.
@@ -257,18 +256,18 @@ impl DataDir {
         self.identity.joined
     }
 
-    /// The number of this process among all that the directory has had. It counts once it is begun.
+    /// This process's incarnation number, which `begin_incarnation` persists.
     #[must_use]
     pub fn incarnation_number(&self) -> u64 {
-        self.identity.lives + 1
+        self.identity.incarnations + 1
     }
 
-    /// This process takes part in the cluster from here on: no copy that was made before may do so after it. 0 where that cannot be
-    /// written down: a node with a full disk starts all the same, and is not told from its copies.
+    /// Persists and returns the incarnation number, which rules out earlier copies of the directory. Returns 0 if the
+    /// write fails: a node with a full disk still starts, but cannot be distinguished from its copies.
     pub fn begin_incarnation(&mut self) -> u64 {
-        self.identity.lives += 1;
+        self.identity.incarnations += 1;
         match self.write_identity() {
-            Ok(()) => self.identity.lives,
+            Ok(()) => self.identity.incarnations,
             Err(error) => {
                 tracing::warn!(%error, "the node's incarnation number could not be saved");
                 0
@@ -276,18 +275,18 @@ impl DataDir {
         }
     }
 
-    /// Keeps what was decided about an empty directory, and for which level of the cluster: whoever asks from here on is told.
+    /// Persists the decision about an empty directory, and the cluster version. Later handshakes report both.
     ///
     /// # Errors
     /// When the identity cannot be written.
-    pub fn decided(&mut self, decision: Decision, joined: &Joined, level: ClusterVersion) -> Result<(), StartError> {
+    pub fn decided(&mut self, decision: Decision, joined: &Joined, version: ClusterVersion) -> Result<(), StartError> {
         if let Some(map) = &joined.map {
             let written = write_atomically(&self.path.join(JOINED), &map.to_json());
             written.map_err(|error| StartError::Directory { path: self.path.clone(), error })?;
         }
-        (self.identity.joined, self.identity.format) = (joined.version, level.0.into());
+        (self.identity.joined, self.identity.format) = (joined.version, version.0.into());
         (self.identity.stage, self.identity.initial_members) = match decision {
-            Decision::Found(initial_members) => (Stage::Founding, initial_members),
+            Decision::Bootstrap(initial_members) => (Stage::Bootstrapping, initial_members),
             Decision::Join(initial_members) => (Stage::Member, initial_members),
         };
         self.write_identity()
@@ -297,7 +296,7 @@ impl DataDir {
         write(&self.path, &self.identity).map_err(|error| StartError::Directory { path: self.path.clone(), error })
     }
 
-    /// Every replica of this node has its beginning durably in a log: from here on the node votes and confirms.
+    /// Records that every replica's first records are durable. From here on the node votes and acknowledges entries.
     ///
     /// # Errors
     /// When the identity cannot be written.
@@ -324,17 +323,17 @@ impl DataDir {
             Ok(json) => ClusterMap::from_json(&json).map_err(|why| StartError::Identity { path: file, why }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let initial_members = &self.identity.initial_members;
-                let founded = |id: &u64| initial_members.is_empty() || initial_members.contains_key(id);
+                let is_initial = |id: &u64| initial_members.is_empty() || initial_members.contains_key(id);
                 let mut nodes = config.peers.clone();
-                nodes.retain(|id, _| founded(id));
+                nodes.retain(|id, _| is_initial(id));
                 if nodes.is_empty() {
                     let why = "it is missing, and no initial member of the cluster is known".to_owned();
                     return Err(StartError::Identity { path: file, why });
                 }
                 let mut map = bootstrap(nodes, config.shards);
-                // Where the cluster exists, it may be at a lower level than the directory notes.
+                // An existing cluster may be at a lower version than the directory records.
                 map.cluster_version =
-                    if self.stage() == Stage::Founding { self.level() } else { ClusterVersion::FIRST };
+                    if self.stage() == Stage::Bootstrapping { self.cluster_version() } else { ClusterVersion::FIRST };
                 Ok(map)
             }
             Err(error) => Err(StartError::Directory { path: file, error }),
@@ -347,9 +346,8 @@ impl DataDir {
         self.path.join(format!("{LOG}{worker}"))
     }
 
-    /// A number for the log of one worker, so that a log copied from elsewhere is refused (FNV-1a). The checksums of its records begin with
-    /// it. Files are recycled, and values of clients lie in them: with a number that can be guessed, a client could write records that
-    /// later count as the log's own.
+    /// The identity of a worker's log (FNV-1a), so that a log copied from elsewhere is refused. It seeds the records'
+    /// checksums. Recycled files hold clients' values, so with a guessable seed a client could forge records.
     #[must_use]
     pub fn log_identity(&self, worker: usize) -> u64 {
         const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
@@ -365,7 +363,7 @@ impl DataDir {
         self.path.join(ENGINE)
     }
 
-    /// Where it is noted that the engine is to be set aside.
+    /// The path of the marker that the engine is to be set aside.
     #[must_use]
     pub fn engine_mark(&self) -> PathBuf {
         self.path.join(ENGINE_MARK)
@@ -374,13 +372,12 @@ impl DataDir {
     /// Why the engine is to be set aside, if that was noted.
     #[must_use]
     pub fn marked_engine(&self) -> Option<String> {
-        // A mark that cannot be read is one, too.
+        // An unreadable marker still counts.
         let mark = self.engine_mark();
         mark.exists().then(|| std::fs::read_to_string(mark).unwrap_or_default())
     }
 
-    /// Puts a damaged engine out of the way, so that an empty one takes its place. The last one is kept for whoever wants to
-    /// look into it.
+    /// Renames a damaged engine, so that an empty one takes its place. The latest one is kept for inspection.
     ///
     /// # Errors
     /// When the file system refuses.
@@ -405,7 +402,7 @@ impl DataDir {
             );
             std::fs::rename(self.engine(), &to)?;
         } else {
-            // An earlier attempt ended behind its renaming: the last one is the engine that this is about.
+            // An earlier attempt was interrupted after its rename, so the latest directory is this engine.
             kept.retain(|number| *number != last);
         }
         for number in kept {
@@ -437,7 +434,7 @@ fn has_entries(directory: &Path) -> bool {
 }
 
 fn check(path: &Path, file: &Path, bytes: &[u8], config: &Config) -> Result<Identity, StartError> {
-    /// Read first: what else a later format holds is not known here.
+    /// Read first, because the other fields of a later format are unknown.
     #[derive(Deserialize)]
     struct Format {
         format: u64,
@@ -462,7 +459,7 @@ fn check(path: &Path, file: &Path, bytes: &[u8], config: &Config) -> Result<Iden
     Ok(found)
 }
 
-/// Writes the identity. What else the file says stays: a later version may have run here, and come back.
+/// Writes the identity. Unknown fields are kept: a later release may have run here, and may run here again.
 fn write(path: &Path, identity: &Identity) -> io::Result<()> {
     let file = path.join(IDENTITY);
     let mut fields = match std::fs::read(&file) {
@@ -474,21 +471,22 @@ fn write(path: &Path, identity: &Identity) -> io::Result<()> {
     write_atomically(&file, &serde_json::to_vec_pretty(&fields)?)
 }
 
-/// Notes that whatever starts on a directory has to know a level. What else its identity says stays.
+/// Raises the cluster version that a release must support to run on a directory. The identity's other fields are kept.
 ///
 /// # Errors
 /// Of the file system, or when the identity is damaged.
-pub fn note_level(data_dir: &Path, level: ClusterVersion) -> io::Result<()> {
+pub(crate) fn save_cluster_version(data_dir: &Path, cluster_version: ClusterVersion) -> io::Result<()> {
     let file = data_dir.join(IDENTITY);
     let mut identity: Fields = serde_json::from_slice(&std::fs::read(&file)?)?;
-    if identity.get("format").and_then(serde_json::Value::as_u64).is_some_and(|noted| noted >= u64::from(level.0)) {
+    let saved = identity.get("format").and_then(serde_json::Value::as_u64);
+    if saved.is_some_and(|saved| saved >= u64::from(cluster_version.0)) {
         return Ok(());
     }
-    identity.insert("format".to_owned(), level.0.into());
+    identity.insert("format".to_owned(), cluster_version.0.into());
     write_atomically(&file, &serde_json::to_vec_pretty(&identity)?)
 }
 
-/// Writes a file that only its owner can read, durably, so that it is there whole or not at all.
+/// Writes a file atomically and durably, with mode 0600.
 ///
 /// # Errors
 /// Of the file system.
@@ -502,11 +500,11 @@ pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     std::fs::File::open(directory)?.sync_all()
 }
 
-/// The cluster map to start from: the one last adopted, that with which the node joined, or that with which the cluster was founded. What
-/// changed since is learned from other nodes.
+/// The cluster map to start from: the last adopted one, the one with which the node joined, or the initial one. Later
+/// changes are learned from other nodes.
 ///
 /// # Errors
-/// When the cluster has forgotten this node, or the map cannot be read.
+/// When this node was removed from the cluster, or the map cannot be read.
 pub fn load_map(store: &Store, config: &Config, data: &DataDir) -> Result<Arc<ClusterMap>, StartError> {
     let Some(json) = store.get_local(MAP_RECORD)? else {
         let map = data.first_map(config)?;
@@ -520,7 +518,8 @@ pub fn load_map(store: &Store, config: &Config, data: &DataDir) -> Result<Arc<Cl
     Ok(Arc::new(map))
 }
 
-/// Keeps a map and its list of nodes outside the engine: a node that loses its engine has to know who can rebuild it.
+/// Saves a map and its list of nodes outside the engine: a node that loses its engine must know which peers can rebuild
+/// it.
 ///
 /// # Errors
 /// Of the file system.
@@ -539,11 +538,12 @@ pub fn save_map_copy(data_dir: &Path, map: &ClusterMap) -> io::Result<()> {
 ///
 /// # Errors
 /// Of the engine.
-pub fn save_map(store: &Store, map: &ClusterMap) -> Result<(), EngineError> {
+pub(crate) fn save_map(store: &Store, map: &ClusterMap) -> Result<(), EngineError> {
     store.put_local(MAP_RECORD, map.to_json())
 }
 
-/// The engine's number: `drawn`, which is not 0, if it is new. One that takes the place of another that was lost has another number.
+/// The engine's number. A new engine gets `drawn`, which is not 0, so a replacement differs from the engine that was
+/// lost.
 ///
 /// # Errors
 /// Of the engine.
@@ -559,7 +559,7 @@ pub fn engine_number(store: &Store, drawn: u64) -> Result<u64, EngineError> {
 /// The users that were in force last. `None` when this node has never known the cluster's, or lost them with its engine.
 ///
 /// # Errors
-/// When they cannot be read: nobody may do what they may not because of that.
+/// When they cannot be read: starting without them would lift their restrictions.
 pub fn load_users(store: &Store) -> Result<Option<Users>, StartError> {
     let Some(encoded) = store.get_local(USERS_RECORD)? else { return Ok(None) };
     let users = Users::decode(&encoded).map_err(|e| EngineError::Damaged(format!("the users do not decode: {e}")))?;
@@ -570,6 +570,6 @@ pub fn load_users(store: &Store) -> Result<Option<Users>, StartError> {
 ///
 /// # Errors
 /// Of the engine.
-pub fn save_users(store: &Store, users: &Users) -> Result<(), EngineError> {
+pub(crate) fn save_users(store: &Store, users: &Users) -> Result<(), EngineError> {
     store.put_local(USERS_RECORD, users.encode())
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
-/// Everything for the owner, nothing for anybody else.
+/// Access for the owner only.
 const PRIVATE: u32 = 0o700;
 /// The permission bits of the group and of other users.
 const SHARED_BITS: u32 = 0o077;

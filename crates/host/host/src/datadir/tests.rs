@@ -28,19 +28,19 @@ fn logs_are_known_by_the_secret_of_their_directory() {
 fn a_level_is_noted_for_good() {
     let dir = tempfile::tempdir().unwrap();
     let known = open(dir.path(), 5);
-    assert_eq!(known.level(), ClusterVersion::FIRST);
+    assert_eq!(known.cluster_version(), ClusterVersion::FIRST);
     drop(known);
     let file = dir.path().join(IDENTITY);
     let later = std::fs::read_to_string(&file).unwrap().replacen('{', "{\"later\": 7,", 1);
     std::fs::write(&file, later).unwrap();
     for (noted, level) in [(2, 2), (1, 2), (ClusterVersion::LATEST.0, ClusterVersion::LATEST.0)] {
-        note_level(dir.path(), ClusterVersion(noted)).unwrap();
+        save_cluster_version(dir.path(), ClusterVersion(noted)).unwrap();
         let mut known = open(dir.path(), 5);
-        assert_eq!(known.level(), ClusterVersion(level));
+        assert_eq!(known.cluster_version(), ClusterVersion(level));
         assert_ne!(known.begin_incarnation(), 0, "that writes the identity");
     }
     assert!(std::fs::read_to_string(&file).unwrap().contains("\"later\": 7"));
-    note_level(dir.path(), ClusterVersion(ClusterVersion::LATEST.0 + 1)).unwrap();
+    save_cluster_version(dir.path(), ClusterVersion(ClusterVersion::LATEST.0 + 1)).unwrap();
     let data_dir = ("data_dir".to_owned(), dir.path().display().to_string());
     let sources = Sources { overrides: vec![data_dir], ..Sources::default() };
     let refused = DataDir::open(&load(&sources).unwrap(), 1, 5).unwrap_err();

@@ -107,7 +107,8 @@ impl NodeKeys {
         self.state.read().masters.clone()
     }
 
-    /// Rises whenever a master key or its version may have changed. Whoever keeps a wrapped key for new data then wraps another.
+    /// Rises whenever a master key or its version may have changed. A holder of a wrapped key for new data must then
+    /// wrap another.
     pub fn generation(&self) -> u64 {
         self.generation.load(SeqCst)
     }

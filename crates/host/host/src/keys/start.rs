@@ -113,10 +113,10 @@ fn unlock(stored: &StoredRing, masters: &[Arc<dyn MasterKey>]) -> Result<(KeyRin
 }
 
 fn check_cluster_version(data: &DataDir) -> Result<(), StartError> {
-    if data.level().allows(Feature::Encryption) {
+    if data.cluster_version().allows(Feature::Encryption) {
         return Ok(());
     }
-    let (needed, found) = (Feature::Encryption as u32, data.level().0);
+    let (needed, found) = (Feature::Encryption as u32, data.cluster_version().0);
     Err(refusal(
         format!("encryption at rest needs cluster version {needed}, and this cluster has version {found}"),
         "start the node without encryption.key, run `polder cluster upgrade --finish`, and then set it",

@@ -12,8 +12,7 @@ use crate::clock;
 use crate::net::SharedStream;
 use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
-use protocol::peer::OLD_MAX_BODY_BYTES;
-use protocol::peer::{Link, encode_for, encode_fragment};
+use protocol::peer::{Link, OLD_MAX_BODY_BYTES, encode_for, encode_fragment};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -33,7 +32,7 @@ const BUFFER_KEEP_BYTES: usize = 512 * 1024;
 /// A message of this size is fragmented. It takes 35 ms at 1 Gbit/s.
 const FRAGMENTED_BYTES_MIN: usize = 4 * 1024 * 1024;
 
-/// Room for the fields around a forwarded reply.
+/// An allowance for the fields around a forwarded reply.
 const REPLY_HEADER_BYTES: usize = 1024;
 
 /// A connection to a peer, with the bytes that have yet to be written.

@@ -12,7 +12,7 @@ use tracing::{Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// Of each ring. The oldest entry makes room.
+/// Entries in each ring. The oldest is dropped for a new one.
 const ENTRIES_MAX: usize = 1_000;
 /// Longer messages and fields are cut.
 const TEXT_CHARS_MAX: usize = 300;
@@ -103,7 +103,7 @@ pub fn restore(earlier: Vec<Event>) {
 }
 
 /// Corrects the times of events after the cluster time has stepped.
-pub fn redate(from: WallMs, to: WallMs) {
+pub(crate) fn redate(from: WallMs, to: WallMs) {
     let journal = &mut *JOURNAL.lock();
     journal.events.iter_mut().flatten().for_each(|event| super::redating::redate(event, from, to));
     journal.last_seq += 1;

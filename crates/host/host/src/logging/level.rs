@@ -76,7 +76,7 @@ pub fn expire() {
 fn change(edit: impl FnOnce(&mut Setting)) {
     // `SETTING` is locked for each line, so it must not be held while the filter is reloaded.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _turn = ONE_AT_A_TIME.lock();
+    let _guard = ONE_AT_A_TIME.lock();
     edit(&mut SETTING.lock());
     let (level, _) = current();
     // It fails only if another subscriber was installed first.

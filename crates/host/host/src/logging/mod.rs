@@ -38,7 +38,7 @@ pub fn init(config: &Logging) {
     } else {
         registry.with(level::AtLevel(escaping::json_layer(std::io::stderr))).try_init()
     };
-    // Somebody (a test) has installed a subscriber before: theirs stays.
+    // It fails if a test has installed a subscriber before, and that one stays.
     drop(result);
 }
 

@@ -48,7 +48,7 @@ impl Bucket {
     }
 }
 
-/// Drops lines of level info and above that exceed the rate. Whoever asks for debug lines gets them all.
+/// Drops lines of level info and above that exceed the rate. Debug lines are never dropped.
 pub(super) struct RateLimit;
 
 impl<S: Subscriber> Layer<S> for RateLimit {

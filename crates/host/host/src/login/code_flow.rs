@@ -3,9 +3,7 @@
 //! The node redeems the code itself, so no token reaches the browser. The JWT is then checked like any other.
 
 use super::LoginError;
-use crate::Node;
-use crate::clock;
-use crate::tasks;
+use crate::{Node, clock, tasks};
 use axum::http::{Request, header, request::Builder};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};

@@ -13,8 +13,9 @@
 pub mod code_flow;
 pub mod oidc;
 
-use crate::Node;
-use crate::clock;
+pub use audit::Port;
+
+use crate::{Node, clock};
 use access::{
     ApiToken, ClientCertificate, Digest, Identity, Proof, ROOT_USER, Rejection, SlowHash, Users, looks_like_jwt,
 };
@@ -24,42 +25,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-
-/// The kind of port that a client came to.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Port {
-    /// A Redis port.
-    Redis,
-    /// The etcd port.
-    Etcd,
-    /// The admin port.
-    Http,
-    /// The Consul port.
-    Consul,
-}
-
-impl Port {
-    /// Its name in logs.
-    pub fn name(self) -> &'static str {
-        match self {
-            Port::Redis => "redis",
-            Port::Etcd => "etcd",
-            Port::Http => "http",
-            Port::Consul => "consul",
-        }
-    }
-}
-
-impl From<Port> for audit::Port {
-    fn from(port: Port) -> audit::Port {
-        match port {
-            Port::Redis => audit::Port::Redis,
-            Port::Etcd => audit::Port::Etcd,
-            Port::Http => audit::Port::Http,
-            Port::Consul => audit::Port::Consul,
-        }
-    }
-}
 
 /// What a client presents.
 #[derive(Clone)]
@@ -148,7 +113,7 @@ pub async fn authenticate(
     match checked {
         Ok(identity) => {
             if node.gateway.audit.is_enabled() {
-                node.audit(Event::login(gateway::audit::actor(&identity, &source, port.into()), Outcome::Success));
+                node.audit(Event::login(gateway::audit::actor(&identity, &source, port), Outcome::Success));
             }
             Ok(identity)
         }
@@ -274,7 +239,7 @@ fn audit_failure(node: &Node, credentials: &Credentials, source: SocketAddr, por
         Credentials::Password { .. } | Credentials::Bearer(_) => Bytes::new(),
     };
     let outcome = if matches!(error, LoginError::Unavailable(_)) { Outcome::Failure } else { Outcome::Denied };
-    let actor = Actor { user, method, credential, ..Actor::anonymous(&source, port.into()) };
+    let actor = Actor { user, method, credential, ..Actor::anonymous(&source, port) };
     node.audit(Event::login(actor, outcome).with_detail(error.to_string()));
 }
 

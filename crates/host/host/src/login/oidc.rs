@@ -1,8 +1,7 @@
 //! Logins with a JWT from an OIDC provider.
 
 use super::LoginError;
-use crate::Node;
-use crate::clock;
+use crate::{Node, clock};
 use access::{Identity, OIDC_PREFIX, Proof};
 use oidc::{Refusal, Verified};
 

@@ -1,10 +1,10 @@
 //! Runs Argon2id off the async runtime, a few at a time, and remembers the passwords that were right.
 
+use crate::keys::random;
 use crate::tasks;
 use access::{SALT_BYTES, SlowHash};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use platform::fill_secret;
 use std::collections::HashSet;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -26,11 +26,11 @@ pub struct Hasher {
 impl Default for Hasher {
     fn default() -> Hasher {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let mut key = [0; 32];
+
         Hasher {
             permits: Arc::new(Semaphore::new((cores / 2).clamp(1, CONCURRENCY_MAX))),
             verified: Mutex::default(),
-            key: fill_secret(&mut key).then_some(key),
+            key: random().ok(),
         }
     }
 }
@@ -38,8 +38,7 @@ impl Default for Hasher {
 impl Hasher {
     /// Hashes a new password; `None` if the system gives no random bytes.
     pub async fn hash(&self, password: Bytes) -> Option<SlowHash> {
-        let mut salt = [0; SALT_BYTES];
-        fill_secret(&mut salt).then_some(())?;
+        let salt = random::<SALT_BYTES>().ok()?;
         self.run(move || SlowHash::new(&password, salt)).await?
     }
 

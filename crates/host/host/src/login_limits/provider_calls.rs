@@ -37,7 +37,7 @@ impl ProviderCalls {
     }
 
     /// Caches the endpoints that were just fetched.
-    pub fn remember(&self, endpoints: Endpoints) {
+    pub(crate) fn remember(&self, endpoints: Endpoints) {
         *self.endpoints.lock() = Some((endpoints, clock::now()));
     }
 }

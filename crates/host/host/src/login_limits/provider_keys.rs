@@ -1,7 +1,6 @@
 //! The OIDC provider's public keys: fetched on demand at a bounded rate, and kept while the provider is down.
 
-use crate::clock;
-use crate::tasks;
+use crate::{clock, tasks};
 use api::http::Transport;
 use config::OidcSettings;
 use oidc::KeySet;

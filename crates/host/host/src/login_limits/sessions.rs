@@ -65,7 +65,7 @@ impl Sessions {
     }
 
     /// Ends the sessions that `users` do not admit, so that undoing the change does not revive them.
-    pub fn retain_valid(&self, users: &Users, now: WallMs) {
+    pub(crate) fn retain_valid(&self, users: &Users, now: WallMs) {
         self.0.lock().retain(|_, session| session.is_valid(users, now));
     }
 

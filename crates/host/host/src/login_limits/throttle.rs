@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// Failures that cost nothing.
 const FREE_FAILURES: u32 = 10;
-/// One failure is forgotten after this long.
-const FORGET_INTERVAL: Duration = Duration::from_secs(2);
+/// The count of failures drops by one after this long.
+const DECAY_INTERVAL: Duration = Duration::from_secs(2);
 /// Each failure beyond the free ones adds this to the delay of an answer, up to `DELAY_STEPS_MAX` times.
 const DELAY_STEP: Duration = Duration::from_millis(25);
 const DELAY_STEPS_MAX: u32 = 40;
@@ -59,7 +59,8 @@ struct Failures {
     since: Option<Instant>,
 }
 
-/// The right to check one password. Dropping it counts as a failure: a client that leaves early learns from the silence.
+/// The right to check one password. Dropping it counts as a failure: a client that leaves early can infer the result
+/// from the delay.
 pub struct Turn<'a> {
     lane: &'a Lane,
     next: MutexGuard<'a, Option<Instant>>,
@@ -153,7 +154,7 @@ impl Drop for Turn<'_> {
 impl Failures {
     fn add(&mut self, now: Instant) -> Duration {
         let elapsed = self.since.map_or(Duration::MAX, |since| now.duration_since(since));
-        let forgotten = u32::try_from(elapsed.as_millis() / FORGET_INTERVAL.as_millis()).unwrap_or(u32::MAX);
+        let forgotten = u32::try_from(elapsed.as_millis() / DECAY_INTERVAL.as_millis()).unwrap_or(u32::MAX);
         if forgotten > 0 {
             self.since = Some(now);
         }
@@ -171,7 +172,7 @@ mod tests {
         let (mut failures, start) = (Failures::default(), Instant::now());
         let delays: Vec<_> = (0..100).map(|_| failures.add(start).as_millis()).collect();
         assert_eq!((delays[9], delays[10], delays[11], delays[99]), (0, 25, 50, 1000));
-        assert_eq!(failures.add(start + 100 * FORGET_INTERVAL), Duration::ZERO);
+        assert_eq!(failures.add(start + 100 * DECAY_INTERVAL), Duration::ZERO);
     }
 
     #[test]

@@ -111,11 +111,10 @@ impl Rules {
     fn accepts_host(&self, authority: &[u8]) -> bool {
         let address = str::from_utf8(authority).ok().and_then(|text| Address::parse(text).ok());
         // An empty `Host` is how HTTP/1.1 says that there is none.
-        authority.is_empty()
-            || address.and_then(|address| address.host).is_some_and(|host| self.cluster_version_max(&host))
+        authority.is_empty() || address.and_then(|address| address.host).is_some_and(|host| self.is_known(&host))
     }
 
-    fn cluster_version_max(&self, host: &Host) -> bool {
+    fn is_known(&self, host: &Host) -> bool {
         host.ip().is_some()
             || host.is_loopback()
             || self.own_hosts.contains(&host.normalized())

@@ -11,10 +11,9 @@ mod session;
 mod stream;
 mod transport;
 
-pub use connect::connect;
-pub use connect::{ConnectError, connect_blocking};
+pub use connect::{ConnectError, connect, connect_blocking};
 pub use dns::{BoundDns, DnsSockets};
-pub use guard::{Guard, Refusal as GuardRefusal};
+pub use guard::Guard;
 pub use listener::{BoundPort, Listener};
 pub use stream::{SharedStream, Stream};
 pub use transport::{HANDSHAKES_MAX, Transport, is_tls_alert};

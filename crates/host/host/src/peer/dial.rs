@@ -1,21 +1,16 @@
-//! The connection this node makes to a peer: keeps it standing and writes what is in the peer's queue.
+//! The outbound connection to a peer: keeps it open, and writes the peer's outbox to it.
 
 use crate::bootstrap::identity_grace;
-use crate::clock;
-use crate::link::Outbox;
-use crate::link::{HELLO_TIMEOUT, LinkError, RetryLog, handshake};
-use crate::link::{WRITE_TIMEOUT, Wire};
+use crate::link::{HELLO_TIMEOUT, LinkError, Outbox, RetryLog, WRITE_TIMEOUT, Wire, handshake};
 use crate::net::{ConnectError, SharedStream, Stream, connect};
-use crate::{End, Node};
+use crate::{End, Node, clock};
 use bytes::BytesMut;
-use cluster::NodeRecord;
-use cluster::{ClusterVersion, Feature};
+use cluster::{ClusterVersion, Feature, NodeRecord};
 use protocol::peer::{FrameError, Hello, Link};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::Backoff;
-use stdx::{NodeId, Rng};
+use stdx::{Backoff, NodeId, Rng};
 use tokio::net::TcpStream;
 
 /// Pause before the first attempt after a failure, and the longest.
@@ -54,7 +49,7 @@ async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, 
         // Earlier events concern earlier links.
         let mut events = outbox.health.events();
         match open(&node, peer, &address, &hello).await {
-            Ok(Connection { stream, version, boot, cluster_version_max }) => {
+            Ok((stream, theirs, version)) => {
                 (log, refused_since) = (RetryLog::default(), None);
                 backoff.reset();
                 outbox.health.set_failure(None);
@@ -63,8 +58,8 @@ async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, 
                 node.link_up(peer);
                 let end = tokio::select! {
                     biased;
-                    end = events.stale(boot) => end,
-                    end = carry(stream, version, cluster_version_max, &mut link, &outbox) => end,
+                    end = events.stale(theirs.boot) => end,
+                    end = carry(stream, version, theirs.cluster_version_max, &mut link, &outbox) => end,
                 };
                 outbox.set_up(false);
                 tracing::info!(%peer, why = %end, "link down");
@@ -97,9 +92,9 @@ async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, 
     }
 }
 
-/// Where a peer is sought: in turn where the cluster says that it is, and where the configuration does. A cluster that was moved as
-/// a whole knows its new addresses from there alone. But not where the cluster says that another node is: that one would take the call
-/// for a new link of this node's, and end the old one.
+/// The address for an attempt. It alternates between the cluster map's and the configured one, which is all that a
+/// cluster has after all its nodes were moved. A configured address that the map gives to another node is skipped: that
+/// node would take the connection for a new link, and close the existing one.
 fn address(node: &Node, peer: NodeId, attempt: usize) -> Option<String> {
     let table = node.shared.table();
     let nodes = &table.map.nodes;
@@ -107,17 +102,6 @@ fn address(node: &Node, peer: NodeId, attempt: usize) -> Option<String> {
     let is_free = |r: &&NodeRecord| nodes.iter().all(|(id, other)| *id == peer.0 || other.peer != r.peer);
     let known: Vec<&NodeRecord> = nodes.get(&peer.0).into_iter().chain(configured.filter(is_free)).collect();
     Some(known.get(attempt % known.len().max(1))?.peer.clone())
-}
-
-/// A connection that a peer has accepted as this node's link.
-struct Connection {
-    stream: Stream,
-    /// The highest cluster version that the peer supports.
-    cluster_version_max: ClusterVersion,
-    /// The protocol version agreed on.
-    version: u8,
-    /// The incarnation of the peer.
-    boot: u64,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -130,7 +114,8 @@ enum DialError {
     Declined(#[from] LinkError),
 }
 
-async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result<Connection, DialError> {
+/// Returns a connection that the peer has accepted as this node's link, the peer's `Hello`, and the agreed protocol version.
+async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result<(Stream, Hello, u8), DialError> {
     let greet = |socket: TcpStream| async move {
         platform::set_tcp_user_timeout(&socket, WRITE_TIMEOUT)?;
         let mut stream = node.transport.dial(socket, address, HELLO_TIMEOUT).await?;
@@ -150,11 +135,11 @@ async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result
         node.not_a_member(theirs.map_version);
         return Err(LinkError::NotReady.into());
     }
-    Ok(Connection { stream, version, boot: theirs.boot, cluster_version_max: theirs.cluster_version_max })
+    Ok((stream, theirs, version))
 }
 
-/// Writes batches until the connection breaks. The peer says nothing on it after its introduction, so reading only
-/// notices the end. What is found out about the link stays in `link`, for the next connection.
+/// Writes batches until the connection breaks. The peer sends nothing after its handshake, so reading only detects the
+/// end. The link's measured speed stays in `link`, for the next connection.
 async fn carry(
     stream: Stream,
     version: u8,
@@ -188,7 +173,7 @@ async fn carry(
             return error;
         }
         *link = wire.link;
-        // A link that never waits leaves other tasks their turns all the same.
+        // A link that never waits must still yield to other tasks.
         tokio::task::coop::consume_budget().await;
     }
 }

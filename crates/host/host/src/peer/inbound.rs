@@ -1,13 +1,12 @@
-//! The connections that peers make to this node: what they say is decoded and routed.
+//! Inbound peer connections: decodes and routes their messages.
 
 use super::admit::{Verdict, judge};
 use super::route::Router;
-use crate::Node;
 use crate::bootstrap::{answer_request, cluster_offer, may_request};
-use crate::clock;
 use crate::link::health::{PeerEvent, dead_host_timeout, detect_dead_host, is_dead_host};
 use crate::link::{LinkError, read_hello, warn_on_clock_skew};
 use crate::net::{Listener, Stream};
+use crate::{Node, clock};
 use bytes::BytesMut;
 use cluster::{Incarnation, PeerMessage};
 use parking_lot::Mutex;
@@ -23,29 +22,31 @@ use tokio::sync::oneshot;
 /// At most one line in so long about links that were refused.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Connections on the peer port at a time, introduced or not: four from every node of a large cluster.
+/// Concurrent connections on the peer port, before or after their handshake: four from every node of a large cluster.
 const CONNECTIONS_MAX: usize = 256;
 /// Bytes read at once. They are copied into a buffer of the size that arrived, because entries are kept as slices of it:
 /// a small entry must not keep a large buffer in memory.
 const READ_BYTES: usize = 128 * 1024;
-/// Room reserved at once for a large frame.
+/// Buffer space reserved at once for a large frame.
 const RESERVE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The connection of each peer. It makes one at a time: with the next one the earlier has ended, though this end may not have noticed.
+/// The latest connection of each peer. A peer has one at a time, so a new one implies that the previous one has ended,
+/// even if this end has not noticed.
 #[derive(Default)]
 struct Latest(Mutex<BTreeMap<NodeId, (Incarnation, oneshot::Sender<()>)>>);
 
 impl Latest {
-    /// A peer made a connection: what is returned completes when it makes another one. Also says whether an earlier one still stood.
-    fn replace(&self, peer: NodeId, incarnation_number: Incarnation) -> (oneshot::Receiver<()>, bool) {
+    /// Registers a connection. Returns a receiver that completes when it is replaced, and whether the previous one was
+    /// still open.
+    fn replace(&self, peer: NodeId, incarnation: Incarnation) -> (oneshot::Receiver<()>, bool) {
         let (replaced, is_replaced) = oneshot::channel();
-        let earlier = self.0.lock().insert(peer, (incarnation_number, replaced));
+        let earlier = self.0.lock().insert(peer, (incarnation, replaced));
         (is_replaced, earlier.is_some_and(|(_, earlier)| !earlier.is_closed()))
     }
 
-    /// The process that made the last connection of a peer, and whether that still stands.
+    /// The incarnation behind a peer's latest connection, and whether that connection is open.
     fn of(&self, peer: NodeId) -> Option<(Incarnation, bool)> {
-        self.0.lock().get(&peer).map(|(incarnation_number, replaced)| (*incarnation_number, !replaced.is_closed()))
+        self.0.lock().get(&peer).map(|(incarnation, replaced)| (*incarnation, !replaced.is_closed()))
     }
 }
 
@@ -67,7 +68,7 @@ pub async fn listen(node: Arc<Node>, listener: Listener, hello: Hello) {
     listener.serve(CONNECTIONS_MAX, connection).await;
 }
 
-/// Serves one connection. `Ok` when it stood and then ended in an ordinary way.
+/// Serves one connection. `Ok` if it ended normally.
 async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Latest) -> Result<(), LinkError> {
     detect_dead_host(stream.socket(), dead_host_timeout(node.config.raft.election_timeout))?;
     let mut buffer = BytesMut::new();
@@ -76,19 +77,19 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
         Err(LinkError::NoHello) if buffer.is_empty() => return Ok(()),
         theirs => theirs?,
     };
-    let is_of_us = hello.agree(&theirs).is_ok();
+    let is_compatible = hello.agree(&theirs).is_ok();
     let is_foreign = node.directory_status().is_foreign_to(&theirs.directory_status);
     let Verdict { member, refused } = match node.check_peer_version(&theirs) {
-        _ if !is_of_us => Verdict::default(),
-        _ if is_foreign => Verdict::doubted(false, LinkError::OtherCluster),
-        Err(outdated) => Verdict::doubted(false, outdated),
+        _ if !is_compatible => Verdict::default(),
+        _ if is_foreign => Verdict::retryable(false, LinkError::OtherCluster),
+        Err(outdated) => Verdict::retryable(false, outdated),
         Ok(()) => judge(node, &theirs, latest.of(theirs.node)).await,
     };
     let mut out = Vec::new();
     let map = node.shared.table().map.clone();
-    // A node of another cluster must not take this one's map for a later one of its own, which has forgotten it.
+    // A node of another cluster must not take this map for a later one of its own that has removed it.
     let map_version = if is_foreign { 0 } else { map.version };
-    // Read behind the map: whoever is given that hears of its level here.
+    // Read after the map, so that the reported cluster version is at least the map's.
     let directory_status = node.directory_status();
     let (wall, why) = (clock::wall(), refused.as_ref().map(|refused| refused.why.clone()));
     Hello { directory_status, member, map_version, wall, refused, ..hello.clone() }.encode_into(&mut out)?;
@@ -115,14 +116,14 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
     warn_on_clock_skew(&theirs);
     let boot = theirs.boot;
     let is_new_incarnation = latest.of(theirs.node).is_none_or(|(last, _)| last.boot != boot);
-    let (is_replaced, earlier_stood) = latest.replace(theirs.node, theirs.incarnation_number());
-    if earlier_stood {
+    let (is_replaced, was_connected) = latest.replace(theirs.node, theirs.incarnation_number());
+    if was_connected {
         node.return_path_down(theirs.node, None);
     }
     if is_new_incarnation {
         node.peers.notify(theirs.node, PeerEvent::Started { boot });
     }
-    // What changed while there was no connection was not told here.
+    // Invalidations were lost while there was no connection.
     node.invalidate_client_caches();
     let source = stream.remote_addr();
     let end = tokio::select! {
@@ -147,7 +148,7 @@ async fn receive(node: &Arc<Node>, mut stream: Stream, from: NodeId, mut buffer:
     let outbox = node.peers.outboxes().remove(&from);
     loop {
         loop {
-            match next_whole_message(&mut buffer, &mut fragments) {
+            match next_complete_message(&mut buffer, &mut fragments) {
                 Ok(Some(message)) => {
                     source.take().into_iter().for_each(|source| node.return_path_up(from, source));
                     router.take(message);
@@ -208,7 +209,7 @@ fn append(buffer: &mut BytesMut, received: &[u8]) {
 }
 
 /// Decodes the next message that is complete, in `buffer` or in the `fragments` that have been taken from it.
-fn next_whole_message(buffer: &mut BytesMut, fragments: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> {
+fn next_complete_message(buffer: &mut BytesMut, fragments: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> {
     loop {
         if !fragments.is_empty()
             && let Some(message) = next_message(fragments)?
@@ -254,7 +255,7 @@ mod tests {
         let (mut buffer, mut fragments, mut sizes) = (BytesMut::new(), BytesMut::new(), Vec::new());
         for received in stream.chunks(3) {
             append(&mut buffer, received);
-            while let Some(PeerMessage::Map { json }) = next_whole_message(&mut buffer, &mut fragments).unwrap() {
+            while let Some(PeerMessage::Map { json }) = next_complete_message(&mut buffer, &mut fragments).unwrap() {
                 sizes.push(json.len());
             }
         }

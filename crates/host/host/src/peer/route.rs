@@ -1,20 +1,18 @@
-//! Where the messages of a peer go. A batch of them costs each worker one send.
+//! Routes a peer's messages. A batch costs one send per worker.
 
-use crate::Node;
-use crate::clock;
 use crate::inbox::Hurry;
 use crate::mailbox::{Waiter, Wakes};
 use crate::trace::Recorder;
+use crate::{Node, clock};
 
-use cluster::Work;
-use cluster::{ForwardedReply, PeerMessage, Request};
+use cluster::{ForwardedReply, PeerMessage, Request, Work};
 use command::{Fault, Reply};
 use node::{ConsensusInput, LARGE_BYTES, Read, RouteTable, StateInput, Task, worker_of};
 use std::sync::Arc;
 use stdx::{NodeId, ShardId};
 
-/// What a client is told whose request came through a node of a later version.
-const STRANGE: &str = "ERR the shard's leader runs an earlier release, which does not support this; nothing was \
+/// The error for an unknown request, which a node of a later release has forwarded.
+const UNSUPPORTED: &str = "ERR the shard's leader runs an earlier release, which does not support this; nothing was \
                        written, retry when all nodes are upgraded";
 
 /// Collects a batch of one peer's messages.
@@ -38,7 +36,7 @@ struct Batch {
 }
 
 impl Router {
-    /// A router for what `from` says.
+    /// A router for the messages of `from`.
     pub fn new(node: Arc<Node>, from: NodeId) -> Router {
         let workers = node.workers.iter().map(|_| Batch::default()).collect();
         let (table_version, table) = (node.shared.version(), node.shared.table());
@@ -53,8 +51,7 @@ impl Router {
             PeerMessage::Raft { .. } | PeerMessage::Hibernate { .. } | PeerMessage::Unblock { .. }
                 if self.workers.is_empty() => {}
             PeerMessage::Forward { id, .. } if self.workers.is_empty() => {
-                let outcome = ForwardedReply::Failed(Fault::NotLeader { leader: None });
-                self.wakes.send(self.from, PeerMessage::ForwardReply { id, outcome });
+                self.reply(id, ForwardedReply::Failed(Fault::NotLeader { leader: None }));
             }
             PeerMessage::Raft { shard, message } => {
                 let batch = self.batch(shard);
@@ -63,10 +60,7 @@ impl Router {
             }
             PeerMessage::Hibernate { shards } => self.hibernate(shards),
             PeerMessage::Forward { id, request } => self.forward(id, request),
-            PeerMessage::UnknownRequest { id } => {
-                let outcome = ForwardedReply::Done(Reply::error(STRANGE), 0);
-                self.wakes.send(self.from, PeerMessage::ForwardReply { id, outcome });
-            }
+            PeerMessage::UnknownRequest { id } => self.reply(id, ForwardedReply::Done(Reply::error(UNSUPPORTED), 0)),
             PeerMessage::ForwardReply { id, outcome } => self.replies.push((id, outcome)),
             PeerMessage::Unblock { shard, session, number, how } => {
                 let worker = worker_of(shard, self.workers.len());

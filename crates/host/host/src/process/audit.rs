@@ -7,9 +7,8 @@
 //! | An admin command that commits in the system shard | [`Node::audit_change`] around the code that submits it |
 //! | Any other admin command | [`Node::audit_command`] before it runs, or [`Node::audit_start`] within `audit_change` |
 
-use crate::Node;
-use crate::clock;
-use crate::mailbox::{Answer, Wakes};
+use crate::mailbox::Answer;
+use crate::{Node, clock};
 use audit::{Actor, Category, Cursor, Event, Message, Outcome, Page, SEED_BYTES, Seed, Ticket};
 use cluster::{AdminCommand, AuditChange, Control, Feature, Request, Work};
 use command::{Fault, Reply};
@@ -117,7 +116,7 @@ impl Node {
 
     /// Whether a rule selects a read or a write of an etcd key range. An empty `end` means the one key.
     #[must_use]
-    pub fn audits_range(&self, namespace: &str, is_write: bool, key: &[u8], end: &[u8]) -> bool {
+    pub(crate) fn audits_range(&self, namespace: &str, is_write: bool, key: &[u8], end: &[u8]) -> bool {
         self.gateway.audit.is_enabled()
             && (self.shared.table().map.audit.rules_for(namespace, !is_write, is_write))
                 .any(|rule| rule.overlaps(key, end))
@@ -127,7 +126,7 @@ impl Node {
     ///
     /// # Errors
     /// The request must be refused.
-    pub fn audit_access(&self, event: Event) -> Result<PendingEvent, AuditUnavailable> {
+    pub(crate) fn audit_access(&self, event: Event) -> Result<PendingEvent, AuditUnavailable> {
         self.gateway.audit.admit().map(|()| self.pending_event(event))
     }
 
@@ -229,7 +228,7 @@ impl Node {
 
     /// Whether the current task runs within [`Node::audit_change`].
     #[must_use]
-    pub fn is_auditing_change(&self) -> bool {
+    pub(crate) fn is_auditing_change(&self) -> bool {
         CHANGE.try_with(|_| ()).is_ok()
     }
 
@@ -256,7 +255,7 @@ impl Node {
             self.describe_change(|event| gateway::audit::describe_user_change(event, command));
         }
         // The command that turns the log on is its first record.
-        let is_policy = matches!(&request.work, Work::Control(Control::Admin(order)) if matches!(**order, AdminCommand::Audit { .. }));
+        let is_policy = matches!(&request.work, Work::Control(Control::Admin(command)) if matches!(**command, AdminCommand::Audit { .. }));
         let principal = CHANGE.try_with(|change| auditor.principal(&change.borrow().event, &self.shared.table().map));
         let Some(principal) = principal.ok().flatten().filter(|_| auditor.is_enabled() || is_policy) else {
             return self.call(request, RequestPath::Dispatched).await.answer;
@@ -354,9 +353,7 @@ pub async fn require_audit_log(node: Arc<Node>) {
         let map = node.shared.table().map.clone();
         if map.cluster_version.allows(Feature::Audit) && !map.audit.enabled {
             let change = AuditChange::Set { enabled: Some(true), max_age_ms: None, max_bytes: None };
-            let mut wakes = Wakes::default();
-            node.send_admin_command(&AdminCommand::Audit { change }, &mut wakes);
-            wakes.finish(&node.peers);
+            node.with_wakes(|wakes| node.send_admin_command(&AdminCommand::Audit { change }, wakes));
         }
         sleep(ENABLE_INTERVAL).await;
     }

@@ -5,8 +5,7 @@
 //! Invariants: wire forms are part of the peer protocol, and never change their meaning. A call that has no handler, or cannot be
 //! decoded, gets no answer; such a notice is ignored. The asking node has authorised its client.
 
-use crate::Node;
-use crate::tasks;
+use crate::{Node, tasks};
 use bytes::Bytes;
 use cluster::{Feature, PeerMessage, Query};
 use command::Reply;
@@ -177,7 +176,7 @@ impl Node {
     }
 
     /// Gives a peer's notice to its handler.
-    pub fn take_notice(&self, from: NodeId, message: &PeerMessage) {
+    pub(crate) fn take_notice(&self, from: NodeId, message: &PeerMessage) {
         self.calls.handlers.notices.read().iter().find_map(|handler| handler(from, message));
     }
 }

@@ -1,8 +1,6 @@
 //! Node health: sampling the local logs' sync times, and each node's state with the evidence for it.
 
-use crate::clock;
-use crate::{HEADROOM_MIN_BYTES, STALL_LIMIT};
-use crate::{Node, WorkerInbox};
+use crate::{HEADROOM_MIN_BYTES, Node, STALL_LIMIT, WorkerInbox, clock};
 use cluster::Eligibility;
 use cluster::health::{Sign, Trouble};
 use cluster::placement::{ClusterView, Disk};
@@ -143,13 +141,13 @@ impl Node {
     /// This node's view of the cluster as input for placement. It lacks the shards' loads.
     #[must_use]
     pub fn cluster_view(&self, now: Mono) -> ClusterView {
-        let mut survey = ClusterView::default();
+        let mut view = ClusterView::default();
         for &id in self.shared.table().map.nodes.keys() {
             let health = self.health(NodeId(id), now);
-            survey.silent.extend(health.silent.map(|silent| (id, silent)));
-            survey.disks.extend(Disk::of(health.eligibility.0).map(|disk| (id, disk)));
+            view.silent.extend(health.silent.map(|unreachable_for| (id, unreachable_for)));
+            view.disks.extend(Disk::of(health.eligibility.0).map(|disk| (id, disk)));
         }
-        survey
+        view
     }
 
     /// The evidence that a node is unhealthy; empty if it is healthy.
@@ -157,14 +155,14 @@ impl Node {
     pub fn evidence(&self, id: NodeId, now: Mono) -> Vec<Evidence> {
         let health = self.health(id, now);
         let mut found = Vec::new();
-        if let Some(silent) = health.silent {
+        if let Some(unreachable_for) = health.silent {
             let dead_after = self.config.placement.repair_after;
             // Another node may still reach it.
-            let is_dead = silent >= dead_after && health.reached_by.is_empty();
+            let is_dead = unreachable_for >= dead_after && health.reached_by.is_empty();
             let state = if is_dead { NodeState::Dead } else { NodeState::Suspect };
-            let [silent_s, dead_after_s] = [silent, dead_after].map(|time| time.as_secs_f64());
+            let [silent_s, dead_after_s] = [unreachable_for, dead_after].map(|time| time.as_secs_f64());
             let silence = Evidence::measured(state, "it has sent no heartbeat for", silent_s, dead_after_s, "s");
-            found.push(silence.by(&[self.id], silent));
+            found.push(silence.by(&[self.id], unreachable_for));
         } else {
             found.extend(self_reported(&health).map(|said| said.by(&[id], now.since(health.eligibility.1))));
         }
@@ -178,7 +176,7 @@ impl Node {
     }
 
     /// Logs a change in a node's leader eligibility. Only the impaired node itself logs the reasons.
-    pub(super) fn log_fitness(&self, id: NodeId, eligibility: Eligibility) {
+    pub(super) fn log_eligibility(&self, id: NodeId, eligibility: Eligibility) {
         if id == self.id && eligibility == Eligibility::Impaired {
             let why: Vec<String> = self.evidence(id, clock::now()).into_iter().map(|evidence| evidence.why).collect();
             tracing::warn!(
@@ -220,26 +218,25 @@ impl Node {
 
 /// The problem that a reachable node reports about itself.
 fn self_reported(health: &Health) -> Option<Evidence> {
-    let health_sample = health.health_sample.as_deref();
+    let sample = health.health_sample.as_deref();
     match health.eligibility.0 {
         // `Impaired` follows from measurements, which are evidence of their own.
         Eligibility::Eligible | Eligibility::Impaired => None,
         Eligibility::Ineligible => Some(Evidence::described(NodeState::Draining, "it is shutting down".to_owned())),
         Eligibility::Full => {
             let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-            let room = health_sample.map_or(0, |health_sample| health_sample.free_bytes);
+            let free = sample.map_or(0, |sample| sample.free_bytes);
             // A disk counts as full from one headroom down, and until it has two again.
-            let (room, bound) = (mib(room), mib(2 * HEADROOM_MIN_BYTES));
-            let why = if room < bound {
-                format!("its disk has {} MiB above the reserve, and needs {bound} MiB", room.floor())
+            let (free, bound) = (mib(free), mib(2 * HEADROOM_MIN_BYTES));
+            let why = if free < bound {
+                format!("its disk has {} MiB above the reserve, and needs {bound} MiB", free.floor())
             } else {
                 "its disk has too little space outside the log".to_owned()
             };
-            Some(Evidence { why, ..Evidence::measured(NodeState::Full, "its disk has", room, bound, "MiB") })
+            Some(Evidence { why, ..Evidence::measured(NodeState::Full, "its disk has", free, bound, "MiB") })
         }
         Eligibility::Stalled => {
-            let stands =
-                health_sample.and_then(|health_sample| health_sample.sync_us).unwrap_or(0) as f64 / 1_000_000.0;
+            let stands = sample.and_then(|sample| sample.sync_us).unwrap_or(0) as f64 / 1_000_000.0;
             let bound = STALL_LIMIT.as_secs_f64();
             Some(Evidence::measured(NodeState::Slow, "writes to its log are stalled; one takes", stands, bound, "s"))
         }

@@ -1,10 +1,9 @@
 //! Adopting a newer cluster map at run time, and sending the admin commands that change it.
 
-use crate::clock;
 use crate::datadir::FIRST_MAP;
 use crate::inbox::Hurry;
 use crate::mailbox::{Answer, Waiter, Wakes};
-use crate::{End, Node};
+use crate::{End, Node, clock};
 use gateway::RequestPath;
 
 use cluster::{AdminCommand, ClusterMap, Control, IdentityError, PeerMessage, Refused};
@@ -95,7 +94,7 @@ impl Node {
 
     /// Creates, updates and abandons local replicas to match a map, which must be saved already.
     fn host(&self, map: Arc<ClusterMap>) {
-        let (version, level, before) = (map.version, map.cluster_version, self.shared.table());
+        let (version, cluster_version, before) = (map.version, map.cluster_version, self.shared.table());
         let host = Host { node: self.id, engine: self.config.advertise.engine, workers: self.workers.len() };
         let adoption = match adopt(host, &before, map, &self.store, clock::now()) {
             Ok(adoption) => adoption,
@@ -135,13 +134,13 @@ impl Node {
         self.membership.map_version.send_replace(version);
         // Slots may have moved to a shard that another node leads.
         self.gateway.unsubscribe_moved_channels(&self.shared.table(), clock::now());
-        if level != before.map.cluster_version {
+        if cluster_version != before.map.cluster_version {
             tracing::info!(
                 event = "cluster-version-raised",
-                cluster_version = level.0,
+                cluster_version = cluster_version.0,
                 "the cluster version was raised"
             );
-            self.workers.iter().for_each(|w| w.state.send(StateInput::ClusterVersion(level)));
+            self.workers.iter().for_each(|w| w.state.send(StateInput::ClusterVersion(cluster_version)));
         }
     }
 
@@ -166,12 +165,12 @@ impl Node {
     }
 
     /// Sends an admin command without waiting for its outcome. The caller repeats it until the map shows it.
-    pub fn send_admin_command(&self, order: &AdminCommand, wakes: &mut Wakes) {
-        self.send_to_leader(ShardId::SYSTEM, order.clone().into(), wakes);
+    pub fn send_admin_command(&self, command: &AdminCommand, wakes: &mut Wakes) {
+        self.send_to_leader(ShardId::SYSTEM, command.clone().into(), wakes);
     }
 
     /// Sends a control message to the leader of a shard, and drops the answer.
-    pub fn send_to_leader(&self, shard: ShardId, control: Control, wakes: &mut Wakes) {
+    pub(crate) fn send_to_leader(&self, shard: ShardId, control: Control, wakes: &mut Wakes) {
         let task = Task::new(self.gateway.control(shard, control), clock::now(), Waiter::only(Arc::default(), shard));
         self.submit_elsewhere([task], wakes);
     }
@@ -180,12 +179,12 @@ impl Node {
     ///
     /// # Errors
     /// The faults of any write.
-    pub async fn run_admin_command(&self, order: &AdminCommand) -> AdminOutcome {
+    pub async fn run_admin_command(&self, command: &AdminCommand) -> AdminOutcome {
         // A leader of an earlier release could not explain this refusal.
-        if let Err(refusal) = self.shared.table().map.permits(order) {
+        if let Err(refusal) = self.shared.table().map.permits(command) {
             return Ok(Err(refusal.into()));
         }
-        admin_outcome(self.call_system(self.gateway.control(ShardId::SYSTEM, order.clone().into())).await)
+        admin_outcome(self.call_system(self.gateway.control(ShardId::SYSTEM, command.clone().into())).await)
     }
 
     /// Sends a control message to the leader of a shard and waits for the answer.

@@ -91,7 +91,7 @@ impl WorkerInbox {
 
     /// Sends inputs to the consensus side and, if its thread is asleep, runs it on the caller's thread. The caller must
     /// hold no lock.
-    pub fn send_and_step(&self, inputs: &mut Vec<ConsensusInput>, hurry: Hurry) {
+    pub(crate) fn send_and_step(&self, inputs: &mut Vec<ConsensusInput>, hurry: Hurry) {
         if self.consensus.hand_over(inputs, hurry)
             && let Some(stage) = self.consensus_stage.get().and_then(Weak::upgrade)
         {

@@ -14,7 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 impl Node {
     /// Whether this node runs a shard's jobs. A leader does so once it has compared its clock with others.
     #[must_use]
-    pub fn runs_jobs_of(&self, shard: ShardId) -> bool {
+    pub(crate) fn runs_jobs_of(&self, shard: ShardId) -> bool {
         self.shared.table().shards.get(&shard).and_then(|shard| shard.job_leader(self.id)) == Some(self.id)
     }
 

@@ -1,8 +1,7 @@
 //! The other nodes as this one knows them: who they are, which of them are reachable, and which can lead.
 
-use crate::Node;
-use crate::clock;
 use crate::mailbox::Wakes;
+use crate::{Node, clock};
 use cluster::{AdminCommand, Eligibility, PeerMessage};
 use config::Config;
 use gateway::Gateway;
@@ -15,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use stdx::{Mono, NodeId, ShardId};
 use tokio::sync::{Notify, watch};
 
-/// What follows the cluster map and the heartbeats.
+/// The state that follows the cluster map and the heartbeats.
 pub struct Membership {
     /// The version of the current cluster map, for tasks that follow it.
     pub map_version: watch::Sender<u64>,
@@ -45,11 +44,11 @@ impl Membership {
 
 impl Node {
     /// Makes the other nodes of the cluster map the peers of the links and the failure detector.
-    pub fn sync_peers(&self) {
+    pub(crate) fn sync_peers(&self) {
         let others = self.others();
         let gone = self.membership.liveness.lock().meet(&others, clock::now());
         // A later node with the same ID must not inherit a removed node's status.
-        gone.iter().for_each(|id| self.broadcast_fitness(*id, Eligibility::Eligible));
+        gone.iter().for_each(|id| self.broadcast_eligibility(*id, Eligibility::Eligible));
         gone.iter().for_each(|id| self.set_tracking_peer(*id, false));
         self.peers.set_peers(&others);
     }
@@ -71,17 +70,15 @@ impl Node {
         // them.
         if known.peer != record.peer {
             for peer in self.others() {
-                let (id, request) = (
-                    self.routing.dispatcher.lock().draw_id(),
-                    self.gateway.control(ShardId::SYSTEM, admit.clone().into()),
-                );
+                let id = self.routing.dispatcher.lock().draw_id();
+                let request = self.gateway.control(ShardId::SYSTEM, admit.clone().into());
                 wakes.send(peer, PeerMessage::Forward { id, request });
             }
         }
     }
 
     /// Reacts to a shard's leader becoming known or being lost.
-    pub fn leaders_changed(&self, wakes: &mut Wakes) {
+    pub(crate) fn leaders_changed(&self, wakes: &mut Wakes) {
         self.invalidate_client_caches();
         self.gateway.unsubscribe_moved_channels(&self.shared.table(), clock::now());
         self.gateway.announce_masters(&self.shared.table(), clock::now());
@@ -134,8 +131,8 @@ impl Node {
                 LivenessOutput::NewMap(map) => self.adopt_map(&map),
                 LivenessOutput::NewUsers(users) => self.adopt_users(&users),
                 LivenessOutput::Eligibility(id, eligibility) => {
-                    self.log_fitness(id, eligibility);
-                    self.broadcast_fitness(id, eligibility);
+                    self.log_eligibility(id, eligibility);
+                    self.broadcast_eligibility(id, eligibility);
                 }
                 LivenessOutput::LeadersChanged => leaders = true,
             }
@@ -163,7 +160,7 @@ impl Node {
     }
 
     /// Tells every worker whether a node, possibly this one, can lead.
-    pub fn broadcast_fitness(&self, id: NodeId, eligibility: Eligibility) {
+    pub(crate) fn broadcast_eligibility(&self, id: NodeId, eligibility: Eligibility) {
         self.broadcast_to_consensus(|| ConsensusInput::Eligibility(id, eligibility));
         self.workers.iter().for_each(|w| w.state.send(StateInput::Eligibility(id, eligibility)));
     }
@@ -183,7 +180,7 @@ impl Node {
     }
 
     /// Handles an outbound link coming up.
-    pub fn link_up(&self, id: NodeId) {
+    pub(crate) fn link_up(&self, id: NodeId) {
         let mut wakes = Wakes::default();
         self.peer_found(id);
         for pause in self.gateway.pauses(clock::now()) {
@@ -201,7 +198,7 @@ impl Node {
     }
 
     /// Handles a broken link from or to a peer, which suggests that its process has died.
-    pub fn link_down(&self, id: NodeId) {
+    pub(crate) fn link_down(&self, id: NodeId) {
         let mut wakes = Wakes::default();
         let now = clock::now();
         self.liveness(&mut wakes, |liveness, _| liveness.link_down(id, now));

@@ -6,16 +6,15 @@
 //! | large writes that wait for their flush | up to a quarter, at most 256 MiB |
 //! | TLS connections | 16 KiB each |
 //! | block cache | fixed at start |
-//! | requests and replies (`node::MemoryBudget`) | up to a quarter; then large ones wait their turn |
+//! | requests and replies (`node::MemoryBudget`) | up to a quarter; then large ones wait in a queue |
 //! | output for subscribers and watchers (`crate::backlog`) | up to a quarter; then the slowest clients are closed |
 //! | value and range caches | what is left, up to half; they shrink as requests grow |
 //!
 //! Reservations are estimates, so the resident size of the process is watched as well. Above the budget, large work runs one piece at a
 //! time. An eighth beyond it, large work that is in progress is refused.
 
-use crate::Node;
 use crate::backlog::{Backlogs, Pressure};
-use crate::clock;
+use crate::{Node, clock};
 use node::MemoryBudget;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -96,12 +95,12 @@ impl Memory {
     }
 
     /// Whether a reply that cannot wait any longer may exceed the share for requests, without getting other work refused.
-    pub fn may_overdraw(&self) -> bool {
+    pub(crate) fn may_overdraw(&self) -> bool {
         self.budget.used() < self.budget.limit() / 2 * 3 && !self.is_critical()
     }
 
     /// Whether unread replies take half of the share for requests.
-    pub fn has_slow_readers(&self) -> bool {
+    pub(crate) fn has_slow_readers(&self) -> bool {
         self.budget.reclaimable() >= self.budget.limit() / 2
     }
 
@@ -140,8 +139,8 @@ impl Node {
         !self.store.is_backlogged() && self.memory.request_queue.try_lock().is_ok() && self.memory.is_free(own)
     }
 
-    /// Waits until a large request may be received. It is probably a write, so it waits for the engine here, where it is in
-    /// nobody's way, rather than in its shard's queue.
+    /// Waits until a large request may be received. It is probably a write, so it waits for the engine here rather than
+    /// in its shard's queue, where it would delay other requests.
     pub async fn request_turn(&self, own: usize) {
         let turn = async {
             let _first = self.memory.request_queue.lock().await;
@@ -155,7 +154,8 @@ impl Node {
         self.wait_for_memory(turn).await;
     }
 
-    /// Waits for a turn. Once it is overdue, slow readers are closed sooner, so that they do not make it end in `BUSY`.
+    /// Waits in a queue for memory. Once the wait is overdue, slow readers are closed sooner, so that it does not end
+    /// in `BUSY`.
     pub(super) async fn wait_for_memory<T>(&self, turn: impl Future<Output = T>) -> T {
         let mut turn = std::pin::pin!(turn);
         if let Ok(granted) = tokio::time::timeout(self.config.timeouts.busy / OVERDUE_PART, &mut turn).await {
@@ -182,11 +182,11 @@ pub async fn close_slow_clients(node: Arc<Node>) {
     let (memory, mut overdrawn_since) = (&node.memory, None);
     loop {
         memory.backlogs.next_sweep().await;
-        let (now, patience) = (clock::now(), node.config.timeouts.busy / OVERDUE_PART);
+        let (now, timeout) = (clock::now(), node.config.timeouts.busy / OVERDUE_PART);
         // Replies from other nodes that cannot be postponed are refused, and so never become overdue.
         overdrawn_since = memory.budget.is_overdrawn_without(0).then_some(overdrawn_since.unwrap_or(now));
         let is_overdue =
-            Arc::strong_count(&memory.overdue) > 1 || overdrawn_since.is_some_and(|at| now.since(at) > patience);
+            Arc::strong_count(&memory.overdue) > 1 || overdrawn_since.is_some_and(|at| now.since(at) > timeout);
         memory.backlogs.sweep(|| memory.pressure(), is_overdue && memory.budget.is_exhausted());
     }
 }

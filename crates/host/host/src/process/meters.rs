@@ -1,8 +1,7 @@
 //! Measurements that the node's threads record, and that metrics, history and alerts read.
 
 use super::probe_meters::ProbeMeters;
-use crate::Node;
-use crate::clock;
+use crate::{Node, clock};
 use cluster::NamespaceId;
 use encryption::KeyId;
 use parking_lot::Mutex;
@@ -166,7 +165,7 @@ impl Node {
 
     /// The bytes that cross between zones when this node writes `bytes` to a coordination namespace.
     #[must_use]
-    pub fn write_bytes_between_zones(&self, namespace: NamespaceId, bytes: usize) -> u64 {
+    pub(crate) fn write_bytes_between_zones(&self, namespace: NamespaceId, bytes: usize) -> u64 {
         if bytes == 0 || !self.gateway.tenants.has_zones() {
             return 0;
         }

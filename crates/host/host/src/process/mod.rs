@@ -39,7 +39,7 @@ pub use users::users_in;
 use crate::keys::NodeKeys;
 use crate::link::Peers;
 use crate::login_limits::LoginLimits;
-use crate::mailbox::Waiter;
+use crate::mailbox::{Waiter, Wakes};
 use crate::net::Transport;
 use crate::tasks;
 use crate::trace::Tracer;
@@ -94,7 +94,7 @@ pub struct Node {
     lifecycle: lifecycle::Lifecycle,
 }
 
-/// What logins, quotas and the audit log need beside the gateway's deterministic state.
+/// The state of logins, quotas and the audit log that is not part of the deterministic gateway.
 pub struct Admission {
     /// The namespaces that requests have entered.
     pub namespaces: Namespaces,
@@ -197,6 +197,13 @@ impl Node {
         for worker in &self.workers {
             worker.consensus.send(input());
         }
+    }
+
+    /// Runs `work` as a round of its own: afterwards its connections are woken and its messages are sent.
+    pub(crate) fn with_wakes(&self, work: impl FnOnce(&mut Wakes)) {
+        let mut wakes = Wakes::default();
+        work(&mut wakes);
+        wakes.finish(&self.peers);
     }
 
     /// Requests that wait for a leader, a peer or a worker.

@@ -1,7 +1,6 @@
 //! Forwarding published messages, and confirming subscriptions (docs/adr/0044-publishers-filter-under-a-lease.md).
 
-use crate::Node;
-use crate::clock;
+use crate::{Node, clock};
 use cluster::{PeerMessage, Publication, Query};
 use command::Reply;
 use std::sync::Arc;

@@ -1,9 +1,7 @@
-//! Asking all reachable nodes a `Query`, answering theirs, and the gateway's other ways out of its crate.
+//! Sends a `Query` to all reachable nodes, answers theirs, and implements the gateway's hooks for peers and scripts.
 
 use super::calls::Handlers;
-use crate::Node;
-use crate::clock;
-use crate::tasks;
+use crate::{Node, clock, tasks};
 use access::User;
 use bytes::Bytes;
 use cluster::{ClientMessage, PeerMessage, Publication, Query};
@@ -74,7 +72,7 @@ impl Node {
         peers: bool,
         limit: Option<Duration>,
     ) -> Vec<(NodeId, Reply)> {
-        // A node that sends heartbeats but no answer is given twice as long as a silent one.
+        // A node that sends heartbeats but no answer is given twice as long as an unreachable one.
         let deadline = Instant::now() + limit.unwrap_or(Duration::MAX).min(2 * self.config.raft.election_timeout);
         let id = self.calls.draw_id();
         let mut asked = Asked { queries: &self.calls, id, answers: Vec::new() };
@@ -112,14 +110,12 @@ impl Node {
     }
 
     /// Handles another node's message about clients. Only counts of keys and typed calls are answered out of order.
-    pub fn client_message(self: &Arc<Self>, from: NodeId, message: ClientMessage) {
+    pub(crate) fn client_message(self: &Arc<Self>, from: NodeId, message: ClientMessage) {
         match message {
             ClientMessage::Query { id, query } if counts_keys(&query) => {
                 let node = self.clone();
-                tasks::spawn(
-                    "peer-call",
-                    async move { node.send_answer(from, id, node.clone().answer_query(query).await) },
-                );
+                let answer = async move { node.send_answer(from, id, node.clone().answer_query(query).await) };
+                tasks::spawn("peer-call", answer);
             }
             ClientMessage::Query { id, query } => {
                 if !self.take_call(from, id, &query) {
@@ -141,7 +137,7 @@ impl Node {
         if !counts_keys(&query) {
             return self.with_context(|cx| cx.answer(&query));
         }
-        let (_turn, node) = (self.calls.counting.acquire().await, self.clone());
+        let (_guard, node) = (self.calls.counting.acquire().await, self.clone());
         tasks::blocking(move || node.with_context(|cx| cx.answer(&query))).await
     }
 
@@ -154,7 +150,7 @@ impl Node {
         self.gateway.connect_peers(Box::new(Links(Arc::downgrade(self))), &self.shared.table().map);
     }
 
-    /// What answers the commands of scripts that are about the server.
+    /// The handler of the server commands that scripts call.
     #[must_use]
     pub fn script_server(&self) -> Arc<dyn ScriptServer> {
         Arc::new(ScriptGateway { gateway: self.gateway.clone(), shared: self.shared.clone() })

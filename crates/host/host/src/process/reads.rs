@@ -1,13 +1,12 @@
-//! Long reads. Each runs from its snapshot on a thread of its own, when it has a turn and there is memory for its reply.
+//! Long reads. Each runs from its snapshot on a thread of its own, once it has a permit and there is memory for its
+//! reply.
 //!
-//! One namespace never has all turns. A read is answered with `BUSY` when it has waited for `timeouts.busy`, or when its snapshot holds on
-//! to too much. One whose client has gone is dropped between two pieces.
+//! One namespace never holds all permits. A read is answered with `BUSY` when it has waited for `timeouts.busy`, or
+//! when its snapshot retains too much memory. If its client has left, it is dropped between two pieces.
 
-use crate::Node;
-use crate::clock;
 use crate::mailbox::{Answer, Waiter, Wakes};
-use crate::tasks;
 use crate::trace::Hop;
+use crate::{Node, clock, tasks};
 use cluster::NamespaceId;
 use command::Fault;
 use node::{Execution, SnapshotRead};
@@ -19,9 +18,9 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// Reads that run or wait. One more is refused.
 const UNDER_WAY_MAX: usize = 1_024;
-/// A turn for each so many bytes of the budget, within `TURNS`: a reply takes memory before anybody knows how much.
-const BYTES_PER_TURN: usize = 512 << 20;
-const TURNS: (usize, usize) = (2, 5);
+/// One permit per so many bytes of the budget, within `PERMITS`: a reply takes memory before its size is known.
+const BYTES_PER_PERMIT: usize = 512 << 20;
+const PERMITS: (usize, usize) = (2, 5);
 
 struct Job {
     to: Waiter,
@@ -38,8 +37,8 @@ const FAILED: command::Reply =
 /// The long reads of a node.
 pub struct LongReads {
     places: Arc<Semaphore>,
-    turns: Semaphore,
-    turns_max: usize,
+    permits: Semaphore,
+    permits_max: usize,
     /// Bounded by `places`.
     jobs: mpsc::UnboundedSender<Job>,
     queue: Mutex<mpsc::UnboundedReceiver<Job>>,
@@ -53,11 +52,11 @@ impl LongReads {
     /// For a node with a budget of `total_bytes`.
     pub fn new(total_bytes: usize) -> LongReads {
         let (jobs, queue) = mpsc::unbounded_channel();
-        let turns_max = (total_bytes / BYTES_PER_TURN).clamp(TURNS.0, TURNS.1);
+        let permits_max = (total_bytes / BYTES_PER_PERMIT).clamp(PERMITS.0, PERMITS.1);
         LongReads {
             places: Arc::new(Semaphore::new(UNDER_WAY_MAX)),
-            turns: Semaphore::new(turns_max),
-            turns_max,
+            permits: Semaphore::new(permits_max),
+            permits_max,
             jobs,
             queue: Mutex::new(queue),
             flushed: AtomicU64::new(0),
@@ -66,7 +65,7 @@ impl LongReads {
     }
 
     /// Notes a flush of this many bytes.
-    pub fn note_flush(&self, bytes: u64) {
+    pub(crate) fn note_flush(&self, bytes: u64) {
         self.flushed.fetch_add(bytes, Relaxed);
     }
 
@@ -106,36 +105,34 @@ pub async fn serve_long_reads(node: Arc<Node>) {
     let mut queue = node.routing.long_reads.queue.lock().await;
     let mut by_namespace: BTreeMap<NamespaceId, Weak<Semaphore>> = BTreeMap::new();
     while let Some(job) = queue.recv().await {
-        by_namespace.retain(|_, turns| turns.strong_count() > 0);
+        by_namespace.retain(|_, permits| permits.strong_count() > 0);
         let known = by_namespace.get(&job.read.namespace).and_then(Weak::upgrade);
-        let own_turns = known.unwrap_or_else(|| Arc::new(Semaphore::new(node.routing.long_reads.turns_max - 1)));
-        by_namespace.insert(job.read.namespace, Arc::downgrade(&own_turns));
-        tasks::spawn("long-read", serve(node.clone(), job, own_turns));
+        let own_permits = known.unwrap_or_else(|| Arc::new(Semaphore::new(node.routing.long_reads.permits_max - 1)));
+        by_namespace.insert(job.read.namespace, Arc::downgrade(&own_permits));
+        tasks::spawn("long-read", serve(node.clone(), job, own_permits));
     }
 }
 
-async fn serve(node: Arc<Node>, mut job: Job, own_turns: Arc<Semaphore>) {
-    let turn = async {
-        let turns = (own_turns.acquire().await, node.routing.long_reads.turns.acquire().await);
+async fn serve(node: Arc<Node>, mut job: Job, own_permits: Arc<Semaphore>) {
+    let acquire = async {
+        let permits = (own_permits.acquire().await, node.routing.long_reads.permits.acquire().await);
         if !node.memory.is_free(0) {
             node.memory.turn(0).await;
         }
-        turns
+        permits
     };
-    let turns = tokio::select! {
-        turns = node.wait_for_memory(turn) => Some(turns),
+    let permits = tokio::select! {
+        permits = node.wait_for_memory(acquire) => Some(permits),
         () = give_up(&node, &job) => None,
     };
-    let (node, has_turn) = (node.clone(), turns.is_some());
-    // The reply counts against the budget before the turn passes on.
+    let (node, has_permit) = (node.clone(), permits.is_some());
+    // The reply counts against the budget before the permit is released.
     tasks::blocking(move || {
         let start = clock::now();
         let read = || tasks::catching("long-read", || run(&node, &job)).unwrap_or(Ok(FAILED));
-        let answer = if has_turn { read() } else { Err(Fault::Overloaded) };
+        let answer = if has_permit { read() } else { Err(Fault::Overloaded) };
         node.trace_long_read(&mut job.to, start);
-        let mut wakes = Wakes::default();
-        node.answer(job.to, answer, job.read.index, &mut wakes);
-        wakes.finish(&node.peers);
+        node.with_wakes(|wakes| node.answer(job.to, answer, job.read.index, wakes));
     })
     .await;
 }

@@ -1,8 +1,7 @@
 //! The condition of this node's replicas: their logs, quarantines, failed consistency checks, and engine corruption.
 
-use crate::Node;
-use crate::clock;
 use crate::datadir::SharedDisk;
+use crate::{Node, clock};
 use cluster::Feature;
 use parking_lot::Mutex;
 use protocol::peer::DirectoryStatus;
@@ -14,7 +13,7 @@ use stdx::{Mono, ShardId};
 use storage::Finding;
 use storage::log::LogReader;
 
-/// Damage is reported for at least this long: most repairs end before anybody could look.
+/// Damage is reported for at least this long: most repairs end before an operator could see it.
 const REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// What a node knows about its replicas beside their state.
@@ -54,7 +53,7 @@ impl Node {
     }
 
     /// Narrows damage in the engine down to the replicas that it touches. Where that fails, the whole engine is replaced.
-    pub fn confine_damage(&self) {
+    pub(crate) fn confine_damage(&self) {
         if self.engine_damage().is_some() {
             return;
         }
@@ -111,7 +110,7 @@ impl Node {
     }
 
     /// Records the result of a consistency check of a shard's replicas.
-    pub fn record_comparison(&self, shard: ShardId, difference: Option<String>) {
+    pub(crate) fn record_comparison(&self, shard: ShardId, difference: Option<String>) {
         if let Some(how) = difference {
             tracing::error!(event = "replicas-differ", %shard, how, "a consistency check found replicas that differ");
             self.replicas.differences.lock().insert(shard, how);

@@ -1,9 +1,9 @@
-//! Answers from other nodes. A large one that arrives while memory is short is dropped, and its read is repeated in its turn.
-//! The reads of slow clients can also overload the node that answers them, so a read that it refuses is repeated after a pause.
+//! Answers from other nodes. A large one that arrives while memory is short is dropped, and its read is repeated once
+//! there is memory. The reads of slow clients can also overload the node that answers them, so a read that it refuses
+//! is repeated after a pause.
 
-use crate::Node;
-use crate::clock;
 use crate::mailbox::{Mailbox, Waiter, Wakes};
+use crate::{Node, clock};
 use cluster::ForwardedReply;
 use command::Fault;
 use node::{Dispatcher, LARGE_BYTES, Postponed};
@@ -18,7 +18,7 @@ const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
 impl Node {
     /// Takes a peer's answers to forwarded requests, and leaves `replies` empty.
-    pub fn replied(self: &Arc<Self>, replies: &mut Vec<(u64, ForwardedReply)>, wakes: &mut Wakes) {
+    pub(crate) fn replied(self: &Arc<Self>, replies: &mut Vec<(u64, ForwardedReply)>, wakes: &mut Wakes) {
         if replies.is_empty() {
             return;
         }
@@ -67,19 +67,19 @@ impl Node {
 
     async fn resume_read(self: Arc<Self>, postponed: Postponed, mailbox: Weak<Mailbox>, reply_bytes: Option<usize>) {
         let goes_on = if reply_bytes.is_some() {
-            self.reply_turn(&mailbox, postponed.since).await
+            self.await_reply_memory(&mailbox, postponed.since).await
         } else {
             tokio::time::sleep(REFUSAL_PAUSE).await;
             clock::now().since(postponed.since) < self.config.timeouts.busy && is_wanted(&mailbox)
         };
         let memory = goes_on.then(|| self.memory.budget.reserve(reply_bytes.unwrap_or(0)));
-        let mut wakes = Wakes::default();
-        self.dispatch(&mut wakes, |dispatcher, out| dispatcher.resume(postponed, memory, clock::now(), out));
-        wakes.finish(&self.peers);
+        self.with_wakes(|wakes| {
+            self.dispatch(wakes, |dispatcher, out| dispatcher.resume(postponed, memory, clock::now(), out))
+        });
     }
 
     /// Waits for memory. Returns whether it came in time, and the client is still there.
-    async fn reply_turn(&self, mailbox: &Weak<Mailbox>, began: Mono) -> bool {
+    async fn await_reply_memory(&self, mailbox: &Weak<Mailbox>, began: Mono) -> bool {
         let limit = self.config.timeouts.busy;
         let mut turn = std::pin::pin!(self.wait_for_memory(self.memory.turn(0)));
         while tokio::time::timeout(CHECK_INTERVAL.min(limit), &mut turn).await.is_err() {

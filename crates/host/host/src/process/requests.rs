@@ -4,10 +4,9 @@
 use super::first_request;
 use super::reads::LongReads;
 use super::return_paths::ReturnPaths;
-use crate::Node;
-use crate::clock;
 use crate::mailbox::{Answer, Delivery, Mailbox, Waiter, Wakes};
 use crate::trace::Hop;
+use crate::{Node, clock};
 use cluster::{ForwardedReply, PeerMessage, Request, Unblock};
 use command::{Command, Fault};
 use config::Config;
@@ -103,7 +102,7 @@ impl Node {
     }
 
     /// A worker gave tasks back because it does not lead their shard. Those of peers are refused, and the others dispatched again.
-    pub fn bounced(&self, tasks: Vec<(Task<Waiter>, Option<NodeId>)>, wakes: &mut Wakes) {
+    pub(crate) fn bounced(&self, tasks: Vec<(Task<Waiter>, Option<NodeId>)>, wakes: &mut Wakes) {
         let mut own = Vec::new();
         for (mut task, leader) in tasks {
             if matches!(task.to, Waiter::Peer { .. }) {
@@ -189,7 +188,7 @@ impl Node {
     }
 
     /// The waiter of a peer's request. Later reads of the same connection must not overtake it.
-    pub fn forward_began(&self, from: NodeId, id: u64, request: &Request) -> Waiter {
+    pub(crate) fn forward_began(&self, from: NodeId, id: u64, request: &Request) -> Waiter {
         let client = request.session.client;
         let mut forwarded = self.routing.forwarded.lock();
         let forwards = forwarded.entry((from, client)).or_default();
@@ -212,12 +211,12 @@ impl Node {
 
     /// Whether a connection of a peer has requests in flight here.
     #[must_use]
-    pub fn forwards_under_way(&self, from: NodeId, client: u64) -> bool {
+    pub(crate) fn forwards_under_way(&self, from: NodeId, client: u64) -> bool {
         self.routing.forwarded.lock().contains_key(&(from, client))
     }
 
     /// Marks the requests of these connections of a peer as abandoned.
-    pub fn forwards_abandoned(&self, from: NodeId, clients: RangeInclusive<u64>) {
+    pub(crate) fn forwards_abandoned(&self, from: NodeId, clients: RangeInclusive<u64>) {
         let keys = (from, *clients.start())..=(from, *clients.end());
         self.routing.forwarded.lock().range_mut(keys).for_each(|(_, forwards)| forwards.is_abandoned = true);
     }

@@ -1,11 +1,11 @@
 //! Whether a peer's answers can arrive.
 //!
-//! Requests leave on this node's connection to the peer, and answers come on the peer's connection to this node. The peer drops
-//! answers while it has none, and nothing tells this node. So the dispatcher uses a link only while both connections stand.
+//! Requests leave on this node's connection to the peer, and answers come on the peer's connection to this node. The
+//! peer drops answers without notice while it has none. So the dispatcher uses a link only while both connections are
+//! open.
 
-use crate::Node;
-use crate::clock;
 use crate::mailbox::Wakes;
+use crate::{Node, clock};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,28 +17,23 @@ pub(super) struct ReturnPaths(Mutex<BTreeMap<NodeId, SocketAddr>>);
 
 impl Node {
     /// The peer's connection from `source` has delivered its first message.
-    pub fn return_path_up(&self, peer: NodeId, source: SocketAddr) {
+    pub(crate) fn return_path_up(&self, peer: NodeId, source: SocketAddr) {
         self.gateway.hub.revoke_lease(peer);
         self.routing.return_paths.0.lock().insert(peer, source);
-        let mut wakes = Wakes::default();
-        self.resume_forwarding(peer, &mut wakes);
-        wakes.finish(&self.peers);
+        self.with_wakes(|wakes| self.resume_forwarding(peer, wakes));
     }
 
     /// The peer's connection from `source` has ended; with `None`, whichever it had. Answers that were on it are lost.
-    pub fn return_path_down(&self, peer: NodeId, source: Option<SocketAddr>) {
-        self.routing
-            .return_paths
-            .0
-            .lock()
-            .retain(|id, current| *id != peer || source.is_some_and(|ended| ended != *current));
+    pub(crate) fn return_path_down(&self, peer: NodeId, source: Option<SocketAddr>) {
+        let ReturnPaths(paths) = &self.routing.return_paths;
+        paths.lock().retain(|id, current| *id != peer || source.is_some_and(|ended| ended != *current));
         self.link_down(peer);
         if self.peers.is_up(peer) {
             self.link_up(peer);
         }
     }
 
-    /// Lets the dispatcher use the link, if both connections stand.
+    /// Lets the dispatcher use the link, if both connections are open.
     pub(super) fn resume_forwarding(&self, peer: NodeId, wakes: &mut Wakes) {
         self.dispatch(wakes, |dispatcher, out| {
             // Checked under the dispatcher's lock, so that a `link_down` is either seen here or follows.

@@ -1,9 +1,7 @@
 //! Drives this node's `tenancy::Tenants`: its ticks, its messages, and the quotas that shards and caches enforce.
 
-use crate::clock;
-use crate::tasks;
-use crate::{Node, Notice};
-use cluster::{ClientMessage, ClusterMap, Feature, NamespaceId, PeerMessage, QuotaHolder, Resource};
+use crate::{Node, Notice, clock, tasks};
+use cluster::{ClientMessage, Feature, NamespaceId, PeerMessage, QuotaHolder, Resource};
 use node::{Execution, RouteTable};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,10 +98,10 @@ impl Ticker {
     /// One node logs for the cluster.
     fn warn(&mut self, node: &Node, table: &RouteTable) {
         let leads = node.runs_jobs_of(stdx::ShardId::SYSTEM);
-        let standings =
+        let statuses =
             if leads && !table.map.quotas.is_default() { node.gateway.tenants.standings() } else { Vec::new() };
         let before = std::mem::take(&mut self.warned);
-        for QuotaStatus { holder, resource, limit, used } in standings {
+        for QuotaStatus { holder, resource, limit, used } in statuses {
             let (used, key) = (used.unwrap_or(0), (holder, resource));
             let (was_warned, percent) = (before.contains(&key), used.saturating_mul(100) / limit);
             if !was_warned && percent >= WARNING_PERCENT.0 {
@@ -148,13 +146,9 @@ fn cache_shares(table: &RouteTable) -> BTreeMap<NamespaceId, CacheShare> {
     table.map.quotas.namespaces.iter().filter_map(share).collect()
 }
 
-fn allows_messages(map: &ClusterMap) -> bool {
-    map.cluster_version.allows(Feature::Tenants)
-}
-
 impl Node {
     /// Charges the time of a script or long read to its client's tenant, on whichever node that is connected.
-    pub fn charge_execution(&self, Execution { session, is_script, time }: Execution) {
+    pub(crate) fn charge_execution(&self, Execution { session, is_script, time }: Execution) {
         let spent = Spent { client: session.client, is_script, nanos: u64::try_from(time.as_nanos()).unwrap_or(0) };
         if session.node == self.id {
             return self.charge_client(spent);
@@ -186,7 +180,7 @@ impl Node {
 
     /// Sends a message to one peer, or to all.
     fn send_tenancy(&self, to: Option<NodeId>, message: &Message) {
-        if !allows_messages(&self.shared.table().map) {
+        if !self.shared.table().map.cluster_version.allows(Feature::Tenants) {
             return;
         }
         let message = message.to_peer_message();

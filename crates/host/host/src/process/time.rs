@@ -1,8 +1,7 @@
 //! Feeds the machine's clock into the cluster time, and reports when the two differ.
 
-use crate::Node;
-use crate::clock;
 use crate::logging::journal;
+use crate::{Node, clock};
 use node::{ClockState, ClockStatus};
 use stdx::Mono;
 

@@ -3,11 +3,9 @@
 //! Each batch takes two rounds of queries. The first asks the nodes that answered, which also name the log entry of each write. The
 //! second asks the other replicas about those entries, and is repeated for followers that have not applied them yet.
 
-use crate::clock;
 use crate::mailbox::Waiter;
-use crate::tasks;
 use crate::trace::{ClockReading, Draft, Exporter, Part, Query, Recorder, Report, Request, Timeline, Trace};
-use crate::{Call, Node};
+use crate::{Call, Node, clock, tasks};
 use cluster::Feature;
 use command::Reply;
 use futures_util::future::join_all;

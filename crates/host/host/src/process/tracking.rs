@@ -1,8 +1,7 @@
 //! What Redis clients of one node ask of all nodes: pauses, and the invalidation of their caches.
 
-use crate::Node;
-use crate::clock;
 use crate::mailbox::Wakes;
+use crate::{Node, clock};
 use cluster::{Changes, Pause, PeerMessage};
 use stdx::NodeId;
 
@@ -21,7 +20,7 @@ impl Node {
     }
 
     /// Applies a `CLIENT PAUSE` or `UNPAUSE` from another node.
-    pub fn adopt_pause(&self, pause: Pause) {
+    pub(crate) fn adopt_pause(&self, pause: Pause) {
         if self.gateway.adopt_pause(pause, &self.shared.table().map, clock::now()) {
             tracing::info!(left_ms = pause.left_ms, "another node has paused or resumed clients");
         }
@@ -41,13 +40,13 @@ impl Node {
 
     /// Invalidates keys that changed on a peer. If no local client is tracking, the peer is told to stop sending them;
     /// the `Listen` of a client that starts later follows that message.
-    pub fn peer_keys_changed(&self, from: NodeId, changes: &Changes) {
+    pub(crate) fn peer_keys_changed(&self, from: NodeId, changes: &Changes) {
         self.gateway.tracker.changed(changes, self.gateway.push_context(clock::now()));
         self.gateway.tracker.if_idle(|| self.peers.send(from, PeerMessage::TrackingOff));
     }
 
     /// Records whether a peer has tracking clients.
-    pub fn set_tracking_peer(&self, id: NodeId, is_tracking: bool) {
+    pub(crate) fn set_tracking_peer(&self, id: NodeId, is_tracking: bool) {
         let mut tracking_peers = self.routing.tracking_peers.lock();
         if !is_tracking {
             tracking_peers.remove(&id);
@@ -63,7 +62,7 @@ impl Node {
     }
 
     /// Tells all tracking clients to flush their caches, because this node may have missed changes.
-    pub fn invalidate_client_caches(&self) {
+    pub(crate) fn invalidate_client_caches(&self) {
         self.gateway.tracker.invalidate_all(self.gateway.push_context(clock::now()));
     }
 }

@@ -7,8 +7,7 @@
 //!
 //! Until then a data node enforces the list that it saved. A gateway saves nothing, and takes the newest list of the nodes it reaches.
 
-use crate::clock;
-use crate::{Json, Node};
+use crate::{Json, Node, clock};
 
 use access::{Change, Digest, Users};
 use bytes::Bytes;
@@ -44,7 +43,7 @@ impl Node {
     }
 
     /// Installs and saves a user list, if it is newer.
-    pub fn adopt_users(&self, users: &Arc<Users>) {
+    pub(crate) fn adopt_users(&self, users: &Arc<Users>) {
         if self.gateway.adopt_users(users) {
             self.users_changed();
         }
@@ -93,7 +92,7 @@ impl Node {
 
     /// Saves the current user list, so that the next start can enforce it before the system shard is available. The
     /// list is read under the lock, so the last save always writes the newest one.
-    pub fn save_users(&self) {
+    pub(crate) fn save_users(&self) {
         let _keeping = self.admission.saving_users.lock();
         let users = self.gateway.users.get();
         tracing::info!(version = users.version(), "adopted a new list of users");

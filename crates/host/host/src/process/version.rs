@@ -2,10 +2,9 @@
 //! and acknowledging an upgrade.
 
 use crate::Node;
-use crate::datadir::note_level;
+use crate::datadir::save_cluster_version;
 use crate::error::StartError;
 use crate::link::LinkError;
-use crate::mailbox::Wakes;
 use cluster::{AdminCommand, ClusterVersion};
 use protocol::peer::Hello;
 
@@ -20,7 +19,7 @@ impl Node {
     ///
     /// # Errors
     /// `Outdated`, with the details for the log.
-    pub fn check_peer_version(&self, theirs: &Hello) -> Result<(), LinkError> {
+    pub(crate) fn check_peer_version(&self, theirs: &Hello) -> Result<(), LinkError> {
         // A node that applies to join must also support the target of an upgrade in progress.
         let applies = theirs.applies.is_some();
         let level =
@@ -33,7 +32,7 @@ impl Node {
     }
 
     /// Persists a cluster version before any of its features is used here. Returns whether that succeeded.
-    pub fn persist_version(&self, level: ClusterVersion) -> bool {
+    pub(crate) fn persist_version(&self, level: ClusterVersion) -> bool {
         let cluster_version_max = self.config.cluster_version_max;
         if level > cluster_version_max {
             self.fail(StartError::Outdated { level, cluster_version_max }.to_string());
@@ -43,7 +42,7 @@ impl Node {
         if self.config.is_gateway() {
             return true;
         }
-        let noted = note_level(&self.config.data_dir, level);
+        let noted = save_cluster_version(&self.config.data_dir, level);
         if let Err(error) = &noted {
             tracing::warn!(%error, cluster_version = level.0, "the cluster version could not be saved; it is tried again");
         }
@@ -62,9 +61,9 @@ impl Node {
             self.persist_version(level)
         };
         if is_noted {
-            let mut wakes = Wakes::default();
-            self.send_admin_command(&AdminCommand::AcknowledgeVersion { node: self.id.0, level }, &mut wakes);
-            wakes.finish(&self.peers);
+            self.with_wakes(|wakes| {
+                self.send_admin_command(&AdminCommand::AcknowledgeVersion { node: self.id.0, level }, wakes)
+            });
         }
     }
 }

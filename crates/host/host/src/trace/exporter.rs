@@ -26,7 +26,7 @@ const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs
 /// The shortest time between two log lines about failures.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The fate of traces, for metrics.
+/// The outcomes of traces, for metrics.
 #[derive(Default)]
 pub(super) struct ExportCounts {
     pub queued: AtomicU64,
@@ -73,9 +73,9 @@ impl Exporter {
     pub fn send(&self, traces: Vec<Trace>) {
         let Shared { queue, changed, counts } = &*self.0;
         let mut queue = queue.lock();
-        let room = QUEUE_TRACES_MAX - queue.traces.len();
-        counts.queue_full.fetch_add(traces.len().saturating_sub(room) as u64, Relaxed);
-        queue.traces.extend(traces.into_iter().take(room));
+        let free = QUEUE_TRACES_MAX - queue.traces.len();
+        counts.queue_full.fetch_add(traces.len().saturating_sub(free) as u64, Relaxed);
+        queue.traces.extend(traces.into_iter().take(free));
         counts.queued.store(queue.traces.len() as u64, Relaxed);
         changed.notify_one();
     }

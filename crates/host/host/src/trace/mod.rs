@@ -2,9 +2,9 @@
 //!
 //! ```text
 //!   workers ─ once a round ─▶ Journal ◀── queries ──┐
-//!                                                   │                ┌─▶ SlowList, log line
-//!   request ends: sampled or slow? ─▶ Tracer ─▶ host::traces ─▶ Trace ┤
-//!                                                                    └─▶ Exporter ─▶ OTLP collector
+//!                                                   │            ┌─▶ SlowList, log line
+//!   request ends: sampled or slow? ─▶ Tracer ─▶ lookups ─▶ Trace ┤
+//!                                                                └─▶ Exporter ─▶ OTLP collector
 //! ```
 //!
 //! No trace context travels with a request. Every node keeps a short [`Journal`] of its work. When a request turns out to be sampled or
@@ -13,7 +13,7 @@
 //! Invariants: a request that is neither sampled nor slow takes no lock and allocates nothing here. Every queue is bounded, and drops
 //! and counts when it is full. No value is ever recorded, and keys only with `telemetry.record_keys`.
 //!
-//! Not here: asking other nodes (`host::traces`).
+//! Not here: asking other nodes (`process::traces`).
 
 mod context;
 mod exporter;

@@ -28,7 +28,7 @@ pub struct Recorder {
 
 impl Recorder {
     /// The state side is about to handle an input.
-    pub fn begin_input<R>(&mut self, input: &StateInput<R>, now: Mono) {
+    pub(crate) fn begin_input<R>(&mut self, input: &StateInput<R>, now: Mono) {
         self.end_step(now);
         self.step = match input {
             StateInput::Tasks(_) | StateInput::Returned(_) => Step::Evaluating(now),
@@ -40,13 +40,13 @@ impl Recorder {
     }
 
     /// Requests may be evaluated from `now` on.
-    pub fn begin_evaluation(&mut self, now: Mono) {
+    pub(crate) fn begin_evaluation(&mut self, now: Mono) {
         self.end_step(now);
         self.step = Step::Evaluating(now);
     }
 
     /// A peer's read, begun at `start`, was answered without a worker. Consecutive ones are one step.
-    pub fn read_directly(&mut self, peer: NodeId, id: u64, shard: ShardId, start: Mono) {
+    pub(crate) fn read_directly(&mut self, peer: NodeId, id: u64, shard: ShardId, start: Mono) {
         if let Step::Reading(run) = &mut self.step {
             return run.include(id);
         }
@@ -55,7 +55,7 @@ impl Recorder {
     }
 
     /// Ends the current step, if there is one.
-    pub fn end_step(&mut self, end: Mono) {
+    pub(crate) fn end_step(&mut self, end: Mono) {
         match std::mem::take(&mut self.step) {
             Step::Other => {}
             Step::Evaluating(start) => self.evaluations.push(Evaluation { start, end }),
@@ -69,7 +69,7 @@ impl Recorder {
     }
 
     /// The consensus side has emitted an event.
-    pub fn consensus_event(&mut self, event: &StateEvent, now: Mono) {
+    pub(crate) fn consensus_event(&mut self, event: &StateEvent, now: Mono) {
         let (step, range) = match *event {
             StateEvent::Proposed { shard, index, count: count @ 1.., .. } => {
                 (EntryStep::Proposed, Some(EntryRange { shard, first: index, last: index + count - 1 }))

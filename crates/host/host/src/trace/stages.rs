@@ -40,7 +40,7 @@ impl LegDraft {
     }
 
     /// Adds the replicas that are to be asked about the server's log entry.
-    pub fn add_followers(&mut self, replicas: impl Iterator<Item = NodeId>) {
+    pub(crate) fn add_followers(&mut self, replicas: impl Iterator<Item = NodeId>) {
         let Timeline { shard, index, .. } = self.server.timeline;
         let timeline = Timeline { shard, index, ..Timeline::default() };
         let others = replicas.filter(|node| index != 0 && *node != self.server.node);
@@ -136,14 +136,8 @@ impl Tree {
         if start == 0 || end == 0 {
             return None;
         }
-        self.stages.push(Stage {
-            name,
-            node,
-            depth,
-            start: Mono(start),
-            end: Mono(end.max(start)),
-            role: Role::Internal,
-        });
+        let (start, end) = (Mono(start), Mono(end.max(start)));
+        self.stages.push(Stage { name, node, depth, start, end, role: Role::Internal });
         self.stages.last_mut()
     }
 

@@ -89,7 +89,7 @@ impl ClockReading {
     }
 
     /// A monotonic time of the same node, since the epoch.
-    pub fn to_unix(self, time: Mono) -> u64 {
+    pub(crate) fn to_unix(self, time: Mono) -> u64 {
         self.unix.saturating_add_signed(difference(time.0, self.mono))
     }
 }

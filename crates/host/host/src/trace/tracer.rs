@@ -155,7 +155,7 @@ impl Tracer {
     }
 
     /// Waits for a batch of requests. Pass their number to `release` when their traces are done.
-    pub async fn next_batch(&self) -> Vec<Request> {
+    pub(crate) async fn next_batch(&self) -> Vec<Request> {
         self.has_batch.notified().await;
         tokio::time::sleep(BATCH_INTERVAL).await;
         self.take_batch()
@@ -170,7 +170,7 @@ impl Tracer {
         sampled
     }
 
-    /// Makes room for further sampled requests.
+    /// Frees the capacity that finished requests have held.
     pub fn release(&self, requests: usize) {
         self.unfinished.fetch_sub(requests, Relaxed);
     }

@@ -1,14 +1,12 @@
 //! A worker's consensus side.
 
-use crate::Node;
-use crate::STALL_LIMIT;
-use crate::clock;
 use crate::inbox::{Hurry, Inbox};
 use crate::mailbox::Wakes;
 use crate::trace::Recorder;
 use crate::worker::observer::RaftObserver;
 use crate::worker::raft_meter::RaftMeter;
 use crate::worker::stage::{Machine, Stage};
+use crate::{Node, STALL_LIMIT, clock};
 use node::{ConsensusInput, ConsensusOutput, ConsensusSide, StateEvent, StateInput};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,11 +18,11 @@ use storage::log::WriteSet;
 /// A disk that did not stall for so long is trusted again.
 const STALL_RECOVERY: Duration = Duration::from_secs(5);
 
-/// How long messages and proposals are collected while a write is on its way to the disk: about as long as a fast disk
-/// takes. What they lead to would have to wait for the disk, too, and so shares one write and one sync afterwards.
+/// How long messages and proposals are collected while a write is in flight: about the latency of a fast disk. Their
+/// own writes would wait for the disk anyway, and so share one write and one sync afterwards.
 const SYNC_WAIT: Duration = Duration::from_micros(200);
 
-/// The consensus side with its queue, stepped by its thread and by those who bring it something.
+/// The consensus side with its queue, stepped by its own thread or by senders.
 pub type ConsensusStage<D> = Stage<ConsensusInput, ConsensusMachine<D>>;
 
 /// The consensus side and what its steps need.
@@ -37,7 +35,7 @@ pub struct ConsensusMachine<D: Disk + Clone> {
     /// Time between two ticks.
     tick: Duration,
     tick_at: Mono,
-    /// When the disk last stalled; nothing while it is trusted.
+    /// When the disk last stalled; `None` while it is trusted.
     stall: Option<Mono>,
     out: Vec<ConsensusOutput>,
     effects: Effects,
@@ -60,7 +58,7 @@ impl<D: Disk + Clone> ConsensusMachine<D> {
 }
 
 impl<D: Disk + Clone> Machine<ConsensusInput> for ConsensusMachine<D> {
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         self.tick_at.since(clock::now())
     }
 
@@ -156,7 +154,7 @@ impl Effects {
             match output {
                 ConsensusOutput::Send(to, message) => self.wakes.send(to, message),
                 ConsensusOutput::Persist(ticket, set) => self.persist.push((ticket, set)),
-                ConsensusOutput::AdminCommand(order) => node.send_admin_command(&order, &mut self.wakes),
+                ConsensusOutput::AdminCommand(command) => node.send_admin_command(&command, &mut self.wakes),
                 ConsensusOutput::Failed(why) => node.fail(why),
                 ConsensusOutput::State(event) => {
                     self.observer.output(&event, clock::now);

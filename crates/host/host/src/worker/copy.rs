@@ -1,5 +1,4 @@
-//! The thread that reads, writes and takes over snapshots: what replicas on other nodes are made of. Clients wait for the
-//! workers, and the workers do not wait for this.
+//! The thread that reads, writes and installs snapshots. Workers never wait for it, so it delays no client.
 
 use crate::Node;
 use node::{CopyTask, StateInput};
@@ -11,7 +10,7 @@ pub type CopyQueue = Sender<(usize, CopyTask)>;
 
 /// What the thread owns.
 pub struct CopyThread {
-    /// The process.
+    /// The shared node state.
     pub node: Arc<Node>,
     /// Tasks, until no state thread is left.
     pub queue: Receiver<(usize, CopyTask)>,
@@ -22,7 +21,7 @@ impl CopyThread {
     pub fn run(self) {
         platform::lower_thread_priority();
         for (worker, task) in self.queue {
-            // Nobody would hear of it, and the process is waited for.
+            // No worker would take the result, and the shutdown waits for this thread.
             if !self.node.is_stopping() {
                 self.node.workers[worker].state.send(StateInput::Copied(task.run()));
             }

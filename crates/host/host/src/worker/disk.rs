@@ -1,12 +1,12 @@
-//! The pool of threads that wait for the disk in place of the workers. It fetches misses, and runs shards that are offloaded for
-//! cold data. Shards take turns, so one tenant's large fetch does not delay another's small one.
+//! The pool of threads that wait for the disk in place of the workers. It fetches misses, and runs shards that are
+//! offloaded for cold data. Shards are served round robin, so one tenant's large fetch does not delay another's small
+//! one.
 
-use super::offload::run_loan;
+use super::offload::run_offload;
 use super::spawn;
-use crate::Node;
-use crate::clock;
 use crate::mailbox::Waiter;
 use crate::trace::Recorder;
+use crate::{Node, clock};
 use node::{Fetch, Offload, StateInput};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
@@ -36,7 +36,7 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    jobs: Turns<Job>,
+    jobs: RoundRobin<Job>,
     threads: usize,
 }
 
@@ -75,8 +75,8 @@ impl DiskPool {
     }
 
     /// Queues a shard before its own fetches: all its requests wait for it.
-    pub fn lend(&self, worker: usize, loan: Offload<Waiter>) {
-        self.add(loan.shard(), |jobs| jobs.push_front(Job::Offload(self.node.clone(), worker, loan)));
+    pub fn offload(&self, worker: usize, offload: Offload<Waiter>) {
+        self.add(offload.shard(), |jobs| jobs.push_front(Job::Offload(self.node.clone(), worker, offload)));
     }
 
     fn add(&self, shard: ShardId, add: impl FnOnce(&mut VecDeque<Job>)) {
@@ -121,7 +121,7 @@ impl Shared {
                     running.fetch.run(index);
                 }
                 Job::Miss(..) => {}
-                Job::Offload(node, worker, loan) => run_loan(&node, worker, loan, &mut recorder),
+                Job::Offload(node, worker, offload) => run_offload(&node, worker, offload, &mut recorder),
             }
         }
     }
@@ -141,19 +141,19 @@ impl Shared {
 }
 
 /// A queue for each shard, served round robin.
-struct Turns<T> {
+struct RoundRobin<T> {
     /// None is empty between two calls of `next`.
     queues: BTreeMap<ShardId, VecDeque<T>>,
     order: VecDeque<ShardId>,
 }
 
-impl<T> Default for Turns<T> {
-    fn default() -> Turns<T> {
-        Turns { queues: BTreeMap::new(), order: VecDeque::new() }
+impl<T> Default for RoundRobin<T> {
+    fn default() -> RoundRobin<T> {
+        RoundRobin { queues: BTreeMap::new(), order: VecDeque::new() }
     }
 }
 
-impl<T> Turns<T> {
+impl<T> RoundRobin<T> {
     /// The queue of a shard. The caller adds something.
     fn of(&mut self, shard: ShardId) -> &mut VecDeque<T> {
         self.queues.entry(shard).or_insert_with(|| {
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn shards_take_turns() {
-        let mut turns = Turns::default();
+        let mut turns = RoundRobin::default();
         turns.of(ShardId(1)).extend("abcd".chars());
         turns.of(ShardId(2)).extend("XY".chars());
         assert_eq!(String::from_iter(std::iter::from_fn(|| turns.next())), "aXbYcd");

@@ -1,5 +1,5 @@
-//! The thread that keeps memory and log bounded: writes applied state to the engine, makes log segments ahead of need,
-//! and removes what nobody reads any more.
+//! The thread that bounds memory and the log: it writes applied state to the engine, preallocates log segments, and
+//! collects garbage.
 
 use crate::Node;
 use node::StateInput;
@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
+use storage::Disk;
 use storage::log::{LogError, Preparer};
-use storage::{Disk, Store};
 
-/// How often the thread looks.
+/// How often the thread checks for work.
 const INTERVAL: Duration = Duration::from_millis(50);
 /// Applied state is written at the latest after so long, so that the log can be freed and a restart has little to replay.
 const FLUSH_AGE_MAX: Duration = Duration::from_secs(30);
-/// The same while a log is too large, or its disk has no room.
+/// The same while a log is too large, or its disk is full.
 const FLUSH_AGE_PRESSED: Duration = Duration::from_secs(1);
 /// Pause after a failed flush.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
@@ -23,27 +23,26 @@ const GARBAGE_KEYS: usize = 4_096;
 
 /// What the thread owns.
 pub struct FlushThread<D: Disk> {
-    /// The process.
+    /// The shared node state.
     pub node: Arc<Node>,
-    /// Applied state.
-    pub store: Store,
+
     /// The workers' logs.
     pub preparers: Vec<Preparer<D>>,
-    /// Told, or closed, when the thread shall flush a last time and end.
+    /// A message or a disconnect makes the thread flush once more and end.
     pub stop: Receiver<()>,
 }
 
 impl<D: Disk> FlushThread<D> {
-    /// Runs until told to stop.
+    /// Runs until it is stopped.
     pub fn run(self) {
         platform::lower_thread_priority();
         let mut flushed = Instant::now();
         loop {
             let stop = !matches!(self.stop.recv_timeout(INTERVAL), Err(RecvTimeoutError::Timeout));
-            let bytes = self.store.memory_bytes();
+            let bytes = self.node.store.memory_bytes();
             let age_max = if self.is_pressed() { FLUSH_AGE_PRESSED } else { FLUSH_AGE_MAX };
             let is_wanted = self.node.replicas.wants_flush.swap(false, Relaxed);
-            if stop || is_wanted || self.store.needs_flush() || (bytes > 0 && flushed.elapsed() > age_max) {
+            if stop || is_wanted || self.node.store.needs_flush() || (bytes > 0 && flushed.elapsed() > age_max) {
                 self.flush();
                 flushed = Instant::now();
             }
@@ -52,14 +51,14 @@ impl<D: Disk> FlushThread<D> {
             }
             self.node.confine_damage();
             self.prepare();
-            match self.store.collect_garbage(GARBAGE_KEYS) {
-                Ok(_) => {}
-                Err(error) => tracing::warn!(%error, "garbage could not be removed"),
+            if let Err(error) = self.node.store.collect_garbage(GARBAGE_KEYS) {
+                tracing::warn!(%error, "garbage could not be removed");
             }
         }
     }
 
-    /// Whether the logs need room that only a flush gives: keys written again and again fill them, and no table.
+    /// Whether the logs need space that only a flush frees: overwrites of the same keys fill the logs, but not the
+    /// active table.
     fn is_pressed(&self) -> bool {
         let bytes_max = self.node.config.limits.log.max_log_bytes;
         self.node.workers.iter().any(|worker| worker.full.load(Relaxed))
@@ -68,7 +67,7 @@ impl<D: Disk> FlushThread<D> {
 
     fn flush(&self) {
         let begun = Instant::now();
-        match self.store.flush() {
+        match self.node.store.flush() {
             Ok(report) if report.replicas > 0 => {
                 self.node.meters.flush_times.add(begun.elapsed());
                 self.node.routing.long_reads.note_flush(report.bytes);

@@ -1,10 +1,8 @@
 //! The thread that writes a worker's log: everything queued becomes one round, one write and one fsync.
 
-use crate::HEADROOM_MIN_BYTES;
-use crate::Node;
-use crate::clock;
 use crate::inbox::{Hurry, Outlet, Round};
 use crate::trace::Recorder;
+use crate::{HEADROOM_MIN_BYTES, Node, clock};
 use node::{ConsensusInput, Space};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,7 +16,7 @@ use storage::log::{Damage, LogError, LogWriter, Record, WriteSet};
 const ROUND_BYTES_TARGET: usize = 64 * 1024 * 1024;
 /// How long the thread waits for work before it looks for segments to free.
 const IDLE: Duration = Duration::from_millis(200);
-/// How often segments to free are looked for under load: after so many rounds or bytes, sooner without room.
+/// How often segments are reclaimed under load: after so many rounds or bytes, and sooner on a full disk.
 const RECLAIM_ROUNDS: u64 = 512;
 const RECLAIM_BYTES: usize = 64 * 1024 * 1024;
 const RECLAIM_BYTES_FULL: usize = 8 * 1024 * 1024;
@@ -28,7 +26,7 @@ const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 const HEALTHY_BYTES_PER_SECOND: f64 = 20.0 * 1024.0 * 1024.0;
 /// The sync of a larger round measures throughput, and is no sample of the disk's latency.
 const LATENCY_SAMPLE_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Pause before a write that found no room is tried again.
+/// Pause before a write that failed on a full disk is retried.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 /// With this much headroom any proposal fits, and the consensus side needs no measurements.
 const AMPLE_BYTES: u64 = 2 << 30;
@@ -37,7 +35,7 @@ const EXHAUSTED_BYTES: u64 = 64 << 10;
 
 /// What the thread owns.
 pub struct LogThread<D: Disk> {
-    /// The process.
+    /// The shared node state.
     pub node: Arc<Node>,
     /// Its worker's number.
     pub worker: usize,
@@ -48,7 +46,7 @@ pub struct LogThread<D: Disk> {
 }
 
 impl<D: Disk> LogThread<D> {
-    /// Runs until told to stop, or until the log cannot be written any more.
+    /// Runs until it is stopped, or until the log cannot be written any more.
     pub fn run(mut self) {
         if let Err(error) = self.write_all() {
             self.node.fail(format!("the log of worker {} failed: {error}", self.worker));
@@ -57,16 +55,16 @@ impl<D: Disk> LogThread<D> {
 
     fn write_all(&mut self) -> Result<(), LogError> {
         let mut full = false;
-        // Since segments to free were looked for.
+        // Since segments were last reclaimed.
         let (mut rounds, mut written, mut reclaimed_at) = (0, 0, Instant::now());
         let mut marked = true;
         self.report_keys();
         let mut queued = Vec::new();
         let mut waiting: VecDeque<Batch> = VecDeque::new();
         loop {
-            // Something may have been taken from the queue while there was no room for a marker.
-            let patience = if waiting.is_empty() { IDLE } else { Duration::ZERO };
-            let stop = self.queue.receive(patience, &mut queued) == Round::Stop;
+            // Batches may have been dequeued while a marker waited for free space.
+            let timeout = if waiting.is_empty() { IDLE } else { Duration::ZERO };
+            let stop = self.queue.receive(timeout, &mut queued) == Round::Stop;
             waiting.extend(batches(&mut queued));
             let idle = waiting.is_empty();
             while let Some(Batch { set, tickets, bytes }) = waiting.pop_front() {
@@ -89,7 +87,7 @@ impl<D: Disk> LogThread<D> {
                 self.purge()?;
                 self.report_keys();
             }
-            self.watch_room(&mut full);
+            self.watch_space(&mut full);
             if stop {
                 return self.persist(WriteSet::default(), &mut waiting, &mut full);
             }
@@ -100,8 +98,8 @@ impl<D: Disk> LogThread<D> {
         &self.node.workers[self.worker]
     }
 
-    /// Writes and syncs one round, before those in `waiting`. Without room it waits: what was promised to be persisted
-    /// must be, in order, and new proposals are refused meanwhile. Only what frees space goes ahead.
+    /// Writes and syncs one round, before those in `waiting`. On a full disk it waits, because accepted write sets must
+    /// be persisted in order; new proposals are refused meanwhile. Only records that free space go ahead.
     fn persist(&mut self, mut set: WriteSet, waiting: &mut VecDeque<Batch>, full: &mut bool) -> Result<(), LogError> {
         let start = clock::now();
         loop {
@@ -123,7 +121,7 @@ impl<D: Disk> LogThread<D> {
                     std::thread::sleep(FULL_PAUSE);
                 }
                 Err(LogError::Damaged(damage @ Damage { shard: Some(shard), .. })) => {
-                    // The shard's log is fenced: what it refuses is left out, the other groups go on.
+                    // The shard's log is quarantined: its records are left out, and the other groups continue.
                     let (rest, lifted) = without_refused(&set, shard);
                     if !lifted {
                         self.rebuild(shard, damage.to_string());
@@ -179,7 +177,7 @@ impl<D: Disk> LogThread<D> {
                 }
                 Ok(())
             }
-            // The log goes on as it was, and a later attempt may find room.
+            // The log is unchanged, and a later attempt may find free space.
             Err(LogError::Full) => Ok(()),
             Err(error) => Err(error),
         }
@@ -203,7 +201,7 @@ impl<D: Disk> LogThread<D> {
         *self.inbox().log_bytes_by_key.lock() = self.writer.bytes_by_key();
     }
 
-    fn watch_room(&mut self, full: &mut bool) {
+    fn watch_space(&mut self, full: &mut bool) {
         let (reserve, disk_free) = (self.node.config.limits.log.reserve_bytes, self.writer.disk_free_bytes());
         // What waits for a flush is as good as written.
         let store = &self.node.store;
@@ -280,8 +278,8 @@ fn batches(queued: &mut Vec<(u64, WriteSet)>) -> Vec<Batch> {
     out
 }
 
-/// A set without what the fenced log of `shard` refuses, and whether it lifts the fence: then the shard is being rebuilt already. A removal
-/// does so for everything behind it.
+/// A set without the records that the quarantined log of `shard` refuses, and whether the set lifts the quarantine, in
+/// which case the shard is already being rebuilt. A removal lifts it for all later records.
 fn without_refused(set: &WriteSet, shard: ShardId) -> (WriteSet, bool) {
     let removal = set.records.iter().rposition(|record| *record == Record::Remove { shard });
     let kept = set.records.iter().enumerate().filter(|(at, record)| {

@@ -7,10 +7,9 @@
 //!                            └──────────────             └────────────────── persisted ◀───────────────────────────┘
 //! ```
 //!
-//! Each thread takes everything that is in its queue before it acts on it: under load the batches grow by themselves,
-//! and with them what one fsync, one wake and one write pay for. While the consensus thread sleeps, the state thread, the log
-//! thread and the links do its work when they bring it some ([`stage`]). A thread that panics ends the process, because
-//! the others would wait for it for ever.
+//! Each thread drains its queue before it acts, so batches grow with the load, and share one fsync, one wake-up and one
+//! write. While the consensus thread sleeps, the state thread, the log thread and the links step it themselves
+//! ([`stage`]). A thread that panics ends the process, because the others would wait for it for ever.
 
 mod consensus;
 mod copy;
@@ -32,7 +31,7 @@ pub use flush::FlushThread;
 pub use log::LogThread;
 pub use offload::{OFFLOAD_THREADS_PER_WORKER, OffloadQueue, OffloadThread};
 
-pub use state::{Aides, StateThread};
+pub use state::{Helpers, StateThread};
 
 use std::io;
 use std::thread::JoinHandle;

@@ -1,29 +1,29 @@
-//! The threads that shards are lent to for what may take long, as scripts do: their worker goes on with the others.
+//! The threads for offloaded execution. They run a shard's long work, such as scripts, while its worker serves the
+//! other shards.
 
-use crate::Node;
-use crate::clock;
 use crate::mailbox::Waiter;
 use crate::trace::Recorder;
+use crate::{Node, clock};
 use node::{Offload, StateInput};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
 
-/// So many threads a node has for each worker and each kind of loan. Further shards that are lent wait for one of them; nothing else does.
+/// Threads per worker and per kind of offloaded work. Further offloaded shards wait for one of them; nothing else does.
 pub const OFFLOAD_THREADS_PER_WORKER: usize = 4;
 
 /// A shard, with its worker's number.
-type Lent = (usize, Offload<Waiter>);
+type Offloaded = (usize, Offload<Waiter>);
 /// Where state threads put shards. Each is there once at most.
-pub type OffloadQueue = Sender<Lent>;
+pub type OffloadQueue = Sender<Offloaded>;
 
 /// What a thread owns.
 #[derive(Clone)]
 pub struct OffloadThread {
-    /// The process.
+    /// The shared node state.
     pub node: Arc<Node>,
-    /// Loans for all these threads, until no state thread is left.
-    pub queue: Arc<Mutex<Receiver<Lent>>>,
+    /// The offloaded shards of the whole pool. It closes when the last state thread ends.
+    pub queue: Arc<Mutex<Receiver<Offloaded>>>,
 }
 
 impl OffloadThread {
@@ -31,19 +31,19 @@ impl OffloadThread {
     pub fn run(self) {
         let mut recorder = Recorder::default();
         loop {
-            let Ok((worker, loan)) = self.queue.lock().recv() else { return };
-            run_loan(&self.node, worker, loan, &mut recorder);
+            let Ok((worker, offload)) = self.queue.lock().recv() else { return };
+            run_offload(&self.node, worker, offload, &mut recorder);
         }
     }
 }
 
-/// Runs an offloaded shard's turn, and returns the shard to its worker.
-pub(super) fn run_loan(node: &Node, worker: usize, loan: Offload<Waiter>, recorder: &mut Recorder) {
+/// Runs an offloaded shard for one time slice, and returns it to its worker.
+pub(super) fn run_offload(node: &Node, worker: usize, offload: Offload<Waiter>, recorder: &mut Recorder) {
     // No worker would take it back, and the shutdown waits for this thread.
     if node.is_stopping() {
         return;
     }
-    let mut returned = loan.run(|| {
+    let mut returned = offload.run(|| {
         let now = clock::now();
         recorder.begin_evaluation(now);
         (now, clock::wall())

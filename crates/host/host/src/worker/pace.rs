@@ -13,10 +13,10 @@ const PAUSE_MAX: Duration = Duration::from_millis(2);
 const LARGE_ROUND: usize = 128;
 /// Tasks within one window that tell many clients from a few, whose tasks are never held back.
 const CROWD: usize = 5;
-/// How long things are counted before the counting begins again.
+/// The length of a counting window.
 const WINDOW: Duration = Duration::from_millis(1);
 
-/// How many things came within the last milliseconds.
+/// Counts the arrivals of the last two windows.
 #[derive(Debug)]
 pub struct Crowd {
     window_at: Mono,
@@ -26,16 +26,16 @@ pub struct Crowd {
 }
 
 impl Crowd {
-    /// Nothing has come yet.
+    /// A count of zero.
     pub fn new(now: Mono) -> Crowd {
         Crowd { window_at: now, count: 0, before: 0 }
     }
 
-    /// So many come.
+    /// Counts `count` arrivals.
     pub fn add(&mut self, count: usize, now: Mono) {
         let elapsed = now.since(self.window_at);
         if elapsed >= WINDOW {
-            // What lies further back says nothing about this moment.
+            // Older windows say nothing about the current load.
             self.before = if elapsed < 2 * WINDOW { self.count } else { 0 };
             (self.window_at, self.count) = (now, 0);
         }
@@ -48,7 +48,7 @@ impl Crowd {
     }
 }
 
-/// The rhythm of one worker's state thread.
+/// The pacing of one worker's state thread.
 #[derive(Debug)]
 pub struct Pace {
     /// The shard whose commit ends the pause, and when it ends anyway.

@@ -87,10 +87,8 @@ impl RaftMeter {
             marks.push((committed, now));
             let since = marks[0].1;
             self.behind.insert((shard, node), marks);
-            by_node
-                .entry(node)
-                .or_default()
-                .add(ReplicationLag { entries: committed - matched, time: now.since(since) });
+            let lag = ReplicationLag { entries: committed - matched, time: now.since(since) };
+            by_node.entry(node).or_default().add(lag);
         }
         by_node
     }

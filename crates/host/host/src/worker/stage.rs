@@ -1,17 +1,16 @@
-//! A machine that is stepped by whoever brings it something.
+//! A state machine that its senders may step.
 //!
-//! A stage has a thread, which steps it when time passes and when nobody else does. But a wake costs more than a step, in
-//! processor time and above all in latency, and a write crosses many stages. So a sender that finds the thread asleep steps the
-//! machine itself, on its own thread. Under load that would make many small steps of what the thread does in a few large ones,
-//! so then it is the thread that is woken.
+//! A stage has a thread, which steps it on timeouts and when no sender does. But a wake-up costs more than a step, in
+//! CPU time and above all in latency, and a write crosses many stages. So a sender that finds the thread asleep steps
+//! the machine on its own thread. Under load that would turn a few large steps into many small ones, so the sender then
+//! wakes the thread instead.
 //!
-//! A sender must hold no lock that a step may want. Whatever is taken from the queue is taken by the one who holds the
-//! machine, so it is handled in order.
+//! A sender must hold no lock that a step may need. Only the holder of the machine takes from the queue, so inputs are
+//! handled in order.
 
-use crate::Step;
-use crate::clock;
 use crate::inbox::{Outlet, Round};
 use crate::worker::pace::Crowd;
+use crate::{Step, clock};
 use parking_lot::Mutex;
 use platform::AbortOnPanic;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -29,7 +28,7 @@ pub trait Machine<T> {
     fn step(&mut self, inputs: &mut Vec<T>) -> Duration;
 
     /// How long it can wait for inputs.
-    fn patience(&self) -> Duration;
+    fn timeout(&self) -> Duration;
 
     /// No step follows.
     fn end(&mut self);
@@ -55,12 +54,12 @@ impl<T, M: Machine<T>> Stage<T, M> {
         Stage { queue, machine: Mutex::new(held), crowded: AtomicBool::new(false) }
     }
 
-    /// Runs as the stage's thread until told to stop. Nobody else steps it to its end: the last inputs are handled here.
+    /// Runs as the stage's thread until it is stopped. The last inputs are handled here, never by a sender.
     pub fn run(&self) {
         let mut quiet = Duration::ZERO;
         loop {
-            let patience = self.machine.lock().machine.patience();
-            let round = self.queue.wait(patience, quiet);
+            let timeout = self.machine.lock().machine.timeout();
+            let round = self.queue.wait(timeout, quiet);
             let mut held = self.machine.lock();
             self.queue.take(&mut held.inputs);
             quiet = held.step(&self.crowded);
@@ -79,7 +78,7 @@ impl<T: Send, M: Machine<T> + Send> Step for Stage<T, M> {
             return;
         }
         let mut steps = 0;
-        // Who finds the machine taken goes away, so whoever lets go of it looks again.
+        // A sender that finds the machine locked returns, so its holder checks the queue again after unlocking.
         while self.queue.is_due() {
             let Some(mut held) = self.machine.try_lock() else { return };
             while self.queue.take_due(&mut held.inputs) {
@@ -133,7 +132,7 @@ mod tests {
             self.quiet
         }
 
-        fn patience(&self) -> Duration {
+        fn timeout(&self) -> Duration {
             LONG
         }
 
@@ -178,7 +177,7 @@ mod tests {
                             _ => {}
                         }
                         if i % 100 == 0 {
-                            // Lets the thread fall asleep, and finds what only the thread's patience would bring to light.
+                            // Lets the thread fall asleep, and finds what only the thread's timeout would bring to light.
                             until(|| count.load(SeqCst) > i);
                         }
                     }

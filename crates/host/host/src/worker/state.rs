@@ -1,13 +1,12 @@
 //! The thread of a worker's state side.
 
-use crate::Node;
-use crate::clock;
 use crate::inbox::{Hurry, Outlet, Round};
 use crate::mailbox::{Waiter, Wakes};
 use crate::trace::Recorder;
 use crate::worker::pace::Pace;
 use crate::worker::tenant::BatchTimer;
 use crate::worker::{CopyQueue, DiskPool, OffloadQueue};
+use crate::{Node, clock};
 use node::{ConsensusInput, OffloadReason, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +19,7 @@ const TICK: Duration = Duration::from_millis(20);
 
 /// What the thread owns.
 pub struct StateThread {
-    /// The process.
+    /// The shared node state.
     pub node: Arc<Node>,
     /// Its worker's number.
     pub worker: usize,
@@ -28,18 +27,18 @@ pub struct StateThread {
     pub side: StateSide<Waiter>,
     /// Its queue.
     pub queue: Outlet<StateInput<Waiter>>,
-    /// For what takes long.
-    pub aides: Aides,
+    /// The threads for long work.
+    pub helpers: Helpers,
 }
 
-/// The threads that all workers leave to what takes long. They end with the last of these.
+/// The queues of the threads that do long work for all workers. The threads end when the last clone is dropped.
 #[derive(Clone)]
-pub struct Aides {
+pub struct Helpers {
     /// For snapshots.
     pub copies: CopyQueue,
     /// For scripts.
     pub scripts: OffloadQueue,
-    /// For walks of coordination keyspaces, which are not to wait for anybody's scripts.
+    /// For walks of etcd namespaces, which must not wait for scripts.
     pub walks: OffloadQueue,
     /// For waiting for the disk.
     pub disk: DiskPool,
@@ -48,7 +47,7 @@ pub struct Aides {
 }
 
 impl StateThread {
-    /// Runs until told to stop.
+    /// Runs until it is stopped.
     pub fn run(self) {
         storage::counting_waits(|| self.serve());
     }
@@ -107,7 +106,7 @@ impl StateThread {
             if waits > reported_waits {
                 node.meters.worker_disk_waits.fetch_add(waits - std::mem::replace(&mut reported_waits, waits), Relaxed);
             }
-            if let Some(shard) = effects.carry_out(&mut out, node, self.worker, &self.aides) {
+            if let Some(shard) = effects.carry_out(&mut out, node, self.worker, &self.helpers) {
                 pace.proposed(shard, now);
             }
             if round == Round::Stop {
@@ -134,7 +133,7 @@ impl Effects {
         out: &mut Vec<StateOutput<Waiter>>,
         node: &Node,
         worker: usize,
-        aides: &Aides,
+        helpers: &Helpers,
     ) -> Option<ShardId> {
         let (mut proposed, now) = (None, clock::now());
         self.recorder.flush(&node.tracer.journal, worker, now);
@@ -167,17 +166,17 @@ impl Effects {
                     node.gateway.publish(&publication, clock::now());
                     node.publish_to_peers(vec![publication]);
                 }
-                StateOutput::SendControl(shard, order) => node.send_to_leader(shard, order, &mut self.wakes),
+                StateOutput::SendControl(shard, control) => node.send_to_leader(shard, control, &mut self.wakes),
                 StateOutput::Compared(shard, how) => node.record_comparison(shard, how),
                 StateOutput::Send(to, message) => self.wakes.send(to, message),
                 // Should those threads have panicked, the process ends.
-                StateOutput::Copy(task) => drop(aides.copies.send((worker, task))),
-                StateOutput::Offload(loan) => match loan.reason() {
-                    OffloadReason::Scripts => drop(aides.scripts.send((worker, loan))),
-                    OffloadReason::Walks => drop(aides.walks.send((worker, loan))),
-                    OffloadReason::Disk => aides.disk.lend(worker, loan),
+                StateOutput::Copy(task) => drop(helpers.copies.send((worker, task))),
+                StateOutput::Offload(offload) => match offload.reason() {
+                    OffloadReason::Scripts => drop(helpers.scripts.send((worker, offload))),
+                    OffloadReason::Walks => drop(helpers.walks.send((worker, offload))),
+                    OffloadReason::Disk => helpers.disk.offload(worker, offload),
                 },
-                StateOutput::Fetch(fetch) => aides.disk.fetch(worker, fetch),
+                StateOutput::Fetch(fetch) => helpers.disk.fetch(worker, fetch),
                 StateOutput::Planned(reason) => {
                     tracing::info!(event = "placement-step", %reason, "placement changes the cluster map")
                 }
@@ -196,7 +195,7 @@ impl Effects {
         // Proposals go first, so that their round trip overlaps with the writing of replies.
         let hurry = if std::mem::take(&mut self.hurry) { Hurry::Soon } else { Hurry::Later };
         node.workers[worker].send_and_step(&mut self.consensus, hurry);
-        self.wakes.wake_together(&aides.runtime);
+        self.wakes.wake_together(&helpers.runtime);
         self.wakes.finish(&node.peers);
         proposed
     }

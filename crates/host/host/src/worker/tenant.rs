@@ -1,8 +1,7 @@
 //! Charges tenants for commands that keep a state thread far longer than their size suggests, such as `LREM` on a long list.
 
-use crate::Node;
 use crate::mailbox::Waiter;
-use crate::{clock, cpu_time};
+use crate::{Node, clock, cpu_time};
 use command::SessionId;
 use node::{Execution, Task};
 use std::time::Duration;

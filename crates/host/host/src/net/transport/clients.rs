@@ -5,7 +5,7 @@ use access::ClientCertificate;
 use std::collections::BTreeMap;
 use stdx::WallMs;
 
-/// Beyond this, the user whose certificate lasts longest is forgotten.
+/// Beyond this, the user whose certificate lasts longest is dropped.
 const USERS_MAX: usize = 1000;
 /// How long an expired certificate stays on record.
 const EXPIRED_KEPT_MS: u64 = 7 * 24 * 3_600_000;
@@ -39,8 +39,8 @@ impl Transport {
         }
     }
 
-    /// Forgets the certificates that fail `logs_in` or expired long ago, and returns the seconds that the others have left: each
-    /// user's newest, and the least among its open connections.
+    /// Drops the certificates that fail `logs_in` or expired long ago, and returns the seconds that the others have
+    /// left: each user's newest, and the least among its open connections.
     pub fn review_client_certificates(
         &self,
         now: WallMs,

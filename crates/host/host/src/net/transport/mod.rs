@@ -24,6 +24,7 @@ use super::Stream;
 use super::session::Session;
 use crate::clock;
 use crate::error::StartError;
+use audit::Port;
 use cluster::NodeRecord;
 use config::{Config, TlsMode, TlsSettings, certificate_warnings};
 use parking_lot::{Mutex, RwLock};
@@ -155,7 +156,7 @@ impl Transport {
     }
 
     /// Has `record` called with the port, the address and the cause of each refused certificate that is logged.
-    pub fn report_refused_certificates(&self, record: impl Fn(Service, SocketAddr, &str) + Send + Sync + 'static) {
+    pub fn report_refused_certificates(&self, record: impl Fn(Port, SocketAddr, &str) + Send + Sync + 'static) {
         if let Some(secure) = &self.0 {
             secure.refusals.on_certificate.get_or_init(|| Box::new(record));
         }

@@ -1,5 +1,6 @@
-//! Connections that a TLS port refuses: what they are told, and how they are counted and logged.
+//! Answers, counts and logs the connections that a TLS port refuses.
 
+use audit::Port;
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::OnceLock;
@@ -36,7 +37,7 @@ pub enum Reason {
 const LABELS: [&str; 6] = ["plain_text", "certificate", "protocol", "aborted", "timeout", "overload"];
 
 /// Takes the port, the address and the cause of a refusal.
-type Observer = Box<dyn Fn(Service, SocketAddr, &str) + Send + Sync>;
+type Observer = Box<dyn Fn(Port, SocketAddr, &str) + Send + Sync>;
 
 #[derive(Default)]
 pub struct Refusals {
@@ -56,15 +57,15 @@ impl Refusals {
         self.counts[reason as usize].fetch_add(1, Relaxed);
         if self.should_log(reason, (service, from.ip(), cause.to_owned())) {
             let port = match service {
-                Service::Redis => "redis",
-                Service::Etcd => "etcd",
-                Service::Http => "http",
-                Service::Consul => "consul",
-                Service::Peer => "peer",
+                Service::Redis => Port::Redis,
+                Service::Etcd => Port::Etcd,
+                Service::Http => Port::Http,
+                Service::Consul => Port::Consul,
+                Service::Peer => Port::Peer,
             };
-            tracing::warn!(port, %from, cause, "TLS: a connection was refused");
+            tracing::warn!(port = port.name(), %from, cause, "TLS: a connection was refused");
             if let Some(observer) = self.on_certificate.get().filter(|_| reason == Reason::Certificate) {
-                observer(service, from, cause);
+                observer(port, from, cause);
             }
         }
     }

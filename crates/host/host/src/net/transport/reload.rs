@@ -5,8 +5,7 @@
 
 use super::refusals::LOG_INTERVAL;
 use super::{Loaded, Secure};
-use crate::clock;
-use crate::tasks;
+use crate::{clock, tasks};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
