@@ -1,6 +1,6 @@
 //! `/data/etcd`: pages of keys, and changes of single keys.
 
-use super::{decode, encode};
+use super::{decode, encode, invalid};
 use crate::Data;
 use api::{ETCD_PAGE_MAX, Error, ErrorCode, EtcdDelete, EtcdEntry, EtcdPage, EtcdPut, EtcdRange, EtcdRevision};
 use axum::http::Request;
@@ -27,7 +27,7 @@ pub async fn range(data: &Data, caller: &Caller, head: &Request<()>, range: Etcd
     let client = connect(data, caller, head, &namespace)?;
     let limit = limit.unwrap_or(PAGE_DEFAULT);
     if !(1..=ETCD_PAGE_MAX).contains(&limit) {
-        return Err(Error::new(ErrorCode::InvalidArgument, format!("`limit` must be from 1 to {ETCD_PAGE_MAX}")));
+        return Err(invalid(format!("`limit` must be from 1 to {ETCD_PAGE_MAX}")));
     }
     let key = decode(key)?;
     let (key, range_end) = if prefix { span(&key, after.map(decode).transpose()?) } else { (key, Bytes::new()) };
@@ -101,6 +101,10 @@ fn connect(data: &Data, caller: &Caller, head: &Request<()>, namespace: &str) ->
     check_audience(node, caller, head, Protocol::Etcd).map_err(refuse)?;
     let table = node.shared.table();
     let is_etcd = table.map.namespace(namespace).is_some_and(|(_, record)| record.layout == Layout::Coordination);
+    // Any other name is the caller's own text, of any length, and stays out of the audit record.
+    if is_etcd {
+        node.describe_change(|event| event.in_namespace(namespace));
+    }
     // Whether a namespace exists is revealed only to a user who is granted it.
     if node.config.auth.required && !caller.user.as_ref().is_some_and(|user| user.may_use(namespace)) {
         return Err(refuse(Error::new(ErrorCode::PermissionDenied, "the user is not granted this namespace")));
@@ -125,7 +129,9 @@ fn failure(status: &Status, writes: bool) -> Error {
             return Error::new(ErrorCode::DiskFull, layer::Error::DiskFull.to_string());
         }
         _ if is(etcd::Error::NoSpace) => ErrorCode::Conflict,
-        _ if source.is_some_and(|source| source.is::<tenancy::Refusal>()) => ErrorCode::Throttled,
+        _ if source.is_some_and(|source| source.is::<tenancy::Refusal>()) => {
+            return Error::new(ErrorCode::Throttled, status.message().trim_start_matches("Polder: "));
+        }
         Code::PermissionDenied => ErrorCode::PermissionDenied,
         Code::Unauthenticated => ErrorCode::Unauthenticated,
         Code::InvalidArgument | Code::OutOfRange => ErrorCode::InvalidArgument,
@@ -133,4 +139,20 @@ fn failure(status: &Status, writes: bool) -> Error {
         _ => ErrorCode::Conflict,
     };
     Error::new(code, status.message())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    #[test]
+    fn a_throttled_request_has_the_message_of_its_refusal() {
+        let refusal = tenancy::Refusal { cause: tenancy::Cause::Overload, retry_after: Duration::from_secs(1) };
+        let mut status = Status::resource_exhausted(format!("Polder: {refusal}"));
+        status.set_source(Arc::new(refusal.clone()));
+        let error = failure(&status, true);
+        assert_eq!((error.code, error.message), (ErrorCode::Throttled, refusal.to_string()));
+    }
 }
