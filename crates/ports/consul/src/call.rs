@@ -64,7 +64,7 @@ fn open_error(error: OpenError) -> Error {
 }
 
 impl Call<'_> {
-    /// What the caller may do now.
+    /// The caller's current permissions.
     pub fn permissions(&self) -> Result<Permissions, Error> {
         self.client.permissions(&self.port.node, self.login.as_deref(), self.permit.namespace())
     }
@@ -145,7 +145,7 @@ async fn dispatch(
         None => Box::pin(port.registries.open(&call.permit)).await.map_err(open_error)?,
     };
     if endpoint.is_write() {
-        // Boxed, so that blocking queries hold no room for it.
+        // Boxed, so that it does not enlarge the futures of blocking queries.
         return Box::pin(write::serve(&call, &hosted, body)).await.map(Answer::from);
     }
     if call.query.text("index").is_some_and(|index| index != "0") || call.query.has("hash") {

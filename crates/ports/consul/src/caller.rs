@@ -1,4 +1,4 @@
-//! Who calls the Consul port. As on the etcd port, credentials count only with `auth.required`.
+//! Authentication on the Consul port. As on the etcd port, credentials count only with `auth.required`.
 
 use super::admission::of_refusal;
 use ::consul::{Error, Query};
@@ -7,11 +7,10 @@ use access::{ClientCertificate, Identity, Proof, User};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use host::Node;
 use host::admission::{self, Caller, ClusterUser, Refusal};
 use host::login::{self, Credentials, LoginError};
 use host::net::Stream;
-use host::{clock, layers};
+use host::{Node, clock, layers};
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use parking_lot::Mutex;

@@ -22,10 +22,9 @@ mod write;
 use cache::Cache;
 use caller::Client;
 use feature_discovery::Registries;
-use host::Node;
 use host::backlog::{Backlog, Charged, Kind};
-use host::http_clients;
 use host::net::{Guard, Listener, Stream, until, wait_until_set};
+use host::{Node, http_clients};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -70,7 +69,7 @@ async fn connection(stream: Stream, backlog: Arc<Backlog>, port: Arc<Port>, mut 
     stream.close_when_stalled();
     let client = Client::new(&stream);
     let (port, client, backlog) = (&*port, &client, &backlog);
-    // Boxed, so that an idle connection holds no room for a request.
+    // Boxed, so that an idle connection does not hold the memory of a request.
     let service = service_fn(|request| {
         Box::pin(async move {
             let response = call::answer(port, client, request).await;

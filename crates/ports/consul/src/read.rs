@@ -3,7 +3,7 @@
 use super::admission::ERRORS;
 use super::cache::Rendered;
 use super::call::{Answer, Call, Recency};
-use ::consul::{Blocking, CONTENT_HASH, Endpoint, Error, KvRead, Mode, Reader, Response, Selection};
+use ::consul::{Blocking, CONTENT_HASH, Endpoint, Error, KvRead, Reader, Response, Selection};
 use ::registry::{Consistency, Indexed, Permissions, Topic, View};
 use feature_discovery::Hosted;
 use host::clock;
@@ -73,10 +73,6 @@ pub async fn serve(call: &Call<'_>, hosted: &Arc<Hosted>) -> Result<Answer, Erro
     Ok(Answer { response, recency: Some(Recency { index, has_leader, last_contact }) })
 }
 
-fn consistency(mode: Mode) -> Consistency {
-    if mode == Mode::Stale { Consistency::Eventual } else { Consistency::Linearizable }
-}
-
 fn with_jitter(wait: Duration) -> Duration {
     let most = wait.as_nanos() as u64 / JITTER_DIVISOR;
     wait + Duration::from_nanos(Rng::new(clock::now().0).below(most + 1))
@@ -85,7 +81,7 @@ fn with_jitter(wait: Duration) -> Duration {
 impl Read<'_> {
     /// A read of the agent API. It has no index; one instance can be awaited by its content hash.
     async fn local(&self, blocking: Blocking) -> Result<Response, Error> {
-        let Indexed { value: Rendered { response, .. }, index, .. } = self.once(consistency(blocking.mode)).await?;
+        let Indexed { value: Rendered { response, .. }, index, .. } = self.once(blocking.consistency).await?;
         let known = self.call.query.get("hash").filter(|_| self.call.route.endpoint == Endpoint::AgentService);
         if known.is_none_or(|known| response.header != Some((CONTENT_HASH, known.to_owned()))) {
             return Ok(response);
@@ -96,7 +92,7 @@ impl Read<'_> {
 
     async fn indexed(&self, blocking: Blocking) -> Result<Indexed<Response>, Error> {
         if blocking.index == 0 {
-            return Ok(self.once(consistency(blocking.mode)).await?.map(|rendered| rendered.response));
+            return Ok(self.once(blocking.consistency).await?.map(|rendered| rendered.response));
         }
         let Indexed { value: seen, index, revision } = self.wait(blocking).await?;
         if let Some(value) = seen.response {
@@ -107,7 +103,7 @@ impl Read<'_> {
     }
 
     /// Waits until the result changes, the time is up, or the node drains.
-    async fn wait(&self, Blocking { index, wait, mode }: Blocking) -> Result<Indexed<Seen>, Error> {
+    async fn wait(&self, Blocking { index, wait, consistency }: Blocking) -> Result<Indexed<Seen>, Error> {
         let (is_closed, latest) = (AtomicBool::new(false), Mutex::new(None::<Indexed<Seen>>));
         let until = async {
             tokio::select! {
@@ -126,7 +122,7 @@ impl Read<'_> {
             Ok(seen)
         };
         let after = i64::try_from(index).unwrap_or(i64::MAX);
-        self.hosted.registry.block(&self.topic, consistency(mode), after, until, read).await
+        self.hosted.registry.block(&self.topic, consistency, after, until, read).await
     }
 
     /// Reads the current result, under the caller's current permissions.
@@ -139,7 +135,7 @@ impl Read<'_> {
             }
             Source::Kv(read) => {
                 let is_listing = matches!(self.topic, Topic::Prefix(_));
-                let _turn = if is_listing { self.call.port.listings.acquire().await.ok() } else { None };
+                let _permit = if is_listing { self.call.port.listings.acquire().await.ok() } else { None };
                 let found = read.read(registry, &permissions, consistency).await?;
                 found.map(|response| Rendered::new(&self.call.port.node, response))
             }

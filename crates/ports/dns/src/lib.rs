@@ -1,4 +1,9 @@
 //! The DNS port. It answers from this node's view of the registry, so it needs no other node.
+//!
+//! Invariants: a question needs no login, and never reads from a shard. Only a question whose namespace is not loaded waits; the
+//! number of these and their wait are bounded.
+//!
+//! Not here: the wire format and the zone's records (crate `dns`), and the registry's rules (crate `registry`).
 
 mod local_addresses;
 mod tcp;
@@ -7,11 +12,9 @@ mod udp;
 use dns::{Catalog, Missing, Query, Transport, Verdict, Zone};
 use feature_discovery::{Hosted, Registries};
 use gateway::{ErrorKind, Protocol};
-use host::Node;
 use host::admission::{Completion, Cost, Form, Operation, Permit, Request};
-use host::clock;
 use host::net::DnsSockets;
-use host::tasks;
+use host::{Node, clock, tasks};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +80,7 @@ impl Responder {
         hosted.filter(|hosted| hosted.registry.view().is_loaded()).ok_or(Missing::Unavailable)
     }
 
-    /// A place for [`Responder::wait`], if the question's registry is unavailable and not too many wait already.
+    /// A permit for [`Responder::wait`], if the question's registry is unavailable and not too many wait already.
     fn should_wait(&self, question: &Question) -> Option<OwnedSemaphorePermit> {
         let is_unavailable = matches!(question.hosted, Err(Missing::Unavailable));
         is_unavailable.then(|| self.waiting.clone().try_acquire_owned().ok()).flatten()
@@ -86,13 +89,13 @@ impl Responder {
     /// Waits for the question's registry. A new one is ready when a node has registered itself, so that `polder` is not denied.
     async fn wait(&self, question: &mut Question, _place: OwnedSemaphorePermit) {
         let began = clock::now();
-        if let (Ok(turn), Some(permit)) = (self.creating.clone().try_acquire_owned(), question.permit.clone()) {
+        if let (Ok(creation), Some(permit)) = (self.creating.clone().try_acquire_owned(), question.permit.clone()) {
             let registries = self.registries.clone();
             tasks::spawn("create-namespace", async move {
                 if let Err(error) = registries.open(&permit).await {
                     tracing::debug!(%error, "a DNS question could not open its namespace");
                 }
-                drop(turn);
+                drop(creation);
             });
         }
         let is_ready = |hosted: &Arc<Hosted>| !hosted.registry.view().members().is_empty();

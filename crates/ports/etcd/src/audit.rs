@@ -63,7 +63,7 @@ pub fn subjects(change: &Auth) -> Vec<Bytes> {
 }
 
 impl Call {
-    /// Records the login of a keyspace's user.
+    /// Records the login of a namespace's own user.
     pub fn audit_login(&self, name: &str, outcome: Outcome) {
         let actor = self.permit.actor_as(&Caller::NamespaceUser { name: name.to_owned(), revision: 0 });
         self.api.node.audit(Event::login(actor, outcome).in_namespace(&self.api.namespace()));

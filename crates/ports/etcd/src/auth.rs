@@ -1,7 +1,7 @@
 //! Users and roles, passwords and tokens.
 //!
-//! The keyspace decides who may do what. Here is what it has no time or no clock for: passwords are hashed and compared on threads of their
-//! own, and tokens end.
+//! The shard checks permissions. This module does what is too slow for it or needs a clock: it hashes and compares passwords on
+//! blocking threads, and expires auth tokens.
 
 use super::audit::subjects;
 use super::call::Call;
@@ -12,9 +12,7 @@ use bytes::Bytes;
 use command::{Auth, Coordinate, Right};
 use etcd::Error;
 use etcd::etcdserverpb::*;
-use host::clock;
-use host::tasks;
-use platform::fill_secret;
+use host::{clock, tasks};
 use prost::Message;
 use std::future::Future;
 use std::pin::Pin;
@@ -26,12 +24,12 @@ use tonic::Status;
 
 /// bcrypt's cost, as etcd's: a password takes some 50 ms.
 const HASH_COST: u32 = 10;
-/// bcrypt looks at no more bytes of a password; longer ones are refused when they are set, with the text that etcd has.
+/// etcd's error for setting a password that is longer than the 72 bytes that bcrypt reads.
 const PASSWORD_TOO_LONG: &str = "bcrypt: password length exceeds 72 bytes";
 /// Length of the secret that signs tokens, in bytes.
 const SECRET_BYTES: usize = 32;
 
-/// Room for work on passwords: half of the cores.
+/// Limits concurrent password hashing to half of the cores.
 #[derive(Clone, Debug)]
 pub struct Hashing(Arc<Semaphore>);
 
@@ -43,33 +41,33 @@ impl Default for Hashing {
 }
 
 impl Hashing {
-    /// Does something that takes a core for a while.
+    /// Runs CPU-bound work on a blocking thread, once a permit is free.
     pub async fn run<T: Send + 'static>(
         &self,
         call: &Call,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
-        let turn = tokio::time::timeout(call.api.node.config.timeouts.request, self.0.clone().acquire_owned());
-        let turn = turn.await.map_err(|_| of(Error::TooManyRequests))?.map_err(|e| internal(&e))?;
+        let permit = tokio::time::timeout(call.api.node.config.timeouts.request, self.0.clone().acquire_owned());
+        let permit = permit.await.map_err(|_| of(Error::TooManyRequests))?.map_err(|e| internal(&e))?;
         let work = move || {
             let done = work();
-            drop(turn);
+            drop(permit);
             done
         };
         Ok(tasks::blocking(work).await)
     }
 }
 
-/// A token as the keyspace is to see it: one that has ended is like a wrong one.
-pub fn unexpired(token: &[u8], life: Duration) -> Bytes {
-    let is_valid = |issued_s: u64| clock::wall().0 / 1000 < issued_s.saturating_add(life.as_secs());
+/// The auth token to pass to the shard. An expired one becomes empty, so that it is refused like a wrong one.
+pub fn unexpired(token: &[u8], lifetime: Duration) -> Bytes {
+    let is_valid = |issued_s: u64| clock::wall().0 / 1000 < issued_s.saturating_add(lifetime.as_secs());
     let valid = access::Token::issued_s(token).is_some_and(is_valid);
     if valid { Bytes::copy_from_slice(token) } else { Bytes::new() }
 }
 
 type Answering<A> = Pin<Box<dyn Future<Output = Result<A, Status>> + Send>>;
 
-/// A method for those who have a right.
+/// Wraps a method so that it requires `right`.
 fn guarded<Q, A, Fut>(
     right: Right,
     method: impl Fn(Call, Q) -> Fut + Clone + Send + Sync + 'static,
@@ -89,7 +87,7 @@ where
     }
 }
 
-/// A method for those who may do everything.
+/// Wraps a method so that it requires the root role, and is audited.
 pub fn root<Q, A, Fut>(
     method: impl Fn(Call, Q) -> Fut + Clone + Send + Sync + 'static,
 ) -> impl Fn(Call, Q) -> Answering<A> + Clone + Send + Sync + 'static
@@ -100,7 +98,7 @@ where
     guarded(Right::Root, method)
 }
 
-/// A method for all who have logged in.
+/// Wraps a method so that it requires a login.
 pub fn user<Q, A, Fut>(
     method: impl Fn(Call, Q) -> Fut + Clone + Send + Sync + 'static,
 ) -> impl Fn(Call, Q) -> Answering<A> + Clone + Send + Sync + 'static
@@ -111,7 +109,7 @@ where
     guarded(Right::User, method)
 }
 
-/// Asks the keyspace about its users, or changes them.
+/// Reads or changes the namespace's users and roles.
 pub async fn ask<A: Message + Default>(call: &Call, request: Auth) -> Result<A, Status> {
     if request.is_read() || !call.api.node.gateway.audit.is_enabled() {
         return call.ask(Coordinate::Auth(request)).await;
@@ -122,15 +120,12 @@ pub async fn ask<A: Message + Default>(call: &Call, request: Auth) -> Result<A, 
 }
 
 pub async fn enable(call: Call, _: AuthEnableRequest) -> Result<AuthEnableResponse, Status> {
-    let mut secret = [0; SECRET_BYTES];
-    if !fill_secret(&mut secret) {
-        return Err(internal(&"the system's random number generator failed"));
-    }
+    let secret: [u8; SECRET_BYTES] = host::keys::random().map_err(|error| internal(&error))?;
     ask(&call, Auth::Enable { secret: Bytes::copy_from_slice(&secret) }).await
 }
 
 pub async fn disable(call: Call, _: AuthDisableRequest) -> Result<AuthDisableResponse, Status> {
-    // The keyspace's users would have every permission until their calls are refused.
+    // The namespace's users would have every permission until their calls are refused.
     if call.api.node.config.auth.required {
         call.check(Right::Root).await?;
         return Err(Status::failed_precondition("Polder: authentication stays enabled while `auth.required` is set"));
@@ -142,7 +137,7 @@ pub async fn status(call: Call, _: AuthStatusRequest) -> Result<AuthStatusRespon
     ask(&call, Auth::Status).await
 }
 
-/// The hash of a password. A client may send the hash itself instead, in base64. With neither nothing matches.
+/// The hash of a password. A client may send the hash itself instead, in base64. With neither, no password matches.
 async fn hash(call: &Call, password: String, hashed: &str) -> Result<String, Status> {
     if password.is_empty() {
         let hash = STANDARD.decode(hashed).ok().and_then(|hash| String::from_utf8(hash).ok());
@@ -154,7 +149,7 @@ async fn hash(call: &Call, password: String, hashed: &str) -> Result<String, Sta
 }
 
 pub async fn user_add(call: Call, request: AuthUserAddRequest) -> Result<AuthUserAddResponse, Status> {
-    // Nobody else makes this node work for it.
+    // Checked first, so that only root can make this node hash a password.
     call.check(Right::Root).await?;
     let AuthUserAddRequest { name, password, options, hashed_password } = request;
     let hash = match options {

@@ -207,7 +207,7 @@ fn letters(count: usize, is_huffman: bool) -> Option<Vec<u8>> {
 }
 
 impl<S> Connection<S> {
-    /// One on which nothing was read yet.
+    /// Wraps a stream from which nothing has been read.
     pub fn new(stream: S) -> Self {
         Connection { stream, position: Position::Preface, held: Vec::new(), ready: Vec::new() }
     }
@@ -238,7 +238,7 @@ impl<S> Connection<S> {
 }
 
 impl<S: AsyncRead + Unpin> Connection<S> {
-    /// Completes when the client has said enough to tell which version of HTTP it speaks. It is all still there to be read.
+    /// Completes once the bytes received show the client's HTTP version. They remain to be read.
     pub async fn greeted(&mut self) -> io::Result<()> {
         while self.position == Position::Preface {
             let mut space = [0; PREFACE.len()];

@@ -1,4 +1,4 @@
-//! One request of a client, and its way to the keyspace and back.
+//! One client request, and its path to the shard and back.
 
 use super::audit::accesses;
 use super::auth::unexpired;
@@ -20,11 +20,10 @@ use futures_util::future::BoxFuture;
 use gateway::consistency::read_fault;
 use gateway::etcd::Route;
 use gateway::{Context, SampledKey};
-use host::Node;
 use host::admission::{self, Permit};
 use host::mailbox::{Delivery, Mailbox, Waiter, Wakes};
 use host::trace::{TraceContext, note_key};
-use host::{clock, login};
+use host::{Node, clock, login};
 use node::{LARGE_BYTES, Reservation, RouteTable, ShardHandle, WRITE_COPIES};
 use prost::Message;
 use std::ops::Deref;
@@ -37,20 +36,20 @@ use tokio::sync::Notify;
 use tonic::Status;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// What all calls to one keyspace share.
+/// The state shared by all calls to one etcd namespace.
 pub struct Api {
-    /// The process.
+    /// This node.
     pub node: Arc<Node>,
     /// Watchers of this node.
     pub watching: Watching,
-    /// What it shares with other keyspaces.
+    /// The state shared by all etcd namespaces.
     pub port: Arc<Port>,
-    /// The keyspace's name.
+    /// The namespace's name for etcd clients.
     pub name: String,
     /// The shard that holds it.
     pub shard: ShardId,
     cluster_id: u64,
-    /// The highest term that was told to anybody.
+    /// The highest term in any response so far.
     term: AtomicU64,
     /// Writes that the cluster could not carry out, or not in time.
     pub failed_writes: AtomicU64,
@@ -73,14 +72,14 @@ impl Deref for Call {
     }
 }
 
-/// What a call's metadata says. It reaches no data until [`Head::admit`] has made it a [`Call`].
+/// A call's parsed metadata. It reaches no data until [`Head::admit`] has made it a [`Call`].
 #[derive(Clone)]
 pub struct Head {
-    /// What it shares with all others.
+    /// The etcd namespace that the call addresses.
     pub api: Arc<Api>,
-    /// The client wants to be told when there is no leader, instead of waiting.
+    /// The client wants an error when there is no leader, instead of waiting.
     pub needs_leader: bool,
-    /// What it shows as the answer to its login.
+    /// The call's auth token.
     pub(super) token: Option<Bytes>,
     pub(super) client: Arc<Client>,
     choice: Option<Arc<Choice>>,
@@ -90,7 +89,7 @@ pub struct Head {
 
 impl Api {
     pub fn new(port: Arc<Port>, name: &str, shard: ShardId, record: &ShardRecord) -> Api {
-        // Each keyspace has its own terms and revisions: to clients it is a cluster of its own.
+        // Each namespace has its own terms and revisions: to clients it is a cluster of its own.
         let seed = match shard {
             ShardId::SYSTEM => u64::MAX,
             _ if record.created => u64::from(shard.0),
@@ -110,39 +109,40 @@ impl Api {
         }
     }
 
-    /// The shard that holds the keyspace.
+    /// The shard that holds the namespace.
     pub fn shard<'t>(&self, table: &'t RouteTable) -> Option<&'t Arc<ShardHandle>> {
         table.shards.get(&self.shard)
     }
 
-    /// The name of its namespace; empty once it is deleted. It changes with the upgrade that gives each keyspace its own.
+    /// The namespace's name in the cluster map; empty once it is deleted. It changes with the upgrade that gives each etcd shard
+    /// a namespace record of its own.
     pub fn namespace(&self) -> String {
         let table = self.node.shared.table();
         let record = table.map.namespace_of(self.shard).and_then(|id| table.map.namespaces.get(&id));
         record.map(|record| record.name.clone()).unwrap_or_default()
     }
 
-    /// Whether the keyspace was not deleted.
+    /// Whether the namespace has not been deleted.
     pub fn exists(&self) -> bool {
         !self.node.shared.table().map.is_gone(self.shard)
     }
 
-    /// Whether a node is to hold a replica of the keyspace.
+    /// Whether the cluster map places a replica of the namespace on a node.
     pub fn votes(&self, node: NodeId) -> bool {
         self.node.shared.table().map.hosts(node, self.shard)
     }
 
-    /// Bytes that the keyspace may hold.
+    /// The namespace's quota.
     pub fn quota_bytes(&self) -> u64 {
         let own = self.shard(&self.node.shared.table()).and_then(|shard| shard.retention().quota_bytes);
         own.unwrap_or(self.node.config.coordination_quota_bytes)
     }
 
-    /// Says in an answer's header who answers. The revision is the answer's own.
+    /// Fills in the cluster ID, member ID and term of a response's header. Its revision stays.
     pub fn complete(&self, answer: &mut impl Headed) {
         let Some(header) = answer.header() else { return };
         let header = header.get_or_insert_with(ResponseHeader::default);
-        // A login may be answered by another keyspace than the one that was asked.
+        // A login may be answered by another namespace than the one that was addressed.
         if header.cluster_id != 0 {
             return;
         }
@@ -152,7 +152,8 @@ impl Api {
         header.raft_term = self.term.fetch_max(known, Relaxed).max(known);
     }
 
-    /// Asks the keyspace on behalf of the node, outside of any session: linearizably, or else any replica.
+    /// Sends the node's own request to the shard, outside of any session: to any replica if `level` is eventual, else
+    /// linearizably.
     ///
     /// # Errors
     /// etcd's, for refusals and for what the cluster cannot do at the moment.
@@ -201,7 +202,7 @@ impl Api {
         answer.map(|reply| (reply, index))
     }
 
-    /// Counts a large request against the memory budget. It has arrived whole, so waiting would free nothing.
+    /// Counts a large request against the memory budget. It has arrived completely, so waiting would free nothing.
     fn admit(&self, bytes: usize) -> Result<Reservation, Fault> {
         let memory = &self.node.memory;
         if memory.must_refuse(0) { Err(Fault::Overloaded) } else { Ok(memory.budget.reserve(bytes * WRITE_COPIES)) }
@@ -249,7 +250,7 @@ fn first_key(work: &Coordinate) -> Option<&Bytes> {
     }
 }
 
-/// The message in an answer of the keyspace.
+/// Decodes the message in a reply of the shard.
 ///
 /// # Errors
 /// etcd's, when it is a refusal.
@@ -265,7 +266,7 @@ impl Head {
     /// A request that came with these headers.
     ///
     /// # Errors
-    /// When they name a keyspace that this port does not serve, or an invalid consistency level or token.
+    /// When they name a namespace that this port does not serve, or an invalid consistency level or token.
     pub fn new(port: &Arc<Port>, client: &Arc<Client>, headers: &HeaderMap) -> Result<Head, Status> {
         let needs_leader = headers.get("hasleader").is_some_and(|v| v.as_bytes() == b"true");
         let (keyspace, token) = addressed(headers)?;
@@ -327,7 +328,8 @@ impl Head {
         level
     }
 
-    /// The keyspace that knows this one's users. The cluster's own has none: it is shown to the root of the default one.
+    /// The namespace whose users apply to the call. The system shard has no etcd users: the default namespace's root may read
+    /// it.
     pub(super) fn home(&self) -> Result<Arc<Api>, Status> {
         if self.api.shard == ShardId::SYSTEM { self.api.port.keyspace(DEFAULT_KEYSPACE) } else { Ok(self.api.clone()) }
     }
@@ -340,7 +342,7 @@ impl Head {
 }
 
 impl Call {
-    /// The same client in another keyspace, without its token. For logins.
+    /// The same client in another namespace, without its auth token. For logins.
     ///
     /// # Errors
     /// When there is none of this name.
@@ -350,7 +352,7 @@ impl Call {
         Ok(Call { head, permit: self.permit.clone() })
     }
 
-    /// A request as the client's own.
+    /// Attaches the caller's grants or auth token to a request.
     pub fn on_behalf(&self, work: Coordinate) -> Coordinate {
         match self.permit.caller() {
             admission::Caller::Cluster(user) => {
@@ -360,28 +362,28 @@ impl Call {
         }
     }
 
-    /// The same client in the keyspace that knows its users.
+    /// The same client in the namespace whose users apply to it.
     ///
     /// # Errors
-    /// When there is no such keyspace.
+    /// When that namespace does not exist.
     pub fn at_home(&self) -> Result<Call, Status> {
         Ok(Call { head: Head { api: self.home()?, ..self.head.clone() }, permit: self.permit.clone() })
     }
 
-    /// Refuses what the client may not ask of the cluster's own keyspace.
-    async fn look_on(&self, work: &Coordinate) -> Result<(), Status> {
-        // The grants of a cluster user are checked by the keyspace.
+    /// Refuses all requests to the system shard but authorised reads of the cluster map.
+    async fn check_system_read(&self, work: &Coordinate) -> Result<(), Status> {
+        // The shard checks the grants of a cluster user.
         if self.permit.caller().cluster_user().is_none() {
             self.at_home()?.check(Right::Root).await?;
         }
         if state::coordination::is_cluster_map_read(work) { Ok(()) } else { Err(of(Error::PermissionDenied)) }
     }
 
-    /// Asks the keyspace on behalf of the client, as a part of its session.
+    /// Sends a request to the shard on behalf of the client, as a part of its session.
     async fn ask_at(&self, work: Coordinate, level: Consistency) -> Result<Reply, Status> {
         let Api { node, shard, .. } = &*self.api;
         if *shard == ShardId::SYSTEM {
-            Box::pin(self.look_on(&work)).await?;
+            Box::pin(self.check_system_read(&work)).await?;
         }
         let ticket = self.client.session.lock().begin(&node.shared.table(), *shard, level);
         // A serializable read keeps etcd's errors.
@@ -410,7 +412,7 @@ impl Call {
         first_key(work).map(|key| SampledKey { is_private, ..SampledKey::new(self.api.shard, 0, key) })
     }
 
-    /// Asks the keyspace, through the leader.
+    /// Sends a request to the shard's leader.
     pub async fn ask<T: Message + Default>(&self, work: Coordinate) -> Result<T, Status> {
         decode(self.reply(work, Consistency::Linearizable).await?)
     }
@@ -423,7 +425,7 @@ impl Call {
     /// The encoded answer at a level.
     pub async fn reply(&self, work: Coordinate, level: Consistency) -> Result<Reply, Status> {
         if self.api.node.gateway.audit.is_enabled() {
-            // Boxed, so that it takes no room while the log is off.
+            // Boxed, so that it does not enlarge the future while the audit log is off.
             let accesses = accesses(&work);
             return Box::pin(self.permit.audited(&accesses, &ERRORS, self.confirmed(work, level))).await;
         }
@@ -445,10 +447,10 @@ impl Call {
         }
     }
 
-    /// Whether the client has a right, and the revision at which it had.
+    /// Checks that the caller has a right. Returns the revision at which it had.
     ///
     /// # Errors
-    /// Why it has not, or that this cannot be found out.
+    /// The refusal, or the fault that prevented the check.
     pub async fn check(&self, right: Right) -> Result<i64, Status> {
         let answer: AuthStatusResponse = self.read(Coordinate::Auth(Auth::Check(right)), Consistency::Eventual).await?;
         Ok(answer.header.map_or(0, |h| h.revision))

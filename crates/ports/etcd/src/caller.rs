@@ -1,13 +1,13 @@
-//! Who calls the etcd port.
+//! Authentication on the etcd port.
 //!
 //! | a call presents | it runs as |
 //! |---|---|
 //! | An API token, a JWT, or the auth token of a cluster user | That cluster user |
-//! | Another auth token | A user of the keyspace, from etcd's auth API |
+//! | Another auth token | A user of the namespace, from etcd's auth API |
 //! | Only a client certificate | The cluster user of its common name |
 //! | Nothing | Nobody: it is refused |
 //!
-//! That holds with `auth.required`. Without it there are only the keyspace's users, because whoever has the Redis password
+//! That holds with `auth.required`. Without it there are only the namespace's users, because any client with the Redis password
 //! can create cluster users.
 
 use super::call::{Call, Head};
@@ -19,11 +19,10 @@ use command::{Auth, Coordinate, Grants, Right};
 use etcd::Error;
 use etcd::authpb::{Permission, permission::Type};
 use etcd::etcdserverpb::AuthStatusResponse;
-use host::Node;
 use host::admission::exemptions::Check;
 use host::admission::{Caller, ClusterUser, Cost, Need, Request};
-use host::clock;
 use host::login::{self, Credentials, LoginError, Port};
+use host::{Node, clock};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::ShardId;
@@ -32,7 +31,7 @@ use tonic::Status;
 /// How often the credentials of a stream or a waiting call are checked again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A cluster user's access to one keyspace under one version of the users. A connection caches the latest.
+/// A cluster user's access to one namespace under one version of the users. A connection caches the latest.
 #[derive(Clone)]
 pub struct CachedUser {
     user: Arc<ClusterUser>,
@@ -83,7 +82,7 @@ impl Head {
         } else if let Some(user) = self.cached_user() {
             Caller::Cluster(user)
         } else {
-            // Boxed, so that it takes no room in the other calls.
+            // Boxed, so that it does not enlarge the futures of other calls.
             let identified = Box::pin(self.identify()).await;
             identified.map_err(|status| request.refuse(client, Caller::Anonymous, status, &ERRORS))?
         };
@@ -153,13 +152,13 @@ impl Head {
         if self.api.shard != ShardId::SYSTEM {
             return Some(resolved);
         }
-        // `Call::look_on` narrows this to the cluster map.
+        // `Call::check_system_read` narrows this to the cluster map.
         let everything = Permission { perm_type: Type::Read as i32, key: "\0".into(), range_end: "\0".into() };
         let permissions = resolved.may_view.then_some(everything).into_iter().collect();
         Some(ClusterUser { grants: Arc::new(Grants { is_root: false, permissions }), may_use: false, ..resolved })
     }
 
-    /// Has the keyspace verify the call's auth token. One whose authentication is disabled has no valid token.
+    /// Has the shard verify the call's auth token. No token is valid in a namespace whose authentication is disabled.
     async fn keyspace_user(&self) -> Result<Caller, Status> {
         let home = self.home()?;
         let check = || self.with_token(Coordinate::Auth(Auth::Check(Right::User)));
@@ -185,14 +184,14 @@ impl Head {
             }
             Caller::Cluster(user) => self.cluster_user(Some(&user.identity))?,
             Caller::NamespaceUser { .. } | Caller::Anonymous => {
-                let life = self.api.node.config.timeouts.token;
-                self.token = self.token.take().map(|token| super::auth::unexpired(&token, life));
+                let lifetime = self.api.node.config.timeouts.token;
+                self.token = self.token.take().map(|token| super::auth::unexpired(&token, lifetime));
                 self.keyspace_user().await?
             }
         };
         Ok(match (before, now) {
             (Caller::Cluster(before), Caller::Cluster(now)) => before.grants == now.grants && now.has(Need::Login),
-            // The keyspace itself checks each step of a waiting call.
+            // The shard itself checks each step of a waiting call.
             (Caller::NamespaceUser { revision: before, .. }, Caller::NamespaceUser { revision, .. }) => {
                 !is_stream || revision <= *before
             }

@@ -1,4 +1,4 @@
-//! The members of the cluster, as etcd's clients look for them.
+//! etcd's Cluster service, whose members are the nodes.
 
 use super::call::Call;
 use super::status::{self, not_here};
@@ -44,8 +44,8 @@ fn members(call: &Call) -> Vec<Member> {
     map.nodes.iter().map(|(id, record)| member(call, &map, *id, record)).collect()
 }
 
-/// The nodes. A member's number is the node's; one without a replica of the keyspace has no vote, which clients know of learners.
-/// A linearizable request is answered only by a node that reaches the keyspace's leader.
+/// Lists the nodes. A member's ID is the node's. A node without a replica of the namespace has no vote, so it is shown as a
+/// learner. A linearizable request is answered only by a node that reaches the namespace's leader.
 pub async fn member_list(call: Call, request: MemberListRequest) -> Result<MemberListResponse, Status> {
     if request.linearizable {
         call.api.ask::<StatusResponse>(Coordinate::Status, Consistency::Linearizable).await?;
@@ -57,12 +57,12 @@ pub async fn member_add(_: Call, _: MemberAddRequest) -> Result<MemberAddRespons
     Err(not_here(JOIN))
 }
 
-/// Forgets a node, which has to be drained or dead: nothing is to be lost by this.
+/// Removes a node, which must be drained or dead so that no data is lost.
 pub async fn member_remove(call: Call, request: MemberRemoveRequest) -> Result<MemberRemoveResponse, Status> {
     call.check(Right::Root).await?;
     let node = &call.api.node;
-    // The root of another keyspace is a tenant, and the nodes are everybody's.
-    // With `auth.required`, that holds for every keyspace.
+    // The root of any namespace but the default one is a tenant, and all tenants share the nodes. With `auth.required`, that
+    // holds for every namespace.
     let is_tenant = call.api.name != DEFAULT_KEYSPACE || node.config.auth.required;
     if is_tenant && call.permit.caller().cluster_user().is_none() {
         return Err(status::of(Error::PermissionDenied));
@@ -73,10 +73,8 @@ pub async fn member_remove(call: Call, request: MemberRemoveRequest) -> Result<M
     let event = call.permit.event(Category::Admin, vec![request.id.to_string().into()]);
     let outcome =
         |result: &AdminOutcome| if matches!(result, Ok(Ok(()))) { Outcome::Success } else { Outcome::Failure };
-    match node
-        .audit_change(event, node.run_admin_command(&AdminCommand::RemoveNode { node: request.id }), outcome)
-        .await
-    {
+    let command = AdminCommand::RemoveNode { node: request.id };
+    match node.audit_change(event, node.run_admin_command(&command), outcome).await {
         Ok(Ok(())) => Ok(MemberRemoveResponse { header: None, members: members(&call) }),
         Ok(Err(refused)) => Err(Status::failed_precondition(format!("Polder: {}", refused.why))),
         Err(fault) => Err(status::of_fault(&fault)),

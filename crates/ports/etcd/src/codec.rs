@@ -40,24 +40,24 @@ impl<A: Message> Encode for A {
     }
 }
 
-/// What a method answers with.
-pub trait Tells: Headed + Send + 'static {
+/// The response type of a method.
+pub trait MethodResponse: Headed + Send + 'static {
     /// Its form in memory.
-    type Whole: Encode + Serialize;
+    type Inline: Encode + Serialize;
     /// That form, unless it is too large for it.
-    fn into_answer(self) -> Answer<Self::Whole>;
+    fn into_answer(self) -> Answer<Self::Inline>;
 }
 
-impl<T: Message + Headed + Serialize + 'static> Tells for T {
-    type Whole = T;
+impl<T: Message + Headed + Serialize + 'static> MethodResponse for T {
+    type Inline = T;
 
     fn into_answer(self) -> Answer<T> {
-        Answer::Whole(self)
+        Answer::Inline(self)
     }
 }
 
-impl<T: Encode + Headed + Serialize + Send + 'static> Tells for Answer<T> {
-    type Whole = T;
+impl<T: Encode + Headed + Serialize + Send + 'static> MethodResponse for Answer<T> {
+    type Inline = T;
 
     fn into_answer(self) -> Answer<T> {
         self
@@ -74,7 +74,7 @@ pub fn frame(message: &impl Encode, out: &mut Vec<u8>) {
 }
 
 /// The messages of a stream. An error comes after all messages before it.
-pub fn frames<A: Tells>(answers: impl Stream<Item = Result<A, Status>> + Send + 'static) -> Chunks {
+pub fn frames<A: MethodResponse>(answers: impl Stream<Item = Result<A, Status>> + Send + 'static) -> Chunks {
     let mut answers = Box::pin(answers);
     // What follows the buffered messages.
     let mut following: Option<Chunks> = None;
@@ -89,7 +89,7 @@ pub fn frames<A: Tells>(answers: impl Stream<Item = Result<A, Status>> + Send + 
             let mut buffer = Vec::new();
             while buffer.len() < TOGETHER_BYTES && following.is_none() {
                 match answers.as_mut().poll_next(cx).map_ok(A::into_answer) {
-                    Poll::Ready(Some(Ok(Answer::Whole(message)))) => frame(&message, &mut buffer),
+                    Poll::Ready(Some(Ok(Answer::Inline(message)))) => frame(&message, &mut buffer),
                     Poll::Ready(Some(Ok(Answer::Large(large)))) => following = Some(splice::grpc(*large)),
                     Poll::Ready(Some(Err(status))) => following = Some(Box::pin(tokio_stream::once(Err(status)))),
                     Poll::Ready(None) if buffer.is_empty() => return Poll::Ready(None),

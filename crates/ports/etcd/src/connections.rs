@@ -2,13 +2,12 @@
 
 use super::authority;
 use super::consistency::Client;
-use super::intake::PATIENCE;
+use super::intake::RECEIVE_TIMEOUT;
 use super::rpc::{Routes, Service};
 use super::streams::Streams;
 use super::traffic::Metered;
-use host::Node;
-use host::http_clients;
 use host::net::{Listener, until, wait_until_set};
+use host::{Node, http_clients};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 
@@ -17,18 +16,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Calls under way on one connection. Clients share one, and those that wait for a lock must not keep others from giving it back.
+/// Concurrent calls on one connection. Clients share it, and calls that wait for a lock must not block the call that releases
+/// it.
 const STREAMS_MAX: u32 = 65_536;
-/// Bytes that a client may send before they are read. Of small messages h2 lets half as many wait, each taken for 256,
-/// and ends the connection when there are more: all calls may begin at once.
+/// The connection's flow-control window. h2 buffers small messages up to half of it, counting 256 bytes for each, and ends the
+/// connection beyond that. This size lets all calls begin at once.
 const WINDOW_BYTES: u32 = STREAMS_MAX * 512;
 /// The size of a call's metadata, as in Go's gRPC server.
 const METADATA_BYTES_MAX: u32 = 16 << 20;
 /// The size of an HTTP/1 request's head, as in Go's HTTP server.
 const HEAD_BYTES_MAX: usize = 1 << 20;
-/// A connection on which nothing came for so long is asked whether its client is there.
+/// A connection that has received nothing for this long is pinged.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(60);
-/// How long the client has to say so.
+/// How long the client has to answer the ping.
 const ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the head of an HTTP/1 request may take.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,10 +52,10 @@ pub async fn serve(
 }
 
 async fn connection(stream: Metered, client: SocketAddr, service: Service, mut stop: watch::Receiver<bool>) {
-    // The limits below begin only when it is known which of them apply.
+    // The timeouts below start only once the HTTP version is known.
     let mut stream = authority::Connection::new(stream);
     tokio::select! {
-        greeted = tokio::time::timeout(PATIENCE, stream.greeted()) => if !matches!(greeted, Ok(Ok(()))) { return },
+        greeted = tokio::time::timeout(RECEIVE_TIMEOUT, stream.greeted()) => if !matches!(greeted, Ok(Ok(()))) { return },
         () = wait_until_set(&mut stop) => return,
     }
     let mut streams = Streams::default();
@@ -79,7 +79,7 @@ async fn connection(stream: Metered, client: SocketAddr, service: Service, mut s
     let ended = tokio::select! {
         ended = streams.serve(connection.as_mut()) => ended,
         () = wait_until_set(&mut stop) => {
-            // What was asked is answered; the client is told to ask elsewhere from now on.
+            // Calls in progress are answered, and GOAWAY sends new ones to another node.
             connection.as_mut().graceful_shutdown();
             streams.serve(connection.as_mut()).await
         }

@@ -32,47 +32,36 @@ pub struct Client {
     pub connection: Arc<admission::Client>,
     /// The certificate that it presented.
     pub certificate: Option<Arc<ClientCertificate>>,
-    /// Who it is, if the admin port has authenticated it.
+    /// Its identity, if the admin port has authenticated it.
     pub identity: Option<Identity>,
     /// The cluster user of its latest call that had one.
     pub user: Mutex<Option<CachedUser>>,
-    /// The only keyspace of the port that it came by, if that is a namespace's own.
+    /// The only namespace that it is served, if it came by a namespace's own port.
     pub keyspace: Option<String>,
     /// Its unread output, if it has a connection to an etcd port.
     pub backlog: Option<Arc<Backlog>>,
-    /// What it has written and read.
+    /// Its consistency session.
     pub session: Mutex<Session>,
     /// What serves the connection after HTTP, once it has become a WebSocket.
     pub upgraded: Mutex<Option<BoxFuture<'static, ()>>>,
 }
 
 impl Client {
-    /// The client of a new connection. On a namespace's own port it is served only that keyspace.
+    /// The client of a new connection. On a namespace's own port it is served only that namespace.
     pub fn new(stream: &Stream, keyspace: Option<String>, backlog: Arc<Backlog>) -> Client {
-        Client {
-            connection: admission::Client::new(stream.remote_addr(), audit::Port::Etcd),
-            certificate: stream.client_certificate().cloned(),
-            identity: None,
-            user: Mutex::default(),
-            keyspace,
-            backlog: Some(backlog),
-            session: Mutex::default(),
-            upgraded: Mutex::default(),
-        }
+        let connection = admission::Client::new(stream.remote_addr(), audit::Port::Etcd);
+        let certificate = stream.client_certificate().cloned();
+        Client { certificate, backlog: Some(backlog), ..Client::without_socket(connection, None, keyspace) }
     }
 
-    /// A client of the admin API, which is served only `keyspace`.
-    pub fn over_http(connection: Arc<admission::Client>, identity: Option<Identity>, keyspace: &str) -> Client {
-        Client {
-            connection,
-            certificate: None,
-            identity,
-            user: Mutex::default(),
-            keyspace: Some(keyspace.to_owned()),
-            backlog: None,
-            session: Mutex::default(),
-            upgraded: Mutex::default(),
-        }
+    /// A client that has no connection to an etcd port: one of the admin API, which is served only `keyspace`.
+    pub fn without_socket(
+        connection: Arc<admission::Client>,
+        identity: Option<Identity>,
+        keyspace: Option<String>,
+    ) -> Client {
+        let (user, session, upgraded) = Default::default();
+        Client { connection, certificate: None, identity, user, keyspace, backlog: None, session, upgraded }
     }
 
     /// The client of a request that went through a router.
@@ -81,7 +70,7 @@ impl Client {
     }
 }
 
-/// What a call's metadata has asked for, and what it is told in return.
+/// The consistency that a call's metadata requests, and what the response reports.
 #[derive(Debug)]
 pub struct Choice {
     /// The level, unless only a token was given.

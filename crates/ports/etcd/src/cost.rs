@@ -6,7 +6,7 @@ use host::clock;
 use stdx::Mono;
 use tenancy::{Tally, WAIT_SAMPLE_BYTES_MAX};
 
-/// A request to the keyspace whose cost is not charged yet.
+/// A request to the shard whose cost is not charged yet.
 pub struct Pending {
     began: Mono,
     bytes: usize,
@@ -23,7 +23,7 @@ impl Pending {
 }
 
 impl Call {
-    /// Charges a request that the keyspace has answered.
+    /// Charges a request that the shard has answered.
     pub(super) fn charge(&self, Pending { began, bytes, is_write, is_quick }: Pending, reply: &Reply) {
         let (Some(account), node) = (self.permit.account(), &self.api.node) else { return };
         let (tenants, now, mut tally) = (&node.gateway.tenants, clock::now(), Tally::default());

@@ -1,8 +1,8 @@
-//! Elections: whoever has the oldest key below an election's name leads, and its value is what the leader says.
+//! Elections: the owner of the oldest key below an election's name is the leader, and proclaims that key's value.
 
 use super::call::Call;
 use super::rpc::{Answers, Requests, from_task};
-use super::{line, watch};
+use super::{queue, watch};
 use etcd::etcdserverpb::PutRequest;
 use etcd::etcdserverpb::request_op::Request;
 use etcd::etcdserverpb::watch_create_request::FilterType;
@@ -24,15 +24,15 @@ fn missing() -> Status {
 pub async fn campaign(call: Call, request: CampaignRequest) -> Result<CampaignResponse, Status> {
     let CampaignRequest { name, lease, value } = request;
     // Unlike a lock, it is answered with the revision at which it began to wait, as in etcd.
-    let (place, _) = line::wait_turn(&call, &name, lease, value).await?;
+    let (place, _) = queue::wait_until_first(&call, &name, lease, value).await?;
     let leader = LeaderKey { name, key: place.key, rev: place.created, lease: place.lease };
-    Ok(CampaignResponse { header: line::at(place.created), leader: Some(leader) })
+    Ok(CampaignResponse { header: queue::at(place.created), leader: Some(leader) })
 }
 
 pub async fn proclaim(call: Call, request: ProclaimRequest) -> Result<ProclaimResponse, Status> {
     let LeaderKey { key, rev, lease, .. } = request.leader.ok_or_else(missing)?;
     let put = PutRequest { key: key.clone(), value: request.value, lease, ..Default::default() };
-    let answer = line::when_created(&call, key, rev, Request::RequestPut(put), None).await?;
+    let answer = queue::when_created(&call, key, rev, Request::RequestPut(put), None).await?;
     if answer.succeeded {
         Ok(ProclaimResponse { header: answer.header })
     } else {
@@ -42,31 +42,31 @@ pub async fn proclaim(call: Call, request: ProclaimRequest) -> Result<ProclaimRe
 
 pub async fn resign(call: Call, request: ResignRequest) -> Result<ResignResponse, Status> {
     let LeaderKey { key, rev, .. } = request.leader.ok_or_else(missing)?;
-    let answer = line::leave(&call, key, rev).await?;
+    let answer = queue::leave(&call, key, rev).await?;
     Ok(ResignResponse { header: answer.header })
 }
 
 pub async fn leader(call: Call, request: LeaderRequest) -> Result<LeaderResponse, Status> {
-    match line::first(&call, &request.name).await? {
-        (revision, Some(kv)) => Ok(LeaderResponse { header: line::at(revision), kv: Some(kv) }),
+    match queue::first(&call, &request.name).await? {
+        (revision, Some(kv)) => Ok(LeaderResponse { header: queue::at(revision), kv: Some(kv) }),
         (_, None) => Err(Status::unknown("election: no leader")),
     }
 }
 
-/// Tells of the present leader, then of everything that leaders say.
+/// Streams the current leader's key, and then every proclamation.
 pub async fn observe(call: Call, mut requests: Requests<LeaderRequest>) -> Result<Answers<LeaderResponse>, Status> {
     let name = requests.next().await.unwrap_or_else(|| Ok(LeaderRequest::default()))?.name;
     let (send, answers) = mpsc::channel(UNREAD_MAX);
     tasks::spawn("election-observer", async move {
         let observing = async {
             loop {
-                if let Err(status) = reign(&call, &name, &send).await {
+                if let Err(status) = observe_leader(&call, &name, &send).await {
                     return status;
                 }
             }
         };
         tokio::select! {
-            // Whoever is gone does not miss it.
+            // Sending fails only if the client has disconnected.
             status = observing => drop(send.send(Err(status)).await),
             () = send.closed() => {}
         }
@@ -76,28 +76,28 @@ pub async fn observe(call: Call, mut requests: Requests<LeaderRequest>) -> Resul
 
 type Observer = mpsc::Sender<Result<LeaderResponse, Status>>;
 
-async fn tell(observer: &Observer, revision: i64, kv: KeyValue) {
-    // Whoever is gone ends the observation.
-    let _ = observer.send(Ok(LeaderResponse { header: line::at(revision), kv: Some(kv) })).await;
+async fn send_leader(observer: &Observer, revision: i64, kv: KeyValue) {
+    // If the client has disconnected, `observe` ends the task.
+    let _ = observer.send(Ok(LeaderResponse { header: queue::at(revision), kv: Some(kv) })).await;
 }
 
 /// Observes one leader, from its beginning to its end.
-async fn reign(call: &Call, name: &[u8], observer: &Observer) -> Result<(), Status> {
-    let (revision, Some(kv)) = line::first(call, name).await? else {
-        return wait_for_somebody(call, name).await;
+async fn observe_leader(call: &Call, name: &[u8], observer: &Observer) -> Result<(), Status> {
+    let (revision, Some(kv)) = queue::first(call, name).await? else {
+        return wait_for_candidate(call, name).await;
     };
     let mut events = watch::events(call, &kv.key, b"", revision, None).await?;
-    tell(observer, revision, kv).await;
+    send_leader(observer, revision, kv).await;
     loop {
         let event = events.next().await?;
         let Some(kv) = event.kv.filter(|_| event.r#type == EventType::Put as i32) else { return Ok(()) };
-        tell(observer, kv.mod_revision, kv).await;
+        send_leader(observer, kv.mod_revision, kv).await;
     }
 }
 
-async fn wait_for_somebody(call: &Call, name: &[u8]) -> Result<(), Status> {
-    let (start, end) = line::span(name);
-    let (revision, first) = line::first(call, name).await?;
+async fn wait_for_candidate(call: &Call, name: &[u8]) -> Result<(), Status> {
+    let (start, end) = queue::span(name);
+    let (revision, first) = queue::first(call, name).await?;
     if first.is_none() {
         watch::events(call, &start, &end, revision, Some(FilterType::Nodelete)).await?.next().await?;
     }

@@ -6,10 +6,12 @@ use etcd::etcdserverpb::*;
 use etcd::v3electionpb::{CampaignResponse, LeaderResponse, ProclaimResponse, ResignResponse};
 use etcd::v3lockpb::{LockResponse, UnlockResponse};
 
-/// An answer whose header says who answers.
+/// A response whose header identifies the responding member.
 pub trait Headed {
-    /// Its header; `None` when it has none to fill.
-    fn header(&mut self) -> Option<&mut Option<ResponseHeader>>;
+    /// Its header; `None`, the default, if it has none to fill.
+    fn header(&mut self) -> Option<&mut Option<ResponseHeader>> {
+        None
+    }
 }
 
 macro_rules! headed {
@@ -70,12 +72,8 @@ headed![
     ResignResponse,
 ];
 
-impl Headed for DefragmentResponse {
-    /// etcd leaves it out.
-    fn header(&mut self) -> Option<&mut Option<ResponseHeader>> {
-        None
-    }
-}
+/// etcd leaves its header out.
+impl Headed for DefragmentResponse {}
 
 impl Headed for RangeStreamResponse {
     /// Only the last part has one.
@@ -87,7 +85,7 @@ impl Headed for RangeStreamResponse {
 impl<T: Headed> Headed for Answer<T> {
     fn header(&mut self) -> Option<&mut Option<ResponseHeader>> {
         let large = match self {
-            Answer::Whole(answer) => return answer.header(),
+            Answer::Inline(answer) => return answer.header(),
             Answer::Large(large) => large,
         };
         Some(match &mut large.message {

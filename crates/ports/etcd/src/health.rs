@@ -7,7 +7,6 @@ use super::header::Headed;
 use super::rpc::{Answers, Requests};
 use super::status::of;
 use etcd::Error;
-use etcd::etcdserverpb::ResponseHeader;
 use futures_util::stream;
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -40,17 +39,8 @@ pub struct ListResponse {
     statuses: BTreeMap<String, CheckResponse>,
 }
 
-impl Headed for CheckResponse {
-    fn header(&mut self) -> Option<&mut Option<ResponseHeader>> {
-        None
-    }
-}
-
-impl Headed for ListResponse {
-    fn header(&mut self) -> Option<&mut Option<ResponseHeader>> {
-        None
-    }
-}
+impl Headed for CheckResponse {}
+impl Headed for ListResponse {}
 
 /// A node that is shutting down reports that early, so that clients move before it refuses them.
 fn status(call: &Call, service: &str) -> i32 {

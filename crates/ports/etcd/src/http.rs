@@ -1,4 +1,4 @@
-//! What is asked of an etcd member over plain HTTP: its version and its health.
+//! etcd's plain HTTP endpoints: version and health.
 
 use super::call::Api;
 use super::consistency::Client;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
-/// The keyspace that is asked about: `?keyspace=NAME`, or the default one.
+/// The namespace that a request addresses: `?keyspace=NAME`, or the default one.
 pub struct About(pub Arc<Api>);
 
 impl FromRequestParts<Arc<Port>> for About {
@@ -42,7 +42,7 @@ pub async fn version() -> impl IntoResponse {
     (JSON, format!("{{\"etcdserver\":\"{VERSION}\",\"etcdcluster\":\"{CLUSTER_VERSION}\"}}"))
 }
 
-/// Whether a read succeeds, or would if somebody with a password asked.
+/// Whether a read succeeds, or fails only for lack of credentials.
 async fn reads(api: &Api, level: Consistency) -> Result<(), tonic::Status> {
     let request = RangeRequest { key: "health".into(), count_only: true, ..Default::default() };
     match api.ask::<RangeResponse>(Coordinate::Range { request, page_bytes: 0 }, level).await {
@@ -51,8 +51,8 @@ async fn reads(api: &Api, level: Consistency) -> Result<(), tonic::Status> {
     }
 }
 
-/// Whose health is asked for: the cluster's, or this node's alone. Whoever starts nodes again that are not well asks for the latter,
-/// because nothing is won by that while a majority is missing.
+/// The level of the health check: linearizable for the cluster's health, eventual for this node's alone. Liveness probes ask for
+/// the latter, because restarting a node does not help while a majority is missing.
 fn asked(uri: &Uri) -> Consistency {
     if parameter(uri, "serializable") == Some("true") { Consistency::Eventual } else { Consistency::Linearizable }
 }
@@ -104,7 +104,7 @@ impl Check {
     }
 }
 
-/// `GET /livez` and `/livez/CHECK`. A node that knows no keyspace yet is alive.
+/// `GET /livez` and `/livez/CHECK`. A node that knows no etcd namespace yet is alive.
 pub async fn live(about: Result<About, (StatusCode, String)>, uri: Uri) -> Response {
     run_checks(about.ok().map(|about| about.0), LIVE_CHECKS, &uri).await
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tenancy::Usage;
 use tonic::Status;
 
-/// A client of the admin API, in one keyspace.
+/// A client of the admin API, in one etcd namespace.
 pub struct HttpCaller(Head);
 
 impl Etcd {
@@ -27,7 +27,7 @@ impl Etcd {
         identity: Option<Identity>,
         connection: Arc<admission::Client>,
     ) -> Result<HttpCaller, Status> {
-        let client = Arc::new(Client::over_http(connection, identity, keyspace));
+        let client = Arc::new(Client::without_socket(connection, identity, Some(keyspace.to_owned())));
         Head::new(&self.port, &client, &HeaderMap::new()).map(HttpCaller)
     }
 }

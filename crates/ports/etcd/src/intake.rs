@@ -1,6 +1,6 @@
-//! Requests while they arrive. Who sends them is not known yet, so what waits for its rest takes from one budget of the port, and not for long.
+//! Receives request bodies. Their sender is not authenticated yet, so incomplete requests share one budget and have a timeout.
 //!
-//! A message that is there when it is first looked for, as nearly all are, takes nothing from it and sets no timer.
+//! A message that is complete at the first poll, as nearly all are, uses no budget and sets no timer.
 
 use super::status::{of, too_large};
 use axum::BoxError;
@@ -26,28 +26,28 @@ use tonic::metadata::MetadataValue;
 
 /// A message may exceed `etcd.max_request_bytes` by this much before it is refused unread, as in etcd.
 const MESSAGE_SLACK_BYTES: usize = 512 << 10;
-/// What stands before a message: whether it is compressed, and its length.
+/// The prefix of a gRPC message: whether it is compressed, and its length.
 pub const HEAD_BYTES: usize = 5;
-/// Bytes of all requests that wait for their rest. One that would need more is refused with `too many requests`.
-const ROOM_BYTES: usize = 256 << 20;
-/// How long the rest may take: a message of 2 MiB comes in time with 1 Mbit/s.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+/// The total size of incomplete requests. One that would exceed it is refused with `too many requests`.
+const BUDGET_BYTES: usize = 256 << 20;
+/// How long the rest of a request may take: a message of 2 MiB arrives in time at 1 Mbit/s.
+pub const RECEIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What is left of the budget.
-pub struct Room {
+/// The port's budget and limits for incomplete requests.
+pub struct IntakeBudget {
     free_bytes: AtomicUsize,
-    patience: Duration,
+    timeout: Duration,
     message_bytes_max: usize,
     /// The node's budget for requests and replies.
     pub memory: Arc<MemoryBudget>,
 }
 
-impl Room {
+impl IntakeBudget {
     /// For a port whose requests also count against `memory`.
-    pub fn new(memory: Arc<MemoryBudget>, request_bytes_max: usize) -> Room {
+    pub fn new(memory: Arc<MemoryBudget>, request_bytes_max: usize) -> IntakeBudget {
         let message_bytes_max = request_bytes_max + MESSAGE_SLACK_BYTES;
-        let free_bytes = AtomicUsize::new(ROOM_BYTES.min(memory.limit()).max(2 * message_bytes_max));
-        Room { free_bytes, patience: PATIENCE, message_bytes_max, memory }
+        let free_bytes = AtomicUsize::new(BUDGET_BYTES.min(memory.limit()).max(2 * message_bytes_max));
+        IntakeBudget { free_bytes, timeout: RECEIVE_TIMEOUT, message_bytes_max, memory }
     }
 
     /// The size limit of JSON, where bytes are base64 and fields have names.
@@ -55,7 +55,7 @@ impl Room {
         2 * self.message_bytes_max
     }
 
-    /// Refuses a message of more bytes than any may have.
+    /// Refuses a message above the size limit.
     pub fn check_length(&self, bytes: usize) -> Result<(), Status> {
         if bytes > self.message_bytes_max { Err(too_large(bytes, self.message_bytes_max)) } else { Ok(()) }
     }
@@ -77,14 +77,14 @@ impl Room {
     }
 }
 
-/// What a client sends in one call.
+/// Reads the request body of one call.
 pub struct Intake<B> {
     body: B,
-    /// What came together with the last message: less than a frame.
+    /// The bytes received after the last message: less than a frame.
     rest: Bytes,
     /// The call declared that its messages may be compressed.
     is_gzip: bool,
-    room: Arc<Room>,
+    budget: Arc<IntakeBudget>,
     taken_bytes: usize,
     reservation: Option<Reservation>,
     deadline: Option<Pin<Box<Sleep>>>,
@@ -92,21 +92,21 @@ pub struct Intake<B> {
 
 impl<B> Drop for Intake<B> {
     fn drop(&mut self) {
-        self.leave_room();
+        self.release_budget();
     }
 }
 
 impl<B> Intake<B> {
-    /// That of a call with this body.
-    pub fn new(body: B, room: Arc<Room>) -> Intake<B> {
-        Intake { body, rest: Bytes::new(), is_gzip: false, room, taken_bytes: 0, reservation: None, deadline: None }
+    /// Reads `body` without decompression.
+    pub fn new(body: B, budget: Arc<IntakeBudget>) -> Intake<B> {
+        Intake { body, rest: Bytes::new(), is_gzip: false, budget, taken_bytes: 0, reservation: None, deadline: None }
     }
 
-    /// That of a gRPC call.
+    /// Reads the body of a gRPC call.
     ///
     /// # Errors
     /// `Unimplemented` for any compression but gzip.
-    pub fn of_grpc(http: Request<B>, room: Arc<Room>) -> Result<Intake<B>, Status> {
+    pub fn of_grpc(http: Request<B>, budget: Arc<IntakeBudget>) -> Result<Intake<B>, Status> {
         let is_gzip = match http.headers().get("grpc-encoding").map_or(&b""[..], HeaderValue::as_bytes) {
             b"" | b"identity" => false,
             b"gzip" => true,
@@ -118,12 +118,12 @@ impl<B> Intake<B> {
                 return Err(status);
             }
         };
-        let mut intake = Intake::new(http.into_body(), room);
+        let mut intake = Intake::new(http.into_body(), budget);
         intake.is_gzip = is_gzip;
         Ok(intake)
     }
 
-    /// Where the first message is in what was received, once it is all there.
+    /// The position of the first message in `received`, once it is complete.
     fn first(&self, received: &[u8]) -> Result<Option<Range<usize>>, Status> {
         let Some(&[compressed, a, b, c, d]) = received.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
         let wrong = |what: &str| Err(Status::internal(format!("protocol error: received message with {what}")));
@@ -137,34 +137,34 @@ impl<B> Intake<B> {
             }
         }
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
-        self.room.check_length(length)?;
+        self.budget.check_length(length)?;
         let message = HEAD_BYTES..HEAD_BYTES + length;
         Ok((message.end <= received.len()).then_some(message))
     }
 
-    /// A whole message without its head, decompressed.
+    /// A complete message without its prefix, decompressed.
     fn content(&self, mut message: Bytes) -> Result<Option<Bytes>, Status> {
         let is_compressed = message[0] == 1;
         message.advance(HEAD_BYTES);
-        if is_compressed { self.room.gunzip(&message).map(Some) } else { Ok(Some(message)) }
+        if is_compressed { self.budget.gunzip(&message).map(Some) } else { Ok(Some(message)) }
     }
 
-    fn leave_room(&mut self) {
+    fn release_budget(&mut self) {
         (self.deadline, self.reservation) = (None, None);
         if self.taken_bytes > 0 {
-            self.room.free_bytes.fetch_add(take(&mut self.taken_bytes), Relaxed);
+            self.budget.free_bytes.fetch_add(take(&mut self.taken_bytes), Relaxed);
         }
     }
 
-    /// Waits for more while so many bytes are kept. Ready with the reason why it does not any more.
+    /// Waits for more input, with `kept_bytes` charged to the budget. Ready with an error if the budget or the timeout runs out.
     fn wait(&mut self, kept_bytes: usize, cx: &mut Context<'_>) -> Poll<Status> {
         let more = kept_bytes.saturating_sub(self.taken_bytes);
-        if self.room.free_bytes.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(more)).is_err() {
+        if self.budget.free_bytes.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(more)).is_err() {
             return Poll::Ready(of(Error::TooManyRequests));
         }
         self.taken_bytes += more;
-        self.reservation.get_or_insert_with(|| self.room.memory.reserve(0)).resize(self.taken_bytes);
-        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(self.room.patience)));
+        self.reservation.get_or_insert_with(|| self.budget.memory.reserve(0)).resize(self.taken_bytes);
+        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(self.budget.timeout)));
         deadline.as_mut().poll(cx).map(|()| of(Error::Timeout))
     }
 }
@@ -184,7 +184,7 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Intake<B> {
         let mut joined = BytesMut::from(&take(&mut received)[..]);
         loop {
             if let Some(message) = self.first(&joined)? {
-                self.leave_room();
+                self.release_budget();
                 // A copy, so that it does not keep the message in memory.
                 self.rest = Bytes::copy_from_slice(&joined[message.end..]);
                 return self.content(joined.freeze().slice(..message.end));
@@ -198,17 +198,17 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Intake<B> {
         }
     }
 
-    /// The message of a call that has one. It is there when the client has said all it has to say; what follows the first message
-    /// is not looked at, as in etcd.
+    /// The message of a unary call, once the client has ended its stream. Anything after the first message is ignored, as in
+    /// etcd.
     pub async fn only_message(mut self) -> Result<Bytes, Status> {
         let message = self.message().await?.ok_or_else(|| Status::internal("Missing request message."))?;
         while self.piece(Some(message.len())).await?.is_some() {}
         Ok(message)
     }
 
-    /// A body of JSON. One that is too large is read to its end all the same: a client that is still sending would not hear why it is refused.
-    pub async fn whole(mut self) -> Result<Vec<u8>, Status> {
-        let (mut body, mut length, bytes_max) = (Vec::new(), 0, self.room.json_bytes_max());
+    /// A JSON body. One that is too large is still read to its end, because a client that is still sending would miss the error.
+    pub async fn json_body(mut self) -> Result<Vec<u8>, Status> {
+        let (mut body, mut length, bytes_max) = (Vec::new(), 0, self.budget.json_bytes_max());
         while let Some(piece) = self.piece(Some(body.len())).await? {
             length += piece.len();
             if length <= bytes_max {
@@ -218,13 +218,13 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Intake<B> {
         if length > bytes_max { Err(too_large(length, bytes_max)) } else { Ok(body) }
     }
 
-    /// The next piece of the body. `kept_bytes`: what waits for it, if a request has begun.
+    /// The next chunk of the body. `kept_bytes` is the size of the incomplete request, if one has begun.
     async fn piece(&mut self, kept_bytes: Option<usize>) -> Result<Option<Bytes>, Status> {
         poll_fn(|cx| {
             while !self.body.is_end_stream() {
                 match Pin::new(&mut self.body).poll_frame(cx) {
                     Poll::Ready(Some(frame)) => {
-                        // Requests have nothing to say in trailers.
+                        // Trailers are ignored.
                         if let Ok(data) = frame.map_err(|error| Status::from_error(error.into()))?.into_data() {
                             return Poll::Ready(Ok(Some(data)));
                         }
@@ -247,54 +247,54 @@ mod tests {
     use tonic::Code;
 
     const HALF: &[u8] = b"\0\0\0\0\x0a12345";
-    const WHOLE: &[u8] = b"\0\0\0\0\x0a1234567890";
+    const COMPLETE: &[u8] = b"\0\0\0\0\x0a1234567890";
 
-    fn room(bytes: usize, patience: Duration) -> Arc<Room> {
-        Arc::new(Room {
+    fn budget(bytes: usize, timeout: Duration) -> Arc<IntakeBudget> {
+        Arc::new(IntakeBudget {
             free_bytes: AtomicUsize::new(bytes),
-            patience,
+            timeout,
             message_bytes_max: 2 << 20,
             memory: Arc::default(),
         })
     }
 
     /// A call whose client sends these pieces, and then nothing without ending it.
-    fn silent_after(pieces: &[&[u8]], room: &Arc<Room>) -> Intake<axum::body::Body> {
+    fn stalled_after(pieces: &[&[u8]], budget: &Arc<IntakeBudget>) -> Intake<axum::body::Body> {
         let pieces: Vec<_> = pieces.iter().map(|piece| Ok::<_, Status>(Bytes::copy_from_slice(piece))).collect();
         let body = tokio_stream::iter(pieces).chain(tokio_stream::pending());
-        Intake::new(axum::body::Body::from_stream(body), room.clone())
+        Intake::new(axum::body::Body::from_stream(body), budget.clone())
     }
 
     #[tokio::test]
     async fn halves_share_one_budget_and_whole_messages_need_none() {
-        let room = room(HALF.len(), Duration::from_secs(3600));
-        let mut first = Box::pin(silent_after(&[HALF], &room).only_message());
+        let budget = budget(HALF.len(), Duration::from_secs(3600));
+        let mut first = Box::pin(stalled_after(&[HALF], &budget).only_message());
         assert!(first.as_mut().now_or_never().is_none());
-        let refused = silent_after(&[HALF], &room).message().await.unwrap_err();
+        let refused = stalled_after(&[HALF], &budget).message().await.unwrap_err();
         assert_eq!(refused.message(), Error::TooManyRequests.text());
-        assert_eq!(silent_after(&[HALF], &room).whole().await.unwrap_err().message(), refused.message());
-        assert_eq!(silent_after(&[WHOLE], &room).message().await.unwrap().unwrap(), "1234567890");
+        assert_eq!(stalled_after(&[HALF], &budget).json_body().await.unwrap_err().message(), refused.message());
+        assert_eq!(stalled_after(&[COMPLETE], &budget).message().await.unwrap().unwrap(), "1234567890");
         drop(first);
-        assert_eq!(room.free_bytes.load(Relaxed), HALF.len());
+        assert_eq!(budget.free_bytes.load(Relaxed), HALF.len());
     }
 
     #[tokio::test]
     async fn what_has_begun_has_to_end_in_time() {
-        let room = room(100, Duration::from_millis(1));
+        let budget = budget(100, Duration::from_millis(1));
         for late in [
-            silent_after(&[HALF], &room).message().await.map(drop),
-            silent_after(&[WHOLE], &room).only_message().await.map(drop),
-            silent_after(&[], &room).whole().await.map(drop),
+            stalled_after(&[HALF], &budget).message().await.map(drop),
+            stalled_after(&[COMPLETE], &budget).only_message().await.map(drop),
+            stalled_after(&[], &budget).json_body().await.map(drop),
         ] {
             assert_eq!(late.unwrap_err().message(), Error::Timeout.text());
         }
-        assert_eq!(room.free_bytes.load(Relaxed), 100);
+        assert_eq!(budget.free_bytes.load(Relaxed), 100);
     }
 
     #[tokio::test]
     async fn a_stream_may_rest_between_its_messages() {
-        let room = room(0, Duration::ZERO);
-        let mut stream = silent_after(&[HALF, &[b"67890", WHOLE, WHOLE].concat(), b""], &room);
+        let budget = budget(0, Duration::ZERO);
+        let mut stream = stalled_after(&[HALF, &[b"67890", COMPLETE, COMPLETE].concat(), b""], &budget);
         for _ in 0..3 {
             assert_eq!(stream.message().await.unwrap().unwrap(), "1234567890");
         }
@@ -303,7 +303,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_message_is_refused_for_its_length_before_it_comes() {
-        let refused = silent_after(&[b"\0\0\x30\0\x08"], &Arc::new(Room::new(Arc::default(), 3 << 19)))
+        let refused = stalled_after(&[b"\0\0\x30\0\x08"], &Arc::new(IntakeBudget::new(Arc::default(), 3 << 19)))
             .message()
             .await
             .unwrap_err();
@@ -321,7 +321,7 @@ mod tests {
         let read = |encoding: &'static str, flag: u8, message: Vec<u8>| async move {
             let body = [&[flag][..], &(message.len() as u32).to_be_bytes(), &message].concat();
             let http = Request::builder().header("grpc-encoding", encoding).body(axum::body::Body::from(body)).unwrap();
-            Intake::of_grpc(http, room(0, PATIENCE))?.only_message().await
+            Intake::of_grpc(http, budget(0, RECEIVE_TIMEOUT))?.only_message().await
         };
         assert_eq!(read("gzip", 1, gzip(b"hello")).await.unwrap(), "hello");
         assert_eq!(read("gzip", 0, b"plain".into()).await.unwrap(), "plain");

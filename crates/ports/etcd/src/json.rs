@@ -1,7 +1,7 @@
 //! The JSON form, as etcd's gateway has it: one object for an answer, a line for each answer of a stream.
 
-use super::codec::{Chunks, Tells};
-use super::intake::Room;
+use super::codec::{Chunks, MethodResponse};
+use super::intake::IntakeBudget;
 use super::large::Answer;
 use super::lenient::Lenient;
 use super::splice;
@@ -46,14 +46,14 @@ enum Line<'a, T> {
     Error(StreamError<'a>),
 }
 
-/// The request in a body; what stands behind it is not read, as in etcd. An empty body asks with nothing but defaults.
-pub fn request<T: DeserializeOwned + Message + Default>(body: &[u8], room: &Room) -> Result<T, Status> {
-    each(body, room).next().unwrap_or_else(|| Ok(T::default()))
+/// The first request in a body; the rest is ignored, as in etcd. An empty body is a request with default values.
+pub fn request<T: DeserializeOwned + Message + Default>(body: &[u8], budget: &IntakeBudget) -> Result<T, Status> {
+    each(body, budget).next().unwrap_or_else(|| Ok(T::default()))
 }
 
 /// The requests of a stream in a body, one after the other. An empty body is one with nothing but defaults.
-pub fn requests<T: DeserializeOwned + Message + Default>(body: &[u8], room: &Room) -> Result<Vec<T>, Status> {
-    let all = each(body, room).take(REQUESTS_MAX + 1).collect::<Result<Vec<T>, _>>()?;
+pub fn requests<T: DeserializeOwned + Message + Default>(body: &[u8], budget: &IntakeBudget) -> Result<Vec<T>, Status> {
+    let all = each(body, budget).take(REQUESTS_MAX + 1).collect::<Result<Vec<T>, _>>()?;
     match all.len() {
         0 => Ok(vec![T::default()]),
         1..=REQUESTS_MAX => Ok(all),
@@ -63,11 +63,11 @@ pub fn requests<T: DeserializeOwned + Message + Default>(body: &[u8], room: &Roo
 
 fn each<T: DeserializeOwned + Message + Default>(
     mut body: &[u8],
-    room: &Room,
+    budget: &IntakeBudget,
 ) -> impl Iterator<Item = Result<T, Status>> {
     std::iter::from_fn(move || {
         let request = next::<T>(&mut body)?.map_err(|error| Status::invalid_argument(error.to_string()));
-        Some(request.and_then(|request| room.check_length(request.encoded_len()).map(|()| request)))
+        Some(request.and_then(|request| budget.check_length(request.encoded_len()).map(|()| request)))
     })
 }
 
@@ -99,10 +99,10 @@ pub fn adopt_metadata(headers: &mut HeaderMap) {
 }
 
 /// An answer. If reading a large one fails halfway, the response is cut off.
-pub fn answer(answer: impl Tells, room: &Room) -> Response {
+pub fn answer(answer: impl MethodResponse, budget: &IntakeBudget) -> Response {
     match answer.into_answer() {
-        Answer::Whole(answer) => match serde_json::to_vec(&answer) {
-            Ok(body) => (JSON, counted(body, &room.memory)).into_response(),
+        Answer::Inline(answer) => match serde_json::to_vec(&answer) {
+            Ok(body) => (JSON, counted(body, &budget.memory)).into_response(),
             Err(error) => refusal(&internal(&error)),
         },
         Answer::Large(large) => streamed(splice::json(*large, "", "")),
@@ -138,14 +138,14 @@ pub fn line<T: Serialize>(answer: Result<T, Status>) -> Result<Bytes, serde_json
 }
 
 /// A stream's answers, one per line. Only the last chunk of a line ends with a line break.
-pub fn lines<A: Tells>(answers: impl Stream<Item = Result<A, Status>> + Send + 'static) -> Chunks {
+pub fn lines<A: MethodResponse>(answers: impl Stream<Item = Result<A, Status>> + Send + 'static) -> Chunks {
     Box::pin(answers.flat_map(|answer| {
-        let whole = match answer.map(A::into_answer) {
+        let inline = match answer.map(A::into_answer) {
             Ok(Answer::Large(large)) => return splice::json(*large, r#"{"result":"#, "}\n").right_stream(),
-            Ok(Answer::Whole(answer)) => Ok(answer),
+            Ok(Answer::Inline(answer)) => Ok(answer),
             Err(status) => Err(status),
         };
-        once(line(whole).map_err(|error| internal(&error))).left_stream()
+        once(line(inline).map_err(|error| internal(&error))).left_stream()
     }))
 }
 
@@ -178,11 +178,11 @@ mod tests {
     use etcd::etcdserverpb::{AuthenticateRequest, LeaseGrantRequest, PutRequest, RangeRequest, TxnRequest};
 
     fn request<T: DeserializeOwned + Message + Default>(body: &[u8]) -> Result<T, Status> {
-        super::request(body, &Room::new(Default::default(), 1 << 20))
+        super::request(body, &IntakeBudget::new(Default::default(), 1 << 20))
     }
 
     fn requests<T: DeserializeOwned + Message + Default>(body: &[u8]) -> Result<Vec<T>, Status> {
-        super::requests(body, &Room::new(Default::default(), 1 << 20))
+        super::requests(body, &IntakeBudget::new(Default::default(), 1 << 20))
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Answers that are too large for one reply of the keyspace, up to gRPC's 2 GiB.
+//! Responses that are too large for one reply of the shard, up to gRPC's 2 GiB.
 //!
 //! ```text
-//!   request ─▶ keyspace ─▶ outline: the answer without its large lists, and a listing for each
+//!   request ─▶ shard ─▶ outline: the answer without its large lists, and a listing for each
 //!   listing ─▶ pages, at a fixed revision ─▶ measured, since a gRPC message starts with its length
 //!           └▶ the same pages again, as fast as the client reads
 //! ```
@@ -25,25 +25,26 @@ use prost::Message;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
+use stdx::Backoff;
 use tonic::Status;
 
 /// The largest message that etcd sends.
 pub const MESSAGE_BYTES_MAX: u64 = i32::MAX as u64;
 /// The size of a page in key order.
 const PAGE_BYTES: u32 = 1 << 20;
-/// An answer is built whole up to this share of `limits.memory.total`, and up to `INLINE_BYTES_MAX`.
+/// A response is built in memory up to this share of `limits.memory.total`, and up to `INLINE_BYTES_MAX`.
 const INLINE_SHARE: usize = 32;
 const INLINE_BYTES_MAX: usize = 64 << 20;
 /// A transaction on at most this many single keys cannot have a large answer. One value is never larger than a request.
 const FEW_OPERATIONS: usize = 2;
 /// How often a read starts over because its revision was compacted before its pages were measured.
 const ATTEMPTS: usize = 3;
-/// The pause before a page is asked for again from an overloaded node.
-const BUSY_PAUSE: Duration = Duration::from_millis(20);
+/// The pauses before a page is requested again from an overloaded node.
+const BUSY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(20));
 
 /// An answer in memory, or one that is read while it is sent.
 pub enum Answer<T> {
-    Whole(T),
+    Inline(T),
     Large(Box<Large>),
 }
 
@@ -77,7 +78,7 @@ pub fn is_enabled(api: &Api) -> bool {
     api.node.shared.table().map.cluster_version.allows(Feature::LargeValues)
 }
 
-/// The size up to which an answer is built whole.
+/// The size up to which a response is built in memory.
 pub fn inline_bytes(api: &Api) -> u32 {
     (api.node.config.limits.memory.total_bytes / INLINE_SHARE).min(INLINE_BYTES_MAX) as u32
 }
@@ -102,7 +103,7 @@ pub async fn ask<T: Message + Default>(
     let is_weak_txn = level != Consistency::Linearizable && matches!(work, Coordinate::Txn(_));
     if !((is_weak_txn || may_be_large(&work)) && is_enabled(&call.api)) {
         let level = if is_weak_txn { Consistency::Linearizable } else { level };
-        return call.read(work, level).await.map(Answer::Whole);
+        return call.read(work, level).await.map(Answer::Inline);
     }
     // Boxed, so that ordinary calls stay small.
     Box::pin(ask_outlined(call, work, level, wrap)).await
@@ -118,7 +119,7 @@ async fn ask_outlined<T: Message + Default>(
     loop {
         let (answer, mut lists) = outline(call, work.clone(), level).await?;
         if lists.is_empty() {
-            return Ok(Answer::Whole(answer));
+            return Ok(Answer::Inline(answer));
         }
         match measure(&mut lists).await {
             Ok(()) => return Ok(Answer::Large(Box::new(Large { message: Outlined::Operation(wrap(answer)), lists }))),
@@ -219,11 +220,12 @@ async fn read_page(api: &Api, request: &mut PageRequest) -> Result<Option<Vec<Ke
     // Every replica has the same history, if it has reached the revision.
     let work = Coordinate::Page(Box::new(request.clone()));
     let (mut level, deadline) = (Consistency::Eventual, clock::now() + api.node.config.timeouts.busy);
+    let mut backoff = BUSY_BACKOFF;
     let page: Page = loop {
         match api.ask(work.clone(), level).await {
             // Giving up would waste what was sent, and a page needs little memory.
             Err(status) if status.message() == Error::TooManyRequests.text() && clock::now() < deadline => {
-                tokio::time::sleep(BUSY_PAUSE).await
+                tokio::time::sleep(backoff.next_pause()).await
             }
             Err(status) if level == Consistency::Eventual && !is_compacted(&status) => {
                 level = Consistency::Linearizable

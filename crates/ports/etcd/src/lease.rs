@@ -30,8 +30,8 @@ pub async fn leases(call: Call, _: LeaseLeasesRequest) -> Result<LeaseLeasesResp
     call.ask(Coordinate::LeaseLeases).await
 }
 
-/// Renews leases until the client has no more. Clients name all of theirs at a time: these go to the leader together and wake its threads
-/// once, not once each. The answers come in the order of the requests.
+/// Renews leases until the client ends its stream. Clients send all their renewals in a burst; these go to the leader together
+/// and wake its threads once, not once each. Responses keep the order of the requests.
 pub async fn keep_alive(
     call: Call,
     requests: Requests<LeaseKeepAliveRequest>,

@@ -8,11 +8,11 @@
 //!
 //! A service's method is one function from a request to an answer; `rpc` serves it in both forms, and completes the headers of its
 //! answers. JSON also travels over a `websocket`. An answer too `large` for memory is read in pages while it is sent.
-//! Any node serves any request, for any keyspace (`port`). A connection and its calls are one task (`streams`).
+//! Any node serves any request, for any etcd namespace (`port`). A connection and its calls are one task (`streams`).
 //!
 //! Invariants: `cluster_id` and `member_id` never change, `raft_term` never falls; errors have etcd's texts and codes.
 //!
-//! Not here: what a request to the keyspace means (`state::coordination`), which watcher gets an event (`node::watch`).
+//! Not here: what a request to the shard means (`state::coordination`), which watcher gets an event (`node::watch`).
 
 mod audit;
 mod auth;
@@ -35,13 +35,13 @@ mod kv;
 mod large;
 mod lease;
 mod lenient;
-mod line;
 mod lock;
 mod login;
 mod maintenance;
 mod meter;
 mod metrics;
 mod port;
+mod queue;
 mod rpc;
 mod snapshot;
 mod splice;
@@ -68,7 +68,7 @@ use tokio::sync::watch::Receiver;
 
 /// The version of etcd whose API this is. Clients turn features on by it.
 const VERSION: &str = "3.5.13";
-/// The same as etcd says it of a cluster.
+/// The cluster version that etcd reports with that release.
 const CLUSTER_VERSION: &str = "3.5.0";
 
 /// The etcd API of a node, which all its ports with that protocol share.
@@ -86,7 +86,7 @@ impl Etcd {
         Etcd { routes: routes(&port), port }
     }
 
-    /// The layers' access to the keyspaces.
+    /// The layers' access to the etcd namespaces.
     pub fn layers(&self) -> Layers {
         let port = self.port.clone();
         Layers::new(port.node.clone(), move |name| Some(port.keyspace(name).ok()?))

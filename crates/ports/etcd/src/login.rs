@@ -3,7 +3,7 @@
 //! | the password is | the user is | the auth token is |
 //! |---|---|---|
 //! | An API token or a JWT | The cluster user that it names | The same text |
-//! | Anything else | The keyspace's user of that name, or else the cluster's | A signed token |
+//! | Anything else | The namespace's user of that name, or else the cluster's | A signed token |
 //!
 //! Cluster users need `auth.required`.
 
@@ -21,11 +21,11 @@ use host::clock;
 use host::login::{self, Credentials, Port};
 use tonic::Status;
 
-/// Logs a user in. `KEYSPACE/USER` gets a token that leads to that keyspace.
+/// Logs a user in. `NAMESPACE/USER` gets an auth token that selects that namespace.
 pub async fn authenticate(call: Call, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
     let AuthenticateRequest { name, password } = request;
     let Some((keyspace, user)) = name.split_once('/') else { return log_in(&call, &name, &password).await };
-    // After this error, clients go on without a token, and would write to the default keyspace.
+    // After this error, clients go on without a token, and would write to the default namespace.
     let is_open = |status: &Status| is(status, Error::AuthNotEnabled);
     let call = match call.in_keyspace(keyspace) {
         Ok(call) => call,
@@ -107,7 +107,7 @@ async fn keyspace_login(
     let account = format!("{} {name}", call.api.namespace());
     loop {
         let lane = throttle.lane(source, Some(account.as_bytes()));
-        let turn = lane.turn().await.ok_or_else(|| of(Error::TooManyRequests))?;
+        let attempt = lane.turn().await.ok_or_else(|| of(Error::TooManyRequests))?;
         let hash = String::from_utf8(known.password.into()).map_err(|e| internal(&e))?;
         let compare = {
             let (password, hash) = (password.to_owned(), hash.clone());
@@ -115,12 +115,12 @@ async fn keyspace_login(
             move || bcrypt::verify(password, &hash).unwrap_or(false)
         };
         if !call.api.port.hashing.run(call, compare).await? {
-            let delay = turn.fail();
+            let delay = attempt.fail();
             record_refusal(call, name);
             tokio::time::sleep(delay).await;
             return Err(of(Error::AuthFailed));
         }
-        turn.pass();
+        attempt.pass();
         throttle.succeeded(source, account.as_bytes());
         match ask(call, Auth::Login { name: name.to_owned(), hash, issued_s: clock::wall().0 / 1000 }).await {
             Err(status) if is(&status, Error::AuthOldRevision) => {}

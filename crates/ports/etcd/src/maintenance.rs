@@ -1,24 +1,22 @@
-//! The state of this member.
+//! etcd's Maintenance service: status, alarms, hashes and leadership transfer.
 
-use super::VERSION;
 use super::call::{Call, decode};
-use super::kv;
 use super::status::{internal, not_here, of};
+use super::{VERSION, kv};
 use cluster::{Consistency, Eligibility};
 use command::{Coordinate, Right};
 use etcd::Error;
 use etcd::etcdserverpb::alarm_request::AlarmAction;
 use etcd::etcdserverpb::*;
-use host::clock;
-use host::tasks;
+use host::{clock, tasks};
 use node::ConsensusInput;
 use state::coordination::{self, KeyHash};
 use std::time::Duration;
 use stdx::NodeId;
 use tonic::Status;
 
-/// How often it is looked whether leadership has moved.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// How often a leadership transfer is checked for completion.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// This node's view, with the numbers of its own replica.
 pub async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Status> {
@@ -42,12 +40,12 @@ pub async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Stat
     })
 }
 
-/// Bytes that the keyspace may hold.
+/// The namespace's quota in bytes.
 fn quota(call: &Call) -> i64 {
     i64::try_from(call.api.quota_bytes()).unwrap_or(i64::MAX)
 }
 
-/// The alarms of a keyspace of this size. As in etcd, there is one only while writes are refused.
+/// The alarms of a namespace of this size. As in etcd, there is one only while writes are refused.
 fn alarms(call: &Call, size: &StatusResponse) -> Vec<AlarmMember> {
     let members = if size.db_size >= quota(call) { Some(vec![call.api.node.id.0]) } else { full_members(call) };
     members.into_iter().flatten().map(|member_id| AlarmMember { member_id, alarm: AlarmType::Nospace as i32 }).collect()
@@ -64,7 +62,7 @@ fn full_members(call: &Call) -> Option<Vec<u64>> {
     (2 * full.len() >= voters.len()).then_some(full)
 }
 
-/// There is an alarm for as long as its cause lasts: it is neither raised nor disarmed by anybody.
+/// An alarm lasts as long as its cause: clients can neither raise nor disarm one.
 pub async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResponse, Status> {
     let reads = request.action == AlarmAction::Get as i32;
     call.check(if reads { Right::User } else { Right::Root }).await?;
@@ -79,7 +77,7 @@ pub async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResponse, S
     }
 }
 
-/// Nothing to do: space is given back all the time.
+/// Nothing to do: space is reclaimed continuously.
 pub async fn defragment(call: Call, _: DefragmentRequest) -> Result<DefragmentResponse, Status> {
     tracing::info!(keyspace = %call.api.name, "there is nothing to defragment: space is reclaimed continuously");
     Ok(DefragmentResponse::default())
@@ -89,21 +87,22 @@ pub async fn defragment(call: Call, _: DefragmentRequest) -> Result<DefragmentRe
 pub async fn hash_kv(call: Call, request: HashKvRequest) -> Result<HashKvResponse, Status> {
     let revision = request.revision;
     let Some(replica) = call.api.replica() else { return hash_parts(&call, revision).await };
-    let turn = call.api.port.hash_turn.clone().acquire_owned().await.map_err(|e| internal(&e))?;
+    let permit = call.api.port.hash_permit.clone().acquire_owned().await.map_err(|e| internal(&e))?;
     let work = call.on_behalf(Coordinate::HashKv(request));
     let hash = move || {
         let reply = replica.snapshot().and_then(|snapshot| coordination::read(&snapshot, &work));
-        drop(turn);
+        drop(permit);
         reply
     };
     match tasks::blocking(hash).await {
         Ok(Some(reply)) => decode(reply),
-        // If this node leads, its worker meets the same failure of the engine, and fences the replica.
+        // If this node leads, its worker meets the same failure of the engine, and quarantines the replica.
         _ => hash_parts(&call, revision).await,
     }
 }
 
-/// The hash of a node without a replica: that of the keys it serves. They are read in parts, so that nobody waits for all of them.
+/// A node without a replica hashes the keys that it serves. They are read in parts, so that no other request waits for all of
+/// them.
 async fn hash_parts(call: &Call, revision: i64) -> Result<HashKvResponse, Status> {
     let history: WatchResponse =
         call.ask(Coordinate::Events { after: 0, max_bytes: 1, wait_ms: 0, inline_bytes: None }).await?;
@@ -112,13 +111,7 @@ async fn hash_parts(call: &Call, revision: i64) -> Result<HashKvResponse, Status
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..RangeRequest::default() };
     let mut next = Some(all);
     while let Some(request) = next {
-        let part = kv::read(
-            call,
-            request.clone(),
-            kv::PART_BYTES,
-            if request.serializable { Consistency::Eventual } else { Consistency::Linearizable },
-        )
-        .await?;
+        let part = kv::read(call, request.clone(), kv::PART_BYTES, Consistency::Linearizable).await?;
         part.kvs.iter().for_each(|kv| hash.add(kv));
         next = kv::after(&request, &part);
         let present = part.header.as_ref().map_or(0, |header| header.revision);
@@ -139,7 +132,7 @@ pub async fn downgrade(_: Call, _: DowngradeRequest) -> Result<DowngradeResponse
     Err(not_here("the version cannot be changed through this API; see `polder cluster upgrade`"))
 }
 
-/// Hands the leadership of the keyspace to another member, and waits until that leads.
+/// Transfers the namespace's leadership to another member, and waits until that leads.
 pub async fn move_leader(call: Call, request: MoveLeaderRequest) -> Result<MoveLeaderResponse, Status> {
     call.check(Right::Root).await?;
     call.audit_command(vec![request.target_id.to_string().into()], transfer(&call, NodeId(request.target_id))).await
@@ -162,7 +155,7 @@ async fn transfer(call: &Call, target: NodeId) -> Result<MoveLeaderResponse, Sta
         node.send_to_consensus(id, ConsensusInput::Transfer(id, target));
         let moved = async {
             while call.api.shard(&node.shared.table()).and_then(|s| s.leader()) != Some(target) {
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         tokio::time::timeout(node.config.timeouts.request, moved).await.map_err(|_| of(Error::Timeout))?;

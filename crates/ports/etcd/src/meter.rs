@@ -2,12 +2,11 @@
 
 use super::call::Head;
 use gateway::{ErrorKind, Protocol};
-use host::Node;
 use host::admission::exemptions::Check;
 use host::admission::{Completion, Form, Need, Operation, Request};
-use host::clock;
 use host::login::LoginError;
 use host::trace::CANCELLED;
+use host::{Node, clock};
 use parking_lot::Mutex;
 use std::array;
 use std::error::Error as _;
@@ -59,7 +58,7 @@ pub struct Handling {
 }
 
 impl Handling {
-    /// Starts a call. Its head is an error if it names no keyspace that exists.
+    /// Starts a call. Its head is an error if it names no namespace that exists.
     pub fn begin(node: &Arc<Node>, counted: &Arc<Counted>, head: &Result<Head, Status>) -> Handling {
         counted.started.fetch_add(1, Relaxed);
         let request = Request::begin(node, counted.operation, head.as_ref().ok().and_then(|head| head.trace_parent));

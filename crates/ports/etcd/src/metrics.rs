@@ -1,6 +1,6 @@
 //! Metrics under the names that etcd's alerts use.
 //!
-//! The admin port shows them for the default keyspace. `GET /metrics` on this port shows only these: its clients belong to one
+//! The admin port shows them for the default namespace. `GET /metrics` on this port shows only these: its clients belong to one
 //! namespace, and the node's other metrics name the streams of all.
 
 use super::call::{Api, Head};
@@ -9,24 +9,21 @@ use super::http::About;
 use super::json;
 use super::port::Port;
 use super::status::of;
-use axum::http::header;
-use axum::http::{Extensions, HeaderMap};
+use axum::http::{Extensions, HeaderMap, header};
 use axum::response::{IntoResponse, Response};
-use cluster::Consistency;
-use cluster::DEFAULT_KEYSPACE;
+use cluster::{Consistency, DEFAULT_KEYSPACE};
 use command::Coordinate;
 use etcd::etcdserverpb::StatusResponse;
 use gateway::Protocol;
-use host::Node;
 use host::admission::{Form, Need, Operation, Request};
-use host::clock;
+use host::{Node, clock};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use telemetry::{Collecting, Collector, Registry};
 use tonic::Status;
 
-/// How long the admin port's page waits for the size of the keyspace. It must answer while a worker is stalled.
+/// How long the admin port's page waits for the size of the namespace. It must answer while a worker is stalled.
 const SIZE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// `GET /metrics` on the etcd port.
@@ -96,16 +93,13 @@ fn keyspace(api: &Api, metrics: &mut Registry) {
     metrics.gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are catching up.", slow);
 }
 
-/// Metrics that all keyspaces of the node share.
+/// Metrics that all etcd namespaces of the node share.
 fn node(node: &Node, metrics: &mut Registry) {
     metrics.gauge("process_resident_memory_bytes", "Resident memory.", node.gateway.usage().resident);
     metrics.histogram("etcd_disk_wal_fsync_duration_seconds", "Fsyncs of the logs.", &node.meters.sync_times);
     metrics.histogram("etcd_disk_backend_commit_duration_seconds", "Flushes to the engine.", &node.meters.flush_times);
-    metrics.histogram(
-        "polder_long_range_duration_seconds",
-        "Long reads, which run from a snapshot.",
-        &node.routing.long_reads.times,
-    );
+    let help = "Long reads, which run from a snapshot.";
+    metrics.histogram("polder_long_range_duration_seconds", help, &node.routing.long_reads.times);
     let peers = node.peers.outboxes();
     // etcd writes member IDs in hexadecimal.
     let member = |peer: u64| format!("{peer:x}");

@@ -1,61 +1,61 @@
-//! What all calls of the port share, and which keyspace each is for.
+//! The state shared by all calls of the port, and the choice of a call's etcd namespace.
 //!
-//! A client chooses one with the header `polder-keyspace`. One that can send no header of its own logs in as `KEYSPACE/USER`: its token then
-//! begins with `KEYSPACE:`, and every client sends that along. Choosing is no permission: each keyspace has its own users.
+//! A client chooses one with the header `polder-keyspace`. A client that cannot set headers logs in as `NAMESPACE/USER`: its
+//! auth token then begins with `NAMESPACE:`, and every client sends its token. Choosing grants no access: each namespace has its
+//! own users.
 
 use super::auth::Hashing;
 use super::call::Api;
 use super::consistency::Client;
-use super::intake::Room;
+use super::intake::IntakeBudget;
 use super::meter::Meter;
-use super::snapshot;
 use super::status::no_keyspace;
-use super::watch;
+use super::{snapshot, watch};
 use axum::http::HeaderMap;
 use cluster::DEFAULT_KEYSPACE;
-use host::Node;
-use host::tasks;
+use host::{Node, tasks};
 use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-/// The header, or the metadata of gRPC, that names a keyspace.
+/// The HTTP header or gRPC metadata that names a namespace.
 const KEYSPACE_HEADER: &str = "polder-keyspace";
 
 /// The etcd port of a node.
 pub struct Port {
-    /// The process.
+    /// This node.
     pub node: Arc<Node>,
     /// Calls by method and outcome.
     pub meter: Meter,
-    /// For requests that have arrived in part.
-    pub room: Arc<Room>,
-    /// Snapshots that may still be begun.
+    /// The budget for incomplete requests.
+    pub budget: Arc<IntakeBudget>,
+    /// Limits concurrent snapshots.
     pub snapshots: Arc<Semaphore>,
-    /// The turn to hash a keyspace: a hash reads everything, and keeps it from being given back meanwhile.
-    pub hash_turn: Arc<Semaphore>,
-    /// Work on passwords.
+    /// Allows one hash at a time: it reads a namespace's data, and keeps the space from being reclaimed meanwhile.
+    pub hash_permit: Arc<Semaphore>,
+    /// Limits password hashing.
     pub hashing: Hashing,
-    /// Those that were asked for here, by name. The task that serves the watchers of one holds it, for as long as the keyspace exists.
+    /// The namespaces used on this node, by name. The task that serves a namespace's watchers keeps it alive until it is
+    /// deleted.
     keyspaces: RwLock<HashMap<String, Weak<Api>>>,
 }
 
 impl Port {
     pub fn new(node: Arc<Node>) -> Port {
         Port {
-            room: Arc::new(Room::new(node.memory.budget.clone(), node.config.etcd.max_request_bytes)),
+            budget: Arc::new(IntakeBudget::new(node.memory.budget.clone(), node.config.etcd.max_request_bytes)),
             node,
             meter: Meter::default(),
             snapshots: Arc::new(Semaphore::new(snapshot::AT_ONCE_MAX)),
-            hash_turn: Arc::new(Semaphore::new(1)),
+            hash_permit: Arc::new(Semaphore::new(1)),
             hashing: Hashing::default(),
             keyspaces: RwLock::default(),
         }
     }
 
-    /// The keyspace that a client names, or else that of its port.
+    /// The namespace that a client names, or else that of its port.
     ///
     /// # Errors
     /// When there is none, or the port is another namespace's own.
@@ -68,7 +68,7 @@ impl Port {
         Ok(api)
     }
 
-    /// The keyspace of a name.
+    /// The etcd namespace of a name.
     ///
     /// # Errors
     /// When this node knows of none that serves.
@@ -91,12 +91,12 @@ impl Port {
     }
 }
 
-/// The keyspace that a request names, if any, and the token that it shows there: in `token` over gRPC, in `authorization` over HTTP.
+/// The namespace that a request names, if any, and its auth token: in `token` over gRPC, in `authorization` over HTTP.
 ///
 /// # Errors
 /// When it names two.
 pub fn addressed(headers: &HeaderMap) -> Result<(Option<&str>, Option<&str>), Status> {
-    // What is no text is neither a token nor a name.
+    // A value that is not text counts as empty.
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     let shown = text("token").or_else(|| text("authorization")).map(|t| t.strip_prefix("Bearer ").unwrap_or(t));
     let qualified = shown.and_then(|token| token.split_once(':'));
@@ -109,7 +109,7 @@ pub fn addressed(headers: &HeaderMap) -> Result<(Option<&str>, Option<&str>), St
     }
 }
 
-/// A token that says which keyspace it is for.
+/// An auth token prefixed with its namespace.
 pub fn qualified(keyspace: &str, token: &str) -> String {
     format!("{keyspace}:{token}")
 }

@@ -7,26 +7,24 @@
 //! goes through a router, which costs more than such a call.
 
 use super::call::{Call, Head};
-use super::codec::{self, Chunks, Tells};
+use super::codec::{self, Chunks, MethodResponse};
 use super::consistency::Client;
 
-use super::intake::{Intake, Room};
-use super::json;
+use super::intake::{Intake, IntakeBudget};
 use super::meter::Handling;
 use super::port::Port;
 use super::status::{internal, of};
 use super::unary::{self, Outgoing};
-use super::websocket;
+use super::{json, websocket};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::Method;
-use axum::response::Response;
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use bytes::Bytes;
 use etcd::Error;
-use futures_util::FutureExt as _;
-use futures_util::stream;
+use futures_util::{FutureExt as _, stream};
 use host::admission::Need;
 use host::backlog::{Backlog, Charged};
 use host::net::Guard;
@@ -48,7 +46,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 
-/// Where the JSON form is found: under the names that clients of different ages use.
+/// The path prefixes of the JSON form, which differ among client versions.
 const VERSIONS: [&str; 3] = ["v3", "v3beta", "v3alpha"];
 
 /// Requests of a client, as they come.
@@ -61,31 +59,36 @@ pub fn from_task<T: Send + 'static>(answers: Receiver<Result<T, Status>>) -> Ans
     Box::pin(ReceiverStream::new(answers))
 }
 
-/// What a request is.
-pub trait Asks: Message + Default + DeserializeOwned + 'static {}
-impl<T: Message + Default + DeserializeOwned + 'static> Asks for T {}
+/// The request type of a method.
+pub trait MethodRequest: Message + Default + DeserializeOwned + 'static {}
+impl<T: Message + Default + DeserializeOwned + 'static> MethodRequest for T {}
 
 /// Why the requests of a stream ended, if they could not be read.
 type Broken = Arc<OnceLock<Box<Status>>>;
 
+/// The metadata of a request that went through the router.
+fn routed_head(port: &Arc<Port>, http: &Request) -> Result<Head, Status> {
+    Head::new(port, &Client::of(http.extensions()), http.headers())
+}
+
 /// The requests of a stream over gRPC.
-fn grpc_requests<Q: Asks>(intake: Intake<Body>) -> Requests<Q> {
+fn grpc_requests<Q: MethodRequest>(intake: Intake<Body>) -> Requests<Q> {
     Box::pin(stream::try_unfold(intake, |mut intake| async move {
         let Some(message) = intake.message().await? else { return Ok(None) };
-        // Fields are copied: a watcher's key is not to keep in memory what came with it.
+        // Fields are copied, so that a watcher's key does not keep the receive buffer alive.
         Ok(Some((Q::decode(&message[..]).map_err(|e| internal(&e))?, intake)))
     }))
 }
 
 /// The requests of a stream in the messages of a WebSocket.
-fn socket_requests<Q: Asks>(messages: Requests<Bytes>, room: Arc<Room>) -> Requests<Q> {
+fn socket_requests<Q: MethodRequest>(messages: Requests<Bytes>, budget: Arc<IntakeBudget>) -> Requests<Q> {
     let parsed =
-        messages.map(move |message| json::requests::<Q>(&message?, &room).map(|all| stream::iter(all).map(Ok)));
+        messages.map(move |message| json::requests::<Q>(&message?, &budget).map(|all| stream::iter(all).map(Ok)));
     Box::pin(futures_util::TryStreamExt::try_flatten(parsed))
 }
 
 /// Ends the requests after one that cannot be read, and notes why.
-fn until_broken<Q: Asks>(mut requests: Requests<Q>, broken: Broken) -> Requests<Q> {
+fn until_broken<Q: MethodRequest>(mut requests: Requests<Q>, broken: Broken) -> Requests<Q> {
     Box::pin(stream::poll_fn(move |cx| {
         let next = if broken.get().is_some() { None } else { ready!(requests.as_mut().poll_next(cx)) };
         if let Some(Err(status)) = &next {
@@ -97,7 +100,7 @@ fn until_broken<Q: Asks>(mut requests: Requests<Q>, broken: Broken) -> Requests<
 
 /// The answers of a stream as its client gets them. An error ends them, and so do a revocation, a request that cannot be read
 /// and, for a client that asked for one, the loss of the leader.
-fn told<A: Tells>(
+fn response_stream<A: MethodResponse>(
     mut answers: Answers<A>,
     call: &Call,
     broken: Broken,
@@ -110,7 +113,7 @@ fn told<A: Tells>(
         if handling.is_none() {
             return Poll::Ready(None);
         }
-        // Requests are read while answers are made: nobody has to be woken for one that is broken.
+        // Requests are read while responses are polled, so a broken request needs no wake-up.
         let polled = match revocation.as_mut().map(|revocation| revocation.as_mut().poll(cx)) {
             Some(Poll::Ready(status)) => Poll::Ready(Some(Err(status))),
             _ => answers.as_mut().poll_next(cx),
@@ -167,7 +170,7 @@ impl JsonBody {
     /// The JSON of a call with one request.
     async fn first(self) -> Result<Bytes, Status> {
         match self {
-            JsonBody::Posted(intake) => intake.whole().await.map(Bytes::from),
+            JsonBody::Posted(intake) => intake.json_body().await.map(Bytes::from),
             JsonBody::Socket(mut messages) => messages.next().await.unwrap_or_else(|| Err(of(Error::RequestCanceled))),
         }
     }
@@ -196,13 +199,13 @@ pub struct Methods {
 }
 
 impl Methods {
-    /// None.
+    /// An empty table.
     pub fn new(port: Arc<Port>) -> Methods {
         Methods { port, unary: HashMap::new(), router: Router::new() }
     }
 
     /// Adds a method with its name, `package.Service/Method`, and its paths below the version in JSON.
-    pub fn unary<Q: Asks, A: Tells, Fut>(
+    pub fn unary<Q: MethodRequest, A: MethodResponse, Fut>(
         mut self,
         name: &'static str,
         paths: &[&str],
@@ -230,29 +233,27 @@ impl Methods {
         };
         let (of_grpc, port) = (run.clone(), self.port.clone());
         let grpc = move |http: Request<Incoming>, client: &Arc<Client>| -> Answering {
-            let (run, head, room) = (of_grpc.clone(), Head::new(&port, client, http.headers()), port.room.clone());
+            let (run, head, budget) = (of_grpc.clone(), Head::new(&port, client, http.headers()), port.budget.clone());
             let reporter = head.as_ref().ok().and_then(Head::reporter);
             Box::pin(async move {
-                Ok(reported(unary::serve(http, room, move |request| run(head, request)).await, reporter))
+                Ok(reported(unary::serve(http, budget, move |request| run(head, request)).await, reporter))
             })
         };
         self.unary.insert(name, Box::new(grpc));
-        let room = self.port.room.clone();
-        self.json(
-            paths,
-            Arc::new(move |head, body| {
-                let (run, room) = (run.clone(), room.clone());
-                Box::pin(async move {
-                    let reporter = head.as_ref().ok().and_then(Head::reporter);
-                    let request = json::request::<Q>(&body.first().await?, &room)?;
-                    Ok(reported(json::answer(run(head, request).await?, &room), reporter))
-                })
-            }),
-        )
+        let budget = self.port.budget.clone();
+        let json: JsonMethod = Arc::new(move |head, body| {
+            let (run, budget) = (run.clone(), budget.clone());
+            Box::pin(async move {
+                let reporter = head.as_ref().ok().and_then(Head::reporter);
+                let request = json::request::<Q>(&body.first().await?, &budget)?;
+                Ok(reported(json::answer(run(head, request).await?, &budget), reporter))
+            })
+        });
+        self.json(paths, json)
     }
 
     /// Adds a method that takes or gives a stream.
-    pub fn stream<Q: Asks, A: Tells, Fut>(
+    pub fn stream<Q: MethodRequest, A: MethodResponse, Fut>(
         mut self,
         name: &'static str,
         paths: &[&str],
@@ -273,7 +274,7 @@ impl Methods {
                     Ok((answers, call))
                 };
                 match begin.await {
-                    Ok((answers, call)) => Ok(told(answers, &call, broken, handling)),
+                    Ok((answers, call)) => Ok(response_stream(answers, &call, broken, handling)),
                     Err(status) => {
                         handling.end(Some(&status));
                         Err(status)
@@ -283,46 +284,43 @@ impl Methods {
         };
         let (of_grpc, port) = (run.clone(), self.port.clone());
         let grpc = move |http: Request| {
-            let head = Head::new(&port, &Client::of(http.extensions()), http.headers());
-            let answers = Intake::of_grpc(http, port.room.clone()).map(|intake| of_grpc(head, grpc_requests(intake)));
+            let head = routed_head(&port, &http);
+            let answers = Intake::of_grpc(http, port.budget.clone()).map(|intake| of_grpc(head, grpc_requests(intake)));
             async move {
                 let body = async { Ok(Outgoing::Chunks(codec::frames(answers?.await?))) };
                 unary::respond(body.await).map(Body::new)
             }
         };
         self.router = self.router.route(&format!("/{name}"), post(grpc));
-        let room = self.port.room.clone();
-        self.json(
-            paths,
-            Arc::new(move |head, body| {
-                let (run, room) = (run.clone(), room.clone());
-                Box::pin(async move {
-                    let requests: Requests<Q> = match body {
-                        JsonBody::Posted(intake) => {
-                            let requests = json::requests::<Q>(&intake.whole().await?, &room)?;
-                            Box::pin(tokio_stream::iter(requests.into_iter().map(Ok)))
-                        }
-                        JsonBody::Socket(messages) => socket_requests(messages, room),
-                    };
-                    Ok(json::streamed(json::lines(run(head, requests).await?)))
-                })
-            }),
-        )
+        let budget = self.port.budget.clone();
+        let json: JsonMethod = Arc::new(move |head, body| {
+            let (run, budget) = (run.clone(), budget.clone());
+            Box::pin(async move {
+                let requests: Requests<Q> = match body {
+                    JsonBody::Posted(intake) => {
+                        let requests = json::requests::<Q>(&intake.json_body().await?, &budget)?;
+                        Box::pin(tokio_stream::iter(requests.into_iter().map(Ok)))
+                    }
+                    JsonBody::Socket(messages) => socket_requests(messages, budget),
+                };
+                Ok(json::streamed(json::lines(run(head, requests).await?)))
+            })
+        });
+        self.json(paths, json)
     }
 
     /// Serves a method's JSON form by POST, and by GET as a WebSocket.
     fn json(mut self, paths: &[&str], method: JsonMethod) -> Methods {
         let (port, of_post) = (self.port.clone(), method.clone());
         let by_post = move |http: Request| {
-            let head = Head::new(&port, &Client::of(http.extensions()), http.headers());
-            let response = of_post(head, JsonBody::Posted(Intake::new(http.into_body(), port.room.clone())));
+            let head = routed_head(&port, &http);
+            let response = of_post(head, JsonBody::Posted(Intake::new(http.into_body(), port.budget.clone())));
             async move { response.await.unwrap_or_else(|status| json::refusal(&status)) }
         };
         let port = self.port.clone();
         let by_socket = move |http: Request| {
-            std::future::ready(websocket::upgrade(http, port.room.json_bytes_max(), |http, messages| {
-                let head = Head::new(&port, &Client::of(http.extensions()), http.headers());
-                body_lines(method(head, JsonBody::Socket(messages)))
+            std::future::ready(websocket::upgrade(http, port.budget.json_bytes_max(), |http, messages| {
+                body_lines(method(routed_head(&port, http), JsonBody::Socket(messages)))
             }))
         };
         let route = post(by_post).get(by_socket);
@@ -332,7 +330,7 @@ impl Methods {
         self
     }
 
-    /// All of them and what else is served, with an answer to gRPC for what is none.
+    /// Adds the plain HTTP routes, and a fallback that answers unknown gRPC methods.
     pub fn into_routes(self, plain: Router) -> Routes {
         let router = self.router.fallback(unknown);
         let guard = Guard::new(&self.port.node.config);
@@ -423,7 +421,5 @@ async fn unknown(http: Request) -> Response {
         let service = http.uri().path().trim_start_matches('/').split('/').next().unwrap_or_default();
         return Status::unimplemented(format!("unknown service {service}")).into_http();
     }
-    let mut response = Response::new(Body::from("Not Found\n"));
-    *response.status_mut() = axum::http::StatusCode::NOT_FOUND;
-    response
+    (StatusCode::NOT_FOUND, Body::from("Not Found\n")).into_response()
 }

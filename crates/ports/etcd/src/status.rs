@@ -1,4 +1,4 @@
-//! Errors of the keyspace and faults of the cluster, as etcd's clients know them.
+//! Errors of the shard and faults of the cluster, as etcd's gRPC statuses.
 
 use audit::Outcome;
 use command::Fault;
@@ -22,13 +22,13 @@ pub fn of_text(text: &str) -> Status {
     }
 }
 
-/// What a client is told of a fault: whether it may try again is in the code and the text, as etcd has them.
+/// The status of a fault. As in etcd, its code and text say whether the client may retry.
 pub fn of_fault(fault: &Fault) -> Status {
     of(match fault {
         Fault::Stale | Fault::Standby => return Status::unavailable(format!("Polder: {fault}")),
         Fault::NoLeader => Error::NoLeader,
         Fault::NotLeader { .. } | Fault::Overwritten | Fault::Unblocked => Error::LeaderChanged,
-        // Nobody knows whether a write happened, as after every time-out of etcd's.
+        // The outcome of a write is unknown, as after any timeout in etcd.
         Fault::OutcomeUnknown | Fault::Deadline => Error::Timeout,
         Fault::Overloaded => Error::TooManyRequests,
         Fault::DiskFull => {
@@ -43,7 +43,7 @@ pub fn of_fault(fault: &Fault) -> Status {
     })
 }
 
-/// Whether somebody was refused for who it is, not for what it asked.
+/// Whether a call failed authentication or authorisation.
 pub fn is_refusal(status: &Status) -> bool {
     let refusals = [Error::UserEmpty, Error::InvalidAuthToken, Error::PermissionDenied];
     refusals.iter().any(|refusal| status.message() == refusal.text())
@@ -59,17 +59,17 @@ pub fn of_reason(reason: &str) -> Status {
     of_text(reason.split_once(" desc = ").map_or(reason, |(_, text)| text))
 }
 
-/// A request of more bytes than are read at all, as etcd's library for gRPC refuses it.
+/// The status of etcd's gRPC library for a request above the receive limit.
 pub fn too_large(bytes: usize, bytes_max: usize) -> Status {
     Status::resource_exhausted(format!("grpc: received message larger than max ({bytes} vs. {bytes_max})"))
 }
 
-/// Something that no client can cause.
+/// An internal error, which no client can cause.
 pub fn internal(why: &dyn Display) -> Status {
     Status::internal(why.to_string())
 }
 
-/// A request is for a keyspace that there is not, or not any more.
+/// The status for a namespace that does not exist, or was deleted.
 pub fn no_keyspace(name: &str) -> Status {
     Status::failed_precondition(format!("Polder: there is no etcd namespace {name:?}; see `polder namespace list`"))
 }

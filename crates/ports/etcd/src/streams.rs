@@ -6,11 +6,11 @@
 //!                 └── streams that begin ─┘
 //! ```
 //!
-//! The two have turns: first every stream goes on that can, then the connection writes what they have said, with one
-//! call. If each stream had a task, each answer would wake the connection, which would write it alone; and what answers
-//! many streams at once would wake many tasks instead of one.
+//! The two are polled alternately: first every stream that was woken, then the connection, which writes their frames with one
+//! call. If each stream had a task, each response would wake the connection, which would write it alone; and an event for many
+//! streams would wake many tasks instead of one.
 //!
-//! Invariant: whoever is woken has another turn before the task sleeps.
+//! Invariant: a part that is woken is polled again before the task sleeps.
 //!
 //! Not here: long work. It keeps the whole connection waiting, and belongs into a task of its own.
 
@@ -25,29 +25,29 @@ use std::task::{Context, Poll, Wake, Waker};
 use tokio::task::coop::unconstrained;
 use tokio_stream::Stream as _;
 
-/// So many turns they have before the thread's other tasks have theirs.
-const TURNS_MAX: usize = 8;
+/// The rounds of polling before the task yields to the thread's other tasks.
+const ROUNDS_MAX: usize = 8;
 
-/// Who has turns, as an index.
+/// The two parts, as indexes.
 const STREAMS: usize = 0;
 const CONNECTION: usize = 1;
 
 type Running = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Where hyper puts the streams that begin. Each of them holds this, too: it must not hold them.
+/// The executor to which hyper hands new streams. Each stream holds a clone, so it must not own them.
 #[derive(Clone)]
 pub struct Begun(Weak<Mutex<Vec<Running>>>);
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Begun {
     fn execute(&self, stream: F) {
         let Some(begun) = self.0.upgrade() else { return };
-        // tokio lets a task take only so much from channels before it rests. All streams would share that, and leave
-        // nothing of it for the connection to write with.
+        // tokio's cooperative budget limits how much a task takes from channels before it yields. All streams would share that
+        // budget, and leave none for the connection's writes.
         begun.lock().push(Box::pin(unconstrained(stream)));
     }
 }
 
-/// Who was woken.
+/// Which parts were woken.
 #[derive(Default)]
 struct Woken {
     parts: [bool; 2],
@@ -56,12 +56,12 @@ struct Woken {
 }
 
 /// Wakes one of the two.
-struct Bell {
+struct PartWaker {
     part: usize,
     woken: Arc<Mutex<Woken>>,
 }
 
-impl Wake for Bell {
+impl Wake for PartWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -88,13 +88,13 @@ pub struct Streams {
 impl Default for Streams {
     fn default() -> Streams {
         let woken = Arc::<Mutex<Woken>>::default();
-        let wakers = [STREAMS, CONNECTION].map(|part| Waker::from(Arc::new(Bell { part, woken: woken.clone() })));
+        let wakers = [STREAMS, CONNECTION].map(|part| Waker::from(Arc::new(PartWaker { part, woken: woken.clone() })));
         Streams { begun: Arc::default(), running: FuturesUnordered::new(), woken, wakers }
     }
 }
 
 impl Streams {
-    /// Where the connection is to put the streams that begin.
+    /// The executor for the connection's new streams.
     pub fn begun(&self) -> Begun {
         Begun(Arc::downgrade(&self.begun))
     }
@@ -106,7 +106,7 @@ impl Streams {
     }
 
     fn poll<C: Future>(&mut self, mut connection: Pin<&mut C>, cx: &mut Context<'_>) -> Poll<C::Output> {
-        for _ in 0..TURNS_MAX {
+        for _ in 0..ROUNDS_MAX {
             if self.is_due(STREAMS) {
                 let mut cx = Context::from_waker(&self.wakers[STREAMS]);
                 while let Poll::Ready(Some(())) = Pin::new(&mut self.running).poll_next(&mut cx) {}
@@ -132,7 +132,7 @@ impl Streams {
         Poll::Pending
     }
 
-    /// Whether one of the two was woken since its last turn.
+    /// Whether a part was woken since it was last polled.
     fn is_due(&self, part: usize) -> bool {
         take(&mut self.woken.lock().parts[part])
     }
@@ -231,6 +231,6 @@ mod tests {
         let mut streams = Streams::default();
         let served = pin!(streams.serve(connection.as_mut()));
         assert!(served.poll(&mut Context::from_waker(Waker::noop())).is_pending());
-        assert_eq!(turns.get(), TURNS_MAX);
+        assert_eq!(turns.get(), ROUNDS_MAX);
     }
 }

@@ -9,8 +9,8 @@
 //! tonic would serve them as streams of one, with buffers and boxes that cost more than most requests do. Clients see
 //! no difference: answers and refusals are tonic's to the letter, but those about size and compression are etcd's.
 
-use super::codec::{Chunks, Tells, frame};
-use super::intake::{Intake, Room};
+use super::codec::{Chunks, MethodResponse, frame};
+use super::intake::{Intake, IntakeBudget};
 use super::large::Answer;
 use super::splice;
 use super::status::internal;
@@ -18,8 +18,7 @@ use axum::BoxError;
 use axum::http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use axum::http::{Request, Response};
 use bytes::Bytes;
-use host::backlog::Kind;
-use host::backlog::counted;
+use host::backlog::{Kind, counted};
 use hyper::body::{Body, Frame, SizeHint};
 
 use prost::Message;
@@ -35,16 +34,16 @@ static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 /// The body of any answer on this port.
 #[derive(Default)]
 pub enum Outgoing {
-    /// A message with its head. What is left to say then is that all went well.
+    /// A message with its prefix. The trailers of success follow.
     Message(Bytes),
     /// Messages as they are made, and then how the call ended.
     Chunks(Chunks),
-    /// All went well.
+    /// The trailers of success.
     Success,
-    /// Nothing more. A refusal is said before the body.
+    /// Nothing more. An error before the first message is sent in the headers.
     #[default]
     End,
-    /// That of an answer which is made elsewhere.
+    /// The body of a response from the router.
     Other(axum::body::Body),
 }
 
@@ -93,22 +92,26 @@ impl Body for Outgoing {
 }
 
 /// Serves a call; `run` turns its request into the answer.
-pub async fn serve<B, Q, A, Fut>(http: Request<B>, room: Arc<Room>, run: impl FnOnce(Q) -> Fut) -> Response<Outgoing>
+pub async fn serve<B, Q, A, Fut>(
+    http: Request<B>,
+    budget: Arc<IntakeBudget>,
+    run: impl FnOnce(Q) -> Fut,
+) -> Response<Outgoing>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
     Q: Message + Default,
-    A: Tells,
+    A: MethodResponse,
     Fut: Future<Output = Result<A, Status>>,
 {
     let answer = async {
-        let message = Intake::of_grpc(http, room.clone())?.only_message().await?;
+        let message = Intake::of_grpc(http, budget.clone())?.only_message().await?;
         run(Q::decode(message).map_err(|e| internal(&e))?).await
     };
     respond(answer.await.map(|answer| match answer.into_answer() {
-        Answer::Whole(answer) => {
+        Answer::Inline(answer) => {
             let mut message = Vec::new();
             frame(&answer, &mut message);
-            Outgoing::Message(counted(message, &room.memory))
+            Outgoing::Message(counted(message, &budget.memory))
         }
         Answer::Large(large) => Outgoing::Chunks(splice::grpc(*large)),
     }))
@@ -191,15 +194,15 @@ mod tests {
     }
 
     /// All that a client is told.
-    fn told<B: Body<Data = Bytes> + Unpin>(response: Response<B>) -> String {
-        let mut told = format!("{} {:?}", response.status(), response.headers());
+    fn response_stream<B: Body<Data = Bytes> + Unpin>(response: Response<B>) -> String {
+        let mut response_stream = format!("{} {:?}", response.status(), response.headers());
         let mut body = response.into_body();
         while !body.is_end_stream()
             && let Some(Ok(frame)) = now(poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)))
         {
-            write!(told, " {frame:?}").unwrap();
+            write!(response_stream, " {frame:?}").unwrap();
         }
-        told
+        response_stream
     }
 
     fn put(lease: i64) -> Bytes {
@@ -209,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_told_what_tonic_tells_them() {
+    fn responses_equal_those_of_tonic() {
         let (good, refused) = (put(0), put(7));
         let bodies: [&[u8]; 11] = [
             &good,
@@ -230,12 +233,19 @@ mod tests {
         ];
         let manners = [(1, "identity"), (7, "identity"), (99, "identity")];
         for (body, (piece_bytes, encoding)) in bodies.iter().flat_map(|body| manners.map(|manner| (*body, manner))) {
-            let ours =
-                now(serve(call(encoding, body, piece_bytes), Arc::new(Room::new(Arc::default(), 1 << 20)), echo));
+            let ours = now(serve(
+                call(encoding, body, piece_bytes),
+                Arc::new(IntakeBudget::new(Arc::default(), 1 << 20)),
+                echo,
+            ));
             let codec = ProstCodec::<PutRequest, PutRequest>::default();
             let mut tonic = Grpc::new(codec);
             let theirs = now(tonic.unary(Echo, call(encoding, body, piece_bytes)));
-            assert_eq!(told(ours), told(theirs), "{body:?}, {encoding}, in pieces of {piece_bytes}");
+            assert_eq!(
+                response_stream(ours),
+                response_stream(theirs),
+                "{body:?}, {encoding}, in pieces of {piece_bytes}"
+            );
         }
     }
 
@@ -245,7 +255,7 @@ mod tests {
         for piece_bytes in [1, 7, 99] {
             let intake = Intake::new(
                 call("identity", &body, piece_bytes).into_body(),
-                Arc::new(Room::new(Arc::default(), 1 << 20)),
+                Arc::new(IntakeBudget::new(Arc::default(), 1 << 20)),
             );
             let message = now(intake.only_message()).unwrap();
             assert_eq!(message, put(0)[HEAD_BYTES..]);

@@ -1,4 +1,4 @@
-//! Watching: one tail of the keyspace's events for the whole node, which wakes the streams of clients.
+//! Watches: one task per node and namespace tails the events, and wakes the clients' streams.
 
 use super::call::{Api, Call};
 use super::codec::Encode;
@@ -17,8 +17,7 @@ use etcd::mvccpb::Event;
 use futures_util::future::Either;
 use futures_util::stream;
 use host::backlog::{Queue, SWEEP_INTERVAL};
-use host::clock;
-use host::tasks;
+use host::{clock, tasks};
 use node::watch::{Answer, Hub, Next, Omitted, StreamId};
 use parking_lot::Mutex;
 
@@ -35,7 +34,7 @@ use tonic::Status;
 const READ_BYTES: u32 = 1 << 20;
 /// Answers that a stream takes from its queue at once, as when many of its watchers have one key.
 const TOGETHER_MAX: usize = 64;
-/// None is taken behind one of more bytes than this: what has left the queue is not counted against its limit.
+/// A batch ends after a response larger than this, because responses that have left the queue do not count against its limit.
 const SMALL_BYTES: usize = 1024;
 /// A stream with no more than this in its queue never waits for memory.
 const FREE_BYTES: usize = 16 << 10;
@@ -43,23 +42,23 @@ const FREE_BYTES: usize = 16 << 10;
 const TAIL_WAIT_MS: u32 = 5_000;
 /// Pause after a read that failed, or gave nothing: the replica may be about to be rebuilt, or just have been.
 const RETRY: Duration = Duration::from_millis(100);
-/// How often it is looked whether streams are to end.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often the conditions that end streams are checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 type SharedHub = Arc<Mutex<Hub<Arc<Notify>>>>;
 
 /// The watchers of this node.
 #[derive(Debug, Default)]
 pub struct Watching {
-    /// Made when the keyspace's revision is known.
+    /// Created once the namespace's revision is known.
     hub: OnceCell<SharedHub>,
-    /// There is a watcher where there was none.
+    /// Wakes the idle tail after a watch request.
     wanted: Notify,
 }
 
 impl Watching {
     async fn hub(&self, api: &Api) -> Result<SharedHub, Status> {
-        let begin = || async { present(api).await.map(|revision| Arc::new(Mutex::new(Hub::new(revision)))) };
+        let begin = || async { current_revision(api).await.map(|revision| Arc::new(Mutex::new(Hub::new(revision)))) };
         self.hub.get_or_try_init(begin).await.cloned()
     }
 
@@ -70,7 +69,7 @@ impl Watching {
 }
 
 /// The revision that the local replica has reached.
-async fn present(api: &Api) -> Result<i64, Status> {
+async fn current_revision(api: &Api) -> Result<i64, Status> {
     let status: StatusResponse = api.ask(Coordinate::Status, Consistency::Eventual).await?;
     Ok(status.header.map_or(0, |h| h.revision))
 }
@@ -85,13 +84,13 @@ fn wake(all: &[Arc<Notify>]) {
     all.iter().for_each(|stream| stream.notify_one());
 }
 
-/// Serves the watchers of a keyspace for as long as it exists and the node runs.
+/// Serves the watchers of a namespace for as long as it exists and the node runs.
 pub async fn serve(api: Arc<Api>) {
     let _tail = tasks::spawn_job("watch-events", &api, tail).owned();
-    mind(&api).await;
+    supervise(&api).await;
 }
 
-/// Brings the keyspace's events to the watchers for as long as the node serves. Without watchers nothing is read.
+/// Delivers the namespace's events to the watchers for as long as the node serves. Without watchers nothing is read.
 async fn tail(api: Arc<Api>) {
     while !api.node.is_refusing() {
         if let Err(status) = follow(&api).await {
@@ -105,27 +104,26 @@ async fn follow(api: &Api) -> Result<(), Status> {
     let hub = api.watching.hub(api).await?;
     if !hub.lock().is_watched() {
         api.watching.wanted.notified().await;
-        let present = present(api).await?;
+        let current_revision = current_revision(api).await?;
         let mut woken = Vec::new();
-        hub.lock().skip(present, &mut woken);
+        hub.lock().skip(current_revision, &mut woken);
         wake(&woken);
     }
     let after = hub.lock().revision();
-    let news = events_after(api, after, TAIL_WAIT_MS);
-    let news: WatchResponse = api.ask(news, Consistency::Eventual).await?;
+    let batch: WatchResponse = api.ask(events_after(api, after, TAIL_WAIT_MS), Consistency::Eventual).await?;
     let mut woken = Vec::new();
-    hub.lock().advance(&news, &mut woken);
+    hub.lock().advance(&batch, &mut woken);
     wake(&woken);
     Ok(())
 }
 
-/// Wakes streams that are to end, and tells watchers from time to time how far they are.
-async fn mind(api: &Api) {
+/// Wakes streams that must end, and sends the periodic progress notifications.
+async fn supervise(api: &Api) {
     let interval = api.node.config.etcd.watch_progress_interval;
     let mut progress_at = clock::now() + interval;
     let (mut had_leader, mut exists) = (true, true);
     while exists && !api.node.is_stopping() {
-        tokio::time::sleep(LOOK_INTERVAL.min(progress_at.since(clock::now()))).await;
+        tokio::time::sleep(POLL_INTERVAL.min(progress_at.since(clock::now()))).await;
         exists = api.exists();
         let (has_leader, is_progress_due) = (api.has_leader(), clock::now() >= progress_at);
         if is_progress_due {
@@ -173,31 +171,32 @@ impl Serialize for Notification {
 }
 
 /// One client's stream.
-struct Session {
+struct WatchStream {
     call: Call,
     hub: SharedHub,
     id: StreamId,
     wake: Arc<Notify>,
-    /// The client has read something.
-    room: Notify,
+    /// Notified when responses have left the stream's queue.
+    dequeued: Notify,
 }
 
-impl Drop for Session {
+impl Drop for WatchStream {
     fn drop(&mut self) {
         self.hub.lock().close(self.id);
     }
 }
 
-impl Queue for Session {
+impl Queue for WatchStream {
     fn bytes(&self) -> usize {
         self.hub.lock().queued_bytes(self.id)
     }
 }
 
-/// Hears a client for as long as its stream lasts.
+/// Reads a client's requests for as long as its stream lasts.
 type Listening = Pin<Box<dyn Future<Output = Status> + Send>>;
 
-/// A stream has no task of its own, and costs nothing while there is nothing to tell. It ends as soon as its client is gone, whatever it does.
+/// A stream has no task of its own, and costs nothing while it has no events. It ends as soon as its client disconnects, in any
+/// state.
 pub async fn watch(
     call: Call,
     requests: Requests<WatchRequest>,
@@ -206,26 +205,26 @@ pub async fn watch(
     let hub = call.api.watching.hub(&call.api).await?;
     let wake = Arc::new(Notify::new());
     let id = hub.lock().open(wake.clone());
-    let session = Arc::new(Session { call, hub, id, wake, room: Notify::new() });
-    session.call.client.backlog.iter().for_each(|backlog| backlog.add_queue(&session));
-    let listening: Listening = Box::pin(session.clone().listen(requests));
-    let answers = stream::unfold(Some((session, listening)), |open| async move {
-        let (session, mut listening) = open?;
+    let watch_stream = Arc::new(WatchStream { call, hub, id, wake, dequeued: Notify::new() });
+    watch_stream.call.client.backlog.iter().for_each(|backlog| backlog.add_queue(&watch_stream));
+    let listening: Listening = Box::pin(watch_stream.clone().listen(requests));
+    let answers = stream::unfold(Some((watch_stream, listening)), |open| async move {
+        let (watch_stream, mut listening) = open?;
         let answers = tokio::select! {
             // Answers that are there go first, and together.
             biased;
-            answers = session.tell() => answers,
+            answers = watch_stream.next_answers() => answers,
             status = &mut listening => Err(status),
         };
         let (answers, end) = answers.map_or_else(|status| (Vec::new(), Some(status)), |answers| (answers, None));
-        let open = end.is_none().then_some((session, listening));
+        let open = end.is_none().then_some((watch_stream, listening));
         Some((stream::iter(answers.into_iter().map(Ok).chain(end.map(Err))), open))
     });
     let answers = futures_util::StreamExt::flatten(answers);
     Ok(Box::pin(futures_util::StreamExt::flat_map(answers, move |answer| completed(&api, answer))))
 }
 
-/// An answer with the previous values that the keyspace left out of it, if any.
+/// A response with the previous values that the shard left out of it, if any.
 fn completed(
     api: &Arc<Api>,
     answer: Result<Answer, Status>,
@@ -235,7 +234,7 @@ fn completed(
         Ok(answer @ Answer { omitted: Some(Omitted::Fragments), .. }) if large::is_enabled(api) => {
             fragments(answer.whole())
         }
-        _ => return Either::Left(tokio_stream::once(answer.map(|answer| large::Answer::Whole(Notification(answer))))),
+        _ => return Either::Left(tokio_stream::once(answer.map(|answer| large::Answer::Inline(Notification(answer))))),
     };
     let api = api.clone();
     let complete = move |part| {
@@ -256,27 +255,28 @@ fn fragments(mut answer: WatchResponse) -> Vec<WatchResponse> {
     parts
 }
 
-impl Session {
-    /// Takes what the client asks for, until it cannot be found out whether it may. A client that asks and does not read is not heard.
+impl WatchStream {
+    /// Handles the client's requests, until a permission check cannot be completed. No request is read while the stream's queue
+    /// is full.
     async fn listen(self: Arc<Self>, mut requests: Requests<WatchRequest>) -> Status {
         while let Some(Ok(request)) = requests.next().await {
             while !self.hub.lock().has_capacity(self.id) {
-                self.room.notified().await;
+                self.dequeued.notified().await;
             }
             let admitted = match &request.request_union {
-                // Boxed, so that it takes no room in the streams that have nothing to ask.
+                // Boxed, so that it does not enlarge the futures of idle streams.
                 Some(RequestUnion::CreateRequest(create)) => Box::pin(self.admit(create)).await,
                 _ => Ok(0),
             };
             match admitted {
-                Ok(present) => self.hub.lock().request(self.id, request, present),
+                Ok(current_revision) => self.hub.lock().request(self.id, request, current_revision),
                 Err(status) if is_refusal(&status) => self.hub.lock().refuse(self.id, &reason(&status)),
                 Err(status) => return status,
             }
             self.wake.notify_one();
             self.call.api.watching.wanted.notify_one();
         }
-        // One who has nothing more to ask still listens; what it asked need not stay in memory.
+        // A client that has ended its requests still receives events. The request stream can be freed.
         drop(requests);
         std::future::pending().await
     }
@@ -287,8 +287,8 @@ impl Session {
         self.call.check(Right::Watch { key, range_end: create.range_end.clone() }).await
     }
 
-    /// What the client is told next, once there is something; or why the stream ends.
-    async fn tell(&self) -> Result<Vec<Answer>, Status> {
+    /// Waits for the client's next responses, or for the error that ends the stream.
+    async fn next_answers(&self) -> Result<Vec<Answer>, Status> {
         // What was read from the history has taken its memory already.
         let mut has_read = false;
         loop {
@@ -304,7 +304,7 @@ impl Session {
             match next {
                 Next::Send(answer) => {
                     let answers = self.with_more(answer);
-                    self.room.notify_one();
+                    self.dequeued.notify_one();
                     return Ok(answers);
                 }
                 Next::Read { .. } if !may_grow => wait_for_memory().await,
@@ -339,8 +339,8 @@ impl Session {
         // The task queues them itself, because the stream of a stalled client is not polled.
         let reading = tasks::spawn("watch-history", async move {
             let _memory = memory;
-            let news = api.ask::<WatchResponse>(events_after(&api, after, 0), Consistency::Eventual).await;
-            news.inspect(|news| hub.lock().caught_up(id, after, news)).is_ok_and(|news| goes_beyond(&news, after))
+            let batch = api.ask::<WatchResponse>(events_after(&api, after, 0), Consistency::Eventual).await;
+            batch.inspect(|batch| hub.lock().caught_up(id, after, batch)).is_ok_and(|batch| goes_beyond(&batch, after))
         });
         if !reading.await.unwrap_or(false) {
             tokio::time::sleep(RETRY).await;
@@ -364,13 +364,13 @@ fn wait_for_memory() -> Pin<Box<tokio::time::Sleep>> {
     Box::pin(tokio::time::sleep(SWEEP_INTERVAL))
 }
 
-/// Whether an answer from the history has anything. That of a replica which was rebuilt a moment ago may have nothing yet of what this
-/// node has told already.
-fn goes_beyond(news: &WatchResponse, after: i64) -> bool {
-    news.canceled || news.header.as_ref().is_some_and(|header| header.revision > after)
+/// Whether a read of the history made progress. A replica that was just rebuilt may still be behind the events that this node
+/// has delivered.
+fn goes_beyond(batch: &WatchResponse, after: i64) -> bool {
+    batch.canceled || batch.header.as_ref().is_some_and(|header| header.revision > after)
 }
 
-/// Watches a range from inside: events after `after`, without those of a filter.
+/// Watches a range for a lock or an election: events after `after`, without those of a filter.
 pub async fn events(
     call: &Call,
     key: &[u8],
@@ -390,7 +390,7 @@ pub async fn events(
     Ok(Events { answers, ready: Vec::new().into_iter() })
 }
 
-/// Events that are watched from inside.
+/// The events of an internal watch.
 pub struct Events {
     answers: Answers<large::Answer<Notification>>,
     ready: std::vec::IntoIter<Event>,
@@ -404,7 +404,7 @@ impl Events {
                 return Ok(event);
             }
             let answer = self.answers.next().await.unwrap_or_else(|| Err(of(Error::WatchCanceled)))?;
-            let large::Answer::Whole(Notification(answer)) = answer else {
+            let large::Answer::Inline(Notification(answer)) = answer else {
                 unreachable!("only previous values make an answer large")
             };
             let answer = answer.whole();
@@ -423,11 +423,11 @@ mod tests {
 
     #[test]
     fn a_replica_that_lags_has_to_be_asked_again() {
-        let news = |revision, canceled| {
+        let batch = |revision, canceled| {
             let header = Some(ResponseHeader { revision, ..Default::default() });
             WatchResponse { header, canceled, ..Default::default() }
         };
-        assert!(goes_beyond(&news(8, false), 7) && goes_beyond(&news(3, true), 7));
-        assert!(!goes_beyond(&news(7, false), 7) && !goes_beyond(&news(3, false), 7));
+        assert!(goes_beyond(&batch(8, false), 7) && goes_beyond(&batch(3, true), 7));
+        assert!(!goes_beyond(&batch(7, false), 7) && !goes_beyond(&batch(3, false), 7));
     }
 }

@@ -53,7 +53,7 @@ struct Port {
     node: Option<Arc<Node>>,
 }
 
-/// Accepts connections until it is dropped. They end with it: whoever serves the port next has other answers.
+/// Accepts connections until it is dropped. They end with it, because the port's next server has other routes.
 pub async fn accept(app: Router, listener: Listener, regular: usize, node: Option<Arc<Node>>) {
     let regular = regular.max(REGULAR_MIN);
     let (_serving, served) = watch::channel(());

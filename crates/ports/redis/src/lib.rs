@@ -1,4 +1,12 @@
 //! The Redis ports: accepting connections, one task for each, and closing idle or stalled ones.
+//!
+//! A `connection` is a state machine without I/O, and its `task` owns the socket. `export` produces RDB files. The HTTP data API
+//! runs its commands through the same connection ([`run_batch`]).
+//!
+//! Invariants: replies leave in command order. No connection is served before this node knows the users. A connection's requests
+//! and unread replies count against the memory budget.
+//!
+//! Not here: the wire format (`protocol`), authorising and routing commands (`gateway`), and what a command does (`state`).
 
 mod connection;
 mod export;
@@ -10,12 +18,11 @@ pub use task::{Batch, Replies, run_batch};
 use command::Reply;
 use connection::Connection;
 use gateway::Port;
-use host::Node;
 use host::admin::audience::refuses_remote_clients;
-use host::clock;
 use host::login::{self, Credentials};
 use host::mailbox::{Mailbox, MailboxHandle};
 use host::net::{Listener, Stream};
+use host::{Node, clock};
 use protocol::resp::{Version, encode};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

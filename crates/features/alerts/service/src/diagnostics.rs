@@ -2,10 +2,9 @@
 
 use crate::evaluator::Alerts;
 use encryption::{KeyId, Keys as _};
-use host::Node;
 use host::datadir::SideFile;
 use host::logging::{self, journal};
-use host::tasks;
+use host::{Node, tasks};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

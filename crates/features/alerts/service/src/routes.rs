@@ -8,11 +8,10 @@ use api::{
 };
 use cluster::{AdminCommand, AlertChange, AlertOverrides, ClusterMap, Refusal};
 use futures_util::future::join_all;
-use host::Node;
 use host::admin::access::Caller;
-use host::clock;
 use host::control::commands::{self, MAP_LAG_MAX};
 use host::control::namespaces::{await_map, catch_up};
+use host::{Node, clock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -173,10 +172,10 @@ pub async fn unsilence(node: &Node, id: &str) -> Result<(), Error> {
 /// Commits a change, and waits until every reachable node applies it.
 async fn commit(node: &Node, change: AlertChange) -> Result<(), Error> {
     let before = catch_up(node).await.version;
-    let order = AdminCommand::Alerts { change };
-    commands::run(node, &order).await?;
+    let command = AdminCommand::Alerts { change };
+    commands::run(node, &command).await?;
     let committed = Instant::now();
-    let shows_change = |map: &ClusterMap| match map.after_at(&order, clock::wall()) {
+    let shows_change = |map: &ClusterMap| match map.after_at(&command, clock::wall()) {
         Ok(None) => true,
         Err(Refusal::NoSilence(_)) => map.version > before,
         // A concurrent change may have replaced this one.
@@ -201,11 +200,8 @@ pub async fn test(alerts: &Alerts) -> Result<AlertTest, Error> {
 /// Adds the metrics of alerts and their notifications.
 pub fn collect(alerts: &Alerts, metrics: &mut Registry) {
     let (node, list) = (&alerts.node, list(alerts));
-    metrics.gauge(
-        "polder_alert_evaluator",
-        "Whether this node evaluates the rules.",
-        list.evaluator == Some(node.id.0),
-    );
+    let help = "Whether this node evaluates the rules.";
+    metrics.gauge("polder_alert_evaluator", help, list.evaluator == Some(node.id.0));
     let mut firing = metrics.gauges("polder_alerts_firing", "Built-in alerts that fire, as known to this node.");
     for rule in Rule::all().map(Rule::name) {
         let is_firing = |alert: &&Alert| alert.rule == rule && alert.state == AlertState::Firing;

@@ -52,10 +52,10 @@ pub async fn remove_rule(node: &Node, id: &str) -> Result<(), Error> {
 /// Commits a change, and waits until every reachable node applies it.
 async fn commit(node: &Node, change: AuditChange) -> Result<(), Error> {
     let before = catch_up(node).await.version;
-    let order = AdminCommand::Audit { change };
-    commands::run(node, &order).await?;
+    let command = AdminCommand::Audit { change };
+    commands::run(node, &command).await?;
     let committed = Instant::now();
-    let shows_change = |map: &ClusterMap| match map.after(&order) {
+    let shows_change = |map: &ClusterMap| match map.after(&command) {
         Ok(None) => true,
         Err(Refusal::NoAuditRule(_)) => map.version > before,
         // A concurrent change may have replaced this one.

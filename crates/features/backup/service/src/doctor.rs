@@ -4,8 +4,7 @@ use crate::Backups;
 use api::Severity::{Critical, Info, Warning};
 use api::{BackupProof, Finding};
 use cluster::ClusterMap;
-use host::Node;
-use host::clock;
+use host::{Node, clock};
 use stdx::show_time_ms;
 
 /// A proof may be overdue for so long.
@@ -25,12 +24,8 @@ pub fn findings(backups: &Backups) -> Vec<Finding> {
     if let Some(problem) = job.problem {
         let remedy =
             "`polder backup status` shows the newest restorable time; the schedule resumes once the cause is gone";
-        findings.push(Finding::of_cluster(
-            Critical,
-            "backup-failing",
-            format!("backups are held up: {problem}"),
-            remedy,
-        ));
+        let what = format!("backups are held up: {problem}");
+        findings.push(Finding::of_cluster(Critical, "backup-failing", what, remedy));
     }
     if !job.encrypted && !node.keys.master_keys().is_empty() {
         let (what, remedy) =

@@ -1,8 +1,8 @@
 //! The check that a joining node can take part in the cluster's backups.
 
+use crate::agent::open_store;
 use backup::{Archive, StoreError};
 use cluster::{BackupKey, BackupSpec};
-use remote::{Destination, Retries};
 use shredding::KeyStore;
 
 /// Why this node cannot use the stores or the key of a job of cluster `source`. An outage is no reason. Blocks.
@@ -11,11 +11,10 @@ pub fn check_access(spec: &BackupSpec, source: u64) -> Option<String> {
 }
 
 fn open_backups(spec: &BackupSpec, source: u64) -> Result<(), backup::Error> {
-    let open = |url: &str| Destination::parse(url).map_err(StoreError::Refused)?.open(Retries::Brief);
     if let BackupKey::Url(url) = &spec.key {
         // Opening contacts no service, so a failure is this node's own.
         remote::master_key::open(url).map_err(|error| StoreError::Refused(error.to_string()))?;
     }
-    Archive::new(open(&spec.destination)?, Vec::new()).check_owner(source)?;
-    spec.subject_keys.iter().try_for_each(|url| KeyStore::open(open(url)?, source).map(drop))
+    Archive::new(open_store(&spec.destination)?, Vec::new()).check_owner(source)?;
+    spec.subject_keys.iter().try_for_each(|url| KeyStore::open(open_store(url)?, source).map(drop))
 }

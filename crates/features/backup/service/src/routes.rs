@@ -1,15 +1,13 @@
 //! Backup jobs in the admin API.
 
 use crate::agent::Backups;
-use api::{BackupDamage, BackupGrace, BackupProof};
-use api::{BackupJob, BackupList, BackupState, Error, ErrorCode, StartBackup};
+use api::{BackupDamage, BackupGrace, BackupJob, BackupList, BackupProof, BackupState, Error, ErrorCode, StartBackup};
 use backup::ProofStatus;
 use cluster::{AdminCommand, ArchiveSettings, BackupChange, BackupEnd, BackupKey, BackupSpec, ClusterMap, Feature};
 use encryption::KeyError;
-use host::Node;
 use host::control::commands;
 use host::control::namespaces::{await_map, catch_up};
-use host::tasks;
+use host::{Node, tasks};
 use remote::Destination;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +15,8 @@ use stdx::ShardId;
 
 /// How long the first contact with the store and the key service may take.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-/// A running job reports twice a second.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// A running job reports twice a second, so an older report is stale.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
 
 pub fn list(backups: &Backups) -> BackupList {
     let map = backups.node.shared.table().map.clone();
@@ -32,7 +30,7 @@ pub fn list(backups: &Backups) -> BackupList {
 fn describe(backups: &Backups, id: u32, job: &cluster::BackupJob) -> BackupJob {
     let (node, spec) = (&backups.node, &job.spec);
     let report = backups.report(id).filter(|_| job.end.is_none());
-    let is_silent = report.as_ref().is_some_and(|(_, age)| *age > SILENCE_MAX);
+    let is_stale = report.as_ref().is_some_and(|(_, age)| *age > REPORT_AGE_MAX);
     let progress = report.map(|(progress, _)| progress).unwrap_or_default();
     let map = node.shared.table().map.clone();
     let schedule = spec.schedule.filter(|_| job.end.is_none() && map.cluster_version.allows(Feature::Resilience));
@@ -55,7 +53,7 @@ fn describe(backups: &Backups, id: u32, job: &cluster::BackupJob) -> BackupJob {
         stored_bytes: progress.stored_bytes,
         restorable_from_ms: progress.window.map(|(from, _)| from),
         restorable_until_ms: progress.window.map(|(_, until)| until),
-        problem: is_silent
+        problem: is_stale
             .then(|| "the job does not report; the system shard may have no leader".into())
             .or(progress.problem),
         gap: progress.gap,
@@ -111,11 +109,11 @@ pub async fn start(backups: &Arc<Backups>, request: StartBackup) -> Result<Backu
     let skips_grace =
         request.schedule.is_some_and(|s| s.skip_grace) && before.cluster_version.allows(Feature::Resilience);
     let spec = spec_of(node, request).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
-    let order = AdminCommand::Backup { change: BackupChange::Start(spec.clone()) };
-    commands::local_refusal(node, &order).map_or(Ok(()), |refusal| Err(Error::from(&refusal)))?;
+    let command = AdminCommand::Backup { change: BackupChange::Start(spec.clone()) };
+    commands::local_refusal(node, &command).map_or(Ok(()), |refusal| Err(Error::from(&refusal)))?;
     identify(node).await?;
     check_destination(backups, &spec).await?;
-    commands::run(node, &order).await?;
+    commands::run(node, &command).await?;
     if skips_grace {
         commands::run(node, &AdminCommand::Backup { change: BackupChange::EndGrace }).await?;
     }
@@ -176,14 +174,11 @@ async fn identify(node: &Node) -> Result<(), Error> {
     if node.shared.table().map.backups.source != 0 {
         return Ok(());
     }
-    let mut random = [0; 8];
-    if !platform::fill_secret(&mut random) {
-        return Err(Error::new(ErrorCode::Internal, "the system's random number generator failed"));
-    }
+    let random = host::keys::random().map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
     // Whole numbers of JSON are exact up to 53 bits.
-    let order = AdminCommand::Backup { change: BackupChange::Identify(u64::from_le_bytes(random) >> 11 | 1) };
+    let command = AdminCommand::Backup { change: BackupChange::Identify(u64::from_le_bytes(random) >> 11 | 1) };
     // Not an admin's change, so it is left out of the audit log.
-    let answer = node.ask_leader(ShardId::SYSTEM, order.into()).await;
+    let answer = node.ask_leader(ShardId::SYSTEM, command.into()).await;
     answer.map_err(|fault| Error::new(ErrorCode::Unavailable, fault.to_string()))?;
     await_map(node, "the backup jobs", &|map| map.backups.source != 0).await
 }

@@ -28,14 +28,14 @@ pub async fn bundle(node: &Node) -> Result<CaBundle, Error> {
 /// system shard or to the audit log, and must reveal nothing about this node's files.
 pub async fn check_token(node: &Node, caller: &Caller, body: &[u8]) -> Result<(), Error> {
     let checked = async {
-        let order = certify(&parse_body(body)?)?;
-        node.shared.table().map.permits(&order).map_err(|refusal| Error::from(&refusal))?;
+        let command = certify(&parse_body(body)?)?;
+        node.shared.table().map.permits(&command).map_err(|refusal| Error::from(&refusal))?;
         let mut last = (None, None);
         // The token may have been made a moment ago on another node.
         let is_decided = || {
             let version = Some(node.shared.table().map.version);
             if last.0 != version {
-                last = (version, commands::local_refusal(node, &order));
+                last = (version, commands::local_refusal(node, &command));
             }
             (!matches!(last.1, Some(Refusal::TokenUnknown(_) | Refusal::GatewayTokenUnknown))).then_some(())
         };
@@ -57,11 +57,11 @@ pub async fn check_token(node: &Node, caller: &Caller, body: &[u8]) -> Result<()
 
 /// Signs a joining node's key. The certificate leaves this node only after the cluster has bound the token to that key.
 pub async fn issue(node: &Node, request: CertificateRequest) -> Result<NodeCertificate, Error> {
-    let order = certify(&request)?;
+    let command = certify(&request)?;
     // Replacing the CA is the remedy for a break-in, so it must also lock out the tokens that an intruder has seen.
     let pin = Pin::of_bundle(&authorities(node).await?).to_string();
     let map = node.shared.table().map.clone();
-    if !matches!(&order, AdminCommand::Certify { node, digest, .. } if map.admission.pin_of(*node, digest) == Some(&pin))
+    if !matches!(&command, AdminCommand::Certify { node, digest, .. } if map.admission.pin_of(*node, digest) == Some(&pin))
     {
         let why = "the token was created before the cluster's CAs changed; create another";
         return Err(Error::new(ErrorCode::InvalidJoinToken, why));
@@ -72,7 +72,7 @@ pub async fn issue(node: &Node, request: CertificateRequest) -> Result<NodeCerti
     let leaf = pem::certificates(issued.certificate.as_bytes()).and_then(|chain| Certificate::parse(&chain[0]));
     let serial = leaf.map_err(unusable)?.serial;
     recording::describe(node, json!({ "hosts": hosts, "serial": serial }));
-    match node.run_admin_command(&order).await.map_err(commands::unavailable)? {
+    match node.run_admin_command(&command).await.map_err(commands::unavailable)? {
         Ok(()) => {
             tracing::info!(%hosts, %serial, "issued a node certificate for a join token");
             Ok(issued)

@@ -1,8 +1,7 @@
 //! The shards with damaged replicas and the way out for each, for the plan and the doctor.
 
 use cluster::ClusterMap;
-use host::Json;
-use host::Node;
+use host::{Json, Node};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,11 +63,8 @@ fn assess(map: &ClusterMap, shard: u32, reports: &BTreeMap<NodeId, Report>) -> O
     let record = map.shards.get(&shard)?;
     let members: BTreeSet<NodeId> = record.replicas.iter().chain(&record.from).map(|id| NodeId(*id)).collect();
     let with = |set: fn(&Report) -> &BTreeSet<u32>| -> BTreeSet<NodeId> {
-        members
-            .iter()
-            .copied()
-            .filter(|id| reports.get(id).is_some_and(|report| set(report).contains(&shard)))
-            .collect()
+        let lists_shard = |id: &NodeId| reports.get(id).is_some_and(|report| set(report).contains(&shard));
+        members.iter().copied().filter(lists_shard).collect()
     };
     let damaged = &with(|report| &report.quarantined) | &with(|report| &report.unreadable);
     if damaged.is_empty() {

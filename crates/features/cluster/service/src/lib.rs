@@ -18,12 +18,10 @@ mod unversioned;
 use api::Operation::*;
 use api::{Command, ReplicaLogs};
 use feature_backup::Backups;
-use host::Node;
-use host::admin::Routes;
 use host::admin::access::access_of;
-use host::admin::encoded_json;
+use host::admin::{Routes, encoded_json};
 use host::control::{commands, namespaces};
-use host::{Json, tasks};
+use host::{Json, Node, tasks};
 use std::sync::Arc;
 
 /// Nodes of earlier releases ask for it.

@@ -1,8 +1,7 @@
 //! The placement plan: what moves, what moved lately, what would move next, and why.
 
 use api::{PastStep, Plan, PlannedStep, StuckShards};
-use host::Node;
-use host::{clock, redundancy};
+use host::{Node, clock, redundancy};
 
 use cluster::placement::{ClusterView, Disk, Step, Stuck, foresee, plan, regional_shortages, shortage, stuck};
 use command::Reply;
@@ -11,14 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::ShardId;
 
-/// A plan is wanted most when the system shard has no leader: then it is made without what that one knows.
+/// A plan is needed most when the system shard has no leader. It is then made from this node's own cluster view.
 const LEADER_VIEW_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What the leader of the system shard plans by; `None` while it does not answer, or is of a version that does not tell.
+/// The cluster view of the system shard's leader; `None` if that does not answer, or runs a release that does not serve it.
 async fn leader_cluster_view(node: &Node) -> Option<ClusterView> {
-    match tokio::time::timeout(LEADER_VIEW_TIMEOUT, node.ask_leader(ShardId::SYSTEM, cluster::Control::ClusterView))
-        .await
-    {
+    let view = node.ask_leader(ShardId::SYSTEM, cluster::Control::ClusterView);
+    match tokio::time::timeout(LEADER_VIEW_TIMEOUT, view).await {
         Ok(Ok(Reply::Bulk(json))) => serde_json::from_slice(&json).ok(),
         _ => None,
     }
@@ -29,14 +27,14 @@ pub async fn cluster_view(node: &Node) -> ClusterView {
     leader_cluster_view(node).await.unwrap_or_else(|| node.cluster_view(clock::now()))
 }
 
-/// What moves and why. Made here, from the same map and survey by the same rules as the leader of the system shard does.
+/// What moves and why. It is computed here, with the map, cluster view and rules that the system shard's leader uses.
 pub async fn current_plan(node: &Arc<Node>) -> Plan {
-    let (survey, damaged) = &tokio::join!(cluster_view(node), super::damage::damaged_shards(node));
+    let (view, damaged) = &tokio::join!(cluster_view(node), super::damage::damaged_shards(node));
     let damaged = damaged.iter().map(|shard| format!("{}: {}.", shard.what, shard.remedy));
-    let (map, rules, silent) = (&node.shared.table().map, &node.config.placement, &survey.silent);
+    let (map, rules, silent) = (&node.shared.table().map, &node.config.placement, &view.silent);
     let wanted = |node: u64| map.shards.values().filter(|s| s.replicas.contains(&node)).count();
-    // What a silent node said last may be long past.
-    let disks = || survey.disks.iter().filter(|(id, _)| map.nodes.contains_key(id) && !silent.contains_key(id));
+    // The last report of an unreachable node may be stale.
+    let disks = || view.disks.iter().filter(|(id, _)| map.nodes.contains_key(id) && !silent.contains_key(id));
     let with = |wrong: Disk| disks().filter(|(_, disk)| **disk == wrong).map(|(id, _)| *id).collect();
     let forming = map.shards.values().filter_map(|s| Some((s.parent()?, s.slots)));
     let decided = map.decided.values().map(|decided| PastStep {
@@ -48,9 +46,9 @@ pub async fn current_plan(node: &Arc<Node>) -> Plan {
         missing: missing.into_iter().collect(),
         needed,
     });
-    let next = plan(map, survey, rules);
+    let next = plan(map, view, rules);
     Plan {
-        warnings: damaged.chain(redundancy::warning(map)).chain(survey.no_space.iter().map(no_space_warning)).collect(),
+        warnings: damaged.chain(redundancy::warning(map)).chain(view.no_space.iter().map(no_space_warning)).collect(),
         paused: map.placement_paused,
         stuck: stuck.collect(),
         silent: silent.keys().map(|id| (*id, wanted(*id))).filter(|(_, replicas)| *replicas > 0).collect(),
@@ -58,11 +56,11 @@ pub async fn current_plan(node: &Arc<Node>) -> Plan {
         moving: map.shards.iter().filter(|(_, s)| s.moving).map(|(id, s)| (*id, s.replicas.clone())).collect(),
         splitting: forming.map(|(from, slots)| (from, slots.start)).collect(),
         merging: map.shards.iter().filter_map(|(id, s)| Some((*id, s.merging?.into))).collect(),
-        regional_shortages: regional_shortages(map, survey),
-        shortage: shortage(map, survey),
+        regional_shortages: regional_shortages(map, view),
+        shortage: shortage(map, view),
         full: with(Disk::Full),
         stalled: with(Disk::Stalled),
-        later: if next.is_empty() { describe(foresee(map, survey, rules)) } else { Vec::new() },
+        later: if next.is_empty() { describe(foresee(map, view, rules)) } else { Vec::new() },
         next: describe(next),
         decided: decided.collect(),
     }

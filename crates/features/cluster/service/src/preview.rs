@@ -4,42 +4,40 @@ use super::placement;
 use api::{Error, ErrorCode, Preview, PreviewMove, PreviewNode};
 use cluster::placement::{ClusterView, Rules, Step, foresee, shortage};
 use cluster::{AdminCommand, ClusterMap, ShardRecord};
-use host::Node;
 use host::control::commands;
-use host::tasks;
-use host::{clock, redundancy};
+use host::{Node, clock, redundancy, tasks};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Each round moves one replica of every shard that needs it, so a few suffice.
 const ROUNDS_MAX: usize = 64;
 
 /// Fails as the command would. It needs no majority, except to find the middle of a shard.
-pub async fn preview(node: &Node, mut order: AdminCommand) -> Result<Preview, Error> {
-    commands::check_names(&order).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
-    if let Err(refused) = commands::complete(node, &mut order).await.map_err(commands::unavailable)? {
-        return Err(commands::classify(node, &order, refused.why).await);
+pub async fn preview(node: &Node, mut command: AdminCommand) -> Result<Preview, Error> {
+    commands::check_names(&command).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
+    if let Err(refused) = commands::complete(node, &mut command).await.map_err(commands::unavailable)? {
+        return Err(commands::classify(node, &command, refused.why).await);
     }
-    let survey = placement::cluster_view(node).await;
+    let view = placement::cluster_view(node).await;
     let (map, rules) = (node.shared.table().map.clone(), node.config.placement);
     let work = move || {
-        let changed = map.after_at(&order, clock::wall()).map_err(|refusal| Error::from(&refusal))?;
+        let changed = map.after_at(&command, clock::wall()).map_err(|refusal| Error::from(&refusal))?;
         let changes_map = changed.is_some();
         let mut after = changed.unwrap_or_else(|| ClusterMap::clone(&map));
-        let reasons = settle(&mut after, &survey, rules);
+        let reasons = settle(&mut after, &view, rules);
         let (moves, nodes) = (moves(&map, &after, &reasons), nodes(&map, &after));
-        Ok(Preview { changes_map, moves, nodes, warnings: warnings(&after, &survey, rules) })
+        Ok(Preview { changes_map, moves, nodes, warnings: warnings(&after, &view, rules) })
     };
     tasks::blocking(work).await
 }
 
 /// Applies the planner's moves as if each finished at once. Returns the reason for each shard's first one.
-fn settle(map: &mut ClusterMap, survey: &ClusterView, rules: Rules) -> BTreeMap<u32, String> {
+fn settle(map: &mut ClusterMap, view: &ClusterView, rules: Rules) -> BTreeMap<u32, String> {
     let rules = Rules { moves_max: map.shards.len(), ..rules };
     let mut reasons = BTreeMap::new();
     for _ in 0..ROUNDS_MAX {
         let mut has_moved = false;
-        for Step { order, reason } in foresee(map, survey, &rules) {
-            if let AdminCommand::Place { shard, replicas, .. } = order
+        for Step { order: command, reason } in foresee(map, view, &rules) {
+            if let AdminCommand::Place { shard, replicas, .. } = command
                 && let Some(record) = map.shards.get_mut(&shard).filter(|record| !same(&record.replicas, &replicas))
             {
                 (record.replicas, has_moved) = (replicas, true);
@@ -85,7 +83,7 @@ fn nodes(before: &ClusterMap, after: &ClusterMap) -> Vec<PreviewNode> {
     before.nodes.keys().map(count).filter(|node| node.replicas_before + node.replicas_after > 0).collect()
 }
 
-fn warnings(after: &ClusterMap, survey: &ClusterView, rules: Rules) -> Vec<String> {
+fn warnings(after: &ClusterMap, view: &ClusterView, rules: Rules) -> Vec<String> {
     let mut warnings = Vec::new();
     if after.placement_paused {
         warnings.push("Nothing moves while placement is paused.".to_owned());
@@ -93,7 +91,7 @@ fn warnings(after: &ClusterMap, survey: &ClusterView, rules: Rules) -> Vec<Strin
     if rules.moves_max == 0 {
         warnings.push("Nothing moves, because this node's configuration allows no moves.".to_owned());
     }
-    if let Some((usable, needed)) = shortage(after, survey) {
+    if let Some((usable, needed)) = shortage(after, view) {
         warnings.push(format!("The replicas need {needed} nodes, and {usable} would be usable."));
     }
     for node in after.draining.iter().filter(|node| placed_on(after, **node) > 0) {

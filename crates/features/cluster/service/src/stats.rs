@@ -2,9 +2,7 @@
 
 use super::status::status;
 use api::{ClusterStats, NodeStats, ReplicaStats, ShardStats};
-use host::Json;
-use host::clock;
-use host::{Gathered, Node};
+use host::{Gathered, Json, Node, clock};
 use node::ShardHandle;
 use serde::{Deserialize, Serialize};
 use state::{DataStats, ExpiryCount};

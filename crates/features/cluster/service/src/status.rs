@@ -1,10 +1,8 @@
 //! The cluster as this node sees it.
 
 use api::{CertificateStatus, NodeStatus, ShardStatus, Status, TlsStatus};
-use host::VERSION;
 use host::admin::unready_reasons;
-use host::{Evidence, Node, NodeState};
-use host::{clock, redundancy};
+use host::{Evidence, Node, NodeState, VERSION, clock, redundancy};
 use stdx::NodeId;
 
 const STANDBY: &str = "the cluster is a standby, and serves no clients; `polder backup restore --list` shows its lag";
@@ -46,7 +44,7 @@ pub fn status(node: &Node) -> Status {
             hosted: Some(s.local.is_some()),
         })
     });
-    let unready = unready_reasons(node);
+    let (unready, port_errors) = (unready_reasons(node), node.meters.port_errors.lock().clone());
     Status {
         waiting: false,
         node: node.id.0,
@@ -57,11 +55,7 @@ pub fn status(node: &Node) -> Status {
         ready: unready.is_empty(),
         unready,
         differences: node.differences().into_iter().map(|(shard, how)| format!("{shard}: {how}")).collect(),
-        warnings: redundancy::warning(map)
-            .into_iter()
-            .chain(standby)
-            .chain(node.meters.port_errors.lock().clone())
-            .collect(),
+        warnings: redundancy::warning(map).into_iter().chain(standby).chain(port_errors).collect(),
         nodes: nodes.collect(),
         shards: shards.collect(),
         tls: Some(tls_status(node)),

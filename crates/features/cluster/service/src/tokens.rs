@@ -2,12 +2,10 @@
 
 use super::certificates;
 use api::{CreateToken, Error, ErrorCode, JoinToken};
-use cluster::{AdminCommand, TOKEN_SECRET_BYTES, Token};
+use cluster::{AdminCommand, Token};
 use command::Fault;
 use config::{TlsMode, show_token};
-use host::Node;
-use host::clock;
-use platform::fill_secret;
+use host::{Node, clock};
 use tls::issue::Pin;
 
 /// How many further node numbers are tried: a concurrent request may have taken the next one.
@@ -24,24 +22,15 @@ pub enum TokenError {
 
 /// Creates a token for one new node, or the one for gateways.
 pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, TokenError> {
-    let mut secret = [0; TOKEN_SECRET_BYTES];
-    if !fill_secret(&mut secret) {
-        return Err(TokenError::Local(Error::new(ErrorCode::Internal, "the system's random number generator failed")));
-    }
+    let local = |code, why: &str| TokenError::Local(Error::new(code, why));
+    let secret = host::keys::random().map_err(|error| local(ErrorCode::Internal, &error.to_string()))?;
     if request.gateways {
         if request.node.is_some() {
-            return Err(TokenError::Local(Error::new(
-                ErrorCode::InvalidArgument,
-                "the token for gateways names no node",
-            )));
+            return Err(local(ErrorCode::InvalidArgument, "the token for gateways names no node"));
         }
         let token = Token::for_gateways(&node.config.cluster, secret);
-        return register(node, &token, |ca| AdminCommand::InviteGateways {
-            digest: token.digest(),
-            ttl_ms: request.ttl_ms,
-            ca,
-        })
-        .await;
+        let invite = |ca| AdminCommand::InviteGateways { digest: token.digest(), ttl_ms: request.ttl_ms, ca };
+        return register(node, &token, invite).await;
     }
     let first = request.node.unwrap_or_else(|| node.shared.table().map.next_node(clock::wall()));
     let mut number = first;
@@ -59,7 +48,7 @@ pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, Tok
 async fn register(
     node: &Node,
     token: &Token,
-    order: impl FnOnce(Option<String>) -> AdminCommand,
+    command: impl FnOnce(Option<String>) -> AdminCommand,
 ) -> Result<JoinToken, TokenError> {
     let (own, tls) = (&node.config.advertise, &node.config.tls);
     let pin = if tls.peers.is_preferred() {
@@ -68,16 +57,16 @@ async fn register(
         None
     };
     let binds = node.shared.table().map.cluster_version.allows(cluster::Feature::Identity);
-    let order = order(pin.filter(|_| binds).map(|pin| pin.to_string()));
+    let command = command(pin.filter(|_| binds).map(|pin| pin.to_string()));
     let signs = pin.is_some() && tls.clients != TlsMode::Off && tls.ca_key.is_some();
-    match node.run_admin_command(&order).await.map_err(TokenError::Fault)? {
+    match node.run_admin_command(&command).await.map_err(TokenError::Fault)? {
         Ok(()) => Ok(JoinToken {
             token: show_token(token, pin),
             node: token.node,
             address: own.peer.clone(),
             http: signs.then(|| own.http.clone()),
         }),
-        Err(refused) => Err(TokenError::Refused(Box::new(order), refused.why)),
+        Err(refused) => Err(TokenError::Refused(Box::new(command), refused.why)),
     }
 }
 
@@ -86,7 +75,7 @@ pub async fn create_typed(node: &Node, request: &CreateToken) -> Result<JoinToke
     match create(node, request).await {
         Ok(token) => Ok(token),
         Err(TokenError::Local(error)) => Err(error),
-        Err(TokenError::Refused(order, why)) => Err(host::control::commands::classify(node, &order, why).await),
+        Err(TokenError::Refused(command, why)) => Err(host::control::commands::classify(node, &command, why).await),
         Err(TokenError::Fault(fault)) => Err(host::control::commands::unavailable(fault)),
     }
 }

@@ -48,34 +48,32 @@ async fn get_plan(State(node): State<Arc<Node>>) -> Json<Plan> {
 async fn run_command(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
-    Json(mut order): Json<AdminCommand>,
+    Json(mut command): Json<AdminCommand>,
 ) -> Result<&'static str, TextError> {
-    recording::describe_command(&node, &order);
-    caller.require(access_of(&order)).map_err(|error| (StatusCode::FORBIDDEN, error.message + "\n"))?;
-    if order.is_for_leaders() {
-        return Err(refused("only a shard's leader may send this command"));
+    recording::describe_command(&node, &command);
+    caller.require(access_of(&command)).map_err(|error| (StatusCode::FORBIDDEN, error.message + "\n"))?;
+    if let Some(why) = refusal_on_this_route(&command) {
+        return Err(refused(why));
     }
-    if matches!(order, AdminCommand::Backup { .. } | AdminCommand::PauseBackups) {
-        return Err(refused("backups are started and stopped under /api/v1/backups"));
-    }
-    if matches!(order, AdminCommand::Audit { .. }) {
-        return Err(refused("the audit policy is changed under /api/v1/audit"));
-    }
-    if matches!(order, AdminCommand::Alerts { .. }) {
-        return Err(refused("alert rules and silences are under /api/v1/alerts"));
-    }
-    if matches!(order, AdminCommand::Quotas { .. }) {
-        return Err(refused("quotas are under /api/v1/quotas"));
-    }
-    if matches!(order, AdminCommand::Privacy { .. }) {
-        return Err(refused("the privacy policy cannot be changed on this route"));
-    }
-    if matches!(order, AdminCommand::Restore { .. }) {
-        return Err(refused("restores are under /api/v1/restores"));
-    }
-    commands::check_names(&order).map_err(|why| (StatusCode::CONFLICT, why + "\n"))?;
-    commands::submit(&node, &mut order).await.map_err(unavailable)?.map_err(|refusal| refused(&refusal.why))?;
+    commands::check_names(&command).map_err(|why| (StatusCode::CONFLICT, why + "\n"))?;
+    commands::submit(&node, &mut command).await.map_err(unavailable)?.map_err(|refusal| refused(&refusal.why))?;
     Ok("done\n")
+}
+
+/// Why a command is not accepted at `/cluster/orders`, if it is not.
+fn refusal_on_this_route(command: &AdminCommand) -> Option<&'static str> {
+    Some(match command {
+        _ if command.is_for_leaders() => "only a shard's leader may send this command",
+        AdminCommand::Backup { .. } | AdminCommand::PauseBackups => {
+            "backups are started and stopped under /api/v1/backups"
+        }
+        AdminCommand::Audit { .. } => "the audit policy is changed under /api/v1/audit",
+        AdminCommand::Alerts { .. } => "alert rules and silences are under /api/v1/alerts",
+        AdminCommand::Quotas { .. } => "quotas are under /api/v1/quotas",
+        AdminCommand::Privacy { .. } => "the privacy policy cannot be changed on this route",
+        AdminCommand::Restore { .. } => "restores are under /api/v1/restores",
+        _ => return None,
+    })
 }
 
 async fn create_token(

@@ -19,12 +19,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use cluster::Layout;
-use host::Node;
 use host::admin::Routes;
 use host::admin::access::Caller;
 use host::admin::audience::{Protocol, check_audience, databases};
 use host::layers::Layers;
-use host::tasks;
+use host::{Node, tasks};
 use port_etcd::Etcd;
 use std::sync::Arc;
 
@@ -99,10 +98,9 @@ fn invalid(why: impl Into<String>) -> Error {
 fn decode(blob: Blob) -> Result<Bytes, Error> {
     match blob {
         Blob::Text(text) => Ok(text.into()),
-        Blob::Binary { base64 } => STANDARD
-            .decode(base64)
-            .map(Bytes::from)
-            .map_err(|_| Error::new(ErrorCode::InvalidArgument, "a field `base64` is not base64 with padding")),
+        Blob::Binary { base64 } => {
+            STANDARD.decode(base64).map(Bytes::from).map_err(|_| invalid("a field `base64` is not base64 with padding"))
+        }
     }
 }
 

@@ -11,13 +11,12 @@ use axum::response::Response;
 use bytes::Bytes;
 use cluster::{ClusterMap, DEFAULT_NAMESPACE};
 use command::{Args, Reply};
-use host::Node;
 use host::admin::access::Caller;
 use host::admin::admission;
 use host::admin::audience::{Protocol, check_audience};
 use host::admission::Refusal;
 use host::layers::Layers;
-use host::tasks;
+use host::{Node, tasks};
 use layer::idempotency::{self as once, Attempt, Outcome};
 use port_redis::{Batch, Replies, run_batch};
 use std::sync::Arc;
@@ -28,7 +27,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const RUNNING_MAX: usize = 256;
 /// The same for requests with blocking commands, which must not hold up the others.
 const BLOCKING_MAX: usize = 128;
-/// How long a request waits for its turn before it is refused.
+/// How long a request waits for a permit before it is refused.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The limits on concurrent requests.

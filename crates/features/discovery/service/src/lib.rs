@@ -10,8 +10,7 @@ pub use registries::{Hosted, OpenError, Registries};
 
 use api::Operation::*;
 use host::Node;
-use host::admin::Request;
-use host::admin::Routes;
+use host::admin::{Request, Routes};
 use host::layers::Layers;
 use std::sync::Arc;
 use tokio::sync::watch;

@@ -4,11 +4,8 @@ use api::{
     DebugInfo, EVENTS_MAX, Error, ErrorCode, Event, EventPage, EventQuery, LogLevels, NodeLogLevel, SetLogLevel,
 };
 use cluster::Refusal;
-use host::Json;
-use host::VERSION;
-use host::clock;
 use host::logging::{journal, level};
-use host::{Gathered, Node};
+use host::{Gathered, Json, Node, VERSION, clock};
 use std::sync::Arc;
 use std::time::Duration;
 

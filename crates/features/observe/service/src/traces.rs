@@ -1,8 +1,7 @@
 //! `GET /slow-requests`.
 
 use api::{SlowRequest, SlowRequests};
-use host::Json;
-use host::Node;
+use host::{Json, Node};
 use std::cmp::Reverse;
 use std::sync::Arc;
 

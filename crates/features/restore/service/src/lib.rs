@@ -12,8 +12,7 @@ pub use standby::lag;
 
 use api::Operation::*;
 use host::Node;
-use host::admin::Routes;
-use host::admin::json;
+use host::admin::{Routes, json};
 use jobs::RestoreJobs;
 use std::sync::Arc;
 

@@ -6,9 +6,7 @@ use command::Reply;
 use erasure::job::Cluster;
 use erasure::{Pass, PurgeReport, PurgeRequest, Stage, Step};
 use feature_privacy::{LiveCluster, job_shard};
-use host::Node;
-use host::clock;
-use host::tasks;
+use host::{Node, clock, tasks};
 use node::purge::has_erasures;
 use state::restore::checkpoint::Header;
 use std::collections::BTreeMap;
@@ -48,9 +46,9 @@ async fn tend(cluster: &LiveCluster) {
         if let Some((erased_ms, marks)) = due_purge(node, &map).await
             && purge(cluster, &map, marks).await.is_some()
         {
-            let order = AdminCommand::from(RestoreChange::Standby(StandbyChange::Purged(erased_ms)));
+            let command = AdminCommand::from(RestoreChange::Standby(StandbyChange::Purged(erased_ms)));
             // If this fails, the next round purges again.
-            let _ = node.ask_leader(ShardId::SYSTEM, order.into()).await;
+            let _ = node.ask_leader(ShardId::SYSTEM, command.into()).await;
         }
     }
 }

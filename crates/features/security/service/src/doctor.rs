@@ -9,16 +9,15 @@ use config::{Config, Listen, TlsMode};
 use etcd::etcdserverpb::AuthStatusResponse;
 use gateway::Context;
 use gateway::etcd::{Route, route};
-use host::Node;
 use host::admin::listed;
-use host::clock;
+use host::{Node, clock};
 use prost::Message as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::ShardId;
 
-/// How long the keyspaces may take to say whether they have logins. The caller waits three seconds in all.
+/// How long the etcd namespaces may take to report whether authentication is enabled. The caller waits three seconds in all.
 const KEYSPACE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A certificate with less than this left is about to stop the node.
 const EXPIRY_CRITICAL_MS: u64 = 7 * 24 * 3_600_000;
@@ -80,12 +79,8 @@ fn of_settings(config: &Config) -> Vec<Finding> {
         let message = "logins are not required: whoever reaches the HTTP port can delete namespaces and remove nodes";
         let remedy =
             "create users (`polder user`), then set auth.required = true on every node (docs/secure/access.md)";
-        findings.push(Finding::of_node(
-            if_exposed(Critical, &[config.listen.http]),
-            "auth-not-required",
-            message,
-            remedy,
-        ));
+        let severity = if_exposed(Critical, &[config.listen.http]);
+        findings.push(Finding::of_node(severity, "auth-not-required", message, remedy));
     }
     if !config.protected_mode {
         let message = "protected mode is off: the HTTP ports accept requests from any web page, and nothing stops an unsafe configuration";
@@ -164,7 +159,7 @@ fn of_certificates(node: &Node) -> Vec<Finding> {
     warnings.chain(errors).collect()
 }
 
-/// Keyspaces that serve etcd clients without a login.
+/// The etcd namespaces that serve clients without a login.
 async fn of_keyspaces(node: &Node, map: &ClusterMap) -> Option<Finding> {
     if node.config.auth.required {
         return None;
@@ -177,7 +172,7 @@ async fn of_keyspaces(node: &Node, map: &ClusterMap) -> Option<Finding> {
             open.extend((has_auth(node, shard).await == Some(false)).then_some(name));
         }
     };
-    // A keyspace without a leader is reported as such.
+    // A namespace without a leader has a finding of its own.
     let _ = tokio::time::timeout(KEYSPACE_TIMEOUT, ask_all).await;
     open.dedup();
     let message = format!("etcd clients need no login for namespace {}", listed(&open));

@@ -2,9 +2,8 @@
 
 use api::{DataKeyStatus, EncryptionStatus, Error, ErrorCode, Finding, RotateKeys, Severity};
 use encryption::{KeyError, KeyId, StoredRing};
-use host::Node;
 use host::keys::RotationError;
-use host::tasks;
+use host::{Node, tasks};
 use std::sync::Arc;
 use telemetry::Registry;
 

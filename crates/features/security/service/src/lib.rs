@@ -12,8 +12,7 @@ mod users;
 
 use api::Operation::*;
 use host::Node;
-use host::admin::Routes;
-use host::admin::json;
+use host::admin::{Routes, json};
 use std::sync::Arc;
 
 /// Starts the feature, and registers what it adds to the admin port. Needs the runtime's context.

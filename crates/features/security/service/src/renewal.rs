@@ -3,9 +3,8 @@
 //! A renewal keeps the key, so only the holder of that key gains from it, and the request is just the current certificate.
 
 use cluster::{Feature, Skew};
-use host::clock;
 use host::tasks::{self, blocking};
-use host::{Json, Node, system_event};
+use host::{Json, Node, clock, system_event};
 use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;

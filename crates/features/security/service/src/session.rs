@@ -8,19 +8,18 @@ use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use host::Node;
 use host::admin::access::{Caller, login_error};
 use host::admin::cookies::{Cookie, require_same_origin, session_id};
-use host::clock;
 use host::login::{self, Credentials, Port, code_flow};
 use host::login_limits::{Session, SessionId};
+use host::{Node, clock};
 use std::time::Duration;
 use stdx::WallMs;
 
 /// A working day. A session also ends when its token expires.
-const SESSION_LIFE: Duration = Duration::from_secs(12 * 3600);
+const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// How long a user may take at the OIDC provider.
-const OIDC_LOGIN_LIFE: Duration = Duration::from_secs(600);
+const OIDC_LOGIN_LIFETIME: Duration = Duration::from_secs(600);
 
 pub fn describe(node: &Node, caller: &Caller) -> api::Session {
     let login_required = node.config.auth.required;
@@ -50,13 +49,13 @@ pub async fn create(
     let now = clock::wall();
     let user = users.resolve(&identity, now);
     let user = user.ok_or_else(|| Error::new(ErrorCode::Unavailable, "the user has just changed; try again"))?;
-    let latest = WallMs(now.0 + SESSION_LIFE.as_millis() as u64);
+    let latest = WallMs(now.0 + SESSION_LIFETIME.as_millis() as u64);
     let expires = identity.expires.map_or(latest, |own| own.min(latest));
     let (cookie, key) = (random_text()?, random_text()?);
     let session = Session { identity: Identity { expires: Some(expires), ..identity }, user };
     session_id(node, headers).into_iter().for_each(|replaced| node.admission.login_limits.sessions.remove(replaced));
     node.admission.login_limits.sessions.insert(SessionId::new(&cookie, &key), session, now);
-    let cookie = Cookie::Session.set(node, headers, &cookie, SESSION_LIFE);
+    let cookie = Cookie::Session.set(node, headers, &cookie, SESSION_LIFETIME);
     Ok((cookie, Json(NewSession { key: Secret(key), expires_ms: expires.0 })).into_response())
 }
 
@@ -72,7 +71,8 @@ pub async fn begin_oidc(node: &Node, headers: &HeaderMap, request: BeginOidcLogi
     require_oidc(node)?;
     let verifier = random_text()?;
     let url = code_flow::authorization_url(node, &verifier, &request.redirect_uri).await.map_err(login_error)?;
-    Ok((Cookie::Verifier.set(node, headers, &verifier, OIDC_LOGIN_LIFE), Json(OidcRedirect { url })).into_response())
+    Ok((Cookie::Verifier.set(node, headers, &verifier, OIDC_LOGIN_LIFETIME), Json(OidcRedirect { url }))
+        .into_response())
 }
 
 async fn redeem(node: &Node, caller: &Caller, headers: &HeaderMap, callback: OidcCallback) -> Result<String, Error> {
@@ -94,7 +94,6 @@ fn require_oidc(node: &Node) -> Result<(), Error> {
 
 /// 256 random bits.
 fn random_text() -> Result<String, Error> {
-    let mut bytes = [0; 32];
-    let failed = || Error::new(ErrorCode::Internal, "the system provides no random bytes");
-    platform::fill_secret(&mut bytes).then(|| URL_SAFE_NO_PAD.encode(bytes)).ok_or_else(failed)
+    let failed = |_| Error::new(ErrorCode::Internal, "the system provides no random bytes");
+    Ok(URL_SAFE_NO_PAD.encode(host::keys::random::<32>().map_err(failed)?))
 }

@@ -6,48 +6,45 @@ mod guard;
 mod operations;
 mod stores;
 
-use api::{Error, ErrorCode, Operation, SESSIONS_NAMESPACE};
+use api::Operation::*;
+use api::{Error, ErrorCode, SESSIONS_NAMESPACE};
 use guard::Guard;
-use host::Node;
 use host::admin::admission::{ERRORS, admit};
 use host::admin::{Request, Routes};
 use host::layers::Layers;
-use host::tasks;
-use serde::Serialize;
+use host::{Node, tasks};
+use operations::{create, inspect, list, read, revoke, revoke_all, rotate, touch, update};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use stores::Stores;
-
-/// The body of an operation.
-trait Call: DeserializeOwned {
-    type Answer: Serialize;
-
-    fn namespace(&self) -> Option<&str>;
-
-    fn run(self, stores: &Stores, guard: &Guard) -> impl Future<Output = Result<Self::Answer, Error>> + Send;
-}
 
 /// Starts the feature, and registers what it adds to the admin port. Needs the runtime's context.
 pub fn start(node: &Arc<Node>, layers: &Layers, routes: &mut Routes) {
     let stores = Stores::new(node.clone(), layers.clone());
     tasks::spawn_job("sessions", &stores, Stores::sweep);
     let mut add = routes.with(&(node.clone(), stores));
-    add.json(Operation::CreateUserSession, serve::<api::CreateUserSession>);
-    add.json(Operation::ReadUserSession, serve::<api::ReadUserSession>);
-    add.json(Operation::TouchUserSession, serve::<api::TouchUserSession>);
-    add.json(Operation::UpdateUserSession, serve::<api::UpdateUserSession>);
-    add.json(Operation::RotateUserSession, serve::<api::RotateUserSession>);
-    add.json(Operation::InspectUserSession, serve::<api::InspectUserSession>);
-    add.json(Operation::ListUserSessions, serve::<api::UserSessionQuery>);
-    add.json(Operation::RevokeUserSession, serve::<api::RevokeUserSession>);
-    add.json(Operation::RevokeAllUserSessions, serve::<api::RevokeAllUserSessions>);
+    add.json(CreateUserSession, |state, request| serve(state, request, |call| &call.namespace, create));
+    add.json(ReadUserSession, |state, request| serve(state, request, |call| &call.namespace, read));
+    add.json(TouchUserSession, |state, request| serve(state, request, |call| &call.namespace, touch));
+    add.json(UpdateUserSession, |state, request| serve(state, request, |call| &call.namespace, update));
+    add.json(RotateUserSession, |state, request| serve(state, request, |call| &call.namespace, rotate));
+    add.json(InspectUserSession, |state, request| serve(state, request, |call| &call.namespace, inspect));
+    add.json(ListUserSessions, |state, request| serve(state, request, |call| &call.namespace, list));
+    add.json(RevokeUserSession, |state, request| serve(state, request, |call| &call.namespace, revoke));
+    add.json(RevokeAllUserSessions, |state, request| serve(state, request, |call| &call.namespace, revoke_all));
 }
 
-async fn serve<C: Call>((node, stores): (Arc<Node>, Stores), request: Arc<Request>) -> Result<C::Answer, Error> {
+/// Parses a request's body, admits the request to the namespace that the body names, and runs the operation.
+async fn serve<C: DeserializeOwned, T>(
+    (node, stores): (Arc<Node>, Stores),
+    request: Arc<Request>,
+    namespace_of: fn(&C) -> &Option<String>,
+    operation: impl AsyncFnOnce(&Stores, &Guard, C) -> Result<T, Error>,
+) -> Result<T, Error> {
     let call: C = request.parse()?;
-    let namespace = call.namespace().unwrap_or(SESSIONS_NAMESPACE);
+    let namespace = namespace_of(&call).as_deref().unwrap_or(SESSIONS_NAMESPACE);
     let guard = Guard::new(admit(&node, &request.caller, &request.head, namespace, request.body.len()).await?);
-    let answer = call.run(&stores, &guard).await;
+    let answer = operation(&stores, &guard, call).await;
     guard.finish(ERRORS.outcome_of(&answer));
     answer
 }

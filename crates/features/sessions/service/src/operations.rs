@@ -1,7 +1,7 @@
 //! Each operation: its body as arguments of the store, and the result as its answer.
 
 use super::guard::Guard;
-use super::{Call, Stores, failure};
+use super::{Stores, failure};
 use api::{
     ChangedUserSession, CreateUserSession, Error, ErrorCode, InspectUserSession, IssuedUserSession, OnSessionLimit,
     ReadUserSession, RevokeAllUserSessions, RevokeUserSession, RevokedUserSessions, RotateUserSession, Secret,
@@ -18,165 +18,96 @@ const IDLE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30 * 60);
 const ABSOLUTE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(24 * 3600);
 const PAGE_DEFAULT: u32 = 100;
 
-impl Call for CreateUserSession {
-    type Answer = IssuedUserSession;
-
-    fn namespace(&self) -> Option<&str> {
-        self.namespace.as_deref()
-    }
-
-    async fn run(self, stores: &Stores, guard: &Guard) -> Result<IssuedUserSession, Error> {
-        let idle_timeout = self.idle_timeout_seconds.map_or(IDLE_TIMEOUT_DEFAULT, Duration::from_secs);
-        let absolute_timeout = self.absolute_timeout_seconds.map(Duration::from_secs);
-        let new = NewSession {
-            user: self.user,
-            label: self.label,
-            data: encode(self.data),
-            idle_timeout,
-            absolute_timeout: absolute_timeout.unwrap_or(ABSOLUTE_TIMEOUT_DEFAULT.max(idle_timeout)),
-            cap: cap(self.max_sessions, self.on_limit),
-        };
-        // A request that is refused must not create the namespace.
-        new.check().map_err(failure)?;
-        guard.authorize(Scope::User(new.user.as_deref().unwrap_or_default()), Access::Write).map_err(failure)?;
-        let store = stores.find_or_create(&guard.permit).await?;
-        let _turn = stores.turn(new.cap.is_some()).await;
-        store.create(guard, new).await.map(issued).map_err(failure)
-    }
+pub async fn create(stores: &Stores, guard: &Guard, call: CreateUserSession) -> Result<IssuedUserSession, Error> {
+    let idle_timeout = call.idle_timeout_seconds.map_or(IDLE_TIMEOUT_DEFAULT, Duration::from_secs);
+    let absolute_timeout = call.absolute_timeout_seconds.map(Duration::from_secs);
+    let new = NewSession {
+        user: call.user,
+        label: call.label,
+        data: encode(call.data),
+        idle_timeout,
+        absolute_timeout: absolute_timeout.unwrap_or(ABSOLUTE_TIMEOUT_DEFAULT.max(idle_timeout)),
+        cap: cap(call.max_sessions, call.on_limit),
+    };
+    // A request that is refused must not create the namespace.
+    new.check().map_err(failure)?;
+    guard.authorize(Scope::User(new.user.as_deref().unwrap_or_default()), Access::Write).map_err(failure)?;
+    let store = stores.find_or_create(&guard.permit).await?;
+    let _permit = stores.login_permit(new.cap.is_some()).await;
+    store.create(guard, new).await.map(issued).map_err(failure)
 }
 
-impl Call for ReadUserSession {
-    type Answer = UserSessionWithData;
-
-    fn namespace(&self) -> Option<&str> {
-        self.namespace.as_deref()
-    }
-
-    async fn run(self, stores: &Stores, guard: &Guard) -> Result<UserSessionWithData, Error> {
-        let (store, id) = locate(stores, guard, &self.id).await?;
-        let found =
-            if self.touch == Some(false) { store.read(guard, &id).await } else { store.touch(guard, &id).await };
-        with_data(found.map_err(failure)?)
-    }
+pub async fn read(stores: &Stores, guard: &Guard, call: ReadUserSession) -> Result<UserSessionWithData, Error> {
+    let (store, id) = locate(stores, guard, &call.id).await?;
+    let found = if call.touch == Some(false) { store.read(guard, &id).await } else { store.touch(guard, &id).await };
+    with_data(found.map_err(failure)?)
 }
 
-impl Call for TouchUserSession {
-    type Answer = ChangedUserSession;
-
-    fn namespace(&self) -> Option<&str> {
-        self.namespace.as_deref()
-    }
-
-    async fn run(self, stores: &Stores, guard: &Guard) -> Result<ChangedUserSession, Error> {
-        let (store, id) = locate(stores, guard, &self.id).await?;
-        let (session, _) = store.touch(guard, &id).await.map_err(failure)?;
-        Ok(ChangedUserSession { session: describe(session) })
-    }
+pub async fn touch(stores: &Stores, guard: &Guard, call: TouchUserSession) -> Result<ChangedUserSession, Error> {
+    let (store, id) = locate(stores, guard, &call.id).await?;
+    let (session, _) = store.touch(guard, &id).await.map_err(failure)?;
+    Ok(ChangedUserSession { session: describe(session) })
 }
 
-impl Call for UpdateUserSession {
-    type Answer = ChangedUserSession;
-
-    fn namespace(&self) -> Option<&str> {
-        self.namespace.as_deref()
-    }
-
-    async fn run(self, stores: &Stores, guard: &Guard) -> Result<ChangedUserSession, Error> {
-        let (store, id) = locate(stores, guard, &self.id).await?;
-        let session = store.update(guard, &id, encode(self.data), self.if_version).await.map_err(failure)?;
-        Ok(ChangedUserSession { session: describe(session) })
-    }
+pub async fn update(stores: &Stores, guard: &Guard, call: UpdateUserSession) -> Result<ChangedUserSession, Error> {
+    let (store, id) = locate(stores, guard, &call.id).await?;
+    let session = store.update(guard, &id, encode(call.data), call.if_version).await.map_err(failure)?;
+    Ok(ChangedUserSession { session: describe(session) })
 }
 
-impl Call for RotateUserSession {
-    type Answer = IssuedUserSession;
-
-    fn namespace(&self) -> Option<&str> {
-        self.namespace.as_deref()
+pub async fn rotate(stores: &Stores, guard: &Guard, call: RotateUserSession) -> Result<IssuedUserSession, Error> {
+    if call.user.is_none() && call.max_sessions.is_some() {
+        return Err(Error::new(ErrorCode::InvalidArgument, "`max_sessions` needs `user`"));
     }
+    let (store, id) = locate(stores, guard, &call.id).await?;
+    let _permit = stores.login_permit(call.max_sessions.is_some()).await;
+    let rotated = match &call.user {
+        Some(user) => store.rotate_to(guard, &id, user, cap(call.max_sessions, call.on_limit)).await,
+        None => store.rotate(guard, &id).await,
+    };
+    rotated.map(issued).map_err(failure)
+}
 
-    async fn run(self, stores: &Stores, guard: &Guard) -> Result<IssuedUserSession, Error> {
-        if self.user.is_none() && self.max_sessions.is_some() {
-            return Err(Error::new(ErrorCode::InvalidArgument, "`max_sessions` needs `user`"));
+pub async fn inspect(stores: &Stores, guard: &Guard, call: InspectUserSession) -> Result<UserSessionWithData, Error> {
+    let handle = parse_handle("handle", &call.handle)?;
+    let store = stores.find(&guard.permit).await?.ok_or_else(not_found)?;
+    with_data(store.inspect(guard, handle).await.map_err(failure)?)
+}
+
+pub async fn list(stores: &Stores, guard: &Guard, call: UserSessionQuery) -> Result<UserSessionPage, Error> {
+    let (user, limit) = (call.user.as_deref(), call.limit.unwrap_or(PAGE_DEFAULT));
+    let after = call.after.map(|after| parse_handle("after", &after)).transpose()?;
+    sessions::check_listing(user, limit).map_err(failure)?;
+    guard.authorize(user.map_or(Scope::All, Scope::User), Access::Read).map_err(failure)?;
+    let Some(store) = stores.find(&guard.permit).await? else { return Ok(UserSessionPage::default()) };
+    let listing = store.list(guard, user, after, limit).await.map_err(failure)?;
+    let sessions = listing.sessions.into_iter().map(describe).collect();
+    Ok(UserSessionPage { sessions, next: listing.next.map(|next| next.to_string()) })
+}
+
+pub async fn revoke(stores: &Stores, guard: &Guard, call: RevokeUserSession) -> Result<RevokedUserSessions, Error> {
+    let existed = match (call.id.map(|id| SessionId::parse(&id.0)), call.handle) {
+        (Some(None), None) => Ok(false),
+        (Some(Some(id)), None) => stores.find_or_create(&guard.permit).await?.revoke(guard, &id).await,
+        (None, Some(handle)) => {
+            let handle = parse_handle("handle", &handle)?;
+            stores.find_or_create(&guard.permit).await?.revoke_handle(guard, handle).await
         }
-        let (store, id) = locate(stores, guard, &self.id).await?;
-        let _turn = stores.turn(self.max_sessions.is_some()).await;
-        let rotated = match &self.user {
-            Some(user) => store.rotate_to(guard, &id, user, cap(self.max_sessions, self.on_limit)).await,
-            None => store.rotate(guard, &id).await,
-        };
-        rotated.map(issued).map_err(failure)
-    }
+        _ => return Err(Error::new(ErrorCode::InvalidArgument, "give either `id` or `handle`")),
+    };
+    Ok(RevokedUserSessions { revoked: existed.map_err(failure)?.into() })
 }
 
-impl Call for InspectUserSession {
-    type Answer = UserSessionWithData;
-
-    fn namespace(&self) -> Option<&str> {
-        self.namespace.as_deref()
-    }
-
-    async fn run(self, stores: &Stores, guard: &Guard) -> Result<UserSessionWithData, Error> {
-        let handle = parse_handle("handle", &self.handle)?;
-        let store = stores.find(&guard.permit).await?.ok_or_else(not_found)?;
-        with_data(store.inspect(guard, handle).await.map_err(failure)?)
-    }
-}
-
-impl Call for UserSessionQuery {
-    type Answer = UserSessionPage;
-
-    fn namespace(&self) -> Option<&str> {
-        self.namespace.as_deref()
-    }
-
-    async fn run(self, stores: &Stores, guard: &Guard) -> Result<UserSessionPage, Error> {
-        let (user, limit) = (self.user.as_deref(), self.limit.unwrap_or(PAGE_DEFAULT));
-        let after = self.after.map(|after| parse_handle("after", &after)).transpose()?;
-        sessions::check_listing(user, limit).map_err(failure)?;
-        guard.authorize(user.map_or(Scope::All, Scope::User), Access::Read).map_err(failure)?;
-        let Some(store) = stores.find(&guard.permit).await? else { return Ok(UserSessionPage::default()) };
-        let listing = store.list(guard, user, after, limit).await.map_err(failure)?;
-        let sessions = listing.sessions.into_iter().map(describe).collect();
-        Ok(UserSessionPage { sessions, next: listing.next.map(|next| next.to_string()) })
-    }
-}
-
-impl Call for RevokeUserSession {
-    type Answer = RevokedUserSessions;
-
-    fn namespace(&self) -> Option<&str> {
-        self.namespace.as_deref()
-    }
-
-    async fn run(self, stores: &Stores, guard: &Guard) -> Result<RevokedUserSessions, Error> {
-        let existed = match (self.id.map(|id| SessionId::parse(&id.0)), self.handle) {
-            (Some(None), None) => Ok(false),
-            (Some(Some(id)), None) => stores.find_or_create(&guard.permit).await?.revoke(guard, &id).await,
-            (None, Some(handle)) => {
-                let handle = parse_handle("handle", &handle)?;
-                stores.find_or_create(&guard.permit).await?.revoke_handle(guard, handle).await
-            }
-            _ => return Err(Error::new(ErrorCode::InvalidArgument, "give either `id` or `handle`")),
-        };
-        Ok(RevokedUserSessions { revoked: existed.map_err(failure)?.into() })
-    }
-}
-
-impl Call for RevokeAllUserSessions {
-    type Answer = RevokedUserSessions;
-
-    fn namespace(&self) -> Option<&str> {
-        self.namespace.as_deref()
-    }
-
-    async fn run(self, stores: &Stores, guard: &Guard) -> Result<RevokedUserSessions, Error> {
-        let except = self.except.map(|except| parse_handle("except", &except)).transpose()?;
-        sessions::check_user(&self.user).map_err(failure)?;
-        guard.authorize(Scope::User(&self.user), Access::Write).map_err(failure)?;
-        let store = stores.find_or_create(&guard.permit).await?;
-        Ok(RevokedUserSessions { revoked: store.revoke_all(guard, &self.user, except).await.map_err(failure)? })
-    }
+pub async fn revoke_all(
+    stores: &Stores,
+    guard: &Guard,
+    call: RevokeAllUserSessions,
+) -> Result<RevokedUserSessions, Error> {
+    let except = call.except.map(|except| parse_handle("except", &except)).transpose()?;
+    sessions::check_user(&call.user).map_err(failure)?;
+    guard.authorize(Scope::User(&call.user), Access::Write).map_err(failure)?;
+    let store = stores.find_or_create(&guard.permit).await?;
+    Ok(RevokedUserSessions { revoked: store.revoke_all(guard, &call.user, except).await.map_err(failure)? })
 }
 
 /// Ids come from cookies, so a malformed one is treated like an unknown one.

@@ -37,8 +37,8 @@ impl Stores {
         Stores { node, layers, open: Arc::default(), capped_logins: Arc::new(Semaphore::new(CAPPED_LOGINS_MAX)) }
     }
 
-    /// Waits for the turn of a login that has a cap.
-    pub(super) async fn turn(&self, is_capped: bool) -> Option<SemaphorePermit<'_>> {
+    /// Waits for a permit if the login has a cap.
+    pub(super) async fn login_permit(&self, is_capped: bool) -> Option<SemaphorePermit<'_>> {
         if is_capped { self.capped_logins.acquire().await.ok() } else { None }
     }
 

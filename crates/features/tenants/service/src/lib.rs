@@ -10,10 +10,9 @@ pub use meter::Meter;
 
 use api::Operation::*;
 use cost::{Costs, inventory};
-use host::Node;
 use host::admin::Routes;
 use host::layers::Layers;
-use host::tasks;
+use host::{Node, tasks};
 use std::sync::Arc;
 
 /// Starts the feature, and registers what it adds to the admin port. Needs the runtime's context.

@@ -50,12 +50,12 @@ pub async fn set_fair_shares(node: &Node, request: SetFairShares) -> Result<Quot
 
 /// Commits a change, and waits until every reachable node enforces it.
 async fn commit(node: &Node, change: QuotaChange) -> Result<(), Error> {
-    let (before, order) = (catch_up(node).await.version, AdminCommand::Quotas { change });
-    commands::run(node, &order).await?;
+    let (before, command) = (catch_up(node).await.version, AdminCommand::Quotas { change });
+    commands::run(node, &command).await?;
     let committed = Instant::now();
     // A concurrent change may replace this one before this node has seen it.
     let is_superseded = |map: &ClusterMap| map.version > before && committed.elapsed() > MAP_LAG_MAX;
-    await_map(node, "the quotas", &|map| is_superseded(map) || map.after(&order) == Ok(None)).await
+    await_map(node, "the quotas", &|map| is_superseded(map) || map.after(&command) == Ok(None)).await
 }
 
 /// Adds the limits, their use, and what this node has held back.
@@ -75,16 +75,10 @@ pub fn collect(node: &Node, metrics: &mut Registry) {
         metrics.counters("polder_requests_delayed_total", "Requests that waited for a quota or a fair_share.");
     delayed.set(&[("cause", "quota")], throttling.delayed_by_quota);
     delayed.set(&[("cause", "fair_share")], throttling.delayed_by_fair_share);
-    metrics.counter(
-        "polder_requests_throttled_total",
-        "Requests and connections refused as THROTTLED.",
-        throttling.refused,
-    );
-    metrics.gauge(
-        "polder_tenants_paced",
-        "Tenants that this node slows down for their fair share.",
-        throttling.paced.len(),
-    );
+    let help = "Requests and connections refused as THROTTLED.";
+    metrics.counter("polder_requests_throttled_total", help, throttling.refused);
+    let help = "Tenants that this node slows down for their fair share.";
+    metrics.gauge("polder_tenants_paced", help, throttling.paced.len());
 }
 
 fn labels(limit: &QuotaLimit) -> [(&'static str, &str); 3] {

@@ -22,7 +22,7 @@ pub struct WriteRequest<'r> {
     pub body: Bytes,
     /// The caller's host.
     pub origin: &'r Origin,
-    /// What the caller may be told while IDs are looked up.
+    /// The caller's permissions, which limit what the lookup of IDs reveals.
     pub permissions: &'r Permissions,
     /// The namespace that it addresses.
     pub namespace: &'r str,

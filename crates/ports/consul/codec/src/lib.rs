@@ -10,7 +10,7 @@
 //! Invariants: a result holds only what its caller may read. A [`Selection`] reads nothing outside its topic, so equal requests at
 //! one index have one body. Statuses, and the error texts that clients match, are Consul's.
 //!
-//! Not here: sockets, credentials, waiting, the audit log and metrics (`server`).
+//! Not here: sockets, credentials, waiting, the audit log and metrics (`port_consul`).
 
 mod change;
 mod cluster;
@@ -31,7 +31,7 @@ pub use change::{Change, WriteRequest};
 pub use cluster::{Cluster, Server};
 pub use error::{Cause, Error};
 pub use kv::KvRead;
-pub use query::{Blocking, Mode, Query};
+pub use query::{Blocking, Query};
 pub use resource::Resource;
 pub use response::{CONTENT_HASH, Response};
 pub use route::{Endpoint, Route};

@@ -2,6 +2,7 @@
 
 use crate::{Error, duration};
 use percent_encoding::percent_decode_str;
+use registry::Consistency;
 use std::time::Duration;
 
 /// Parameters of one request. Each `tag` is compared with every instance.
@@ -17,15 +18,6 @@ const NOT_IN_RESULT: [&str; 8] = ["index", "wait", "stale", "consistent", "cache
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
 pub struct Query(Vec<(String, String)>);
 
-/// How recent a read must be.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mode {
-    /// Linearizable, which is the default.
-    Consistent,
-    /// Whatever this node has, also without a leader.
-    Stale,
-}
-
 /// When a read is answered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Blocking {
@@ -33,8 +25,8 @@ pub struct Blocking {
     pub index: u64,
     /// The longest wait, without jitter.
     pub wait: Duration,
-    /// How recent the result must be.
-    pub mode: Mode,
+    /// How recent the result must be: linearizable by default, or whatever this node has, also without a leader.
+    pub consistency: Consistency,
 }
 
 impl Query {
@@ -107,18 +99,18 @@ impl Query {
     /// # Errors
     /// One is malformed, or they contradict each other.
     pub fn blocking(&self) -> Result<Blocking, Error> {
-        let mode = match (self.has("stale"), self.has("consistent")) {
+        let consistency = match (self.has("stale"), self.has("consistent")) {
             (true, true) => {
                 return Err(Error::bad_request("Cannot specify ?stale with ?consistent, conflicting semantics."));
             }
             // A linearizable read is within every bound.
-            (true, false) if !self.has("max_stale") => Mode::Stale,
-            _ => Mode::Consistent,
+            (true, false) if !self.has("max_stale") => Consistency::Eventual,
+            _ => Consistency::Linearizable,
         };
         let wait = self.text("wait").map_or(Some(Duration::ZERO), duration::parse);
         let wait = wait.ok_or_else(|| Error::bad_request("Invalid wait time"))?;
         let index = self.text("index").map_or(Ok(0), str::parse).map_err(|_| Error::bad_request("Invalid index"))?;
-        Ok(Blocking { index, wait: if wait.is_zero() { WAIT_DEFAULT } else { wait.min(WAIT_MAX) }, mode })
+        Ok(Blocking { index, wait: if wait.is_zero() { WAIT_DEFAULT } else { wait.min(WAIT_MAX) }, consistency })
     }
 
     /// The parameters that shape the result. Requests that agree in them, their route and their index get the same body.
@@ -150,7 +142,7 @@ mod tests {
     fn parameters() {
         let query = Query::parse("tag=a+b&recurse=&tag=%C3%A4&index=7&wait=1h&stale&token=secret").unwrap();
         assert_eq!(query.all("tag").collect::<Vec<_>>(), ["a b", "ä"]);
-        assert_eq!(query.blocking(), Ok(Blocking { index: 7, wait: WAIT_MAX, mode: Mode::Stale }));
+        assert_eq!(query.blocking(), Ok(Blocking { index: 7, wait: WAIT_MAX, consistency: Consistency::Eventual }));
         assert!(query.shaping() == Query::parse("tag=a%20b&recurse&tag=ä").unwrap());
         for text in ["wait=5", "index=-1", "stale&consistent"] {
             assert_eq!(Query::parse(text).unwrap().blocking().unwrap_err().status, 400, "{text}");

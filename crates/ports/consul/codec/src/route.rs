@@ -108,9 +108,6 @@ pub struct Route {
 }
 
 impl Endpoint {
-    /// The number of endpoints. `endpoint as usize` is below it.
-    pub const COUNT: usize = ROWS.len();
-
     /// Every endpoint, in the order of their numbers.
     pub fn all() -> impl Iterator<Item = Endpoint> {
         ROWS.iter().map(|row| row.endpoint)

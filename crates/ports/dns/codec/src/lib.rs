@@ -9,7 +9,7 @@
 //! Invariants: no packet causes a panic. A response has whole records and fits the size that the client accepts. A name is denied
 //! only by a loaded view. A service is read from the view once after each change, and not for each question.
 //!
-//! Not here: recursion, zone transfers and DNSSEC; sockets and metrics (`server`).
+//! Not here: recursion, zone transfers and DNSSEC; sockets and metrics (`port_dns`).
 
 mod answer;
 mod cache;

@@ -76,9 +76,6 @@ pub enum Verdict {
 }
 
 impl Query {
-    /// The numbers of [`Query::record_type`] are below this.
-    pub const RECORD_TYPES: usize = COUNTED_TYPES.len();
-
     /// Whether its response depends on a catalog.
     #[must_use]
     pub fn needs_catalog(&self) -> bool {
@@ -95,10 +92,8 @@ impl Query {
     #[must_use]
     pub fn record_type(&self) -> Option<(usize, &'static str)> {
         let asked = self.request.question.as_ref()?.record_type;
-        COUNTED_TYPES
-            .iter()
-            .enumerate()
-            .find_map(|(number, (known, name))| (*known == asked).then_some((number, *name)))
+        let number = COUNTED_TYPES.iter().position(|(known, _)| *known == asked)?;
+        Some((number, COUNTED_TYPES[number].1))
     }
 }
 

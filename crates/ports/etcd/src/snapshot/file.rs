@@ -1,10 +1,11 @@
-//! Writing a keyspace into a database file of etcd's, whose keys lie in the order of their history.
+//! Writes a namespace into an etcd database file, whose keys are in revision order.
 //!
-//! What is older than the last compaction has no order of history here, and is sorted; what is younger is read as watchers read it.
+//! Versions from before the last compaction are not stored in revision order, and are sorted. Later ones are read as events.
 
 use super::super::kv::after;
-use super::source::{Source, given_up};
-use super::spool::{Room, Spool, refusal};
+use super::super::status::of;
+use super::source::Source;
+use super::spool::{Spool, SpoolDir, refusal};
 use super::users;
 use bolt::schema::{self, Lease, Place, Version};
 use bolt::{Bucket, Sorter, Writer};
@@ -26,7 +27,7 @@ const SORTED_BYTES: usize = 16 << 20;
 /// Bytes that are written at once.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// Where it is written to.
+/// The output file.
 pub type Out = BufWriter<Spool>;
 type Keys<'w> = Bucket<'w, Out>;
 
@@ -39,27 +40,27 @@ struct Extent {
     revision: i64,
 }
 
-/// Writes everything into a new file, and says how many bytes that has. It ends early when `goes_on` says no.
+/// Writes the namespace into a new file, and returns that with its size. It stops early once `is_wanted` is false.
 ///
 /// # Errors
-/// Nobody waits for it, there is no room, or the keyspace cannot be read.
-pub fn build(source: &Source, room: &Room, goes_on: &dyn Fn() -> bool) -> Result<(SealedFile<File>, u64), Status> {
+/// The call was cancelled, the disk lacks free space, or the namespace cannot be read.
+pub fn build(source: &Source, dir: &SpoolDir, is_wanted: &dyn Fn() -> bool) -> Result<(SealedFile<File>, u64), Status> {
     let io = |error| refusal(&error);
     let status: StatusResponse = source.ask(Coordinate::Status)?;
-    room.check(u64::try_from(status.db_size).unwrap_or(0)).map_err(io)?;
+    dir.check(u64::try_from(status.db_size).unwrap_or(0)).map_err(io)?;
     let history: WatchResponse =
         source.ask(Coordinate::Events { after: 0, max_bytes: 1, wait_ms: 0, inline_bytes: None })?;
     let extent = Extent {
         compacted: if history.canceled { history.compact_revision } else { 0 },
         revision: status.header.map_or(0, |header| header.revision),
     };
-    let out = BufWriter::with_capacity(WRITE_BYTES, room.spool().map_err(io)?);
+    let out = BufWriter::with_capacity(WRITE_BYTES, dir.spool().map_err(io)?);
     let mut writer = Writer::new(out).map_err(io)?;
     let mut keys = writer.bucket(schema::KEY);
     if extent.compacted > 0 {
-        survivors(source, extent, room, &mut keys, goes_on)?;
+        survivors(source, extent, dir, &mut keys, is_wanted)?;
     }
-    changes(source, extent, &mut keys, goes_on)?;
+    changes(source, extent, &mut keys, is_wanted)?;
     keys.end().map_err(io)?;
     let mut leases = writer.bucket(schema::LEASE);
     for (id, ttl) in source.leases()? {
@@ -83,21 +84,17 @@ pub fn build(source: &Source, room: &Room, goes_on: &dyn Fn() -> bool) -> Result
 fn survivors(
     source: &Source,
     extent: Extent,
-    room: &Room,
+    dir: &SpoolDir,
     keys: &mut Keys<'_>,
-    goes_on: &dyn Fn() -> bool,
+    is_wanted: &dyn Fn() -> bool,
 ) -> Result<(), Status> {
     let io = |error| refusal(&error);
-    let mut sorter = Sorter::new(room.spool().map_err(io)?, SORTED_BYTES);
-    let mut next = Some(RangeRequest {
-        key: "\0".into(),
-        range_end: "\0".into(),
-        revision: extent.compacted,
-        ..RangeRequest::default()
-    });
+    let mut sorter = Sorter::new(dir.spool().map_err(io)?, SORTED_BYTES);
+    let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
+    let mut next = Some(RangeRequest { revision: extent.compacted, ..all });
     while let Some(request) = next {
-        if !goes_on() {
-            return Err(given_up());
+        if !is_wanted() {
+            return Err(of(Error::RequestCanceled));
         }
         let part: RangeResponse = source.ask(Coordinate::Range { request: request.clone(), page_bytes: PART_BYTES })?;
         next = after(&request, &part);
@@ -114,20 +111,20 @@ fn survivors(
 }
 
 /// Everything since the last compaction.
-fn changes(source: &Source, extent: Extent, keys: &mut Keys<'_>, goes_on: &dyn Fn() -> bool) -> Result<(), Status> {
+fn changes(source: &Source, extent: Extent, keys: &mut Keys<'_>, is_wanted: &dyn Fn() -> bool) -> Result<(), Status> {
     let mut reached = extent.compacted;
     let mut places = Places::default();
     while reached < extent.revision {
-        if !goes_on() {
-            return Err(given_up());
+        if !is_wanted() {
+            return Err(of(Error::RequestCanceled));
         }
         let request = Coordinate::Events { after: reached, max_bytes: PART_BYTES, wait_ms: 0, inline_bytes: None };
-        let told: WatchResponse = source.ask(request)?;
-        if told.canceled {
-            return Err(super::super::status::of(Error::Compacted));
+        let batch: WatchResponse = source.ask(request)?;
+        if batch.canceled {
+            return Err(of(Error::Compacted));
         }
-        reached = told.header.map_or(0, |header| header.revision).max(reached + 1);
-        for event in told.events {
+        reached = batch.header.map_or(0, |header| header.revision).max(reached + 1);
+        for event in batch.events {
             let is_deleted = event.r#type == EventType::Delete as i32;
             let kv: KeyValue = event.kv.unwrap_or_default();
             if kv.mod_revision > extent.revision {

@@ -1,4 +1,4 @@
-//! `etcdctl snapshot save`: the keyspace as a database file of etcd's, from which a real etcd can be started.
+//! `etcdctl snapshot save`: the namespace as an etcd database file, from which a real etcd can be started.
 //!
 //! ```text
 //!   replica, frozen ─▶ Source ─▶ file::build ─▶ a file without a name ─▶ blobs and their digest ─▶ client
@@ -27,17 +27,17 @@ use std::time::Duration;
 use tokio::sync::mpsc::{self, Sender};
 use tonic::{Code, Status};
 
-/// Snapshots that one node makes and sends at once: each takes a thread, and room on the disk.
+/// Snapshots that one node builds and sends at once: each takes a thread and disk space.
 pub const AT_ONCE_MAX: usize = 2;
 
-/// How often a snapshot is begun again that compaction has overtaken.
+/// How often a snapshot is restarted after a compaction has overtaken it.
 const OVERTAKEN_MAX: usize = 3;
 /// Bytes of one answer, as etcd has it.
 const BLOB_BYTES: usize = 32 << 10;
 /// Bytes read at once.
 const READ_BYTES: usize = 1 << 20;
-/// A client that takes nothing for so long is given up: its file takes room.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The call fails if its client reads nothing for this long, because its file takes disk space.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Makes the file, and then sends it.
 pub async fn snapshot(call: Call, _: Requests<SnapshotRequest>) -> Result<Answers<SnapshotResponse>, Status> {
@@ -47,33 +47,33 @@ pub async fn snapshot(call: Call, _: Requests<SnapshotRequest>) -> Result<Answer
             "a gateway has no disk to build a snapshot on; ask a node of another role",
         ));
     }
-    let turn = api.port.snapshots.clone().try_acquire_owned().map_err(|_| of(Error::TooManyRequests))?;
+    let permit = api.port.snapshots.clone().try_acquire_owned().map_err(|_| of(Error::TooManyRequests))?;
     let source = Source::open(call).await?;
     // Dropped with this call, when its client goes.
     let wanted = Arc::new(());
-    let is_wanted = Arc::downgrade(&wanted);
+    let call_alive = Arc::downgrade(&wanted);
     let build = move || {
-        let goes_on = || is_wanted.strong_count() > 0 && !api.node.is_refusing();
-        let room = spool::Room::of(&api.node.config);
-        let mut built = file::build(&source, &room, &goes_on);
+        let is_wanted = || call_alive.strong_count() > 0 && !api.node.is_refusing();
+        let dir = spool::SpoolDir::of(&api.node.config);
+        let mut built = file::build(&source, &dir, &is_wanted);
         for _ in 0..OVERTAKEN_MAX {
-            // Compaction went past what was being read, which happens to readers of another node's replica alone.
+            // A compaction passed the revision being read. That happens only when reading from another node.
             match built {
-                Err(status) if status.code() == Code::OutOfRange => built = file::build(&source, &room, &goes_on),
+                Err(status) if status.code() == Code::OutOfRange => built = file::build(&source, &dir, &is_wanted),
                 _ => break,
             }
         }
-        // The turn is over when the file is gone.
-        built.map(|built| (built, turn))
+        // The permit is held until the file is deleted.
+        built.map(|built| (built, permit))
     };
-    let ((file, bytes), turn) = tasks::blocking(build).await?;
+    let ((file, bytes), permit) = tasks::blocking(build).await?;
     let (send, answers) = mpsc::channel(READ_BYTES / BLOB_BYTES);
     tasks::spawn("snapshot-stream", async move {
         if let Err(status) = send_all(file, bytes, &send).await {
-            // Who is gone hears nothing of it.
+            // The client may have disconnected.
             let _ = send.try_send(Err(status));
         }
-        drop(turn);
+        drop(permit);
     });
     Ok(from_task(answers))
 }
@@ -94,15 +94,19 @@ async fn send_all(
         while !read.is_empty() {
             let blob = read.split_to(read.len().min(BLOB_BYTES));
             left -= blob.len() as u64;
-            give(to, blob, left).await?;
+            send_blob(to, blob, left).await?;
         }
     }
-    give(to, digest.finalize().to_vec().into(), 0).await
+    send_blob(to, digest.finalize().to_vec().into(), 0).await
 }
 
-async fn give(to: &Sender<Result<SnapshotResponse, Status>>, blob: Bytes, remaining_bytes: u64) -> Result<(), Status> {
+async fn send_blob(
+    to: &Sender<Result<SnapshotResponse, Status>>,
+    blob: Bytes,
+    remaining_bytes: u64,
+) -> Result<(), Status> {
     let answer = SnapshotResponse { remaining_bytes, blob, ..SnapshotResponse::default() };
-    match tokio::time::timeout(PATIENCE, to.send(Ok(answer))).await {
+    match tokio::time::timeout(STALL_TIMEOUT, to.send(Ok(answer))).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => Err(Status::cancelled("the client disconnected")),
         Err(_) => Err(Status::deadline_exceeded("the client has stopped reading")),

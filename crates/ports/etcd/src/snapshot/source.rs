@@ -1,9 +1,8 @@
 //! Where a snapshot is read from.
 
 use super::super::call::{Call, decode};
-use super::super::status::{internal, of};
+use super::super::status::internal;
 use command::{Auth, Coordinate};
-use etcd::Error;
 use etcd::etcdserverpb::{AuthStatusResponse, LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use prost::Message;
 use state::coordination;
@@ -13,16 +12,16 @@ use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-/// How often it is looked whether the replica here has come as far as its leader.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// How often the local replica is checked for having caught up with its leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Answers requests that read, for the client who wants the snapshot.
+/// Serves reads on behalf of the client that requested the snapshot.
 pub struct Source {
     call: Call,
-    from: From,
+    from: Origin,
 }
 
-enum From {
+enum Origin {
     /// The replica of this node, as it was at one moment.
     Here(Box<ReplicaSnapshot>),
     /// The leader, request by request: this node has no replica. What is compacted meanwhile cannot be read.
@@ -30,27 +29,27 @@ enum From {
 }
 
 impl Source {
-    /// One that holds every key, user and role that was acknowledged before.
+    /// Opens a source that has every key, user and role that was acknowledged before.
     ///
     /// # Errors
-    /// Nobody serves, or the replica cannot be read.
+    /// The shard has no leader, or the replica cannot be read.
     pub async fn open(call: Call) -> Result<Source, Status> {
         let question = Coordinate::Auth(Auth::Status);
         let reached: AuthStatusResponse = call.ask(question.clone()).await?;
-        let leader = From::Leader(Handle::current());
+        let leader = Origin::Leader(Handle::current());
         let Some(replica) = call.api.replica() else { return Ok(Source { call, from: leader }) };
         let arrives = async {
             loop {
                 let here = coordination::read(&replica.read(), &question).map_err(|e| internal(&e))?;
-                if here.map(decode).transpose()?.is_some_and(|here| has_come(&here, &reached)) {
+                if here.map(decode).transpose()?.is_some_and(|here| has_caught_up(&here, &reached)) {
                     return replica.snapshot().map_err(|e| internal(&e));
                 }
-                sleep(LOOK_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         let from = match timeout(call.api.node.config.timeouts.request, arrives).await {
-            Ok(snapshot) => From::Here(Box::new(snapshot?)),
-            // It is being rebuilt, perhaps.
+            Ok(snapshot) => Origin::Here(Box::new(snapshot?)),
+            // The replica lags, perhaps because it is being rebuilt.
             Err(_) => leader,
         };
         Ok(Source { call, from })
@@ -62,11 +61,11 @@ impl Source {
     /// etcd's.
     pub fn ask<T: Message + Default>(&self, work: Coordinate) -> Result<T, Status> {
         match &self.from {
-            From::Here(snapshot) => {
+            Origin::Here(snapshot) => {
                 let reply = coordination::read(&**snapshot, &self.call.on_behalf(work)).map_err(|e| internal(&e))?;
                 decode(reply.ok_or_else(|| internal(&"only the leader can serve this request"))?)
             }
-            From::Leader(runtime) => runtime.block_on(self.call.ask(work)),
+            Origin::Leader(runtime) => runtime.block_on(self.call.ask(work)),
         }
     }
 
@@ -75,7 +74,7 @@ impl Source {
     /// # Errors
     /// As [`Source::ask`].
     pub fn leases(&self) -> Result<Vec<(i64, i64)>, Status> {
-        if let From::Here(snapshot) = &self.from {
+        if let Origin::Here(snapshot) = &self.from {
             return coordination::leases(&**snapshot).map_err(|e| internal(&e));
         }
         let all: LeaseLeasesResponse = self.ask(Coordinate::LeaseLeases)?;
@@ -88,17 +87,12 @@ impl Source {
     }
 }
 
-/// Whether a replica has come as far as its leader had. Users and roles have a revision of their own, which does not rise when they begin to
-/// matter.
-fn has_come(here: &AuthStatusResponse, reached: &AuthStatusResponse) -> bool {
+/// Whether a replica has reached the state that its leader reported. Users and roles have a revision of their own, which does
+/// not rise when authentication is enabled.
+fn has_caught_up(here: &AuthStatusResponse, reached: &AuthStatusResponse) -> bool {
     let revision = |status: &AuthStatusResponse| status.header.as_ref().map_or(0, |header| header.revision);
     let of_users = |status: &AuthStatusResponse| (status.auth_revision, status.enabled);
     revision(here) >= revision(reached) && of_users(here) >= of_users(reached)
-}
-
-/// What a client is told when a snapshot was given up.
-pub fn given_up() -> Status {
-    of(Error::RequestCanceled)
 }
 
 #[cfg(test)]
@@ -114,10 +108,10 @@ mod tests {
         };
         let reached = status(5, 3, true);
         for behind in [status(4, 3, true), status(5, 2, true), status(9, 2, true), status(5, 3, false)] {
-            assert!(!has_come(&behind, &reached), "{behind:?}");
+            assert!(!has_caught_up(&behind, &reached), "{behind:?}");
         }
         for there in [reached, status(6, 3, true), status(5, 4, false)] {
-            assert!(has_come(&there, &reached), "{there:?}");
+            assert!(has_caught_up(&there, &reached), "{there:?}");
         }
     }
 }

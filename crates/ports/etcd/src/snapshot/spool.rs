@@ -1,5 +1,5 @@
-//! Files that exist only while they are open, and leave room on the disk for everything else. Each is encrypted with a key
-//! of its own that is never stored.
+//! Temporary files that exist only while they are open, and leave a reserve of free space on the disk. Each is encrypted with a
+//! key of its own that is never stored.
 
 use super::super::status::internal;
 use config::Config;
@@ -11,43 +11,43 @@ use tonic::Status;
 
 /// How much more than the log's reserve a snapshot leaves free: the log and the engine grow while it is made.
 const KEPT_RESERVES: u64 = 4;
-/// Bytes written between two looks at the disk.
-const LOOK_BYTES: u64 = 16 << 20;
+/// Bytes written between two checks of the free space.
+const CHECK_BYTES: u64 = 16 << 20;
 
-/// The disk of the data directory.
+/// The data directory, as the place of temporary files.
 #[derive(Clone, Debug)]
-pub struct Room {
+pub struct SpoolDir {
     directory: PathBuf,
     /// Bytes that stay free.
-    kept: u64,
+    reserve_bytes: u64,
 }
 
 /// A file without a name.
 #[derive(Debug)]
 pub struct Spool {
     file: SealedFile<File>,
-    room: Room,
-    /// Bytes that may be written before the next look.
+    dir: SpoolDir,
+    /// Bytes that may be written before the next check.
     allowed: u64,
 }
 
-impl Room {
+impl SpoolDir {
     /// As configured.
-    pub fn of(config: &Config) -> Room {
-        let kept = config.limits.log.reserve_bytes.saturating_mul(KEPT_RESERVES);
-        Room { directory: config.data_dir.clone(), kept }
+    pub fn of(config: &Config) -> SpoolDir {
+        let reserve_bytes = config.limits.log.reserve_bytes.saturating_mul(KEPT_RESERVES);
+        SpoolDir { directory: config.data_dir.clone(), reserve_bytes }
     }
 
     /// Bytes that a snapshot may take from here on.
     fn left(&self) -> io::Result<u64> {
         let disk = rustix::fs::statvfs(&self.directory)?;
-        Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(self.kept))
+        Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(self.reserve_bytes))
     }
 
-    /// Makes sure that there is room for so many bytes at this moment.
+    /// Checks that this many bytes are free at this moment.
     ///
     /// # Errors
-    /// `StorageFull` when there is not.
+    /// `StorageFull` if they are not.
     pub fn check(&self, bytes: u64) -> io::Result<()> {
         let left = self.left()?;
         if bytes <= left {
@@ -64,7 +64,7 @@ impl Room {
     pub fn spool(&self) -> io::Result<Spool> {
         let key = ThrowawayKey::new(host::keys::random()?);
         let file = SealedFile::create(tempfile::tempfile_in(&self.directory)?, &key)?;
-        Ok(Spool { file, room: self.clone(), allowed: 0 })
+        Ok(Spool { file, dir: self.clone(), allowed: 0 })
     }
 }
 
@@ -83,8 +83,8 @@ impl Spool {
 impl Write for Spool {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.allowed < bytes.len() as u64 {
-            self.allowed = LOOK_BYTES.max(bytes.len() as u64);
-            self.room.check(self.allowed)?;
+            self.allowed = CHECK_BYTES.max(bytes.len() as u64);
+            self.dir.check(self.allowed)?;
         }
         let written = self.file.write(bytes)?;
         self.allowed -= written as u64;
@@ -108,7 +108,7 @@ impl Seek for Spool {
     }
 }
 
-/// What a client is told when a file cannot be written.
+/// The status for a file that cannot be written.
 pub fn refusal(error: &io::Error) -> Status {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
@@ -125,14 +125,14 @@ mod tests {
     #[test]
     fn what_would_leave_too_little_room_is_refused() {
         let directory = tempfile::tempdir().unwrap();
-        let room = |kept| Room { directory: directory.path().to_owned(), kept };
-        let mut spool = room(0).spool().unwrap();
+        let dir = |reserve_bytes| SpoolDir { directory: directory.path().to_owned(), reserve_bytes };
+        let mut spool = dir(0).spool().unwrap();
         spool.write_all(b"snapshot").unwrap();
         let mut read = String::new();
         spool.into_file().unwrap().read_to_string(&mut read).unwrap();
         assert_eq!(read, "snapshot");
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "it has no name");
-        let full = room(u64::MAX);
+        let full = dir(u64::MAX);
         for error in [full.check(1).unwrap_err(), full.spool().unwrap().write_all(b"s").unwrap_err()] {
             let refusal = refusal(&error);
             assert_eq!(refusal.code(), tonic::Code::ResourceExhausted);

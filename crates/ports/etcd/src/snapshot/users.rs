@@ -1,4 +1,4 @@
-//! Users, roles and what they may do, in the form in which etcd keeps them.
+//! Users, roles and permissions, in etcd's storage format.
 
 use super::file::Out;
 use super::source::Source;
@@ -13,10 +13,10 @@ use etcd::etcdserverpb::{
 use prost::Message;
 use tonic::Status;
 
-/// Writes the buckets that say who may do what.
+/// Writes the buckets of authentication, roles and users.
 ///
 /// # Errors
-/// There is no room, or the keyspace cannot be read.
+/// The disk lacks free space, or the namespace cannot be read.
 pub fn write(source: &Source, out: &mut Writer<Out>) -> Result<(), Status> {
     let AuthStatusResponse { enabled, auth_revision, .. } = ask(source, Auth::Status)?;
     let mut auth = out.bucket(schema::AUTH);
@@ -44,7 +44,7 @@ pub fn write(source: &Source, out: &mut Writer<Out>) -> Result<(), Status> {
 /// `None` for a user or a role that was deleted since its name was read: the leader is asked for one after the other.
 fn unless_gone<T>(asked: Result<T, Status>) -> Result<Option<T>, Status> {
     let is_gone = |status: &Status| {
-        // The last one is the answer when somebody asks for the password of nobody.
+        // `AuthFailed` is the error for the credentials of an unknown user.
         let gone = [Error::RoleNotFound, Error::UserNotFound, Error::AuthFailed];
         gone.iter().any(|error| status.message() == error.text())
     };

@@ -43,8 +43,8 @@ pub enum Input {
     Answers(Answers),
     /// The end of [`Effect::AwaitSubscriberCounts`].
     SubscribersCounted,
-    /// The end of [`Effect::AwaitMemory`]: whether the request got its turn.
-    MemoryTurn(bool),
+    /// The end of [`Effect::AwaitMemory`]: whether the request was granted memory.
+    MemoryGranted(bool),
 }
 
 /// Work for the driver. Different kinds may be in progress at once, but only one of each.
@@ -133,7 +133,7 @@ impl Connection {
                     self.effects.push(Effect::AwaitSubscriberCounts);
                 }
             }
-            Input::MemoryTurn(is_granted) => self.end_memory_wait(is_granted),
+            Input::MemoryGranted(is_granted) => self.end_memory_wait(is_granted),
         }
         None
     }
@@ -161,7 +161,7 @@ impl Connection {
             self.end_timed_wait();
         }
         if is_due(self.admission.deadline()) {
-            self.admission.end_promise();
+            self.admission.end_reservation();
         }
         if is_due(self.drain_until) {
             self.begin_closing();

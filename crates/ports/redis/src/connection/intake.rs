@@ -51,7 +51,7 @@ impl Connection {
     /// Takes bytes from the client.
     #[inline]
     pub fn receive(&mut self, bytes: &[u8]) {
-        let reserved_max = if self.admission.is_promised() { usize::MAX } else { RESERVE_BYTES_MAX };
+        let reserved_max = if self.admission.is_reserved() { usize::MAX } else { RESERVE_BYTES_MAX };
         let wanted = self.decoder.bytes_wanted(&self.input).min(reserved_max);
         if wanted > bytes.len() {
             self.input.reserve(wanted);
@@ -135,11 +135,8 @@ impl Connection {
             if hangs_up {
                 self.begin_closing();
             }
-            return self.reply(
-                Fault::ShuttingDown.into(),
-                Vec::new(),
-                ReplyOptions { hangs_up, ..ReplyOptions::plain(self.version()) },
-            );
+            let options = ReplyOptions { hangs_up, ..ReplyOptions::plain(self.version()) };
+            return self.reply(Fault::ShuttingDown.into(), Vec::new(), options);
         }
         if let Some(is_drawn) = self.wants_trace() {
             return self.traced_command(args, is_drawn, now, wall);
@@ -156,15 +153,7 @@ impl Connection {
         if clock {
             self.end_batch(wall);
         }
-        let options = ReplyOptions {
-            version: self.version(),
-            mute,
-            call,
-            request_bytes: 0,
-            is_sampled: false,
-            hangs_up: false,
-            mark,
-        };
+        let options = ReplyOptions { mute, call, mark, ..ReplyOptions::plain(self.version()) };
         match action {
             Action::Reply(reply) => return self.reply(reply, deferred, options),
             Action::Paused(command) => return self.begin_wait(Wait::Pause(Box::new(command))),

@@ -1,8 +1,8 @@
 //! A connection's share of the memory budget.
 //!
 //! A request is admitted when its first `LARGE_BYTES` have arrived, so a length that is only claimed takes nothing. Without memory the
-//! socket is not read until the request has its turn. If that takes longer than `timeouts.busy`, the request is answered with `BUSY` and
-//! dropped as it arrives, and the connection goes on.
+//! socket is not read until the request leaves the wait queue. If that takes longer than `timeouts.busy`, the request is
+//! answered with `BUSY` and dropped as it arrives, and the connection goes on.
 
 use super::{Connection, Effect, ReplyOptions};
 use command::{Fault, Reply};
@@ -15,23 +15,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::Mono;
 
-/// For how long memory is kept for the rest of an admitted word. After that only what has arrived counts, so a slow sender holds up nobody.
-const PROMISE: Duration = Duration::from_secs(2);
+/// How long memory stays reserved for the rest of an admitted word. After that only the bytes received count, so a slow sender
+/// delays no other client.
+const RESERVATION_TIME: Duration = Duration::from_secs(2);
 
 /// How far the request that is being received has come.
 #[derive(Clone, Copy)]
 pub(super) enum Admission {
     /// It is not large so far.
     Small,
-    /// It waits for its turn.
+    /// It is in the wait queue for memory.
     Waiting,
-    /// It is being read. Until this time, memory is kept for the rest of its current word.
+    /// It is being read. Until this time, memory is reserved for the rest of its current word.
     Admitted(Option<Mono>),
 }
 
 impl Admission {
-    /// Whether room is made for all of the current word at once.
-    pub(super) fn is_promised(&self) -> bool {
+    /// Whether memory is reserved for all of the current word.
+    pub(super) fn is_reserved(&self) -> bool {
         matches!(self, Admission::Admitted(Some(_)))
     }
 
@@ -39,17 +40,17 @@ impl Admission {
         matches!(self, Admission::Waiting)
     }
 
-    /// When the promise ends.
+    /// When that reservation ends.
     pub(super) fn deadline(&self) -> Option<Mono> {
         if let Admission::Admitted(until) = self { *until } else { None }
     }
 
-    pub(super) fn end_promise(&mut self) {
+    pub(super) fn end_reservation(&mut self) {
         *self = Admission::Admitted(None);
     }
 
-    fn promised() -> Admission {
-        Admission::Admitted(Some(clock::now() + PROMISE))
+    fn reserved() -> Admission {
+        Admission::Admitted(Some(clock::now() + RESERVATION_TIME))
     }
 }
 
@@ -71,20 +72,20 @@ impl Connection {
                     self.effects.push(Effect::AwaitMemory(None));
                 }
             }
-            Admission::Small if self.node.admits_request(own) => self.admission = Admission::promised(),
+            Admission::Small if self.node.admits_request(own) => self.admission = Admission::reserved(),
             // Transactions that hold memory would wait for each other.
             Admission::Small if self.state.queued_bytes() >= LARGE_BYTES => {
                 if self.memory.budget().refuses_without(own) {
                     self.refuse_request();
                     return true;
                 }
-                self.admission = Admission::promised();
+                self.admission = Admission::reserved();
             }
             Admission::Small => {
                 self.effects.push(Effect::AwaitMemory(Some(own)));
                 self.admission = Admission::Waiting;
             }
-            // A request of many words grows beyond what was promised.
+            // A request of many words grows beyond its reservation.
             Admission::Admitted(_) if self.is_unforeseen() => {
                 self.refuse_request();
                 return true;
@@ -101,7 +102,7 @@ impl Connection {
 
     pub(super) fn end_memory_wait(&mut self, is_granted: bool) {
         if is_granted {
-            self.admission = Admission::promised();
+            self.admission = Admission::reserved();
         } else {
             self.refuse_request();
         }
@@ -123,9 +124,9 @@ impl Connection {
     }
 
     fn held_bytes(&self) -> usize {
-        let promised = if self.admission.is_promised() { self.decoder.bytes_wanted(&self.input) } else { 0 };
+        let reserved = if self.admission.is_reserved() { self.decoder.bytes_wanted(&self.input) } else { 0 };
         let copies = if matches!(self.admission, Admission::Admitted(_)) { WRITE_COPIES } else { 1 };
-        let requests = (self.input.len() + promised) * copies
+        let requests = (self.input.len() + reserved) * copies
             + self.outbox.in_flight_bytes * WRITE_COPIES
             + self.state.queued_bytes() * WRITE_COPIES;
         requests + self.output.reply_bytes() + self.pipeline.ready_bytes()

@@ -6,7 +6,7 @@
 //!                                       └────▶ the node's queues         requests, answered through the mailbox
 //! ```
 //!
-//! A driver (`resp::task`) gives it one input, alternates `step` and writing until `has_work` is false, and calls `end_wake`.
+//! A driver (`crate::task`) gives it one input, alternates `step` and writing until `has_work` is false, and calls `end_wake`.
 //! A step decodes the input, passes each command to the gateway, and hands the batch's requests to each worker with one send.
 //! The machine reads the clocks itself, because a leader lease must be checked after the input has arrived.
 //!
@@ -39,9 +39,8 @@ use cluster::Unblock;
 use command::SessionId;
 use gateway::{Call, Client, ConnectionState, Pipeline, Port};
 use gather::{Gathering, WAIT_NUMBER};
-use host::Node;
-use host::clock;
 use host::mailbox::{Delivery, Mailbox};
+use host::{Node, clock};
 use memory::Admission;
 use node::{Reservation, RouteTable};
 use output::Output;

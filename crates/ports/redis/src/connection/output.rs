@@ -73,7 +73,7 @@ impl Output {
         self.has_had_pushes
     }
 
-    pub(super) fn has_room_for_push(&self) -> bool {
+    pub(super) fn has_capacity_for_push(&self) -> bool {
         self.payload.is_none() && self.unwritten() < PUSH_OUTPUT_BYTES
     }
 
@@ -206,7 +206,7 @@ mod tests {
             let mut output = Output::default();
             output.hold();
             assert_eq!(output.encode_push(&push, Version::V3), Some(payload.len()));
-            assert!(output.unwritten() < 100 && !output.has_room_for_push());
+            assert!(output.unwritten() < 100 && !output.has_capacity_for_push());
             assert_eq!(output.encode_push(&push, Version::V3), None);
             output.encode(&Reply::OK, Version::V3);
             assert_eq!(drain(&mut output, piece), b"");

@@ -118,7 +118,7 @@ impl Connection {
     /// Whether there may be a push to encode. A message must not overtake the confirmation of its subscription.
     pub(super) fn may_encode_push(&self) -> bool {
         self.has_pushes
-            && self.output.has_room_for_push()
+            && self.output.has_capacity_for_push()
             && !self.script_order.is_holding()
             && self.pipeline.can_queue_push()
             && (self.gathering.is_none() || self.waits_for_replicas())

@@ -128,13 +128,8 @@ impl Connection {
                 }
                 if let Some(call) = done.options.call.take() {
                     let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
-                    tenant::count_reply(
-                        &mut self.state,
-                        done.reply,
-                        hop,
-                        done.options.is_sampled.then(|| call.began()),
-                        cx,
-                    );
+                    let sampled_since = done.options.is_sampled.then(|| call.began());
+                    tenant::count_reply(&mut self.state, done.reply, hop, sampled_since, cx);
                     if done.options.mark.is_some() || self.node.tracer.is_slow(call.began(), now) {
                         let (mark, leg) = (done.options.mark.take(), Leg { hop, end: now });
                         trace::finish(&self.node, &self.state, &call, mark, done.reply, leg);

@@ -3,9 +3,8 @@
 use super::Connection;
 use command::{Args, Command, Reply, Spec};
 use gateway::{Action, Call, ConnectionState, Context};
-use host::Node;
-use host::clock;
 use host::trace::{Details, Leg, Operation, Sampler, Sampling, TraceContext, redis_error_code, shown_key};
+use host::{Node, clock};
 use smallvec::smallvec;
 use stdx::{Mono, WallMs};
 

@@ -8,8 +8,7 @@ use bytes::Bytes;
 use cluster::ExportStep;
 use command::export::ExportSummary;
 use gateway::ExportRequest;
-use host::Node;
-use host::clock;
+use host::{Node, clock};
 use state::rdb;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use tokio::time::{Instant, sleep};
 /// The pause after a read that got no answer.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The export fails when a node has not answered for this long.
-const SILENCE_LIMIT: Duration = Duration::from_secs(LEASE.as_secs() / 2);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(LEASE.as_secs() / 2);
 
 /// What [`Export::next`] yields.
 #[derive(Debug)]
@@ -54,7 +53,7 @@ pub struct Export {
 struct Source {
     session: SessionHandle,
     next_piece: u64,
-    silent_since: Option<Instant>,
+    unreachable_since: Option<Instant>,
 }
 
 impl Export {
@@ -69,12 +68,10 @@ impl Export {
         let sessions = open_sessions(&node, request).await?;
         let created = (clock::wall().0 / 1000).to_string();
         let fields = [("polder-ver", env!("CARGO_PKG_VERSION")), ("ctime", &created)];
+        let source = |session| Source { session, next_piece: 0, unreachable_since: None };
         Ok(Export {
             node,
-            sources: sessions
-                .into_iter()
-                .map(|session| Source { session, next_piece: 0, silent_since: None })
-                .collect(),
+            sources: sessions.into_iter().map(source).collect(),
             checked: 0,
             header: Some(rdb::file_header(request.options.target.format, &fields)),
             is_complete: false,
@@ -153,14 +150,14 @@ impl Source {
     async fn read(&mut self, node: &Arc<Node>) -> Result<Piece, ExportError> {
         let asked = Instant::now();
         let Some(answer) = self.session.send(node, ExportStep::Read(self.next_piece)).await else {
-            if self.silent_since.get_or_insert(asked).elapsed() > SILENCE_LIMIT {
+            if self.unreachable_since.get_or_insert(asked).elapsed() > UNREACHABLE_TIMEOUT {
                 let holder = self.session.holder.0;
                 return Err(Unavailable(format!("node {holder}, which holds a snapshot, has stopped answering")));
             }
             sleep(RETRY_PAUSE).await;
             return Ok(Piece::Pending);
         };
-        self.silent_since = None;
+        self.unreachable_since = None;
         self.next_piece += u64::from(!matches!(answer, Ok(Piece::Pending)));
         answer
     }

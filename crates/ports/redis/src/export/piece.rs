@@ -38,11 +38,38 @@ impl Call for SessionStep {
     }
 
     fn encode_answer(&self, answer: Answer) -> Reply {
-        encode(answer)
+        let text = |text: String| vec![Reply::Bulk(text.into())];
+        let (tag, fields) = match answer {
+            Ok(Piece::Pending) => (tag::PENDING, Vec::new()),
+            Ok(Piece::Checked(keys)) => (tag::CHECKED, vec![Reply::Integer(keys.cast_signed())]),
+            Ok(Piece::Data(bytes, summary)) => (tag::DATA, vec![Reply::Bulk(bytes), summary.to_reply()]),
+            Ok(Piece::End) => (tag::END, Vec::new()),
+            Err(ExportError::Busy(why)) => (tag::BUSY, text(why)),
+            Err(ExportError::Unavailable(why)) => (tag::UNAVAILABLE, text(why)),
+            Err(ExportError::Target(why)) => (tag::TARGET, text(why)),
+            Err(ExportError::Failed(why)) => (tag::FAILED, text(why)),
+        };
+        Reply::Array(std::iter::once(Reply::Integer(tag)).chain(fields).collect())
     }
 
+    /// `None` for any other reply, such as the null that replaces an answer which does not fit a link's queue.
     fn decode_answer(&self, reply: Reply) -> Option<Answer> {
-        decode(&reply)
+        let Reply::Array(items) = &reply else { return None };
+        let (Reply::Integer(tag), fields) = items.split_first()? else { return None };
+        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+        Some(match (*tag, fields) {
+            (tag::PENDING, []) => Ok(Piece::Pending),
+            (tag::CHECKED, [Reply::Integer(keys)]) => Ok(Piece::Checked(keys.cast_unsigned())),
+            (tag::DATA, [Reply::Bulk(bytes), summary]) => {
+                Ok(Piece::Data(bytes.clone(), ExportSummary::from_reply(summary)?))
+            }
+            (tag::END, []) => Ok(Piece::End),
+            (tag::BUSY, [Reply::Bulk(why)]) => Err(ExportError::Busy(text(why))),
+            (tag::UNAVAILABLE, [Reply::Bulk(why)]) => Err(ExportError::Unavailable(text(why))),
+            (tag::TARGET, [Reply::Bulk(why)]) => Err(ExportError::Target(text(why))),
+            (tag::FAILED, [Reply::Bulk(why)]) => Err(ExportError::Failed(text(why))),
+            _ => return None,
+        })
     }
 }
 
@@ -56,39 +83,4 @@ mod tag {
     pub(super) const UNAVAILABLE: i64 = 6;
     pub(super) const TARGET: i64 = 7;
     pub(super) const FAILED: i64 = 8;
-}
-
-fn encode(answer: Answer) -> Reply {
-    let text = |text: String| vec![Reply::Bulk(text.into())];
-    let (tag, fields) = match answer {
-        Ok(Piece::Pending) => (tag::PENDING, Vec::new()),
-        Ok(Piece::Checked(keys)) => (tag::CHECKED, vec![Reply::Integer(keys.cast_signed())]),
-        Ok(Piece::Data(bytes, summary)) => (tag::DATA, vec![Reply::Bulk(bytes), summary.to_reply()]),
-        Ok(Piece::End) => (tag::END, Vec::new()),
-        Err(ExportError::Busy(why)) => (tag::BUSY, text(why)),
-        Err(ExportError::Unavailable(why)) => (tag::UNAVAILABLE, text(why)),
-        Err(ExportError::Target(why)) => (tag::TARGET, text(why)),
-        Err(ExportError::Failed(why)) => (tag::FAILED, text(why)),
-    };
-    Reply::Array(std::iter::once(Reply::Integer(tag)).chain(fields).collect())
-}
-
-/// `None` for anything else, such as the null that replaces an answer for which a link has no room.
-fn decode(reply: &Reply) -> Option<Answer> {
-    let Reply::Array(items) = reply else { return None };
-    let (Reply::Integer(tag), fields) = items.split_first()? else { return None };
-    let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-    Some(match (*tag, fields) {
-        (tag::PENDING, []) => Ok(Piece::Pending),
-        (tag::CHECKED, [Reply::Integer(keys)]) => Ok(Piece::Checked(keys.cast_unsigned())),
-        (tag::DATA, [Reply::Bulk(bytes), summary]) => {
-            Ok(Piece::Data(bytes.clone(), ExportSummary::from_reply(summary)?))
-        }
-        (tag::END, []) => Ok(Piece::End),
-        (tag::BUSY, [Reply::Bulk(why)]) => Err(ExportError::Busy(text(why))),
-        (tag::UNAVAILABLE, [Reply::Bulk(why)]) => Err(ExportError::Unavailable(text(why))),
-        (tag::TARGET, [Reply::Bulk(why)]) => Err(ExportError::Target(text(why))),
-        (tag::FAILED, [Reply::Bulk(why)]) => Err(ExportError::Failed(text(why))),
-        _ => return None,
-    })
 }

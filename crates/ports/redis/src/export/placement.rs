@@ -8,20 +8,19 @@ use cluster::{ExportStep, ExportedShard};
 use command::export::ExportOptions;
 use command::{Command, Reply, SlotRange};
 use gateway::{ExportRequest, RequestPath};
-use host::Node;
-use host::tasks;
+use host::{Node, tasks};
 use node::RouteTable;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::{NodeId, ShardId};
+use stdx::{Backoff, NodeId, ShardId};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long opening is retried, which covers an election, a split or a merge; and the pause between attempts.
+/// How long opening is retried, which covers an election, a split or a merge; and the pauses between attempts.
 const OPEN_LIMIT: Duration = Duration::from_secs(15);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(200));
 /// How long a node may take to answer one request.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
@@ -59,10 +58,12 @@ async fn send(node: &Arc<Node>, holder: NodeId, session: u64, step: ExportStep) 
 /// Opens sessions whose snapshots hold every slot of the namespace exactly once.
 pub(super) async fn open_sessions(node: &Arc<Node>, request: ExportRequest) -> Result<Vec<SessionHandle>, ExportError> {
     let deadline = Instant::now() + OPEN_LIMIT;
-    let mut failures = BTreeMap::new();
+    let (mut failures, mut backoff) = (BTreeMap::new(), BACKOFF);
     loop {
         match attempt(node, request, &mut failures).await {
-            Err(Unavailable(_)) if Instant::now() < deadline && !node.is_refusing() => sleep(RETRY_PAUSE).await,
+            Err(Unavailable(_)) if Instant::now() < deadline && !node.is_refusing() => {
+                sleep(backoff.next_pause()).await
+            }
             outcome => return outcome,
         }
     }
@@ -92,8 +93,8 @@ async fn attempt(
     }
     let (mut sessions, mut failure) = (Vec::new(), None);
     for (session, answer) in opening.join_all().await {
-        let silent = || Err(Unavailable(format!("node {} does not answer", session.holder.0)));
-        if let Err(error) = answer.unwrap_or_else(silent) {
+        let no_answer = || Err(Unavailable(format!("node {} does not answer", session.holder.0)));
+        if let Err(error) = answer.unwrap_or_else(no_answer) {
             *failures.entry(session.holder).or_default() += 1;
             failure = Some(error);
         }

@@ -151,10 +151,7 @@ impl Task {
 
 /// Random, so that no stored value can end the file early.
 fn end_mark() -> Result<String, ExportError> {
-    let mut random = [0; MARK_BYTES];
-    if !platform::fill_secret(&mut random) {
-        return Err(ExportError::Failed("the system's random number generator failed".to_owned()));
-    }
+    let random: [u8; MARK_BYTES] = host::keys::random().map_err(|error| ExportError::Failed(error.to_string()))?;
     Ok(random.map(|byte| format!("{byte:02x}")).concat())
 }
 

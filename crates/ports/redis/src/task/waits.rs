@@ -5,9 +5,8 @@ use crate::connection::{Effect, Input, Question};
 use command::Reply;
 use futures_util::future::BoxFuture;
 use gateway::Verdict;
-use host::Node;
-use host::clock;
 use host::login::{self, Credentials, LoginError, Port};
+use host::{Node, clock};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -99,5 +98,5 @@ async fn ask(node: Arc<Node>, question: Question) -> Input {
 }
 
 async fn await_memory(node: Arc<Node>, held_bytes: usize) -> Input {
-    Input::MemoryTurn(timeout(node.config.timeouts.busy, node.request_turn(held_bytes)).await.is_ok())
+    Input::MemoryGranted(timeout(node.config.timeouts.busy, node.request_turn(held_bytes)).await.is_ok())
 }

@@ -3,8 +3,7 @@
 use super::Alerts;
 use alerts::{Notification, Receiver};
 use config::{Config, ReceiverSettings};
-use host::clock;
-use host::tasks;
+use host::{clock, tasks};
 use remote::http::Http;
 use remote::webhook::PostError;
 use serde_json::Value;

@@ -3,8 +3,7 @@
 use super::Alerts;
 use alerts::{Certificate, Disk, Facts, QuotaUse, Shard, Topology, Window};
 use cluster::{ClusterMap, Feature};
-use host::clock;
-use host::tasks;
+use host::{clock, tasks};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -118,9 +117,9 @@ impl Alerts {
     }
 
     fn fullest_quotas(&self) -> Vec<QuotaUse> {
-        let describe = |standing: tenancy::QuotaStatus| {
-            let name = format!("the {} quota of {}", standing.resource.name(), standing.holder);
-            Some(QuotaUse { name, percent: 100.0 * standing.used? as f64 / standing.limit as f64 })
+        let describe = |status: tenancy::QuotaStatus| {
+            let name = format!("the {} quota of {}", status.resource.name(), status.holder);
+            Some(QuotaUse { name, percent: 100.0 * status.used? as f64 / status.limit as f64 })
         };
         let mut quotas: Vec<_> = self.node.gateway.tenants.standings().into_iter().filter_map(describe).collect();
         quotas.sort_by(|a, b| b.percent.total_cmp(&a.percent));

@@ -8,10 +8,8 @@ use backup::{Agent, Archive, Assignment, Error, Failure, Message, Outcome, Outpu
 use backup::{Surroundings, Writer};
 use cluster::{BackupKey, BackupSpec, Control, PeerMessage};
 use encryption::{KeyError, MasterKey, Salt};
-use host::clock;
 use host::mailbox::Wakes;
-use host::tasks;
-use host::{Node, Notice, first_request};
+use host::{Node, Notice, clock, first_request, tasks};
 use node::LocalReplicas;
 use parking_lot::Mutex;
 use remote::{Destination, Retries};
@@ -116,7 +114,7 @@ impl Backups {
         for output in outputs {
             match output {
                 Output::Send(to, message) => wakes.send(to, AgentMessage(message).to_peer_message()),
-                Output::AdminCommand(order) => self.node.send_admin_command(&order, &mut wakes),
+                Output::AdminCommand(command) => self.node.send_admin_command(&command, &mut wakes),
                 Output::Warn(job, why) => tracing::warn!(event = "backup-problem", job, why, "a backup has a problem"),
                 Output::Run(assignment) => self.start_assignment(assignment),
                 Output::Archived(job, shards) => {
@@ -239,12 +237,10 @@ impl Backups {
     }
 }
 
-fn open_store(url: &str) -> Result<Arc<dyn backup::Store>, StoreError> {
+pub fn open_store(url: &str) -> Result<Arc<dyn backup::Store>, StoreError> {
     Destination::parse(url).map_err(StoreError::Refused)?.open(Retries::Brief)
 }
 
 fn random<const N: usize>() -> Result<[u8; N], Error> {
-    let mut bytes = [0; N];
-    let none = || KeyError::Unavailable("the system's random number generator failed".into()).into();
-    platform::fill_secret(&mut bytes).then_some(bytes).ok_or_else(none)
+    host::keys::random().map_err(|error| KeyError::Unavailable(error.to_string()).into())
 }

@@ -4,9 +4,7 @@ use super::{open_store, random};
 use backup::{Archive, Error};
 use cluster::ClusterMap;
 use erasure::{Coverage, Subject};
-use host::Node;
-use host::clock;
-use host::tasks;
+use host::{Node, clock, tasks};
 use shredding::KeyStore;
 
 /// Timelines of one destination that a certificate names.

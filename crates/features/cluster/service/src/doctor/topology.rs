@@ -22,12 +22,8 @@ pub fn of_map(map: &ClusterMap, cluster_version_max: ClusterVersion) -> Vec<Find
 
     if let Some(remedy) = redundancy::remedy(map) {
         let count = redundancy::under_replicated(map).len();
-        add(
-            Critical,
-            "too-few-replicas",
-            format!("{count} shards have fewer than 3 replicas, so losing one node can lose data"),
-            &remedy,
-        );
+        let message = format!("{count} shards have fewer than 3 replicas, so losing one node can lose data");
+        add(Critical, "too-few-replicas", message, &remedy);
     } else if nodes.len() < 3 {
         let message =
             format!("only {} of the nodes can hold data, so losing one stops the cluster or loses data", nodes.len());
@@ -47,12 +43,8 @@ pub fn of_map(map: &ClusterMap, cluster_version_max: ClusterVersion) -> Vec<Find
     let (by_host, by_zone) = (exposed(host), exposed(zone));
     if !by_host.is_empty() {
         let message = format!("one machine holds so many replicas of {} that they stop with it", listed(&by_host));
-        add(
-            risk,
-            "shared-machine",
-            message,
-            "run each node on a machine of its own, or give the nodes of a machine one `zone`",
-        );
+        let remedy = "run each node on a machine of its own, or give the nodes of a machine one `zone`";
+        add(risk, "shared-machine", message, remedy);
     }
     if nodes.len() >= 3 && nodes.iter().map(|node| zone(node)).collect::<BTreeSet<_>>().len() == 1 {
         let message =
@@ -60,12 +52,8 @@ pub fn of_map(map: &ClusterMap, cluster_version_max: ClusterVersion) -> Vec<Find
         add(Info, "one-zone", message, "set `zone` on each node, with at least three different ones");
     } else if !by_zone.is_empty() {
         let message = format!("one zone holds so many replicas of {} that they stop with it", listed(&by_zone));
-        add(
-            Warning,
-            "too-few-zones",
-            message,
-            "spread the nodes over at least three zones; `polder cluster plan` shows pending moves",
-        );
+        let remedy = "spread the nodes over at least three zones; `polder cluster plan` shows pending moves";
+        add(Warning, "too-few-zones", message, remedy);
     }
     if map.placement_paused {
         let message = "placement is paused, so lost replicas are not replaced".to_owned();
@@ -76,12 +64,8 @@ pub fn of_map(map: &ClusterMap, cluster_version_max: ClusterVersion) -> Vec<Find
             "an upgrade is not finished: the cluster is at version {} of {cluster_version_max}",
             map.cluster_version
         );
-        add(
-            Warning,
-            "unfinished-upgrade",
-            message,
-            "`polder cluster upgrade`, and at its end `polder cluster upgrade --finish`",
-        );
+        let remedy = "`polder cluster upgrade`, and at its end `polder cluster upgrade --finish`";
+        add(Warning, "unfinished-upgrade", message, remedy);
     }
     findings
 }

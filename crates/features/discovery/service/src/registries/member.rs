@@ -23,14 +23,11 @@ pub fn describe(config: &Config) -> Member {
     let ports =
         announced.into_iter().chain(listened.map(|(name, address)| (name, address.map(|address| address.port()))));
     let meta = [("zone", own.zone.as_str()), ("region", &own.region), ("role", own.role.name())];
+    let meta = meta.iter().filter(|(_, value)| !value.is_empty());
     Member {
         id: config.node.0,
         host: host(config).map_or_else(|| config.listen.redis.ip().to_string(), |host| bare(&host)),
         ports: ports.filter_map(|(name, port)| Some((name.to_owned(), port?))).collect(),
-        meta: meta
-            .iter()
-            .filter(|(_, value)| !value.is_empty())
-            .map(|(key, value)| (key.to_string(), value.to_string()))
-            .collect(),
+        meta: meta.map(|(key, value)| (key.to_string(), value.to_string())).collect(),
     }
 }

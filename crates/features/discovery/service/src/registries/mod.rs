@@ -7,12 +7,10 @@ mod member_ports;
 
 use crate::probe::Probes;
 use ::registry::{Origin, Registry};
-use host::Node;
 use host::admission::Permit;
-use host::clock;
 use host::layers::{LayerNamespace, Layers};
 use host::net::wait_until_set;
-use host::tasks;
+use host::{Node, clock, tasks};
 use parking_lot::RwLock;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -25,7 +23,7 @@ use tokio::sync::watch;
 /// The catalogs of all namespaces may take this fraction of the node's memory.
 const MEMORY_DIVISOR: usize = 4;
 /// How often the cluster map is checked for the namespaces, and each for its leader.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The registry of one incarnation of a namespace.
 pub struct Hosted {
@@ -183,7 +181,7 @@ impl Registries {
                 if hosted.namespace.leader().is_some() {
                     hosted.last_contact.store(clock::now().0, Relaxed);
                 }
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             hosted.closed.send_replace(true);
         };
@@ -199,7 +197,7 @@ impl Registries {
         let look = async {
             while !self.slots.is_empty() {
                 (0..self.slots.len()).for_each(|position| drop(self.find_at(position)));
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         tokio::select! {

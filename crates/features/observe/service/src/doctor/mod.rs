@@ -5,9 +5,8 @@ mod machine;
 
 use api::Finding;
 use api::Severity::{Critical, Info, Warning};
-use host::Node;
 use host::admin::unready_reasons;
-use host::tasks;
+use host::{Node, tasks};
 use std::sync::Arc;
 
 pub async fn findings(node: Arc<Node>) -> Vec<Finding> {

@@ -2,8 +2,7 @@
 
 use crate::history::{HistoryRange, SERIES};
 use api::{Error, ErrorCode, HISTORY_SECONDS_MAX, History, HistoryQuery, NodeHistory};
-use host::clock;
-use host::{Gathered, Node};
+use host::{Gathered, Node, clock};
 use std::sync::Arc;
 
 /// Asks all nodes for the same steps.

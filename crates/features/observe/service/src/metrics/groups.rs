@@ -1,7 +1,6 @@
 //! Backlogs of consumer groups. The number of series is bounded: those furthest behind are shown.
 
-use host::Node;
-use host::clock;
+use host::{Node, clock};
 use node::Backlog;
 use sha2::{Digest as _, Sha256};
 use std::cmp::Reverse;

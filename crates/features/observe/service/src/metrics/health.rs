@@ -1,7 +1,6 @@
 //! Node states, and the latencies by which slow nodes are detected.
 
-use host::clock;
-use host::{Node, NodeState};
+use host::{Node, NodeState, clock};
 use stdx::NodeId;
 use telemetry::Registry;
 

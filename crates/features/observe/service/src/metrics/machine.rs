@@ -1,7 +1,6 @@
 //! The node's use of its machine, and its limits. The autoscaler reads the `polder_` metrics among these.
 
-use host::tasks;
-use host::{DiskUse, Node};
+use host::{DiskUse, Node, tasks};
 use platform::{ProcessResources, ProcessUsage};
 use rustix::process::{Resource, getrlimit};
 use std::path::Path;

@@ -12,9 +12,8 @@ mod tls;
 
 use crate::Observer;
 use crate::history::History;
-use host::Node;
 use host::admin::unready_reasons;
-use host::tasks;
+use host::{Node, tasks};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use telemetry::{Collecting, Collector, Registry};
@@ -54,16 +53,10 @@ fn clients(node: &Node, metrics: &mut Registry) {
     let help = "Connections refused at the limit of a Redis, etcd, Consul or HTTP port.";
     metrics.counter("polder_connections_refused_total", help, node.meters.refused_connections.load(Relaxed));
     metrics.counter("polder_commands_total", "Redis commands that ran, also in transactions.", commands);
-    metrics.counter(
-        "polder_local_reads_total",
-        "Redis reads served from the local replica.",
-        stats.local_reads.load(Relaxed),
-    );
-    metrics.counter(
-        "polder_logins_refused_total",
-        "Refused logins on all ports.",
-        node.admission.login_limits.refused.load(Relaxed),
-    );
+    let help = "Redis reads served from the local replica.";
+    metrics.counter("polder_local_reads_total", help, stats.local_reads.load(Relaxed));
+    let help = "Refused logins on all ports.";
+    metrics.counter("polder_logins_refused_total", help, node.admission.login_limits.refused.load(Relaxed));
     metrics.counter("polder_errors_total", "Redis error replies.", stats.errors.load(Relaxed));
     metrics.counter("polder_received_bytes_total", "Bytes read from Redis clients.", stats.bytes_in.load(Relaxed));
     metrics.counter("polder_sent_bytes_total", "Bytes written to Redis clients.", stats.bytes_out.load(Relaxed));
@@ -72,27 +65,15 @@ fn clients(node: &Node, metrics: &mut Registry) {
 
 fn memory(node: &Node, history: &History, metrics: &mut Registry) {
     let (memory, budget) = (&node.memory, &node.memory.budget);
-    metrics.gauge(
-        "polder_memory_budget_bytes",
-        "The setting limits.memory.total.",
-        node.config.limits.memory.total_bytes,
-    );
+    let help = "The setting limits.memory.total.";
+    metrics.gauge("polder_memory_budget_bytes", help, node.config.limits.memory.total_bytes);
     metrics.gauge("polder_memory_requests_bytes", "Memory reserved for requests and replies.", budget.used());
-    metrics.gauge(
-        "polder_memory_requests_limit_bytes",
-        "The reservations at which large requests wait.",
-        budget.limit(),
-    );
-    metrics.gauge(
-        "polder_memory_cache_bytes",
-        "Memory that the value and range caches hold.",
-        node.store.cache_bytes_used(),
-    );
-    metrics.gauge(
-        "polder_memory_cache_limit_bytes",
-        "The current capacity of the value and range caches.",
-        memory.cache_capacity(),
-    );
+    let help = "The reservations at which large requests wait.";
+    metrics.gauge("polder_memory_requests_limit_bytes", help, budget.limit());
+    let help = "Memory that the value and range caches hold.";
+    metrics.gauge("polder_memory_cache_bytes", help, node.store.cache_bytes_used());
+    let help = "The current capacity of the value and range caches.";
+    metrics.gauge("polder_memory_cache_limit_bytes", help, memory.cache_capacity());
     let mut used = metrics.gauges("polder_memory_used_bytes", "Memory that counts against the budget, by consumer.");
     let store = node.store.memory();
     for (consumer, bytes) in [
@@ -108,11 +89,8 @@ fn memory(node: &Node, history: &History, metrics: &mut Registry) {
     }
     let help = "Connections that were closed to free memory, because their clients did not read.";
     metrics.counter("polder_slow_clients_closed_total", help, memory.backlogs.evictions.load(Relaxed));
-    metrics.gauge(
-        "polder_long_reads",
-        "Long reads that run or wait for their turn.",
-        node.routing.long_reads.under_way(),
-    );
+    let help = "Long reads that run or wait for their turn.";
+    metrics.gauge("polder_long_reads", help, node.routing.long_reads.under_way());
 }
 
 fn cluster(node: &Node, metrics: &mut Registry) {
@@ -127,33 +105,21 @@ fn cluster(node: &Node, metrics: &mut Registry) {
     ];
     metrics.gauges("polder_node_info", "The identity and release of this node; always 1.").set(&labels, true);
     metrics.gauge("polder_ready", "Whether the node can serve, as /readyz says.", unready_reasons(node).is_empty());
-    metrics.counter(
-        "polder_task_panics_total",
-        "Tasks that have ended or restarted because of a bug.",
-        tasks::panics(),
-    );
+    let help = "Tasks that have ended or restarted because of a bug.";
+    metrics.counter("polder_task_panics_total", help, tasks::panics());
     metrics.gauge("polder_shards_led", "Shards that this node leads.", node.leading());
-    metrics.counter(
-        "polder_peer_messages_dropped_total",
-        "Messages dropped because a link was down or its queue full.",
-        node.peers.dropped(),
-    );
-    metrics.counter(
-        "polder_requests_resent_total",
-        "Forwarded requests that were resent because an answer was lost.",
-        node.resends(),
-    );
+    let help = "Messages dropped because a link was down or its queue full.";
+    metrics.counter("polder_peer_messages_dropped_total", help, node.peers.dropped());
+    let help = "Forwarded requests that were resent because an answer was lost.";
+    metrics.counter("polder_requests_resent_total", help, node.resends());
     let (help, closes) =
         ("Redis connections closed because the cluster was unavailable.", &node.meters.unavailable_closes.count);
-    metrics.counter("polder_unavailable_closes_total", help, closes.load(std::sync::atomic::Ordering::Relaxed));
+    metrics.counter("polder_unavailable_closes_total", help, closes.load(Relaxed));
     metrics.gauge("polder_replicas_fenced", "Quarantined replicas on this node.", node.quarantined().len());
     let help = "Whether this node has damaged data, or has found some in the last 15 minutes.";
     metrics.gauge("polder_data_damaged", help, usize::from(node.has_recent_damage()));
     metrics.gauge("polder_shards_differing", "Shards that failed a consistency check.", node.differences().len());
     metrics.gauge("polder_level", "The cluster version, as known to this node.", table.map.cluster_version.0);
-    metrics.gauge(
-        "polder_level_known",
-        "The highest cluster version that this node supports.",
-        node.config.cluster_version_max.0,
-    );
+    let help = "The highest cluster version that this node supports.";
+    metrics.gauge("polder_level_known", help, node.config.cluster_version_max.0);
 }

@@ -1,7 +1,6 @@
 //! Raft and the peer links. Shards are counted or summed, and never a label.
 
-use host::redundancy;
-use host::{Node, ReplicationLag};
+use host::{Node, ReplicationLag, redundancy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::NodeId;

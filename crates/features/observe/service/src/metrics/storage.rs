@@ -1,8 +1,7 @@
 //! The engine and its caches.
 
 use super::requests::largest;
-use host::Node;
-use host::tasks;
+use host::{Node, tasks};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use telemetry::Registry;

@@ -13,8 +13,7 @@ use erasure::{Coverage, Erasure, PurgeReport, PurgeRequest, Stage, Subject};
 use feature_backup::shred_subjects;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use host::tasks;
-use host::{Node, system_event};
+use host::{Node, system_event, tasks};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,13 +90,8 @@ impl Cluster for LiveCluster {
     }
 
     async fn purge(&self, request: &PurgeRequest) -> BTreeMap<u64, PurgeReport> {
-        self.0
-            .gather(&purging::PURGE, request)
-            .await
-            .reports
-            .into_iter()
-            .map(|(node, report)| (node.0, report))
-            .collect()
+        let reports = self.0.gather(&purging::PURGE, request).await.reports;
+        reports.into_iter().map(|(node, report)| (node.0, report)).collect()
     }
 
     async fn pause(&self) {

@@ -2,8 +2,7 @@
 
 use erasure::{PurgeReport, PurgeRequest};
 use host::datadir::damaged_engines;
-use host::tasks;
-use host::{Json, Node};
+use host::{Json, Node, tasks};
 use node::purge::{Purger, Shell};
 use node::{ConsensusInput, StateInput};
 use parking_lot::Mutex;

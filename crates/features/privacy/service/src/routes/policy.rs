@@ -87,12 +87,12 @@ fn known_id<T>(id: &str, kind: &str, entries: &std::collections::BTreeMap<u64, T
 
 /// Commits a change, and waits until every reachable node knows it.
 async fn commit(node: &Node, change: PrivacyChange) -> Result<PrivacyPolicy, Error> {
-    let (before, order) = (current_map(node).await?.privacy.version, AdminCommand::Privacy { change });
-    commands::run(node, &order).await?;
+    let (before, command) = (current_map(node).await?.privacy.version, AdminCommand::Privacy { change });
+    commands::run(node, &command).await?;
     let committed = Instant::now();
     // A concurrent change may undo this one before this node has seen it.
     let is_superseded = |map: &ClusterMap| map.privacy.version > before && committed.elapsed() > commands::MAP_LAG_MAX;
-    let is_shown = |map: &ClusterMap| !matches!(map.after(&order), Ok(Some(_)));
+    let is_shown = |map: &ClusterMap| !matches!(map.after(&command), Ok(Some(_)));
     namespaces::await_map(node, "the privacy policy", &|map| is_superseded(map) || is_shown(map)).await?;
     Ok(get(node))
 }

@@ -54,7 +54,7 @@ pub async fn read(
             Some((SubjectItem { db: Some(db), ..item }, key.0.len() + size_of::<SubjectItem>()))
         }
         Found::Redis { db, key, kind, expire_ms } => {
-            let reply = read_whole(node, ShardId(target.shard), db, &key.0, &kind).await?;
+            let reply = read_value(node, ShardId(target.shard), db, &key.0, &kind).await?;
             let bytes = key.0.len() + reply.size_bytes();
             (reply != Reply::Null).then(|| {
                 let item = item(&key.0, &kind, expire_ms.map(WallMs), contents(&kind, reply));
@@ -65,7 +65,7 @@ pub async fn read(
 }
 
 /// Reads a key as a client would, so a large one holds up no writes.
-async fn read_whole(node: &Node, shard: ShardId, db: u16, key: &Bytes, kind: &str) -> Result<Reply, Error> {
+async fn read_value(node: &Node, shard: ShardId, db: u16, key: &Bytes, kind: &str) -> Result<Reply, Error> {
     let (name, arguments): (_, &[_]) = match kind {
         "list" => ("LRANGE", &["0", "-1"]),
         "set" => ("SMEMBERS", &[]),

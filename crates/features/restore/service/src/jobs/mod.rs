@@ -14,9 +14,8 @@ use api::{
     BackupContents, ClientError, Error, ErrorCode, InspectBackup, RestoreEffect, RestoreJob, RestoreJobList,
     RestoreJobState, StartRestoreJob,
 };
-use host::Node;
 use host::admin::access::Caller;
-use host::tasks;
+use host::{Node, tasks};
 use parking_lot::Mutex;
 use restore::{Control, Report};
 use source::Source;
@@ -30,7 +29,7 @@ use tokio::sync::Semaphore;
 const JOBS_MAX: usize = 16;
 /// The requests that read a catalog at a time, each on a thread. Others wait.
 const READERS_MAX: usize = 2;
-/// How long a request waits for its turn and for the catalog.
+/// How long a request waits for a permit and for the catalog.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The jobs of this node. At most one runs.
@@ -172,9 +171,6 @@ fn no_thread(error: std::io::Error) -> Error {
 
 /// 48 bits, which every JSON parser keeps exactly.
 fn random_id() -> Result<u64, Error> {
-    let mut bytes = [0; 8];
-    if !platform::fill_secret(&mut bytes[..6]) {
-        return Err(Error::new(ErrorCode::Internal, "the system's random number generator failed"));
-    }
-    Ok(u64::from_le_bytes(bytes))
+    let bytes = host::keys::random().map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
+    Ok(u64::from_le_bytes(bytes) >> 16)
 }

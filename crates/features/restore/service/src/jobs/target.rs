@@ -7,10 +7,9 @@ use api::{
 };
 use bytes::Bytes;
 use cluster::ClusterMap;
-use host::Node;
 use host::admin::access::Caller;
 use host::admin::recording::{outcome_of, recorded};
-use host::tasks;
+use host::{Node, tasks};
 use restore::Target;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -21,11 +21,10 @@ use cluster::{
 use command::Reply;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use gateway::RequestPath;
-use host::Node;
 use host::admin::access::Caller;
-use host::clock;
 use host::control::commands::{self, unavailable};
 use host::control::namespaces::{self, await_map, catch_up};
+use host::{Node, clock};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -137,11 +136,11 @@ async fn begin_as(
     node.describe_change(|event| event.with_detail(detail.to_string()));
     let namespaces = namespaces.into_iter().map(namespace_plan).collect::<Result<_, _>>()?;
     let plan = RestorePlan { request_id, time_ms, timeout_ms, replace, namespaces, policies };
-    let order = AdminCommand::from(change(Box::new(plan)));
+    let command = AdminCommand::from(change(Box::new(plan)));
 
-    commands::await_registration(node, &order).await;
+    commands::await_registration(node, &command).await;
     let before = catch_up(node).await;
-    let after = before.after_at(&order, clock::wall()).map_err(|refusal| Error::from(&refusal))?;
+    let after = before.after_at(&command, clock::wall()).map_err(|refusal| Error::from(&refusal))?;
     let mut map = after.map_or(before, Arc::new);
     let find = |map: &ClusterMap| map.restore_of_request(request_id).map(|(id, restore)| (id, restore.clone()));
     let ended = || Error::new(ErrorCode::RestoreNotFound, "the restore was cancelled as it began");
@@ -151,7 +150,7 @@ async fn begin_as(
     }
     let access = UsersToImport::parse(caller, users.as_ref())?.map(|users| users.preview(node)).transpose()?;
     if !dry_run {
-        commands::run(node, &order).await?;
+        commands::run(node, &command).await?;
         await_map(node, "the restore", &|map| find(map).is_some()).await?;
         map = node.shared.table().map.clone();
     }

@@ -81,7 +81,7 @@ async fn commit(
         time_ms: restore.time_ms,
         replaced_revision,
     };
-    // Sealed shards serve nobody, so only what depends on their last revision comes after the seal.
+    // Sealed shards serve no clients, so only what depends on their last revision comes after the seal.
     let mut finished = for_each_shard(with_layout(false), |shard| finish(node, shard, step(shard, 0))).await?;
     let (sealed, revisions) = seal(node, map, id, restore).await?;
     let replaced = |shard| map.namespace_of(shard).and_then(|id| revisions.get(&id)).copied().unwrap_or(0);
@@ -125,10 +125,7 @@ async fn keep_revocations(node: &Node, map: &ClusterMap, hidden: ShardId, is_sea
 
 /// Returns a log index at which the shard is complete.
 async fn finish(node: &Node, shard: ShardId, step: RestoreStep) -> Result<u64, Error> {
-    let mut secret = [0; 32];
-    if !platform::fill_secret(&mut secret) {
-        return Err(Error::new(ErrorCode::Internal, "the system's random number generator failed"));
-    }
+    let secret = host::keys::random::<32>().map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
     let message = RestoreMessage { step, payload: Bytes::copy_from_slice(&secret) };
     for _ in 0..FINISH_ATTEMPTS {
         if let Reply::Integer(index @ 1..) = ask(node, shard, message.clone()).await? {

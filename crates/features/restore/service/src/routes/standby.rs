@@ -10,11 +10,10 @@ use cluster::{
     Standby, StandbyChange,
 };
 use command::Reply;
-use host::Node;
 use host::admin::access::Caller;
-use host::clock;
 use host::control::commands::{self, unavailable};
 use host::control::namespaces::{await_map, catch_up};
+use host::{Node, clock};
 use serde_json::json;
 use std::sync::Arc;
 use stdx::ShardId;
@@ -116,8 +115,8 @@ pub(super) async fn save(node: &Node, id: u32, request: SaveStandby) -> Result<(
     let step = RestoreStep::Checkpoint(id, CheckpointStep::Save { epoch, sequence, time_ms });
     ask(node, ShardId::SYSTEM, RestoreMessage { step, payload: payload.into() }).await?;
     if erased_ms > standby.erased_ms {
-        let order = AdminCommand::from(RestoreChange::Standby(StandbyChange::Erased(erased_ms)));
-        node.ask_leader(ShardId::SYSTEM, order.into()).await.map_err(unavailable)?;
+        let command = AdminCommand::from(RestoreChange::Standby(StandbyChange::Erased(erased_ms)));
+        node.ask_leader(ShardId::SYSTEM, command.into()).await.map_err(unavailable)?;
     }
     Ok(())
 }

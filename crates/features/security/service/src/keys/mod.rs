@@ -3,8 +3,7 @@
 mod rewriting;
 mod trials;
 
-use host::Node;
-use host::tasks;
+use host::{Node, tasks};
 use std::sync::Arc;
 
 pub(super) fn start(node: &Arc<Node>) {

@@ -1,9 +1,8 @@
 //! The end of a rewrite: the log and the engine replace their files by themselves, and when they are done the old data keys are dropped.
 
 use encryption::Keys as _;
-use host::Node;
 use host::datadir::damaged_engines;
-use host::tasks;
+use host::{Node, tasks};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

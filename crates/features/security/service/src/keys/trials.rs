@@ -1,9 +1,8 @@
 //! Runs the periodic trial of the master keys.
 
 use cluster::{BackupKey, BackupSpec};
-use host::Node;
 use host::keys::Trial;
-use host::tasks;
+use host::{Node, tasks};
 use std::sync::Arc;
 use std::time::Duration;
 

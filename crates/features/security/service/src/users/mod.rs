@@ -6,7 +6,7 @@
 mod rules;
 mod views;
 
-use access::{API_TOKEN_RANDOM_BYTES, ApiToken, Change, Proof, ROOT_USER, Refused, Users};
+use access::{ApiToken, Change, Proof, ROOT_USER, Refused, Users};
 use api::{
     Access, ChangePassword, CreateApiToken, CreateRole, CreateUser, Error, ErrorCode, NewApiToken, Operation,
     RevokeCertificate, Secret, UpdateRole, parse_body,
@@ -14,10 +14,9 @@ use api::{
 use bytes::Bytes;
 use cluster::{Feature, Refusal, Work};
 use command::{Command, Fault, Reply};
-use host::Node;
 use host::admin::access::Caller;
-use host::clock;
 use host::control::commands::unavailable;
+use host::{Node, clock};
 use serde::Serialize;
 use serde_json::Value;
 use std::sync::Arc;
@@ -139,10 +138,7 @@ async fn create_token(node: &Arc<Node>, users: &Users, request: CreateApiToken) 
         return Err(invalid("`ttl_ms`: it is zero; leave it out for a token that does not expire"));
     }
     views::user(users, &user)?;
-    let mut random = [0; API_TOKEN_RANDOM_BYTES];
-    if !platform::fill_secret(&mut random) {
-        return Err(Error::new(ErrorCode::Internal, "the system's random number generator failed"));
-    }
+    let random = host::keys::random().map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
     let now = clock::wall();
     let expires = ttl_ms.map(|ttl_ms| WallMs(now.0.saturating_add(ttl_ms)));
     let (token, text) =

@@ -5,10 +5,9 @@ use crate::cost::inventory::{self, Inventory};
 use api::{ADVICE_SECONDS_MAX, AdviceList, AdviceQuery, Error, HISTORY_SECONDS_MAX, History, HistoryQuery};
 use cluster::{ClusterMap, NamespaceId, NamespaceRecord};
 use feature_observe::query_history;
-use host::Gathered;
 use host::admin::Request;
 use host::admin::audience::is_served;
-use host::clock;
+use host::{Gathered, clock};
 use metering::{Activity, Evidence, Month, NamespaceFacts, NodeFacts, Period, PrefixFacts};
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::NodeId;
@@ -30,14 +29,14 @@ pub(super) async fn list(cx: &Costs, request: &Request, query: AdviceQuery) -> R
     store.read(Period::Hour, hours_ms, |record| activity.add(record)).await.map_err(failure)?;
     let range_seconds = window_seconds.min(HISTORY_SECONDS_MAX);
     let history = query_history(&cx.node, HistoryQuery { range_seconds, until_ms: None }).await?;
-    let Gathered { reports: surveys, missing } = cx.node.gather(&inventory::CALL, &()).await;
+    let Gathered { reports: inventories, missing } = cx.node.gather(&inventory::CALL, &()).await;
 
     let map = cx.node.shared.table().map.clone();
     let visible = map.namespaces.iter().filter(|(_, record)| !record.hidden);
     let evidence = Evidence {
         activity,
-        namespaces: visible.map(|(id, record)| namespace_facts(cx, request, *id, record, &surveys)).collect(),
-        nodes: node_facts(&map, &history, &surveys, range_seconds),
+        namespaces: visible.map(|(id, record)| namespace_facts(cx, request, *id, record, &inventories)).collect(),
+        nodes: node_facts(&map, &history, &inventories, range_seconds),
         prices: settings.prices_in(Month::of(now)),
         bytes_min: query.min_bytes.unwrap_or(BYTES_MIN_DEFAULT),
     };
@@ -49,9 +48,10 @@ fn namespace_facts(
     request: &Request,
     id: NamespaceId,
     record: &NamespaceRecord,
-    surveys: &BTreeMap<NodeId, Inventory>,
+    inventories: &BTreeMap<NodeId, Inventory>,
 ) -> NamespaceFacts {
-    let samples = || surveys.values().flat_map(|survey| &survey.samples).filter(|sample| sample.namespace == id);
+    let samples =
+        || inventories.values().flat_map(|inventory| &inventory.samples).filter(|sample| sample.namespace == id);
     let total = samples().map(|sample| sample.weight).sum::<f64>().max(1.0);
     let mut prefixes = BTreeMap::<&[u8], PrefixFacts>::new();
     for sample in samples() {
@@ -66,7 +66,7 @@ fn namespace_facts(
     NamespaceFacts {
         name: record.name.clone(),
         may_be_idle: !record.is_built_in() && !is_layer,
-        stored_bytes: surveys.values().filter_map(|survey| survey.replica_bytes.get(&id)).sum(),
+        stored_bytes: inventories.values().filter_map(|inventory| inventory.replica_bytes.get(&id)).sum(),
         prefixes: prefixes.into_values().collect(),
     }
 }
@@ -77,11 +77,8 @@ fn label(cx: &Costs, request: &Request, namespace: &NamespaceRecord, prefix: &[u
         let literal = pattern.strip_suffix(b"*").filter(|literal| !literal.iter().any(|byte| b"*?[\\".contains(byte)));
         literal.is_some_and(|literal| prefix.starts_with(literal))
     };
-    let may_read = request
-        .caller
-        .user
-        .as_ref()
-        .is_some_and(|user| user.key_patterns(&namespace.name, "get", false).iter().any(|pattern| covers(pattern)));
+    let user = request.caller.user.as_ref();
+    let may_read = user.is_some_and(|user| user.key_patterns(&namespace.name, "get", false).iter().any(|p| covers(p)));
     if prefix.is_empty() {
         "Keys without a prefix".to_owned()
     } else if may_read && is_served(&cx.node, &request.caller, &request.head, namespace.layout) {
@@ -95,7 +92,7 @@ fn label(cx: &Costs, request: &Request, namespace: &NamespaceRecord, prefix: &[u
 fn node_facts(
     map: &ClusterMap,
     history: &History,
-    surveys: &BTreeMap<NodeId, Inventory>,
+    inventories: &BTreeMap<NodeId, Inventory>,
     range_seconds: u32,
 ) -> Option<NodeFacts> {
     let mut facts = NodeFacts {
@@ -112,7 +109,7 @@ fn node_facts(
         let points = |name: &str| series.get(name).into_iter().flatten().flatten().copied();
         let used = points("disk_used_bytes").reduce(f64::max)?;
         facts.count += 1;
-        facts.cores = facts.cores.min(surveys.get(&NodeId(id))?.cores);
+        facts.cores = facts.cores.min(inventories.get(&NodeId(id))?.cores);
         facts.peak_cores += points("cpu_cores").reduce(f64::max)?;
         facts.disk_bytes = facts.disk_bytes.min((used + points("disk_free_bytes").reduce(f64::min)?) as u64);
         facts.used_bytes += used as u64;

@@ -5,9 +5,7 @@
 use bytes::Bytes;
 use cluster::NamespaceId;
 use command::{Command, Reply};
-use host::Json;
-use host::Node;
-use host::clock;
+use host::{Json, Node, clock};
 use node::ShardHandle;
 use serde::{Deserialize, Serialize};
 use state::Env;
@@ -17,7 +15,7 @@ use stdx::Rng;
 
 /// Asks a node for its [`Inventory`].
 pub static CALL: Json<(), Inventory> = Json::new("cost-survey");
-/// A node samples its largest shards only. With the next limit, that keeps a survey within the timeout of a report.
+/// A node samples its largest shards only. With the next limit, that keeps an inventory within the timeout of a report.
 const SAMPLED_SHARDS_MAX: usize = 16;
 const SAMPLES_PER_SHARD: usize = 100;
 /// A key's prefix ends with the first of these.

@@ -9,11 +9,10 @@ use api::{
     UsageQuery, parse_body,
 };
 use cluster::{AdminCommand, Feature, Layout, Refusal, Retention};
-use host::Node;
 use host::admin::{Request, RoutesWith};
-use host::clock;
 use host::control::{commands, namespaces};
 use host::layers::Layers;
+use host::{Node, clock};
 use metering::{Change, CostReport, CostSettings, Month, NAMESPACE, Period, Store, Usage, UsageRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;

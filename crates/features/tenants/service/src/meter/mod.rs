@@ -7,9 +7,8 @@ mod upkeep;
 
 use ::metering::{NAMESPACE, Store};
 use cluster::Feature;
-use host::Node;
 use host::layers::{LayerNamespace, Layers};
-use host::tasks;
+use host::{Node, tasks};
 use recorder::Recorder;
 use std::collections::BTreeMap;
 use std::sync::Arc;

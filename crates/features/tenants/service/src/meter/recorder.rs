@@ -2,9 +2,7 @@
 
 use ::metering::{Account, NAMESPACE, Usage, Writer};
 use cluster::{ClusterMap, Layout};
-use host::Node;
-use host::clock;
-use host::tasks;
+use host::{Node, clock, tasks};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::Mono;

@@ -3,9 +3,8 @@
 use super::{Meter, log_failure};
 use ::metering::{Month, Store};
 use cluster::Feature;
-use host::Node;
-use host::clock;
 use host::layers::LayerNamespace;
+use host::{Node, clock};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

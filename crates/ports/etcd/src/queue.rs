@@ -1,7 +1,7 @@
-//! Locks and elections are lines of keys: who holds the oldest key below a name has its turn.
+//! Locks and elections are wait queues of keys: the owner of the oldest key below a name holds the lock, or leads.
 //!
-//! Each waits for the one before it alone, so that the end of a turn wakes one client. A key lives as long as its lease; while its owner waits, the
-//! lease is renewed here, as the client is only waiting for an answer.
+//! Each waiter watches only its predecessor, so a release wakes one client. A key lives as long as its lease. While its owner
+//! waits, this node renews the lease, because the client is only waiting for the response.
 
 use super::call::Call;
 use super::{kv, watch};
@@ -18,21 +18,21 @@ use host::tasks;
 use std::time::Duration;
 use tonic::Status;
 
-/// Seconds that a turn lasts when its client brought no lease.
+/// The TTL of the lease that is granted to a client that brought none.
 const TTL_S: i64 = 60;
 
-/// A place in a line.
+/// A place in a queue.
 #[derive(Clone, Debug)]
 pub struct Place {
     /// Its key.
     pub key: Bytes,
-    /// The key's create revision: it rises from turn to turn.
+    /// The key's create revision, which rises with each holder.
     pub created: i64,
-    /// The lease that the key lives with.
+    /// The key's lease.
     pub lease: i64,
 }
 
-/// The range of a line's keys: those that begin with its name and a slash. Behind the slash comes `0`.
+/// The range of a queue's keys: those that begin with its name and a slash. `0` is the byte after the slash.
 pub fn span(name: &[u8]) -> (Bytes, Bytes) {
     ([name, b"/"].concat().into(), [name, b"0"].concat().into())
 }
@@ -43,18 +43,16 @@ pub async fn range(call: &Call, request: RangeRequest) -> Result<(i64, Option<Ke
     Ok((answer.header.map_or(0, |h| h.revision), answer.kvs.into_iter().next()))
 }
 
-/// The key whose turn it is, and the revision at which that was so.
+/// The revision of the read, and the first key in the queue.
 pub async fn first(call: &Call, name: &[u8]) -> Result<(i64, Option<KeyValue>), Status> {
+    range(call, first_by_creation(name, SortOrder::Ascend)).await
+}
+
+/// The request for the oldest or the newest key of a queue.
+fn first_by_creation(name: &[u8], order: SortOrder) -> RangeRequest {
     let (key, range_end) = span(name);
-    let request = RangeRequest {
-        key,
-        range_end,
-        limit: 1,
-        sort_order: SortOrder::Ascend as i32,
-        sort_target: SortTarget::Create as i32,
-        ..Default::default()
-    };
-    range(call, request).await
+    let (sort_order, sort_target) = (order as i32, SortTarget::Create as i32);
+    RangeRequest { key, range_end, limit: 1, sort_order, sort_target, ..Default::default() }
 }
 
 /// Carries out `then` if `key` was created at `revision` (0: does not exist), else `or`.
@@ -77,38 +75,38 @@ pub async fn when_created(
     call.ask(Coordinate::Txn(request)).await
 }
 
-/// Leaves the line when it is dropped: its client gave up.
-struct Leaving {
+/// Leaves the queue when it is dropped, because the client has cancelled its call.
+struct LeaveOnDrop {
     call: Call,
     place: Option<Place>,
 }
 
-impl Drop for Leaving {
+impl Drop for LeaveOnDrop {
     fn drop(&mut self) {
         let Some(place) = self.place.take() else { return };
         let call = self.call.clone();
         tasks::spawn("lock-release", async move {
-            // What fails here ends with the lease.
+            // If this fails, the key expires with its lease.
             let _ = leave(&call, place.key, place.created).await;
         });
     }
 }
 
-/// Gives a place up; nothing happens when it is not there any more.
+/// Deletes a place's key, unless it is already gone.
 pub async fn leave(call: &Call, key: Bytes, created: i64) -> Result<TxnResponse, Status> {
     let delete = DeleteRangeRequest { key: key.clone(), ..Default::default() };
     when_created(call, key, created, Request::RequestDeleteRange(delete), None).await
 }
 
-/// Joins the line `name` with `value` and waits for the turn. One who is in the line already, with the same lease, keeps the place.
-/// Gives the place, and a revision at which it had the turn.
-pub async fn wait_turn(call: &Call, name: &[u8], lease: i64, value: Bytes) -> Result<(Place, i64), Status> {
+/// Joins the queue `name` with `value`, and waits until it is first. A client that is already queued with the same lease keeps
+/// its place. Returns the place, and a revision at which it was first.
+pub async fn wait_until_first(call: &Call, name: &[u8], lease: i64, value: Bytes) -> Result<(Place, i64), Status> {
     let lease = if lease == 0 { grant(call).await? } else { lease };
     let place = join(call, name, lease, value).await?;
-    let mut leaving = Leaving { call: call.clone(), place: Some(place.clone()) };
+    let mut leaving = LeaveOnDrop { call: call.clone(), place: Some(place.clone()) };
     tokio::select! {
-        reached = reach(call, name, &place) => reached?,
-        lost = keep(call, lease) => return Err(lost),
+        reached = wait_for_predecessors(call, name, &place) => reached?,
+        lost = keep_alive(call, lease) => return Err(lost),
     }
     // The lease may have ended while the others left.
     let own = RangeRequest { key: place.key.clone(), ..Default::default() };
@@ -148,31 +146,23 @@ async fn join(call: &Call, name: &[u8], lease: i64, value: Bytes) -> Result<Plac
     Ok(Place { key, created: before.create_revision, lease })
 }
 
-/// Completes when nobody is before a place.
-async fn reach(call: &Call, name: &[u8], place: &Place) -> Result<(), Status> {
-    let (key, range_end) = span(name);
+/// Completes when no older key is left in the queue.
+async fn wait_for_predecessors(call: &Call, name: &[u8], place: &Place) -> Result<(), Status> {
     loop {
-        let before = RangeRequest {
-            key: key.clone(),
-            range_end: range_end.clone(),
-            limit: 1,
-            max_create_revision: place.created - 1,
-            sort_order: SortOrder::Descend as i32,
-            sort_target: SortTarget::Create as i32,
-            ..Default::default()
-        };
+        let before =
+            RangeRequest { max_create_revision: place.created - 1, ..first_by_creation(name, SortOrder::Descend) };
         let (revision, Some(before)) = range(call, before).await? else { return Ok(()) };
         watch::events(call, &before.key, b"", revision, Some(FilterType::Noput)).await?.next().await?;
     }
 }
 
 /// Keeps a lease alive; completes when it is gone.
-async fn keep(call: &Call, lease: i64) -> Status {
+async fn keep_alive(call: &Call, lease: i64) -> Status {
     loop {
         let ttl = match call.ask::<LeaseKeepAliveResponse>(Coordinate::LeaseRenew(lease)).await {
             Ok(LeaseKeepAliveResponse { ttl: 0, .. }) => return super::status::of(etcd::Error::LeaseNotFound),
             Ok(renewed) => renewed.ttl,
-            // Without an answer it is tried again soon: the lease may have time left.
+            // Retry soon: the lease may have time left.
             Err(_) => 1,
         };
         tokio::time::sleep(Duration::from_secs(u64::try_from(ttl / 3).unwrap_or(0).max(1))).await;
