@@ -1,4 +1,4 @@
-//! What a round of the controller knows. Pods, claims and members are indexed by their ordinal in the StatefulSet.
+//! The state that a round of the controller observes. Pods, claims and members are indexed by their ordinal in the StatefulSet.
 
 use crate::desired::Backup;
 use std::collections::BTreeMap;
@@ -152,7 +152,7 @@ pub struct Member {
 pub struct Recommendation {
     /// The number.
     pub pods: u32,
-    /// Why.
+    /// The reason for it.
     pub reason: String,
 }
 

@@ -103,8 +103,8 @@ fn container(status: &Value) -> &Value {
     find(&status["containerStatuses"], "name", "polder")
 }
 
-/// Whether the scheduler's message says that every machine is either unavailable or away from the volume. A machine that it rejects for
-/// another reason, such as lack of room, may be the one with the volume.
+/// Whether the scheduler's message says that every machine is either unavailable or away from the volume. A machine that it rejects
+/// for another reason, such as a lack of resources, may be the one with the volume.
 fn is_volume_unreachable(message: &str) -> bool {
     // 0/3 nodes are available: REASON, REASON. preemption: …
     let reasons = message.split_once("available: ").map_or(message, |(_, rest)| rest);

@@ -1,4 +1,4 @@
-//! Where a server is, and who asks.
+//! A server's address and login.
 
 use percent_encoding::percent_decode_str;
 use std::fmt;
@@ -8,7 +8,7 @@ use url::{Host, Url};
 /// The port where none is named.
 const PORT: u16 = 6379;
 
-/// A server, and whom a connection says it is.
+/// A server's address, with the login and the TLS files to use.
 #[derive(Clone)]
 pub struct Address {
     /// Host name or address.

@@ -1,33 +1,34 @@
-//! What changes in a live source while it is read: its keyspace notifications name the keys.
+//! Tracks the keys that change in a live source, by its keyspace notifications.
 //!
-//! They come over publish and subscribe, which forgets what a slow or cut connection did not take, and name neither FLUSHALL nor what a
-//! consumer group does. So they make it quick to catch up, and a comparison of everything makes it right.
+//! Notifications use pub/sub, which drops messages for a slow or broken connection, and they cover neither FLUSHALL nor consumer
+//! groups. So they make catching up fast, and a full comparison makes it correct.
 //!
-//! Between them the server answers PING, in order: so it is known until when everything was told, and that somebody is there at all.
+//! The server answers PING in order with its notifications. Each answer shows that the connection is alive, and that all earlier
+//! notifications have arrived.
 
 use crate::connection::{Connection, ConnectionError, Words, word, words};
+use crate::lock;
 use crate::origin::Node;
 use bytes::Bytes;
 use command::Reply;
 use std::collections::HashSet;
-use std::io;
 use std::mem::take;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-/// Bytes of names that are remembered; beyond them, only a comparison finds what changed.
+/// The memory for tracked key names. Beyond it, only a comparison finds the changes.
 const REMEMBERED_BYTES_MAX: usize = if cfg!(test) { 1000 } else { 256 * 1024 * 1024 };
 
-/// What a name costs beside its own bytes.
+/// The overhead of a tracked name.
 const NAME_BYTES: usize = 80;
 
-/// How often a watcher looks whether it is still needed, and asks whether somebody is there.
-const LOOK: Duration = Duration::from_millis(200);
+/// How often a watcher checks whether to stop, and sends PING.
+const PING_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long that may stay without an answer: a server may be busy with one command.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// How long a PING may go unanswered: a server may be busy with one command.
+const PING_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Where notifications are switched on.
 const SETTING: &str = "notify-keyspace-events";
@@ -39,18 +40,14 @@ pub type Place = (usize, u32, Bytes);
 #[derive(Default)]
 pub struct Changes {
     keys: Mutex<(HashSet<Place>, usize)>,
-    /// Some may be missing.
+    /// Some changes may have been missed.
     is_lost: AtomicBool,
 }
 
 impl Changes {
-    fn lock(&self) -> MutexGuard<'_, (HashSet<Place>, usize)> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Notes that a key is to be read again; `false` when there is no room for its name.
+    /// Marks a key to be read again. Returns `false` if its name exceeds the memory budget.
     pub fn add(&self, place: Place) -> bool {
-        let mut keys = self.lock();
+        let mut keys = lock(&self.keys);
         let cost = place.2.len() + NAME_BYTES;
         if keys.0.contains(&place) {
             return true;
@@ -63,23 +60,23 @@ impl Changes {
         keys.0.insert(place)
     }
 
-    /// All of them; from here on they count as read.
+    /// Removes and returns all tracked keys.
     pub fn take(&self) -> HashSet<Place> {
-        take(&mut *self.lock()).0
+        take(&mut *lock(&self.keys)).0
     }
 
-    /// From here on some may be missing.
+    /// Records that changes may have been missed.
     pub fn lose(&self) {
         self.is_lost.store(true, Relaxed);
     }
 
-    /// Whether some may be missing, since this was asked last.
+    /// Whether changes may have been missed since the last call.
     pub fn take_lost(&self) -> bool {
         self.is_lost.swap(false, Relaxed)
     }
 }
 
-/// Notifications that were switched on, until they are dropped: then the setting is what it was.
+/// Keeps notifications on. Dropping it restores the server's setting.
 pub struct Notifications {
     connection: Connection,
     before: Option<Bytes>,
@@ -90,7 +87,7 @@ fn set(value: Bytes) -> Words {
 }
 
 impl Notifications {
-    /// Switches them on; `None` when the server does not let us.
+    /// Switches them on; `None` if the server refuses.
     pub fn switch_on(node: &Node) -> Option<Notifications> {
         let mut connection = Connection::open(&node.address).ok()?;
         let reply = connection.expect_ok(&words(&format!("CONFIG GET {SETTING}"))).ok()?;
@@ -112,28 +109,28 @@ impl Drop for Notifications {
     }
 }
 
-/// Until when a server has told of everything that changed; `None` while nobody listens to it.
+/// The time up to which all of a server's notifications have arrived; `None` while there is no subscription.
 #[derive(Default)]
-pub struct Heard(Mutex<Option<Instant>>);
+pub struct NotifiedUntil(Mutex<Option<Instant>>);
 
-impl Heard {
-    /// The moment.
+impl NotifiedUntil {
+    /// That time.
     pub fn until(&self) -> Option<Instant> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.0)
     }
 
     fn note(&self, until: Option<Instant>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = until;
+        *lock(&self.0) = until;
     }
 }
 
-/// Notes what a server tells, until `is_over`; a connection that breaks is opened again.
-pub fn watch(number: usize, node: &Node, changes: &Changes, heard: &Heard, is_over: &AtomicBool) {
+/// Records a server's notifications until `is_over` is set. It reconnects after a failure.
+pub fn watch(number: usize, node: &Node, changes: &Changes, notified: &NotifiedUntil, is_over: &AtomicBool) {
     while !is_over.load(Relaxed) {
-        let listened = listen(number, node, changes, heard, is_over);
-        heard.note(None);
+        let listened = listen(number, node, changes, notified, is_over);
+        notified.note(None);
         if listened.is_err() {
-            thread::sleep(LOOK);
+            thread::sleep(PING_INTERVAL);
         }
     }
 }
@@ -142,24 +139,24 @@ fn listen(
     number: usize,
     node: &Node,
     changes: &Changes,
-    heard: &Heard,
+    notified: &NotifiedUntil,
     is_over: &AtomicBool,
 ) -> Result<(), ConnectionError> {
     let mut connection = Connection::open(&node.address)?;
     connection.expect_ok(&words("PSUBSCRIBE __keyspace@*__:*"))?;
-    // What changed before is not told. That is said first: whoever sees that somebody listens knows it.
+    // Earlier changes were missed. Record that first, so that a reader who sees the subscription also sees the loss.
     changes.lose();
     let (mut asked, mut is_answered) = (Instant::now(), true);
-    heard.note(Some(asked));
+    notified.note(Some(asked));
     while !is_over.load(Relaxed) {
-        if is_answered && asked.elapsed() > LOOK {
+        if is_answered && asked.elapsed() > PING_INTERVAL {
             (asked, is_answered) = (Instant::now(), false);
             connection.send(&[words("PING")])?;
         }
-        match connection.pushed(LOOK)? {
+        match connection.pushed(PING_INTERVAL)? {
             Some(message) if is_pong(&message) => {
                 is_answered = true;
-                heard.note(Some(asked));
+                notified.note(Some(asked));
             }
             Some(message) => {
                 if let Some((db, key)) = changed(&message)
@@ -168,7 +165,7 @@ fn listen(
                     changes.add((number, db, key));
                 }
             }
-            None if !is_answered && asked.elapsed() > SILENCE_MAX => {
+            None if !is_answered && asked.elapsed() > PING_TIMEOUT => {
                 return Err(io::Error::from(io::ErrorKind::TimedOut).into());
             }
             None => {}
@@ -177,7 +174,7 @@ fn listen(
     Ok(())
 }
 
-/// Whether this answers PING, in the form that it has between messages or elsewhere.
+/// Whether this is a reply to PING, in or outside of subscribed mode.
 fn is_pong(message: &Reply) -> bool {
     match message {
         Reply::Array(words) => matches!(&words[..], [Reply::Bulk(pong), _] if pong == "pong"),

@@ -1,32 +1,31 @@
-//! A small file that says how far an import has come, so that it can go on there.
+//! The state file, from which an interrupted import resumes.
 
-use crate::Error;
 use crate::file::Position;
 use crate::report::Report;
+use crate::{Error, Options};
 use serde::{Deserialize, Serialize};
-use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::{fs, io};
 
 /// The version of this file; others are refused.
 const VERSION: u32 = 1;
 
-/// How far an import has come: everything before the place is written.
+/// An import's progress: everything before `place` is written.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Checkpoint {
     version: u32,
-    /// What is imported, and to where: nothing else may go on here.
+    /// The only import that may resume from this checkpoint.
     pub import: Import,
-    /// Where it goes on.
+    /// Where it resumes.
     pub place: Place,
-    /// What was done up to there.
+    /// The report up to that place.
     pub report: Report,
 }
 
-/// What is imported to where.
+/// The identity of an import.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Import {
-    /// The source, by its name and what changes when it is another one.
+    /// The source's name, with details that change if its content is replaced.
     pub source: String,
     /// The target.
     pub target: String,
@@ -40,7 +39,7 @@ pub enum Place {
     File(Position),
     /// In a live source.
     Live {
-        /// The numbers that its servers gave themselves when they started.
+        /// The run IDs of its servers.
         run_ids: Vec<String>,
         /// How far they were scanned.
         scan: Scan,
@@ -60,23 +59,29 @@ pub struct Scan {
     pub is_over: bool,
 }
 
-/// Where checkpoints of one import are kept.
+/// The state file of one import.
 pub struct Checkpoints {
     path: PathBuf,
     import: Import,
+    /// A dry run neither reads nor writes the file.
+    dry_run: bool,
 }
 
 impl Checkpoints {
-    /// Those of an import, in this file.
-    pub fn new(path: &Path, import: Import) -> Checkpoints {
-        Checkpoints { path: path.to_owned(), import }
+    /// The checkpoints of an import from the source with this identity.
+    pub fn new(source: String, options: &Options) -> Checkpoints {
+        let import = Import { source, target: options.target_name() };
+        Checkpoints { path: options.state.clone(), import, dry_run: options.dry_run }
     }
 
-    /// What an earlier run has left.
+    /// The checkpoint of an earlier run.
     ///
     /// # Errors
-    /// The file is none of ours, or belongs to another import.
+    /// The file is not a checkpoint, or belongs to another import.
     pub fn find(&self) -> Result<Option<Checkpoint>, Error> {
+        if self.dry_run {
+            return Ok(None);
+        }
         let text = match fs::read_to_string(&self.path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -92,11 +97,14 @@ impl Checkpoints {
         }
     }
 
-    /// Keeps how far it has come. Whoever reads it finds it whole.
+    /// Saves a checkpoint atomically.
     ///
     /// # Errors
     /// The file cannot be written.
     pub fn save(&self, place: Place, report: Report) -> Result<(), Error> {
+        if self.dry_run {
+            return Ok(());
+        }
         let checkpoint = Checkpoint { version: VERSION, import: self.import.clone(), place, report };
         let text = serde_json::to_string_pretty(&checkpoint).map_err(io::Error::from);
         let beside = self.path.with_extension("new");
@@ -109,6 +117,9 @@ impl Checkpoints {
     /// # Errors
     /// It cannot be removed.
     pub fn remove(&self) -> Result<(), Error> {
+        if self.dry_run {
+            return Ok(());
+        }
         match fs::remove_file(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(&error)),
             _ => Ok(()),
@@ -128,8 +139,10 @@ mod tests {
     fn only_the_same_import_goes_on() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("state.json");
-        let of =
-            |source: &str| Checkpoints::new(&path, Import { source: source.to_owned(), target: "n1:6379".to_owned() });
+        let target = vec![crate::Address::parse("n1:6379").unwrap()];
+        let options =
+            Options { target, connections: 1, replace: false, follow: false, dry_run: false, state: path.clone() };
+        let of = |source: &str| Checkpoints::new(source.to_owned(), &options);
         assert_eq!(of("a").find().unwrap(), None);
         let place = Place::File(Position { offset: 9, checksum: u64::MAX, db: 3 });
         of("a").save(place.clone(), Report { keys: 5, ..Report::default() }).unwrap();

@@ -1,4 +1,4 @@
-//! A server that is asked until it answers: connections are opened again, and what it asks to retry is retried.
+//! A Redis client that reconnects, and retries after retryable errors.
 
 use crate::address::Address;
 use crate::connection::{Connection, ConnectionError, Words, words};
@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 use stdx::Backoff;
 
-/// How long a server may serve nothing before the import ends: longer than a node takes to start again.
+/// How long a server may be unavailable before the import fails: longer than a node's restart.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The first pause before another attempt; each is twice the one before, up to the longest.
@@ -21,8 +21,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Errors that say that the server cannot serve now (docs/reference/errors.md; those of Redis are among them).
 const RETRYABLE: &[&str] = &["CLUSTERDOWN", "TRYAGAIN", "UNKNOWNOUTCOME", "BUSY", "LOADING", "OOM", "MASTERDOWN"];
 
-/// Why a source that was started again is not read on: cursors into it are worth nothing, and it may have lost what it held.
-const STARTED_AGAIN: &str =
+/// A restarted source ends the import: its cursors are invalid, and it may have lost data.
+const RESTARTED: &str =
     "it restarted during the import; check that its data is intact, then run the same command again";
 
 /// Whether a reply asks to try again.
@@ -33,9 +33,9 @@ pub fn is_retryable(reply: &Reply) -> bool {
     }
 }
 
-/// What carries commands out.
+/// Executes commands.
 pub trait Transport {
-    /// Who is asked, for messages.
+    /// The server's name, for messages.
     fn name(&self) -> &dyn Display;
 
     /// One attempt: replies to all commands, or how it failed.
@@ -45,19 +45,19 @@ pub trait Transport {
     fn attempt(&mut self, db: u32, commands: &[Words]) -> Result<Vec<Reply>, ConnectionError>;
 }
 
-/// Asks until there is an answer.
+/// Retries each exchange until it gets replies or times out.
 pub struct Client<'a> {
     transport: Box<dyn Transport + 'a>,
     control: &'a Control,
 }
 
-/// A server, or several that serve the same.
+/// One server, or several that serve the same data.
 struct Servers {
     addresses: Vec<Address>,
-    /// The one that is asked.
+    /// The index of the current server.
     at: usize,
     connection: Option<Connection>,
-    /// The number that the server gave itself when it started, where only that one's answers count.
+    /// The run ID that the server must have, if a restart must be detected.
     run_id: Option<String>,
     routes: Routes,
 }
@@ -82,11 +82,9 @@ impl<'a> Retries<'a> {
     /// Waits before another attempt.
     ///
     /// # Errors
-    /// It has lasted too long, for this reason; or the import is to end.
+    /// The timeout has passed, or the import was interrupted.
     pub fn wait(&mut self, server: &dyn Display, reason: &str) -> Result<(), Error> {
-        if self.control.is_stopped() {
-            return Err(Error::Interrupted);
-        }
+        self.control.check_stopped()?;
         if self.since.elapsed() > RETRY_TIMEOUT {
             return Err(Error::Server(server.to_string(), reason.to_owned()));
         }
@@ -152,7 +150,7 @@ impl Servers {
         if let Some(expected) = &self.run_id
             && run_id(&connection.expect_ok(&words("INFO server"))?) != *expected
         {
-            return Err(ConnectionError::Refused(STARTED_AGAIN.to_owned()));
+            return Err(ConnectionError::Refused(RESTARTED.to_owned()));
         }
         Ok(connection)
     }
@@ -164,7 +162,7 @@ impl<'a> Client<'a> {
         Client::over(Servers::new(addresses, first, None), control)
     }
 
-    /// A client that asks only this server, and only until it is started again.
+    /// A client of only this server, which fails once the server has restarted.
     pub fn of_run(address: &Address, run_id: &str, control: &'a Control) -> Client<'a> {
         Client::over(Servers::new(std::slice::from_ref(address), 0, Some(run_id.to_owned())), control)
     }
@@ -174,12 +172,12 @@ impl<'a> Client<'a> {
         Client { transport: Box::new(transport), control }
     }
 
-    /// The import that it works for.
+    /// The import's shared state.
     pub fn control(&self) -> &'a Control {
         self.control
     }
 
-    /// The server that is asked.
+    /// The current server.
     pub fn address(&self) -> &dyn Display {
         self.transport.name()
     }
@@ -197,10 +195,10 @@ impl<'a> Client<'a> {
         self.transport.attempt(db, commands)
     }
 
-    /// Replies to commands that may be carried out more than once. One that is larger than what is taken comes as `None` for all.
+    /// The replies to idempotent commands; `None` if one of them exceeds the size limit.
     ///
     /// # Errors
-    /// The server does not serve for too long, or refuses us.
+    /// The server is unavailable for too long, or refuses the login.
     pub fn exchange(&mut self, db: u32, commands: &[Words]) -> Result<Option<Vec<Reply>>, Error> {
         let mut retries = self.retries();
         loop {
@@ -211,7 +209,7 @@ impl<'a> Client<'a> {
                 },
                 Err(ConnectionError::TooLarge) => return Ok(None),
                 Err(ConnectionError::Refused(text)) if !is_retryable(&Reply::Error(text.clone().into())) => {
-                    return Err(Error::Server(self.address().to_string(), text));
+                    return Err(self.failed(&text));
                 }
                 Err(error) => error.to_string(),
             };
@@ -219,16 +217,28 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// The reply to one command that may be carried out more than once, and has to succeed.
+    /// The reply to one idempotent command that has to succeed.
     ///
     /// # Errors
     /// As `exchange`; an error that the server answers.
     pub fn ask(&mut self, db: u32, command: Words) -> Result<Reply, Error> {
-        let replies = self.exchange(db, &[command])?;
-        match replies.and_then(|replies| replies.into_iter().next()) {
-            Some(Reply::Error(text)) => Err(Error::Server(self.address().to_string(), text.to_string())),
-            Some(reply) => Ok(reply),
-            None => Err(Error::Server(self.address().to_string(), ConnectionError::TooLarge.to_string())),
+        match self.reply(db, command)? {
+            Reply::Error(text) => Err(self.failed(&text)),
+            reply => Ok(reply),
         }
+    }
+
+    /// The reply to one idempotent command. An error reply stands for one that is too large.
+    ///
+    /// # Errors
+    /// As `exchange`.
+    pub fn reply(&mut self, db: u32, command: Words) -> Result<Reply, Error> {
+        let reply = self.exchange(db, &[command])?.and_then(|replies| replies.into_iter().next());
+        Ok(reply.unwrap_or_else(|| Reply::Error(ConnectionError::TooLarge.to_string().into())))
+    }
+
+    /// The error that ends the import because of this server.
+    pub fn failed(&self, why: &dyn Display) -> Error {
+        Error::Server(self.address().to_string(), why.to_string())
     }
 }

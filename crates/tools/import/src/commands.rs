@@ -9,7 +9,7 @@ use state::rdb::{Id, Stream, Value};
 pub fn whole(item: &Item) -> Words {
     let Content::Whole(payload, expire_ms) = &item.content else { return on_key("DEL", &item.key) };
     let mut command = on_key("RESTORE", &item.key);
-    // Zero is "never" here, and long ago there.
+    // To RESTORE, zero means no expiry; in the source, it is a time in the past.
     command.extend([word(expire_ms.map_or(0, |at| at.max(1)).to_string()), payload.clone()]);
     command.extend(words("REPLACE ABSTTL"));
     command
@@ -43,7 +43,7 @@ pub fn elements_of(key: &Bytes, value: &Value) -> Vec<Words> {
     }
 }
 
-/// What a stream has beside its entries. Groups are made anew, so that it may happen twice.
+/// Commands that write a stream's metadata and groups. Groups are re-created, so the commands are idempotent.
 pub fn stream_rest(key: &Bytes, stream: &Stream, before: u64) -> Vec<Words> {
     let on = |line: String| {
         let mut command = words(&line);
@@ -53,7 +53,7 @@ pub fn stream_rest(key: &Bytes, stream: &Stream, before: u64) -> Vec<Words> {
     };
     let mut commands = Vec::new();
     if before == 0 {
-        // No entry has made the stream.
+        // No entry has created the stream.
         commands.extend([
             on_key("DEL", key),
             on("XGROUP CREATE - 0 MKSTREAM".to_owned()),

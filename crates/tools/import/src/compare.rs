@@ -1,27 +1,25 @@
-//! Whether the target holds what the source does: by value, whatever the encodings.
+//! Compares the target with the source by value, independently of encodings.
 
-use crate::Error;
 use crate::connection::{Words, on_key, word, words};
-use crate::int;
 use crate::item::{Content, Item, elements};
 use crate::pages::parse_id;
 use crate::target::Target;
+use crate::{Error, int, now_ms};
 use bytes::Bytes;
 use command::Reply;
 use state::rdb::{Id, Stream, Value, decode};
-use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Milliseconds by which two servers may say differently when a key expires, where the source says only in how long.
+/// The tolerance for expiry times, because some sources report only a TTL.
 const EXPIRY_SLACK_MS: u64 = 5_000;
 
-/// How many elements a key has, whatever its type: all but one of them answer an error.
+/// The length commands of all types. For a given key, all but one reply with an error.
 const LENGTHS: [&str; 6] = ["STRLEN", "LLEN", "SCARD", "HLEN", "ZCARD", "XLEN"];
 
 impl Target<'_> {
     /// Keys that the target holds differently.
     ///
     /// # Errors
-    /// The target does not serve for too long.
+    /// The target is unavailable for too long.
     pub fn differing(&mut self, items: &[Item]) -> Result<Vec<Bytes>, Error> {
         let mut differing = Vec::new();
         for run in items.chunk_by(|a, b| a.db == b.db) {
@@ -50,7 +48,7 @@ impl Target<'_> {
     }
 }
 
-/// What is asked to compare an item.
+/// The commands that read an item from the target for comparison.
 pub fn questions(item: &Item) -> Vec<Words> {
     let key = &item.key;
     let (value, before) = match &item.content {
@@ -75,13 +73,13 @@ pub fn questions(item: &Item) -> Vec<Words> {
             (Some((first, _)), Some((last, _))) => {
                 with("XRANGE", &mut [first, last].map(|id| word(id.to_string())).into_iter())
             }
-            // The rest of it is asked for by itself.
+            // A stream's metadata is read separately.
             _ => Vec::new(),
         },
     }
 }
 
-/// Questions for the values of fields, and when they expire.
+/// The commands that read the values and expiry times of fields.
 fn fields<'f>(key: &Bytes, names: impl ExactSizeIterator<Item = &'f Bytes> + Clone) -> Vec<Words> {
     let front = words(&format!("FIELDS {}", names.len()));
     vec![
@@ -107,11 +105,7 @@ fn is_same(item: &Item, answers: &[Reply]) -> bool {
     }
 }
 
-fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
-}
-
-/// When something expires, by the answer to that question; `None` also when it is not there.
+/// The expiry time in a reply; `None` if there is none, or the key or field is missing.
 pub fn expiry(reply: &Reply) -> Option<u64> {
     if let Reply::Integer(at) = reply { u64::try_from(*at).ok() } else { None }
 }
@@ -132,7 +126,7 @@ pub fn is_same_value(ours: &Bytes, theirs: &Bytes) -> bool {
         }
 }
 
-/// The value with everything in order that has none, and without what changes when somebody only looks.
+/// The value in canonical form: unordered elements are sorted, and state that reads change is removed.
 fn ordered(mut value: Value) -> Value {
     if let Value::ExpiringHash(mut fields) = value {
         // A source's DUMP holds expired fields until it has removed them.
@@ -151,7 +145,7 @@ fn ordered(mut value: Value) -> Value {
     value
 }
 
-/// A stream without its entries, and without the times at which consumers looked.
+/// A stream without its entries, and without its consumers' activity and delivery times.
 pub fn settled(stream: &Stream) -> Stream {
     let mut rest = Stream { entries: Vec::new(), groups: stream.groups.clone(), had_producers: false, ..*stream };
     rest.groups.sort_unstable_by(|a, b| a.name.cmp(&b.name));
@@ -163,7 +157,7 @@ pub fn settled(stream: &Stream) -> Stream {
     rest
 }
 
-/// Elements of a part that the target does not have, or has differently, by the answers to its questions; `None` when there are none.
+/// The elements of a part that the target lacks or holds differently, given the replies to [`questions`]; `None` if there are none.
 pub fn lacking(value: &Value, answers: &[Reply]) -> Option<Value> {
     let answer = |question: usize, at: usize| match answers.get(question) {
         Some(Reply::Array(all)) => all.get(at).unwrap_or(&Reply::Null),
@@ -193,7 +187,7 @@ pub fn lacking(value: &Value, answers: &[Reply]) -> Option<Value> {
     (elements(&lacking) > 0).then_some(lacking)
 }
 
-/// All but those that are there.
+/// The elements for which `is_there` is false.
 fn without<T: Clone>(all: &[T], is_there: impl Fn(usize, &T) -> bool) -> Vec<T> {
     all.iter().enumerate().filter(|(at, one)| !is_there(*at, one)).map(|(_, one)| one.clone()).collect()
 }
@@ -204,7 +198,7 @@ pub fn entry(reply: &Reply) -> Option<(Id, &[Reply])> {
     if let [Reply::Bulk(id), Reply::Array(fields)] = &pair[..] { Some((parse_id(id)?, fields)) } else { None }
 }
 
-/// Entries that are not among theirs, both in the order of their IDs. There may be others among theirs.
+/// The source's entries that the target lacks. Both lists are sorted by ID, and the target may have more.
 fn lacking_entries(ours: &[(Id, Vec<Bytes>)], theirs: &[Reply]) -> Vec<(Id, Vec<Bytes>)> {
     let mut theirs = theirs.iter().filter_map(entry).peekable();
     let is_word = |(ours, theirs): (&Bytes, &Reply)| matches!(theirs, Reply::Bulk(theirs) if ours == theirs);

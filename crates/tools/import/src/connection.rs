@@ -8,25 +8,25 @@ use command::Reply;
 use std::io;
 use std::time::Duration;
 
-/// How long a server may take to go on with an answer: a busy Redis serves nobody else while it writes out a large value.
+/// The idle timeout of a reply. Redis serves no other client while it serializes a large value.
 const TIMEOUT: Timeout = Timeout::Idle(Duration::from_secs(60));
 
 /// Words of a command.
 pub type Words = Vec<Bytes>;
 
-/// Why there are no replies. The connection is of no use then.
+/// Why an exchange failed. The connection is unusable afterwards.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionError {
-    /// The network, or the server's end of it.
+    /// A network error.
     #[error("{0}")]
     Io(io::Error),
-    /// The replies are larger than what is taken.
+    /// The replies exceed the size limit.
     #[error("the reply exceeds the size limit")]
     TooLarge,
-    /// What came is no reply.
+    /// The bytes received are not RESP.
     #[error("the server does not speak the Redis protocol")]
     Foreign,
-    /// The server does not let us in.
+    /// The server refuses the login or the TLS handshake.
     #[error("{0}")]
     Refused(String),
 }
@@ -73,10 +73,10 @@ pub fn on_key(name: &'static str, key: &Bytes) -> Words {
 }
 
 impl Connection {
-    /// Connects, and says who asks.
+    /// Connects and logs in.
     ///
     /// # Errors
-    /// Nobody listens, or the user is refused.
+    /// The connection or the login fails.
     pub fn open(address: &Address) -> Result<Connection, ConnectionError> {
         let mut connection = Connection { resp: Resp::new(socket::open(address)?), db: 0 };
         if let Some(password) = &address.password {
@@ -103,7 +103,7 @@ impl Connection {
     /// Replies to all commands, in their order.
     ///
     /// # Errors
-    /// The connection's; how the commands ended is unknown then.
+    /// The connection's. The outcome of the commands is then unknown.
     pub fn exchange(&mut self, commands: &[Words]) -> Result<Vec<Reply>, ConnectionError> {
         Ok(self.resp.exchange(commands, TIMEOUT)?)
     }
@@ -118,7 +118,7 @@ impl Connection {
         Ok(self.resp.receive(TIMEOUT)?)
     }
 
-    /// What the server sends by itself; `None` when nothing has come for as long as `limit`.
+    /// The next push; `None` if none arrives within `limit`.
     pub fn pushed(&mut self, limit: Duration) -> Result<Option<Reply>, ConnectionError> {
         match self.resp.receive(Timeout::Idle(limit)) {
             Err(RespError::Io(error)) if error.kind() == io::ErrorKind::TimedOut => Ok(None),
@@ -140,7 +140,7 @@ impl Connection {
         }
     }
 
-    /// Works on this database from here on.
+    /// Selects a database, unless it is selected already.
     pub fn select(&mut self, db: u32) -> Result<(), ConnectionError> {
         if self.db != db {
             self.expect_ok(&words(&format!("SELECT {db}")))?;

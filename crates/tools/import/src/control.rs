@@ -1,21 +1,21 @@
-//! What the import tells while it runs, and how it is held back and ended.
+//! An import's progress, its rate limit, and its cancellation.
 
 use crate::report::{PRODUCERS_DROPPED, Report};
-use crate::{Error, Item};
+use crate::{Error, Item, lock};
 use bytes::Bytes;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How soon a sleeper notices that the import is to end.
-const NOTICE: Duration = Duration::from_millis(100);
+/// How often a sleeping thread checks for cancellation.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Shared by everything that works on one import, and whoever watches it.
+/// The state that an import's threads share with the caller.
 #[derive(Debug)]
 pub struct Control {
     stop: AtomicBool,
-    /// A live source is followed; to be asked to end means to end that.
+    /// A live source is being followed. A stop request then ends only the following.
     follows: AtomicBool,
     done: AtomicU64,
     total: AtomicU64,
@@ -26,34 +26,34 @@ pub struct Control {
     lag: Mutex<Option<Lag>>,
     report: Mutex<Report>,
     bytes_per_second: Option<u64>,
-    /// When the bytes that were allowed last will have been due.
+    /// The time at which the rate limit admits the next write.
     due: Mutex<Instant>,
 }
 
 /// How far a target is behind its source.
 #[derive(Clone, Copy, Debug)]
 struct Lag {
-    /// What changed before this moment is on the target.
+    /// All changes before this time are on the target.
     since: Instant,
-    /// The longest that such a moment was ago until the next one was reached.
+    /// The lag that had built up when `since` last advanced.
     longest: Duration,
 }
 
 impl Lag {
-    /// A bound that holds at this moment and does not change all the time: a power of two, in seconds.
+    /// An upper bound in seconds, rounded up to a power of two so that it rarely changes.
     fn seconds_max(self) -> u64 {
         (self.longest.max(self.since.elapsed()).as_secs() + 1).next_power_of_two()
     }
 }
 
-/// Where an import stands.
+/// An import's progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Progress {
-    /// What it does.
+    /// The current phase.
     pub phase: String,
     /// How much of that is done: bytes of a file, or keys.
     pub done: u64,
-    /// Of how much; zero when that is not known.
+    /// The total; zero if it is unknown.
     pub total: u64,
     /// Keys written.
     pub keys: u64,
@@ -61,12 +61,8 @@ pub struct Progress {
     pub bytes: u64,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Control {
-    /// For an import that writes so many bytes a second at most.
+    /// The state of an import with this rate limit.
     #[must_use]
     pub fn new(bytes_per_second: Option<u64>) -> Control {
         Control {
@@ -83,7 +79,7 @@ impl Control {
         }
     }
 
-    /// Asks the import to end: one that follows its source ends after a last look, any other can be continued.
+    /// Stops the import. One that follows its source ends after a final comparison; any other can be resumed.
     pub fn stop(&self) {
         if !self.follows.swap(false, Relaxed) {
             self.stop.store(true, Relaxed);
@@ -98,7 +94,7 @@ impl Control {
         if self.is_stopped() { Err(Error::Interrupted) } else { Ok(()) }
     }
 
-    /// From here on the source is followed, until somebody asks to end.
+    /// Starts following the source until a stop request.
     pub(crate) fn follow(&self) {
         self.follows.store(true, Relaxed);
     }
@@ -114,12 +110,12 @@ impl Control {
         *lag = Some(Lag { since, longest });
     }
 
-    /// Where the import stands.
+    /// The current progress.
     #[must_use]
     pub fn progress(&self) -> Progress {
         let (keys, bytes) = self.note(|report| (report.keys, report.bytes));
         let (phase, total) = match *lock(&self.lag) {
-            // Whatever it does to keep up.
+            // While following, this replaces the phase.
             Some(lag) if self.follows() => {
                 (format!("following, at most {} s behind; end with Ctrl-C", lag.seconds_max()), 0)
             }
@@ -148,6 +144,11 @@ impl Control {
         self.done.store(done, Relaxed);
     }
 
+    /// A copy of the report so far.
+    pub(crate) fn report(&self) -> Report {
+        lock(&self.report).clone()
+    }
+
     /// Changes the report, or reads it.
     pub(crate) fn note<T>(&self, change: impl FnOnce(&mut Report) -> T) -> T {
         change(&mut lock(&self.report))
@@ -169,14 +170,14 @@ impl Control {
         self.note(|report| report.remarks.insert(text));
     }
 
-    /// Remarks on what an item loses on its way.
+    /// Adds a remark if an item loses metadata in the import.
     pub(crate) fn remark_on(&self, item: &Item) {
         if item.has_producers() {
             self.remark(PRODUCERS_DROPPED.to_owned());
         }
     }
 
-    /// Waits until so many bytes may be written.
+    /// Waits until the rate limit admits this many bytes.
     pub(crate) fn pace(&self, bytes: usize) -> Result<(), Error> {
         let Some(rate) = self.bytes_per_second else { return Ok(()) };
         let begin = {
@@ -188,17 +189,15 @@ impl Control {
         self.sleep_until(begin)
     }
 
-    /// Sleeps unless the import is to end.
+    /// Sleeps, unless the import is interrupted.
     pub(crate) fn sleep_until(&self, until: Instant) -> Result<(), Error> {
         loop {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return Ok(());
             }
-            if self.is_stopped() {
-                return Err(Error::Interrupted);
-            }
-            thread::sleep(left.min(NOTICE));
+            self.check_stopped()?;
+            thread::sleep(left.min(STOP_CHECK_INTERVAL));
         }
     }
 }

@@ -19,10 +19,10 @@ pub struct Destination {
 }
 
 impl Destination {
-    /// Asks the target; a dry run asks nobody, and assumes the plain port with the default number of databases.
+    /// Queries the target. A dry run does not, and assumes the plain port with the default number of databases.
     ///
     /// # Errors
-    /// The target does not serve, or refuses us.
+    /// The target is unavailable, or refuses the login.
     pub fn discover(options: &Options, control: &Control) -> Result<Destination, Error> {
         let (mut leaders, mut databases) = (Vec::new(), u32::from(state::DATABASES));
         if let Some(first) = options.target.first().filter(|_| !options.dry_run) {
@@ -54,10 +54,10 @@ impl Destination {
         self.leaders.chunks(1).map(|leader| (Client::new(leader, 0, control), 0)).collect()
     }
 
-    /// Sees that the target may be written to.
+    /// Checks that the target may be written to.
     ///
     /// # Errors
-    /// It holds keys that may not be replaced, or does not serve.
+    /// It holds keys that may not be replaced, or is unavailable.
     pub fn check_empty(&self, options: &Options, control: &Control) -> Result<(), Error> {
         if options.replace || options.dry_run {
             return Ok(());

@@ -1,8 +1,8 @@
 //! Function libraries: reading them from a server, and writing them to one.
 
 use crate::client::Client;
-use crate::connection::{ConnectionError, word, words};
-use crate::groups::Facts;
+use crate::connection::{word, words};
+use crate::groups::InfoReply;
 use crate::report::Reason;
 use crate::target::error;
 use crate::{Control, Error, Options};
@@ -14,9 +14,9 @@ use state::rdb::{decode_functions, encode_functions};
 /// (`has_functions` is false) and does not know the command.
 ///
 /// # Errors
-/// The server does not serve for too long.
+/// The server is unavailable for too long.
 pub fn read(client: &mut Client<'_>, has_functions: bool, control: &Control) -> Result<Vec<Bytes>, Error> {
-    let why = match ask(client, "FUNCTION DUMP")? {
+    let why = match client.reply(0, words("FUNCTION DUMP"))? {
         Reply::Bulk(payload) => match decode_functions(&payload) {
             Ok(codes) => return Ok(codes),
             Err(malformed) => malformed.to_string(),
@@ -24,19 +24,14 @@ pub fn read(client: &mut Client<'_>, has_functions: bool, control: &Control) -> 
         Reply::Error(text) if !has_functions && text.starts_with("ERR unknown command") => return Ok(Vec::new()),
         other => error(&other),
     };
-    if let Reply::Array(libraries) = ask(client, "FUNCTION LIST WITHCODE")? {
-        let codes: Vec<Bytes> = libraries.into_iter().map(|facts| Facts::of(facts).bytes("library_code")).collect();
+    if let Reply::Array(libraries) = client.reply(0, words("FUNCTION LIST WITHCODE"))? {
+        let codes: Vec<Bytes> = libraries.into_iter().map(|info| InfoReply::of(info).bytes("library_code")).collect();
         if !codes.iter().any(Bytes::is_empty) {
             return Ok(codes);
         }
     }
     control.omit(format!("the function libraries of {}, if it has any: FUNCTION DUMP failed: {why}", client.address()));
     Ok(Vec::new())
-}
-
-fn ask(client: &mut Client<'_>, line: &str) -> Result<Reply, Error> {
-    let reply = client.exchange(0, &[words(line)])?.and_then(|replies| replies.into_iter().next());
-    Ok(reply.unwrap_or_else(|| Reply::Error(ConnectionError::TooLarge.to_string().into())))
 }
 
 /// The first line of a library's code, which has its name.
@@ -47,7 +42,7 @@ pub fn header(code: &Bytes) -> Bytes {
 /// Writes libraries to the target and counts them.
 ///
 /// # Errors
-/// The target does not serve for too long.
+/// The target is unavailable for too long.
 pub fn write(codes: &[Bytes], options: &Options, control: &Control) -> Result<(), Error> {
     let written = if options.dry_run || codes.is_empty() {
         codes.len() as u64
@@ -61,7 +56,7 @@ pub fn write(codes: &[Bytes], options: &Options, control: &Control) -> Result<()
 /// Writes libraries together, or one by one if that is refused; how many were taken. The others are reported.
 ///
 /// # Errors
-/// The server does not serve for too long.
+/// The server is unavailable for too long.
 pub fn restore(codes: &[Bytes], client: &mut Client<'_>, control: &Control) -> Result<u64, Error> {
     let command = [words("FUNCTION RESTORE"), vec![encode_functions(codes).into(), word("REPLACE")]].concat();
     match (client.exchange(0, &[command])?.and_then(|replies| replies.into_iter().next()), codes) {

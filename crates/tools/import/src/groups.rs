@@ -1,15 +1,13 @@
-//! What a stream has beside its entries, asked of a live server: numbers, groups, consumers, and what they have not acknowledged.
+//! Reads a stream's metadata from a live server: its counters, groups, consumers and pending entries.
 
-use crate::Error;
 use crate::client::Client;
-use crate::connection::{ConnectionError, Words, on_key, word, words};
-use crate::int;
+use crate::connection::{Words, on_key, word, words};
 use crate::pages::parse_id;
+use crate::{Error, int, now_ms};
 use bytes::Bytes;
 use command::Reply;
 use state::rdb::{Consumer, Group, Id, Pending, Stream};
 use std::collections::BTreeSet;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Pending entries asked for at once.
 const PAGE: usize = 10_000;
@@ -21,16 +19,16 @@ const ENTRIES_AT_ONCE: usize = 100;
 pub const DELETED_PENDING_DROPPED: &str =
     "streams above 1 MiB arrive without the pending IDs of entries that were deleted or trimmed";
 
-/// How the errors begin that say that a stream or a group is not there, or no more.
+/// Prefixes of the errors for a missing stream or group.
 const GONE: [&str; 3] = ["ERR no such key", "WRONGTYPE", "NOGROUP"];
 
-/// A reply of names and values in turn.
-pub struct Facts(Vec<Reply>);
+/// A reply of alternating names and values.
+pub struct InfoReply(Vec<Reply>);
 
-impl Facts {
+impl InfoReply {
     /// Of an array.
-    pub fn of(reply: Reply) -> Facts {
-        Facts(array(reply))
+    pub fn of(reply: Reply) -> InfoReply {
+        InfoReply(array(reply))
     }
 
     fn get(&self, name: &str) -> &Reply {
@@ -53,41 +51,38 @@ fn array(reply: Reply) -> Vec<Reply> {
 }
 
 impl Client<'_> {
-    /// The items of an answer; `None` when what it is about is gone.
+    /// The items of a reply; `None` if the stream or group is missing.
     fn items(&mut self, db: u32, command: Words) -> Result<Option<Vec<Reply>>, Error> {
-        let replies = self.exchange(db, &[command])?;
-        let failed = |text: String| Err(Error::Server(self.address().to_string(), text));
-        match replies.and_then(|replies| replies.into_iter().next()) {
-            Some(Reply::Error(text)) if GONE.iter().any(|gone| text.starts_with(gone)) => Ok(None),
-            Some(Reply::Error(text)) => failed(text.to_string()),
-            Some(reply) => Ok(Some(array(reply))),
-            None => failed(ConnectionError::TooLarge.to_string()),
+        match self.reply(db, command)? {
+            Reply::Error(text) if GONE.iter().any(|gone| text.starts_with(gone)) => Ok(None),
+            Reply::Error(text) => Err(self.failed(&text)),
+            reply => Ok(Some(array(reply))),
         }
     }
 
     /// A stream without its entries; `None` when it or one of its groups is gone.
     pub(crate) fn stream_rest(&mut self, db: u32, key: &Bytes) -> Result<Option<Stream>, Error> {
-        let Some(facts) = self.items(db, [words("XINFO STREAM"), vec![key.clone()]].concat())? else { return Ok(None) };
-        let facts = Facts(facts);
-        let added = match facts.get("entries-added") {
+        let Some(info) = self.items(db, [words("XINFO STREAM"), vec![key.clone()]].concat())? else { return Ok(None) };
+        let info = InfoReply(info);
+        let added = match info.get("entries-added") {
             // Redis 6 does not count them.
-            Reply::Null => int(facts.get("length")),
+            Reply::Null => int(info.get("length")),
             added => int(added),
         };
         let mut stream = Stream {
-            last: facts.id("last-generated-id"),
-            max_deleted: facts.id("max-deleted-entry-id"),
+            last: info.id("last-generated-id"),
+            max_deleted: info.id("max-deleted-entry-id"),
             added,
-            had_producers: int(facts.get("iids-tracked")) > 0,
+            had_producers: int(info.get("iids-tracked")) > 0,
             ..Stream::default()
         };
         let Some(groups) = self.items(db, [words("XINFO GROUPS"), vec![key.clone()]].concat())? else {
             return Ok(None);
         };
         for group in groups {
-            let facts = Facts::of(group);
-            let read = if let Reply::Integer(n) = facts.get("entries-read") { u64::try_from(*n).ok() } else { None };
-            let (name, last) = (facts.bytes("name"), facts.id("last-delivered-id"));
+            let info = InfoReply::of(group);
+            let read = if let Reply::Integer(n) = info.get("entries-read") { u64::try_from(*n).ok() } else { None };
+            let (name, last) = (info.bytes("name"), info.id("last-delivered-id"));
             let Some(group) = self.with_consumers(db, key, Group { name, last, read, consumers: Vec::new() })? else {
                 return Ok(None);
             };
@@ -125,9 +120,9 @@ impl Client<'_> {
     fn with_consumers(&mut self, db: u32, key: &Bytes, mut group: Group) -> Result<Option<Group>, Error> {
         let question = [words("XINFO CONSUMERS"), vec![key.clone(), group.name.clone()]].concat();
         let Some(found) = self.items(db, question)? else { return Ok(None) };
-        let consumer = |reply| Consumer { name: Facts::of(reply).bytes("name"), ..Consumer::default() };
+        let consumer = |reply| Consumer { name: InfoReply::of(reply).bytes("name"), ..Consumer::default() };
         group.consumers = found.into_iter().map(consumer).collect();
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let now = now_ms();
         let mut from = word("-");
         loop {
             let range = [vec![group.name.clone(), from.clone()], words(&format!("+ {PAGE}"))].concat();

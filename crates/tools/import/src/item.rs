@@ -1,9 +1,9 @@
-//! What travels from a source to the target.
+//! The unit of transfer from a source to the target.
 
 use bytes::Bytes;
 use state::rdb::{self, StreamForm, Value};
 
-/// Bytes that a value unpacks to before it travels in parts: what a shard writes without making its other clients wait.
+/// A value that decodes to more bytes is sent in parts. A shard writes this much without delaying its other clients.
 pub const WHOLE_BYTES_MAX: usize = if cfg!(test) { 16 * 1024 } else { 1024 * 1024 };
 
 /// Bytes of a part, before they are unpacked.
@@ -25,7 +25,7 @@ pub struct Item {
 pub enum Content {
     /// All of it, as a DUMP payload, and when it expires, milliseconds since the epoch.
     Whole(Bytes, Option<u64>),
-    /// Some of it, behind so many elements.
+    /// A part, and the number of elements before it.
     Part(Value, u64),
     /// All parts are there; when the key expires, and how many elements it has.
     End(Option<u64>, u64),

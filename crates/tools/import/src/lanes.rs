@@ -1,8 +1,8 @@
-//! Threads that work side by side, each on a queue of its own: what concerns a key always goes to the same one, so that it happens in order.
+//! Worker threads, each with its own queue. All jobs for a key go to the same lane, so they run in order.
 //!
-//! What waits is bounded in bytes and in number; whoever gives more waits.
+//! The queues are bounded in bytes and in jobs. The producer blocks while they are full.
 
-use crate::Error;
+use crate::{Error, lock};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,7 +11,7 @@ use std::thread;
 
 /// Bytes of jobs that wait or are worked on.
 const WAITING_BYTES_MAX: usize = 2 * command::MAX_VALUE_BYTES;
-/// Jobs that wait or are worked on: so many times the number of lanes. The progress that is shown runs ahead by them, and Ctrl-C waits for them.
+/// Queued and running jobs per lane. The progress that is shown runs ahead by them, and Ctrl-C waits for them.
 const WAITING_JOBS_MAX: usize = 8;
 
 /// Queues of jobs, one for each lane.
@@ -58,23 +58,19 @@ impl<J: Send> Lanes<J> {
                 });
             }
             let fed = feed(&lanes_).and_then(|fed| lanes_.settle().map(|()| fed));
-            lanes_.lock().is_over = true;
+            lock(&lanes_.state).is_over = true;
             lanes_.changed.notify_all();
             fed
         });
-        // Of a failure, those who wait learn only that there is one.
-        match lanes_.lock().failure.take() {
+        // Waiting threads get only `Error::Stopped`; the cause is returned here.
+        match lock(&lanes_.state).failure.take() {
             Some(failure) => Err(failure),
             None => fed,
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State<J>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn fail(&self, error: Error) {
-        self.lock().failure.get_or_insert(error);
+        lock(&self.state).failure.get_or_insert(error);
         self.changed.notify_all();
     }
 
@@ -82,21 +78,15 @@ impl<J: Send> Lanes<J> {
     pub fn of(&self, db: u32, key: &Bytes) -> usize {
         let mut hasher = DefaultHasher::new();
         (db, key).hash(&mut hasher);
-        (hasher.finish() % self.lock().queues.len() as u64) as usize
+        (hasher.finish() % lock(&self.state).queues.len() as u64) as usize
     }
 
-    /// Gives a job of so many bytes to a lane, when there is room.
+    /// Queues a job of this size on a lane. Blocks while the queues are full.
     ///
     /// # Errors
     /// Another lane has failed.
     pub fn give(&self, lane: usize, job: J, bytes: usize) -> Result<(), Error> {
-        let mut state = self.lock();
-        while state.failure.is_none() && !state.has_capacity(bytes) {
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
-        }
-        if state.failure.is_some() {
-            return Err(Error::Stopped);
-        }
+        let mut state = self.wait_until(|state| state.has_capacity(bytes))?;
         state.open += 1;
         state.bytes += bytes;
         state.queues[lane].push_back((job, bytes));
@@ -104,25 +94,17 @@ impl<J: Send> Lanes<J> {
         Ok(())
     }
 
-    /// The next job of a lane, done with `work`; `false` when there will be none.
+    /// Runs a lane's next job with `work`. Returns `false` when there are no more.
     ///
     /// # Errors
     /// Those of `work`.
     pub fn next(&self, lane: usize, work: impl FnOnce(J) -> Result<(), Error>) -> Result<bool, Error> {
-        let mut state = self.lock();
-        let (job, bytes) = loop {
-            if state.failure.is_some() {
-                return Ok(false);
-            }
-            match state.queues[lane].pop_front() {
-                Some(job) => break job,
-                None if state.is_over => return Ok(false),
-                None => state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
-            }
+        let ready = self.wait_until(|state| state.is_over || !state.queues[lane].is_empty());
+        let Some((job, bytes)) = ready.ok().and_then(|mut state| state.queues[lane].pop_front()) else {
+            return Ok(false);
         };
-        drop(state);
         work(job)?;
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         state.open -= 1;
         state.bytes -= bytes;
         drop(state);
@@ -130,16 +112,21 @@ impl<J: Send> Lanes<J> {
         Ok(true)
     }
 
-    /// Waits until everything that was given is done.
+    /// Waits until all queued jobs are done.
     ///
     /// # Errors
     /// A lane has failed.
     pub fn settle(&self) -> Result<(), Error> {
-        let mut state = self.lock();
-        while state.failure.is_none() && state.open > 0 {
+        self.wait_until(|state| state.open == 0).map(drop)
+    }
+
+    /// Waits for a condition, and returns the locked state. Fails as soon as a lane has failed.
+    fn wait_until(&self, is_met: impl Fn(&State<J>) -> bool) -> Result<MutexGuard<'_, State<J>>, Error> {
+        let mut state = lock(&self.state);
+        while state.failure.is_none() && !is_met(&state) {
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
-        if state.failure.is_some() { Err(Error::Stopped) } else { Ok(()) }
+        if state.failure.is_some() { Err(Error::Stopped) } else { Ok(state) }
     }
 }
 

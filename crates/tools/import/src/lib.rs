@@ -1,4 +1,4 @@
-//! Moving what a Redis or Valkey holds into Polder, from the live server, an RDB file or an append-only file; and what an etcd holds, from a snapshot.
+//! Imports data from Redis or Valkey (a live server, an RDB file or an append-only file), and from a snapshot of etcd.
 //!
 //! ```text
 //!   dump.rdb ─ file::Reader ─┐                                   ┌─ lane ─ Target ─▶ RESTORE, or a transaction for each part
@@ -9,9 +9,9 @@
 //!   snapshot.db ─ bolt::Reader ─▶ the latest of each key ─▶ lane ─ database::Client ─▶ a transaction for many keys
 //! ```
 //!
-//! Invariants: a client of Polder like any other; what comes from a source is believed in nothing,
-//! and memory is bounded whatever it holds; a key that cannot be moved is reported and ends nothing; a [`Report`] is complete
-//! only if all data of the source is on the target.
+//! Invariants: the importer is an ordinary client of Polder; sources are untrusted, and memory is bounded whatever they hold; a key
+//! that cannot be moved is reported and does not end the import; a [`Report`] is complete only if all data of the source is on the
+//! target.
 //!
 //! [`export`] goes the other way, with the same connections: it receives a namespace as an RDB file.
 //!
@@ -59,13 +59,15 @@ pub use source::STANDARD_INPUT;
 
 use command::Reply;
 use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// How to import.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Nodes of the target, any of which serves.
     pub target: Vec<Address>,
-    /// Connections that work side by side.
+    /// The number of parallel connections.
     pub connections: usize,
     /// The target may hold keys; those of the source replace them.
     pub replace: bool,
@@ -73,7 +75,7 @@ pub struct Options {
     pub follow: bool,
     /// Read everything, write nothing.
     pub dry_run: bool,
-    /// Where it is kept how far the import has come.
+    /// The state file, for resuming.
     pub state: PathBuf,
 }
 
@@ -94,19 +96,19 @@ pub enum Error {
     /// The file.
     #[error(transparent)]
     File(#[from] file::FileError),
-    /// A server refuses us, or does not serve for too long.
+    /// A server refuses the login, or is unavailable for too long.
     #[error("{0}: {1}")]
     Server(String, String),
     /// A file of etcd.
     #[error(transparent)]
     Database(#[from] bolt::Error),
-    /// The digest at its end is that of other bytes.
+    /// The digest at its end does not match.
     #[error("it is damaged: its digest is wrong")]
     Digest,
     /// Its size is not that of whole pages and a digest.
     #[error("it is damaged: it was cut short, or bytes were appended to it")]
     Size,
-    /// A record in it is none of etcd's.
+    /// A record is not in etcd's format.
     #[error("it is damaged: a record is not in etcd's format")]
     Record,
     /// The target is in use.
@@ -115,7 +117,7 @@ pub enum Error {
     /// The target is in use.
     #[error("the target holds keys (database {0}); --replace lets those of the source replace them")]
     NotEmpty(u32),
-    /// Somebody asked for it.
+    /// The user has interrupted it.
     #[error("interrupted")]
     Interrupted,
     /// Another part of the import has failed, and says why.
@@ -129,7 +131,7 @@ pub enum Error {
         /// What the system says.
         reason: String,
     },
-    /// What is there is not one.
+    /// The state file is not a checkpoint.
     #[error("{} is not an import state file that this release can read; name another file with --state", .0.display())]
     NoCheckpoint(PathBuf),
     /// It belongs to another import.
@@ -137,14 +139,24 @@ pub enum Error {
     OtherImport {
         /// The file.
         path: PathBuf,
-        /// What that one imports.
+        /// That import's source.
         source_name: String,
-        /// And to where.
+        /// That import's target.
         target: String,
     },
 }
 
-/// The number in a reply, or none.
+/// This machine's clock, in milliseconds since the epoch.
+fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}
+
+/// Locks a mutex, even if a thread has panicked while holding it.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The number in a reply, or 0.
 fn int(reply: &Reply) -> u64 {
     match reply {
         Reply::Integer(n) => u64::try_from(*n).unwrap_or(0),

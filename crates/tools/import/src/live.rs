@@ -7,14 +7,14 @@
 
 mod follow;
 
-use crate::changes::{Changes, Heard, Notifications, Place as Key, watch};
-use crate::checkpoint::{Checkpoints, Import, Place, Scan};
+use crate::changes::{Changes, Notifications, NotifiedUntil, Place as Key, watch};
+use crate::checkpoint::{Checkpoints, Place, Scan};
 use crate::client::Client;
 use crate::destination::Destination;
 use crate::item::{Content, Item};
 use crate::lanes::Lanes;
 use crate::load::{CHECKPOINT_EVERY, write};
-use crate::origin::{Large, Node, Origin, Refused, Take, scan_page};
+use crate::origin::{Large, Node, Origin, Refused, Take, scan_all, scan_page};
 use crate::target::Target;
 use crate::{Address, Control, Error, Options, Report, functions};
 use bytes::Bytes;
@@ -29,10 +29,10 @@ const BATCH_KEYS: usize = 200;
 /// How often everything is compared when notifications were lost meanwhile, or more differed than is remembered.
 const COMPARISONS: usize = 3;
 
-/// How long to wait until all servers tell what changes.
+/// How long to wait for the subscriptions to all servers' notifications.
 const LISTENING_LIMIT: Duration = Duration::from_secs(5);
 
-/// Why a key is not removed from the target of which no server that is read knows anything: it was not deleted.
+/// The error if no source server owns a key's slot. The key was not deleted, so it must not be pruned.
 const MOVED_AWAY: &str = "its cluster's slots moved during the import; run the same command again";
 
 /// What is reported when no comparison was conclusive.
@@ -62,20 +62,17 @@ struct Job {
 /// Imports what the server at `address` holds, or the cluster it belongs to.
 ///
 /// # Errors
-/// A server refuses us or does not serve, or the import was asked to end. What was done up to there stays, and the same import goes
-/// on where it ended.
+/// A server refuses the login or is unavailable, or the import was interrupted. What was written stays, and the same import resumes.
 pub fn copy(address: &Address, options: &Options, control: &Control) -> Result<Report, Error> {
     let nodes = Node::discover(address, control)?;
-    let import = Import { source: address.to_string(), target: options.target_name() };
-    let checkpoints = Checkpoints::new(&options.state, import);
+    let checkpoints = Checkpoints::new(address.to_string(), options);
     let run_ids: Vec<String> = nodes.iter().map(|node| node.run_id.clone()).collect();
     let destination = Destination::discover(options, control)?;
     let mut from = Scan::default();
-    let kept = if options.dry_run { None } else { checkpoints.find()? };
-    match kept {
+    match checkpoints.find()? {
         Some(kept) => {
             control.note(|report| *report = kept.report);
-            // A cursor is worth nothing to a server that was started again.
+            // A restart of a server invalidates its cursors.
             if let Place::Live { run_ids: of, scan } = kept.place
                 && of == run_ids
             {
@@ -88,38 +85,36 @@ pub fn copy(address: &Address, options: &Options, control: &Control) -> Result<R
     nodes[0].remark_on_users(control)?;
     let notifications: Vec<_> =
         if options.dry_run { Vec::new() } else { nodes.iter().map(Notifications::switch_on).collect() };
-    let hears = !notifications.is_empty() && notifications.iter().all(Option::is_some);
+    let is_notified = !notifications.is_empty() && notifications.iter().all(Option::is_some);
     let (changes, differing) = (Changes::default(), Changes::default());
-    let heard = nodes.iter().map(|_| Heard::default()).collect();
+    let notified = nodes.iter().map(|_| NotifiedUntil::default()).collect();
     let slowest_ms = AtomicU64::new(0);
     let live =
-        Live { nodes, destination, run_ids, options, control, checkpoints, changes, differing, heard, slowest_ms };
+        Live { nodes, destination, run_ids, options, control, checkpoints, changes, differing, notified, slowest_ms };
     let is_over = AtomicBool::new(false);
     let copied = thread::scope(|scope| {
-        if hears {
-            for (number, (node, heard)) in live.nodes.iter().zip(&live.heard).enumerate() {
+        if is_notified {
+            for (number, (node, notified)) in live.nodes.iter().zip(&live.notified).enumerate() {
                 let (changes, is_over) = (&live.changes, &is_over);
-                scope.spawn(move || watch(number, node, changes, heard, is_over));
+                scope.spawn(move || watch(number, node, changes, notified, is_over));
             }
             let until = Instant::now() + LISTENING_LIMIT;
-            while live.heard().is_none() && Instant::now() < until {
+            while live.notified().is_none() && Instant::now() < until {
                 thread::sleep(Duration::from_millis(10));
             }
-            // What changed before everything is read need not be known; but some of it was read before an interruption.
+            // Changes before a full scan do not matter, unless the scan resumes after an interruption.
             if from == Scan::default() {
                 live.take_lost();
             }
         }
         let copied =
-            Lanes::run(options.connections, |lane, lanes| live.work(lane, lanes), |lanes| live.lead(lanes, from));
+            Lanes::run(options.connections, |lane, lanes| live.work(lane, lanes), |lanes| live.run_phases(lanes, from));
         is_over.store(true, Relaxed);
         copied
     });
     copied?;
-    if !options.dry_run {
-        live.checkpoints.remove()?;
-    }
-    Ok(control.note(|report| report.clone()))
+    live.checkpoints.remove()?;
+    Ok(control.report())
 }
 
 struct Live<'a> {
@@ -129,26 +124,26 @@ struct Live<'a> {
     options: &'a Options,
     control: &'a Control,
     checkpoints: Checkpoints,
-    /// What the source says has changed.
+    /// Keys for which a notification has arrived.
     changes: Changes,
-    /// What was compared and differs.
+    /// Keys that a comparison found different.
     differing: Changes,
-    /// Until when each server has told what changed.
-    heard: Vec<Heard>,
-    /// What the slowest job of copying took, milliseconds.
+    /// By server.
+    notified: Vec<NotifiedUntil>,
+    /// The duration of the slowest copy job.
     slowest_ms: AtomicU64,
 }
 
 impl<'a> Live<'a> {
-    /// What the import does, one after the other.
-    fn lead(&self, lanes: &Lanes<Job>, from: Scan) -> Result<(), Error> {
+    /// Runs the phases of the import in order.
+    fn run_phases(&self, lanes: &Lanes<Job>, from: Scan) -> Result<(), Error> {
         if !from.is_over {
             self.copy_all(lanes, from)?;
         }
         if self.options.dry_run {
             return self.functions();
         }
-        self.keep(Scan { is_over: true, ..from })?;
+        self.save_checkpoint(Scan { is_over: true, ..from })?;
         if self.options.follow {
             self.control.follow();
         }
@@ -175,22 +170,22 @@ impl<'a> Live<'a> {
                 self.control.omit(UNVERIFIED.to_owned());
             }
         }
-        // At last, because a comparison begins the list of what is not moved anew, and nothing tells of libraries that change.
+        // Libraries come last, because a comparison resets the list of what is not moved, and no notification reports their changes.
         self.functions()
     }
 
-    /// Whether keys changed or differed that are not remembered, since this was asked last.
+    /// Whether changed or differing keys went untracked since the last call.
     fn take_lost(&self) -> bool {
         let (changes, differing) = (self.changes.take_lost(), self.differing.take_lost());
         changes || differing
     }
 
-    /// Until when all servers have told what changed; `None` when one of them does not.
-    fn heard(&self) -> Option<Instant> {
-        self.heard.iter().map(Heard::until).min().flatten()
+    /// The time up to which all servers' notifications have arrived; `None` if a subscription is down.
+    fn notified(&self) -> Option<Instant> {
+        self.notified.iter().map(NotifiedUntil::until).min().flatten()
     }
 
-    /// Brings the function libraries. Each master of a cluster has its own; where they differ, the first one's count.
+    /// Copies the function libraries. Each master of a cluster has its own; where they differ, the first master's are used.
     fn functions(&self) -> Result<(), Error> {
         let mut libraries = BTreeMap::new();
         for node in &self.nodes {
@@ -205,13 +200,8 @@ impl<'a> Live<'a> {
         functions::write(&libraries.into_values().collect::<Vec<_>>(), self.options, self.control)
     }
 
-    fn keep(&self, scan: Scan) -> Result<(), Error> {
-        let place = Place::Live { run_ids: self.run_ids.clone(), scan };
-        if self.options.dry_run {
-            Ok(())
-        } else {
-            self.checkpoints.save(place, self.control.note(|report| report.clone()))
-        }
+    fn save_checkpoint(&self, scan: Scan) -> Result<(), Error> {
+        self.checkpoints.save(Place::Live { run_ids: self.run_ids.clone(), scan }, self.control.report())
     }
 
     fn total(&self) -> u64 {
@@ -221,13 +211,12 @@ impl<'a> Live<'a> {
     fn copy_all(&self, lanes: &Lanes<Job>, from: Scan) -> Result<(), Error> {
         self.control.begin(if self.options.dry_run { "reading" } else { "copying" }, self.total());
         self.control.reach(self.control.progress().keys);
-        self.keep(from)?;
+        self.save_checkpoint(from)?;
         let mut kept = Instant::now();
         self.scan(lanes, Task::Copy, from, |feed, scan| {
             if self.control.is_stopped() || kept.elapsed() > CHECKPOINT_EVERY {
-                feed.flush()?;
-                lanes.settle()?;
-                self.keep(scan)?;
+                feed.settle()?;
+                self.save_checkpoint(scan)?;
                 kept = Instant::now();
             }
             Ok(())
@@ -242,11 +231,11 @@ impl<'a> Live<'a> {
         });
         self.scan(lanes, Task::Compare, Scan::default(), |_, _| Ok(()))?;
 
-        // A target that was empty holds what the source held, and no more.
+        // Without `replace` the target started empty, so any key that the source lacks was deleted there.
         if self.options.replace { Ok(()) } else { self.prune(lanes) }
     }
 
-    /// Gives all keys of the source to the lanes, and says after each page where it stands.
+    /// Queues all keys of the source on the lanes, and calls `paged` with the position after each page.
     fn scan(
         &self,
         lanes: &Lanes<Job>,
@@ -257,7 +246,7 @@ impl<'a> Live<'a> {
         let mut feed = Feed::new(lanes, task);
         for (number, node) in self.nodes.iter().enumerate().skip(from.node) {
             let mut client = node.client(self.control);
-            // Asked anew each time: a database may have been empty until then.
+            // Queried for each scan, because a database may have been empty before.
             for db in node.filled(&mut client)? {
                 let is_first = number == from.node && db == from.db;
                 if number == from.node && db < from.db {
@@ -276,44 +265,32 @@ impl<'a> Live<'a> {
                 }
             }
         }
-        feed.flush()?;
-        lanes.settle()
+        feed.settle()
     }
 
     fn prune(&self, lanes: &Lanes<Job>) -> Result<(), Error> {
         self.control.begin("looking for deleted keys", self.control.progress().done);
         let mut feed = Feed::new(lanes, Task::Prune);
         for (mut client, db) in self.destination.sections(self.control) {
-            let mut cursor = 0;
-            loop {
-                let keys;
-                (cursor, keys) = scan_page(&mut client, db, cursor)?;
-                keys.into_iter().try_for_each(|key| feed.push(0, db, key))?;
-                self.control.check_stopped()?;
-                if cursor == 0 {
-                    break;
-                }
-            }
+            scan_all(&mut client, db, |keys| keys.into_iter().try_for_each(|key| feed.push(0, db, key)))?;
         }
-        feed.flush()?;
-        lanes.settle()
+        feed.settle()
     }
 
     fn each(&self, lanes: &Lanes<Job>, task: Task, keys: impl IntoIterator<Item = Key>) -> Result<(), Error> {
         let mut feed = Feed::new(lanes, task);
         keys.into_iter().try_for_each(|(node, db, key)| feed.push(node, db, key))?;
-        feed.flush()?;
-        lanes.settle()
+        feed.settle()
     }
 
     fn work(&self, lane: usize, lanes: &Lanes<Job>) -> Result<(), Error> {
         let mut target = Target::new(Client::new(&self.options.target, lane, self.control));
         let mut origins: Vec<_> = self.nodes.iter().map(|node| Origin::new(node, self.control)).collect();
-        while lanes.next(lane, |job| self.carry_out(&job, &mut target, &mut origins))? {}
+        while lanes.next(lane, |job| self.execute(&job, &mut target, &mut origins))? {}
         Ok(())
     }
 
-    fn carry_out(&self, job: &Job, target: &mut Target<'a>, origins: &mut [Origin<'_>]) -> Result<(), Error> {
+    fn execute(&self, job: &Job, target: &mut Target<'a>, origins: &mut [Origin<'_>]) -> Result<(), Error> {
         let Job { task, node, db, keys } = job;
         if let Some(reason) = self.destination.refusal(*db) {
             self.control.advance(keys.len() as u64);
@@ -321,7 +298,9 @@ impl<'a> Live<'a> {
             return Ok(());
         }
         let refused = match task {
-            Task::Copy | Task::Update => self.bring(&mut origins[*node], target, *db, keys, *task == Task::Update)?,
+            Task::Copy | Task::Update => {
+                self.copy_keys(&mut origins[*node], target, *db, keys, *task == Task::Update)?
+            }
             Task::Compare | Task::Recheck => {
                 let mut beyond = Vec::new();
                 let mut refused = origins[*node].read(*db, keys, &mut |items: Vec<Item>| {
@@ -335,16 +314,16 @@ impl<'a> Live<'a> {
                     beyond.extend(differing.filter(|key| !self.differing.add((*node, *db, key.clone()))));
                     Ok(())
                 })?;
-                // More differ than are remembered: the others are copied at once, and everything is compared once more. Each part of a
-                // large key was named.
+                // Differing keys beyond the memory budget are copied at once, and the full comparison is repeated. A large key is
+                // listed once for each part.
                 beyond.dedup();
-                refused.extend(self.bring(&mut origins[*node], target, *db, &beyond, true)?);
+                refused.extend(self.copy_keys(&mut origins[*node], target, *db, &beyond, true)?);
                 refused
             }
             Task::Prune => {
                 let mut found = vec![None; keys.len()];
                 for origin in origins {
-                    // One of them knows; the others name that one.
+                    // The slot's owner answers; the other servers reply with MOVED.
                     let exist = origin.exist(*db, keys)?;
                     found.iter_mut().zip(exist).for_each(|(found, exists)| *found = exists.max(*found));
                 }
@@ -361,9 +340,8 @@ impl<'a> Live<'a> {
         Ok(())
     }
 
-    /// Brings keys of the target to what the source holds. Large ones are changed where they stand, or begin anew where that is not
-    /// possible.
-    fn bring(
+    /// Copies keys from the source. Large values are updated in place, or rewritten if that is not possible.
+    fn copy_keys(
         &self,
         origin: &mut Origin<'_>,
         target: &mut Target<'a>,
@@ -372,29 +350,29 @@ impl<'a> Live<'a> {
         is_update: bool,
     ) -> Result<Refused, Error> {
         let began = Instant::now();
-        target.is_anew = false;
-        let mut refused = origin.read(db, keys, &mut Bringing { live: self, target: &mut *target, is_update })?;
-        let unfit = std::mem::take(&mut target.unfit);
-        target.is_anew = true;
-        refused.extend(origin.read(db, &unfit, &mut Bringing { live: self, target, is_update })?);
+        target.overwrites = false;
+        let mut refused = origin.read(db, keys, &mut Copier { live: self, target: &mut *target, is_update })?;
+        let to_rewrite = std::mem::take(&mut target.to_rewrite);
+        target.overwrites = true;
+        refused.extend(origin.read(db, &to_rewrite, &mut Copier { live: self, target, is_update })?);
         self.slowest_ms.fetch_max(began.elapsed().as_millis() as u64, Relaxed);
         Ok(refused)
     }
 }
 
 /// Writes what is read from a live source.
-struct Bringing<'b, 'a> {
+struct Copier<'b, 'a> {
     live: &'b Live<'a>,
     target: &'b mut Target<'a>,
     is_update: bool,
 }
 
-impl Take for Bringing<'_, '_> {
+impl Take for Copier<'_, '_> {
     fn begin(&mut self, source: &mut Client<'_>, large: Large<'_>) -> Result<(), Error> {
-        if self.target.is_anew || self.live.options.dry_run {
+        if self.target.overwrites || self.live.options.dry_run {
             return Ok(());
         }
-        // What is there must not expire at a time that is no longer true while it is brought up.
+        // Update the expiry time first, so that the value does not expire at a stale time during the update.
         let content = Content::End(large.expire_ms, u64::MAX);
         self.target.put(&[Item { db: large.db, key: large.key.clone(), content }])?;
         self.target.sweep(source, large, self.live.control)
@@ -405,7 +383,7 @@ impl Take for Bringing<'_, '_> {
     }
 }
 
-/// Keys on their way to the lanes.
+/// Batches keys for the lanes.
 struct Feed<'l> {
     lanes: &'l Lanes<Job>,
     task: Task,
@@ -433,9 +411,11 @@ impl<'l> Feed<'l> {
         self.lanes.give(lane, Job { task: self.task, node, db, keys }, bytes)
     }
 
-    fn flush(&mut self) -> Result<(), Error> {
+    /// Queues the remaining batches, and waits until the lanes are done.
+    fn settle(&mut self) -> Result<(), Error> {
         let batches = std::mem::take(&mut self.batches);
         let mut full = batches.into_iter().filter(|(_, keys)| !keys.is_empty());
-        full.try_for_each(|((lane, node, db), keys)| self.give(lane, node, db, keys))
+        full.try_for_each(|((lane, node, db), keys)| self.give(lane, node, db, keys))?;
+        self.lanes.settle()
     }
 }

@@ -1,7 +1,7 @@
 //! Importing files.
 
 use crate::aof::{self, Part, open_at};
-use crate::checkpoint::{Checkpoint, Checkpoints, Import, Place};
+use crate::checkpoint::{Checkpoint, Checkpoints, Place};
 use crate::client::Client;
 use crate::destination::Destination;
 use crate::file::{Found, Position, Reader};
@@ -9,16 +9,16 @@ use crate::item::{Content, Item};
 use crate::lanes::Lanes;
 use crate::source::Source;
 use crate::target::Target;
-use crate::{Control, Error, Options, Report, database, functions};
+use crate::{Control, Error, Options, Report, database, functions, now_ms};
 use state::rdb;
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-/// What is sent together: enough for one log entry and one fsync to serve many keys.
+/// The size of a batch: enough for one log entry and one fsync to serve many keys.
 const BATCH_KEYS: usize = 500;
 const BATCH_BYTES: usize = 512 * 1024;
 
-/// How often the place is kept; everything before it has to be done then.
+/// How often a checkpoint is saved. Each waits for all earlier writes.
 pub const CHECKPOINT_EVERY: Duration = Duration::from_secs(2);
 
 /// The most databases that a target can have.
@@ -28,15 +28,13 @@ pub const DATABASES: u32 = state::DATABASES_MAX as u32;
 /// The path `-` stands for standard input.
 ///
 /// # Errors
-/// A file is damaged, the target does not serve, or the import was asked to end. What was done up to there stays, and the same
-/// import goes on where it ended.
+/// A file is damaged, the target is unavailable, or the import was interrupted. What was written stays, and the same import resumes.
 pub fn load(path: &Path, options: &Options, control: &Control) -> Result<Report, Error> {
     control.begin("opening", 0);
     control.note(|report| report.dry_run = options.dry_run);
     let source = Source::find(path, control)?;
     let identity = source.identity()?;
-    let checkpoints =
-        Checkpoints::new(&options.state, Import { source: identity.clone(), target: options.target_name() });
+    let checkpoints = Checkpoints::new(identity.clone(), options);
     if let [file] = &source.files[..]
         && let Some(reader) = database::open(file)
     {
@@ -47,15 +45,13 @@ pub fn load(path: &Path, options: &Options, control: &Control) -> Result<Report,
     if source.identity().ok() != Some(identity) {
         control.omit("what was written to the source's files during the import; stop the server first".to_owned());
     }
-    if !options.dry_run {
-        checkpoints.remove()?;
-    }
-    Ok(control.note(|report| report.clone()))
+    checkpoints.remove()?;
+    Ok(control.report())
 }
 
 fn load_redis(source: &Source, checkpoints: &Checkpoints, options: &Options, control: &Control) -> Result<(), Error> {
     let mut parts = aof::open(source)?;
-    let kept = if options.dry_run { None } else { checkpoints.find()? };
+    let kept = checkpoints.find()?;
     let destination = Destination::discover(options, control)?;
     let from = match &kept {
         Some(Checkpoint { place: Place::File(position), .. }) => *position,
@@ -72,16 +68,16 @@ fn load_redis(source: &Source, checkpoints: &Checkpoints, options: &Options, con
             report.remarks.extend(remarks);
         }),
         // From here on the target holds keys, and only this import may go on.
-        None if !options.dry_run => checkpoints.save(Place::File(from), Report::default())?,
+        None => checkpoints.save(Place::File(from), Report::default())?,
         _ => {}
     }
     let phase = if options.dry_run { "reading" } else { "copying" };
     let work = |lane: usize, lanes: &Lanes<Batch>| {
         let mut target = Target::new(Client::new(&options.target, lane, control));
-        let mut carry_out = |batch: Batch| {
+        let mut execute = |batch: Batch| {
             write(&mut target, &batch.items, false, options, control).map(|()| control.advance(batch.progress))
         };
-        while lanes.next(lane, &mut carry_out)? {}
+        while lanes.next(lane, &mut execute)? {}
         Ok(())
     };
     Lanes::run(options.connections, work, |lanes| {
@@ -98,7 +94,7 @@ fn load_redis(source: &Source, checkpoints: &Checkpoints, options: &Options, con
     })
 }
 
-/// Writes items and notes what became of them. `is_update`: their keys were counted before.
+/// Writes items, and counts them in the report. `is_update`: their keys were counted before.
 pub fn write(
     target: &mut Target<'_>,
     items: &[Item],
@@ -119,18 +115,18 @@ pub fn write(
         control.pace(bytes)?;
         target.put(items)?
     });
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    let now = now_ms();
     control.note(|report| {
         report.bytes += if options.dry_run { bytes as u64 } else { target.written - written_before };
         for item in items {
             let (Content::Whole(_, expire_ms) | Content::End(expire_ms, _)) = &item.content else { continue };
-            // An unfit key is about to be written anew, and is counted then.
-            if report.has_refused(item.db, &item.key) || target.unfit.contains(&item.key) {
+            // A key that is about to be rewritten is counted then.
+            if report.has_refused(item.db, &item.key) || target.to_rewrite.contains(&item.key) {
                 continue;
             }
             match expire_ms {
                 _ if is_update => report.updates += 1,
-                Some(at) if u128::from(*at) <= now => report.expired += 1,
+                Some(at) if *at <= now => report.expired += 1,
                 _ => report.keys += 1,
             }
         }
@@ -142,13 +138,13 @@ pub fn write(
 #[derive(Default)]
 struct Batch {
     items: Vec<Item>,
-    /// What they take in memory.
+    /// Their size in memory.
     bytes: usize,
     /// Their share of the source, which counts as done once they are written: bytes of a file, or keys.
     progress: u64,
 }
 
-/// What was read and not given to a lane yet.
+/// Batches items for the lanes.
 struct Feed<'a> {
     lanes: &'a Lanes<Batch>,
     batches: Vec<Batch>,
@@ -181,12 +177,10 @@ impl<'a> Feed<'a> {
             self.batches[self.last_lane].progress += reader.position().offset - offset;
             offset = reader.position().offset;
             if self.control.is_stopped() || kept.elapsed() > CHECKPOINT_EVERY {
-                self.keep(reader.position(), checkpoints)?;
+                self.save_checkpoint(reader.position(), checkpoints)?;
                 kept = Instant::now();
             }
-            if self.control.is_stopped() {
-                return Err(Error::Interrupted);
-            }
+            self.control.check_stopped()?;
         }
         self.batches[self.last_lane].progress += reader.position().offset - offset;
         Ok(())
@@ -231,13 +225,10 @@ impl<'a> Feed<'a> {
         (0..self.batches.len()).try_for_each(|lane| self.give(lane))
     }
 
-    /// Keeps this place, once everything before it is done.
-    fn keep(&mut self, position: Position, checkpoints: &Checkpoints) -> Result<(), Error> {
+    /// Saves a checkpoint, after waiting for all earlier writes.
+    fn save_checkpoint(&mut self, position: Position, checkpoints: &Checkpoints) -> Result<(), Error> {
         self.flush()?;
         self.lanes.settle()?;
-        if self.options.dry_run {
-            return Ok(());
-        }
-        checkpoints.save(Place::File(position), self.control.note(|report| report.clone()))
+        checkpoints.save(Place::File(position), self.control.report())
     }
 }

@@ -1,4 +1,4 @@
-//! Changing a large value of the target where it stands, so that a change of one element costs no copy of all.
+//! Updates a large value of the target in place, so that a change of one element needs no full copy.
 //!
 //! ```text
 //! before the first part   what the source no longer has is taken out         Target::sweep
@@ -6,9 +6,8 @@
 //! end                     when it expires; what a list has behind its end    mend
 //! ```
 //!
-//! All of the value is read on both sides each time, so nothing rests on what was done before: whatever the target held, it then holds
-//! what the source did, and of what changed meanwhile some. What cannot be changed so, because it has another type or is another stream,
-//! begins anew.
+//! Each update reads the full value on both sides, so it depends on no earlier one. Afterwards the target holds what the source
+//! held, and some of the concurrent changes. A value of another type, or a replaced stream, is rewritten instead.
 
 use crate::client::Client;
 use crate::commands::{elements_of, stream_rest};
@@ -23,15 +22,15 @@ use bytes::Bytes;
 use command::Reply;
 use state::rdb::{Id, Stream, Value};
 
-/// How far behind the head of a list its first elements are looked for, as a multiple of the first part: as many may leave it between two
-/// looks.
+/// How far into a list its first elements are searched for, as a multiple of the first part. That many may be popped between two
+/// updates.
 const HEAD_PARTS: usize = 8;
 
 impl Target<'_> {
-    /// Takes out of a large value what the source no longer has, before the parts come, which say only what is there.
+    /// Removes the elements that the source no longer has. It runs before the parts, which only add elements.
     ///
     /// # Errors
-    /// The target or the source does not serve for too long.
+    /// The target or the source is unavailable for too long.
     pub fn sweep(&mut self, source: &mut Client<'_>, large: Large<'_>, control: &Control) -> Result<(), Error> {
         let Large { db, key, kind, count, .. } = large;
         let (ask, remove) = match kind {
@@ -72,7 +71,7 @@ impl Target<'_> {
     }
 }
 
-/// By what the elements of a part are known.
+/// The names or IDs of a part's elements.
 fn names(value: &Value) -> Vec<Bytes> {
     match value {
         Value::String(_) => Vec::new(),
@@ -84,7 +83,7 @@ fn names(value: &Value) -> Vec<Bytes> {
     }
 }
 
-/// Whether an answer says that an element is not there. An error does not say so.
+/// Whether a reply shows that an element is missing. An error does not.
 fn is_nothing(answer: &Reply) -> bool {
     match answer {
         Reply::Integer(n) => *n == 0,
@@ -93,7 +92,7 @@ fn is_nothing(answer: &Reply) -> bool {
     }
 }
 
-/// What is asked before a part is written.
+/// The commands that read the target's state before a part is written.
 pub fn look(item: &Item) -> Vec<Words> {
     let key = &item.key;
     match &item.content {
@@ -105,7 +104,7 @@ pub fn look(item: &Item) -> Vec<Words> {
     }
 }
 
-/// Commands that bring a part of a value, or its end, to what the source has, by the answers to `look`.
+/// The commands that update a part of a value, or its end, given the replies to `look`.
 pub fn mend(item: &Item, answers: &[Reply]) -> Vec<Words> {
     let key = &item.key;
     match (&item.content, answers) {
@@ -133,8 +132,8 @@ pub fn mend(item: &Item, answers: &[Reply]) -> Vec<Words> {
     }
 }
 
-/// Of a list, whatever has changed at its head moves all others: so where the first part ends is looked for first. Elsewhere elements are
-/// replaced where they stand, and join the list at its end.
+/// A change at a list's head shifts all elements, so the end of the first part is located first. Other elements are replaced in
+/// place, or appended.
 fn mend_list(key: &Bytes, ours: &[Bytes], before: u64, theirs: &[Bytes]) -> Vec<Words> {
     let run = &ours[ours.len().saturating_sub(RUN)..];
     if before == 0
@@ -156,8 +155,8 @@ fn mend_list(key: &Bytes, ours: &[Bytes], before: u64, theirs: &[Bytes]) -> Vec<
     replace.chain(push).collect()
 }
 
-/// Commands that give a stream the numbers and the groups of the source; `None` when it remembers a deletion that the source knows nothing
-/// of: it cannot forget, and is another stream.
+/// The commands that give a stream the source's counters and groups. `None` if the target records a deletion that the source lacks:
+/// that cannot be undone, so the stream must be rewritten.
 pub fn mend_rest(key: &Bytes, ours: &Stream, theirs: &Stream, before: u64) -> Option<Vec<Words>> {
     if settled(ours) == settled(theirs) {
         return Some(Vec::new());
@@ -165,7 +164,7 @@ pub fn mend_rest(key: &Bytes, ours: &Stream, theirs: &Stream, before: u64) -> Op
     if ours.max_deleted == Id::MIN && theirs.max_deleted != Id::MIN {
         return None;
     }
-    let strange = theirs.groups.iter().filter(|group| !ours.groups.iter().any(|ours| ours.name == group.name));
-    let destroy = strange.map(|group| [words("XGROUP DESTROY"), vec![key.clone(), group.name.clone()]].concat());
+    let extra = theirs.groups.iter().filter(|group| !ours.groups.iter().any(|ours| ours.name == group.name));
+    let destroy = extra.map(|group| [words("XGROUP DESTROY"), vec![key.clone(), group.name.clone()]].concat());
     Some(destroy.chain(stream_rest(key, ours, before)).collect())
 }

@@ -4,17 +4,16 @@ use crate::client::Client;
 use crate::connection::{ConnectionError, Words, on_key, words};
 use crate::item::{Content, Item, PART_BYTES, WHOLE_BYTES_MAX, elements};
 use crate::load::DATABASES;
-use crate::pages::{Page, Pages};
+use crate::pages::{Page, Pages, strings};
 use crate::report::Reason;
 use crate::target::error;
-use crate::{Address, Control, Error, int};
+use crate::{Address, Control, Error, int, now_ms};
 use bytes::Bytes;
 use command::{MAX_KEY_BYTES, MAX_VALUE_BYTES, Reply};
 use state::rdb::{self, Value};
 use std::collections::BTreeSet;
-use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The first version that says when a key expires, and not only in how long.
+/// The first Redis version with PEXPIRETIME.
 const VERSION_EXPIRETIME: u32 = 7;
 
 /// Elements asked for at once, at most.
@@ -28,7 +27,7 @@ const SCAN_KEYS: usize = 1000;
 pub struct Node {
     /// Where it is.
     pub address: Address,
-    /// A number of its own, given when it started.
+    /// Its run ID, which changes with each start.
     pub run_id: String,
     /// Databases with how many keys they held when it was asked first.
     pub databases: Vec<(u32, u64)>,
@@ -49,7 +48,7 @@ fn text(reply: &Reply) -> String {
     }
 }
 
-/// The number that a server gave itself when it started.
+/// The run ID in a reply to INFO.
 pub fn run_id(info: &Reply) -> String {
     field(&text(info), "run_id").to_owned()
 }
@@ -80,18 +79,33 @@ pub fn masters(table: &str, asked: &Address) -> Vec<Address> {
 /// One page of a database's keys, and the cursor of the next; 0 behind the last.
 pub fn scan_page(client: &mut Client<'_>, db: u32, cursor: u64) -> Result<(u64, Vec<Bytes>), Error> {
     let reply = client.ask(db, words(&format!("SCAN {cursor} COUNT {SCAN_KEYS}")))?;
-    let foreign = || Error::Server(client.address().to_string(), "unexpected reply to SCAN".to_owned());
+    let foreign = || client.failed(&"unexpected reply to SCAN");
     let Reply::Array(pair) = reply else { return Err(foreign()) };
     let [Reply::Bulk(cursor), Reply::Array(keys)] = &pair[..] else { return Err(foreign()) };
     let cursor = std::str::from_utf8(cursor).ok().and_then(|text| text.parse().ok()).ok_or_else(foreign)?;
-    Ok((
-        cursor,
-        keys.iter().filter_map(|key| if let Reply::Bulk(key) = key { Some(key.clone()) } else { None }).collect(),
-    ))
+    Ok((cursor, strings(keys.clone())))
+}
+
+/// Passes each page of a database's keys to `take`, until the last one or until the import is interrupted.
+pub fn scan_all(
+    client: &mut Client<'_>,
+    db: u32,
+    mut take: impl FnMut(Vec<Bytes>) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let mut cursor = 0;
+    loop {
+        let keys;
+        (cursor, keys) = scan_page(client, db, cursor)?;
+        take(keys)?;
+        client.control().check_stopped()?;
+        if cursor == 0 {
+            return Ok(());
+        }
+    }
 }
 
 impl Node {
-    /// A client of this server as long as it runs.
+    /// A client of this server, which fails once it has restarted.
     pub fn client<'a>(&self, control: &'a Control) -> Client<'a> {
         Client::of_run(&self.address, &self.run_id, control)
     }
@@ -145,7 +159,7 @@ impl Node {
     }
 }
 
-/// What reads the values of one server.
+/// Reads values from one server.
 pub struct Origin<'a> {
     client: Client<'a>,
     is_exact: bool,
@@ -166,7 +180,7 @@ pub struct Large<'l> {
     pub expire_ms: Option<u64>,
 }
 
-/// Who takes what was read; any function of items is one.
+/// A consumer of items. Any function of items is one.
 pub trait Take {
     /// A large value comes next. Until the first part of it is read, the source may be asked about it.
     ///
@@ -176,7 +190,7 @@ pub trait Take {
         Ok(())
     }
 
-    /// Takes what was read.
+    /// Consumes items.
     ///
     /// # Errors
     /// Those that end the import.
@@ -203,12 +217,12 @@ impl<'a> Origin<'a> {
         Origin { client, is_exact: true }
     }
 
-    /// Why the import ends at a reply that is no answer.
+    /// The error for an unexpected reply.
     fn refusal(&self, reply: &Reply) -> Error {
-        Error::Server(self.client.address().to_string(), error(reply))
+        self.client.failed(&error(reply))
     }
 
-    /// Which of the keys are there, one by one; `None` for those of which only another server of the cluster knows.
+    /// Whether each key exists; `None` for keys that another server of the cluster owns.
     pub fn exist(&mut self, db: u32, keys: &[Bytes]) -> Result<Vec<Option<bool>>, Error> {
         let commands: Vec<_> = keys.iter().map(|key| on_key("EXISTS", key)).collect();
         let replies = self.client.exchange(db, &commands)?.unwrap_or_default();
@@ -220,7 +234,7 @@ impl<'a> Origin<'a> {
         replies.iter().map(exists).collect()
     }
 
-    /// Reads what keys hold and gives it to `to`, in batches and parts that fit into memory; those that cannot be moved are returned.
+    /// Passes the keys' values to `to`, in batches and parts of bounded size. Returns the keys that cannot be moved.
     pub fn read(&mut self, db: u32, keys: &[Bytes], to: &mut dyn Take) -> Result<Refused, Error> {
         if db >= DATABASES {
             return Ok(keys.iter().map(|key| (db, key.clone(), Reason::Database)).collect());
@@ -232,9 +246,7 @@ impl<'a> Origin<'a> {
         }
         let keys: Vec<&Bytes> = keys.iter().filter(is_short).collect();
         let sizes: Vec<_> = keys.iter().map(|key| [words("MEMORY USAGE"), vec![(*key).clone()]].concat()).collect();
-        let Some(sizes) = self.client.exchange(db, &sizes)? else {
-            return Err(Error::Server(self.client.address().to_string(), ConnectionError::TooLarge.to_string()));
-        };
+        let sizes = self.client.exchange(db, &sizes)?.ok_or_else(|| self.client.failed(&ConnectionError::TooLarge))?;
         if let Some(reply @ Reply::Error(_)) = sizes.first() {
             return Err(self.refusal(reply));
         }
@@ -264,7 +276,7 @@ impl<'a> Origin<'a> {
     /// When a key expires, by the answer to [`Origin::expiry`].
     fn expire_ms(&self, reply: &Reply) -> Result<Option<u64>, Error> {
         let Reply::Integer(n) = reply else { return Err(self.refusal(reply)) };
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let now = now_ms();
         Ok(u64::try_from(*n).ok().map(|n| if self.is_exact { n } else { now.saturating_add(n) }))
     }
 
@@ -353,7 +365,7 @@ impl<'a> Origin<'a> {
         {
             to.take(item(Content::Part(Value::Stream(rest), before)))?;
         }
-        // What has an order has as many elements as were read, whatever has joined them since the length was asked for.
+        // The length of a list or stream is the number of elements read, including those added since its length was queried.
         let length = if matches!(kind.as_str(), "list" | "stream") { before } else { length };
         to.take(item(Content::End(expire_ms, length)))
     }

@@ -1,8 +1,8 @@
 //! A large value that is read page by page, while others may change it.
 //!
-//! Of hashes, sets and sorted sets, SCAN promises every element that is there all the time, and the IDs of a stream stay. The elements of a
-//! list have no names but their positions, and those move when others leave or join it at its head. So each page of a list begins a little
-//! before the place that was reached, and goes on behind the elements that were read last.
+//! For hashes, sets and sorted sets, SCAN returns every element that exists throughout, and a stream's IDs are stable. A list's
+//! elements have only positions, which shift with pushes and pops at its head. So each page of a list overlaps the previous one, and
+//! continues after the elements that were read last.
 
 use crate::Error;
 use crate::client::Client;
@@ -15,15 +15,15 @@ use command::Reply;
 use state::rdb::{HashField, Id, Stream, Value};
 use std::cmp::Reverse;
 
-/// Elements by which a place in a list is found again.
+/// The number of elements that identify a position in a list.
 pub const RUN: usize = 64;
 
-/// How much of a page of a list was read before: elements that may leave its head between two pages.
+/// One in this many elements of a list's page overlaps the previous page. That many may be popped between two pages.
 const OVERLAP: u64 = 4;
 
 /// A value that is being read.
 pub struct Pages<'c, 'a> {
-    /// Who is asked.
+    /// The client of the server that has the value.
     pub client: &'c mut Client<'a>,
     db: u32,
     key: &'c Bytes,
@@ -35,7 +35,7 @@ pub struct Pages<'c, 'a> {
     /// The position in a list behind the last page, and the elements that were read last.
     reached: u64,
     run: Vec<Bytes>,
-    /// Fields do not expire here, or it is of no interest.
+    /// Whether the expiry times of hash fields are not read.
     pub is_plain: bool,
 }
 
@@ -65,7 +65,7 @@ impl<'c, 'a> Pages<'c, 'a> {
         match self.client.exchange(self.db, &[command])?.and_then(|replies| replies.into_iter().next()) {
             Some(reply @ Reply::Error(_)) => Ok(Page::Refused(Reason::Refused(error(&reply)))),
             Some(reply) => self.page(reply),
-            // One element after the other: a page with all but one that is too large may hold it.
+            // Retry with single elements, because the page may be too large only as a whole.
             None if self.count > 1 => {
                 self.count = 1;
                 self.next()
@@ -130,8 +130,8 @@ impl<'c, 'a> Pages<'c, 'a> {
         }))
     }
 
-    /// What of a page of a list was not read before. When the list has moved by more than the overlap, that is a guess, which holds until
-    /// the list is read again.
+    /// The elements of a list's page that were not read before. If the list has shifted by more than the overlap, this is a guess,
+    /// which the next read of the list corrects.
     fn unread(&mut self, mut page: Vec<Bytes>) -> Vec<Bytes> {
         let (overlap, read) = (self.overlap(), page.len() as u64);
         if read < overlap + self.count {

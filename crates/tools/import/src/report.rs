@@ -13,7 +13,7 @@ pub enum Reason {
     /// Its value belongs to a module.
     #[error("values of the module type {0} are not served")]
     Module(String),
-    /// It is no key at all, but what a module noted.
+    /// It is a module's auxiliary data, not a key.
     #[error("auxiliary data of the module type {0} is not supported")]
     ModuleNote(String),
     /// Modules attached metadata to keys. The keys themselves are moved.
@@ -92,7 +92,7 @@ const REASONS_MAX: usize = 100;
 /// Characters that are shown of a key.
 const KEY_SHOWN: usize = 80;
 
-/// Keys that share a fate.
+/// Keys with the same outcome.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Keys {
     /// How many there are.
@@ -119,7 +119,7 @@ pub struct Report {
     pub bytes: u64,
     /// Libraries of functions that were written.
     pub libraries: u64,
-    /// Users and roles that were brought.
+    /// Users and roles that were imported.
     #[serde(default)]
     pub users: u64,
     /// Keys that had expired.

@@ -1,5 +1,5 @@
-//! Writing items to Polder. Whatever happens to a connection or a leader, a key ends as its source has it: each command that is sent again
-//! is one that may happen twice, or is asked about first.
+//! Writes items to Polder. After any connection failure or leader change, a key still ends up as in the source: a command is resent
+//! only if it is idempotent, or after the key's state has been read.
 
 use crate::Error;
 use crate::client::{Client, is_retryable};
@@ -12,13 +12,13 @@ use bytes::Bytes;
 use command::Reply;
 use state::rdb::Value;
 
-/// Where items go.
+/// The writer of items.
 pub struct Target<'a> {
     pub(crate) client: Client<'a>,
-    /// Whether a value that comes in parts takes the place of what is there, or only what differs is written.
-    pub(crate) is_anew: bool,
-    /// Keys that could not be changed where they stood, and were removed: they have to come anew.
-    pub(crate) unfit: Vec<Bytes>,
+    /// Whether a value in parts overwrites the existing one. Otherwise only the differences are written.
+    pub(crate) overwrites: bool,
+    /// Keys that could not be updated in place. They were deleted, and must be rewritten.
+    pub(crate) to_rewrite: Vec<Bytes>,
     /// Bytes written.
     pub(crate) written: u64,
     /// A key that was refused: the rest of its parts is dropped.
@@ -26,15 +26,15 @@ pub struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// A target behind a client, for values that take the place of what is there.
+    /// A target that overwrites existing values.
     pub fn new(client: Client<'a>) -> Target<'a> {
-        Target { client, is_anew: true, unfit: Vec::new(), written: 0, dropped: None }
+        Target { client, overwrites: true, to_rewrite: Vec::new(), written: 0, dropped: None }
     }
 
     /// Writes items, and says which were refused.
     ///
     /// # Errors
-    /// The target does not serve for too long.
+    /// The target is unavailable for too long.
     pub fn put(&mut self, items: &[Item]) -> Result<Vec<(u32, Bytes, Reason)>, Error> {
         let mut refused = Vec::new();
         // Whole values share an exchange; a part waits for the one before it.
@@ -44,7 +44,7 @@ impl<'a> Target<'a> {
         for run in items.chunk_by(together) {
             match run {
                 [item] if matches!(item.content, Content::Part(..) | Content::End(..)) => {
-                    // With its first part a key begins anew.
+                    // The first part starts a key again.
                     if matches!(item.content, Content::Part(_, 0)) {
                         self.dropped = None;
                     }
@@ -52,10 +52,10 @@ impl<'a> Target<'a> {
                     if !is_dropped && let Some(reason) = self.put_part(item)? {
                         self.client.ask(item.db, on_key("DEL", &item.key))?;
                         self.dropped = Some((item.db, item.key.clone()));
-                        if self.is_anew {
+                        if self.overwrites {
                             refused.push((item.db, item.key.clone(), reason));
                         } else {
-                            self.unfit.push(item.key.clone());
+                            self.to_rewrite.push(item.key.clone());
                         }
                     }
                 }
@@ -101,8 +101,8 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// Writes what the target lacks of a part, all of it or nothing; why it was refused. Each attempt looks at what is there, and is
-    /// carried out only if the key stays as it is: so one whose outcome was unknown is not repeated, and does no harm when it comes late.
+    /// Atomically writes what the target lacks of a part. Returns the reason if it is refused. Each attempt reads the key under
+    /// WATCH, so an attempt with an unknown outcome is not applied twice, and is harmless if it arrives late.
     fn put_part(&mut self, item: &Item) -> Result<Option<Reason>, Error> {
         let questions = if self.is_written_whole(item) { Vec::new() } else { look(item) };
         let look = [vec![words("UNWATCH"), on_key("WATCH", &item.key)], questions].concat();
@@ -127,16 +127,16 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Whether all of a part is written without a look. What joins a list or a stream must not join it twice.
+    /// Whether a part is written without reading the target first. Appending to a list or a stream is not idempotent.
     fn is_written_whole(&self, item: &Item) -> bool {
         match &item.content {
-            Content::Part(Value::List(_) | Value::Stream(_), before) => self.is_anew && *before == 0,
-            Content::Part(..) => self.is_anew,
+            Content::Part(Value::List(_) | Value::Stream(_), before) => self.overwrites && *before == 0,
+            Content::Part(..) => self.overwrites,
             _ => false,
         }
     }
 
-    /// Commands that bring a part to what the source has, by the answers to `look`; `None` when the value has to begin anew.
+    /// The commands that update a part, given the replies to `look`; `None` if the value must be rewritten.
     fn lacking(&mut self, item: &Item, answers: &[Reply]) -> Result<Option<Vec<Words>>, Error> {
         let key = &item.key;
         Ok(match &item.content {
@@ -153,13 +153,13 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Carries out commands together, if what is watched is as it was: why they were refused, or else why to try again.
+    /// Runs commands in a transaction. `Ok` has the reason if they are refused, and `Err` the reason to retry.
     fn transact(&mut self, db: u32, commands: Vec<Words>) -> Result<Option<Reason>, String> {
         let bytes: usize = commands.iter().flatten().map(Bytes::len).sum();
         let transaction: Vec<Words> = [vec![words("MULTI")], commands, vec![words("EXEC")]].concat();
         let mut replies = self.client.attempt(db, &transaction).map_err(|error| error.to_string())?;
         let reply = replies.pop().unwrap_or(Reply::Null);
-        // What is wrong stands at the command; EXEC says only that something was.
+        // The cause is in the command's reply; EXEC reports only that one failed.
         let said = if let Reply::Array(all) = &reply { all } else { &replies };
         match said.iter().chain([&reply]).find(|reply| matches!(reply, Reply::Error(_))) {
             Some(cause) if is_retryable(cause) || is_retryable(&reply) => Err(error(cause)),

@@ -15,7 +15,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(100);
 /// How long a node may take to answer a read.
 pub const ANSWER_LIMIT: Duration = api::READ_TIMEOUT;
 
-/// What a command shows, in both forms.
+/// A command's output, as text and as JSON.
 pub struct Output {
     /// For people.
     pub text: String,
@@ -112,6 +112,11 @@ impl Failure {
 /// The exit code of a command, after reporting its failure.
 pub fn conclude(as_json: bool, done: Result<ExitCode, Failure>) -> ExitCode {
     done.unwrap_or_else(|failure| failure.report(as_json))
+}
+
+/// Prints the output of a command, or reports its failure. Returns the exit code.
+pub fn show(as_json: bool, done: Result<Output, Failure>) -> ExitCode {
+    conclude(as_json, done.map(|output| output.print(as_json)).map(|()| ExitCode::SUCCESS))
 }
 
 /// Polls until `look` finds something or fails; `None` when `limit` has passed.

@@ -1,16 +1,15 @@
 //! `polder alerts`: the built-in alerts, their rules and silences.
 
 use crate::admin::{Failure, Output, call};
-use crate::cert::now;
 use crate::cli::{AlertsArgs, AlertsCommand, EXIT_FAILED};
-use crate::table::{align, row};
+use crate::clock::{now, show_millis};
+use crate::table::{or_dash, row, table};
 use api::{Alert, AlertList, AlertRule, AlertState, Client, CreateSilence, Silence, UpdateAlertRule};
 use serde_json::json;
 use server::config::parse_duration;
 use std::process::ExitCode;
 use std::time::Duration;
-use stdx::escape;
-use stdx::show_span;
+use stdx::{escape, show_span};
 
 /// Runs the command.
 pub fn run(args: AlertsArgs) -> Result<ExitCode, Failure> {
@@ -107,7 +106,7 @@ fn singular(unit: &str) -> &str {
 
 fn render(list: &AlertList) -> String {
     let mut text: String = list.alerts.iter().map(render_alert).collect();
-    let age = |time_ms: u64| show_span(Duration::from_millis(now().0.saturating_sub(time_ms)));
+    let age = |time_ms: u64| show_millis(now().0.saturating_sub(time_ms));
     text += &match (list.evaluator, list.evaluated_ms) {
         (Some(node), Some(at)) if list.alerts.is_empty() => format!("No alerts. Node {node} checked {} ago.\n", age(at)),
         (Some(node), Some(at)) => format!("Node {node} checked {} ago.\n", age(at)),
@@ -132,7 +131,7 @@ fn render(list: &AlertList) -> String {
 fn render_alert(alert: &Alert) -> String {
     let state = if alert.state == AlertState::Firing { "FIRING" } else { "PENDING" };
     let about = alert.labels.get("node").map_or_else(String::new, |node| format!(" on n{}", escape(node)));
-    let age = show_span(Duration::from_millis(now().0.saturating_sub(alert.since_ms)));
+    let age = show_millis(now().0.saturating_sub(alert.since_ms));
     let silenced = if alert.silenced { ", silenced" } else { "" };
     let (rule, summary, remedy) = (escape(&alert.rule), escape(&alert.summary), escape(&alert.remedy));
     format!("{state} {rule}{about} ({}, for {age}{silenced})\n    {summary}\n    Remedy: {remedy}\n\n", alert.severity)
@@ -146,17 +145,16 @@ fn render_rules(rules: &[AlertRule]) -> String {
             (show_span(Duration::from_secs(rule.for_seconds)), if rule.enabled { "on" } else { "off" });
         row([&rule.name, &rule.severity, &threshold, &duration, &state, &rule.description])
     }));
-    align(&rows).join("\n") + "\n"
+    table(&rows)
 }
 
 fn render_silences(silences: &[Silence]) -> String {
     let mut rows = vec![row([&"silence", &"rule", &"node", &"ends in", &"by", &"comment"])];
     rows.extend(silences.iter().map(|silence| {
-        let left = show_span(Duration::from_millis(silence.until_ms.saturating_sub(now().0)));
+        let left = show_millis(silence.until_ms.saturating_sub(now().0));
         let rule = if silence.rule == "*" { "all" } else { &silence.rule };
         let node = silence.labels.get("node").map_or("all", String::as_str);
-        let by = if silence.by.is_empty() { "-" } else { &silence.by };
-        row([&silence.id, &rule, &node, &left, &by, &silence.comment])
+        row([&silence.id, &rule, &node, &left, &or_dash(&silence.by), &silence.comment])
     }));
-    align(&rows).join("\n") + "\n"
+    table(&rows)
 }

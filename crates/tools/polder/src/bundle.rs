@@ -3,8 +3,8 @@
 //! Invariant: it reads only operations that return no keys, values or secrets, and removes the few fields that derive from them.
 
 use crate::admin::{self, Failure, Output};
-use crate::cert::now;
 use crate::cli::{DebugArgs, DebugCommand};
+use crate::clock::now;
 use api::{Client, ClientError, DebugInfo, EVENTS_MAX};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 use tempfile::NamedTempFile;
 
@@ -36,7 +35,7 @@ const REDACTED_METRICS: &str = "polder_stream_";
 type Files = BTreeMap<String, Result<String, String>>;
 
 /// Runs the command.
-pub fn run(args: &DebugArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: &DebugArgs) -> Result<Output, Failure> {
     let DebugCommand::Bundle { out } = &args.command;
     let name = format!("polder-debug-{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
     let path = out.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());
@@ -66,8 +65,7 @@ pub fn run(args: &DebugArgs) -> Result<ExitCode, Failure> {
     files.insert("manifest.json".to_owned(), Ok(format!("{manifest:#}\n")));
     write_archive(partial, &path, &name, &files)
         .map_err(|error| Failure::failed(format!("{} cannot be written: {error}", path.display())))?;
-    output.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    Ok(output)
 }
 
 /// A temporary file beside `path`, which only its owner can read.

@@ -4,16 +4,14 @@ mod renew;
 
 use crate::admin::{Failure, Output};
 use crate::cli::{CertArgs, CertCommand, IssueArgs};
+use crate::clock::{now, show_millis};
 use crate::shell::quote;
-use crate::table::{align, row};
+use crate::table::{row, table};
 use serde_json::{Value, json};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use stdx::WallMs;
-use stdx::show_span;
-use stdx::show_time;
+use std::time::Duration;
+use stdx::{WallMs, show_time};
 use tls::issue::{self, Authority, Existing, IssueError, Issued, Pin, Validity};
 use tls::{Certificate, pem};
 
@@ -25,9 +23,9 @@ pub const CA_KEY: &str = "ca.key";
 pub const CRL: &str = "crl.pem";
 
 /// Runs the command.
-pub fn run(args: &CertArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: &CertArgs) -> Result<Output, Failure> {
     let dir = &args.dir;
-    let output = match &args.command {
+    Ok(match &args.command {
         CertCommand::Ca { lifetime, force } => {
             let ca = Authority::create(validity(lifetime.unwrap_or(issue::CA_LIFETIME))?)?;
             let dir_flag = format!("--dir {}", quote(dir));
@@ -57,9 +55,7 @@ pub fn run(args: &CertArgs) -> Result<ExitCode, Failure> {
         CertCommand::Show { files } if files.is_empty() => show(&certificates_in(dir)?)?,
         CertCommand::Show { files } => show(files)?,
         CertCommand::Revoke { files } => revoke(dir, files)?,
-    };
-    output.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 impl From<IssueError> for Failure {
@@ -146,11 +142,6 @@ pub fn read_certificates(path: &Path) -> Result<Vec<(Certificate, Pin)>, Failure
     Ok(pem::load(path, parse)?)
 }
 
-/// The time, as certificates count it.
-pub fn now() -> WallMs {
-    WallMs(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() * 1000)
-}
-
 fn report(certificate: &Path, next: &str) -> Result<Output, Failure> {
     let key = certificate.with_extension("key");
     let (found, fingerprint) = read_certificates(certificate)?.swap_remove(0);
@@ -188,7 +179,7 @@ fn show(files: &[PathBuf]) -> Result<Output, Failure> {
                 row([&"serial", &found.serial]),
                 row([&"sha256", &fingerprint]),
             ]);
-            sections.push(align(&rows).join("\n") + "\n");
+            sections.push(table(&rows));
             list.push(to_json(file, &found, fingerprint));
         }
     }
@@ -208,7 +199,7 @@ fn kind(found: &Certificate) -> &'static str {
 fn validity_text(found: &Certificate, now: WallMs) -> String {
     let state = match found.expires.0.checked_sub(now.0) {
         _ if now < found.not_before => "NOT VALID YET".to_owned(),
-        Some(left) => format!("{} left", show_span(Duration::from_millis(left))),
+        Some(left) => format!("{} left", show_millis(left)),
         None => "EXPIRED".to_owned(),
     };
     format!("{} to {} ({state})", show_time(found.not_before), show_time(found.expires))

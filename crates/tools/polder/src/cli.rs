@@ -79,7 +79,7 @@ pub const EXIT_NO_LEADER: u8 = 3;
 /// `import`: it is done, but something was not moved or differs. `bench`: requests failed, or the rate was not sustained.
 pub const EXIT_INCOMPLETE: u8 = 4;
 /// `start`: this node was removed from the cluster, and cannot start with its data.
-pub const EXIT_FORGOTTEN: u8 = 5;
+pub const EXIT_REMOVED: u8 = 5;
 /// `start` and `join`: the other nodes refuse this one, as it was started.
 pub const EXIT_REFUSED: u8 = 6;
 /// `cluster upgrade`: no node may be restarted at the moment.

@@ -1,7 +1,9 @@
-//! `polder cluster`: where replicas are to be, and why; who may join.
+//! `polder cluster`: replica placement, join tokens and admission.
 
 use crate::admin::{self, Failure, Output};
 use crate::cli::{AdmissionMode, ClusterArgs, ClusterCommand, NodeCommand};
+use crate::clock::millis;
+use crate::table::counted;
 use crate::{check, node, recover, status, upgrade};
 use api::{Client, Command, CreateToken, PastStep, Plan, StuckShards};
 use serde_json::json;
@@ -10,7 +12,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use stdx::show_span;
 
-/// A merge is over in a moment, or is given up after a minute.
+/// A merge normally ends at once, and is abandoned after a minute.
 const MERGE_LIMIT: Duration = Duration::from_secs(90);
 
 /// Runs the command.
@@ -30,7 +32,7 @@ pub fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
         }
         ClusterCommand::Check { wait } => return check::run(client, wait, as_json),
         ClusterCommand::Token { ttl, node, gateways } => {
-            let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+            let ttl_ms = millis(ttl);
             return token(client, &CreateToken { ttl_ms, node, gateways }, as_json);
         }
         ClusterCommand::Merge { shard } => Output::done(merge(client, shard)?),
@@ -71,7 +73,7 @@ fn token(client: &Client, request: &CreateToken, as_json: bool) -> Result<ExitCo
     Ok(ExitCode::SUCCESS)
 }
 
-/// Orders a merge and waits for its end, because the shard may decline.
+/// Submits a merge and waits for its end, because the shard may decline.
 fn merge(client: &Client, shard: u32) -> Result<String, Failure> {
     let before = admin::map(client)?.next_shard;
     admin::submit(client, &Command::Merge { shard })?;
@@ -152,16 +154,11 @@ fn render(plan: &Plan) -> String {
     lines.iter().map(|line| format!("{}\n", stdx::escape(line))).collect()
 }
 
-/// What is lost with a majority, and how it comes back.
+/// Names the shards that have lost their majority, and the remedy.
 fn explain(stuck: &StuckShards) -> String {
     let (shards, missing) = (names('s', &stuck.shards), names('n', &stuck.missing));
     let some = if stuck.needed < stuck.missing.len() { format!("{} of ", stuck.needed) } else { String::new() };
     format!("{shards} lost the majority: {missing} unreachable. Start {some}{missing} again, with the same data_dir.")
-}
-
-/// `1 node` or `2 nodes`.
-fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// `n1 n2 n5`.

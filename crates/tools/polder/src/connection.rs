@@ -8,7 +8,7 @@ use crate::cli::{ConnectionArgs, ConnectionSettings, HttpAddress};
 use crate::profile;
 use api::http::{self, Credentials, HttpError, TlsErrorKind, Transport};
 use api::{Client, ClientError, ErrorCode};
-use server::config::{Address, read_password_file};
+use server::config::read_password_file;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -61,11 +61,9 @@ impl ConnectionSettings {
         let lower = if self.has_credentials() { lower.without_credentials() } else { lower };
         // `https://` carries over to any address. `http://` allows plain text only to the address that it was written for.
         let has_files = self.cacert.is_some() || self.cert.is_some() || self.key.is_some();
-        let scheme = |own: &HttpAddress| match lower
-            .http
-            .iter()
-            .find(|known| known.address.eq_ignore_ascii_case(&own.address))
-        {
+        let listed =
+            |own: &HttpAddress| lower.http.iter().find(|known| known.address.eq_ignore_ascii_case(&own.address));
+        let scheme = |own: &HttpAddress| match listed(own) {
             Some(known) if !has_files => known.tls,
             _ => lower.http.first().and_then(|address| address.tls).filter(|tls| *tls),
         };
@@ -103,6 +101,15 @@ impl ConnectionSettings {
         tls::ClientOptions { ca: self.cacert.clone(), cert: self.cert.clone(), key: self.key.clone().or_else(beside) }
     }
 
+    /// Turns TLS on for a Redis address if it or these settings ask for it, and checks the files.
+    pub fn secure(&self, address: &mut import::Address) -> Result<(), Failure> {
+        let has_https = self.http.iter().any(|http| http.tls == Some(true));
+        if address.tls.is_some() || self.cacert.is_some() || self.cert.is_some() || has_https {
+            address.tls.insert(self.tls_options()).config()?;
+        }
+        Ok(())
+    }
+
     fn has_credentials(&self) -> bool {
         self.cert.is_some() || self.login.is_some() || self.token_file.is_some()
     }
@@ -132,8 +139,7 @@ impl ConnectionSettings {
         if to.tls.unwrap_or(has_files) {
             return Ok(Transport { credentials, ..Transport::secure(self.tls_options().config()?) });
         }
-        let is_local = Address::parse(&to.address).is_ok_and(|a| a.host.is_some_and(|host| host.is_loopback()));
-        if credentials.is_some() && to.tls.is_none() && !is_local {
+        if credentials.is_some() && to.tls.is_none() && !to.is_loopback() {
             return Err(Failure::usage(format!(
                 "a password or token would go to {0} unencrypted\n    \
                  pass --cacert, or write https://{0}; to send it all the same, write http://{0}",

@@ -3,6 +3,7 @@
 use crate::admin::{self, Failure, Output};
 use crate::cert;
 use crate::cli::{DoctorArgs, EXIT_FINDINGS};
+use crate::clock::now;
 use crate::cluster::names;
 use api::{Client, ClientError, ErrorCode, Finding, Findings, Severity};
 use serde_json::{Value, json};
@@ -82,7 +83,7 @@ fn own_expiry(path: &Path) -> Option<Finding> {
     let notice = RENEWAL_MS.min(own.expires.0.saturating_sub(own.not_before.0) / 5);
     let message = format!("your certificate {} expires at {}", path.display(), stdx::show_time(own.expires));
     let remedy = format!("issue a new one: `polder cert client {}`", own.common_name);
-    (cert::now().0 + notice > own.expires.0)
+    (now().0 + notice > own.expires.0)
         .then(|| Finding::of_cluster(Severity::Warning, "client-certificate-expiry", message, remedy))
 }
 

@@ -30,7 +30,7 @@ pub fn run(args: &EncryptionArgs) -> Result<ExitCode, Failure> {
             (scope, Some(RotateKeys { master: *master || !data, data: *data || !master }))
         }
     };
-    let client = args.connection.resolve()?.client()?;
+    let client = args.connection.client()?;
     let map = chosen_nodes(admin::map(&client)?, scope)?;
     let mut answers =
         ask(&client, &map, |node| rotation.map_or_else(|| node.encryption(), |keys| node.rotate_keys(keys)));

@@ -15,11 +15,12 @@ use api::{CertificateRequest, Client, ClientError, ErrorCode};
 use server::config::{Address, Config, LOCAL_HOSTS};
 use std::path::Path;
 use std::time::Duration;
+use stdx::Backoff;
 use tls::issue::{self, Existing, Pin};
 use tls::{Authorities, Files, pem};
 
-/// The pause before a member that is down or has no leader is asked again.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pauses before a member that is down or has no leader is asked again.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 
 /// Gets and stores the certificate. Waits while the member is unreachable, as a node that joins without TLS does.
 pub fn run(config: &Config) -> Result<(), Failure> {
@@ -34,7 +35,7 @@ pub fn run(config: &Config) -> Result<(), Failure> {
         ));
     }
     let member = Client::new(address).with_transport(Transport::secure(Pin::download_config()));
-    let bundle = patiently(&member, Client::ca_bundle)?;
+    let bundle = retry(&member, Client::ca_bundle)?;
     let authorities = Authorities::parse(bundle.ca.as_bytes()).ok();
     let Some((verified, authorities)) = authorities.and_then(|found| Some((pin.verify(&found)?, found))) else {
         return Err(refused(format!(
@@ -46,7 +47,7 @@ pub fn run(config: &Config) -> Result<(), Failure> {
     let request =
         CertificateRequest { token: token.to_string(), request: signing_request(&files.key)?, hosts: hosts(config) };
     let member = member.with_transport(Transport::secure(verified));
-    let issued = patiently(&member, |member| member.request_certificate(&request))?;
+    let issued = retry(&member, |member| member.request_certificate(&request))?;
     for (path, text) in [(&files.ca, &issue::bundle_pem(&authorities)), (&files.crl, &issued.crl)] {
         if let Some(path) = path.as_ref().filter(|path| !path.exists()) {
             write_public(path, text)?;
@@ -87,9 +88,9 @@ fn hosts(config: &Config) -> Vec<String> {
     hosts
 }
 
-/// Repeats a call until it succeeds or fails for good, and says what it waits for.
-fn patiently<T>(member: &Client, call: impl Fn(&Client) -> Result<T, ClientError>) -> Result<T, Failure> {
-    let (address, mut said) = (member.address(), String::new());
+/// Retries a call until it succeeds or fails permanently, and prints why it is waiting.
+fn retry<T>(member: &Client, call: impl Fn(&Client) -> Result<T, ClientError>) -> Result<T, Failure> {
+    let (address, mut said, mut backoff) = (member.address(), String::new(), BACKOFF);
     let other_port = "name the HTTP address of a member with --http, or in join.http";
     loop {
         let why = match call(member) {
@@ -115,7 +116,7 @@ fn patiently<T>(member: &Client, call: impl Fn(&Client) -> Result<T, ClientError
             eprintln!("polder: waiting for a certificate from {address}: {why}");
             said = why;
         }
-        std::thread::sleep(RETRY_PAUSE);
+        std::thread::sleep(backoff.next_pause());
     }
 }
 

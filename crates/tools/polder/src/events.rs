@@ -5,15 +5,14 @@ mod sentence;
 use crate::admin::{Failure, Output, call};
 use crate::cli::{EventsArgs, LogLevelArgs, check_time_range};
 use crate::cluster::names;
-use crate::table::{align, row};
+use crate::table::{row, table};
 use api::{Client, ClientError, EVENTS_MAX, Event, EventPage, EventQuery, EventSeverity, SetLogLevel};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
-use stdx::show_span;
-use stdx::{escape, escape_json};
+use stdx::{escape, escape_json, show_span};
 
 const DEFAULT_LIMIT: u32 = 100;
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
@@ -132,7 +131,7 @@ fn render(event: &Event) -> String {
 }
 
 /// Runs `polder log-level`.
-pub fn log_level(args: &LogLevelArgs) -> Result<ExitCode, Failure> {
+pub fn log_level(args: &LogLevelArgs) -> Result<Output, Failure> {
     let seconds = args.duration.map(|duration| u32::try_from(duration.as_secs()).unwrap_or(u32::MAX));
     let mut levels = call(&args.connection.client()?, |client| match args.level {
         Some(level) => client.set_log_level(&SetLogLevel { level, node: args.node, seconds }),
@@ -150,6 +149,5 @@ pub fn log_level(args: &LogLevelArgs) -> Result<ExitCode, Failure> {
         row([&format!("n{}", level.node), &level.level.name(), &left.unwrap_or_default()])
     }));
     rows.extend(levels.missing.iter().map(|node| row([&format!("n{node}"), &"?", &"no answer"])));
-    Output { text: align(&rows).join("\n") + "\n", json: json!(levels) }.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    Ok(Output { text: table(&rows), json: json!(levels) })
 }

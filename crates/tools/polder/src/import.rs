@@ -1,4 +1,4 @@
-//! `polder import`: draws how far it has come, and takes Ctrl-C.
+//! `polder import`: runs an import, shows its progress, and handles Ctrl-C.
 
 use crate::admin::{Failure, Output};
 use crate::cli::{
@@ -18,22 +18,18 @@ use std::time::{Duration, Instant};
 use stdx::Size;
 use tokio::runtime::{Builder, Runtime};
 
-/// How often the progress is drawn on a terminal, and how often a line tells of it elsewhere.
-const DRAW_EVERY: Duration = Duration::from_millis(200);
-const TELL_EVERY: Duration = Duration::from_secs(10);
+/// How often the progress is drawn on a terminal, and how often a line reports it elsewhere.
+const DRAW_INTERVAL: Duration = Duration::from_millis(200);
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs an import until its end, or until Ctrl-C.
-pub fn run(args: &ImportArgs) -> ExitCode {
-    let usage = |text: &str| Failure::usage(text.to_owned()).report(args.json);
-    let failed = |text: &str| Failure::failed(text.to_owned()).report(args.json);
-    let (source, target) = match source(args).and_then(|source| Ok((source, target(args)?))) {
-        Ok(both) => both,
-        Err(failure) => return failure.report(args.json),
-    };
+pub fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
+    let (source, target) = (source(args)?, target(args)?);
     if let Some(source) = source.as_ref().filter(|_| !args.dry_run)
-        && target.iter().any(|target| are_one(source, target))
+        && target.iter().any(|target| is_same_server(source, target))
     {
-        return usage(&format!("{source} is both source and target; name a node of the cluster with --to"));
+        let why = format!("{source} is both source and target; name a node of the cluster with --to");
+        return Err(Failure::usage(why));
     }
     let name = if args.source == STANDARD_INPUT { "standard input" } else { &args.source };
     let options = Options {
@@ -45,35 +41,33 @@ pub fn run(args: &ImportArgs) -> ExitCode {
         state: args.state.clone(),
     };
     let control = Arc::new(Control::new(args.rate));
-    let runtime = match Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return failed(&error.to_string()),
-    };
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(|e| Failure::failed(e.to_string()))?;
     let (worker, path) = (control.clone(), args.source.clone());
     let import = runtime.spawn_blocking(move || match source {
         Some(address) => ::import::copy(&address, &options, &worker),
         None => ::import::load(Path::new(&path), &options, &worker),
     });
-    match watch(&runtime, &control, import, args.dry_run) {
-        Ok(report) => {
-            let mut json = serde_json::json!(report);
-            json["complete"] = report.is_complete().into();
-            Output { text: report.render(), json }.print(args.json);
-            if report.is_complete() { ExitCode::SUCCESS } else { EXIT_INCOMPLETE.into() }
+    let report = watch(&runtime, &control, import, args.dry_run).map_err(|error| failure(&error, name))?;
+    let mut json = serde_json::json!(report);
+    json["complete"] = report.is_complete().into();
+    Output { text: report.render(), json }.print(args.json);
+    Ok(if report.is_complete() { ExitCode::SUCCESS } else { EXIT_INCOMPLETE.into() })
+}
+
+/// `name` is that of the source.
+fn failure(error: &Error, name: &str) -> Failure {
+    match error {
+        Error::Interrupted => {
+            Failure::failed("interrupted; the same command resumes the import".to_owned()).with_code(EXIT_INTERRUPTED)
         }
-        Err(Error::Interrupted) => {
-            failed("interrupted; the same command resumes the import");
-            EXIT_INTERRUPTED.into()
+        Error::NotEmpty(_) | Error::KeysThere | Error::NoCheckpoint(_) | Error::OtherImport { .. } => {
+            Failure::usage(error.to_string())
         }
-        Err(error @ (Error::NotEmpty(_) | Error::KeysThere | Error::NoCheckpoint(_) | Error::OtherImport { .. })) => {
-            usage(&error.to_string())
+        Error::File(FileError::Folder(_)) => Failure::usage(format!("{name}: {error}")),
+        Error::File(_) | Error::Database(_) | Error::Digest | Error::Size | Error::Record => {
+            Failure::failed(format!("{name}: {error}"))
         }
-        Err(Error::File(error @ FileError::Folder(_))) => usage(&format!("{name}: {error}")),
-        Err(Error::File(error)) => failed(&format!("{name}: {error}")),
-        Err(error @ (Error::Database(_) | Error::Digest | Error::Size | Error::Record)) => {
-            failed(&format!("{name}: {error}"))
-        }
-        Err(error) => failed(&error.to_string()),
+        _ => Failure::failed(error.to_string()),
     }
 }
 
@@ -92,10 +86,7 @@ fn source(args: &ImportArgs) -> Result<Option<Address>, Failure> {
 
 /// Adds the TLS files and the login of `settings`, and checks the files. A login in the address itself wins.
 fn secure(mut address: Address, settings: &ConnectionSettings) -> Result<Address, Failure> {
-    let has_https = settings.http.iter().any(|http| http.tls == Some(true));
-    if address.tls.is_some() || settings.cacert.is_some() || settings.cert.is_some() || has_https {
-        address.tls.insert(settings.tls_options()).config()?;
-    }
+    settings.secure(&mut address)?;
     let secret = settings.password_file.as_ref().or(settings.token_file.as_ref());
     if let Some(file) = secret.filter(|_| address.password.is_none()) {
         address.password = Some(read_secret(file)?);
@@ -130,7 +121,7 @@ fn target(args: &ImportArgs) -> Result<Vec<Address>, Failure> {
         password_file: password_file.clone(),
         ..ConnectionSettings::default()
     };
-    // As for other commands, a secure development cluster lends its profile only to plain addresses on this machine.
+    // As for other commands, the profile of a secure development cluster applies only to plain addresses on this machine.
     let is_local = |text: &String| {
         !text.contains(['/', '@'])
             && redis_address(text).is_ok_and(|to| ["127.0.0.1", "localhost"].contains(&to.host.as_str()))
@@ -138,18 +129,12 @@ fn target(args: &ImportArgs) -> Result<Vec<Address>, Failure> {
     let of_dev = || crate::dev::profile().filter(|_| cacert.is_none() && args.to.iter().all(is_local));
     let profile = match profile {
         Some(name) => Some(profile::load(name)?),
-        None => match of_dev() {
-            Some(of_dev) => Some(of_dev),
-            None => fitting_profile(args)?,
-        },
+        None => of_dev().map_or_else(|| fitting_profile(args), |of_dev| Ok(Some(of_dev)))?,
     };
     let settings = flags.over(profile.unwrap_or_default());
     // Not parsed by clap, whose message would repeat a password.
-    let nodes = args
-        .to
-        .iter()
-        .map(|text| secure(redis_address(text).map_err(|why| Failure::usage(format!("--to: {why}")))?, &settings))
-        .collect::<Result<Vec<_>, _>>()?;
+    let parse = |text: &str| redis_address(text).map_err(|why| Failure::usage(format!("--to: {why}")));
+    let nodes = args.to.iter().map(|text| secure(parse(text)?, &settings)).collect::<Result<Vec<_>, _>>()?;
     let Some(namespace) = &args.namespace else { return Ok(nodes) };
     if namespace.is_empty() || namespace.contains('/') {
         return Err(Failure::usage(
@@ -177,9 +162,9 @@ fn fitting_profile(args: &ImportArgs) -> Result<Option<ConnectionSettings>, Fail
     Ok(api::http::speaks_tls(&first.to_string(), PROBE_TIMEOUT).then_some(profile))
 }
 
-/// Whether two addresses are those of one server. Imported into itself, it would lose what is large: the first part of
-/// a value takes the place of the whole before the next one is read.
-fn are_one(a: &Address, b: &Address) -> bool {
+/// Whether two addresses name the same server. Importing a server into itself would lose large values: the first part overwrites the
+/// value before the next part is read.
+fn is_same_server(a: &Address, b: &Address) -> bool {
     let places = |address: &Address| -> Vec<SocketAddr> {
         (address.host.as_str(), address.port).to_socket_addrs().map(Iterator::collect).unwrap_or_default()
     };
@@ -204,7 +189,7 @@ fn watch(
                     return ended.unwrap_or_else(|error| Err(Error::Server("import".to_owned(), error.to_string())));
                 }
                 Ok(()) = tokio::signal::ctrl_c() => control.stop(),
-                () = tokio::time::sleep(DRAW_EVERY) => screen.draw(&control.progress()),
+                () = tokio::time::sleep(DRAW_INTERVAL) => screen.draw(&control.progress()),
             }
         }
     })
@@ -213,8 +198,8 @@ fn watch(
 /// A bar on a terminal, lines elsewhere.
 struct Screen {
     bar: Option<ProgressBar>,
-    told: Option<(String, Instant)>,
-    /// What is done with the keys.
+    last_line: Option<(String, Instant)>,
+    /// "read" or "written".
     verb: &'static str,
 }
 
@@ -223,7 +208,7 @@ impl Screen {
         let style = ProgressStyle::with_template("{prefix} {bar:30} {percent:>3} %  {msg}  {eta} left");
         let is_drawn = std::io::stderr().is_terminal();
         let bar = style.ok().filter(|_| is_drawn).map(|style| ProgressBar::new(1).with_style(style));
-        Screen { bar, told: None, verb }
+        Screen { bar, last_line: None, verb }
     }
 
     fn draw(&mut self, now: &Progress) {
@@ -233,10 +218,11 @@ impl Screen {
             bar.set_position(now.done.min(now.total));
             bar.set_prefix(now.phase.clone());
             bar.set_message(written);
-        } else if self.told.as_ref().is_none_or(|(phase, at)| *phase != now.phase || at.elapsed() > TELL_EVERY) {
+        } else if self.last_line.as_ref().is_none_or(|(phase, at)| *phase != now.phase || at.elapsed() > LINE_INTERVAL)
+        {
             let percent = (now.done.min(now.total) * 100).checked_div(now.total);
             eprintln!("{}: {}{written}", now.phase, percent.map_or(String::new(), |percent| format!("{percent} %, ")));
-            self.told = Some((now.phase.clone(), Instant::now()));
+            self.last_line = Some((now.phase.clone(), Instant::now()));
         }
     }
 
@@ -249,11 +235,11 @@ impl Screen {
 
 #[cfg(test)]
 mod tests {
-    use super::{Address, are_one};
+    use super::{Address, is_same_server};
 
     #[test]
     fn a_server_is_known_by_where_it_is() {
-        let is_one = |a: &str, b: &str| are_one(&Address::parse(a).unwrap(), &Address::parse(b).unwrap());
+        let is_one = |a: &str, b: &str| is_same_server(&Address::parse(a).unwrap(), &Address::parse(b).unwrap());
         assert!(is_one("redis://me:secret@127.0.0.1/3", "127.0.0.1:6379"));
         assert!(!is_one("redis://127.0.0.1:6380", "127.0.0.1:6379"));
         assert!(!is_one("redis://127.0.0.2", "127.0.0.1:6379"));

@@ -1,5 +1,5 @@
-//! `polder join`: one node that comes into a cluster with the address of a member and a token. What else it has to know is assumed, or told
-//! by the cluster.
+//! `polder join`: runs a node that joins a cluster with a member's address and a join token. Its other settings have defaults or
+//! come from the cluster.
 
 use crate::cli::{EXIT_FAILED, EXIT_USAGE, JoinArgs};
 use crate::discovery_ports;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// How long each address of a member may take to accept a connection.
 const PROBE_LIMIT: Duration = Duration::from_secs(2);
 
-/// Runs the node until it is told to stop.
+/// Runs the node until a signal stops it.
 pub fn run(args: &JoinArgs) -> ExitCode {
     let member = args.address.clone();
     let mut overrides = args.config.overrides.clone();
@@ -22,7 +22,7 @@ pub fn run(args: &JoinArgs) -> ExitCode {
     overrides.extend(args.token.iter().map(|token| ("join.token".to_owned(), token.clone())));
     overrides.extend(args.data_dir.iter().map(|dir| ("data_dir".to_owned(), dir.display().to_string())));
     overrides.extend(args.http.iter().map(|http| ("join.http".to_owned(), http.address.clone())));
-    // Without it others would be told of an address where they do not find this node.
+    // Without it, the node would advertise an address at which its peers cannot reach it.
     let assumed = match own_address(&member) {
         Ok(own) => assumed(own),
         Err(error) => {
@@ -36,10 +36,7 @@ pub fn run(args: &JoinArgs) -> ExitCode {
         sources.assumed.push(("protected_mode", "false".to_owned()));
     }
     let warnings = assume_discovery(args, &mut sources);
-    let mut config = match load(sources) {
-        Ok(config) => config,
-        Err(code) => return code,
-    };
+    let Some(mut config) = load(sources) else { return EXIT_USAGE.into() };
     config.warnings.extend(warnings);
     if config.join.token.is_none() && !config.is_gateway() {
         eprintln!("polder: a node joins with a token: `polder cluster token` makes one, on any node of the cluster");
@@ -81,7 +78,7 @@ fn source_address(member: SocketAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-/// Where a node listens whose cluster is on other machines: where these reach it.
+/// The default listeners if the cluster is on other machines: on the address at which they reach this one.
 fn assumed(own: IpAddr) -> Vec<(&'static str, String)> {
     let Some(Config { listen, .. }) = server::config::load(&Sources::default()).ok().filter(|_| !own.is_loopback())
     else {

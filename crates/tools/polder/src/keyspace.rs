@@ -2,24 +2,23 @@
 
 use crate::admin::{self, Failure, Output};
 use crate::cli::{KeyspaceArgs, KeyspaceCommand, RetentionArgs};
+use crate::clock::show_millis;
 use crate::cluster::names;
-use crate::table::{align, row};
+use crate::table::{row, table};
 use api::{Client, Command};
 use serde_json::{Value, json};
 use server::ClusterMap;
-use std::process::ExitCode;
 use std::time::Duration;
 use stdx::Size;
-use stdx::show_span;
 
-/// A new keyspace has a leader within a second, unless nodes fail.
+/// A new etcd namespace has a leader within a second, unless nodes fail.
 const CREATE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs the command.
-pub fn run(args: KeyspaceArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: KeyspaceArgs) -> Result<Output, Failure> {
     let client = &args.connection.client()?;
     let submit = |command| admin::submit(client, &command).map(|()| Output::done("done\n"));
-    let output = match args.command {
+    Ok(match args.command {
         KeyspaceCommand::List => {
             let map = admin::map(client)?;
             Output { text: render(&map), json: to_json(&map) }
@@ -32,12 +31,10 @@ pub fn run(args: KeyspaceArgs) -> Result<ExitCode, Failure> {
             revisions: keeps.history.revisions,
         })?,
         KeyspaceCommand::Delete { name, .. } => submit(Command::DeleteKeyspace { name })?,
-    };
-    output.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
-/// Comes back when every node that answers serves the keyspace: a client may begin with any of them.
+/// Returns once every reachable node serves the namespace, because a client may connect to any of them.
 fn create(client: &Client, name: &str, keeps: &RetentionArgs) -> Result<String, Failure> {
     let before = admin::map(client)?.next_shard;
     let (quota_bytes, history_ms, revisions) = (keeps.quota, keeps.history.ms(), keeps.history.revisions);
@@ -57,20 +54,20 @@ fn create(client: &Client, name: &str, keeps: &RetentionArgs) -> Result<String, 
 }
 
 fn render(map: &ClusterMap) -> String {
-    let told = |limit: Option<u64>, unit: fn(u64) -> String| match limit {
+    let show_limit = |limit: Option<u64>, unit: fn(u64) -> String| match limit {
         None => "default".to_owned(),
         Some(0) => "any".to_owned(),
         Some(limit) => unit(limit),
     };
     let mut rows = vec![row([&"keyspace", &"shard", &"quota", &"history", &"revisions", &"replicas"])];
     for (name, shard, record) in map.keyspaces() {
-        let quota = told(record.retention.quota_bytes, |bytes| Size(bytes).to_string());
-        let history = told(record.retention.history_ms, |ms| show_span(Duration::from_millis(ms)));
-        let revisions = told(record.retention.revisions, |count| count.to_string());
+        let quota = show_limit(record.retention.quota_bytes, |bytes| Size(bytes).to_string());
+        let history = show_limit(record.retention.history_ms, show_millis);
+        let revisions = show_limit(record.retention.revisions, |count| count.to_string());
         let forming = if record.forming.is_some() { " (being created)" } else { "" };
         rows.push(row([&name, &shard, &quota, &history, &revisions, &(names('n', &record.replicas) + forming)]));
     }
-    align(&rows).join("\n") + "\n"
+    table(&rows)
 }
 
 /// A limit is null where the nodes' configuration applies.

@@ -2,10 +2,10 @@
 //!
 //! `cli` defines the commands, and `cli::help` lists them by group. Each command runs in the module of its name.
 //!
-//! Invariants: no logic of the cluster lives here; everything asked of a node goes through `api`; what `dev` does
-//! to a directory it first recognises as its own.
+//! Invariants: no cluster logic lives here; every request to a node goes through `api`; `dev` changes only directories that it has
+//! created.
 //!
-//! Not here: signals of a single node and its drain (`server::run`).
+//! Not here: a node's signal handling and its drain (crate `host`).
 
 /// Replaces the standard macro in the whole crate: error messages quote files, servers and arguments, and a terminal must not act on them.
 macro_rules! eprintln {
@@ -24,6 +24,7 @@ mod cert;
 mod chaos;
 mod check;
 mod cli;
+mod clock;
 mod cluster;
 mod connection;
 mod container;
@@ -75,38 +76,38 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     match cli::parse() {
         Command::Dev(args) => dev::run(&args),
-        Command::Init(args) => admin::conclude(args.json, init::run(&args)),
+        Command::Init(args) => admin::show(args.json, init::run(&args)),
         Command::Doctor(args) => admin::conclude(args.json, doctor::run(&args)),
-        Command::Top(args) => admin::conclude(args.json, top::run(&args)),
+        Command::Top(args) => admin::show(args.json, top::run(&args)),
         Command::Privacy(args) => admin::conclude(args.json, privacy::run(args)),
-        Command::Quota(args) => admin::conclude(args.json, quota::run(args)),
+        Command::Quota(args) => admin::show(args.json, quota::run(args)),
         Command::Alerts(args) => admin::conclude(args.json, alerts::run(args)),
         Command::Events(args) => admin::conclude(args.json, events::run(args)),
-        Command::LogLevel(args) => admin::conclude(args.json, events::log_level(&args)),
-        Command::Debug(args) => admin::conclude(args.json, bundle::run(&args)),
-        Command::Cert(args) => admin::conclude(args.json, cert::run(&args)),
-        Command::Profile(args) => admin::conclude(args.json, profile::run(&args)),
+        Command::LogLevel(args) => admin::show(args.json, events::log_level(&args)),
+        Command::Debug(args) => admin::show(args.json, bundle::run(&args)),
+        Command::Cert(args) => admin::show(args.json, cert::run(&args)),
+        Command::Profile(args) => admin::show(args.json, profile::run(&args)),
         Command::Start(args) => start::run(&args),
         Command::Join(args) => join::run(&args),
         Command::Container(args) => admin::conclude(false, container::run(&args)),
         Command::Health(args) => admin::conclude(false, health::run(&args)),
         Command::Status(args) => admin::conclude(args.json, status::run(&args)),
-        Command::Slow(args) => admin::conclude(args.json, slow::run(&args)),
-        Command::Import(args) => import::run(&args),
+        Command::Slow(args) => admin::show(args.json, slow::run(&args)),
+        Command::Import(args) => admin::conclude(args.json, import::run(&args)),
         Command::Restore(args) => admin::conclude(args.json, restore::run(&args)),
         Command::Export(args) => admin::conclude(args.json, export::run(&args)),
         Command::Cluster(args) => admin::conclude(args.json, cluster::run(args)),
-        Command::Node(args) => admin::conclude(args.json, node::run(args)),
-        Command::Namespace(args) => admin::conclude(args.json, namespace::run(args)),
-        Command::Service(args) => admin::conclude(args.json, service::run(args)),
-        Command::Session(args) => admin::conclude(args.json, session::run(args)),
-        Command::Cost(args) => admin::conclude(args.wants_json(), cost::run(args)),
+        Command::Node(args) => admin::show(args.json, node::run(args)),
+        Command::Namespace(args) => admin::show(args.json, namespace::run(args)),
+        Command::Service(args) => admin::show(args.json, service::run(args)),
+        Command::Session(args) => admin::show(args.json, session::run(args)),
+        Command::Cost(args) => admin::show(args.wants_json(), cost::run(args)),
         Command::Audit(args) => admin::conclude(args.json, audit::run(args)),
         Command::Backup(args) => admin::conclude(args.json, backup::run(args)),
         Command::Encryption(args) => admin::conclude(args.json, encryption::run(&args)),
-        Command::Keyspace(args) => admin::conclude(args.json, keyspace::run(args)),
-        Command::User(args) => admin::conclude(args.json, user::run(args)),
-        Command::Role(args) => admin::conclude(args.json, user::role::run(args)),
+        Command::Keyspace(args) => admin::show(args.json, keyspace::run(args)),
+        Command::User(args) => admin::show(args.json, user::run(args)),
+        Command::Role(args) => admin::show(args.json, user::role::run(args)),
         Command::Scale(args) => scale::run(&args),
         Command::Bench(args) => admin::conclude(args.json, bench::run(&args)),
         Command::Chaos(args) => admin::conclude(args.json, chaos::run(&args)),

@@ -4,17 +4,16 @@ use crate::admin::{self, Failure, Output, call};
 use crate::cli::{HistoryArgs, NamespaceArgs, NamespaceCommand, SettingsArgs};
 use crate::cluster::names;
 use crate::shell::quote;
-use crate::table::{align, row};
+use crate::table::{align, row, table};
 use api::{Client, Command, CreateNamespace, Layout, Namespace, UpdateNamespace, UpdateQuota};
 use serde_json::json;
 use server::EtcdLimits;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 use stdx::show_span;
 
 /// Runs the command.
-pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: NamespaceArgs) -> Result<Output, Failure> {
     let connection = args.connection.resolve()?;
     let client = &connection.client()?;
     let ca_flag = client.transport().tls.as_ref().map(|_| ca_flag(connection.cacert.as_deref()));
@@ -22,7 +21,7 @@ pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
     let describe = |namespace: Namespace| {
         Ok::<_, Failure>(with_quota(client, &namespace.name, with_history(client, &namespace, show(&namespace, tls))?))
     };
-    let output = match args.command.unwrap_or(NamespaceCommand::List) {
+    Ok(match args.command.unwrap_or(NamespaceCommand::List) {
         NamespaceCommand::Create { name, layout, shards, settings } => {
             check_history(layout, settings.history)?;
             let (replicas, regions, consistency, port) =
@@ -68,9 +67,7 @@ pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
             call(client, |client| client.delete_namespace(&name))?;
             Output::done(format!("Namespace {name} is deleted.\n"))
         }
-    };
-    output.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 /// A layout as `--layout` names it. JSON says `coordination` for `etcd`.
@@ -124,7 +121,7 @@ fn with_history(client: &Client, namespace: &Namespace, mut output: Output) -> R
     Ok(output)
 }
 
-/// Adds a namespace's limits to its description. A node of an earlier release has none to tell.
+/// Adds a namespace's limits to its description. A node of an earlier release reports none.
 fn with_quota(client: &Client, name: &str, mut output: Output) -> Output {
     let mut limits = client.quotas().map(|list| list.limits).unwrap_or_default();
     limits.retain(|limit| limit.kind == "namespace" && limit.name == name);
@@ -150,7 +147,7 @@ fn render_list(namespaces: &[Namespace]) -> String {
             &state(n),
         ])
     }));
-    align(&rows).join("\n") + "\n"
+    table(&rows)
 }
 
 fn show(namespace: &Namespace, tls: Option<&str>) -> Output {

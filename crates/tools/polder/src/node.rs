@@ -3,15 +3,13 @@
 use crate::admin::{Failure, Output, call, submit};
 use crate::cli::{NodeArgs, NodeCommand, OneNode};
 use crate::cluster::names;
-use crate::table::{align, row};
+use crate::table::{align, or_dash, row, table};
 use api::{Client, ClientError, Command, ErrorCode, NodeStatus, ShardStatus, Status};
 use serde_json::{Value, json};
-use std::process::ExitCode;
 
 /// Runs the command.
-pub fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
-    execute(&args.connection.client()?, args.command.unwrap_or(NodeCommand::List))?.print(args.json);
-    Ok(ExitCode::SUCCESS)
+pub fn run(args: NodeArgs) -> Result<Output, Failure> {
+    execute(&args.connection.client()?, args.command.unwrap_or(NodeCommand::List))
 }
 
 /// Carries out a subcommand.
@@ -59,7 +57,7 @@ fn list(status: &Status) -> Output {
         rows.push(row([&format!("n{}", node.id), &state, &role, &region, &zone, &replicas, &leads, &node.http]));
     }
     let nodes: Value = status.nodes.iter().map(|node| to_json(status, node)).collect();
-    Output { text: align(&rows).join("\n") + "\n", json: json!({ "nodes": nodes }) }
+    Output { text: table(&rows), json: json!({ "nodes": nodes }) }
 }
 
 fn show(status: &Status, id: u64) -> Result<Output, Failure> {
@@ -105,8 +103,4 @@ fn hosted(status: &Status, node: u64) -> impl Iterator<Item = &ShardStatus> {
 /// The shards that a node leads.
 pub fn led(status: &Status, node: u64) -> impl Iterator<Item = &ShardStatus> {
     status.shards.iter().filter(move |shard| shard.leader() == Some(node))
-}
-
-fn or_dash(text: &str) -> &str {
-    if text.is_empty() { "-" } else { text }
 }

@@ -45,7 +45,7 @@ impl Ports {
     }
 }
 
-/// The etcd port: 4000 below the Redis port, or above the other ranges where there is no room below.
+/// The etcd port: 4000 below the Redis port, or above the other ranges if that would be a system port.
 pub fn etcd_port(redis: u16) -> u16 {
     match redis.checked_sub(ETCD_BELOW) {
         Some(port) if port >= PORT_MIN => port,

@@ -9,13 +9,12 @@
 use crate::admin::{Failure, Output};
 use crate::cert::{create_dir, write_failure, write_public};
 use crate::cli::{ConnectionSettings, HttpAddress, ProfileArgs, ProfileCommand};
-use crate::table::{align, row};
+use crate::table::{row, table_or};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use server::config::{expand_home, lookalike_remedy, read_text};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use tls::issue::{Existing, write_file};
 
 /// A profile's file within its folder.
@@ -43,9 +42,9 @@ enum Addresses {
 }
 
 /// Runs the command.
-pub fn run(args: &ProfileArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: &ProfileArgs) -> Result<Output, Failure> {
     let store = Store::open().ok_or_else(|| Failure::usage("neither HOME nor XDG_CONFIG_HOME is set".to_owned()))?;
-    let output = match &args.command {
+    Ok(match &args.command {
         ProfileCommand::Add { name, from, make_current, force, settings } => {
             store.add(name, from.as_deref(), settings, *force)?;
             if *make_current {
@@ -68,9 +67,7 @@ pub fn run(args: &ProfileArgs) -> Result<ExitCode, Failure> {
             fs::remove_dir_all(&dir).map_err(|e| Failure::failed(format!("{}: {e}", dir.display())))?;
             Output::done(format!("Profile {name} is removed.\n"))
         }
-    };
-    output.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 /// The stored profile of this name, or else the one at this path.
@@ -267,11 +264,7 @@ impl Store {
             rows.push(row([&if is_current { "*" } else { "" }, name, &login, &http.join(",")]));
             list.push(json!({ "name": name, "current": is_current, "login": login, "http": http }));
         }
-        let text = if list.is_empty() {
-            "There are no profiles. `polder profile add` stores one.\n".to_owned()
-        } else {
-            align(&rows).join("\n") + "\n"
-        };
+        let text = table_or(&rows, "There are no profiles. `polder profile add` stores one.");
         Ok(Output { text, json: json!({ "profiles": list }) })
     }
 }

@@ -5,15 +5,13 @@ use crate::cli::{HolderKind, QuotaArgs, QuotaCommand, Switch};
 use crate::table::{align, row};
 use api::{Client, QuotaLimit, QuotaList, UpdateQuota};
 use serde_json::json;
-use std::process::ExitCode;
-use stdx::Size;
-use stdx::escape;
+use stdx::{Size, escape};
 
 /// The resource under which a size limit of `polder keyspace` is listed.
 const KEYSPACE_LIMIT: &str = "keyspace-limit";
 
 /// Runs the command.
-pub fn run(args: QuotaArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: QuotaArgs) -> Result<Output, Failure> {
     let client = &args.connection.client()?;
     let update = |kind, name: &str, request: &UpdateQuota| match kind {
         HolderKind::Namespace => call(client, |client| client.update_namespace_quota(name, request)),
@@ -46,8 +44,7 @@ pub fn run(args: QuotaArgs) -> Result<ExitCode, Failure> {
     };
     let own = namespace.and_then(|name| keyspace_limits(client).into_iter().find(|own| own.name == name));
     let note = own.map(|own| keyspace_limit_note(own.limit));
-    Output { text: text + &note.unwrap_or_default(), json: json!(list) }.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    Ok(Output { text: text + &note.unwrap_or_default(), json: json!(list) })
 }
 
 /// The size limits that `polder keyspace` has given to etcd namespaces.
@@ -62,7 +59,7 @@ fn keyspace_limits(client: &Client) -> Vec<QuotaLimit> {
     limits.collect()
 }
 
-/// Tells of a size limit that `polder keyspace` has set.
+/// A note about a size limit that `polder keyspace` has set.
 pub fn keyspace_limit_note(bytes: u64) -> String {
     format!("A size limit of {} also applies; `polder quota set --storage` replaces it.\n", Size(bytes))
 }

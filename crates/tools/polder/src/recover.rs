@@ -1,5 +1,5 @@
-//! `polder cluster recover`: going on without nodes that held the majority of some shards. What is decided is `server::recovery`'s; here the
-//! survivors are asked, people are told, and, if they insist, it is done.
+//! `polder cluster recover`: continues without nodes that held the majority of some shards. `cluster::recovery` plans the recovery;
+//! this module queries the survivors, explains the plan, and runs it if the user accepts the data loss.
 
 use crate::admin::{self, Failure, Output};
 use crate::cli::{RecoverArgs, print};
@@ -12,7 +12,7 @@ use server::recovery::{Logs, Recovery, assess};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// An heir waits for some election timeouts, and applies its whole log.
+/// A recovery source waits for some election timeouts, and applies its whole log.
 const LEAD_LIMIT: Duration = Duration::from_secs(300);
 /// How often a shard that still has no leader is forced again.
 const FORCE_INTERVAL: Duration = Duration::from_secs(10);
@@ -20,7 +20,7 @@ const FORCE_INTERVAL: Duration = Duration::from_secs(10);
 /// Explains a recovery, and carries it out if data loss is accepted.
 pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output, Failure> {
     let lost: BTreeSet<u64> = args.nodes.iter().copied().collect();
-    let (map, survivors) = survey(client, &lost)?;
+    let (map, survivors) = ask_survivors(client, &lost)?;
     let refused = |refusal| Failure::usage(format!("this cannot be recovered, and nothing was changed: {refusal}"));
     let mut recovery = assess(&map, &survivors).map_err(refused)?;
     if lost.is_empty() {
@@ -41,7 +41,7 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
         recovered: recovery.recovery_sources.keys().copied().collect(),
         emptied: recovery.emptied.iter().copied().collect(),
     };
-    // The last step must not turn out impossible when the first cannot be taken back.
+    // Check the last step before the first, which cannot be undone.
     map.after(&command.clone().into()).map_err(refused)?;
     if !as_json {
         print(&explain(&map, &args.nodes, &recovery));
@@ -50,7 +50,7 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
     if !args.accept_data_loss {
         return Ok(output("Nothing was changed. To do it, repeat the command with --accept-data-loss.\n"));
     }
-    inherit(client, &map, &recovery)?;
+    elect_sources(client, &map, &recovery)?;
     admin::submit(client, &command)?;
     if lost.is_empty() {
         return Ok(output(
@@ -60,11 +60,11 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
     Ok(output("Done. Add nodes now: `polder cluster plan` says what is missing.\n"))
 }
 
-/// The newest map that a survivor has, and the logs of all of them. Each has to answer, and none may hear a node that is called lost.
-fn survey(client: &Client, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap<u64, Logs>), Failure> {
+/// The survivors' newest map, and their logs. Every survivor must answer, and none may get heartbeats from a node named as lost.
+fn ask_survivors(client: &Client, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap<u64, Logs>), Failure> {
     let mut map = admin::map(client)?;
-    if let Some(stranger) = lost.iter().find(|node| !map.nodes.contains_key(node)) {
-        return Err(Failure::usage(format!("there is no node {stranger}")));
+    if let Some(unknown) = lost.iter().find(|node| !map.nodes.contains_key(node)) {
+        return Err(Failure::usage(format!("there is no node {unknown}")));
     }
     let runs = |node: u64| {
         Failure::usage(format!("n{node} runs, and nothing was changed: name only nodes that are permanently lost"))
@@ -76,13 +76,13 @@ fn survey(client: &Client, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap
     while let Some((&node, record)) =
         map.nodes.iter().find(|(id, _)| !map.is_gateway(**id) && !lost.contains(id) && !survivors.contains_key(*id))
     {
-        let silent = |_| {
+        let unreachable = |_| {
             Failure::usage(format!(
                 "n{node} does not answer, and may have the latest writes: start it, or name it as lost, too"
             ))
         };
         let survivor = client.at(&record.http);
-        let status = admin::call(&survivor, Client::status).map_err(silent)?;
+        let status = admin::call(&survivor, Client::status).map_err(unreachable)?;
         if let Some(heard) = status.nodes.iter().find(|other| lost.contains(&other.id) && other.alive == Some(true)) {
             return Err(runs(heard.id));
         }
@@ -98,7 +98,7 @@ fn survey(client: &Client, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap
 fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery) -> String {
     let mut rows = vec![row([&"shard", &"namespace", &"slots", &"recovered"])];
     for (shard, record) in &map.shards {
-        let fate = match recovery.recovery_sources.get(shard) {
+        let outcome = match recovery.recovery_sources.get(shard) {
             Some((node, end)) => format!("from n{node}, whose log ends at entry {} of term {}", end.index, end.term),
             None if recovery.emptied.contains(shard) => "EMPTY: no replica is left".to_owned(),
             None => continue,
@@ -108,7 +108,7 @@ fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery) -> String {
             &format!("s{shard}"),
             &namespace,
             &format!("{}-{}", record.slots.start, record.slots.end),
-            &fate,
+            &outcome,
         ]));
     }
     let (lost, table) = (names('n', lost), align(&rows).join("\n"));
@@ -127,8 +127,8 @@ fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery) -> String {
     )
 }
 
-/// Has every heir decide alone, and waits until each of these shards has a leader.
-fn inherit(client: &Client, map: &ClusterMap, recovery: &Recovery) -> Result<(), Failure> {
+/// Forces each recovery source to lead alone, and waits until each of these shards has a leader.
+fn elect_sources(client: &Client, map: &ClusterMap, recovery: &Recovery) -> Result<(), Failure> {
     let mut shards_of: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
     for (shard, (node, _)) in &recovery.recovery_sources {
         shards_of.entry(&map.nodes[node].http).or_default().push(*shard);

@@ -18,9 +18,7 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use stdx::Size;
-use stdx::show_time_ms;
-use stdx::{WallMs, escape};
+use stdx::{Size, WallMs, escape, show_time_ms};
 use tokio::signal::unix::{SignalKind, signal};
 
 const DRAW_INTERVAL: Duration = Duration::from_millis(200);
@@ -289,8 +287,8 @@ fn render_details(report: &Report) -> String {
     let mut rows = vec![row([&"namespace", &"from", &"layout", &"shards", &"as of", &""])];
     rows.extend(report.namespaces.iter().map(|namespace| {
         let time = show_time_ms(namespace.time_ms);
-        let fate = if namespace.replaced { "replaces its data" } else { "" };
-        row([&namespace.name, &namespace.source, &layout_name(namespace.layout), &namespace.shards, &time, &fate])
+        let outcome = if namespace.replaced { "replaces its data" } else { "" };
+        row([&namespace.name, &namespace.source, &layout_name(namespace.layout), &namespace.shards, &time, &outcome])
     }));
     let mut lines = align(&rows);
     lines.extend(report.access.iter().flat_map(render_access));
@@ -301,11 +299,12 @@ fn render_details(report: &Report) -> String {
 fn render_access(access: &AccessChanges) -> Vec<String> {
     let mut lines = Vec::new();
     for (kind, NameChanges { added, replaced, kept }) in [("Users", &access.users), ("Roles", &access.roles)] {
-        for (fate, names) in [("added", added), ("replaced", replaced), ("kept, although the backup's differ", kept)] {
+        for (outcome, names) in [("added", added), ("replaced", replaced), ("kept, although the backup's differ", kept)]
+        {
             let mut shown: Vec<_> = names.iter().take(NAMES_SHOWN_MAX).map(|name| escape(name).to_string()).collect();
             shown
                 .extend((names.len() > NAMES_SHOWN_MAX).then(|| format!("and {} more", names.len() - NAMES_SHOWN_MAX)));
-            lines.extend((!names.is_empty()).then(|| format!("{kind} {fate}: {}", shown.join(", "))));
+            lines.extend((!names.is_empty()).then(|| format!("{kind} {outcome}: {}", shown.join(", "))));
         }
     }
     if access.users.replaced.iter().any(|name| name == "default") {

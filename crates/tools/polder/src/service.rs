@@ -2,13 +2,13 @@
 
 use crate::admin::{Failure, Output, call};
 use crate::cli::{RegisterArgs, ServiceArgs, ServiceCommand};
-use crate::table::{align, row};
+use crate::clock::millis;
+use crate::table::{align, row, table_or};
 use api::{
     ChangedInstance, CheckKind, Client, DeregisterInstance, HealthCounts, InstanceQuery, RegisterCheck,
     RegisterInstance, ServiceConsistency, ServiceDetail, ServiceInstance, ServiceList, ServiceQuery, SetMaintenance,
 };
 use serde_json::json;
-use std::process::ExitCode;
 use std::time::Duration;
 use stdx::escape;
 
@@ -16,10 +16,10 @@ use stdx::escape;
 const CELL_CHARS_MAX: usize = 100;
 
 /// Runs the command.
-pub fn run(args: ServiceArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: ServiceArgs) -> Result<Output, Failure> {
     let (client, namespace) = (args.connection.client()?, args.namespace);
     let consistency = |stale: bool| stale.then_some(ServiceConsistency::Eventual);
-    let output = match args.command.unwrap_or(ServiceCommand::List { stale: false }) {
+    Ok(match args.command.unwrap_or(ServiceCommand::List { stale: false }) {
         ServiceCommand::List { stale } => {
             let list = list(&client, ServiceQuery { namespace, consistency: consistency(stale), after: None })?;
             Output { text: render_list(&list), json: json!(list) }
@@ -44,9 +44,7 @@ pub fn run(args: ServiceArgs) -> Result<ExitCode, Failure> {
             let state = if end { "has no maintenance of its own" } else { "is in maintenance" };
             changed(&call(&client, |client| client.set_maintenance(&request))?, state)
         }
-    };
-    output.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 /// All pages of the list.
@@ -78,13 +76,12 @@ fn registration(namespace: Option<String>, args: RegisterArgs) -> Result<Registe
     if port.zip(args.port).is_some_and(|(one, other)| one != other) {
         return Err(Failure::usage("--address and --port name different ports".to_owned()));
     }
-    let millis = |time: Option<Duration>| time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-    let check = |kind, target, interval| RegisterCheck {
+    let check = |kind, target, interval: Option<Duration>| RegisterCheck {
         kind,
         target,
-        interval_ms: millis(interval),
-        timeout_ms: millis(args.timeout),
-        deregister_after_ms: millis(args.deregister_after),
+        interval_ms: interval.map(millis),
+        timeout_ms: args.timeout.map(millis),
+        deregister_after_ms: args.deregister_after.map(millis),
     };
     let targets =
         [(CheckKind::Http, args.check_http), (CheckKind::Tcp, args.check_tcp), (CheckKind::Grpc, args.check_grpc)];
@@ -114,15 +111,12 @@ fn changed(subject: &ChangedInstance, state: &str) -> Output {
 }
 
 fn render_list(list: &ServiceList) -> String {
-    if list.services.is_empty() {
-        return format!("No services in the namespace {}.\n", escape(&list.namespace));
-    }
     let mut rows = vec![row([&"service", &"passing", &"warning", &"critical", &"maintenance", &"tags"])];
     rows.extend(list.services.iter().map(|service| {
         let HealthCounts { passing, warning, critical, maintenance } = service.counts;
         row([&service.name, &passing, &warning, &critical, &maintenance, &brief(&service.tags.join(","))])
     }));
-    align(&rows).join("\n") + "\n"
+    table_or(&rows, &format!("No services in the namespace {}.", escape(&list.namespace)))
 }
 
 fn render_service(service: &ServiceDetail) -> String {

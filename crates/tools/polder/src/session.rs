@@ -1,15 +1,14 @@
 //! `polder session`: the sessions of an application's users. Commands take handles, so that no id ends up in a shell's history.
 
 use crate::admin::{Failure, Output, call};
-use crate::cert::now;
 use crate::cli::{NewSessionArgs, SessionArgs, SessionCommand};
-use crate::table::{align, row};
+use crate::clock::{now, show_millis};
+use crate::table::{align, counted, row, table};
 use api::{
     Client, CreateUserSession, InspectUserSession, OnSessionLimit, RevokeAllUserSessions, RevokeUserSession,
     UserSession, UserSessionPage, UserSessionQuery,
 };
 use serde_json::json;
-use std::process::ExitCode;
 use std::time::Duration;
 use stdx::show_span;
 
@@ -17,9 +16,9 @@ use stdx::show_span;
 const PAGE_MAX: u32 = 1000;
 
 /// Runs the command.
-pub fn run(args: SessionArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: SessionArgs) -> Result<Output, Failure> {
     let (client, namespace) = (args.connection.client()?, args.namespace);
-    let output = match args.command {
+    Ok(match args.command {
         SessionCommand::List { owner, limit, after } => {
             list(&client, UserSessionQuery { namespace, user: owner, after, limit: None }, limit)?
         }
@@ -28,7 +27,7 @@ pub fn run(args: SessionArgs) -> Result<ExitCode, Failure> {
         SessionCommand::Revoke { all: Some(user), except, .. } => {
             let request = RevokeAllUserSessions { namespace, user, except };
             let done = call(&client, |client| client.revoke_all_user_sessions(&request))?;
-            Output { text: format!("Revoked {}.\n", sessions(done.revoked)), json: json!(done) }
+            Output { text: format!("Revoked {}.\n", counted(done.revoked, "session")), json: json!(done) }
         }
         SessionCommand::Revoke { handle, .. } => {
             let request = RevokeUserSession { namespace, id: None, handle };
@@ -38,9 +37,7 @@ pub fn run(args: SessionArgs) -> Result<ExitCode, Failure> {
             }
             Output { text: "Revoked 1 session.\n".to_owned(), json: json!(done) }
         }
-    };
-    output.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 fn list(client: &Client, mut query: UserSessionQuery, limit: u32) -> Result<Output, Failure> {
@@ -90,7 +87,7 @@ fn create(client: &Client, namespace: Option<String>, new: NewSessionArgs) -> Re
     let rows = [row([&"id", &issued.id.0]), row([&"handle", &issued.session.handle])];
     let mut text = align(&rows).join("\n") + "\n\nThe id is secret, and cannot be shown again.\n";
     if issued.evicted > 0 {
-        text += &format!("Revoked {} to stay within the limit.\n", sessions(issued.evicted));
+        text += &format!("Revoked {} to stay within the limit.\n", counted(issued.evicted, "session"));
     }
     Ok(Output { text, json: json!(issued) })
 }
@@ -106,21 +103,17 @@ fn render(page: &UserSessionPage) -> String {
     }));
     let more =
         page.next.as_ref().map(|next| format!("There may be more; continue with --after {}\n", stdx::escape(next)));
-    align(&rows).join("\n") + "\n" + &more.unwrap_or_default()
+    table(&rows) + &more.unwrap_or_default()
 }
 
 fn user_of(session: &UserSession) -> &str {
     session.user.as_deref().unwrap_or("(anonymous)")
 }
 
-fn sessions(count: u64) -> String {
-    format!("{count} session{}", if count == 1 { "" } else { "s" })
-}
-
 fn ago(time_ms: u64) -> String {
-    show_span(Duration::from_millis(now().0.saturating_sub(time_ms))) + " ago"
+    show_millis(now().0.saturating_sub(time_ms)) + " ago"
 }
 
 fn until(time_ms: u64) -> String {
-    show_span(Duration::from_millis(time_ms.saturating_sub(now().0)))
+    show_millis(time_ms.saturating_sub(now().0))
 }

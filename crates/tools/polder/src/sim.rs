@@ -3,7 +3,7 @@
 mod costs;
 
 use crate::cli::{EXIT_FAILED, EXIT_USAGE, SimArgs, print_json};
-use rustix::time::{ClockId, clock_gettime};
+use platform::thread_cpu_time;
 use serde_json::{Value, json};
 use sim::{FIRST_TABLE_SEED, Outcome, Plan, RUNS_MAX, Story, Summary, regressions, run, shrink};
 use std::process::ExitCode;
@@ -100,7 +100,7 @@ fn batch(count: u64, seed: impl Fn(u64) -> u64 + Sync, args: &SimArgs) -> ExitCo
     });
     print_summary(&sum, began.elapsed(), args);
     if let Some((seed, _)) = sum.failures.first() {
-        tell(*seed, run(&plan(*seed, args)), args);
+        explain_failure(*seed, run(&plan(*seed, args)), args);
         return ExitCode::from(EXIT_FAILED);
     }
     let too_many_undecided = if args.strict { sum.undecided > 0 } else { sum.leaves_too_much_undecided() };
@@ -165,12 +165,12 @@ fn replay(seed: u64, args: &SimArgs) -> ExitCode {
         }
         return ExitCode::SUCCESS;
     }
-    tell(seed, outcome, args);
+    explain_failure(seed, outcome, args);
     ExitCode::from(EXIT_FAILED)
 }
 
-/// The story of a failure, from the smallest plan that fails alike.
-fn tell(seed: u64, outcome: Outcome, args: &SimArgs) {
+/// Prints the history of a failure, from the smallest plan that fails in the same way.
+fn explain_failure(seed: u64, outcome: Outcome, args: &SimArgs) {
     let Some(failure) = &outcome.failure else { return };
     let layer = args.layer.map(|layer| format!(" --layer {}", layer.name())).unwrap_or_default();
     say!(
@@ -182,12 +182,6 @@ fn tell(seed: u64, outcome: Outcome, args: &SimArgs) {
     }
 }
 
-/// What this thread has used of a processor: unlike the time of a clock, it does not depend on what else the machine does.
-fn processor_time() -> Duration {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
-}
-
 /// How fast a cluster without faults is simulated, under a steady load. To miss the goal is no failure: the machine decides that, too.
 fn speed(args: &SimArgs) -> ExitCode {
     if args.nodes > SPEED_NODES_MAX {
@@ -197,9 +191,9 @@ fn speed(args: &SimArgs) -> ExitCode {
     let mut runs = Vec::new();
     for workloads in SPEED_WORKLOADS {
         let plan = Plan::steady(args.first.unwrap_or(1), u64::from(args.nodes), workloads, SPEED_LASTS);
-        let began = processor_time();
+        let began = thread_cpu_time();
         let outcome = run(&plan);
-        let used = (processor_time() - began).as_secs_f64();
+        let used = (thread_cpu_time() - began).as_secs_f64();
         let simulated = outcome.simulated.as_secs_f64();
         let hours_per_minute = simulated / used / 60.0;
         say!(

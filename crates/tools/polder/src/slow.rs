@@ -6,15 +6,14 @@ use crate::cluster::names;
 use crate::table::{align, row};
 use api::{Client, SlowRequest, SlowRequests, Stage};
 use serde_json::json;
-use std::process::ExitCode;
 use stdx::{WallMs, escape};
 
 /// The columns that stand for a request's duration.
 const BAR_COLUMNS: usize = 40;
 
 /// Runs the command.
-pub fn run(args: &SlowArgs) -> Result<ExitCode, Failure> {
-    let client = args.connection.resolve()?.client()?;
+pub fn run(args: &SlowArgs) -> Result<Output, Failure> {
+    let client = args.connection.client()?;
     let mut slow = admin::call(&client, Client::slow_requests)?;
     let kept = slow.requests.len();
     slow.requests.retain(|request| {
@@ -25,8 +24,7 @@ pub fn run(args: &SlowArgs) -> Result<ExitCode, Failure> {
         slow.requests.sort_by(|a, b| b.duration_seconds.total_cmp(&a.duration_seconds));
     }
     slow.requests.truncate(args.limit as usize);
-    Output { text: render(&slow, kept), json: json!(slow) }.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    Ok(Output { text: render(&slow, kept), json: json!(slow) })
 }
 
 fn render(slow: &SlowRequests, kept: usize) -> String {

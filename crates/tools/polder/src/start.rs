@@ -1,7 +1,7 @@
 //! `polder start` and `polder config check`.
 
 use crate::admin::{Failure, Output};
-use crate::cli::{ConfigArgs, EXIT_FAILED, EXIT_FORGOTTEN, EXIT_REFUSED, EXIT_USAGE, StartArgs};
+use crate::cli::{ConfigArgs, EXIT_FAILED, EXIT_REFUSED, EXIT_REMOVED, EXIT_USAGE, StartArgs};
 use serde_json::{Value, json};
 use server::config::{Config, ConfigErrors, Sources};
 use server::{ClusterVersion, StartError};
@@ -10,14 +10,14 @@ use std::process::ExitCode;
 /// Files a node has open besides its clients' sockets and the segments of its logs: the engine keeps up to 900, peers
 /// and HTTP make some 400 connections, links to peers and what is open for a moment take the rest.
 const FILES_BESIDES_CLIENTS: u64 = 2_000;
-/// Where there is no room for all clients, one in so many is left to the etcd port.
+/// If the file limit is too low for all clients, one in this many files is kept for the etcd port.
 const ETCD_PART: u64 = 8;
 /// The HTTP port gets at most one in this many of the files that Redis clients leave.
 const HTTP_PART: u64 = 4;
 /// Files that no client needs go to the engine, up to the tables of about 2 TB.
 const EXTRA_TABLES_MAX: u64 = 16_384;
 
-/// Runs one node until it is told to stop.
+/// Runs one node until a signal stops it.
 pub fn run(args: &StartArgs) -> ExitCode {
     run_from(sources(&args.config), args)
 }
@@ -30,18 +30,14 @@ pub fn run_from(sources: Sources, args: &StartArgs) -> ExitCode {
         eprintln!("polder: the process that started this node is gone");
         return EXIT_FAILED.into();
     }
-    match load(sources) {
-        Ok(mut config) => {
-            config.cluster_version_max = args
-                .knows
-                .map_or(config.cluster_version_max, |level| config.cluster_version_max.min(ClusterVersion(level)));
-            serve(config)
-        }
-        Err(code) => code,
+    let Some(mut config) = load(sources) else { return EXIT_USAGE.into() };
+    if let Some(limit) = args.knows {
+        config.cluster_version_max = config.cluster_version_max.min(ClusterVersion(limit));
     }
+    serve(config)
 }
 
-/// Runs one node until it is told to stop.
+/// Runs one node until a signal stops it.
 pub fn serve(mut config: Config) -> ExitCode {
     if config.lacks_certificate()
         && let Err(failure) = crate::enrol::run(&config)
@@ -56,7 +52,7 @@ pub fn serve(mut config: Config) -> ExitCode {
         Err(error) => {
             eprintln!("polder: {error}");
             let code = match error {
-                StartError::Forgotten => EXIT_FORGOTTEN,
+                StartError::Forgotten => EXIT_REMOVED,
                 StartError::Refused(_) | StartError::Outdated { .. } => EXIT_REFUSED,
                 _ => EXIT_FAILED,
             };
@@ -109,12 +105,12 @@ fn sources(args: &ConfigArgs) -> Sources {
     Sources { file: args.config.clone(), overrides: args.overrides.clone(), ..Sources::default() }
 }
 
-/// The configuration from these sources and the environment. Its mistakes are printed.
-pub fn load(sources: Sources) -> Result<Config, ExitCode> {
+/// The configuration from these sources and the environment. If it is invalid, prints its errors and returns `None`.
+pub fn load(sources: Sources) -> Option<Config> {
     let sources = with_environment(sources);
-    let (mut config, effective) = server::config::explain(&sources).map_err(|errors| refuse(&errors))?;
+    let (mut config, effective) = server::config::explain(&sources).map_err(|errors| refuse(&errors)).ok()?;
     (config.encryption.sources, config.effective) = (Some(sources), effective);
-    Ok(config)
+    Some(config)
 }
 
 /// Adds this process's environment.
@@ -128,26 +124,26 @@ fn refuse(errors: &ConfigErrors) -> ExitCode {
     EXIT_USAGE.into()
 }
 
-/// Allows fewer clients where the process may not open files for all of them: the log and the engine must be able to,
-/// whoever comes. Of a very low limit clients get half.
+/// Lowers the client limits to fit the limit on open files, so that the log and the engine can always open theirs. Clients get half
+/// of a very low limit.
 fn keep_files_free(config: &mut Config, open_max: u64) {
     let log = &config.limits.log;
     let segments = config.workers as u64 * (log.max_log_bytes / log.segment_bytes);
     let handshakes = if config.tls.files.is_some() { server::HANDSHAKES_MAX as u64 } else { 0 };
     let kept = FILES_BESIDES_CLIENTS + segments + handshakes;
-    let room = open_max - kept.min(open_max / 2);
+    let available = open_max - kept.min(open_max / 2);
     let wanted = config.limits.max_clients as u64;
-    let clients = wanted.min(room - room / ETCD_PART);
+    let clients = wanted.min(available - available / ETCD_PART);
     if clients < wanted {
         config.warnings.push(format!(
             "this process may open {open_max} files, which is too few for limits.max_clients = {wanted}: it is \
              lowered to {clients}; raise the limit (ulimit -Hn)"
         ));
     }
-    let http = (config.limits.max_http_clients as u64).min((room - clients) / HTTP_PART);
+    let http = (config.limits.max_http_clients as u64).min((available - clients) / HTTP_PART);
     config.limits.max_http_clients = http as usize;
     // The Consul port leaves the etcd port half of the rest, or all that it wants.
-    let rest = room - clients - http;
+    let rest = available - clients - http;
     let consul = config.listen.consul.map_or(0, |_| config.limits.max_consul_clients as u64);
     let consul = consul.min(rest - wanted.min(rest / 2));
     let etcd = wanted.min(rest - consul);

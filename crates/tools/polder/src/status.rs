@@ -2,13 +2,13 @@
 
 use crate::admin::{self, Failure};
 use crate::cli::{EXIT_FAILED, EXIT_NO_LEADER, StatusArgs, print};
-use crate::table::{align, row};
+use crate::cluster::names;
+use crate::table::{align, or_dash, row};
 use api::{Client, Evidence, NodeStatus, Status};
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
-use stdx::show_span;
-use stdx::{escape, escape_json};
+use stdx::{escape, escape_json, show_span};
 
 /// Runs the command.
 pub fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
@@ -51,7 +51,7 @@ fn render(status: &Status) -> String {
             ("", None) => "-",
             (state, _) => state,
         };
-        let zone = if n.zone.is_empty() { "-" } else { &n.zone };
+        let zone = or_dash(&n.zone);
         let zone = if n.region.is_empty() { zone.to_owned() } else { format!("{}/{zone}", n.region) };
         nodes.push(row([
             &format!("n{}", n.id),
@@ -73,8 +73,7 @@ fn render(status: &Status) -> String {
     for s in &status.shards {
         let none = if s.hosted == Some(false) { "unknown" } else { "none" };
         let leader = s.leader().map_or(none.to_owned(), |id| format!("n{id}"));
-        let replicas: Vec<_> = s.replicas.iter().map(|id| format!("n{id}")).collect();
-        let replicas = replicas.join(" ");
+        let replicas = names('n', &s.replicas);
         shards.push(row([&format!("s{}", s.id), &s.namespace, &leader, &s.term, &s.commit, &s.applied, &replicas]));
     }
     lines.extend(align(&shards));
@@ -92,9 +91,9 @@ fn render(status: &Status) -> String {
     let tls = status.tls.iter().flat_map(|tls| tls.reload_errors.iter().chain(&tls.warnings));
     lines.extend(status.warnings.iter().chain(tls).map(|warning| format!("WARNING: {}", escape(warning))));
     if status.level < status.knows {
-        let (level, cluster_version_max) = (status.level, status.knows);
+        let (cluster_version, cluster_version_max) = (status.level, status.knows);
         lines.push(format!(
-            "An upgrade is not finished (cluster version {level} of {cluster_version_max}): see `polder cluster upgrade`."
+            "An upgrade is not finished (cluster version {cluster_version} of {cluster_version_max}): see `polder cluster upgrade`."
         ));
     }
     lines.join("\n")
@@ -102,20 +101,20 @@ fn render(status: &Status) -> String {
 
 fn summary(status: &Status) -> String {
     let namespaces: BTreeSet<_> = status.shards.iter().map(|s| s.namespace.as_str()).collect();
-    let silent: Vec<_> = status.nodes.iter().filter(|n| n.alive == Some(false)).map(|n| format!("n{}", n.id)).collect();
+    let down: Vec<_> = status.nodes.iter().filter(|n| n.alive == Some(false)).map(|n| format!("n{}", n.id)).collect();
     let counted = format!("{} shards in {} namespaces", status.shards.len(), namespaces.len());
     let led = match status.leaderless() {
         0 => "each with a leader".to_owned(),
         n => format!("{n} WITHOUT A LEADER"),
     };
-    let heard = if silent.is_empty() { String::new() } else { format!("; unreachable: {}", silent.join(", ")) };
-    format!("{counted}, {led}{heard}")
+    let missing = if down.is_empty() { String::new() } else { format!("; unreachable: {}", down.join(", ")) };
+    format!("{counted}, {led}{missing}")
 }
 
 /// One line for each thing that is wrong with a node.
 pub fn explain(node: &NodeStatus) -> impl Iterator<Item = String> + '_ {
     node.evidence.iter().map(move |Evidence { state, why, by, seconds, .. }| {
-        let by = if by.is_empty() { "the cluster map".to_owned() } else { crate::cluster::names('n', by) };
+        let by = if by.is_empty() { "the cluster map".to_owned() } else { names('n', by) };
         let time = seconds.map_or_else(String::new, |s| format!(" for {}", show_span(Duration::from_secs(s))));
         format!("n{} is {}: {}, by {by}{time}", node.id, escape(state), escape(why))
     })

@@ -1,4 +1,4 @@
-//! Plain text tables.
+//! Plain text tables and their cells.
 
 /// Aligns rows in columns two spaces apart; the first row is the header. Lines have no trailing spaces.
 pub fn align(rows: &[Vec<String>]) -> Vec<String> {
@@ -11,6 +11,27 @@ pub fn align(rows: &[Vec<String>]) -> Vec<String> {
             cells.join("  ").trim_end().to_owned()
         })
         .collect()
+}
+
+/// The aligned rows as text, with a final newline.
+pub fn table(rows: &[Vec<String>]) -> String {
+    align(rows).join("\n") + "\n"
+}
+
+/// The table, or a sentence if it has only its header.
+pub fn table_or(rows: &[Vec<String>], sentence: &str) -> String {
+    if rows.len() > 1 { table(rows) } else { format!("{sentence}\n") }
+}
+
+/// `1 node` or `2 nodes`.
+pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+/// A cell's text, or `-` if it is empty.
+pub fn or_dash(text: &str) -> &str {
+    if text.is_empty() { "-" } else { text }
 }
 
 /// A row of escaped cells.

@@ -5,15 +5,13 @@ use crate::cli::TopArgs;
 use crate::cluster::names;
 use crate::table::{align, row};
 use api::{Client, Hot};
-use std::process::ExitCode;
 
 /// Runs the command.
-pub fn run(args: &TopArgs) -> Result<ExitCode, Failure> {
-    let mut hot = admin::call(&args.connection.resolve()?.client()?, Client::hot)?;
+pub fn run(args: &TopArgs) -> Result<Output, Failure> {
+    let mut hot = admin::call(&args.connection.client()?, Client::hot)?;
     hot.shards.truncate(args.limit.into());
     hot.keys.truncate(args.limit.into());
-    Output { text: render(&hot), json: serde_json::json!(hot) }.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    Ok(Output { text: render(&hot), json: serde_json::json!(hot) })
 }
 
 fn render(hot: &Hot) -> String {

@@ -1,5 +1,5 @@
-//! `polder cluster upgrade`: which node is to be restarted next with a later version, whether now, and the end of the
-//! upgrade. What is decided is `server::upgrade`'s; here the nodes are asked, and people are told.
+//! `polder cluster upgrade`: shows which node to restart next and whether that is safe, and finalizes the upgrade.
+//! `cluster::upgrade` has the rules; this module queries the nodes and prints the advice.
 
 mod goal;
 mod process;
@@ -18,21 +18,21 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// What others have, a replica applies after a heartbeat at the latest. One that has not after so many looks is behind.
+/// A replica catches up with the others within a heartbeat. One that has not after this many polls is behind.
 const LOOKS: u32 = 5;
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
-/// Pause between two looks at a cluster that is waited for.
+/// The polling interval of `--wait`.
 const WAIT_PAUSE: Duration = Duration::from_secs(1);
-/// Nodes promise to know a level within seconds.
-const RISE_LIMIT: Duration = Duration::from_secs(60);
+/// Nodes acknowledge a cluster version within seconds.
+const RAISE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The cluster as it was found.
+/// The cluster map, and the state of each node that answered.
 pub struct Look {
     pub map: ClusterMap,
     pub found: BTreeMap<u64, Found>,
 }
 
-/// Carries the command out.
+/// Runs the command.
 pub fn run(client: &Client, args: &UpgradeArgs, as_json: bool) -> Result<ExitCode, Failure> {
     if let Some(command) = &args.exec {
         return roll::run(client, command, args, as_json);
@@ -44,9 +44,9 @@ pub fn run(client: &Client, args: &UpgradeArgs, as_json: bool) -> Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-/// Says what to do next; with `wait` not before something can be done.
+/// Prints the next step. With `wait`, first waits until it is safe.
 fn guide(client: &Client, wait: bool, as_json: bool) -> Result<ExitCode, Failure> {
-    let mut told = String::new();
+    let mut reported = String::new();
     loop {
         let obstacles = match look(client) {
             Ok(look) => {
@@ -64,9 +64,9 @@ fn guide(client: &Client, wait: bool, as_json: bool) -> Result<ExitCode, Failure
             Err(failure) if wait => failure.message,
             Err(failure) => return Err(failure),
         };
-        if obstacles != told {
+        if obstacles != reported {
             eprintln!("waiting: {obstacles}");
-            told = obstacles;
+            reported = obstacles;
         }
         thread::sleep(WAIT_PAUSE);
     }
@@ -78,38 +78,40 @@ fn newest(found: &BTreeMap<u64, Found>) -> Program {
     latest(found.values().map(|node| &node.program).chain([&ours])).unwrap_or(&ours).clone()
 }
 
-/// Has the cluster rise to the level that all nodes know, and waits until it is there.
+/// A release later than all others, with which `advise` puts every node in the restart order.
+pub fn unreleased() -> Program {
+    Program { version: String::new(), cluster_version_max: ClusterVersion(u32::MAX) }
+}
+
+/// Raises the cluster version to the highest that all nodes support, and waits until it is in effect.
 fn finish(client: &Client) -> Result<Output, Failure> {
     let reached =
-        |level: ClusterVersion, text| Output { text, json: json!({ "done": true, "cluster_version": level }) };
+        |target: ClusterVersion, text| Output { text, json: json!({ "done": true, "cluster_version": target }) };
     let Look { map: before, found } = look(client)?;
-    let level = level_for_all(&before, &found).map_err(Failure::usage)?;
-    if level <= before.cluster_version {
-        return Ok(reached(
-            before.cluster_version,
-            format!("The cluster is at version {} already: nothing is left to do.\n", before.cluster_version),
-        ));
+    let target = common_version(&before, &found).map_err(Failure::usage)?;
+    if target <= before.cluster_version {
+        let text = format!("The cluster is at version {} already: nothing is left to do.\n", before.cluster_version);
+        return Ok(reached(before.cluster_version, text));
     }
-    submit(client, &Command::RaiseVersion { version: level.0 })?;
-    let end = Instant::now() + RISE_LIMIT;
+    submit(client, &Command::RaiseVersion { version: target.0 })?;
+    let end = Instant::now() + RAISE_TIMEOUT;
     loop {
         let now = map(client)?;
-        if now.cluster_version >= level {
-            return Ok(reached(
-                level,
-                format!("The cluster is at version {level}{}\n", gains(before.cluster_version, level)),
-            ));
+        if now.cluster_version >= target {
+            let text = format!("The cluster is at version {target}{}\n", gains(before.cluster_version, target));
+            return Ok(reached(target, text));
         }
         if Instant::now() > end {
-            let why = waits(&now).unwrap_or_else(|| "the request to raise it was cancelled".to_owned());
+            let why =
+                pending_acknowledgements(&now).unwrap_or_else(|| "the request to raise it was cancelled".to_owned());
             return Err(Failure::failed(format!("the cluster is still at version {}: {why}", now.cluster_version)));
         }
         thread::sleep(LOOK_PAUSE);
     }
 }
 
-/// The level that every node knows, when all run the same program.
-pub fn level_for_all(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Result<ClusterVersion, String> {
+/// The highest cluster version that every node supports, if all run the same release.
+pub fn common_version(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Result<ClusterVersion, String> {
     if let Some(id) = map.stateful_nodes().find(|id| !found.contains_key(id)) {
         return Err(format!(
             "n{id} does not answer, and nothing was changed\n    start it, or remove it with `polder node remove {id}`"
@@ -127,7 +129,7 @@ pub fn level_for_all(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Result<C
     Ok(programs().map(|program| program.cluster_version_max).min().unwrap_or_default())
 }
 
-/// Asks every node twice: what one had at first, all have a moment later, unless they are behind.
+/// Polls every node at least twice. A replica is behind if it does not reach the highest applied index of the first poll.
 pub fn look(client: &Client) -> Result<Look, Failure> {
     let map = map(client)?;
     let mut reached: BTreeMap<u32, u64> = BTreeMap::new();
@@ -148,7 +150,7 @@ pub fn look(client: &Client) -> Result<Look, Failure> {
     }
 }
 
-/// What each node says that answers.
+/// The status of each node that answers.
 fn ask_all(client: &Client, map: &ClusterMap) -> BTreeMap<u64, Status> {
     call_all(client, map, Client::status).into_iter().filter_map(|(id, status)| Some((id, status.ok()?))).collect()
 }
@@ -171,14 +173,14 @@ fn named(program: &Program) -> String {
     format!("Polder {} (cluster version {})", program.version, program.cluster_version_max)
 }
 
-/// `: what a higher level enables`, as far as this program knows.
+/// `: the features that a higher cluster version enables`, as far as this release knows them.
 fn gains(from: ClusterVersion, to: ClusterVersion) -> String {
     let all: Vec<_> = from.gains(to).collect();
     if all.is_empty() { ".".to_owned() } else { format!(": {}.", all.join("; ")) }
 }
 
-/// For what a rise waits.
-fn waits(map: &ClusterMap) -> Option<String> {
+/// Names the nodes that have not acknowledged a pending cluster version.
+fn pending_acknowledgements(map: &ClusterMap) -> Option<String> {
     let rise = map.rise.as_ref()?;
     let missing: Vec<u64> = map.nodes.keys().filter(|id| !rise.promised.contains(id)).copied().collect();
     Some(format!("cluster version {} awaits an acknowledgement from {}", rise.to, names('n', &missing)))
@@ -206,7 +208,7 @@ fn render(look: &Look, advice: &Advice, newest: &Program) -> String {
     if !advice.obstacles.is_empty() {
         lines.push(format!("Do not restart any node now: {}.", advice.obstacles.join("; ")));
     }
-    lines.extend(waits(map).map(|why| format!("The upgrade is being finished: {why}.")));
+    lines.extend(pending_acknowledgements(map).map(|why| format!("The upgrade is being finished: {why}.")));
     if let Some((next, later)) = advice.outdated.split_first() {
         let when = if advice.obstacles.is_empty() { "Restart" } else { "Then restart" };
         lines.push(format!("{when} n{next} with {}.", named(newest)));
@@ -216,17 +218,17 @@ fn render(look: &Look, advice: &Advice, newest: &Program) -> String {
         if !later.is_empty() {
             lines.push(format!("After it: {}.", names('n', later)));
         }
-    } else if let Ok(level) = level_for_all(map, found)
+    } else if let Ok(target) = common_version(map, found)
         && map.rise.is_none()
     {
         let all = format!("Every node runs {}", named(newest));
-        if level > map.cluster_version {
+        if target > map.cluster_version {
             lines.push(format!("{all}, and the cluster is at version {}.", map.cluster_version));
             lines
                 .push("Until the upgrade is finished, each node can go back to the version that it ran before.".into());
             lines.push(format!(
-                "`polder cluster upgrade --finish` raises the cluster version to {level}{}",
-                gains(map.cluster_version, level)
+                "`polder cluster upgrade --finish` raises the cluster version to {target}{}",
+                gains(map.cluster_version, target)
             ));
         } else {
             lines.push(format!("{all}, and the cluster is at version {}: nothing is left to do.", map.cluster_version));
@@ -257,7 +259,7 @@ fn to_json(look: &Look, advice: &Advice, newest: &Program) -> Value {
         "obstacles": advice.obstacles,
         "restart_order": advice.outdated,
         "interrupted_shards": advice.interrupted,
-        "can_finish": advice.outdated.is_empty() && level_for_all(map, found).is_ok_and(|level| level > map.cluster_version),
+        "can_finish": advice.outdated.is_empty() && common_version(map, found).is_ok_and(|target| target > map.cluster_version),
     })
 }
 
@@ -266,12 +268,12 @@ mod tests {
     use super::*;
 
     /// Three nodes with one shard, which the second leads, and what each of them runs.
-    pub(super) fn look(level: u32, cluster_version_max: [u32; 3]) -> Look {
+    pub(super) fn look(cluster_version: u32, cluster_version_max: [u32; 3]) -> Look {
         let node = r#"{"peer":"","redis":"","redis_cluster":"","http":""}"#;
         let json = format!(
             r#"{{"version":1,"nodes":{{"1":{node},"2":{node},"3":{node}}},
                 "namespaces":{{"0":{{"name":"system","layout":"system","replication_factor":3}}}},
-                "shards":{{"0":{{"namespace":0,"slots":{{"start":0,"end":9}},"replicas":[2,1,3],"epoch":1}}}},"level":{level}}}"#
+                "shards":{{"0":{{"namespace":0,"slots":{{"start":0,"end":9}},"replicas":[2,1,3],"epoch":1}}}},"level":{cluster_version}}}"#
         );
         let map = ClusterMap::from_json(json.as_bytes()).unwrap();
         let status = |id: u64, cluster_version_max: u32| {
@@ -289,7 +291,7 @@ mod tests {
         Look { map, found }
     }
 
-    fn told(look: &Look, cluster_version_max: u32) -> String {
+    fn rendered(look: &Look, cluster_version_max: u32) -> String {
         let newest = Program {
             version: format!("0.{cluster_version_max}.0"),
             cluster_version_max: ClusterVersion(cluster_version_max),
@@ -308,15 +310,15 @@ n3    0.2.0    version 2  0      ready
 Restart n1 with Polder 0.2.0 (cluster version 2).
 After it: n2.
 ";
-        assert_eq!(told(&look(1, [1, 1, 2]), 2), begun);
-        let upgraded = told(&look(1, [2, 2, 2]), 2);
+        assert_eq!(rendered(&look(1, [1, 1, 2]), 2), begun);
+        let upgraded = rendered(&look(1, [2, 2, 2]), 2);
         let end = "\
 Every node runs Polder 0.2.0 (cluster version 2), and the cluster is at version 1.
 Until the upgrade is finished, each node can go back to the version that it ran before.
 `polder cluster upgrade --finish` raises the cluster version to 2: the replicas of each shard are compared in the background.
 ";
         assert!(upgraded.ends_with(end), "{upgraded}");
-        let finished = told(&look(2, [2, 2, 2]), 2);
+        let finished = rendered(&look(2, [2, 2, 2]), 2);
         assert!(finished.ends_with("and the cluster is at version 2: nothing is left to do.\n"), "{finished}");
     }
 
@@ -324,17 +326,17 @@ Until the upgrade is finished, each node can go back to the version that it ran 
     fn who_is_missing_is_waited_for() {
         let mut away = look(1, [1, 1, 2]);
         let third = away.found.remove(&3).unwrap();
-        let said = told(&away, 2);
+        let said = rendered(&away, 2);
         let expected = "Do not restart any node now: n3 does not answer.\nThen restart n1 with Polder 0.2.0 (cluster version 2).\nAfter it: n2.\n";
         assert!(said.ends_with(expected), "{said}");
         let reached = BTreeMap::from([(0, 8)]);
         let status = Status::parse(r#"{"shards":[{"id":0,"applied":7}]}"#).unwrap();
         assert_eq!(judge(&away.map, 3, &status, &reached).behind, [0].into());
-        assert!(level_for_all(&away.map, &away.found).unwrap_err().starts_with("n3 does not answer"));
+        assert!(common_version(&away.map, &away.found).unwrap_err().starts_with("n3 does not answer"));
         away.found.insert(3, third);
-        let why = level_for_all(&away.map, &away.found).unwrap_err();
+        let why = common_version(&away.map, &away.found).unwrap_err();
         assert!(why.starts_with("n1 still runs Polder 0.1.0 (cluster version 1)"), "{why}");
-        assert_eq!(level_for_all(&away.map, &look(1, [2, 2, 2]).found), Ok(ClusterVersion(2)));
+        assert_eq!(common_version(&away.map, &look(1, [2, 2, 2]).found), Ok(ClusterVersion(2)));
     }
 
     #[test]
@@ -343,7 +345,7 @@ Until the upgrade is finished, each node can go back to the version that it ran 
         let json =
             String::from_utf8_lossy(&rising.map.to_json()).replacen('{', r#"{"rise":{"to":2,"promised":[1,3]},"#, 1);
         rising.map = ClusterMap::from_json(json.as_bytes()).unwrap();
-        let said = told(&rising, 2);
+        let said = rendered(&rising, 2);
         let expected = "\n\nThe upgrade is being finished: cluster version 2 awaits an acknowledgement from n2.\n";
         assert!(said.ends_with(expected), "{said}");
     }

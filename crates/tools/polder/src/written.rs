@@ -1,6 +1,6 @@
 //! Which settings the user wrote, before they are checked.
 //!
-//! `server::config` gives a configuration only if all of it is valid. `polder container` has to know what to add to make it
+//! The crate `config` returns a configuration only if all of it is valid. `polder container` has to know what to add to make it
 //! valid, and `polder health` has to find a running node whose files have since become invalid.
 
 use crate::admin::Failure;

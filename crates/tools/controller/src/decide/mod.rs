@@ -41,9 +41,9 @@ pub enum Action {
 pub enum State {
     /// The cluster is as the values ask.
     Ready,
-    /// It is getting there.
+    /// The cluster is converging to the values.
     Progressing,
-    /// It will probably not get there without a person.
+    /// The cluster probably needs an operator.
     Blocked,
 }
 
@@ -117,7 +117,8 @@ const RULES: [Rule; 13] = [
 
 /// Decides. `None` while Kubernetes has not caught up with the StatefulSet, whose revisions may then be stale.
 ///
-/// `refused` holds the actions whose last attempt failed, the most recent last. They take turns when there is no other action.
+/// `refused` holds the actions whose last attempt failed, the most recent last. They are retried round-robin when there is no other
+/// action.
 pub fn decide(desired: &Desired, observed: &Observed, refused: &[Action]) -> Option<Decision> {
     let hold = Action::SetStrategy(Strategy::Hold);
     if observed.set.strategy == Strategy::Unmanaged {
@@ -127,13 +128,13 @@ pub fn decide(desired: &Desired, observed: &Observed, refused: &[Action]) -> Opt
         return None;
     }
     let awaits_pod = observed.set.strategy == Strategy::Advance && observed.expects_pod(desired.ready_timeout_seconds);
-    let turn = |decision: &Decision| refused.iter().position(|action| decision.action.as_ref() == Some(action));
+    let retry_rank = |it: &Decision| refused.iter().position(|action| it.action.as_ref() == Some(action));
     let mut decisions: Vec<_> = RULES.iter().filter_map(|rule| rule(desired, observed)).collect();
     // Another action ends the restart under way, so one that always fails would undo every restart.
-    decisions.retain(|decision| !awaits_pod || turn(decision).is_none());
+    decisions.retain(|decision| !awaits_pod || retry_rank(decision).is_none());
     let is_blocked = |decision: &Decision| decision.report.state == State::Blocked;
     let warning = decisions.iter().find(|decision| is_blocked(decision)).map(|decision| decision.report.clone());
-    let rank = |decision: &Decision| (decision.action.is_none(), turn(decision), !is_blocked(decision));
+    let rank = |decision: &Decision| (decision.action.is_none(), retry_rank(decision), !is_blocked(decision));
     let mut decision =
         Decision { warning, ..decisions.into_iter().min_by_key(rank).unwrap_or_else(|| ready(observed)) };
     let is_restarting = match decision.action {

@@ -9,7 +9,7 @@ use crate::desired::Desired;
 use crate::observed::{Membership, Observed};
 use std::collections::BTreeMap;
 
-/// How many pods there shall be.
+/// The desired number of pods.
 struct Target {
     pods: u32,
     reason: String,

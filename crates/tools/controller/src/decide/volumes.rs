@@ -12,8 +12,8 @@ pub fn replace(desired: &Desired, observed: &Observed) -> Option<Decision> {
 }
 
 fn of_pod(desired: &Desired, observed: &Observed, ordinal: u32, pod: &Pod, claim: &Claim) -> Option<Decision> {
-    let patience = desired.replace_volume_after_seconds;
-    let is_overdue = patience > 0 && pod.seconds_in_state >= patience;
+    let timeout = desired.replace_volume_after_seconds;
+    let is_overdue = timeout > 0 && pod.seconds_in_state >= timeout;
     let (action, cause) = match &pod.fault {
         // Kubernetes deletes a claim only once no scheduled pod uses it.
         _ if claim.is_terminating => (pod.is_scheduled.then_some(Action::DeletePod(ordinal))?, "the claim was deleted"),

@@ -17,7 +17,7 @@ use std::io::Read as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-/// The largest manifest, bytes: room for more than ten thousand files.
+/// The largest manifest in bytes: enough for more than ten thousand files.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
 /// The manifest that a path stands for: itself, the one in a folder, or one beside a file that lists it.

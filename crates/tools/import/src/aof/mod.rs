@@ -20,7 +20,7 @@ use crate::connection::words;
 use crate::file::{Damage, FileError, Found};
 use crate::item::Item;
 use crate::load::DATABASES;
-use crate::origin::{Origin, scan_page};
+use crate::origin::{Origin, scan_all};
 use crate::source::{Source, name};
 use crate::{Control, Error, functions, int};
 pub use part::{Part, open_at};
@@ -44,7 +44,7 @@ pub fn open(source: &Source) -> Result<Vec<Part>, FileError> {
 /// Reads all files once, and reports the bytes and the files that will not be imported.
 ///
 /// # Errors
-/// A file is damaged, or the import was asked to end.
+/// A file is damaged, or the import was interrupted.
 pub fn scan(source: &Source, parts: &mut [Part], control: &Control) -> Result<(), Error> {
     control.begin("checking", parts.iter().map(|part| part.bytes).sum());
     let (mut before, count) = (0, parts.len());
@@ -96,7 +96,7 @@ pub fn only_rdb(parts: &[Part]) -> Option<&Part> {
 /// Replays the files, then gives `to` the keys and function libraries that result.
 ///
 /// # Errors
-/// Those of the files, of the temporary store and of `to`; or the import was asked to end.
+/// Those of the files, of the temporary store and of `to`; or the import was interrupted.
 pub fn read(
     source: &Source,
     parts: &[Part],
@@ -125,19 +125,13 @@ fn export(
     let sizes = (0..DATABASES).map(|db| Ok(int(&client.ask(db, words("DBSIZE"))?)));
     control.begin(phase, sizes.sum::<Result<u64, Error>>()?);
     for db in 0..DATABASES {
-        let mut cursor = 0;
-        loop {
-            let keys;
-            (cursor, keys) = scan_page(&mut client, db, cursor)?;
+        scan_all(&mut client, db, |keys| {
             let mut give = |items: Vec<Item>| items.into_iter().try_for_each(|item| to(Found::Item(item)));
             let refused = origin.read(db, &keys, &mut give)?;
             control.advance(refused.len() as u64);
             control.refuse(refused);
-            control.check_stopped()?;
-            if cursor == 0 {
-                break;
-            }
-        }
+            Ok(())
+        })?;
     }
     functions::read(&mut client, true, control)?.into_iter().try_for_each(|code| to(Found::Functions(code)))
 }

@@ -75,7 +75,7 @@ impl Part {
     /// Reads the RDB data to its end, where commands may begin. `before`: bytes of earlier files, for the progress.
     ///
     /// # Errors
-    /// The data is damaged, or the import was asked to end.
+    /// The data is damaged, or the import was interrupted.
     pub fn scan_rdb(&mut self, before: u64, control: &Control) -> Result<(), Error> {
         if self.has_rdb {
             let mut reader = Reader::open(open_at(&self.path, 0)?)?;
@@ -91,7 +91,7 @@ impl Part {
     /// Reads what follows the RDB data.
     ///
     /// # Errors
-    /// There are bytes between the commands that are none, or the import was asked to end.
+    /// There are bytes between the commands that are none, or the import was interrupted.
     pub fn scan_commands(&mut self, before: u64, control: &Control) -> Result<(), Error> {
         let mut input = open_at(&self.path, self.commands.start)?;
         let first = input.fill_buf().map_err(FileError::from)?;

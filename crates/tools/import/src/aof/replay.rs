@@ -20,7 +20,7 @@ const NAME_BYTES_MAX: usize = 40;
 /// Loads a file's RDB data, then its commands. `before`: bytes of earlier files, for the progress.
 ///
 /// # Errors
-/// The file or the store cannot be read, or the import was asked to end.
+/// The file or the store cannot be read, or the import was interrupted.
 pub fn replay(part: &Part, before: u64, scratch: &Scratch, control: &Control) -> Result<(), Error> {
     if part.has_rdb {
         let mut reader = Reader::open(open_at(&part.path, 0)?)?;
@@ -106,7 +106,7 @@ impl Replay<'_> {
                 self.db = std::str::from_utf8(&command.args[1]).ok().and_then(|n| n.parse().ok()).unwrap_or(u32::MAX);
                 return Ok(None);
             }
-            // Only complete transactions are replayed, and nobody sees the store in between.
+            // Only complete transactions are replayed, and the store has no concurrent readers.
             "multi" | "exec" => return Ok(None),
             // They change no key.
             "ping" | "publish" | "spublish" | "script|load" | "script|flush" => return Ok(None),

@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
 use std::ops::ControlFlow;
-use std::time::{SystemTime, UNIX_EPOCH};
 use stdx::Rng;
 use storage::{Change, Engine as _, EngineError, Op, Purpose, TableEngine, TableOptions, View as _};
 use tempfile::TempDir;
@@ -95,7 +94,7 @@ impl Transport for &Scratch {
         &"the temporary store"
     }
 
-    /// Nobody else writes, so a transaction is its commands in order, and nothing needs watching.
+    /// There is no other writer, so a transaction is its commands in order, and `WATCH` can be ignored.
     fn attempt(&mut self, db: u32, commands: &[Words]) -> Result<Vec<Reply>, ConnectionError> {
         let (mut replies, mut transaction) = (Vec::<Reply>::new(), 0);
         for words in commands {
@@ -141,7 +140,7 @@ impl Store {
             _ if command.spec.group == Group::Stream => false,
             _ => return Ok(0),
         };
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let now_ms = crate::now_ms();
         let key = command.first_key().filter(|_| !replaces_key);
         let Some(Ok(question)) = key.map(|key| Command::parse(on_key("PEXPIRETIME", key).into())) else {
             return Ok(now_ms);

@@ -1,4 +1,4 @@
-//! A node that is asked for its coordination keyspace, in JSON: what fails for the moment is tried again, there or at another one.
+//! A client of etcd's JSON API. It retries transient failures, rotating through the nodes.
 
 use crate::address::Address;
 use crate::client::Retries;
@@ -14,11 +14,11 @@ use ureq::Agent;
 /// How long one answer may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why a request is not carried out, in etcd's words.
+/// etcd's error message for a refused request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal(pub String);
 
-/// What an answer is that is none.
+/// The body of an error response.
 #[derive(serde::Deserialize)]
 struct Failure {
     error: String,
@@ -36,17 +36,17 @@ enum Attempt<A> {
 /// A client of the nodes of a cluster.
 pub struct Client<'a> {
     addresses: Vec<Address>,
-    /// The one that is asked.
+    /// The index of the current node.
     at: usize,
     /// An error if the TLS files cannot be used.
     agent: Result<Agent, Refusal>,
-    /// For whom a password was given.
+    /// The auth token, if a user was given.
     token: Option<String>,
     control: &'a Control,
 }
 
 impl Refusal {
-    /// Whether nothing else would be accepted either.
+    /// Whether every other request would be refused too.
     pub fn is_final(&self) -> bool {
         let wide = [
             etcd::Error::NoSpace,
@@ -69,23 +69,23 @@ impl<'a> Client<'a> {
         Client { addresses: addresses.to_vec(), at, agent, token: None, control }
     }
 
-    /// Why the import ends, in the words of the node that was asked.
+    /// The error that ends the import, with the current node's address.
     pub fn failed(&self, refusal: Refusal) -> Error {
         Error::Server(self.addresses[self.at].to_string(), refusal.0)
     }
 
-    /// An answer that has to come.
+    /// The response to a request that has to succeed.
     ///
     /// # Errors
-    /// Nobody serves for too long, or the request is refused.
+    /// No node is available for too long, or the request is refused.
     pub fn ask<A: DeserializeOwned>(&mut self, path: &str, request: &impl Serialize) -> Result<A, Error> {
         self.call(path, request)?.map_err(|refusal| self.failed(refusal))
     }
 
-    /// The answer to a request that may be carried out more than once, or why it is refused.
+    /// The response to an idempotent request, or its refusal.
     ///
     /// # Errors
-    /// Nobody serves for too long, or the import is to end.
+    /// No node is available for too long, or the import was interrupted.
     pub fn call<A: DeserializeOwned>(
         &mut self,
         path: &str,
@@ -114,7 +114,7 @@ impl<'a> Client<'a> {
         match self.attempt::<AuthenticateResponse>("auth/authenticate", &request)? {
             Attempt::Answered(answer) => self.token = Some(answer.token),
             Attempt::Refused(refusal) => return Err(refusal),
-            // The request itself will find out.
+            // The request itself then fails, and is retried.
             Attempt::Failed(_) => {}
         }
         Ok(())

@@ -1,9 +1,9 @@
 //! Importing a database file of etcd, as `etcdctl snapshot save` writes it: users, leases, keys and values.
 //!
-//! The file holds the history of every key, in the order in which it was written. Each lane keeps the latest it has read of its keys, and writes
-//! when that becomes much: so most of the history is never sent, and what is, is replaced by what follows.
+//! The file holds every key's history in revision order. Each lane buffers the latest version of its keys, and writes them when the
+//! buffer is full. So most of the history is never sent, and later versions overwrite the rest.
 //!
-//! Revisions and versions are the target's own, and leases begin anew with their whole time.
+//! The target assigns its own revisions and versions, and leases restart with their full TTL.
 
 mod client;
 #[cfg(test)]
@@ -33,7 +33,7 @@ use std::io::{BufReader, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 use users::Users;
 
-/// Operations and bytes of one transaction: what a keyspace takes at most is 128 and 1.5 MiB.
+/// Operations and bytes of one transaction. An etcd namespace accepts at most 128 and 1.5 MiB.
 const TXN_OPS: usize = 100;
 const TXN_BYTES: usize = 1 << 20;
 /// Bytes of keys and values that a lane holds back before it writes them.
@@ -50,13 +50,13 @@ const NO_DIGEST: &str = "the file has no digest, so it was not verified; if it w
 /// Leases that are given to a lane at once.
 const LEASES: usize = 500;
 
-/// What a lane does.
+/// A job of a lane.
 enum Job {
     Grant(Vec<Lease>),
     Write(Held),
 }
 
-/// The latest that was read of some keys; `None` when they were deleted.
+/// The latest version of each buffered key; `None` for a deleted one.
 #[derive(Default)]
 struct Held {
     keys: BTreeMap<Bytes, Option<KeyValue>>,
@@ -71,7 +71,8 @@ pub fn open(path: &Path) -> Option<Reader<BufReader<Input>>> {
 /// Imports a file that [`open`] has opened.
 ///
 /// # Errors
-/// The file is damaged, the target does not serve, or the import was asked to end. The same import begins again then, over what it wrote.
+/// The file is damaged, the target is unavailable, or the import was interrupted. Repeating it starts from the beginning, and
+/// overwrites what it wrote.
 pub fn load(
     path: &Path,
     mut reader: Reader<BufReader<Input>>,
@@ -82,15 +83,15 @@ pub fn load(
     check(path, control)?;
     check_buckets(&mut reader)?;
     let mut client = Client::new(&options.target, 0, control);
-    let kept = if options.dry_run { None } else { checkpoints.find()? };
+    let kept = checkpoints.find()?;
     if kept.is_none() && !options.dry_run {
         if !options.replace {
-            see_empty(&mut client)?;
+            check_empty(&mut client)?;
         }
         checkpoints.save(Place::File(Position::default()), Report::default())?;
     }
     let mut users = Users::new(&mut client, control, options.dry_run);
-    let existing = users.bring(&mut reader)?;
+    let existing = users.import(&mut reader)?;
     match kept {
         // An earlier run has added the users, and knew which of them the target had before.
         Some(kept) if kept.report.users > 0 => control.note(|report| report.omitted = kept.report.omitted),
@@ -98,12 +99,10 @@ pub fn load(
             control.omit(format!("the password of user {name}: the target has a user of that name, who keeps theirs"));
         }),
     }
-    if !options.dry_run {
-        checkpoints.save(Place::File(Position::default()), control.note(|report| report.clone()))?;
-    }
+    checkpoints.save(Place::File(Position::default()), control.report())?;
     let work = |lane: usize, lanes: &Lanes<Job>| {
         let mut target = Client::new(&options.target, lane, control);
-        while lanes.next(lane, |job| carry_out(&mut target, job, options, control))? {}
+        while lanes.next(lane, |job| execute(&mut target, job, options, control))? {}
         Ok(())
     };
     Lanes::run(options.connections, work, |lanes| {
@@ -116,7 +115,7 @@ pub fn load(
         let keys = count_keys(&mut Client::new(&options.target, 0, control))?;
         control.note(|report| report.keys = keys);
     }
-    users.guard(&mut reader)
+    users.enable_auth(&mut reader)
 }
 
 /// Refuses a bbolt file of another program, of which nothing would be imported.
@@ -153,17 +152,15 @@ fn check(path: &Path, control: &Control) -> Result<(), Error> {
             n => digest.update(&buffer[..n]),
         }
         control.reach(bytes - left.limit());
-        if control.is_stopped() {
-            return Err(Error::Interrupted);
-        }
+        control.check_stopped()?;
     }
-    let mut told = Vec::new();
-    file.seek(SeekFrom::Start(bytes)).and_then(|_| file.read_to_end(&mut told)).map_err(failed)?;
-    if told == digest.finalize()[..] { Ok(()) } else { Err(Error::Digest) }
+    let mut stored = Vec::new();
+    file.seek(SeekFrom::Start(bytes)).and_then(|_| file.read_to_end(&mut stored)).map_err(failed)?;
+    if stored == digest.finalize()[..] { Ok(()) } else { Err(Error::Digest) }
 }
 
-/// Sees that the target holds no keys.
-fn see_empty(target: &mut Client<'_>) -> Result<(), Error> {
+/// Checks that the target holds no keys.
+fn check_empty(target: &mut Client<'_>) -> Result<(), Error> {
     let every = RangeRequest { key: "\0".into(), range_end: "\0".into(), limit: 1, ..RangeRequest::default() };
     let found: RangeResponse = target.ask("kv/range", &RangeRequest { keys_only: true, ..every })?;
     if found.kvs.is_empty() { Ok(()) } else { Err(Error::KeysThere) }
@@ -174,7 +171,7 @@ fn count_keys(target: &mut Client<'_>) -> Result<u64, Error> {
     target.ask::<RangeResponse>("kv/range", &every).map(|found| found.count.unsigned_abs())
 }
 
-/// Gives the leases to the lanes, and their numbers back.
+/// Queues the leases on the lanes, and returns their IDs.
 fn give_leases(
     reader: &mut Reader<BufReader<Input>>,
     lanes: &Lanes<Job>,
@@ -195,7 +192,7 @@ fn give_leases(
     Ok(known)
 }
 
-/// Gives each key to its lane, as it was last.
+/// Queues the latest version of each key on its lane.
 fn give_keys(
     reader: &mut Reader<BufReader<Input>>,
     leases: &HashSet<i64>,
@@ -206,9 +203,7 @@ fn give_keys(
     control.begin(if options.dry_run { "reading" } else { "copying" }, reader.database_bytes());
     let mut held: Vec<Held> = (0..options.connections).map(|_| Held::default()).collect();
     reader.pairs::<Error>(schema::KEY, |place, record| {
-        if control.is_stopped() {
-            return Err(Error::Interrupted);
-        }
+        control.check_stopped()?;
         control.advance((place.len() + record.len()) as u64);
         let (key, kv) = match Version::decode(place, record).ok_or(Error::Record)? {
             Version::Deleted(key) => (key, None),
@@ -240,7 +235,7 @@ impl Held {
     }
 }
 
-fn carry_out(target: &mut Client<'_>, job: Job, options: &Options, control: &Control) -> Result<(), Error> {
+fn execute(target: &mut Client<'_>, job: Job, options: &Options, control: &Control) -> Result<(), Error> {
     match job {
         Job::Grant(_) if options.dry_run => Ok(()),
         Job::Grant(leases) => leases.into_iter().try_for_each(|lease| {
@@ -275,7 +270,7 @@ fn op(key: Bytes, kv: Option<KeyValue>) -> RequestOp {
     RequestOp { request: Some(request) }
 }
 
-/// Writes keys in one transaction, or one by one when something about one of them is refused.
+/// Writes keys in one transaction, or one by one if the transaction is refused.
 fn write(
     target: &mut Client<'_>,
     ops: Vec<RequestOp>,

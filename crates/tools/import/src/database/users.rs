@@ -1,7 +1,7 @@
 //! Users and roles of a file, with the hashes of their passwords.
 //!
-//! They are added to those of the target, from which nothing is taken away: a user who is there already keeps the password, and gets the roles
-//! of the file besides its own. So an import that begins again finds what it did, and never locks itself out.
+//! They are added to those of the target, and nothing is removed: an existing user keeps the password, and also gets the file's
+//! roles. So the import is idempotent, and never locks itself out.
 
 use super::client::{Client, Refusal};
 use crate::report::Reason;
@@ -19,11 +19,11 @@ use prost::Message as _;
 use serde::Serialize;
 use std::io::{Read, Seek};
 
-/// What is answered to a change: nothing that matters here.
+/// A response whose content is ignored.
 #[derive(serde::Deserialize)]
 struct Done {}
 
-/// Brings users and roles to a target.
+/// Imports users and roles.
 pub struct Users<'c, 'a> {
     target: &'c mut Client<'a>,
     control: &'a Control,
@@ -37,11 +37,11 @@ impl<'c, 'a> Users<'c, 'a> {
         Users { target, control, dry_run }
     }
 
-    /// Adds the roles of a file, then its users; the names of the users that the target had already.
+    /// Adds the roles of a file, then its users. Returns the names of the users that the target had already.
     ///
     /// # Errors
     /// The file is damaged, or the target does not let this client manage users.
-    pub fn bring<R: Read + Seek>(&mut self, file: &mut Reader<R>) -> Result<Vec<String>, Error> {
+    pub fn import<R: Read + Seek>(&mut self, file: &mut Reader<R>) -> Result<Vec<String>, Error> {
         file.pairs::<Error>(schema::ROLES, |_, record| self.role(Role::decode(record).map_err(|_| Error::Record)?))?;
         let mut existing = Vec::new();
         file.pairs::<Error>(schema::USERS, |_, record| {
@@ -51,22 +51,22 @@ impl<'c, 'a> Users<'c, 'a> {
         Ok(existing)
     }
 
-    /// Lets nobody but users do anything from here on, if that was so in the file. It comes last: then the import itself may need a user.
+    /// Enables authentication if the file has it enabled. This comes last, because the import may need a login afterwards.
     ///
     /// # Errors
-    /// As [`Users::bring`].
-    pub fn guard<R: Read + Seek>(&mut self, file: &mut Reader<R>) -> Result<(), Error> {
+    /// As [`Users::import`].
+    pub fn enable_auth<R: Read + Seek>(&mut self, file: &mut Reader<R>) -> Result<(), Error> {
         let mut enabled = false;
         file.pairs::<Error>(schema::AUTH, |name, record| {
             enabled |= name == schema::AUTH_ENABLED.as_bytes() && record == [1];
             Ok(())
         })?;
-        // Asked first, because whoever enabled it and did not hear the answer may not ask again.
-        if !enabled || self.dry_run || self.is_guarded()? {
+        // Check first: after an attempt whose response was lost, the client may lack the right to repeat it.
+        if !enabled || self.dry_run || self.is_auth_enabled()? {
             return Ok(());
         }
         match self.target.call::<Done>("auth/enable", &AuthEnableRequest {})? {
-            Err(refusal) if !self.is_guarded()? => {
+            Err(refusal) if !self.is_auth_enabled()? => {
                 self.report("authentication", refusal);
                 Ok(())
             }
@@ -74,17 +74,17 @@ impl<'c, 'a> Users<'c, 'a> {
         }
     }
 
-    fn is_guarded(&mut self) -> Result<bool, Error> {
+    fn is_auth_enabled(&mut self) -> Result<bool, Error> {
         Ok(self.target.ask::<AuthStatusResponse>("auth/status", &AuthStatusRequest {})?.enabled)
     }
 
     fn role(&mut self, role: Role) -> Result<(), Error> {
         let name = text(&role.name)?;
-        let whom = format!("role {name}");
-        self.change(&whom, "auth/role/add", &AuthRoleAddRequest { name: name.clone() })?;
+        let subject = format!("role {name}");
+        self.change(&subject, "auth/role/add", &AuthRoleAddRequest { name: name.clone() })?;
         for permission in role.key_permission {
             let grant = AuthRoleGrantPermissionRequest { name: name.clone(), perm: Some(permission) };
-            self.change(&whom, "auth/role/grant", &grant)?;
+            self.change(&subject, "auth/role/grant", &grant)?;
         }
         self.count();
         Ok(())
@@ -93,16 +93,16 @@ impl<'c, 'a> Users<'c, 'a> {
     /// The name, if the target had the user already.
     fn user(&mut self, user: User) -> Result<Option<String>, Error> {
         let name = text(&user.name)?;
-        let whom = format!("user {name}");
+        let subject = format!("user {name}");
         let add = AuthUserAddRequest {
             name: name.clone(),
             password: String::new(),
             options: user.options,
             hashed_password: STANDARD.encode(&user.password),
         };
-        let existed = self.change(&whom, "auth/user/add", &add)?;
+        let existed = self.change(&subject, "auth/user/add", &add)?;
         for role in user.roles {
-            self.change(&whom, "auth/user/grant", &AuthUserGrantRoleRequest { user: name.clone(), role })?;
+            self.change(&subject, "auth/user/grant", &AuthUserGrantRoleRequest { user: name.clone(), role })?;
         }
         self.count();
         Ok(existed.then_some(name))
@@ -112,11 +112,9 @@ impl<'c, 'a> Users<'c, 'a> {
         self.control.note(|report| report.users += 1);
     }
 
-    /// Asks for a change that may have been made before; whether the user or role to be added exists already.
-    fn change(&mut self, whom: &str, path: &str, request: &impl Serialize) -> Result<bool, Error> {
-        if self.control.is_stopped() {
-            return Err(Error::Interrupted);
-        }
+    /// Sends an idempotent change. Returns whether the user or role to be added exists already.
+    fn change(&mut self, subject: &str, path: &str, request: &impl Serialize) -> Result<bool, Error> {
+        self.control.check_stopped()?;
         if self.dry_run {
             return Ok(false);
         }
@@ -126,19 +124,19 @@ impl<'c, 'a> Users<'c, 'a> {
         match self.target.call::<Done>(path, request)? {
             Err(refusal) if refusal.is_final() => Err(self.target.failed(refusal)),
             Err(refusal) if !is_there(&refusal) => {
-                self.report(whom, refusal);
+                self.report(subject, refusal);
                 Ok(false)
             }
             answer => Ok(answer.is_err()),
         }
     }
 
-    fn report(&self, whom: &str, Refusal(text): Refusal) {
-        self.control.refuse(vec![(0, Bytes::copy_from_slice(whom.as_bytes()), Reason::Refused(text))]);
+    fn report(&self, subject: &str, Refusal(text): Refusal) {
+        self.control.refuse(vec![(0, Bytes::copy_from_slice(subject.as_bytes()), Reason::Refused(text))]);
     }
 }
 
-/// A name, which is text everywhere but in the file.
+/// A name as text. Only the file stores names as bytes.
 fn text(name: &Bytes) -> Result<String, Error> {
     String::from_utf8(name.to_vec()).map_err(|_| Error::Record)
 }

@@ -4,10 +4,10 @@ use super::{Damage, FileError};
 use state::rdb::crc64;
 use std::io::{self, Read};
 
-/// Bytes for which room is made before they arrive: a length may promise more than there is.
+/// Bytes allocated ahead of their arrival, because a length may exceed the file.
 const STEP_BYTES: u64 = 64 * 1024;
 
-/// A position between two records, from which reading can go on.
+/// A position between two records, from which reading can resume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Position {
     /// Bytes before it.
@@ -25,7 +25,7 @@ pub(super) struct Input<R> {
     pub(super) checksum: u64,
 }
 
-pub(super) type Filled<T> = Result<T, FileError>;
+pub(super) type ReadResult<T> = Result<T, FileError>;
 
 impl<R: Read> Input<R> {
     /// `inner` stands at `position`.
@@ -37,7 +37,7 @@ impl<R: Read> Input<R> {
         FileError::Damaged { offset: self.offset, damage }
     }
 
-    fn fill(&mut self, buffer: &mut [u8]) -> Filled<()> {
+    fn fill(&mut self, buffer: &mut [u8]) -> ReadResult<()> {
         let mut at = 0;
         while at < buffer.len() {
             match self.inner.read(&mut buffer[at..]) {
@@ -55,14 +55,14 @@ impl<R: Read> Input<R> {
         Ok(())
     }
 
-    pub(super) fn array<const N: usize>(&mut self) -> Filled<[u8; N]> {
+    pub(super) fn array<const N: usize>(&mut self) -> ReadResult<[u8; N]> {
         let mut bytes = [0; N];
         self.fill(&mut bytes)?;
         Ok(bytes)
     }
 
-    /// Appends the next `len` bytes to `out`, or passes them over when there is none.
-    pub(super) fn copy(&mut self, len: u64, mut out: Option<&mut Vec<u8>>) -> Filled<()> {
+    /// Appends the next `len` bytes to `out`, or skips them if it is `None`.
+    pub(super) fn copy(&mut self, len: u64, mut out: Option<&mut Vec<u8>>) -> ReadResult<()> {
         let mut left = len;
         let mut passed = Vec::new();
         while left > 0 {

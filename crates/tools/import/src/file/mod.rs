@@ -5,9 +5,9 @@
 //! record      opcode and what belongs to it, or: when it expires? | when it was used? | type u8 | key | value
 //! ```
 //!
-//! A value has nearly the form of a DUMP payload: a small one is passed on as it is, with the footer of a payload, and is decoded by the
-//! target. A large one is cut into runs of items, each decoded here. Nothing that the file says is believed: memory grows with the
-//! bytes that have arrived, never with what a length promises.
+//! A value has nearly the form of a DUMP payload: a small one is passed on with a payload's footer, and the target decodes it. A
+//! large one is cut into runs of items, each decoded here. The file is untrusted: memory grows with the bytes that have arrived,
+//! never with a declared length.
 
 mod error;
 mod input;
@@ -23,7 +23,7 @@ use bytes::Bytes;
 use command::MAX_KEY_BYTES;
 pub use error::{Damage, FileError};
 pub use input::Position;
-use input::{Filled, Input};
+use input::{Input, ReadResult};
 use raw::Raw;
 use state::rdb::{self, Atom, Dialect, Shape, Value, ValueType};
 use std::io::Read;
@@ -36,7 +36,7 @@ const VALKEY_VERSION_KNOWN: u32 = 80;
 /// The first version with a checksum at the end.
 const VERSION_CHECKSUM: u32 = 5;
 
-/// What stands where a type could.
+/// The opcodes, which appear in place of a value's type.
 mod opcode {
     /// Metadata of the next key in Redis' files, a slot migration in Valkey's.
     pub(super) const METADATA_OR_MIGRATION: u8 = 243;
@@ -53,7 +53,7 @@ mod opcode {
     pub(super) const END: u8 = 255;
 }
 
-/// What is found in a file, in its order.
+/// A record of a file.
 #[derive(Debug, PartialEq)]
 pub enum Found {
     /// A key, or a part of one.
@@ -73,7 +73,7 @@ pub struct Reader<R> {
     is_aof_base: bool,
 }
 
-/// What stands in front of a value.
+/// The database, key and expiry time of a value.
 struct Head {
     db: u32,
     key: Bytes,
@@ -106,7 +106,7 @@ impl<R: Read> Reader<R> {
         Ok(Reader { input, version, dialect, db: 0, is_aof_base: false })
     }
 
-    /// Goes on at a position of the same file, where `inner` stands.
+    /// Resumes at a position of the same file, at which `inner` must be.
     pub fn resume(self, inner: R, position: Position) -> Reader<R> {
         Reader { input: Input::new(inner, position), db: position.db, ..self }
     }
@@ -116,12 +116,12 @@ impl<R: Read> Reader<R> {
         self.is_aof_base
     }
 
-    /// Where it stands, between two records.
+    /// The current position, between two records.
     pub fn position(&self) -> Position {
         Position { offset: self.input.offset, checksum: self.input.checksum, db: self.db }
     }
 
-    /// Reads up to behind the next key or opcode and gives `to` what it finds; `false` at the end of the file.
+    /// Reads the next key or opcode, and passes its content to `to`. Returns `false` at the end of the file.
     ///
     /// # Errors
     /// The file's, and those of `to`.
@@ -167,7 +167,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// The type that a number stands for, if the end of its values can be found.
-    fn known_type(&self, number: u8) -> Filled<ValueType> {
+    fn known_type(&self, number: u8) -> ReadResult<ValueType> {
         let kind = ValueType::new(self.dialect, number);
         if rdb::shape(kind).is_some() || matches!(kind, ValueType::MODULE | ValueType::ARRAY) {
             return Ok(kind);
@@ -179,8 +179,8 @@ impl<R: Read> Reader<R> {
         Err(self.input.damaged(Damage::Type(number)))
     }
 
-    /// What is no key.
-    fn opcode(&mut self, kind: u8) -> Filled<Option<Found>> {
+    /// Reads a record that is not a key.
+    fn opcode(&mut self, kind: u8) -> ReadResult<Option<Found>> {
         let mut raw = Raw::default();
         match kind {
             opcode::FUNCTIONS => {
@@ -219,7 +219,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// A string; or only its length, when it is longer than any value may be.
-    fn string(&mut self) -> Filled<Result<Bytes, u64>> {
+    fn string(&mut self) -> ReadResult<Result<Bytes, u64>> {
         let mut raw = Raw::default();
         raw.string(&mut self.input)?;
         if raw.refused.is_some() {
@@ -256,7 +256,7 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    fn end(&mut self) -> Filled<()> {
+    fn end(&mut self) -> ReadResult<()> {
         if self.version < VERSION_CHECKSUM {
             return Ok(());
         }
@@ -270,7 +270,7 @@ impl<R: Read> Reader<R> {
     }
 }
 
-/// A value that is being read, and given on whole or in parts.
+/// A value that is being read, and emitted at once or in parts.
 struct Parts<'a> {
     head: &'a Head,
     kind: ValueType,
@@ -279,7 +279,7 @@ struct Parts<'a> {
     front: Vec<u8>,
     /// Items in `raw`.
     items: u64,
-    /// Elements that were given on, once the value has turned out to be large.
+    /// The number of elements emitted, once the value has turned out to be large.
     sent: Option<u64>,
 }
 
@@ -312,8 +312,8 @@ impl Parts<'_> {
         self.finish(matches!(shape, Shape::Stream(_)), to)
     }
 
-    /// What stands in front of the items belongs to each run of them.
-    fn front<R: Read>(&mut self, input: &mut Input<R>, bytes: u64) -> Filled<()> {
+    /// Reads the prefix of the items, which each run of them needs for decoding.
+    fn front<R: Read>(&mut self, input: &mut Input<R>, bytes: u64) -> ReadResult<()> {
         self.raw.fixed(input, bytes)?;
         self.front = self.raw.bytes.clone();
         Ok(())
@@ -344,7 +344,7 @@ impl Parts<'_> {
         if self.sent.is_some() && self.items > 0 { self.part(to) } else { Ok(()) }
     }
 
-    /// Gives on what was read as a part.
+    /// Emits the buffered items as a part.
     fn part<E>(&mut self, to: &mut impl FnMut(Found) -> Result<(), E>) -> Result<(), E> {
         let items = std::mem::take(&mut self.items);
         let bytes = std::mem::take(&mut self.raw.bytes);

@@ -1,14 +1,14 @@
-//! Values and notes of modules: passed over, since nothing here can read them.
+//! Skips the values and auxiliary data of modules, which cannot be imported.
 
 use super::Damage;
-use super::input::{Filled, Input};
+use super::input::{Input, ReadResult};
 use super::raw::Raw;
 use std::io::Read;
 
 /// The characters of a module type's name, six bits each.
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// What a module writes, one after the other.
+/// The opcodes within a module's data.
 const END: u64 = 0;
 const SIGNED: u64 = 1;
 const UNSIGNED: u64 = 2;
@@ -21,14 +21,14 @@ fn name(number: u64) -> String {
     (0..9).rev().map(|at| char::from(LETTERS[(number >> (10 + 6 * at)) as usize & 63])).collect()
 }
 
-/// Passes over everything up to the end that a module marks; the name of its type.
-pub(super) fn pass<R: Read>(input: &mut Input<R>) -> Filled<String> {
+/// Skips a module's type ID and data. Returns the type's name.
+pub(super) fn pass<R: Read>(input: &mut Input<R>) -> ReadResult<String> {
     let number = Raw::default().count(input)?;
     pass_data(input).map(|()| name(number))
 }
 
-/// Passes over what a module wrote, up to its end mark.
-pub(super) fn pass_data<R: Read>(input: &mut Input<R>) -> Filled<()> {
+/// Skips a module's data, up to its end mark.
+pub(super) fn pass_data<R: Read>(input: &mut Input<R>) -> ReadResult<()> {
     let mut raw = Raw::default();
     loop {
         raw.bytes.clear();

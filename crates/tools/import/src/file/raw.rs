@@ -1,7 +1,7 @@
-//! A value's bytes on their way from the file, as they are.
+//! Copies a value's encoded bytes from the file.
 
 use super::Damage;
-use super::input::{Filled, Input};
+use super::input::{Input, ReadResult};
 use crate::report::Reason;
 use command::MAX_VALUE_BYTES;
 use state::rdb::{Atom, StreamForm};
@@ -15,7 +15,7 @@ const COMPRESSED: u8 = 3;
 #[derive(Default)]
 pub(super) struct Raw {
     pub(super) bytes: Vec<u8>,
-    /// What they unpack to, about.
+    /// Their approximate size after decompression.
     pub(super) unpacked: u64,
     /// Why the value cannot be moved: from there on nothing is kept.
     pub(super) refused: Option<Reason>,
@@ -28,7 +28,7 @@ enum Length {
 }
 
 impl Raw {
-    /// Where bytes go while they are kept.
+    /// The buffer, unless the value was refused.
     fn out(&mut self) -> Option<&mut Vec<u8>> {
         if self.bytes.len() > MAX_VALUE_BYTES {
             self.refuse(Reason::TooLarge);
@@ -41,11 +41,11 @@ impl Raw {
         self.bytes = Vec::new();
     }
 
-    pub(super) fn fixed<R: Read>(&mut self, input: &mut Input<R>, len: u64) -> Filled<()> {
+    pub(super) fn fixed<R: Read>(&mut self, input: &mut Input<R>, len: u64) -> ReadResult<()> {
         input.copy(len, self.out())
     }
 
-    fn array<const N: usize, R: Read>(&mut self, input: &mut Input<R>) -> Filled<[u8; N]> {
+    fn array<const N: usize, R: Read>(&mut self, input: &mut Input<R>) -> ReadResult<[u8; N]> {
         let bytes = input.array()?;
         if let Some(out) = self.out() {
             out.extend_from_slice(&bytes);
@@ -53,7 +53,7 @@ impl Raw {
         Ok(bytes)
     }
 
-    fn length<R: Read>(&mut self, input: &mut Input<R>) -> Filled<Length> {
+    fn length<R: Read>(&mut self, input: &mut Input<R>) -> ReadResult<Length> {
         let [first] = self.array(input)?;
         Ok(match first >> 6 {
             0 => Length::Plain(u64::from(first)),
@@ -69,14 +69,14 @@ impl Raw {
     }
 
     /// A plain length.
-    pub(super) fn count<R: Read>(&mut self, input: &mut Input<R>) -> Filled<u64> {
+    pub(super) fn count<R: Read>(&mut self, input: &mut Input<R>) -> ReadResult<u64> {
         match self.length(input)? {
             Length::Plain(n) => Ok(n),
             Length::Special(_) => Err(input.damaged(Damage::Length)),
         }
     }
 
-    pub(super) fn string<R: Read>(&mut self, input: &mut Input<R>) -> Filled<()> {
+    pub(super) fn string<R: Read>(&mut self, input: &mut Input<R>) -> ReadResult<()> {
         let (stored, len) = match self.length(input)? {
             Length::Plain(len) => (len, len),
             Length::Special(how) if INTEGERS.contains(&how) => (1 << how, 8),
@@ -90,7 +90,7 @@ impl Raw {
         input.copy(stored, self.out())
     }
 
-    pub(super) fn atom<R: Read>(&mut self, input: &mut Input<R>, atom: Atom) -> Filled<()> {
+    pub(super) fn atom<R: Read>(&mut self, input: &mut Input<R>, atom: Atom) -> ReadResult<()> {
         match atom {
             Atom::Length => self.count(input).map(drop),
             Atom::String => self.string(input),
@@ -102,8 +102,8 @@ impl Raw {
         }
     }
 
-    /// What stands behind the nodes of a stream.
-    pub(super) fn stream_rest<R: Read>(&mut self, input: &mut Input<R>, form: StreamForm) -> Filled<()> {
+    /// The metadata and groups that follow a stream's nodes.
+    pub(super) fn stream_rest<R: Read>(&mut self, input: &mut Input<R>, form: StreamForm) -> ReadResult<()> {
         let (is_counted, is_active) = (form >= StreamForm::Counted, form >= StreamForm::Active);
         // How many entries, and the last ID; the first ID, the greatest deleted one, and how many were added.
         for _ in 0..if is_counted { 8 } else { 3 } {
@@ -131,12 +131,12 @@ impl Raw {
     }
 
     /// A count, and as many stream IDs.
-    fn ids<R: Read>(&mut self, input: &mut Input<R>) -> Filled<()> {
+    fn ids<R: Read>(&mut self, input: &mut Input<R>) -> ReadResult<()> {
         (0..self.count(input)?).try_for_each(|_| self.fixed(input, 16))
     }
 
     /// The idempotent producers of a stream, between two settings and two counters.
-    fn producers<R: Read>(&mut self, input: &mut Input<R>) -> Filled<()> {
+    fn producers<R: Read>(&mut self, input: &mut Input<R>) -> ReadResult<()> {
         let two_numbers =
             |raw: &mut Raw, input: &mut Input<R>| raw.count(input).and_then(|_| raw.count(input)).map(drop);
         two_numbers(self, input)?;

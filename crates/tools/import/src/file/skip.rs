@@ -1,6 +1,6 @@
 //! Records that cannot be imported, but whose end can be found.
 
-use super::input::{Filled, Input};
+use super::input::{Input, ReadResult};
 use super::raw::Raw;
 use super::{Damage, module};
 use std::io::Read;
@@ -12,7 +12,7 @@ const ARRAY_FLOAT: u64 = 2;
 const ARRAY_SHORT_STRING: u64 = 3;
 
 /// An array of Redis 8.8: `count | whether a cursor follows | cursor | elements: index, tag, value`.
-pub(super) fn array<R: Read>(input: &mut Input<R>) -> Filled<()> {
+pub(super) fn array<R: Read>(input: &mut Input<R>) -> ReadResult<()> {
     let mut raw = Raw::default();
     let count = raw.count(input)?;
     if raw.count(input)? != 0 {
@@ -31,7 +31,7 @@ pub(super) fn array<R: Read>(input: &mut Input<R>) -> Filled<()> {
 }
 
 /// What modules of Redis 8.6 attach to the next key: `count | classes: four bytes, the module's data`.
-pub(super) fn key_metadata<R: Read>(input: &mut Input<R>) -> Filled<()> {
+pub(super) fn key_metadata<R: Read>(input: &mut Input<R>) -> ReadResult<()> {
     for _ in 0..Raw::default().count(input)? {
         input.copy(4, None)?;
         module::pass_data(input)?;
@@ -40,7 +40,7 @@ pub(super) fn key_metadata<R: Read>(input: &mut Input<R>) -> Filled<()> {
 }
 
 /// An unfinished slot migration into a node of Valkey 9: `name | count | ranges: first slot, last slot`.
-pub(super) fn slot_import<R: Read>(input: &mut Input<R>) -> Filled<()> {
+pub(super) fn slot_import<R: Read>(input: &mut Input<R>) -> ReadResult<()> {
     let mut raw = Raw::default();
     raw.string(input)?;
     for _ in 0..raw.count(input)? {

@@ -1,9 +1,8 @@
 //! Keeping up with a source that changes.
 //!
-//! What has changed is copied in rounds. A round copies each key once, however often it has changed, so it never lasts longer than copying
-//! everything; and what changes during one is all that the next has to do. They get shorter until only that is left which changes all the
-//! time: then the target has caught up, and stays behind by what a round takes. That is measured and told: how long ago the moment is up to
-//! which every change has arrived.
+//! Changed keys are copied in rounds. A round copies each key once, however often it has changed, so it never takes longer than a
+//! full copy; the next round copies only what changed meanwhile. Rounds shrink until only constantly changing keys are left. The
+//! target has then caught up, and lags by one round. The reported lag is the age of the time up to which every change has arrived.
 
 use super::{Job, Key, Live, Task};
 use crate::Error;
@@ -13,17 +12,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A round that takes no longer need not get any shorter.
+/// After a round this short, the target has caught up.
 const SHORT: Duration = Duration::from_millis(if cfg!(test) { 100 } else { 1000 });
 
-/// Between two looks at what has changed, at least.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The shortest pause between two rounds.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How often what differs is copied and compared again: a key that is written all the time differs each time.
 const ROUNDS: usize = 5;
 
 impl Live<'_> {
-    /// Copies what has changed until that takes no less time than before: twice the time of the first round at most.
+    /// Copies changed keys until a round no longer halves the time. That takes at most twice the time of the first round.
     pub(super) fn catch_up(&self, lanes: &Lanes<Job>) -> Result<(), Error> {
         let mut last = Duration::MAX;
         loop {
@@ -38,15 +37,15 @@ impl Live<'_> {
         }
     }
 
-    /// Copies what changes until it is asked to end, and tells how far behind it is.
+    /// Copies changed keys until a stop request, and reports the lag.
     pub(super) fn follow(&self, lanes: &Lanes<Job>) -> Result<(), Error> {
         while self.control.follows() {
             self.slowest_ms.store(0, Relaxed);
-            // First until when something was heard, then whether something was lost: whoever listens again has said so before.
-            let since = match self.heard() {
-                Some(heard) if !self.take_lost() => {
+            // Read the notification time before the loss flag: a watcher sets the flag before it publishes a time.
+            let since = match self.notified() {
+                Some(notified) if !self.take_lost() => {
                     self.copy_changed(lanes)?;
-                    heard
+                    notified
                 }
                 _ => {
                     let began = Instant::now();
@@ -64,12 +63,12 @@ impl Live<'_> {
         Ok(())
     }
 
-    /// Leaves the source alone for as long as its slowest keys took: they may change all the time, and need not be read all the time.
+    /// Pauses for as long as the slowest keys took, so that constantly changing keys are not read constantly.
     fn rest(&self) {
         let slowest = Duration::from_millis(self.slowest_ms.load(Relaxed));
-        let until = Instant::now() + slowest.max(LOOK_EVERY);
+        let until = Instant::now() + slowest.max(POLL_INTERVAL);
         while self.control.follows() && Instant::now() < until {
-            thread::sleep(LOOK_EVERY.min(until.saturating_duration_since(Instant::now())));
+            thread::sleep(POLL_INTERVAL.min(until.saturating_duration_since(Instant::now())));
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::server::Server;
 use super::{b, options, serve};
-use crate::checkpoint::{Checkpoints, Import, Place, Scan};
+use crate::checkpoint::{Checkpoints, Place, Scan};
 use crate::compare::is_same_value;
 use crate::origin::{Node, Origin};
 use crate::{Address, Content, Control, Item, Options, Report, copy};
@@ -244,9 +244,8 @@ fn an_import_that_goes_on_has_caught_up_only_after_a_comparison() {
     let folder = tempfile::tempdir().unwrap();
     let options = options(target.address(), &folder);
     let address = source.address();
-    let import = Import { source: address.to_string(), target: options.target_name() };
     let place = Place::Live { run_ids: vec!["one".to_owned()], scan: Scan { is_over: true, ..Scan::default() } };
-    Checkpoints::new(&options.state, import).save(place, Report::default()).unwrap();
+    Checkpoints::new(address.to_string(), &options).save(place, Report::default()).unwrap();
     let (held, _) = follow(&address, options, || target.run("GET key"));
     assert_eq!(held, Some(Reply::bulk(b"new")));
 }

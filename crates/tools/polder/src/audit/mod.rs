@@ -7,12 +7,12 @@ pub use verify::public_key;
 
 use crate::admin::{Failure, Output, call};
 use crate::cli::{AuditArgs, AuditCommand, RecordFormat, RuleCommand, print};
-use crate::table::{align, row};
+use crate::clock::{millis, show_millis};
+use crate::table::{align, row, table, table_or};
 use api::{AuditPolicy, AuditQuery, AuditRule, Client, CreateAuditRule, UpdateAuditPolicy};
 use serde_json::json;
 use std::process::ExitCode;
-use std::time::Duration;
-use stdx::show_span;
+use stdx::Size;
 
 /// Runs the command.
 pub fn run(args: AuditArgs) -> Result<ExitCode, Failure> {
@@ -21,14 +21,14 @@ pub fn run(args: AuditArgs) -> Result<ExitCode, Failure> {
     let listing = if json { RecordFormat::Jsonl } else { RecordFormat::Text };
     let update = |change: UpdateAuditPolicy| {
         let policy = call(&client()?, |client| client.update_audit_policy(&change))?;
-        Ok::<_, Failure>(Output { text: align(&policy_rows(&policy)).join("\n") + "\n", json: json!(policy) })
+        Ok::<_, Failure>(Output { text: table(&policy_rows(&policy)), json: json!(policy) })
     };
     let output = match command {
         AuditCommand::Status => status(&client()?)?,
         AuditCommand::Enable => update(UpdateAuditPolicy { enabled: Some(true), ..Default::default() })?,
         AuditCommand::Disable => update(UpdateAuditPolicy { enabled: Some(false), ..Default::default() })?,
         AuditCommand::Retention { max_age, max_size } => {
-            let max_age_ms = max_age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+            let max_age_ms = max_age.map(millis);
             update(UpdateAuditPolicy { enabled: None, max_age_ms, max_bytes: max_size })?
         }
         AuditCommand::Rule(command) => rule(&client()?, command)?,
@@ -63,7 +63,7 @@ fn status(client: &Client) -> Result<Output, Failure> {
     let log = call(client, |client| client.query_audit(&AuditQuery { limit: Some(0), ..AuditQuery::default() }))?;
     let records = match log.head_seq.saturating_sub(log.base_seq) {
         0 => "none".to_owned(),
-        count => format!("{count} ({} to {}), {}", log.base_seq + 1, log.head_seq, size(log.bytes)),
+        count => format!("{count} ({} to {}), {}", log.base_seq + 1, log.head_seq, Size(log.bytes)),
     };
     let mut rows = policy_rows(&policy);
     rows.push(row([&"records", &records]));
@@ -75,15 +75,11 @@ fn status(client: &Client) -> Result<Output, Failure> {
 }
 
 fn policy_rows(policy: &AuditPolicy) -> Vec<Vec<String>> {
-    let age = show_span(Duration::from_millis(policy.max_age_ms));
+    let age = show_millis(policy.max_age_ms);
     vec![
         row([&"audit log", &if policy.enabled { "on" } else { "off" }]),
-        row([&"retention", &format!("{age}, up to {}", size(policy.max_bytes))]),
+        row([&"retention", &format!("{age}, up to {}", Size(policy.max_bytes))]),
     ]
-}
-
-fn size(bytes: u64) -> String {
-    stdx::Size(bytes).to_string()
 }
 
 fn rule(client: &Client, command: RuleCommand) -> Result<Output, Failure> {
@@ -105,15 +101,11 @@ fn rule(client: &Client, command: RuleCommand) -> Result<Output, Failure> {
 }
 
 fn render_rules(rules: &[AuditRule]) -> String {
-    if rules.is_empty() {
-        return "No rules: reads and writes are not recorded. See `polder audit rule add`.\n".to_owned();
-    }
     let mut rows = vec![row([&"rule", &"namespace", &"keys", &"records"])];
     rows.extend(rules.iter().map(|rule| {
-        let kinds: Vec<_> =
-            [(rule.reads, "reads"), (rule.writes, "writes")].into_iter().filter(|(on, _)| *on).collect();
-        let kinds = kinds.iter().map(|(_, name)| *name).collect::<Vec<_>>().join(", ");
+        let kinds = [rule.reads.then_some("reads"), rule.writes.then_some("writes")];
+        let kinds = Vec::from_iter(kinds.into_iter().flatten()).join(", ");
         row([&rule.id, &rule.namespace.as_deref().unwrap_or("(all)"), &rule.keys, &kinds])
     }));
-    align(&rows).join("\n") + "\n"
+    table_or(&rows, "No rules: reads and writes are not recorded. See `polder audit rule add`.")
 }

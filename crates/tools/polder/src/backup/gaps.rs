@@ -2,8 +2,7 @@
 
 use ::backup::Timeline;
 use std::fmt;
-use stdx::escape;
-use stdx::show_time_ms;
+use stdx::{escape, show_time_ms};
 
 const UNAVAILABLE: &str = "no restore point was taken, because the cluster, a shard or the store was unavailable";
 const CLOCK_STEP: &str = "the cluster's clock stepped over these times; no write is missing";

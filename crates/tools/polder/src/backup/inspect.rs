@@ -4,7 +4,7 @@ use super::gaps::{Gap, gaps};
 use super::show_window;
 use crate::admin::{Failure, Output};
 use crate::progress::Progress;
-use crate::table::{align, row};
+use crate::table::{row, table_or};
 use ::backup::{Error, Timeline};
 use indicatif::HumanCount;
 use serde_json::{Value, json};
@@ -36,8 +36,7 @@ pub fn list(url: &str) -> Result<(Output, bool), Failure> {
         let fulls = summary.fulls.iter().filter(|full| full.from_ms.is_some()).count();
         rows.push(row([name, &window, &namespaces, &fulls, &Size(summary.stored_bytes()), &keys]));
     }
-    let mut text =
-        if timelines.is_empty() { "There are no backups yet.".to_owned() } else { align(&rows).join("\n") } + "\n";
+    let mut text = table_or(&rows, "There are no backups yet.");
     text.extend(oldest_key.iter().map(|key| format!("Oldest master key needed: {}\n", stdx::escape(key))));
     let gaps = gaps(&timelines);
     text.extend(gaps.iter().map(|gap| format!("{gap}\n")));

@@ -3,8 +3,9 @@
 //! Invariant: no secret comes from the cluster. The operator names the files, and the cluster's answers only check them.
 
 use crate::admin::{self, Failure, Output, call};
-use crate::cert::{self, CA_CERT, CA_KEY, CRL};
+use crate::cert::{CA_CERT, CA_KEY, CRL};
 use crate::cli::KitArgs;
+use crate::clock::now;
 use crate::table::{align, row};
 use ::backup::{Archive, StoreError};
 use api::{Client, DebugInfo, ErasureQuery};
@@ -68,7 +69,7 @@ pub fn run(client: &Client, args: &KitArgs) -> Result<(Output, bool), Failure> {
 
     let mut text = kit.table(args.out.is_some());
     if let Some(out) = &args.out {
-        let (cluster, time) = (call(client, Client::status)?.cluster, stdx::show_time(cert::now()));
+        let (cluster, time) = (call(client, Client::status)?.cluster, stdx::show_time(now()));
         let title = format!("Recovery kit of cluster {cluster}, {time}. The steps are in docs/operate/recovery.md.");
         kit.files.insert(README.to_owned(), format!("{title}\n\n{text}").into());
         kit.write(out).map_err(|error| Failure::failed(format!("{} is incomplete: {error}", out.display())))?;

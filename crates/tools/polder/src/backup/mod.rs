@@ -9,21 +9,19 @@ mod rewrap;
 
 use crate::admin::{Failure, Output, call, call_all};
 use crate::cli::{BackupArgs, BackupCommand, EXIT_FAILED};
+use crate::clock::show_millis;
 use crate::progress::Progress;
-use crate::table::{align, row};
+use crate::table::{row, table};
 use api::{BackupJob, BackupProof, BackupSchedule, BackupState, Client, StartBackup};
 use serde_json::json;
 use server::ClusterMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
-use stdx::Size;
-use stdx::escape;
-use stdx::show_span;
-use stdx::show_time_ms;
+use stdx::{Size, escape, show_time_ms};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a job is watched while no node answers.
-const SILENCE_LIMIT: Duration = Duration::from_secs(60);
+const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 /// How long the first backup of a schedule is waited for while it has a problem.
 const PROBLEM_LIMIT: Duration = Duration::from_secs(30);
 
@@ -110,7 +108,7 @@ fn watch(client: &Client, mut job: BackupJob) -> Result<BackupJob, Failure> {
             Ok(list) => {
                 (job, heard_at) = (list.jobs.into_iter().find(|job| job.id == id).unwrap_or(job), Instant::now())
             }
-            Err(error) if heard_at.elapsed() > SILENCE_LIMIT => {
+            Err(error) if heard_at.elapsed() > UNREACHABLE_MAX => {
                 return Err(Failure::failed(format!("no node answers: {error}\n    {goes_on}")));
             }
             Err(_) => {
@@ -149,7 +147,7 @@ fn describe(job: &BackupJob) -> String {
     rows.extend(job.region.iter().map(|region| row([&"  region", region])));
     rows.extend(job.subject_keys.iter().map(|url| row([&"  subject keys", url])));
     rows.extend(job.schedule.map(|BackupSchedule { full_every_ms, keep_ms }| {
-        let [every, keep] = [full_every_ms, keep_ms].map(|ms| show_span(Duration::from_millis(ms)));
+        let [every, keep] = [full_every_ms, keep_ms].map(show_millis);
         row([&"  policy", &format!("a full backup every {every}, restorable for {keep}")])
     }));
     if let Some(grace) = job.grace {
@@ -157,9 +155,7 @@ fn describe(job: &BackupJob) -> String {
         rows.push(row([&"  grace period", &format!("until {until}; then the times before {before} expire")]));
         rows.push(row([&"", &"raise --keep to keep them, or pass --skip-grace to delete old backups at once"]));
     }
-    rows.extend(
-        job.interval_ms.map(|ms| row([&"  log uploads", &format!("every {}", show_span(Duration::from_millis(ms)))])),
-    );
+    rows.extend(job.interval_ms.map(|ms| row([&"  log uploads", &format!("every {}", show_millis(ms))])));
     rows.extend(job.rate.map(|rate| row([&"  rate", &format!("{}/s", Size(rate))])));
     let window = job.restorable_from_ms.zip(job.restorable_until_ms);
     rows.extend(window.map(|window| row([&"  restorable", &show_window(window)])));
@@ -169,17 +165,14 @@ fn describe(job: &BackupJob) -> String {
     rows.extend(job.proof.iter().flat_map(describe_proof));
     rows.extend(job.gap.iter().map(|gap| row([&"  gap before", gap])));
     rows.extend(job.problem.iter().map(|problem| row([&"  problem", problem])));
-    align(&rows).join("\n") + "\n"
+    table(&rows)
 }
 
 fn describe_proof(proof: &BackupProof) -> Vec<Vec<String>> {
     let [decoded, needed, budget] = [proof.decoded_bytes, proof.needed_bytes, proof.budget_bytes].map(Size);
     let proven = proof.proven_ms.map(|ms| format!("{}, by reading {decoded} of {needed}", show_time_ms(ms)));
     let mut rows = vec![
-        row([
-            &"  proofs",
-            &format!("every {}, with a budget of {budget}", show_span(Duration::from_millis(proof.every_ms))),
-        ]),
+        row([&"  proofs", &format!("every {}, with a budget of {budget}", show_millis(proof.every_ms))]),
         row([&"  last proven", &proven.as_deref().unwrap_or("not yet")]),
     ];
     rows.extend(proof.problem.iter().map(|problem| row([&"  proof fails", problem])));

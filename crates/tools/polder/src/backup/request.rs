@@ -2,11 +2,11 @@
 
 use crate::admin::Failure;
 use crate::cli::{JobArgs, ScheduleArgs};
+use crate::clock::millis;
 use api::{ScheduleSettings, StartBackup};
 use remote::Destination;
 use server::ClusterMap;
 use std::path::Path;
-use std::time::Duration;
 
 /// A single backup.
 pub fn single(to: &str, flags: &JobArgs) -> Result<StartBackup, Failure> {
@@ -15,17 +15,16 @@ pub fn single(to: &str, flags: &JobArgs) -> Result<StartBackup, Failure> {
 
 /// A new schedule, or a change of the current one.
 pub fn schedule(map: &ClusterMap, args: &ScheduleArgs) -> Result<StartBackup, Failure> {
-    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let request = StartBackup {
         destination: args.to.as_deref().map(|to| location("--to", to)).transpose()?.unwrap_or_default(),
         namespaces: args.all_namespaces.then(Vec::new),
         encrypt: args.encryption.then_some(true),
         compress: args.compression.then_some(true),
         schedule: Some(ScheduleSettings {
-            full_every_ms: args.full_every.map(ms),
-            keep_ms: args.keep.map(ms),
-            interval_ms: args.interval.map(ms),
-            prove_every_ms: args.prove_every.map(ms),
+            full_every_ms: args.full_every.map(millis),
+            keep_ms: args.keep.map(millis),
+            interval_ms: args.interval.map(millis),
+            prove_every_ms: args.prove_every.map(millis),
             proof_bytes: args.proof_budget,
             skip_grace: args.skip_grace,
         }),

@@ -1,12 +1,12 @@
 //! `polder backup rewrap`, which works on the store and needs no cluster.
 
 use crate::admin::{Failure, Output};
+use crate::clock::now;
 use crate::progress::Progress;
 use ::backup::{Archive, Error, Rewrapped, Timeline};
 use serde_json::json;
 use std::time::{Duration, Instant};
-use stdx::Size;
-use stdx::escape;
+use stdx::{Size, escape};
 
 /// A schedule that writes no round for this long is taken to have stopped.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,8 +31,7 @@ pub fn run(url: &str, master_key: &str, previous_keys: &[String]) -> Result<(Out
 
 /// Uploads that began before a rotation are listed in a schedule's next two rounds. Returns the timeline that is being written.
 fn wait_for_uploads<'a>(archive: &Archive, timelines: &'a [Timeline]) -> Result<Option<&'a str>, Error> {
-    let age =
-        |timeline: &Timeline| Duration::from_millis(crate::cert::now().0.saturating_sub(timeline.summary.latest_ms));
+    let age = |timeline: &Timeline| Duration::from_millis(now().0.saturating_sub(timeline.summary.latest_ms));
     let newest = timelines.iter().rfind(|timeline| timeline.summary.scheduled);
     let Some(before) = newest.filter(|timeline| age(timeline) < 2 * ROUND_TIMEOUT) else { return Ok(None) };
     let (mut head, mut advanced_at) = (before.head, Instant::now());

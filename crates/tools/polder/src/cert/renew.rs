@@ -5,8 +5,7 @@ use crate::admin::{Failure, Output};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use stdx::escape;
-use stdx::show_time;
+use stdx::{escape, show_time};
 use tls::issue::{self, Existing, IssueError, Renewable};
 use tls::pem;
 

@@ -3,6 +3,7 @@
 use super::ConnectionArgs;
 use super::quota::{LIMIT_FLAGS, LimitArgs};
 use super::values::{count, duration};
+use crate::clock::millis;
 use api::Layout;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
@@ -101,7 +102,7 @@ impl HistoryArgs {
 
     /// `--history` in milliseconds.
     pub fn ms(&self) -> Option<u64> {
-        self.history.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+        self.history.map(millis)
     }
 }
 

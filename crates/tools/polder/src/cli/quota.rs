@@ -1,6 +1,7 @@
 //! The arguments of `polder quota`, and the limits that `polder namespace set` shares with it.
 
 use super::{ConnectionArgs, values};
+use crate::clock::millis;
 use api::UpdateQuota;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use server::config::{parse_duration, parse_size};
@@ -147,7 +148,6 @@ pub fn size(text: &str) -> Result<Limit, String> {
 }
 
 fn time(text: &str) -> Result<Limit, String> {
-    let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     limit(text, |text| parse_duration(text).map(millis).map_err(|why| format!("it {why}")))
 }
 

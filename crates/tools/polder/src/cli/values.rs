@@ -1,4 +1,4 @@
-//! Value parsers of flags. The syntax is that of the configuration (`server::config`); only defaults are added here.
+//! Value parsers of flags. The syntax is that of the configuration (crate `config`); only defaults are added here.
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use server::config::{self, Address, PEER_PORT, QuantityError};
@@ -91,6 +91,11 @@ impl HttpAddress {
             _ => (None, text),
         };
         Ok(HttpAddress { address: http_address(rest)?, tls })
+    }
+
+    /// Whether the address is on this machine.
+    pub fn is_loopback(&self) -> bool {
+        Address::parse(&self.address).is_ok_and(|address| address.host.is_some_and(|host| host.is_loopback()))
     }
 }
 

@@ -61,7 +61,7 @@ impl NodeCertificate {
         Ok(NodeCertificate { volume: volume.clone(), hosts, lifetime })
     }
 
-    /// Adds the hosts under which clients and nodes are told to find the node.
+    /// Adds the hosts that the node advertises to clients and peers.
     pub fn add_announced_hosts(&mut self, config: &Config) {
         let own = &config.advertise;
         let addresses = [&own.redis, &own.redis_cluster, &own.peer, &own.http, &own.etcd];
@@ -73,12 +73,12 @@ impl NodeCertificate {
         self.hosts.iter().map(String::as_str).filter(|host| host.parse::<IpAddr>().is_err()).collect()
     }
 
-    /// Leaves a valid certificate in the volume, for whichever hosts.
+    /// Ensures that the volume has a valid certificate, for any hosts.
     pub fn provide_any(&self) -> Result<(), Failure> {
         self.issue_unless(|_| true)
     }
 
-    /// Leaves a valid certificate for exactly these hosts in the volume.
+    /// Ensures that the volume has a valid certificate for exactly these hosts.
     pub fn provide(&self) -> Result<(), Failure> {
         self.issue_unless(|hosts| hosts.iter().eq(&self.hosts))
     }
@@ -100,7 +100,7 @@ impl NodeCertificate {
         let issuer = tls::Certificate::parse(ca.certificate()).map_err(|why| Failure::failed(why.to_string()))?;
         let found = KeyPair::load(&dir.join("node.crt"), &dir.join("node.key")).ok();
         let is_good = |own: &tls::Certificate| {
-            let now = cert::now();
+            let now = crate::clock::now();
             let left = Duration::from_millis(own.expires.0.saturating_sub(now.0));
             // No certificate outlives its CA, so near the CA's end a new one would gain nothing.
             let is_fresh = left > self.lifetime / 3 || (own.expires >= issuer.expires && !left.is_zero());

@@ -76,7 +76,7 @@ fn run_node(args: &ContainerArgs) -> Result<ExitCode, Failure> {
 
     // The checked configuration needs a certificate, and names the hosts that the final one must hold.
     certificate.iter().try_for_each(NodeCertificate::provide_any)?;
-    let Ok(draft) = start::load(plan.draft()) else { return Ok(EXIT_USAGE.into()) };
+    let Some(draft) = start::load(plan.draft()) else { return Ok(EXIT_USAGE.into()) };
     if let Some(certificate) = &mut certificate {
         certificate.add_announced_hosts(&draft);
         certificate.provide()?;
@@ -87,7 +87,7 @@ fn run_node(args: &ContainerArgs) -> Result<ExitCode, Failure> {
     let names = certificate.as_ref().map(NodeCertificate::names).unwrap_or_default();
     let (mut sources, discovery) = (plan.complete(&draft, &names), discovery_ports::assume(&draft.listen, &written));
     sources.assumed.extend(discovery.settings);
-    let Ok(mut config) = start::load(sources) else { return Ok(EXIT_USAGE.into()) };
+    let Some(mut config) = start::load(sources) else { return Ok(EXIT_USAGE.into()) };
     config.warnings.extend(discovery.warnings);
     plan.explain_plain_text(&mut config);
 

@@ -20,7 +20,7 @@ pub struct Plan {
     pub issues_certificate: bool,
     /// Whether root's password is in the volume, rather than in a file that the user's settings name.
     pub keeps_password: bool,
-    /// Whether the node comes into a cluster that exists.
+    /// Whether the node joins an existing cluster.
     pub joins: bool,
     is_protection_written: bool,
     sources: Sources,

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 
 const SETUP_LOCK: &str = "setup.lock";
 
-/// Where things are.
+/// The paths within a container's volume.
 #[derive(Clone, Debug)]
 pub struct Volume {
     root: PathBuf,

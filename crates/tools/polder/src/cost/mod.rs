@@ -4,22 +4,21 @@ mod csv;
 mod text;
 
 use crate::admin::{Failure, Output, call};
-use crate::cert::now;
 use crate::cli::{CostArgs, CostCommand, CostEditArgs, CostFormat, CostListingArgs};
+use crate::clock::{millis, now};
 use api::{AdviceQuery, Client, CostQuery, Month, SetAmount, SetPrices, UsageQuery};
 use serde_json::json;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 
 /// A price sheet has a few lines. A larger file is something else.
 const SHEET_BYTES_MAX: u64 = 64 << 10;
 
 /// Runs the command.
-pub fn run(args: CostArgs) -> Result<ExitCode, Failure> {
-    let (client, as_json) = (args.connection.client()?, args.wants_json());
+pub fn run(args: CostArgs) -> Result<Output, Failure> {
+    let client = args.connection.client()?;
     if let CostCommand::Prices { file: None, edit, .. }
     | CostCommand::Bill { amount: None, edit, .. }
     | CostCommand::Budget { amount: None, edit, .. } = &args.command
@@ -27,7 +26,7 @@ pub fn run(args: CostArgs) -> Result<ExitCode, Failure> {
     {
         return Err(Failure::usage("--currency needs a price sheet or an amount; nothing is converted".to_owned()));
     }
-    let output = match args.command {
+    Ok(match args.command {
         CostCommand::Enable => switch(&client, true)?,
         CostCommand::Disable => switch(&client, false)?,
         CostCommand::Report { month, listing } => report(&client, month, listing)?,
@@ -40,9 +39,7 @@ pub fn run(args: CostArgs) -> Result<ExitCode, Failure> {
             let advice = call(&client, |client| client.advice(&AdviceQuery { window_seconds, min_bytes: min_size }))?;
             Output { text: text::advice(&advice), json: json!(advice) }
         }
-    };
-    output.print(as_json);
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 fn switch(client: &Client, enabled: bool) -> Result<Output, Failure> {
@@ -64,7 +61,7 @@ fn report(client: &Client, month: Option<Month>, listing: CostListingArgs) -> Re
 }
 
 fn usage(client: &Client, since: Duration, listing: CostListingArgs) -> Result<Output, Failure> {
-    let from_ms = now().0.saturating_sub(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
+    let from_ms = now().0.saturating_sub(millis(since));
     let query = UsageQuery { from_ms: Some(from_ms), until_ms: None, namespace: listing.namespace };
     let list = call(client, |client| client.usage(&query))?;
     let text = if listing.format == CostFormat::Csv { csv::usage(&list) } else { text::usage(&list) };

@@ -1,6 +1,6 @@
 //! Reports and settings for people.
 
-use crate::table::{align, row};
+use crate::table::{or_dash, row, table, table_or};
 use api::{AdviceList, CostBasis, CostReport, CostSettings, MeteredUsage, Money, UsageList};
 use stdx::Size;
 
@@ -14,7 +14,7 @@ pub fn report(report: &CostReport) -> String {
     let header = ["namespace", "user"].into_iter().chain(USAGE_COLUMNS).chain(is_priced.then_some("cost"));
     let mut rows = vec![header.map(String::from).collect()];
     rows.extend(lines().map(|(namespace, line)| {
-        [row([&namespace.namespace, &user(&line.user)]), quantities(&line.usage), cost(line.cost)].concat()
+        [row([&namespace.namespace, &or_dash(&line.user)]), quantities(&line.usage), cost(line.cost)].concat()
     }));
     rows.push([row([&"total", &""]), quantities(&report.usage), cost(report.cost)].concat());
     let basis = match report.bill {
@@ -30,7 +30,7 @@ pub fn report(report: &CostReport) -> String {
 pub fn usage(list: &UsageList) -> String {
     let mut rows = vec![["hour", "namespace", "user"].into_iter().chain(USAGE_COLUMNS).map(String::from).collect()];
     rows.extend(list.records.iter().map(|it| {
-        [row([&hour(it.start_ms), &it.account.namespace, &user(&it.account.user)]), quantities(&it.usage)].concat()
+        [row([&hour(it.start_ms), &it.account.namespace, &or_dash(&it.account.user)]), quantities(&it.usage)].concat()
     }));
     table_or(&rows, "Nothing was metered.")
 }
@@ -91,22 +91,9 @@ pub fn hour(start_ms: u64) -> String {
     stdx::show_time(stdx::WallMs(start_ms))
 }
 
-fn user(name: &str) -> &str {
-    if name.is_empty() { "-" } else { name }
-}
-
 fn quantities(usage: &MeteredUsage) -> Vec<String> {
     let cpu = format!("{:.3} s", usage.cpu_ns as f64 / 1e9);
     let storage = format!("{}·h", Size((usage.storage_kib_seconds as f64 * 1024.0 / 3_600.0) as u64));
     let [bytes_in, bytes_out, between] = [usage.bytes_in, usage.bytes_out, usage.bytes_between_zones].map(Size);
     row([&usage.requests, &usage.refused, &cpu, &bytes_in, &bytes_out, &between, &storage])
-}
-
-fn table(rows: &[Vec<String>]) -> String {
-    align(rows).join("\n") + "\n"
-}
-
-/// The table, or a sentence if it has only its header.
-fn table_or(rows: &[Vec<String>], sentence: &str) -> String {
-    if rows.len() > 1 { table(rows) } else { format!("{sentence}\n") }
 }

@@ -4,7 +4,8 @@ use super::layout::{is_running, local};
 use crate::admin::Failure;
 use crate::cert::{self, CA_CERT, CA_KEY, CRL, validity, write_public};
 use crate::cli::{ConnectionSettings, DEV_DATA, HttpAddress};
-use server::config::{Address, LOCAL_HOSTS};
+use crate::clock::now;
+use server::config::LOCAL_HOSTS;
 use std::path::Path;
 use tls::issue::{self, Authority, Existing};
 
@@ -41,9 +42,7 @@ pub fn prepare(dir: &Path, http_ports: impl Iterator<Item = u16>) -> Result<(), 
 pub fn profile() -> Option<ConnectionSettings> {
     let dir = [DEV_DATA, "."].map(Path::new).into_iter().find(|dir| is_running(dir))?;
     let profile = crate::profile::read(&dir.join(DIRECTORY)).ok()?;
-    let is_local =
-        |http: &HttpAddress| Address::parse(&http.address).is_ok_and(|a| a.host.is_some_and(|host| host.is_loopback()));
-    let is_local = profile.http.iter().all(is_local);
+    let is_local = profile.http.iter().all(HttpAddress::is_loopback);
     is_local.then_some(ConnectionSettings { login: None, password_file: None, token_file: None, ..profile })
 }
 
@@ -59,5 +58,5 @@ pub fn settings() -> String {
 /// Whether a certificate or its key is missing or unusable, or it expires soon.
 fn is_due(dir: &Path, stem: &str) -> bool {
     let [cert, key] = ["crt", "key"].map(|extension| dir.join(format!("{stem}.{extension}")));
-    !tls::KeyPair::load(&cert, &key).is_ok_and(|pair| pair.certificate().expires.0 > cert::now().0 + RENEWAL_MS)
+    !tls::KeyPair::load(&cert, &key).is_ok_and(|pair| pair.certificate().expires.0 > now().0 + RENEWAL_MS)
 }

@@ -1,8 +1,8 @@
-//! One node as a child process: start it, notice its death, wait before the next try.
+//! One node as a child process: starting it, detecting its exit, and the backoff before a restart.
 
 use super::layout::NodePlan;
 use super::tail::Tail;
-use crate::cli::{EXIT_FORGOTTEN, EXIT_USAGE};
+use crate::cli::{EXIT_REMOVED, EXIT_USAGE};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
 use std::io;
@@ -16,10 +16,10 @@ use stdx::Backoff;
 const RESTART_DELAY_MIN: Duration = Duration::from_millis(250);
 /// Longest wait before a restart.
 const RESTART_DELAY_MAX: Duration = Duration::from_secs(10);
-/// A node that lived so long starts again with the shortest wait.
-const LIVED_LONG: Duration = Duration::from_secs(10);
+/// After this uptime, the backoff starts again from its minimum.
+const STABLE_UPTIME: Duration = Duration::from_secs(10);
 
-/// Variables of the environment that would make all nodes the same one.
+/// Environment variables that would give all nodes the same identity.
 const PER_NODE_VARIABLES: [&str; 7] = [
     "POLDER_CONFIG",
     "POLDER_NODE",
@@ -30,39 +30,39 @@ const PER_NODE_VARIABLES: [&str; 7] = [
     "POLDER_PEERS_",
 ];
 
-/// The delay before a node is started again, after its process has lived for so long.
-fn restart_delay(backoff: &mut Backoff, lived: Duration) -> Duration {
-    if lived >= LIVED_LONG {
+/// The delay before a restart, given the uptime of the process that has exited.
+fn restart_delay(backoff: &mut Backoff, uptime: Duration) -> Duration {
+    if uptime >= STABLE_UPTIME {
         backoff.reset();
     }
     backoff.next_pause()
 }
 
-/// What a node's process does.
+/// The state of a node's process.
 #[derive(Debug)]
 enum State {
     Running {
         process: Child,
         since: Instant,
     },
-    /// Dead; to be started again at this moment.
+    /// It has exited, and is restarted at this time.
     Waiting {
         until: Instant,
     },
-    /// Dead, and it stays so.
+    /// It is not running, and is not restarted.
     Stopped,
 }
 
-/// A death.
+/// The exit of a node's process.
 #[derive(Debug)]
-pub struct Death {
+pub struct Exit {
     /// `exit code 1`, `signal 9 (SIGKILL)`.
     pub how: String,
     /// The exit code, if it was not a signal.
     pub code: Option<i32>,
-    /// How long it lived.
-    pub lived: Duration,
-    /// The wait before it is started again, if it is.
+    /// How long the process ran.
+    pub uptime: Duration,
+    /// The delay before the restart, if there is one.
     pub wait: Option<Duration>,
 }
 
@@ -73,10 +73,10 @@ pub struct Node {
     pub plan: NodePlan,
     /// Its log.
     pub tail: Tail,
-    /// How often it was started again.
+    /// The number of restarts.
     pub restarts: u32,
-    /// The cluster has this node no more.
-    pub forgotten: bool,
+    /// The node was removed from the cluster.
+    pub is_removed: bool,
     state: State,
     backoff: Backoff,
     executable: PathBuf,
@@ -90,7 +90,7 @@ impl Node {
             plan,
             tail,
             restarts: 0,
-            forgotten: false,
+            is_removed: false,
             state: State::Stopped,
             backoff: Backoff::new(RESTART_DELAY_MIN, RESTART_DELAY_MAX),
             executable,
@@ -115,42 +115,42 @@ impl Node {
             // The environment would override the file.
             command.env_remove("POLDER_ROLE");
         }
-        // A group of its own: Ctrl-C in the terminal reaches the supervisor alone, which then stops the nodes in order.
+        // In its own process group, so that Ctrl-C reaches only the supervisor, which then stops the nodes cleanly.
         command.process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let process = command.spawn()?;
         self.state = State::Running { process, since: Instant::now() };
         Ok(())
     }
 
-    /// Starts a node that the cluster has forgotten as a new one, without its data. As `start`, from the main thread.
-    pub fn start_anew(&mut self) -> io::Result<()> {
+    /// Starts a removed node as a new one, without its data. Like `start`, it must be called from the main thread.
+    pub fn start_as_new(&mut self) -> io::Result<()> {
         match fs::remove_dir_all(self.plan.data()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => self.start()?,
         }
-        self.forgotten = false;
+        self.is_removed = false;
         Ok(())
     }
 
-    /// Notices a death: the node then waits for its restart, or stays down if `restart` is false, or starting it would end alike.
-    pub fn reap(&mut self, restart: bool) -> Option<Death> {
+    /// Detects an exit and schedules the restart, unless `restart` is false or a restart would fail in the same way.
+    pub fn reap(&mut self, restart: bool) -> Option<Exit> {
         let State::Running { process, since } = &mut self.state else { return None };
         let status = process.try_wait().ok()??;
-        let lived = since.elapsed();
-        self.forgotten = status.code() == Some(EXIT_FORGOTTEN.into());
-        // Whoever refuses its configuration refuses it again.
-        let restart = restart && !self.forgotten && status.code() != Some(EXIT_USAGE.into());
-        let wait = restart.then(|| restart_delay(&mut self.backoff, lived));
+        let uptime = since.elapsed();
+        self.is_removed = status.code() == Some(EXIT_REMOVED.into());
+        // A node that has refused its configuration would refuse it again.
+        let restart = restart && !self.is_removed && status.code() != Some(EXIT_USAGE.into());
+        let wait = restart.then(|| restart_delay(&mut self.backoff, uptime));
         self.state = wait.map_or(State::Stopped, |wait| State::Waiting { until: Instant::now() + wait });
-        Some(Death { how: describe(status), code: status.code(), lived, wait })
+        Some(Exit { how: describe(status), code: status.code(), uptime, wait })
     }
 
-    /// Starts it again when its wait is over. True if it was started.
+    /// Restarts the process if its delay has passed. Returns whether it did.
     pub fn restart_if_due(&mut self) -> io::Result<bool> {
         match self.state {
             State::Waiting { until } if until <= Instant::now() => {
                 self.restarts += 1;
-                // A failure to start waits like a death.
+                // A failed start backs off like an exit.
                 self.state = State::Waiting { until: Instant::now() + self.backoff.next_pause() };
                 self.start().map(|()| true)
             }
@@ -158,7 +158,7 @@ impl Node {
         }
     }
 
-    /// Process number, while it runs.
+    /// The process ID, while it runs.
     pub fn pid(&self) -> Option<u32> {
         match &self.state {
             State::Running { process, .. } => Some(process.id()),
@@ -178,12 +178,12 @@ impl Node {
     pub fn signal(&self, signal: Signal) {
         let pid = self.pid().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
         if let Some(pid) = pid {
-            // It is not reaped yet, so the number is still its own; a failure means that it just died.
+            // The process is not reaped yet, so the ID is still its own; a failure means that it has just exited.
             let _ = kill_process(pid, signal);
         }
     }
 
-    /// Takes back a planned restart.
+    /// Cancels a scheduled restart.
     pub fn stay_down(&mut self) {
         if matches!(self.state, State::Waiting { .. }) {
             self.state = State::Stopped;
@@ -217,7 +217,7 @@ mod tests {
         let mut backoff = Backoff::new(RESTART_DELAY_MIN, RESTART_DELAY_MAX);
         let waits: Vec<u64> = (0..8).map(|_| restart_delay(&mut backoff, Duration::ZERO).as_millis() as u64).collect();
         assert_eq!(waits, [250, 500, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000]);
-        assert_eq!(restart_delay(&mut backoff, LIVED_LONG), RESTART_DELAY_MIN);
+        assert_eq!(restart_delay(&mut backoff, STABLE_UPTIME), RESTART_DELAY_MIN);
     }
 
     #[test]
@@ -239,15 +239,15 @@ mod tests {
     fn a_death_is_noticed_and_waits() {
         let mut node = node("death", "/bin/false");
         node.start().unwrap();
-        let (looked, death) = loop {
+        let (looked, exit) = loop {
             let looked = Instant::now();
-            if let Some(death) = node.reap(true) {
-                break (looked, death);
+            if let Some(exit) = node.reap(true) {
+                break (looked, exit);
             }
             std::thread::sleep(Duration::from_millis(5));
         };
-        assert_eq!(death.code, Some(1));
-        assert_eq!(death.wait, Some(RESTART_DELAY_MIN));
+        assert_eq!(exit.code, Some(1));
+        assert_eq!(exit.wait, Some(RESTART_DELAY_MIN));
         while !node.restart_if_due().unwrap() {
             std::thread::sleep(Duration::from_millis(5));
         }

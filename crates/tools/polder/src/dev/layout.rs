@@ -1,4 +1,4 @@
-//! The directory of a development cluster: what is in it, whose it is, and the nodes' configuration.
+//! The directory of a development cluster: its content, its ownership, and the nodes' configuration.
 //!
 //! ```text
 //!   polder-data/
@@ -12,7 +12,8 @@
 //!     n1/data/        the node's own; a gateway has none
 //! ```
 
-use super::{DevError, certs};
+use super::certs;
+use crate::admin::Failure;
 use crate::cli::{DEV_NODES_MAX, DevArgs};
 use crate::discovery_ports::DiscoveryPort;
 use crate::ports::{PORT_RANGE, etcd_port};
@@ -47,12 +48,12 @@ struct Marker {
     shards: u16,
 }
 
-/// What a directory that does not say it was created with.
+/// The number of shards if the marker has none.
 fn shards_default() -> u16 {
     server::config::SHARDS_DEFAULT
 }
 
-/// A directory that is ours, locked, and the plan of the cluster in it.
+/// The locked directory of a development cluster, and the plan of its nodes.
 #[derive(Debug)]
 pub struct Layout {
     /// Absolute path.
@@ -125,7 +126,7 @@ impl NodePlan {
         warnings
     }
 
-    /// Each port that it cannot run without, with what it is for.
+    /// The required ports, each with its purpose.
     pub fn ports(&self) -> [(&'static str, u16); 5] {
         [
             ("redis", self.redis),
@@ -141,12 +142,12 @@ impl NodePlan {
         self.dir.join("polder.toml")
     }
 
-    /// What the node stores.
+    /// The node's data directory.
     pub fn data(&self) -> PathBuf {
         self.dir.join("data")
     }
 
-    /// What the node wrote to standard error.
+    /// The file with the node's standard error.
     pub fn log(&self) -> PathBuf {
         self.dir.join("log.txt")
     }
@@ -158,16 +159,16 @@ pub fn local(port: u16) -> String {
 }
 
 impl Layout {
-    /// Takes hold of the directory: locks it, and recognises the cluster in it or plans one. Deletes and writes nothing else yet.
-    pub fn open(args: &DevArgs) -> Result<Layout, DevError> {
+    /// Locks the directory, and reads the plan of the cluster in it or creates one. Nothing else is written or deleted yet.
+    pub fn open(args: &DevArgs) -> Result<Layout, Failure> {
         let shown = args.data.display().to_string();
-        let failed = |what: &str, error: &dyn std::fmt::Display| DevError::failed(format!("{shown}: {what}: {error}"));
-        refuse_what_is_not_ours(&args.data, &shown)?;
+        let failed = |what: &str, error: &dyn std::fmt::Display| Failure::failed(format!("{shown}: {what}: {error}"));
+        refuse_foreign_dir(&args.data, &shown)?;
         server::create_private_dir(&args.data).map_err(|e| failed("cannot be created", &e))?;
         let dir = args.data.canonicalize().map_err(|e| failed("cannot be opened", &e))?;
         let lock = lock(&dir, &shown)?;
-        // Somebody else may have filled it before the lock was ours.
-        refuse_what_is_not_ours(&dir, &shown)?;
+        // Another process may have filled the directory before it was locked.
+        refuse_foreign_dir(&dir, &shown)?;
         if let Err(why) = server::make_private(&dir) {
             eprintln!("warning: other users have access to {shown}, and its mode cannot be changed: {why}");
         }
@@ -179,7 +180,7 @@ impl Layout {
         };
         if marker.base_port.checked_add(3 * PORT_RANGE + u16::from(DEV_NODES_MAX + args.gateways)).is_none() {
             let what = format!("the first port {} leaves no ports for {} gateways", marker.base_port, args.gateways);
-            return Err(DevError::usage(format!("{what}\n    choose a lower --base-port")));
+            return Err(Failure::usage(format!("{what}\n    choose a lower --base-port")));
         }
         let nodes = NodePlan::all(&dir, marker.base_port, marker.nodes, args.gateways);
         let (fresh, wants_discovery) = (args.fresh, !args.no_discovery);
@@ -203,13 +204,13 @@ impl Layout {
     }
 
     /// A client of the first node; in a secure cluster it logs in as root.
-    pub fn client(&self) -> Result<api::Client, DevError> {
+    pub fn client(&self) -> Result<api::Client, Failure> {
         let client = api::Client::new(&local(NodePlan::new(&self.dir, self.marker.base_port, 0).http));
         if !self.is_secure() {
             return Ok(client);
         }
         let config = crate::cert::root_options(&self.dir.join(certs::DIRECTORY)).config();
-        Ok(client.with_transport(Transport::secure(config.map_err(|error| DevError::failed(error.to_string()))?)))
+        Ok(client.with_transport(Transport::secure(config.map_err(|error| Failure::failed(error.to_string()))?)))
     }
 
     /// Redis port of the first node.
@@ -230,25 +231,25 @@ impl Layout {
 
     /// Adds a node to a cluster that runs, and writes its files. The others learn of it when it joins. Returns it with the
     /// warnings about its ports.
-    pub fn add_node(&mut self) -> Result<(NodePlan, Vec<String>), DevError> {
+    pub fn add_node(&mut self) -> Result<(NodePlan, Vec<String>), Failure> {
         if self.marker.nodes >= DEV_NODES_MAX {
-            return Err(DevError::usage(format!("a development cluster has {DEV_NODES_MAX} nodes at most")));
+            return Err(Failure::usage(format!("a development cluster has {DEV_NODES_MAX} nodes at most")));
         }
         let mut node = NodePlan::new(&self.dir, self.marker.base_port, self.marker.nodes);
         let warnings = if self.wants_discovery { node.claim_discovery_ports() } else { Vec::new() };
         self.marker.nodes += 1;
         self.nodes.push(node.clone());
-        // What is in the directory belongs to the cluster that runs.
+        // The directory's content belongs to the running cluster.
         self.fresh = false;
         self.prepare()?;
         Ok((node, warnings))
     }
 
     /// With `--fresh` empties the directory; then writes the marker and every node's directory and configuration.
-    pub fn prepare(&self) -> Result<(), DevError> {
-        let failed = |path: &Path, error| DevError::failed(format!("{}: cannot be written: {error}", path.display()));
+    pub fn prepare(&self) -> Result<(), Failure> {
+        let failed = |path: &Path, error| Failure::failed(format!("{}: cannot be written: {error}", path.display()));
         if self.fresh {
-            empty(&self.dir).map_err(|e| DevError::failed(format!("{}: cannot be emptied: {e}", self.shown)))?;
+            empty(&self.dir).map_err(|e| Failure::failed(format!("{}: cannot be emptied: {e}", self.shown)))?;
         }
         write_json(&self.dir.join(MARKER), &self.marker).map_err(|e| failed(&self.dir, e))?;
         if self.is_secure() {
@@ -266,20 +267,20 @@ impl Layout {
     }
 
     /// Makes the key, unless the nodes have used one or their cluster version is too low for it.
-    fn prepare_master_key(&self) -> Result<(), DevError> {
+    fn prepare_master_key(&self) -> Result<(), Failure> {
         let path = self.dir.join(MASTER_KEY);
         if path.exists() {
             return Ok(());
         }
         if self.nodes.iter().any(|node| node.data().join(server::KEY_RING).exists()) {
             let what = format!("{}: {MASTER_KEY} is missing, and the data is encrypted with it", self.shown);
-            return Err(DevError::usage(format!("{what}\n    put the file back, or delete the data with --fresh")));
+            return Err(Failure::usage(format!("{what}\n    put the file back, or delete the data with --fresh")));
         }
         if !self.nodes.iter().all(|node| server::allows_encryption(&node.data())) {
             eprintln!("warning: the data is encrypted only after `polder cluster upgrade --finish` and a restart");
             return Ok(());
         }
-        remote::master_key::create_file(&path).map(drop).map_err(DevError::failed)
+        remote::master_key::create_file(&path).map(drop).map_err(Failure::failed)
     }
 
     fn config_of(&self, node: &NodePlan, cores: usize) -> String {
@@ -313,7 +314,7 @@ impl Layout {
         text
     }
 
-    /// Writes `dev.json`: who this is, and each node's endpoints and process, as far as it runs.
+    /// Writes `dev.json`: the cluster's name, and each node's endpoints and process ID.
     pub fn write_endpoints(&self, pids: &[Option<u32>]) -> std::io::Result<()> {
         let nodes = self.nodes.iter().zip(pids).map(|(node, pid)| {
             serde_json::json!({
@@ -327,9 +328,9 @@ impl Layout {
         write_json(&self.dir.join(ENDPOINTS), &all)
     }
 
-    /// Removes `dev.json`: nothing runs here any more.
+    /// Removes `dev.json` after the cluster has stopped.
     pub fn remove_endpoints(&self) {
-        // What is left over names a process that is gone, so a failure misleads nobody.
+        // A failure is harmless: a leftover file names a process that has ended.
         let _ = fs::remove_file(self.dir.join(ENDPOINTS));
     }
 }
@@ -353,30 +354,30 @@ impl Marker {
         }
     }
 
-    /// What was created stays, but nodes may be added; other flags may repeat it, not change it.
-    fn agree(self, args: &DevArgs, shown: &str) -> Result<Marker, DevError> {
-        let begin_anew = format!(
+    /// Checks the flags against the existing cluster. They may add nodes, but not change its ports or shards.
+    fn agree(self, args: &DevArgs, shown: &str) -> Result<Marker, Failure> {
+        let start_over = format!(
             "start over with --fresh (deletes the data in {shown}), or choose another directory with --data-dir"
         );
         if let Some(nodes) = args.nodes.filter(|n| *n < self.nodes) {
             let created = self.nodes;
             let what = format!("{shown} holds a cluster of {created} nodes, not {nodes}");
             let leave = "remove nodes from the running cluster with `polder node drain N` and `polder node remove N`";
-            return Err(DevError::usage(format!("{what}\n    {leave}, or {begin_anew}")));
+            return Err(Failure::usage(format!("{what}\n    {leave}, or {start_over}")));
         }
         if let Some(base_port) = args.base_port.filter(|p| *p != self.base_port) {
             let created = self.base_port;
             let what = format!(
                 "{shown} holds a cluster whose first port is {created}, not {base_port}; its nodes know each other by it"
             );
-            return Err(DevError::usage(format!("{what}\n    leave --base-port out, or {begin_anew}")));
+            return Err(Failure::usage(format!("{what}\n    leave --base-port out, or {start_over}")));
         }
         if let Some(shards) = args.shards.filter(|n| *n != self.shards) {
             let created = self.shards;
             let what = format!(
                 "{shown} holds a cluster of {created} shards, not {shards}; `polder cluster split` adds shards"
             );
-            return Err(DevError::usage(format!("{what}\n    leave --shards out, or {begin_anew}")));
+            return Err(Failure::usage(format!("{what}\n    leave --shards out, or {start_over}")));
         }
         // New nodes join the others by themselves.
         let format = if args.secure { MARKER_FORMAT_SECURE } else { self.format };
@@ -384,19 +385,19 @@ impl Marker {
     }
 }
 
-/// Ours are: what does not exist, what is empty, and what has the marker.
-fn refuse_what_is_not_ours(dir: &Path, shown: &str) -> Result<(), DevError> {
+/// Accepts only a directory that is missing, is empty, or has the marker.
+fn refuse_foreign_dir(dir: &Path, shown: &str) -> Result<(), Failure> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Err(error) => {
-            return Err(DevError::usage(format!("{shown}: {error}\n    choose another directory with --data-dir")));
+            return Err(Failure::usage(format!("{shown}: {error}\n    choose another directory with --data-dir")));
         }
     };
     let foreign = entries.flatten().any(|entry| entry.file_name() != LOCK);
     if foreign && !dir.join(MARKER).is_file() {
         let what = format!("{shown} is not empty and was not made by polder dev, so nothing in it is touched");
-        return Err(DevError::usage(format!("{what}\n    choose another directory with --data-dir")));
+        return Err(Failure::usage(format!("{what}\n    choose another directory with --data-dir")));
     }
     Ok(())
 }
@@ -406,17 +407,17 @@ pub fn is_running(dir: &Path) -> bool {
     File::open(dir.join(LOCK)).is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-fn lock(dir: &Path, shown: &str) -> Result<File, DevError> {
+fn lock(dir: &Path, shown: &str) -> Result<File, Failure> {
     let path = dir.join(LOCK);
     let open = File::options().create(true).truncate(false).read(true).write(true).open(&path);
-    let file = open.map_err(|e| DevError::failed(format!("{}: {e}", path.display())))?;
+    let file = open.map_err(|e| Failure::failed(format!("{}: {e}", path.display())))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
             let what = format!("a polder dev runs in {shown} already");
-            Err(DevError::usage(format!("{what}\n    stop it, or start another one with --data-dir and --base-port")))
+            Err(Failure::usage(format!("{what}\n    stop it, or start another one with --data-dir and --base-port")))
         }
-        Err(TryLockError::Error(e)) => Err(DevError::failed(format!("{}: cannot be locked: {e}", path.display()))),
+        Err(TryLockError::Error(e)) => Err(Failure::failed(format!("{}: cannot be locked: {e}", path.display()))),
     }
 }
 
@@ -440,24 +441,24 @@ fn empty(dir: &Path) -> std::io::Result<()> {
     }
 }
 
-fn read_marker(dir: &Path, shown: &str) -> Result<Option<Marker>, DevError> {
+fn read_marker(dir: &Path, shown: &str) -> Result<Option<Marker>, Failure> {
     let text = match fs::read_to_string(dir.join(MARKER)) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(DevError::failed(format!("{shown}: {MARKER} cannot be read: {error}"))),
+        Err(error) => return Err(Failure::failed(format!("{shown}: {MARKER} cannot be read: {error}"))),
     };
     match serde_json::from_str::<Marker>(&text) {
         Ok(marker) if matches!(marker.format, MARKER_FORMAT | MARKER_FORMAT_SECURE) => Ok(Some(marker)),
         _ => {
             let what = format!("{shown}: {MARKER} is damaged, or of another version of Polder");
-            Err(DevError::usage(format!(
+            Err(Failure::usage(format!(
                 "{what}\n    use --fresh to delete the data, or choose another directory with --data-dir"
             )))
         }
     }
 }
 
-/// Replaces a file as a whole: who reads it sees the old or the new one.
+/// Replaces a file atomically.
 fn write_json(path: &Path, value: &impl Serialize) -> std::io::Result<()> {
     let aside = path.with_extension("tmp");
     let mut text = serde_json::to_string_pretty(value)?;
@@ -491,7 +492,7 @@ mod tests {
                 shards: None,
                 scale: None,
             })
-            .map_err(|e| e.to_string())
+            .map_err(|e| e.message)
         }
     }
 
@@ -560,7 +561,7 @@ mod tests {
         assert_eq!((node.id, node.redis, layout.nodes.len()), (4, 6382, 4));
         assert!(node.config().is_file() && dir.0.join("n1/kept").exists());
         (5..=9).for_each(|_| drop(layout.add_node().unwrap()));
-        assert!(layout.add_node().unwrap_err().to_string().contains("9 nodes at most"));
+        assert!(layout.add_node().unwrap_err().message.contains("9 nodes at most"));
         drop(layout);
         assert_eq!(dir.open(None, false, None).unwrap().nodes.len(), 9);
     }

@@ -4,7 +4,7 @@
 //!   layout ── the directory: whose it is, lock, marker, configuration files, dev.json
 //!   certs  ── with `--secure`: the CA and the certificates
 //!   ports  ── are they free, and if not, who has them
-//!   child  ── one process: start, death, backoff        tail  ── its log file
+//!   child  ── one process: start, exit, backoff         tail  ── its log file
 //!   probe  ── one thread per node: /readyz and /status
 //!   scaler ── with `--scale`: a controller that says how many nodes shall run
 //!   supervisor ── one loop on the main thread over all of them and the signals ─▶ screen
@@ -25,60 +25,29 @@ mod view;
 
 pub use certs::profile;
 
-use crate::cli::{DevArgs, EXIT_FAILED, EXIT_USAGE};
+use crate::admin::Failure;
+use crate::cli::DevArgs;
 use layout::Layout;
-use std::fmt;
 use std::process::ExitCode;
 use supervisor::Supervisor;
-
-/// Why a development cluster does not run.
-#[derive(Debug)]
-pub struct DevError {
-    message: String,
-    code: u8,
-}
-
-impl DevError {
-    /// The user can mend it with other flags or another directory.
-    fn usage(message: String) -> DevError {
-        DevError { message, code: EXIT_USAGE }
-    }
-
-    /// The system refused something.
-    fn failed(message: String) -> DevError {
-        DevError { message, code: EXIT_FAILED }
-    }
-}
-
-impl From<crate::admin::Failure> for DevError {
-    fn from(failure: crate::admin::Failure) -> DevError {
-        DevError { message: failure.message, code: failure.code }
-    }
-}
-
-impl fmt::Display for DevError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
 
 /// Runs the cluster until a signal stops it.
 pub fn run(args: &DevArgs) -> ExitCode {
     match try_run(args) {
         Ok(code) => code.into(),
         Err(error) => {
-            eprintln!("polder dev: {error}");
+            eprintln!("polder dev: {}", error.message);
             error.code.into()
         }
     }
 }
 
-fn try_run(args: &DevArgs) -> Result<u8, DevError> {
+fn try_run(args: &DevArgs) -> Result<u8, Failure> {
     let policy = args.scale.as_deref().map(crate::scale::read_policy).transpose()?;
     let mut layout = Layout::open(args)?;
-    let taken = ports::taken_for_good(&layout.nodes);
+    let taken = ports::taken_after_wait(&layout.nodes);
     if !taken.is_empty() {
-        return Err(DevError::usage(ports::explain(&layout, &taken)));
+        return Err(Failure::usage(ports::explain(&layout, &taken)));
     }
     for warning in layout.claim_discovery_ports() {
         eprintln!("warning: {warning}");
@@ -86,6 +55,6 @@ fn try_run(args: &DevArgs) -> Result<u8, DevError> {
     layout.prepare()?;
     // On this thread alone: nodes must be started from the thread that lives as long as the process.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|e| DevError::failed(format!("signals and timers are not available: {e}")))?;
+    let runtime = runtime.map_err(|e| Failure::failed(format!("signals and timers are not available: {e}")))?;
     runtime.block_on(async { Ok(Supervisor::begin(layout, policy)?.run().await) })
 }

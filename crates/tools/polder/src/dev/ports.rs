@@ -1,4 +1,4 @@
-//! Which ports are taken, and by whom as far as the system tells.
+//! Finds the ports that are taken, and their owners where the system reveals them.
 
 use super::layout::{Layout, NodePlan};
 use crate::cli::DEV_DATA;
@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 /// For how long a port without a visible owner is expected to become free. A process that was killed is a zombie as soon as
 /// its first thread has ended, and cannot be looked into any more; its sockets stay open until the last one has.
-const DYING: Duration = Duration::from_secs(3);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A port that somebody else listens on.
+/// A port on which another process listens.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Taken {
     pub port: u16,
@@ -20,9 +20,9 @@ pub struct Taken {
     pub owner: Option<String>,
 }
 
-/// Every port of the cluster that is taken, and not just by a process that is ending: those are waited for.
-pub fn taken_for_good(nodes: &[NodePlan]) -> Vec<Taken> {
-    let deadline = Instant::now() + DYING;
+/// The cluster's ports that are taken, after waiting for those of processes that are exiting.
+pub fn taken_after_wait(nodes: &[NodePlan]) -> Vec<Taken> {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
     loop {
         let taken = taken(nodes);
         let freed_soon = !taken.is_empty() && taken.iter().all(|t| t.owner.is_none());

@@ -1,4 +1,4 @@
-//! Asks the nodes over HTTP how they are, each from a thread of its own, so that one that hangs delays nobody.
+//! Polls the nodes' health over HTTP, each from its own thread, so that a hung node delays no other probe.
 
 use api::{Client, Status};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,12 +6,12 @@ use std::time::Duration;
 
 /// A node on this machine that does not answer within this is stopped or overloaded.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
-/// Pause between questions while a node is not ready: it becomes so in fractions of a second.
+/// The polling interval while a node is not ready. It usually becomes ready in under a second.
 const PAUSE_STARTING: Duration = Duration::from_millis(100);
-/// Pause between questions to a node that is ready.
+/// The polling interval for a ready node.
 const PAUSE_READY: Duration = Duration::from_secs(1);
 
-/// How a node answered last.
+/// The result of the latest probe.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Health {
     /// It has not answered since it was started.
@@ -22,13 +22,13 @@ pub enum Health {
     /// It answers that it is not ready.
     NotReady,
     /// It answered earlier, and does not now.
-    Silent,
+    Unreachable,
 }
 
-/// What is known of a node from its answers.
+/// The latest results of a node's probes.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
-    /// How it is.
+    /// Its health.
     pub health: Health,
     /// Why it is not ready, in its own words; empty if it does not say.
     pub reason: String,
@@ -41,7 +41,7 @@ pub struct Seen {
 pub struct Probe(Arc<Mutex<Seen>>);
 
 impl Probe {
-    /// Begins to ask. The thread ends with the process.
+    /// Starts polling. The thread ends with the process.
     pub fn begin(id: u64, client: Client) -> std::io::Result<Probe> {
         let probe = Probe::default();
         let (mine, client) = (probe.clone(), client.with_read_timeout(ANSWER_LIMIT));
@@ -54,12 +54,12 @@ impl Probe {
         self.lock().clone()
     }
 
-    /// How the node is.
+    /// The node's health.
     pub fn health(&self) -> Health {
         self.lock().health
     }
 
-    /// The process was started again: earlier answers say nothing about it.
+    /// Discards the answers of the previous process after a restart.
     pub fn reset(&self) {
         *self.lock() = Seen::default();
     }
@@ -75,14 +75,14 @@ impl Probe {
             let reason = answer.filter(|r| r.code != 200).and_then(|r| r.body.lines().next().map(str::to_owned));
             let status = match health {
                 Health::Ready | Health::NotReady => client.status().ok(),
-                Health::Starting | Health::Silent => None,
+                Health::Starting | Health::Unreachable => None,
             };
 
             {
                 let mut seen = self.lock();
                 seen.health = health;
                 seen.reason = reason.unwrap_or_default();
-                // An older view is better than none while the node is silent; who reads it looks at the health first.
+                // Keep the last status while the node is unreachable; readers check the health first.
                 seen.status = status.or(seen.status.take());
             }
             std::thread::sleep(if health == Health::Ready { PAUSE_READY } else { PAUSE_STARTING });
@@ -94,10 +94,9 @@ impl Probe {
 fn next(before: Health, code: Option<u16>) -> Health {
     match (code, before) {
         (Some(200), _) => Health::Ready,
-        (Some(_), Health::Starting) => Health::Starting,
+        (_, Health::Starting) => Health::Starting,
         (Some(_), _) => Health::NotReady,
-        (None, Health::Starting) => Health::Starting,
-        (None, _) => Health::Silent,
+        (None, _) => Health::Unreachable,
     }
 }
 
@@ -116,7 +115,7 @@ mod tests {
                 health
             })
             .collect();
-        use Health::{NotReady, Ready, Silent, Starting};
-        assert_eq!(seen, [Starting, Starting, Ready, NotReady, Silent, Silent, Ready]);
+        use Health::{NotReady, Ready, Starting, Unreachable};
+        assert_eq!(seen, [Starting, Starting, Ready, NotReady, Unreachable, Unreachable, Ready]);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{IsTerminal, Write};
 
-/// Size assumed where a terminal does not tell its own.
+/// The size to assume if the terminal reports none.
 const FALLBACK_SIZE: (usize, usize) = (100, 40);
 
 /// Standard output.
@@ -25,7 +25,7 @@ impl Screen {
         self.live
     }
 
-    /// Writes lines that stay. The block is drawn anew with the next [`Screen::draw`].
+    /// Writes permanent lines. The next [`Screen::draw`] redraws the block.
     pub fn say(&mut self, text: &str) {
         let mut out = self.erased();
         out.push_str(&stdx::escape_lines(text));
@@ -49,7 +49,7 @@ impl Screen {
         write(&out);
     }
 
-    /// What erases the block.
+    /// The escape sequence that erases the block.
     fn erased(&mut self) -> String {
         match std::mem::take(&mut self.drawn) {
             0 => String::new(),

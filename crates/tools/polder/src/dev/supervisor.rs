@@ -1,14 +1,13 @@
-//! Watches over the nodes: starts, reports and restarts them, shows how they are, stops them.
+//! Starts, restarts and stops the nodes, and shows their state.
 
-use super::DevError;
-use super::child::{Death, Node};
+use super::child::{Exit, Node};
 use super::layout::{Layout, local};
 use super::probe::{Health, Probe};
-use super::scaler;
 use super::screen::Screen;
-use super::view;
+use super::{scaler, view};
+use crate::admin::Failure;
 use crate::cli::{EXIT_FAILED, EXIT_INTERRUPTED, EXIT_USAGE};
-use crate::scale::News;
+use crate::scale::ScalerEvent;
 use rustix::process::Signal;
 use server::scaling::Policy;
 use std::path::PathBuf;
@@ -16,7 +15,7 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
 
-/// How often deaths and logs are looked at.
+/// How often exits and logs are checked.
 const TICK: Duration = Duration::from_millis(100);
 /// How often the live block is redrawn.
 const REDRAW: Duration = Duration::from_secs(1);
@@ -27,9 +26,9 @@ const KILLED_LINES: usize = 2;
 /// A killed process is gone in milliseconds unless the disk holds it; then it is left to the system.
 const KILL_LIMIT: Duration = Duration::from_millis(500);
 /// A start that takes longer is worth a hint.
-const START_PATIENCE: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// A cluster is called ready without known leaders after this, so that a status it does not understand hides nothing.
-const LEADER_PATIENCE: Duration = Duration::from_secs(5);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Signals that end the cluster.
 struct Signals {
@@ -47,7 +46,7 @@ impl Signals {
         })
     }
 
-    /// The next one.
+    /// Waits for the next signal.
     async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => (),
@@ -57,18 +56,18 @@ impl Signals {
     }
 }
 
-/// The nodes and what is shown of them.
+/// The nodes, their probes and the screen.
 pub struct Supervisor {
     layout: Layout,
-    /// Of the first node, which never leaves.
+    /// A client of the first node, which is never removed.
     client: api::Client,
     nodes: Vec<Node>,
     probes: Vec<Probe>,
     screen: Screen,
     signals: Signals,
     executable: PathBuf,
-    /// What the autoscaler wants, if there is one.
-    scaler: Option<Receiver<News>>,
+    /// The autoscaler's events, if there is one.
+    scaler: Option<Receiver<ScalerEvent>>,
     begun: Instant,
     drawn: Option<Instant>,
     /// The cluster was announced as ready.
@@ -78,20 +77,17 @@ pub struct Supervisor {
 
 impl Supervisor {
     /// Starts every node, and with a policy the autoscaler.
-    pub fn begin(layout: Layout, policy: Option<Policy>) -> Result<Supervisor, DevError> {
-        let failed = |what: String| move |e: std::io::Error| DevError::failed(format!("{what}: {e}"));
+    pub fn begin(layout: Layout, policy: Option<Policy>) -> Result<Supervisor, Failure> {
+        let failed = |what: String| move |e: std::io::Error| Failure::failed(format!("{what}: {e}"));
         let signals = Signals::listen().map_err(failed("signals cannot be caught".into()))?;
         let executable = std::env::current_exe().map_err(failed("the path of this executable is unknown".into()))?;
         let client = layout.client()?;
-        let mut nodes = Vec::new();
-        let mut probes = Vec::new();
+        let (mut nodes, mut probes) = (Vec::new(), Vec::new());
         for plan in &layout.nodes {
             let mut node = Node::new(plan.clone(), executable.clone());
             node.start().map_err(failed(format!("n{} cannot be started", plan.id)))?;
-            probes.push(
-                Probe::begin(plan.id, client.at(&local(plan.http)))
-                    .map_err(failed("a thread cannot be started".into()))?,
-            );
+            let probe = Probe::begin(plan.id, client.at(&local(plan.http)));
+            probes.push(probe.map_err(failed("a thread cannot be started".into()))?);
             nodes.push(node);
         }
         let mut screen = Screen::new();
@@ -127,10 +123,10 @@ impl Supervisor {
                 () = self.signals.next() => return self.stop(0).await,
                 _ = tick.tick() => (),
             }
-            if self.look_after_nodes() {
+            if self.check_nodes() {
                 return self.stop(EXIT_USAGE).await;
             }
-            self.hear_scaler();
+            self.poll_scaler();
             self.announce();
             if self.drawn.is_none_or(|at| at.elapsed() >= REDRAW) {
                 self.draw();
@@ -138,17 +134,17 @@ impl Supervisor {
         }
     }
 
-    /// One look at every node. True if a node refuses its configuration: trying again would not help.
-    fn look_after_nodes(&mut self) -> bool {
+    /// Checks every node. Returns whether one refuses its configuration, which a restart would not fix.
+    fn check_nodes(&mut self) -> bool {
         let mut changed = false;
         let mut refused = false;
         for i in 0..self.nodes.len() {
             self.show_log(i);
             let node = &mut self.nodes[i];
-            if let Some(death) = node.reap(true) {
+            if let Some(exit) = node.reap(true) {
                 changed = true;
-                refused |= death.code == Some(EXIT_USAGE.into());
-                self.report(i, &death);
+                refused |= exit.code == Some(EXIT_USAGE.into());
+                self.report(i, &exit);
             }
             let node = &mut self.nodes[i];
             match node.restart_if_due() {
@@ -164,34 +160,34 @@ impl Supervisor {
         }
         if changed {
             self.drawn = None;
-            if let Err(error) = self.write_endpoints() {
-                self.screen.say(&format!("warning: {error}"));
+            if let Err(failure) = self.write_endpoints() {
+                self.screen.say(&format!("warning: {}", failure.message));
             }
         }
         refused
     }
 
     /// Shows what the autoscaler decides, and starts the nodes that it wants. Those that it removes end by themselves.
-    fn hear_scaler(&mut self) {
-        let news: Vec<News> = self.scaler.iter().flat_map(Receiver::try_iter).collect();
-        for news in news {
-            let said = match news {
-                News::Say(text) => Ok(text),
-                News::Nodes(wanted) => self.grow(wanted),
+    fn poll_scaler(&mut self) {
+        let events: Vec<ScalerEvent> = self.scaler.iter().flat_map(Receiver::try_iter).collect();
+        for event in events {
+            let said = match event {
+                ScalerEvent::Say(text) => Ok(text),
+                ScalerEvent::Nodes(wanted) => self.grow(wanted),
             };
-            self.screen.say(&said.unwrap_or_else(|error| format!("warning: {error}")));
+            self.screen.say(&said.unwrap_or_else(|failure| format!("warning: {}", failure.message)));
             self.drawn = None;
         }
     }
 
-    /// Starts nodes until there are so many: in the place of those that were forgotten, then further ones. What it did, in words.
-    fn grow(&mut self, wanted: usize) -> Result<String, DevError> {
-        let failed = |e: std::io::Error| DevError::failed(format!("a node cannot be started: {e}"));
-        let there = self.nodes.iter().filter(|node| !node.forgotten && !node.plan.is_gateway()).count();
+    /// Starts nodes up to this number, first in place of removed ones. Returns a message that says what was done.
+    fn grow(&mut self, wanted: usize) -> Result<String, Failure> {
+        let failed = |e: std::io::Error| Failure::failed(format!("a node cannot be started: {e}"));
+        let there = self.nodes.iter().filter(|node| !node.is_removed && !node.plan.is_gateway()).count();
         let mut started = Vec::new();
         for _ in there..wanted {
-            if let Some(i) = self.nodes.iter().position(|node| node.forgotten) {
-                self.nodes[i].start_anew().map_err(failed)?;
+            if let Some(i) = self.nodes.iter().position(|node| node.is_removed) {
+                self.nodes[i].start_as_new().map_err(failed)?;
                 self.probes[i].reset();
                 started.push(format!("n{}", self.nodes[i].plan.id));
             } else {
@@ -224,18 +220,18 @@ impl Supervisor {
         }
     }
 
-    fn report(&mut self, i: usize, death: &Death) {
+    fn report(&mut self, i: usize, exit: &Exit) {
         self.show_log(i);
         let node = &self.nodes[i];
-        let lived = stdx::show_span(death.lived);
-        let next = match death.wait {
+        let uptime = stdx::show_span(exit.uptime);
+        let next = match exit.wait {
             Some(wait) => format!("it is started again in {} ms", wait.as_millis()),
-            None if node.forgotten => "it was removed from the cluster, so it stays down".to_owned(),
+            None if node.is_removed => "it was removed from the cluster, so it stays down".to_owned(),
             None => "its configuration is refused".to_owned(),
         };
-        let mut text = format!("n{} died after {lived}: {}; {next}", node.plan.id, death.how);
-        // What was killed from outside had nothing to say about it.
-        let lines = if death.code.is_some() { usize::MAX } else { KILLED_LINES };
+        let mut text = format!("n{} died after {uptime}: {}; {next}", node.plan.id, exit.how);
+        // The log of a killed process does not explain its exit.
+        let lines = if exit.code.is_some() { usize::MAX } else { KILLED_LINES };
         for line in node.tail.last(lines) {
             text.push_str(&format!("\n   │ {line}"));
         }
@@ -249,9 +245,9 @@ impl Supervisor {
             return;
         }
         let seen: Vec<_> = self.probes.iter().map(Probe::seen).collect();
-        let ready = self.nodes.iter().zip(&seen).all(|(node, s)| node.forgotten || s.health == Health::Ready);
+        let ready = self.nodes.iter().zip(&seen).all(|(node, s)| node.is_removed || s.health == Health::Ready);
         let led = view::cluster(&seen).is_some_and(|s| !s.shards.is_empty() && s.leaderless() == 0);
-        if ready && (led || elapsed >= LEADER_PATIENCE) {
+        if ready && (led || elapsed >= LEADER_TIMEOUT) {
             self.announced = true;
             self.drawn = None;
             self.screen.say(&format!("Ready after {:.1} s.", elapsed.as_secs_f64()));
@@ -262,12 +258,12 @@ impl Supervisor {
                 let lines = self.lines();
                 self.screen.say(&lines.join("\n"));
             }
-        } else if elapsed >= START_PATIENCE && !self.hinted {
+        } else if elapsed >= START_TIMEOUT && !self.hinted {
             self.hinted = true;
             let late =
                 self.nodes.iter().zip(&seen).filter(|(_, seen)| seen.health != Health::Ready).map(|(node, _)| node);
             let logs: Vec<_> = late.map(|n| n.plan.log().display().to_string()).collect();
-            self.screen.say(&format!("Not ready after {} s yet; see {}", START_PATIENCE.as_secs(), logs.join(", ")));
+            self.screen.say(&format!("Not ready after {} s yet; see {}", START_TIMEOUT.as_secs(), logs.join(", ")));
         }
     }
 
@@ -284,14 +280,14 @@ impl Supervisor {
         self.drawn = Some(Instant::now());
     }
 
-    fn write_endpoints(&self) -> Result<(), DevError> {
+    fn write_endpoints(&self) -> Result<(), Failure> {
         let pids: Vec<_> = self.nodes.iter().map(Node::pid).collect();
         let written = self.layout.write_endpoints(&pids);
-        written.map_err(|e| DevError::failed(format!("{}: dev.json cannot be written: {e}", self.layout.shown)))
+        written.map_err(|e| Failure::failed(format!("{}: dev.json cannot be written: {e}", self.layout.shown)))
     }
 
     /// Asks every node to stop and waits; a second signal, or the limit, kills. `code` if all of them stopped cleanly.
-    async fn stop(&mut self, code: u8) -> u8 {
+    async fn stop(&mut self, mut code: u8) -> u8 {
         self.screen.draw(&[]);
         let running = self.nodes.iter().filter(|n| n.pid().is_some()).count();
         if running > 0 {
@@ -302,7 +298,6 @@ impl Supervisor {
             node.signal(Signal::TERM);
         }
         let deadline = Instant::now() + STOP_LIMIT;
-        let mut code = code;
         let mut tick = tokio::time::interval(TICK);
         while self.nodes.iter().any(|n| n.pid().is_some()) {
             tokio::select! {
@@ -338,8 +333,8 @@ impl Supervisor {
         let mut code = 0;
         for i in 0..self.nodes.len() {
             self.show_log(i);
-            if let Some(death) = self.nodes[i].reap(false).filter(|d| d.code != Some(0)) {
-                self.screen.say(&format!("n{} did not stop cleanly: {}", self.nodes[i].plan.id, death.how));
+            if let Some(exit) = self.nodes[i].reap(false).filter(|d| d.code != Some(0)) {
+                self.screen.say(&format!("n{} did not stop cleanly: {}", self.nodes[i].plan.id, exit.how));
                 code = EXIT_FAILED;
             }
         }

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 
 /// A log file that reaches this is set aside as `log.1.txt`, replacing the one before.
 const LOG_BYTES_MAX: u64 = 16 << 20;
-/// Read at a time; what a node writes faster than this is skipped, not collected.
+/// The most bytes read at a time. If a node logs faster, the excess is skipped.
 const CHUNK_BYTES_MAX: u64 = 256 << 10;
 /// Warnings and errors shown of one chunk; the rest is counted.
 const SHOWN_MAX: usize = 4;
-/// Lines kept for the report on a death.
+/// Lines kept for the report of an exit.
 const KEPT_MAX: usize = 8;
 /// Longest line that is shown or kept, in characters.
 const LINE_CHARS_MAX: usize = 300;
@@ -32,7 +32,7 @@ impl Tail {
         Tail { path: path.to_owned(), offset, partial: String::new(), last: VecDeque::new() }
     }
 
-    /// Reads what is there and gives what is worth showing. A file that cannot be read yet has nothing to show.
+    /// Returns the new lines that are worth showing; none if the file cannot be read yet.
     pub fn poll(&mut self) -> Vec<String> {
         self.read().unwrap_or_default()
     }

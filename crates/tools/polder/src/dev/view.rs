@@ -4,7 +4,7 @@ use super::child::Node;
 use super::layout::{Layout, local};
 use super::probe::{Health, Seen};
 use crate::shell::{ClientFiles, program, quote};
-use crate::table::{align, row};
+use crate::table::{align, counted, row};
 use api::Status;
 use std::time::Duration;
 use stdx::show_span;
@@ -15,7 +15,6 @@ const CATALOG_PATH: &str = "/v1/catalog/services";
 /// The first line: what is being started, and where.
 pub fn greeting(layout: &Layout) -> String {
     let found = if layout.has_data { "with the data of" } else { "with new data in" };
-    let counted = |count: usize, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
     let gateways = usize::from(layout.gateways());
     let mut nodes = counted(layout.nodes.len() - gateways, "node");
     if gateways > 0 {
@@ -63,7 +62,7 @@ pub fn block(layout: &Layout, nodes: &[Node], seen: &[Seen], up: Duration) -> Ve
     lines
 }
 
-/// What the nodes that answer say of the cluster, put together.
+/// The merged status of the nodes that answer.
 pub fn cluster(seen: &[Seen]) -> Option<Status> {
     let answering = seen.iter().filter(|s| matches!(s.health, Health::Ready | Health::NotReady));
     Status::merge(answering.filter_map(|s| s.status.clone()))
@@ -75,12 +74,12 @@ fn state(node: &Node, health: Health) -> String {
         n => format!(", restarted {n}×"),
     };
     let now = match (node.pid(), health) {
-        _ if node.forgotten => "removed",
+        _ if node.is_removed => "removed",
         (None, _) => "down",
         (_, Health::Starting) => "starting",
         (_, Health::Ready) => "ready",
         (_, Health::NotReady) => "not ready",
-        (_, Health::Silent) => "unreachable",
+        (_, Health::Unreachable) => "unreachable",
     };
     format!("{now}{restarted}")
 }

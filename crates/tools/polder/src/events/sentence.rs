@@ -1,10 +1,10 @@
 //! An event as a sentence, followed by its remaining fields in words.
 
+use crate::clock::show_millis;
 use api::Event;
 use serde_json::{Map, Value};
 use std::time::Duration;
-use stdx::Size;
-use stdx::show_span;
+use stdx::{Size, show_span};
 
 type Fields = Map<String, Value>;
 
@@ -67,7 +67,7 @@ fn describe_number(name: &str, number: u64) -> String {
     match name.rsplit_once('_').unwrap_or(("", name)) {
         ("at" | "time" | "since" | "until" | "logged", "ms") => audit::Time(stdx::WallMs(number)).to_string(),
         (_, "ms") if number < 60_000 => format!("{number}ms"),
-        (_, "ms") => show_span(Duration::from_millis(number)),
+        (_, "ms") => show_millis(number),
         (_, "seconds") => show_span(Duration::from_secs(number)),
         (_, "bytes" | "storage") => Size(number).to_string(),
         ("", "node") => format!("n{number}"),

@@ -43,10 +43,7 @@ fn given(args: &ExportArgs, text: &str) -> Result<Address, Failure> {
         return Err(Failure::usage(format!("--from: an export has all databases; leave out /{db}")));
     }
     let settings = args.connection.resolve_for_host(&address.host)?;
-    let has_https = settings.http.iter().any(|http| http.tls == Some(true));
-    if address.tls.is_some() || settings.cacert.is_some() || settings.cert.is_some() || has_https {
-        address.tls.insert(settings.tls_options()).config()?;
-    }
+    settings.secure(&mut address)?;
     if address.user.is_some() || address.password.is_some() {
         return Ok(address);
     }

@@ -26,7 +26,6 @@ use server::config::{LOCAL_HOSTS, check_name};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use tls::issue::{self, Existing, Issued};
 
 /// For the packaged systemd unit, which reads this file and cannot write beside its configuration.
@@ -48,7 +47,7 @@ struct Plan<'a> {
 }
 
 /// Runs the command.
-pub fn run(args: &InitArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: &InitArgs) -> Result<Output, Failure> {
     let plan = Plan::new(args)?;
     refuse_used(&args.out)?;
     create_dir(&args.out)?;
@@ -62,8 +61,7 @@ pub fn run(args: &InitArgs) -> Result<ExitCode, Failure> {
     for warning in plan.warnings() {
         eprintln!("warning: {warning}");
     }
-    Output { text: plan.instructions(), json: plan.to_json() }.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    Ok(Output { text: plan.instructions(), json: plan.to_json() })
 }
 
 /// A second run must not replace the CA of a cluster that may be running.

@@ -1,12 +1,12 @@
 //! The controller's view of the cluster, by the rules of `polder cluster upgrade` and `polder scale`.
 
 use crate::scale::{INTERVAL, Meter};
-use crate::upgrade::{Look, level_for_all, look};
+use crate::upgrade::{Look, common_version, look, unreleased};
 use api::{Client, ScalingPolicy};
 use controller::{Advisor, Member, Membership, Recommendation, Release};
+use server::ClusterMap;
 use server::scaling::{Fleet, History, Policy, decide};
-use server::upgrade::{Found, Program, advise};
-use server::{ClusterMap, ClusterVersion};
+use server::upgrade::{Found, advise};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -62,17 +62,12 @@ impl Advisor for Rules {
             replication_factors: factors.collect(),
             version: map.cluster_version.0,
             next_version: (supported > Some(map.cluster_version))
-                .then(|| level_for_all(&map, &found).map(|level| level.0)),
+                .then(|| common_version(&map, &found).map(|target| target.0)),
             is_finalizing: map.rise.is_some(),
             has_backup_schedule: map.backups.find_running(true).is_some(),
             recommendation: policy.map(|policy| self.recommend(client, &map, &ordinals, (*policy).into())),
         })
     }
-}
-
-/// Later than every release, so that the advice puts all nodes in order. Which pods are outdated is a matter of their templates.
-pub fn unreleased() -> Program {
-    Program { version: String::new(), cluster_version_max: ClusterVersion(u32::MAX) }
 }
 
 /// Whether each of a node's replicas can be rebuilt: the healthy others are a majority of its shard, or all of the others.

@@ -1,9 +1,8 @@
 //! `helm test`: every node has caught up, and reads a key that was written through the Service.
 
-use super::advisor::unreleased;
 use crate::admin::{ANSWER_LIMIT, Failure, call_all};
 use crate::cli::{SmokeTestArgs, print};
-use crate::upgrade::look;
+use crate::upgrade::{look, unreleased};
 use api::Client;
 use serde_json::{Value, json};
 use server::ClusterMap;

@@ -2,7 +2,7 @@
 
 use crate::admin::{Failure, Output, call};
 use crate::cli::{ConnectionArgs, ErasureCommand};
-use crate::table::{align, row};
+use crate::table::{row, table_or};
 use api::{Client, ClientError, ERASURES_MAX, EraseSubjects, Erasure, ErasureList, ErasureQuery, ErasureStage};
 use erasure::{Certificate, Statement};
 use serde_json::json;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// `erase` gives up waiting when its node has not answered for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 
 /// Runs the command.
 pub fn run(connection: &ConnectionArgs, command: ErasureCommand) -> Result<Output, Failure> {
@@ -57,7 +57,7 @@ fn wait(client: &Client, begun: &[Erasure]) -> Result<Vec<Erasure>, Failure> {
                     eprintln!("{}", stdx::escape(&line));
                 }
             }
-            Err(error) if answered_at.elapsed() < SILENCE_MAX && may_pass(&error) => {}
+            Err(error) if answered_at.elapsed() < UNREACHABLE_MAX && may_pass(&error) => {}
             Err(error) => {
                 let mut failure = Failure::of_call(client, error);
                 failure.message += "\n    the erasure continues; `polder privacy erasures` shows it";
@@ -94,8 +94,7 @@ fn listing(erasures: Vec<Erasure>) -> Output {
         let Erasure { id, pseudonym, requested, stage, deleted, .. } = erasure;
         row([id, pseudonym, requested, &stage.name(), deleted, &waiting(erasure, "")])
     }));
-    let text = if erasures.is_empty() { "No erasures.".to_owned() } else { align(&rows).join("\n") };
-    Output { text: text + "\n", json: json!(ErasureList { erasures }) }
+    Output { text: table_or(&rows, "No erasures."), json: json!(ErasureList { erasures }) }
 }
 
 fn certified(erasures: Vec<Erasure>) -> Output {

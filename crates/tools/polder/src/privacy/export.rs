@@ -6,12 +6,13 @@ use serde_json::json;
 use std::collections::HashSet;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
+use stdx::Backoff;
 
 /// How long one page may wait for a shard that is indexing its keys or electing a leader.
 const PAGE_WAIT: Duration = Duration::from_secs(60);
 /// Splits and merges that one export outlasts.
 const RESTARTS_MAX: usize = 100;
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
 
 pub fn run(client: &Client, subject: String) -> Result<(), Failure> {
     let (name, now) = (json!(subject), jiff::Timestamp::now());
@@ -67,7 +68,7 @@ impl Pages {
 }
 
 fn page(client: &Client, request: &ExportSubject) -> Result<SubjectPage, ClientError> {
-    let (began, mut shown) = (Instant::now(), String::new());
+    let (began, mut shown, mut backoff) = (Instant::now(), String::new(), BACKOFF);
     loop {
         match client.export_subject(request) {
             Err(ClientError::Api(error)) if error.retryable && began.elapsed() < PAGE_WAIT => {
@@ -75,7 +76,7 @@ fn page(client: &Client, request: &ExportSubject) -> Result<SubjectPage, ClientE
                     eprintln!("waiting: {}", stdx::escape(&error.message));
                     shown = error.message;
                 }
-                std::thread::sleep(RETRY_INTERVAL);
+                std::thread::sleep(backoff.next_pause());
             }
             result => return result,
         }

@@ -2,7 +2,7 @@
 
 use crate::admin::{Failure, Output, call};
 use crate::cli::{HoldCommand, PrivacyRuleCommand, RetentionCommand};
-use crate::table::{align, row};
+use crate::table::{row, table_or};
 use api::{AddLegalHold, AddPrivacyRule, Client, SetRetention};
 use serde_json::json;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub fn rule(client: &Client, command: Option<PrivacyRuleCommand>) -> Result<Outp
     })?;
     let mut rows = vec![row([&"id", &"namespace", &"pattern", &"since"])];
     rows.extend(policy.rules.iter().map(|rule| row([&rule.id, &rule.namespace, &rule.pattern, &rule.since])));
-    Ok(Output { text: table(&rows, "privacy rules"), json: json!({ "rules": policy.rules }) })
+    Ok(Output { text: table_or(&rows, "There are no privacy rules."), json: json!({ "rules": policy.rules }) })
 }
 
 pub fn retention(client: &Client, command: Option<RetentionCommand>) -> Result<Output, Failure> {
@@ -33,7 +33,10 @@ pub fn retention(client: &Client, command: Option<RetentionCommand>) -> Result<O
     rows.extend(
         policy.retention.iter().map(|rule| row([&rule.id, &rule.namespace, &rule.pattern, &age(rule.max_age_seconds)])),
     );
-    Ok(Output { text: table(&rows, "retention rules"), json: json!({ "retention": policy.retention }) })
+    Ok(Output {
+        text: table_or(&rows, "There are no retention rules."),
+        json: json!({ "retention": policy.retention }),
+    })
 }
 
 pub fn hold(client: &Client, command: Option<HoldCommand>) -> Result<Output, Failure> {
@@ -44,15 +47,11 @@ pub fn hold(client: &Client, command: Option<HoldCommand>) -> Result<Output, Fai
     })?;
     let mut rows = vec![row([&"id", &"pseudonym", &"reason"])];
     rows.extend(policy.holds.iter().map(|hold| row([&hold.id, &hold.pseudonym, &hold.reason])));
-    Ok(Output { text: table(&rows, "legal holds"), json: json!({ "holds": policy.holds }) })
+    Ok(Output { text: table_or(&rows, "There are no legal holds."), json: json!({ "holds": policy.holds }) })
 }
 
 /// `30d`, or `1d 12h`.
 pub fn age(seconds: u64) -> String {
     let text = show_span(Duration::from_secs(seconds));
     text.split_once(" 0").map_or(&text[..], |(whole, _)| whole).to_owned()
-}
-
-fn table(rows: &[Vec<String>], plural: &str) -> String {
-    if rows.len() == 1 { format!("There are no {plural}.\n") } else { align(rows).join("\n") + "\n" }
 }

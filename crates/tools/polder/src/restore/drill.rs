@@ -7,9 +7,7 @@ use crate::table::{align, row};
 use ::restore::{Comparison, DrillReport, Options, Selection};
 use api::Client;
 use serde_json::json;
-use stdx::Size;
-use stdx::escape;
-use stdx::show_time_ms;
+use stdx::{Size, escape, show_time_ms};
 
 /// Returns the report, and whether the drill has passed.
 pub fn run(args: &DrillArgs, url: &str, client: &Client) -> Result<(Output, bool), Failure> {

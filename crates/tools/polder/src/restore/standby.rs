@@ -3,12 +3,12 @@
 use super::{Screen, failure, open, options, render_details, supervise, warn_if_unencrypted};
 use crate::admin::{Failure, Output};
 use crate::cli::RestoreArgs;
+use crate::clock::show_millis;
 use ::restore::{Error, FollowEnd};
 use api::{Client, Restore};
 use serde_json::json;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use stdx::show_span;
-use stdx::show_time_ms;
+use stdx::{show_span, show_time_ms};
 
 pub fn follow(args: &RestoreArgs, url: &str, client: &Client) -> Result<Output, Failure> {
     let (options, archive) = (options(args)?, open(url, &args.keys)?);
@@ -60,7 +60,7 @@ pub fn describe(restore: &Restore) -> Option<String> {
     let standby = restore.standby?;
     let state = match standby.lag_ms {
         _ if standby.promoting => "It is being promoted".to_owned(),
-        Some(lag_ms) => format!("Its lag is {}", show_span(Duration::from_millis(lag_ms))),
+        Some(lag_ms) => format!("Its lag is {}", show_millis(lag_ms)),
         None => "Its first load is not complete".to_owned(),
     };
     let purge = if standby.purged_ms < standby.erased_ms { "being purged" } else { "purged" };

@@ -1,4 +1,4 @@
-//! Who starts and stops machines: a command, a web hook, or the supervisor of a development cluster.
+//! Actuators start and stop machines: a command, a web hook, or the supervisor of a development cluster.
 
 use crate::admin::Failure;
 use crate::cli::print;
@@ -10,7 +10,7 @@ use std::process::Stdio;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-/// A hook may have to ask somebody else before it answers.
+/// A hook may have to call another service before it answers.
 const HOOK_LIMIT: Duration = Duration::from_secs(30);
 
 /// Where a web hook is.
@@ -52,79 +52,80 @@ impl Hook {
     }
 }
 
-/// What the supervisor of a development cluster hears.
+/// An event for the supervisor of a development cluster.
 #[derive(Debug)]
-pub enum News {
-    /// Something to show.
+pub enum ScalerEvent {
+    /// A message to show.
     Say(String),
-    /// So many nodes shall run.
+    /// The desired number of nodes.
     Nodes(usize),
 }
 
-/// What is asked of an actuator. It may be asked the same again: what is done already is done.
+/// A request to an actuator. It may be repeated, so the actuator must be idempotent.
 #[derive(Clone, Copy, Debug)]
-pub struct Wish<'a> {
-    /// How many nodes there shall be, with those that are dead and were not switched off yet.
+pub struct ScaleRequest<'a> {
+    /// The desired number of nodes, including dead ones that are not switched off yet.
     pub nodes: usize,
-    /// Why.
+    /// The reason for the decision.
     pub reason: &'a str,
     /// The node that is to be switched off; it holds nothing. Without one, nodes are to be started.
     pub remove: Option<u64>,
 }
 
-/// Who changes the number of nodes.
+/// The mechanism that changes the number of nodes.
 #[derive(Debug)]
 pub enum Actuator {
-    /// Nobody: decisions are only said.
-    Nobody,
-    /// A command for the shell, which finds what is wanted in its environment.
+    /// Decisions are only printed.
+    DryRun,
+    /// A shell command, which gets the request in its environment.
     Exec(String),
     /// A web hook, which gets it as JSON.
     Http(Hook, Transport),
     /// The supervisor of a development cluster.
-    Dev(Sender<News>),
+    Dev(Sender<ScalerEvent>),
 }
 
 impl Actuator {
-    /// Passes a wish on.
+    /// Passes a request on.
     ///
     /// # Errors
-    /// Why it was not fulfilled, in words.
-    pub fn act(&self, wish: &Wish<'_>) -> Result<(), String> {
+    /// A message that says why it failed.
+    pub fn act(&self, request: &ScaleRequest<'_>) -> Result<(), String> {
         match self {
-            Actuator::Nobody => Ok(()),
-            Actuator::Exec(command) => execute(command, wish),
+            Actuator::DryRun => Ok(()),
+            Actuator::Exec(command) => execute(command, request),
             Actuator::Http(hook, transport) => {
-                let body = serde_json::json!({ "nodes": wish.nodes, "reason": wish.reason, "remove": wish.remove });
+                let body =
+                    serde_json::json!({ "nodes": request.nodes, "reason": request.reason, "remove": request.remove });
                 match transport.post(&hook.address, &hook.path, &body.to_string(), HOOK_LIMIT) {
                     Ok(response) if (200..300).contains(&response.code) => Ok(()),
                     Ok(response) => Err(format!("the hook answers {}: {}", response.code, response.body.trim_end())),
                     Err(error) => Err(format!("the request to the hook failed: {error}")),
                 }
             }
-            // A node that is forgotten ends by itself.
-            Actuator::Dev(_) if wish.remove.is_some() => Ok(()),
-            Actuator::Dev(supervisor) => {
-                supervisor.send(News::Nodes(wish.nodes)).map_err(|_| "the development cluster is stopping".to_owned())
-            }
+            // A removed node exits by itself.
+            Actuator::Dev(_) if request.remove.is_some() => Ok(()),
+            Actuator::Dev(supervisor) => supervisor
+                .send(ScalerEvent::Nodes(request.nodes))
+                .map_err(|_| "the development cluster is stopping".to_owned()),
         }
     }
 
-    /// Says something to whoever watches.
+    /// Shows a message to the operator.
     pub fn say(&self, text: &str) {
         match self {
-            // Without a supervisor nobody is left to hear it.
-            Actuator::Dev(supervisor) => drop(supervisor.send(News::Say(text.to_owned()))),
+            // Sending fails only if the supervisor has stopped.
+            Actuator::Dev(supervisor) => drop(supervisor.send(ScalerEvent::Say(text.to_owned()))),
             _ => print(&format!("{text}\n")),
         }
     }
 }
 
-fn execute(command: &str, wish: &Wish<'_>) -> Result<(), String> {
+fn execute(command: &str, request: &ScaleRequest<'_>) -> Result<(), String> {
     let variables = [
-        ("SCALE_NODES", wish.nodes.to_string()),
-        ("SCALE_REASON", wish.reason.to_owned()),
-        ("SCALE_REMOVE", wish.remove.map_or_else(String::new, |node| node.to_string())),
+        ("SCALE_NODES", request.nodes.to_string()),
+        ("SCALE_REASON", request.reason.to_owned()),
+        ("SCALE_REMOVE", request.remove.map_or_else(String::new, |node| node.to_string())),
     ];
     shell::execute(command, &variables, Stdio::inherit())
 }
@@ -144,8 +145,8 @@ mod tests {
 
     #[test]
     fn a_command_hears_what_is_wanted_and_may_fail() {
-        let wish = Wish { nodes: 4, reason: "calm", remove: Some(5) };
-        let exec = |command: &str| Actuator::Exec(command.to_owned()).act(&wish);
+        let request = ScaleRequest { nodes: 4, reason: "calm", remove: Some(5) };
+        let exec = |command: &str| Actuator::Exec(command.to_owned()).act(&request);
         assert_eq!(exec(r#"test "$SCALE_NODES $SCALE_REASON $SCALE_REMOVE" = "4 calm 5""#), Ok(()));
         assert_eq!(exec("exit 3").unwrap_err(), "the command ended with exit status: 3");
     }

@@ -1,12 +1,12 @@
-//! The control loop: asks the nodes, decides, says why, and acts if no other controller does.
+//! The control loop: polls the nodes, decides, prints the reason, and acts if this controller holds the lock.
 //!
 //! ```text
-//!   more nodes wanted ─▶ actuator: so many shall run
-//!   one may leave ─▶ order: drain ─ replicas move away ─▶ actuator: switch it off ─▶ order: forget
-//!                                   └─ the load is back ─▶ order: keep
+//!   scale out ─▶ actuator: run this many nodes
+//!   scale in ─▶ drain ─ replicas move away ─▶ actuator: switch the node off ─▶ remove it
+//!                       └─ the load returns ─▶ undrain
 //! ```
 
-use super::actuator::Wish;
+use super::actuator::ScaleRequest;
 use super::lock::Lock;
 use super::meter::Meter;
 use super::{Actuator, Failure, map, submit};
@@ -14,22 +14,23 @@ use crate::cli::{EXIT_USAGE, ScaleRunArgs};
 use api::{Client, Command};
 use server::ClusterMap;
 use server::scaling::{Decision, History, decide};
+use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// From one look at the cluster to the next.
+/// The polling interval.
 pub const INTERVAL: Duration = Duration::from_secs(5);
-/// Nodes that were asked for may take so long to join before they are asked for again.
-const START_PATIENCE: Duration = Duration::from_secs(120);
+/// How long requested nodes may take to join before they are requested again.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A node that this controller drains.
 #[derive(Clone, Debug)]
-struct Leaver {
+struct DrainingNode {
     node: u64,
     reason: String,
-    /// The version of the map when it was ordered. A node that is asked later may be behind and not know of it.
+    /// The map's version when the drain was submitted. A node with an older map does not show the drain yet.
     since: u64,
-    /// It was switched off, and cannot stay any more.
+    /// It was switched off, and cannot be undrained.
     is_off: bool,
 }
 
@@ -45,28 +46,28 @@ pub struct Controller {
     meter: Meter,
     history: History,
     begun: Instant,
-    leaver: Option<Leaver>,
+    leaving: Option<DrainingNode>,
     /// How many nodes were asked for, and when.
     asked: Option<(usize, Instant)>,
-    /// What was said last, without figures that change all the time.
+    /// The last message, without the figures that keep changing.
     said: String,
 }
 
 /// Runs until it is stopped.
-pub fn run(args: &ScaleRunArgs) -> Result<(), Failure> {
+pub fn run(args: &ScaleRunArgs) -> Result<ExitCode, Failure> {
     let actuator = match (&args.exec, &args.hook) {
         (Some(command), _) if !args.dry_run => Actuator::Exec(command.clone()),
         (_, Some(hook)) if !args.dry_run => Actuator::Http(hook.clone(), hook.transport(args.hook_cacert.clone())?),
-        _ => Actuator::Nobody,
+        _ => Actuator::DryRun,
     };
-    // A wrong address is worth an error at once; later the cluster may be away for a while.
+    // Report a wrong address at once. Later, the cluster may be temporarily unreachable.
     let client = args.connection.client()?;
     map(&client)?;
     Controller::new(client, actuator).run(INTERVAL)
 }
 
 impl Controller {
-    /// One that has seen nothing yet.
+    /// A controller without history.
     pub fn new(named: Client, actuator: Actuator) -> Controller {
         Controller {
             named,
@@ -76,13 +77,13 @@ impl Controller {
             meter: Meter::default(),
             history: History::default(),
             begun: Instant::now(),
-            leaver: None,
+            leaving: None,
             asked: None,
             said: String::new(),
         }
     }
 
-    /// Looks at the cluster again and again, until the process ends.
+    /// Runs the control loop until the process ends.
     pub fn run(mut self, interval: Duration) -> ! {
         loop {
             if let Err(why) = self.step() {
@@ -99,7 +100,7 @@ impl Controller {
         };
         let fleet = self.meter.fleet(&self.named, &map);
         let decision = decide(&policy, &mut self.history, &fleet, self.begun.elapsed());
-        let acts = !matches!(self.actuator, Actuator::Nobody);
+        let acts = !matches!(self.actuator, Actuator::DryRun);
         if acts && !self.lock.hold(self.named.transport(), &map)? {
             return Err("another controller is active; this one is on standby".to_owned());
         }
@@ -135,51 +136,52 @@ impl Controller {
     }
 
     fn act(&mut self, map: &ClusterMap, size: usize, decision: &Decision) -> Result<(), String> {
-        if let Some(leaver) = self.leaver.clone() {
-            return self.see_off(&leaver, map, decision.nodes > size);
+        if let Some(leaving) = self.leaving.clone() {
+            return self.finish_removal(&leaving, map, decision.nodes > size);
         }
         if let Some(node) = decision.remove {
             self.submit(&Command::Drain { node })?;
             let reason = decision.reason.clone();
-            self.leaver = Some(Leaver { node, reason, since: map.version, is_off: false });
+            self.leaving = Some(DrainingNode { node, reason, since: map.version, is_off: false });
             return Ok(());
         }
         if decision.nodes <= size {
             self.asked = None;
             return Ok(());
         }
-        // Machines that are dead, or that somebody else drains, are there until they are switched off.
+        // Dead machines, and those that an operator drains, count until they are switched off.
         let nodes = decision.nodes + map.data_nodes().count() - size;
-        if self.asked.is_some_and(|(asked, at)| asked >= nodes && at.elapsed() < START_PATIENCE) {
+        if self.asked.is_some_and(|(asked, at)| asked >= nodes && at.elapsed() < START_TIMEOUT) {
             return Ok(());
         }
-        self.actuator.act(&Wish { nodes, reason: &decision.reason, remove: None })?;
+        self.actuator.act(&ScaleRequest { nodes, reason: &decision.reason, remove: None })?;
         self.asked = Some((nodes, Instant::now()));
         Ok(())
     }
 
-    /// Switches a node off when it holds nothing any more, or lets it stay if it is needed after all.
-    fn see_off(&mut self, leaver: &Leaver, map: &ClusterMap, is_needed: bool) -> Result<(), String> {
-        let node = leaver.node;
+    /// Switches a node off once it holds no replica, or undrains it if it is needed again.
+    fn finish_removal(&mut self, leaving: &DrainingNode, map: &ClusterMap, is_needed: bool) -> Result<(), String> {
+        let node = leaving.node;
         if !map.draining.contains(&node) {
-            // Somebody ordered something else, which counts.
-            if map.version > leaver.since {
-                self.leaver = None;
+            // A later admin command has ended the drain, and takes precedence.
+            if map.version > leaving.since {
+                self.leaving = None;
             }
             return Ok(());
         }
-        if is_needed && !leaver.is_off {
+        if is_needed && !leaving.is_off {
             self.submit(&Command::Undrain { node })?;
-            self.leaver = None;
+            self.leaving = None;
             return Ok(());
         }
         if map.held(node) > 0 {
             return Ok(());
         }
-        self.actuator.act(&Wish { nodes: map.data_nodes().count() - 1, reason: &leaver.reason, remove: Some(node) })?;
-        self.leaver = Some(Leaver { is_off: true, ..leaver.clone() });
+        let nodes = map.data_nodes().count() - 1;
+        self.actuator.act(&ScaleRequest { nodes, reason: &leaving.reason, remove: Some(node) })?;
+        self.leaving = Some(DrainingNode { is_off: true, ..leaving.clone() });
         self.submit(&Command::RemoveNode { node })?;
-        self.leaver = None;
+        self.leaving = None;
         let text = format!("node {node} is gone");
         self.say(&text, &text);
         Ok(())
@@ -191,7 +193,7 @@ impl Controller {
         for client in self.clients() {
             match submit(&client, wanted) {
                 Ok(()) => return Ok(()),
-                // Others would say the same.
+                // The other nodes would refuse it too.
                 Err(failure) if failure.code == EXIT_USAGE => return Err(failure.message),
                 Err(failure) => why = failure.message,
             }
@@ -199,7 +201,7 @@ impl Controller {
         Err(why)
     }
 
-    /// Says something if it differs from what was said last.
+    /// Shows a message unless it repeats the last one.
     fn say(&mut self, what: &str, text: &str) {
         if self.said != what {
             what.clone_into(&mut self.said);

@@ -1,5 +1,5 @@
-//! A synthetic day: what clients ask of a cluster, and what its nodes do about it by a policy. The same policy gives
-//! the same day on every machine: it is counted in whole minutes, requests and cents.
+//! A synthetic day: a load curve, and how a policy scales the cluster for it. It is computed in whole minutes, requests and cents,
+//! so a policy gives the same result on every machine.
 //!
 //! | hours | load |
 //! |---|---|
@@ -35,7 +35,7 @@ const LOAD: [(u64, u64); 14] = [
 ];
 /// Requests a second that keep all processors of a node busy.
 const NODE_REQUESTS: u64 = 25_000;
-/// Minutes from the wish for a node until it carries its share: a machine starts, and replicas move there.
+/// Minutes from the request for a node until it carries its share: a machine starts, and replicas move there.
 const START_MINUTES: u64 = 4;
 /// Minutes until a node that is drained can be switched off.
 const DRAIN_MINUTES: u64 = 6;
@@ -73,11 +73,11 @@ pub struct Minute {
 /// A decision that changed something.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
-    /// When.
+    /// The minute of the day.
     pub minute: u64,
     /// How many nodes there were, and how many there should be.
     pub nodes: (usize, usize),
-    /// Why.
+    /// The reason for the decision.
     pub reason: String,
 }
 
@@ -91,7 +91,7 @@ pub struct Day {
 }
 
 impl Day {
-    /// Lives through it.
+    /// Simulates the day.
     pub fn replay(policy: &Policy) -> Day {
         let replicas = REPLICAS.min(policy.nodes_max);
         let first = policy.nodes_min.max(replicas) as u64;
@@ -108,8 +108,8 @@ impl Day {
             let decision = decide(policy, &mut history, &fleet, Duration::from_secs(minute * 60));
             let coming = count(&nodes, |phase| matches!(phase, Phase::Starts(_)));
             let there = (serving + coming) as usize;
-            if let Some(leaver) = decision.remove {
-                nodes.insert(leaver, Phase::Drains(minute + DRAIN_MINUTES));
+            if let Some(leaving) = decision.remove {
+                nodes.insert(leaving, Phase::Drains(minute + DRAIN_MINUTES));
             }
             for _ in there..decision.nodes {
                 let free = (1..).find(|id| !nodes.contains_key(id)).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Which of several controllers acts: the one whose lease holds a key in the cluster's own coordination keyspace. When
-//! it is gone, the lease ends and another one takes over.
+//! Elects the active controller: the one whose lease holds a key in the built-in etcd namespace. If it stops, the lease expires and
+//! another takes over.
 
 use crate::admin::ANSWER_LIMIT;
 use api::http::{Credentials, Transport};
@@ -8,11 +8,11 @@ use server::ClusterMap;
 
 /// `polder/scaler`, in base64 as etcd's JSON has keys.
 const KEY: &str = "cG9sZGVyL3NjYWxlcg==";
-/// So long after its last sign of life another controller takes over. A command of `--exec` that takes longer may
-/// overlap with that one's: both are asked for a number of nodes, not for one more.
+/// Another controller takes over this long after the last renewal. An `--exec` command that takes longer may overlap with the
+/// successor's, which is safe because both request an absolute number of nodes.
 const LEASE_SECONDS: u32 = 60;
 
-/// The part of one controller.
+/// One controller's state in the election.
 #[derive(Debug, Default)]
 pub struct Lock {
     /// Its lease, as etcd's JSON writes numbers.
@@ -25,7 +25,7 @@ impl Lock {
     /// Whether this controller is the one that acts, for some seconds at least.
     ///
     /// # Errors
-    /// Why that is not known, in words.
+    /// A message that says why that is unknown.
     pub fn hold(&mut self, transport: &Transport, map: &ClusterMap) -> Result<bool, String> {
         let mut why = "no node serves etcd's protocol".to_owned();
         for node in map.nodes.values().filter(|node| !node.etcd.is_empty()) {
@@ -69,8 +69,8 @@ impl Lock {
     }
 }
 
-/// Whether a lease goes on, by the answer to its renewal. A stream tells of errors within itself: whoever took one for
-/// the end of the lease would wait for his own key.
+/// Whether the response to a renewal shows a live lease. A stream reports errors in its body: a controller that took one for an
+/// expiry would wait for its own key.
 fn has_time_left(renewed: &Value) -> Result<bool, String> {
     match renewed["error"]["message"].as_str() {
         Some(why) => Err(why.to_owned()),
@@ -79,7 +79,7 @@ fn has_time_left(renewed: &Value) -> Result<bool, String> {
     }
 }
 
-/// Takes the key if nobody has it; else says who does.
+/// A transaction that takes the key if it is free, or else reads its holder.
 fn claim(lease: &str) -> Value {
     json!({
         "compare": [{ "key": KEY, "target": "CREATE", "result": "EQUAL", "create_revision": "0" }],

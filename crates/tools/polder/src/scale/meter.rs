@@ -7,10 +7,10 @@ use server::scaling::{Fleet, Load};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
-/// Rates are taken over so many intervals between readings, so that a moment's work starts no machine.
+/// Rates are averaged over this many intervals, so that a short burst starts no machine.
 const INTERVALS: usize = 6;
 
-/// What a node said at one moment.
+/// One scrape of a node's metrics.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     at: Instant,
@@ -18,7 +18,7 @@ struct Reading {
     cpu_us: f64,
     requests: f64,
     cores: f64,
-    /// What needs no earlier reading.
+    /// The gauges.
     now: Load,
 }
 
@@ -59,7 +59,7 @@ fn ask(client: &Client) -> Option<Reading> {
     Reading::parse(&client.metrics().ok()?, Instant::now())
 }
 
-/// Nodes that do not answer here, and are dead for one that does: a controller that is cut off from some replaces nobody.
+/// Nodes that do not answer and that a reachable node reports as dead. So a partitioned controller replaces no healthy node.
 fn dead(client: &Client, map: &ClusterMap, answers: &BTreeMap<u64, Option<Reading>>) -> BTreeSet<u64> {
     let answered = |id: u64| answers.get(&id).is_some_and(Option::is_some);
     if map.data_nodes().all(answered) {

@@ -1,12 +1,12 @@
 //! `polder scale`: the number of nodes follows the load.
 //!
 //! ```text
-//!   policy    what the cluster map says of it            simulate ── day ─▶ plot: a day of load, without any node
+//!   policy    the policy in the cluster map              simulate ── day ─▶ plot: a day of load, without any node
 //!   control   every few seconds, outside of the nodes:
-//!     meter ── loads ─▶ server::scaling::decide ─▶ lock: is it this controller that acts? ─▶ orders, actuator
+//!     meter ── loads ─▶ cluster::scaling::decide ─▶ lock: is this controller active? ─▶ admin commands, actuator
 //! ```
 //!
-//! Invariant: a node that is to be removed holds nothing any more before the actuator hears of it.
+//! Invariant: a node holds no replica when the actuator is asked to remove it.
 
 mod actuator;
 mod control;
@@ -16,13 +16,13 @@ mod meter;
 mod plot;
 mod simulate;
 
-pub use actuator::{Actuator, Hook, News};
+pub use actuator::{Actuator, Hook, ScalerEvent};
 pub use control::{Controller, INTERVAL};
 pub use meter::Meter;
 
-use crate::admin::{Failure, Output, conclude, map, submit};
-use crate::cli::{ScaleArgs, ScaleCommand};
-use api::{Client, Command};
+use crate::admin::{Failure, Output, conclude, map, show, submit};
+use crate::cli::{ConnectionArgs, ScaleArgs, ScaleCommand};
+use api::Command;
 use serde_json::json;
 use server::scaling::Policy;
 use std::path::Path;
@@ -30,21 +30,16 @@ use std::process::ExitCode;
 
 /// Runs the command.
 pub fn run(args: &ScaleArgs) -> ExitCode {
-    let (as_json, done) = match &args.command {
-        ScaleCommand::Policy { file, connection, json } => (
-            *json,
-            connection.client().and_then(|client| policy(file.as_deref(), &client)).map(|output| output.print(*json)),
-        ),
-        ScaleCommand::Simulate { policy, out, json } => {
-            (*json, simulate::run(policy.as_deref(), out.as_deref(), *json))
-        }
-        ScaleCommand::Run(args) => (false, control::run(args)),
-    };
-    conclude(as_json, done.map(|()| ExitCode::SUCCESS))
+    match &args.command {
+        ScaleCommand::Policy { file, connection, json } => show(*json, policy(file.as_deref(), connection)),
+        ScaleCommand::Simulate { policy, out, json } => show(*json, simulate::run(policy.as_deref(), out.as_deref())),
+        ScaleCommand::Run(args) => conclude(false, control::run(args)),
+    }
 }
 
 /// Shows the policy of a cluster, or replaces it by that of a file.
-fn policy(file: Option<&Path>, client: &Client) -> Result<Output, Failure> {
+fn policy(file: Option<&Path>, connection: &ConnectionArgs) -> Result<Output, Failure> {
+    let client = &connection.client()?;
     if let Some(file) = file {
         submit(client, &Command::SetScaling(read_policy(file)?.into()))?;
         return Ok(Output::done("done; `polder scale run` follows it\n"));

@@ -12,9 +12,9 @@ const RIGHT: u64 = 840;
 const PANEL_STEP: u64 = 180;
 const PANEL_HEIGHT: u64 = 120;
 const FIRST_TOP: u64 = 44;
-/// Lines across a panel at most, besides that of zero.
+/// The most grid lines of a panel, besides that of zero.
 const GRID_LINES_MAX: u64 = 4;
-/// A curve has a point so often.
+/// Minutes between two points of a curve.
 const CURVE_MINUTES: usize = 5;
 
 const STYLE: &str = "\
@@ -41,7 +41,7 @@ struct Line {
 /// Lines over one scale.
 struct Panel {
     lines: Vec<Line>,
-    /// How a value is written beside its line across.
+    /// Formats the label of a grid line.
     label: fn(u64) -> String,
 }
 
@@ -52,11 +52,11 @@ pub fn draw(day: &Day) -> String {
         shape,
         values: day.minutes.iter().map(value).collect(),
     };
-    let whole = day.cents_without_scaling();
+    let total = day.cents_without_scaling();
     let fixed = Line {
-        name: format!("with {} nodes all day: {}", day.nodes_most(), dollars(whole)),
+        name: format!("with {} nodes all day: {}", day.nodes_most(), dollars(total)),
         shape: Shape::Curve,
-        values: (0..=MINUTES).map(|minute| whole * minute / MINUTES).collect(),
+        values: (0..=MINUTES).map(|minute| total * minute / MINUTES).collect(),
     };
     let mut cost = line("", Shape::Curve, |minute| minute.cents);
     cost.name = format!("cost: {}", dollars(day.cents()));
@@ -83,7 +83,7 @@ pub fn draw(day: &Day) -> String {
     out
 }
 
-/// Writing to a String cannot fail, so results are let go.
+/// Writing to a String cannot fail, so the results are ignored.
 fn draw_panel(out: &mut String, top: u64, panel: &Panel) {
     let lines = &panel.lines;
     let most = lines.iter().flat_map(|line| &line.values).max().copied().unwrap_or(0);
@@ -111,7 +111,7 @@ fn draw_panel(out: &mut String, top: u64, panel: &Panel) {
     }
 }
 
-/// The distance of lines across a panel: 1, 2 or 5, and zeros.
+/// The distance between grid lines: 1, 2 or 5 times a power of ten.
 fn grid_step(most: u64) -> u64 {
     let mut steps = (0..18).flat_map(|zeros| [1, 2, 5].map(|digit| digit * 10_u64.pow(zeros)));
     steps.find(|step| step * GRID_LINES_MAX >= most).unwrap_or(u64::MAX)

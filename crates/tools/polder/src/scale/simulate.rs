@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use server::scaling::Policy;
 use std::path::Path;
 
-/// Replays the day, tells what happened, and draws it if it is told where.
-pub fn run(policy: Option<&Path>, out: Option<&Path>, as_json: bool) -> Result<(), Failure> {
+/// Simulates the day, and writes its plot to `out` if that is given.
+pub fn run(policy: Option<&Path>, out: Option<&Path>) -> Result<Output, Failure> {
     let policy = policy.map_or_else(|| Ok(Policy::default()), read_policy)?;
     let day = Day::replay(&policy);
     let mut output = Output { text: render(&day), json: to_json(&day) };
@@ -18,8 +18,7 @@ pub fn run(policy: Option<&Path>, out: Option<&Path>, as_json: bool) -> Result<(
         std::fs::write(out, plot::draw(&day)).map_err(|e| Failure::failed(format!("{shown}: {e}")))?;
         output.text += &format!("drawn in {shown}\n");
     }
-    output.print(as_json);
-    Ok(())
+    Ok(output)
 }
 
 /// Every change with its reason, and what the day cost.

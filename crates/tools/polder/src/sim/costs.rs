@@ -1,8 +1,8 @@
 //! `polder sim --costs`: what each operation costs in a simulated cluster of a given size.
 
-use super::processor_time;
 use crate::cli::{EXIT_FAILED, EXIT_USAGE, SimArgs, print, print_json};
 use crate::table::align;
+use platform::thread_cpu_time;
 use serde_json::{Map, Value, json};
 use sim::{Cost, Costs, MapSpread, Scenario};
 use std::process::ExitCode;
@@ -17,7 +17,7 @@ pub fn run(args: &SimArgs) -> ExitCode {
         eprintln!("error: {why}");
         return EXIT_USAGE.into();
     }
-    match scenario.measure(processor_time) {
+    match scenario.measure(thread_cpu_time) {
         Ok(costs) if args.json => {
             eprint!("{}", text(&scenario, &costs));
             print_json(&to_json(&scenario, &costs));

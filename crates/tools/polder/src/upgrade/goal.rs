@@ -1,8 +1,7 @@
 //! What a rolling restart is to achieve, and so which nodes it restarts and in which order.
 
-use super::{Look, named, newest};
+use super::{Look, named, newest, unreleased};
 use crate::cli::UpgradeArgs;
-use server::ClusterVersion;
 use server::upgrade::{Advice, Program, advise};
 use std::collections::BTreeSet;
 
@@ -64,8 +63,7 @@ impl Goal {
     pub fn advise(&self, Look { map, found }: &Look, excluded: &BTreeSet<u64>) -> Advice {
         let mut pending = found.clone();
         pending.retain(|id, node| !excluded.contains(id) && (*self == Goal::Restart || !self.accepts(&node.program)));
-        // Every release is before this one, so all pending nodes are put in order.
-        let last = Program { version: String::new(), cluster_version_max: ClusterVersion(u32::MAX) };
+        let last = unreleased();
         Advice { obstacles: advise(map, found, &last).obstacles, ..advise(map, &pending, &last) }
     }
 
@@ -86,6 +84,7 @@ impl Goal {
 mod tests {
     use super::super::tests::look;
     use super::*;
+    use server::ClusterVersion;
 
     fn release(cluster_version_max: u32) -> Program {
         Program {

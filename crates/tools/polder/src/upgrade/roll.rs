@@ -9,7 +9,7 @@
 
 use super::goal::Goal;
 use super::process::Process;
-use super::{LOOK_PAUSE, Look, ask_all, level_for_all, look, named};
+use super::{LOOK_PAUSE, Look, ask_all, common_version, look, named};
 use crate::admin::{Failure, Output};
 use crate::cli::{EXIT_NOT_NOW, UpgradeArgs, print, print_json};
 use crate::cluster::names;
@@ -40,8 +40,8 @@ struct Roll<'a> {
     restarted: Vec<Restarted>,
 }
 
-/// The node whose turn it is.
-struct Turn {
+/// The next node to restart.
+struct Step {
     id: u64,
     /// `None` if it is down.
     process: Option<Process>,
@@ -78,8 +78,8 @@ pub fn run(client: &Client, command: &str, args: &UpgradeArgs, as_json: bool) ->
 
 impl Roll<'_> {
     fn restart_all(&mut self) -> Result<(), Failure> {
-        while let Some(turn) = self.wait(Roll::next_turn).map_err(|why| self.not_safe(&why))? {
-            self.restart(&turn).map_err(Failure::failed)?;
+        while let Some(step) = self.wait(Roll::next_step).map_err(|why| self.not_safe(&why))? {
+            self.restart(&step).map_err(Failure::failed)?;
             if !self.remaining().is_empty() {
                 thread::sleep(self.args.pause);
             }
@@ -93,28 +93,28 @@ impl Roll<'_> {
     }
 
     /// `None` when all are done; an error says why no node may be restarted yet.
-    fn next_turn(&mut self) -> Result<Option<Turn>, String> {
+    fn next_step(&mut self) -> Result<Option<Step>, String> {
         self.refresh()?;
         let advice = self.goal.advise(&self.look, &self.excluded());
         if advice.outdated.is_empty() && self.look.map.stateful_nodes().all(|id| self.look.found.contains_key(&id)) {
             return Ok(None);
         }
         if let Some(id) = self.goal.stuck_node(&self.look, &self.excluded()) {
-            return self.turn_of_running(id, Vec::new());
+            return self.step_of_running(id, Vec::new());
         }
         if !advice.obstacles.is_empty() {
             // A halted run may have left its node down. That node goes first, which costs no further replica.
             let down = if advice.obstacles.len() == 1 { self.node_that_is_down() } else { None };
-            let turn = down.map(|id| Some(Turn { id, process: None, interrupted: Vec::new() }));
-            return turn.ok_or_else(|| advice.obstacles.join("; "));
+            let step = down.map(|id| Some(Step { id, process: None, interrupted: Vec::new() }));
+            return step.ok_or_else(|| advice.obstacles.join("; "));
         }
         let Some(&id) = advice.outdated.first() else { return Ok(None) };
-        self.turn_of_running(id, advice.interrupted)
+        self.step_of_running(id, advice.interrupted)
     }
 
-    fn turn_of_running(&self, id: u64, interrupted: Vec<u32>) -> Result<Option<Turn>, String> {
+    fn step_of_running(&self, id: u64, interrupted: Vec<u32>) -> Result<Option<Step>, String> {
         let process = Process::of(&self.node(id)).map_err(|error| format!("n{id} shows no metrics: {error}"))?;
-        Ok(Some(Turn { id, process: Some(process), interrupted }))
+        Ok(Some(Step { id, process: Some(process), interrupted }))
     }
 
     /// A node with data that neither its peers nor this program can reach. One that is starting up answers with an error.
@@ -126,23 +126,23 @@ impl Roll<'_> {
         is_down.then_some(id)
     }
 
-    fn restart(&mut self, turn: &Turn) -> Result<(), String> {
-        let (id, began) = (turn.id, Instant::now());
+    fn restart(&mut self, step: &Step) -> Result<(), String> {
+        let (id, began) = (step.id, Instant::now());
         // A gateway leaves the map when it stops, so its address is taken first.
         let (node, variables) = (self.node(id), self.variables(id));
         let is_gateway = !self.look.map.stateful_nodes().any(|other| other == id);
         let state =
             self.look.found.get(&id).map_or_else(|| "is down".to_owned(), |n| format!("runs {}", named(&n.program)));
         self.say(&format!("n{id} at {} {state}: running the command", node.address()));
-        if !turn.interrupted.is_empty() {
-            self.say(&format!("n{id}: too few replicas to serve {} meanwhile", names('s', &turn.interrupted)));
+        if !step.interrupted.is_empty() {
+            self.say(&format!("n{id}: too few replicas to serve {} meanwhile", names('s', &step.interrupted)));
         }
         let hint = if is_gateway { GATEWAY_HINT } else { "" };
         // Standard output is kept for the result.
         shell::execute(self.command, &variables, std::io::stderr()).map_err(|why| format!("n{id}: {why}{hint}"))?;
 
         let limit = show_span(self.args.timeout);
-        let program = self.wait(|roll| roll.returned(turn, &node));
+        let program = self.wait(|roll| roll.returned(step, &node));
         let program = program.map_err(|why| format!("n{id} did not return within {limit}: {why}{hint}"))?;
         if !self.goal.accepts(&program) {
             let wanted = if let Goal::Upgrade(to) = &self.goal { named(to) } else { "an earlier release".to_owned() };
@@ -164,10 +164,10 @@ impl Roll<'_> {
     }
 
     /// The node's release, once it is a new process that has caught up and that its peers hear from.
-    fn returned(&mut self, turn: &Turn, node: &Client) -> Result<Program, String> {
-        let id = turn.id;
+    fn returned(&mut self, step: &Step, node: &Client) -> Result<Program, String> {
+        let id = step.id;
         let process = Process::of(node).map_err(|error| format!("n{id} does not answer: {error}"))?;
-        if turn.process.is_some_and(|earlier| !process.replaced(&earlier)) {
+        if step.process.is_some_and(|earlier| !process.replaced(&earlier)) {
             return Err(format!("n{id} is still the same process"));
         }
         self.refresh()?;
@@ -251,7 +251,7 @@ impl Roll<'_> {
     fn can_finish(&self) -> bool {
         let Look { map, found } = &self.look;
         matches!(self.goal, Goal::Upgrade(_))
-            && level_for_all(map, found).is_ok_and(|level| level > map.cluster_version)
+            && common_version(map, found).is_ok_and(|target| target > map.cluster_version)
     }
 
     fn say(&self, line: &str) {

@@ -5,21 +5,21 @@ pub mod role;
 
 use crate::admin::{Failure, Output, call};
 use crate::cli::{PasswordArgs, TokenCommand, UserArgs, UserCertCommand, UserCommand};
-use crate::table::{align, row};
+use crate::clock::millis;
+use crate::table::{row, table};
 use api::{
     ApiToken, ApiTokenList, ChangePassword, Client, CreateApiToken, CreateUser, Right, UpdateUser, User, WhoAmI,
 };
 use serde_json::json;
 use std::path::Path;
-use std::process::ExitCode;
 use stdx::{WallMs, escape};
 
 /// Runs the command.
-pub fn run(args: UserArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: UserArgs) -> Result<Output, Failure> {
     let client = &args.connection.client()?;
     let update =
         |name: &str, request| call(client, |client| client.update_user(name, &request)).map(|user| show(&user));
-    let output = match args.command.unwrap_or(UserCommand::List) {
+    Ok(match args.command.unwrap_or(UserCommand::List) {
         UserCommand::Create { name, roles, password } => {
             let request = CreateUser { name, password: password::read(&password)?, roles };
             show(&call(client, |client| client.create_user(&request))?)
@@ -41,9 +41,7 @@ pub fn run(args: UserArgs) -> Result<ExitCode, Failure> {
         UserCommand::Token(command) => token(client, command, args.json)?,
         UserCommand::Cert(command) => certificate(client, command)?,
         UserCommand::Whoami => whoami(&call(client, Client::whoami)?),
-    };
-    output.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 fn set_password(client: &Client, name: Option<String>, source: &PasswordArgs, add: bool) -> Result<Output, Failure> {
@@ -68,7 +66,7 @@ fn set_password(client: &Client, name: Option<String>, source: &PasswordArgs, ad
 fn token(client: &Client, command: TokenCommand, as_json: bool) -> Result<Output, Failure> {
     match command {
         TokenCommand::Create { user, label, ttl } => {
-            let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+            let ttl_ms = ttl.map(millis);
             let created = call(client, |client| client.create_api_token(&CreateApiToken { user, label, ttl_ms }))?;
             let ApiToken { id, user, expires_ms, .. } = &created.stored;
             if !as_json {
@@ -187,8 +185,4 @@ fn rights(rights: &[Right]) -> String {
 
 fn list(items: &[String], separator: &str) -> String {
     if items.is_empty() { "-".to_owned() } else { items.join(separator) }
-}
-
-fn table(rows: &[Vec<String>]) -> String {
-    align(rows).join("\n") + "\n"
 }

@@ -54,11 +54,8 @@ fn ask(prompt: &str) -> Result<Vec<u8>, Failure> {
     let line = write!(io::stderr(), "{prompt}").and_then(|()| read_line(io::stdin().lock().bytes()));
     set(&before)?;
     eprintln!("");
-    line.map_err(failed)?.ok_or_else(|| {
-        let mut failure = Failure::failed("interrupted; nothing was changed".to_owned());
-        failure.code = EXIT_INTERRUPTED;
-        failure
-    })
+    let interrupted = || Failure::failed("interrupted; nothing was changed".to_owned()).with_code(EXIT_INTERRUPTED);
+    line.map_err(failed)?.ok_or_else(interrupted)
 }
 
 /// One line with its editing keys applied; `None` after Ctrl-C, Ctrl-D or the end of the input.

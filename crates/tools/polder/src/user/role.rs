@@ -1,17 +1,16 @@
 //! `polder role`: named sets of permissions and admin rights.
 
-use super::{list, rights, table};
+use super::{list, rights};
 use crate::admin::{Failure, Output, call};
 use crate::cli::{DataAccess, GrantArgs, RoleArgs, RoleCommand};
-use crate::table::row;
+use crate::table::{row, table};
 use api::{Client, CreateRole, Role, UpdateRole};
 use serde_json::json;
-use std::process::ExitCode;
 
 /// Runs the command.
-pub fn run(args: RoleArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: RoleArgs) -> Result<Output, Failure> {
     let client = &args.connection.client()?;
-    let output = match args.command.unwrap_or(RoleCommand::List) {
+    Ok(match args.command.unwrap_or(RoleCommand::List) {
         RoleCommand::Create { name, grants } => {
             let rules = rules(client, &grants, &[])?;
             if grants.namespaces.is_empty() && !rules.is_empty() {
@@ -42,9 +41,7 @@ pub fn run(args: RoleArgs) -> Result<ExitCode, Failure> {
             call(client, |client| client.delete_role(&name))?;
             Output::done(format!("Role {} is deleted.\n", stdx::escape(&name)))
         }
-    };
-    output.print(args.json);
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 /// The rules that `--access`, `--keys` and `--channels` stand for. Omitted flags keep their part of the `current` rules.
