@@ -384,13 +384,10 @@ impl SimNode {
         self.quarantined.is_empty()
     }
 
-    /// Panics if one of its machines has broken an invariant.
+    /// Panics if one of the machines that any step may drive has broken an invariant. A worker's are checked after their own steps.
     pub fn check_invariants(&self) {
         self.dispatcher.check_invariants();
         self.liveness.check_invariants();
-        self.workers.iter().for_each(Worker::check_invariants);
-        self.backups.logs.iter().for_each(storage::log::LogReader::check_invariants);
-        self.store.check_invariants();
     }
 
     /// Whether a replica here is being rebuilt.

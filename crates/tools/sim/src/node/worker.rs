@@ -66,12 +66,6 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Panics if one of its machines has broken an invariant.
-    pub fn check_invariants(&self) {
-        self.consensus.check_invariants();
-        self.state.check_invariants();
-    }
-
     /// A worker with empty queues.
     pub fn new(consensus: ConsensusSide<MemDisk>, state: StateSide<Waiter>, writer: LogWriter<MemDisk>) -> Worker {
         Worker {
@@ -133,6 +127,7 @@ impl SimNode {
             w.consensus.handle(input, now, &mut effects);
         }
         w.consensus.advance(now, &mut effects);
+        w.consensus.check_invariants();
         out.extend(effects.iter().try_for_each(|effect| w.hibernation.output(effect)).err().map(NodeEffect::Broken));
         let mut leaders = false;
         for effect in effects.drain(..) {
@@ -183,6 +178,8 @@ impl SimNode {
             w.state.handle(StateInput::Returned(offload.run(|| (now, wall))), now, wall, &mut effects);
         }
         w.state.advance(now, wall, &mut effects);
+        w.state.check_invariants();
+        self.store.check_invariants();
         out.extend(effects.iter().try_for_each(|effect| w.waits.output(effect, now)).err().map(NodeEffect::Broken));
         out.extend(effects.iter().try_for_each(|effect| w.retries.output(effect)).err().map(NodeEffect::Broken));
         for effect in effects.drain(..) {
@@ -284,6 +281,7 @@ impl SimNode {
         }
         let w = &mut self.workers[worker];
         w.writer.sync()?;
+        self.backups.logs[worker].check_invariants();
         if w.to_log.is_empty()
             && let Some(since) = w.waiting_since.take()
         {
