@@ -229,7 +229,9 @@ def test_two_damaged_replicas_are_repaired(system, fits):
         proc.wait_for("the repairs", lambda: all(shards_with(system, index, "replica-rebuilt") for index in (0, 1)))
         assert_every_replica_is_right(system, model)
     else:
-        assert "is damaged on n1 n2 and waits for disk space" in run(system, "cluster", "plan")
+        # The first warnings of the two nodes may be about different shards.
+        both = "is damaged on n1 n2 and waits for disk space"
+        proc.wait_for("a plan that names both nodes", lambda: both in run(system, "cluster", "plan"), every=0.5)
     ask(system.nodes[2].redis, "FLUSHALL")
     proc.wait_for("a clean plan", lambda: "damaged" not in run(system, "cluster", "plan"), every=0.5)
     assert_space_returns(system)

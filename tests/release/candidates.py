@@ -32,7 +32,9 @@ ORDERS = [
 
 def find(binary, commit):
     """Candidates for each kind in `probes.PROBES`. Many of them are wrong: the probes sort those out."""
-    server, cli = _source(commit, "crates/server/src"), _source(commit, "crates/polder/src")
+    # Each kind of source has two places: before and after the crates were grouped by layer.
+    server = _source(commit, "crates/server/src", "crates/ports", "crates/features")
+    cli = _source(commit, "crates/polder/src", "crates/tools/polder/src")
     settings = _settings(binary)
     methods = re.findall(r'"(\w+pb\.\w+/\w+)",\s*&\[([^\]]*)\]', server)
     gateway = [path for _, paths in methods for path in re.findall(r'"([^"]+)"', paths)]
@@ -40,7 +42,8 @@ def find(binary, commit):
     paths += [f"/{version}/{path}" for version in ("v3", "v3beta", "v3alpha") for path in gateway]
     hidden = re.findall(r"hide = true.*\n\s*(?:pub )?(\w+):", cli)
     hidden_flags = [f"--{name.replace('_', '-')}" for name in hidden + _aliases(cli, "arg")]
-    consul = re.findall(r'^ +\w+ "([A-Z]+)" "(.*?)"', _source(commit, "crates/consul/src"), re.MULTILINE)
+    codec = _source(commit, "crates/consul/src", "crates/ports/consul/codec/src")
+    consul = re.findall(r'^ +\w+ "([A-Z]+)" "(.*?)"', codec, re.MULTILINE)
     requests = [("/cluster/orders", order) for order in ORDERS]
     requests += [("/cluster/tokens", {"ttl_ms": 1000, "node": 98}), ("/recovery/heir", []), ("/recovery/led", 0)]
     return {
@@ -57,8 +60,8 @@ def find(binary, commit):
     }
 
 
-def _source(commit, folder):
-    command = ["git", "grep", "-h", "", commit, "--", folder]
+def _source(commit, *folders):
+    command = ["git", "grep", "-h", "", commit, "--", *folders]
     return subprocess.run(command, cwd=HERE.parents[1], capture_output=True, text=True, check=True).stdout
 
 

@@ -84,7 +84,7 @@ impl Gateway {
     }
 
     /// Empties the slow logs and the ACL logs, which quote keys and arguments.
-    pub fn forget_logged_commands(&self) {
+    pub fn clear_logged_commands(&self) {
         for state in self.namespaces.all().iter().map(Arc::as_ref).chain([&self.namespaces.outside]) {
             state.slow_log.reset();
             state.access_log.reset();

@@ -103,7 +103,7 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
             }
             Some(End::Removed) => {
                 server.stop();
-                return Err(StartError::Forgotten);
+                return Err(StartError::Removed);
             }
             Some(End::Refused(why)) => {
                 server.stop();

@@ -59,9 +59,7 @@ fn packages_of(need: Need) -> &'static [Package] {
         Need::EtcdClientSuite => {
             &[("protobuf-compiler", "protoc"), ("libprotobuf-dev", "/usr/include/google/protobuf/descriptor.proto")]
         }
-        Need::FaultTools => {
-            &[("nftables", "/usr/sbin/nft"), ("libfaketime", "/usr/share/doc/libfaketime"), ("fiu-utils", "fiu-ctrl")]
-        }
+        Need::FaultTools => &[("nftables", "/usr/sbin/nft"), ("faketime", "faketime"), ("fiu-utils", "fiu-ctrl")],
         _ => &[],
     }
 }

@@ -99,7 +99,7 @@ pub enum StartError {
     },
     /// The node was removed from the cluster.
     #[error("this node was removed from the cluster\n    give it an empty data_dir to let it join again")]
-    Forgotten,
+    Removed,
     /// The cluster refuses the node. The text gives the reason and the remedy.
     #[error("the cluster refuses this node: {0}")]
     Refused(String),

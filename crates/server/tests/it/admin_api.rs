@@ -17,7 +17,7 @@ fn error(port: u16, method_and_path: &str, headers: &str, body: &str) -> api::Er
 }
 
 fn client(cluster: &Cluster, node: usize) -> Client {
-    Client::new(&format!("127.0.0.1:{}", cluster.ports[node].http)).with_read_timeout(crate::harness::PATIENCE)
+    Client::new(&format!("127.0.0.1:{}", cluster.ports[node].http)).with_read_timeout(crate::harness::WAIT_MAX)
 }
 
 fn single(name: &str) -> CreateNamespace {

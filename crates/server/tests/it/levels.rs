@@ -104,6 +104,6 @@ fn the_node_that_held_the_level_up_hears_that_it_is_forgotten() {
     eventually("it is forgotten", || is_done(&AdminCommand::RemoveNode { node: 4 }));
     eventually("it ends", || earlier.is_finished());
     let ended = earlier.join().unwrap();
-    assert!(matches!(ended, Err(StartError::Forgotten)), "{ended:?}");
+    assert!(matches!(ended, Err(StartError::Removed)), "{ended:?}");
     assert_eq!(map(&cluster, 0).cluster_version, ClusterVersion::LATEST);
 }

@@ -1,6 +1,6 @@
 //! Links to a peer that vanishes or returns.
 
-use crate::harness::{Cluster, PATIENCE, eventually, http};
+use crate::harness::{Cluster, WAIT_MAX, eventually, http};
 use bytes::BytesMut;
 use protocol::peer::Hello;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -13,7 +13,7 @@ fn handshake(stream: &mut TcpStream, boot: u64) -> io::Result<Hello> {
     let mut out = Vec::new();
     Hello { member: true, ..Hello::new("test".to_owned(), NodeId(2), boot) }.encode_into(&mut out).unwrap();
     stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(WAIT_MAX))?;
     stream.write_all(&out)?;
     let mut buffer = BytesMut::new();
     loop {
@@ -55,7 +55,7 @@ fn wait_closed(what: &str, mut stream: TcpStream) {
     loop {
         match stream.read(&mut [0; 4096]) {
             Ok(0) => return,
-            Ok(_) => assert!(begun.elapsed() < PATIENCE, "{what} is still in use"),
+            Ok(_) => assert!(begun.elapsed() < WAIT_MAX, "{what} is still in use"),
             Err(error) => return assert_eq!(error.kind(), ErrorKind::ConnectionReset, "{what} is still open"),
         }
     }

@@ -1,7 +1,7 @@
 //! The calls of etcd's clients that go on: watching, keeping leases alive, snapshots.
 
 use crate::harness::grpc::{Stream, call, connect, play};
-use crate::harness::{Cluster, PATIENCE, eventually, http};
+use crate::harness::{Cluster, WAIT_MAX, eventually, http};
 use bolt::{Reader, schema};
 use bytes::Bytes;
 use etcd::authpb::{Permission, Role, User, UserAddOptions};
@@ -200,7 +200,7 @@ fn users_and_roles_may_go_while_a_snapshot_is_made() {
         assert!(!coming_and_going.is_finished());
         coming_and_going.abort();
     };
-    Runtime::new().unwrap().block_on(async { timeout(PATIENCE, story).await.unwrap() });
+    Runtime::new().unwrap().block_on(async { timeout(WAIT_MAX, story).await.unwrap() });
 }
 
 fn base64(text: &str) -> String {

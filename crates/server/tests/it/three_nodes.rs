@@ -188,7 +188,7 @@ fn a_peer_of_another_version_is_turned_away() {
     let cluster = Cluster::start(3, &[]);
     let closes = |bytes: &[u8]| {
         let mut stream = std::net::TcpStream::connect(("127.0.0.1", cluster.ports[0].peer)).unwrap();
-        stream.set_read_timeout(Some(crate::harness::PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(crate::harness::WAIT_MAX)).unwrap();
         stream.write_all(bytes).unwrap();
         let mut said = Vec::new();
         // Its own introduction, then the end, in whichever way the kernel tells of it.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use stdx::{Mono, Rng};
-use workload::{ClientId, Fate, Operation, Outcome, Request, Step, Violation, Workload, fate};
+use workload::{ClientId, Operation, Outcome, Request, Resolution, Step, Violation, Workload, resolution};
 
 /// The timeouts of a workload's clients, in turns. Some give up early, so that the outcome is unknown although the node would have told
 /// it; some wait longer than the five seconds that a node gives a command.
@@ -248,7 +248,8 @@ impl Worker {
     fn send(&mut self, request: &Request, place: usize) {
         let Ended { outcome, node, connection, .. } = self.client.send(request, Instant::now() + self.timeout);
         let now = self.clock.now();
-        let is_refused = matches!(&outcome, Outcome::Answered(all) if all.iter().any(|r| fate(r) == Fate::Refused));
+        let is_refused =
+            matches!(&outcome, Outcome::Answered(all) if all.iter().any(|r| resolution(r) == Resolution::Refused));
         let mut subject = lock(&self.subject);
         let Subject { workload, history, .. } = &mut *subject;
         let operation = &mut history[place];

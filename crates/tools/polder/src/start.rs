@@ -52,7 +52,7 @@ pub fn serve(mut config: Config) -> ExitCode {
         Err(error) => {
             eprintln!("polder: {error}");
             let code = match error {
-                StartError::Forgotten => EXIT_REMOVED,
+                StartError::Removed => EXIT_REMOVED,
                 StartError::Refused(_) | StartError::Outdated { .. } => EXIT_REFUSED,
                 _ => EXIT_FAILED,
             };

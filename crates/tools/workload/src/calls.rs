@@ -1,6 +1,6 @@
 //! A history taken apart into commands, each with its own fate.
 
-use crate::fate::{Fate, fate};
+use crate::resolution::{Resolution, resolution};
 use crate::{ClientId, Operation, Outcome, Violation};
 use bytes::Bytes;
 use command::Reply;
@@ -82,10 +82,10 @@ pub(crate) fn calls_of(position: usize, operation: &Operation) -> impl Iterator<
         invoked: operation.invoked,
         ended: operation.ended,
         words,
-        answer: replies.get(i).map_or(Answer::Unknown, |reply| match fate(reply) {
-            Fate::Done => Answer::Done(reply),
-            Fate::Refused => Answer::Refused,
-            Fate::Unknown => Answer::Unknown,
+        answer: replies.get(i).map_or(Answer::Unknown, |reply| match resolution(reply) {
+            Resolution::Done => Answer::Done(reply),
+            Resolution::Refused => Answer::Refused,
+            Resolution::Unknown => Answer::Unknown,
         }),
     })
 }

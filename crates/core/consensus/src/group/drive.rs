@@ -375,12 +375,6 @@ impl<L: OlderEntries> Group<L> {
         self.hibernating = true;
     }
 
-    /// Whether the timers are stopped.
-    #[must_use]
-    pub fn is_hibernating(&self) -> bool {
-        self.hibernating
-    }
-
     /// Restarts the timers from `now`. A leader sends a heartbeat at its next tick.
     pub fn wake(&mut self, now: Mono) {
         self.clock.observe(now);

@@ -353,12 +353,6 @@ impl<L: OlderEntries> Group<L> {
         Some(self.lease.start(&self.membership, self.config.id, self.clock.now)? + self.config.lease)
     }
 
-    /// When `tick` will next have something to do, for callers that sleep until then; `None` while hibernating.
-    #[must_use]
-    pub fn next_tick(&self) -> Option<Mono> {
-        (!self.hibernating && !self.has_log_fault()).then(|| self.clock.now + self.config.tick)
-    }
-
     /// Sets the preferred leader, which campaigns before the others at startup and after a leader crash.
     pub fn prefer(&mut self, node: NodeId) {
         self.preferred = Some(node);

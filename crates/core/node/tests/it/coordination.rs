@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
-use crate::support::{BEGIN, COORDINATION, founded_with, wall_at};
+use crate::support::{BEGIN, COORDINATION, bootstrapped_with, wall_at};
 use bytes::Bytes;
 use cluster::Request;
 use cluster::Work;
@@ -31,7 +31,7 @@ struct Bench {
     /// Proofs of leadership that were asked for.
     barriers: usize,
     /// The shard, while it is offloaded.
-    loan: Option<Offload<&'static str>>,
+    offloaded: Option<Offload<&'static str>>,
     answers: Vec<(&'static str, Bytes)>,
     /// Requests that were given back.
     bounced: Vec<&'static str>,
@@ -39,7 +39,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Bench {
-        let (side, handle, store) = founded_with(COORDINATION);
+        let (side, handle, store) = bootstrapped_with(COORDINATION);
         let last = handle.applied();
         let (answers, bounced) = (Vec::new(), Vec::new());
         let mut bench = Bench {
@@ -51,7 +51,7 @@ impl Bench {
             now: BEGIN,
             stalled: None,
             barriers: 0,
-            loan: None,
+            offloaded: None,
             answers,
             bounced,
         };
@@ -115,7 +115,7 @@ impl Bench {
                 StateOutput::Consensus(ConsensusInput::Barrier { .. }) => self.barriers += 1,
                 StateOutput::Consensus(_) | StateOutput::Failed(_) => {}
                 StateOutput::Bounce(task, _) => self.bounced.push(task.to),
-                StateOutput::Offload(loan) => self.loan = Some(loan),
+                StateOutput::Offload(offloaded) => self.offloaded = Some(offloaded),
                 other => panic!("{other:?}"),
             }
         }
@@ -173,11 +173,11 @@ impl Bench {
 
     /// Returns the shard, if it is offloaded, from a task of this duration.
     fn give_back(&mut self, ms: u64) -> bool {
-        let Some(loan) = self.loan.take() else { return false };
+        let Some(offloaded) = self.offloaded.take() else { return false };
         let began = self.now;
         self.pass(ms);
         let mut times = std::iter::once(began);
-        let returned = loan.run(|| (times.next().unwrap_or(self.now), wall_at(self.now)));
+        let returned = offloaded.run(|| (times.next().unwrap_or(self.now), wall_at(self.now)));
         self.tell(StateInput::Returned(returned));
         true
     }

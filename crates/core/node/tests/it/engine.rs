@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
-use crate::support::{SHARD, founded_on, tell};
+use crate::support::{SHARD, bootstrapped_on, tell};
 use bytes::Bytes;
 use cluster::{PeerMessage, SnapshotChunk, SnapshotId};
 use consensus::{Entry, EntryKind, Membership, Message, MessageKind, SnapshotMeta};
@@ -21,7 +21,7 @@ fn too_many_files() -> EngineError {
 #[test]
 fn a_replica_that_cannot_go_on_ends_the_process_and_forgets_nothing() {
     let engine = MemEngine::new();
-    let (mut side, handle, _) = founded_on(engine.clone(), SYSTEM);
+    let (mut side, handle, _) = bootstrapped_on(engine.clone(), SYSTEM);
     engine.inject(Fault::Reads(too_many_files()));
     // Each entry of this shard may have changed the cluster map, which is read then.
     let entry = Entry { index: handle.applied() + 1, term: 2, kind: EntryKind::Normal, data: Bytes::new() };
@@ -35,7 +35,7 @@ fn a_replica_that_cannot_go_on_ends_the_process_and_forgets_nothing() {
 #[test]
 fn a_snapshot_that_cannot_be_written_is_tried_again() {
     let engine = MemEngine::new();
-    let (mut side, handle, store) = founded_on(engine.clone(), SHARD);
+    let (mut side, handle, store) = bootstrapped_on(engine.clone(), SHARD);
     let before = handle.applied();
     let membership = Membership::of_voters([1, 2, 3].map(NodeId));
     let meta = SnapshotMeta { index: 200, term: 2, membership };

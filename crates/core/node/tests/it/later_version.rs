@@ -1,6 +1,6 @@
 //! What a later version wrote, on a node that does not know its form yet: one state side without its consensus side.
 
-use crate::support::{BEGIN, WALL, founded_with};
+use crate::support::{BEGIN, WALL, bootstrapped_with};
 use cluster::Layout;
 use consensus::{Entry, EntryKind};
 use node::{StateEvent, StateInput, StateSide};
@@ -13,7 +13,7 @@ const SYSTEM: ShardId = ShardId(0);
 /// Every replica that is not upgraded yet applies the same record. If each discarded its data, no copy would remain.
 #[test]
 fn a_cluster_map_of_a_later_version_leaves_the_replica_as_it_is() {
-    let (mut side, handle, _store): (StateSide<()>, _, _) = founded_with(SYSTEM);
+    let (mut side, handle, _store): (StateSide<()>, _, _) = bootstrapped_with(SYSTEM);
     assert_eq!(handle.layout, Layout::System);
     // As crates/core/node/src/worker/entry.rs draws it: version, proposer, sequence, stamp, batch.
     let mut data = vec![1];

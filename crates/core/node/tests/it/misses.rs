@@ -1,6 +1,6 @@
 //! A worker whose data is not in memory. The engine is on a `MemDisk`, which has no page cache.
 
-use crate::support::{BEGIN, SHARD, WALL, founded_whole, request, tell_at};
+use crate::support::{BEGIN, SHARD, WALL, bootstrapped_intact, request, tell_at};
 use bytes::Bytes;
 use cluster::{Freshness, Request};
 use command::{Reply, SessionId};
@@ -26,7 +26,7 @@ struct Bench {
     last: u64,
     now: Mono,
     fetches: Vec<Fetch>,
-    loans: Vec<Offload<char>>,
+    offloaded_shards: Vec<Offload<char>>,
     /// Whether the worker has waited for the disk.
     has_waited: bool,
 }
@@ -36,11 +36,11 @@ impl Bench {
         let (check, keys) = (CheckConfig { interval: Duration::ZERO, ..CheckConfig::default() }, MemKeys::new(1));
         let opened =
             TableEngine::open_stepped(MemDisk::new(), "engine".as_ref(), TableOptions::default(), Arc::new(keys));
-        let (side, table, store) = founded_whole(NodeId(1), check, opened.unwrap().0);
-        let (handle, (fetches, loans)) = (table.shards[&SHARD].clone(), Default::default());
+        let (side, table, store) = bootstrapped_intact(NodeId(1), check, opened.unwrap().0);
+        let (handle, (fetches, offloaded_shards)) = (table.shards[&SHARD].clone(), Default::default());
         handle.set_lease(Mono(u64::MAX));
         let last = handle.applied();
-        let mut bench = Bench { side, handle, store, last, now: BEGIN, fetches, loans, has_waited: false };
+        let mut bench = Bench { side, handle, store, last, now: BEGIN, fetches, offloaded_shards, has_waited: false };
         bench.role(Role::Leader, TERM);
         bench.commit(Bytes::new());
         for n in 0..KEYS {
@@ -77,8 +77,8 @@ impl Bench {
     fn finish(&mut self) -> String {
         let mut told = String::new();
         loop {
-            let input = if let Some(loan) = self.loans.pop() {
-                StateInput::Returned(loan.run(|| (self.now, WALL)))
+            let input = if let Some(offloaded) = self.offloaded_shards.pop() {
+                StateInput::Returned(offloaded.run(|| (self.now, WALL)))
             } else if let Some(fetch) = self.fetches.pop() {
                 (0..fetch.count()).for_each(|index| fetch.run(index));
                 StateInput::Fetched(fetch.fetched)
@@ -101,7 +101,7 @@ impl Bench {
                 StateOutput::Read(to, read) => told += &format!("{to}={} ", show(&read.run(&|| true).unwrap())),
                 StateOutput::Bounce(task, _) => told += &format!("{} back ", task.to),
                 StateOutput::Fetch(fetch) => self.fetches.push(fetch),
-                StateOutput::Offload(loan) => self.loans.push(loan),
+                StateOutput::Offload(offloaded) => self.offloaded_shards.push(offloaded),
                 StateOutput::Consensus(ConsensusInput::Propose { shard: SHARD, sequence, mut entries, .. }) => {
                     proposed.push((sequence, entries.remove(0)));
                 }
@@ -175,7 +175,7 @@ fn writes_wait_for_the_disk_only_offloaded_and_run_once() {
     assert_eq!(bench.ask('a', "APPEND k1 x"), "");
     assert_eq!(bench.finish(), "a=5001 ");
     assert_eq!(bench.ask('a', "HDEL big f1 f200 f400 f599 none"), "");
-    assert_eq!(bench.loans[0].reason(), OffloadReason::Disk);
+    assert_eq!(bench.offloaded_shards[0].reason(), OffloadReason::Disk);
     assert_eq!(bench.finish() + &bench.ask('a', "HLEN big") + &bench.finish(), "a=4 a=596 ");
     assert!(!bench.has_waited);
     bench.now = bench.now + Duration::from_secs(11);
@@ -190,7 +190,7 @@ fn a_script_has_its_keys_fetched_before_it_runs() {
     bench.ask('a', "GET k0");
     bench.finish();
     assert_eq!(bench.ask('a', "EVAL return(redis.call('STRLEN',KEYS[3])) 3 k1 k2 k3"), "");
-    let returned = bench.loans.pop().unwrap().run(|| (BEGIN, WALL));
+    let returned = bench.offloaded_shards.pop().unwrap().run(|| (BEGIN, WALL));
     assert_eq!((bench.tell(StateInput::Returned(returned)).as_str(), bench.misses()), ("", 3));
     assert_eq!(bench.finish(), "a=5000 ");
 }
@@ -235,7 +235,7 @@ fn background_deletion_of_cold_records_is_offloaded() {
     for _ in 0..5 {
         bench.now = bench.now + Duration::from_millis(200);
         bench.tell(StateInput::Tick);
-        assert!(bench.last > before || bench.loans.iter().any(|loan| loan.shard() == SHARD));
+        assert!(bench.last > before || bench.offloaded_shards.iter().any(|offloaded| offloaded.shard() == SHARD));
         bench.finish();
     }
     assert!(bench.last > before, "the fields were deleted");

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
-use crate::support::{BEGIN, SHARD, WALL, founded_whole, request, tell_at};
+use crate::support::{BEGIN, SHARD, WALL, bootstrapped_intact, request, tell_at};
 use bytes::Bytes;
 use cluster::Request;
 use cluster::{PeerMessage, Work};
@@ -24,16 +24,16 @@ struct Bench {
     handle: Arc<ShardHandle>,
     /// The last index of each log.
     last: BTreeMap<ShardId, u64>,
-    loans: Vec<Offload<char>>,
+    offloaded_shards: Vec<Offload<char>>,
     now: Mono,
 }
 
 impl Bench {
     fn new() -> Bench {
         let check = CheckConfig { interval: Duration::ZERO, ..CheckConfig::default() };
-        let (side, table, _) = founded_whole(NodeId(1), check, MemEngine::new());
+        let (side, table, _) = bootstrapped_intact(NodeId(1), check, MemEngine::new());
         let handle = table.shards[&SHARD].clone();
-        let mut bench = Bench { side, handle, last: BTreeMap::new(), loans: Vec::new(), now: BEGIN };
+        let mut bench = Bench { side, handle, last: BTreeMap::new(), offloaded_shards: Vec::new(), now: BEGIN };
         for shard in [SHARD, OTHER] {
             table.shards[&shard].set_lease(Mono(u64::MAX));
             bench.last.insert(shard, table.shards[&shard].applied());
@@ -61,14 +61,14 @@ impl Bench {
     /// Returns the offloaded shard, from a time slice in which each task takes this long.
     fn give_back(&mut self, each: Duration) -> String {
         let mut times = std::iter::successors(Some(self.now), |now| Some(*now + each));
-        let returned = self.loans.pop().unwrap().run(|| (times.next().unwrap(), WALL));
+        let returned = self.offloaded_shards.pop().unwrap().run(|| (times.next().unwrap(), WALL));
         self.tell(StateInput::Returned(returned))
     }
 
     /// Finishes an offloaded script that runs for this long, and advances the clock meanwhile.
     fn run_script_for(&mut self, time: Duration) -> String {
         let mut times = [self.now, self.now + time].into_iter();
-        let returned = self.loans.pop().unwrap().run(|| (times.next().unwrap(), WALL));
+        let returned = self.offloaded_shards.pop().unwrap().run(|| (times.next().unwrap(), WALL));
         self.now = self.now + time;
         self.tell(StateInput::Tick) + &self.tell(StateInput::Returned(returned))
     }
@@ -85,7 +85,7 @@ impl Bench {
                 StateOutput::Reply(to, Err(Fault::Overloaded)) => told += &format!("{to} refused "),
                 StateOutput::Reply(to, other) => panic!("{to}: {other:?}"),
                 StateOutput::Bounce(task, _) => told += &format!("{} back ", task.to),
-                StateOutput::Offload(loan) => self.loans.push(loan),
+                StateOutput::Offload(offloaded) => self.offloaded_shards.push(offloaded),
                 StateOutput::Send(to, PeerMessage::ScriptRunning { .. }) => told += &format!("{} hears ", to.0),
                 StateOutput::Consensus(ConsensusInput::Propose { shard, sequence, mut entries, .. }) => {
                     proposed.push((shard, sequence, entries.remove(0)));
@@ -110,7 +110,7 @@ fn a_script_keeps_its_own_shard_waiting_and_no_other() {
     assert_eq!(bench.ask('c', OTHER, "INCR k"), "c=1 ");
     assert_eq!(bench.side.unanswered(), 2, "a drain waits for them");
     assert_eq!(bench.give_back(Duration::ZERO), "a=1 b=2 ");
-    assert_eq!((bench.side.unanswered(), bench.loans.len()), (0, 0));
+    assert_eq!((bench.side.unanswered(), bench.offloaded_shards.len()), (0, 0));
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn a_shard_comes_back_between_long_scripts() {
         }
         assert_eq!(bench.give_back(each), "", "its entry is committed while it is away again");
         assert_eq!(bench.give_back(each), format!("a=1 {first}"));
-        assert_eq!((!bench.loans.is_empty()).then(|| bench.give_back(each)).as_deref(), then);
+        assert_eq!((!bench.offloaded_shards.is_empty()).then(|| bench.give_back(each)).as_deref(), then);
     }
 }
 

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
-use crate::support::{BEGIN, WALL, founded_whole, read_locally};
+use crate::support::{BEGIN, WALL, bootstrapped_intact, read_locally};
 use bytes::Bytes;
 use cluster::Work;
 use cluster::{AdminCommand, Control, Principal, Request, Slot, SlotRange, slot_of};
@@ -43,7 +43,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Bench {
-        let (side, table, store) = founded_whole(NodeId(1), CheckConfig::default(), MemEngine::new());
+        let (side, table, store) = bootstrapped_intact(NodeId(1), CheckConfig::default(), MemEngine::new());
         let mut bench = Bench {
             side,
             table,

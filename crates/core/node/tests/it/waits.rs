@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
-use crate::support::{BEGIN, SHARD, WALL, founded_on};
+use crate::support::{BEGIN, SHARD, WALL, bootstrapped_on};
 use bytes::Bytes;
 use cluster::Work;
 use cluster::{Request, Unblock};
@@ -41,7 +41,7 @@ impl Bench {
     }
 
     fn on(engine: MemEngine) -> Bench {
-        let (side, handle, _) = founded_on(engine, SHARD);
+        let (side, handle, _) = bootstrapped_on(engine, SHARD);
         let last = handle.applied();
         let (open, back, ended) = (Vec::new(), Vec::new(), BTreeMap::new());
         let mut bench = Bench { side, handle, term: 1, last, sequence: 0, open, now: BEGIN, back, ended };
@@ -167,9 +167,9 @@ impl Bench {
                 StateOutput::Consensus(ConsensusInput::Rebuild(..)) => answered.push("rebuilt".to_owned()),
                 StateOutput::Consensus(ConsensusInput::Quarantine(_)) => answered.push("quarantined".to_owned()),
                 StateOutput::Consensus(_) => {}
-                StateOutput::Offload(loan) => {
+                StateOutput::Offload(offloaded) => {
                     let now = self.now;
-                    let more = self.tell(StateInput::Returned(loan.run(|| (now, WALL))));
+                    let more = self.tell(StateInput::Returned(offloaded.run(|| (now, WALL))));
                     answered.extend((!more.is_empty()).then_some(more));
                 }
                 StateOutput::Quarantined(..) => answered.push("fenced".to_owned()),

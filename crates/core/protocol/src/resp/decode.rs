@@ -41,7 +41,7 @@ pub struct Decoder {
     /// The longest word, when that is less than the longest value.
     word_max: Option<usize>,
     /// Whether the client has yet to say who it is.
-    stranger: bool,
+    unauthenticated: bool,
     /// The unfinished request was abandoned: its bytes are dropped as they arrive.
     skipping: bool,
     /// Where the words are: begin and end.
@@ -61,8 +61,8 @@ impl Decoder {
     }
 
     /// Says whether the client has yet to say who it is: then it gets little room.
-    pub fn distrust(&mut self, stranger: bool) {
-        self.stranger = stranger;
+    pub fn distrust(&mut self, unauthenticated: bool) {
+        self.unauthenticated = unauthenticated;
     }
 
     /// The next request of `buffer`, whose bytes are taken out; `None` when more bytes are needed. Empty requests are
@@ -90,7 +90,7 @@ impl Decoder {
                             .ok()
                             .filter(|n| *n <= MAX_ARGUMENTS)
                             .ok_or(ProtocolError::InvalidMultibulkLength)?;
-                        if self.stranger && self.missing > STRANGER_WORDS {
+                        if self.unauthenticated && self.missing > STRANGER_WORDS {
                             return Err(ProtocolError::UnauthenticatedMultibulkLength);
                         }
                     }
@@ -183,7 +183,7 @@ impl Decoder {
                         .ok()
                         .filter(|n| *n <= self.word_max.unwrap_or(MAX_VALUE_BYTES).min(MAX_VALUE_BYTES))
                         .ok_or(ProtocolError::InvalidBulkLength)?;
-                    if self.stranger && length > STRANGER_WORD_BYTES {
+                    if self.unauthenticated && length > STRANGER_WORD_BYTES {
                         return Err(ProtocolError::UnauthenticatedBulkLength);
                     }
                     if self.at + length + 2 > MAX_REQUEST_BYTES {

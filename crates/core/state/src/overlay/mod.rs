@@ -152,13 +152,6 @@ impl Overlay {
         self.bytes
     }
 
-    /// A time before which no key expires, for the next call of `expire_due`; `None` before the first call.
-    #[must_use]
-    pub fn next_expiry_ms(&self) -> Option<u64> {
-        let head = &self.numbers.expiry_head;
-        (head.len() >= 9).then(|| head[1..9].iter().fold(0, |v, b| (v << 8) | u64::from(*b)))
-    }
-
     /// The sequence of the last effect ever inserted, when some are outstanding.
     pub(crate) fn newest(&self) -> Option<u64> {
         (!self.is_empty()).then_some(self.newest)

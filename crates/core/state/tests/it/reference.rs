@@ -6,7 +6,7 @@ use bytes::Bytes;
 use state::Layout;
 use stdx::{Mono, Rng};
 use workload::model::Model;
-use workload::{ClientId, Commands, FAR_MS, Fate, Options, Step, Workload, fate};
+use workload::{ClientId, Commands, FAR_MS, Options, Resolution, Step, Workload, resolution};
 
 const ROUNDS: u64 = 60;
 const REQUESTS: usize = 300;
@@ -47,7 +47,7 @@ fn agree_with(kind: &str, rounds: u64, (start_ms, step_ms): (u64, u64), change: 
                 let words = &words.iter().map(change).collect::<Vec<_>>();
                 let expected = model.clone().run(words);
                 let answer = shard.run(&command(words).unwrap());
-                if fate(&answer) == Fate::Refused {
+                if resolution(&answer) == Resolution::Refused {
                     continue;
                 }
                 assert!(model.accepts(words, &answer), "seed {seed}: {words:?}: {answer:?} instead of {expected:?}");

@@ -19,7 +19,7 @@ pub fn list(node: &Node) -> QuotaList {
         let (resource, unit) = (resource.name().to_owned(), resource.unit().to_owned());
         QuotaLimit { kind: kind.to_owned(), name: name.to_owned(), resource, unit, limit, used }
     };
-    let limits = node.gateway.tenants.standings().into_iter().map(describe).collect();
+    let limits = node.gateway.tenants.quota_statuses().into_iter().map(describe).collect();
     QuotaList { fair_shares: !node.shared.table().map.quotas.fair_shares_off, limits }
 }
 

@@ -188,17 +188,17 @@ impl Tenants {
 
     /// Every limit of every quota.
     #[must_use]
-    pub fn standings(&self) -> Vec<QuotaStatus> {
+    pub fn quota_statuses(&self) -> Vec<QuotaStatus> {
         let state = self.state.lock();
-        let mut standings = Vec::new();
+        let mut quota_statuses = Vec::new();
         for (holder, limiter) in &state.limiters {
             let limiter = limiter.lock();
             for (resource, limit) in limiter.quota() {
                 let used = if *resource == Resource::Storage { state.stored(holder) } else { limiter.used(*resource) };
-                standings.push(QuotaStatus { holder: holder.clone(), resource: *resource, limit: *limit, used });
+                quota_statuses.push(QuotaStatus { holder: holder.clone(), resource: *resource, limit: *limit, used });
             }
         }
-        standings
+        quota_statuses
     }
 
     /// What this node has held back.

@@ -174,7 +174,7 @@ fn a_rate_holds_for_the_cluster_wherever_its_clients_are() {
         world.run(2);
         world.run(10);
         assert_near(world.served("ada") / 10.0, rate as f64, 0.05);
-        let standing = &world.nodes[0].standings()[0];
+        let standing = &world.nodes[0].quota_statuses()[0];
         assert_near(standing.used.unwrap() as f64, rate as f64, 0.2);
     }
 }

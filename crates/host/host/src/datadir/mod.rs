@@ -513,7 +513,7 @@ pub fn load_map(store: &Store, config: &Config, data: &DataDir) -> Result<Arc<Cl
     };
     let map = ClusterMap::from_json(&json).map_err(EngineError::Damaged)?;
     if map.version > FIRST_MAP && !map.lists(config.node.0, config.advertise.role) {
-        return Err(StartError::Forgotten);
+        return Err(StartError::Removed);
     }
     Ok(Arc::new(map))
 }

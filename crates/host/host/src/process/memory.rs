@@ -141,7 +141,7 @@ impl Node {
 
     /// Waits until a large request may be received. It is probably a write, so it waits for the engine here rather than
     /// in its shard's queue, where it would delay other requests.
-    pub async fn request_turn(&self, own: usize) {
+    pub async fn request_permit(&self, own: usize) {
         let turn = async {
             let _first = self.memory.request_queue.lock().await;
             loop {

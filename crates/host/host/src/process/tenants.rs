@@ -99,7 +99,7 @@ impl Ticker {
     fn warn(&mut self, node: &Node, table: &RouteTable) {
         let leads = node.runs_jobs_of(stdx::ShardId::SYSTEM);
         let statuses =
-            if leads && !table.map.quotas.is_default() { node.gateway.tenants.standings() } else { Vec::new() };
+            if leads && !table.map.quotas.is_default() { node.gateway.tenants.quota_statuses() } else { Vec::new() };
         let before = std::mem::take(&mut self.warned);
         for QuotaStatus { holder, resource, limit, used } in statuses {
             let (used, key) = (used.unwrap_or(0), (holder, resource));

@@ -98,5 +98,5 @@ async fn ask(node: Arc<Node>, question: Question) -> Input {
 }
 
 async fn await_memory(node: Arc<Node>, held_bytes: usize) -> Input {
-    Input::MemoryGranted(timeout(node.config.timeouts.busy, node.request_turn(held_bytes)).await.is_ok())
+    Input::MemoryGranted(timeout(node.config.timeouts.busy, node.request_permit(held_bytes)).await.is_ok())
 }

@@ -1,6 +1,6 @@
 //! A node with logins, metering, the audit log and a collector of traces.
 
-use crate::harness::{Client, Cluster, PATIENCE, Scratch, ask_http, eventually, free_port};
+use crate::harness::{Client, Cluster, Scratch, WAIT_MAX, ask_http, eventually, free_port};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
@@ -133,7 +133,7 @@ impl Site {
         let question: Vec<u8> =
             [0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0].into_iter().chain(labels).chain([0, 0, 1, 0, 1]).collect();
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
         socket.send_to(&question, ("127.0.0.1", self.dns)).unwrap();
         socket.recv(&mut [0; 1500]).unwrap();
     }

@@ -1,6 +1,6 @@
 //! Calls over HTTP/2, as clients of etcd make them.
 
-use super::{Cluster, PATIENCE};
+use super::{Cluster, WAIT_MAX};
 use axum::http::Request;
 use bytes::Bytes;
 use h2::client::SendRequest;
@@ -102,7 +102,7 @@ pub fn play<F: Future<Output = ()>>(story: impl FnOnce(SendRequest<Bytes>, u16) 
     let port = cluster.ports[0].etcd;
     let play = async {
         let client = connect(port).await;
-        timeout(PATIENCE, story(client, port)).await.unwrap();
+        timeout(WAIT_MAX, story(client, port)).await.unwrap();
     };
     Runtime::new().unwrap().block_on(play);
 }

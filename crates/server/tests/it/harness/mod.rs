@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// How long anything may take before a test gives up: a machine that builds for others may be slow.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A directory that is removed at the end.
 pub struct Scratch(PathBuf);
@@ -191,7 +191,7 @@ impl Drop for Cluster {
 pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "not in time: {what}");
+        assert!(begun.elapsed() < WAIT_MAX, "not in time: {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -222,7 +222,7 @@ pub fn order(port: u16, order: &server::AdminCommand) -> (u16, String) {
 /// Status and body of the answer to a request, which is sent as it is.
 pub fn ask_http(port: u16, request: &str) -> (u16, String) {
     let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) else { return (0, String::new()) };
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     let _ = stream.write_all(request.as_bytes());
     let mut text = String::new();
     let _ = stream.read_to_string(&mut text);
@@ -234,7 +234,7 @@ pub fn ask_http(port: u16, request: &str) -> (u16, String) {
 /// Sends `input` to a node's peer port and returns what it says before it closes the connection.
 pub fn said_to_peer(port: u16, input: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
     stream.write_all(input).unwrap();
     let mut answer = Vec::new();
     // A reset is as good an end as any; a timeout is none.
@@ -274,7 +274,7 @@ pub struct Client {
 impl Client {
     pub fn connect(port: u16) -> Client {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         stream.set_nodelay(true).unwrap();
         Client { stream, buffer: BytesMut::new(), decoder: ReplyDecoder::new() }
     }
@@ -319,7 +319,7 @@ impl Client {
             if !reply.starts_with('-') {
                 return reply;
             }
-            assert!(begun.elapsed() < PATIENCE, "{line}: {reply}");
+            assert!(begun.elapsed() < WAIT_MAX, "{line}: {reply}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }

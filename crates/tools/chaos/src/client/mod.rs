@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use workload::coordination::{self, Listen};
-use workload::{Fate, Namespace, Outcome, Request, fate};
+use workload::{Namespace, Outcome, Request, Resolution, resolution};
 
 /// How long connecting and logging in may take. A paused node accepts connections, but never answers.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often one request is redirected or finds no connection before it counts as refused.
 const ATTEMPTS_MAX: usize = 6;
 
-/// Errors that are sent instead of running a command, and that [`fate`] would take for its result.
+/// Errors that are sent instead of running a command, and that [`resolution`] would take for its result.
 const REJECTIONS: [&str; 9] = [
     "READONLY ",
     "MASTERDOWN ",
@@ -82,7 +82,7 @@ impl Ended {
 
     /// The replies, or why not every command ran. A command's own error, such as `WRONGTYPE`, is for a checker to judge.
     pub(crate) fn settled(self) -> Result<Vec<Reply>, String> {
-        self.unless(|reply| fate(reply) != Fate::Done)
+        self.unless(|reply| resolution(reply) != Resolution::Done)
     }
 
     fn unless(self, is_failure: fn(&Reply) -> bool) -> Result<Vec<Reply>, String> {
@@ -180,7 +180,10 @@ impl Client {
                 continue;
             }
             self.watching = request.leaves_watch(&replies, self.watching.is_some()).then_some(node);
-            if self.watching.is_none() && moved.is_none() && replies.iter().any(|r| fate(r) == Fate::Refused) {
+            if self.watching.is_none()
+                && moved.is_none()
+                && replies.iter().any(|r| resolution(r) == Resolution::Refused)
+            {
                 self.plain = None;
                 self.leave(slot);
             }
@@ -319,10 +322,10 @@ mod tests {
 
     #[test]
     fn errors_that_precede_execution_are_refusals() {
-        let fate_of = |line| fate(&classify(error(line)));
-        assert_eq!(fate_of("READONLY You can't write against a read only replica."), Fate::Refused);
-        assert_eq!(fate_of("NOPERM User ann has no permissions to run the 'eval' command"), Fate::Refused);
-        assert_eq!(fate_of("ERR value is not an integer or out of range"), Fate::Done);
-        assert_eq!(fate_of("UNKNOWNOUTCOME the write may or may not have been committed"), Fate::Unknown);
+        let resolution_of = |line| resolution(&classify(error(line)));
+        assert_eq!(resolution_of("READONLY You can't write against a read only replica."), Resolution::Refused);
+        assert_eq!(resolution_of("NOPERM User ann has no permissions to run the 'eval' command"), Resolution::Refused);
+        assert_eq!(resolution_of("ERR value is not an integer or out of range"), Resolution::Done);
+        assert_eq!(resolution_of("UNKNOWNOUTCOME the write may or may not have been committed"), Resolution::Unknown);
     }
 }

@@ -17,7 +17,7 @@ use anomalies::Anomalies;
 use command::Coordinate;
 use stdx::Mono;
 use workload::coordination::{self, Listen};
-use workload::{Fate, Operation, Outcome, Queue, fate};
+use workload::{Operation, Outcome, Queue, Resolution, resolution};
 
 /// A history with fewer acknowledged writes proves nothing.
 const WRITES_MIN: usize = 10;
@@ -65,8 +65,8 @@ impl Class {
     #[must_use]
     pub fn of(operation: &Operation) -> Class {
         let Outcome::Answered(replies) = &operation.outcome else { return Class::Unknown };
-        let has = |wanted| replies.iter().any(|reply| fate(reply) == wanted);
-        match (has(Fate::Unknown), has(Fate::Refused)) {
+        let has = |wanted| replies.iter().any(|reply| resolution(reply) == wanted);
+        match (has(Resolution::Unknown), has(Resolution::Refused)) {
             (true, _) => Class::Unknown,
             (false, true) => Class::Refused,
             (false, false) => Class::Acknowledged,

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 const ELEMENTS: usize = 2000;
 
 /// How long anything may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Fills a key with `e0`, `e1` and so on.
 fn fill(server: &Server, kind: &str, key: &str) {
@@ -170,7 +170,7 @@ fn a_list_that_moves_is_read_without_gaps() {
 }
 
 fn soon(is_true: impl Fn() -> bool) -> bool {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_MAX;
     while !is_true() {
         if Instant::now() > until {
             return false;
@@ -198,7 +198,7 @@ fn a_source_whose_large_keys_change_all_the_time_is_caught_up_with() {
     let (source, target) = (Server::new(Duration::from_millis(20)), Server::new(Duration::ZERO));
     ["list", "set", "hash", "zset", "stream"].iter().for_each(|kind| fill(&source, kind, kind));
     let folder = tempfile::tempdir().unwrap();
-    let (is_over, until) = (AtomicBool::new(false), Instant::now() + 3 * PATIENCE);
+    let (is_over, until) = (AtomicBool::new(false), Instant::now() + 3 * WAIT_MAX);
     let (arrived, report) = thread::scope(|scope| {
         let writing = scope.spawn(|| {
             for n in (0..).take_while(|_| !is_over.load(Relaxed) && Instant::now() < until) {

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 /// Starting and stopping takes about a second, and draining a node some more; a loaded machine may take much longer.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_MAX: Duration = Duration::from_secs(120);
 
 struct Dev {
     process: Child,
@@ -98,7 +98,7 @@ fn runs(pid: i32) -> bool {
 fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "waited {PATIENCE:?} for this: {what}");
+        assert!(begun.elapsed() < WAIT_MAX, "waited {WAIT_MAX:?} for this: {what}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

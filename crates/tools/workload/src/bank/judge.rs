@@ -2,7 +2,7 @@
 
 use super::{ACCOUNTS, NAME, OPENING, integer, integers};
 use crate::calls::{Call, broken, calls_of, show_words};
-use crate::fate::{Fate, fate};
+use crate::resolution::{Resolution, resolution};
 use crate::{Operation, Outcome, Violation};
 use bytes::Bytes;
 use command::Reply;
@@ -151,7 +151,7 @@ fn transfer(
     let answers = match exec {
         Some(Reply::Array(answers)) => Some(answers),
         Some(Reply::Null | Reply::NullArray) => return Ok(()),
-        Some(reply) if fate(reply) == Fate::Refused => return Ok(()),
+        Some(reply) if resolution(reply) == Resolution::Refused => return Ok(()),
         _ => None,
     };
     for account in [accounts.first(), accounts.get(2)].into_iter().flatten() {

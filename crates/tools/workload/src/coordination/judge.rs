@@ -4,7 +4,7 @@ mod watches;
 
 use super::watchers::answers;
 use super::{Listen, NAME, request};
-use crate::fate::{Fate, fate};
+use crate::resolution::{Resolution, resolution};
 use crate::{Operation, Outcome, Violation};
 use bytes::Bytes;
 use command::{Coordinate, Reply};
@@ -192,7 +192,7 @@ fn written_once(history: &[Operation], events: &[Event]) -> Result<(), Violation
     }
     for (position, operation) in history.iter().enumerate() {
         let Outcome::Answered(replies) = &operation.outcome else { continue };
-        let refused = replies.first().is_some_and(|reply| fate(reply) == Fate::Refused);
+        let refused = replies.first().is_some_and(|reply| resolution(reply) == Resolution::Refused);
         let work = operation.request.commands.first().and_then(|words| request(words)).filter(|_| refused);
         let puts = match &work {
             Some(Coordinate::Put(put)) => vec![put],

@@ -53,16 +53,16 @@ pub fn request(line: &str) -> Request {
 
 /// The state side of node 1 of a new cluster, the handle of its co-located shard, and what it stores.
 pub fn founded<R: Clone>() -> (StateSide<R>, Arc<ShardHandle>, Store) {
-    founded_with(SHARD)
+    bootstrapped_with(SHARD)
 }
 
 /// The same with the handle of another shard.
-pub fn founded_with<R: Clone>(shard: ShardId) -> (StateSide<R>, Arc<ShardHandle>, Store) {
-    founded_on(MemEngine::new(), shard)
+pub fn bootstrapped_with<R: Clone>(shard: ShardId) -> (StateSide<R>, Arc<ShardHandle>, Store) {
+    bootstrapped_on(MemEngine::new(), shard)
 }
 
 /// The same with what it is stored in.
-pub fn founded_on<R: Clone>(engine: MemEngine, shard: ShardId) -> (StateSide<R>, Arc<ShardHandle>, Store) {
+pub fn bootstrapped_on<R: Clone>(engine: MemEngine, shard: ShardId) -> (StateSide<R>, Arc<ShardHandle>, Store) {
     let check = CheckConfig { interval: Duration::ZERO, ..CheckConfig::default() };
     founded_as(NodeId(1), check, engine, shard)
 }
@@ -74,12 +74,12 @@ pub fn founded_as<R: Clone>(
     engine: MemEngine,
     shard: ShardId,
 ) -> (StateSide<R>, Arc<ShardHandle>, Store) {
-    let (side, table, store) = founded_whole(node, check, engine);
+    let (side, table, store) = bootstrapped_intact(node, check, engine);
     (side, table.shards[&shard].clone(), store)
 }
 
 /// The same with the handles of all shards.
-pub fn founded_whole<R: Clone>(
+pub fn bootstrapped_intact<R: Clone>(
     node: NodeId,
     check: CheckConfig,
     engine: impl Engine,

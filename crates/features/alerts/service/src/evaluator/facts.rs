@@ -121,7 +121,7 @@ impl Alerts {
             let name = format!("the {} quota of {}", status.resource.name(), status.holder);
             Some(QuotaUse { name, percent: 100.0 * status.used? as f64 / status.limit as f64 })
         };
-        let mut quotas: Vec<_> = self.node.gateway.tenants.standings().into_iter().filter_map(describe).collect();
+        let mut quotas: Vec<_> = self.node.gateway.tenants.quota_statuses().into_iter().filter_map(describe).collect();
         quotas.sort_by(|a, b| b.percent.total_cmp(&a.percent));
         quotas.truncate(QUOTAS_MAX);
         quotas

@@ -60,7 +60,7 @@ impl Shell for NodeShell<'_> {
 
     fn purge_rest(&mut self) -> Result<(), String> {
         let node = self.0;
-        node.gateway.forget_logged_commands();
+        node.gateway.clear_logged_commands();
         if node.config.is_gateway() {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use command::{Fault, Reply, Retry};
 
 /// Whether a command took effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum Resolution {
     /// It ran and this is its answer, be it an error of the command itself.
     Done,
     /// Certainly nothing happened.
@@ -19,13 +19,13 @@ const REFUSALS: [&str; 5] = ["MOVED ", "ASK ", "CROSSSLOT ", "EXECABORT ", "ERR 
 
 /// The fate that a reply tells of; `docs/reference/errors.md` is the contract.
 #[must_use]
-pub fn fate(reply: &Reply) -> Fate {
-    let Reply::Error(line) = reply else { return Fate::Done };
+pub fn resolution(reply: &Reply) -> Resolution {
+    let Reply::Error(line) = reply else { return Resolution::Done };
     match Fault::of_line(line).map(|f| f.retry()) {
-        Some(Retry::Unknown) => Fate::Unknown,
-        Some(Retry::Safe | Retry::Elsewhere | Retry::Never) => Fate::Refused,
-        None if REFUSALS.iter().any(|r| line.starts_with(r)) => Fate::Refused,
-        None => Fate::Done,
+        Some(Retry::Unknown) => Resolution::Unknown,
+        Some(Retry::Safe | Retry::Elsewhere | Retry::Never) => Resolution::Refused,
+        None if REFUSALS.iter().any(|r| line.starts_with(r)) => Resolution::Refused,
+        None => Resolution::Done,
     }
 }
 
@@ -34,7 +34,8 @@ pub fn fate(reply: &Reply) -> Fate {
 pub fn is_settled(operation: &Operation) -> bool {
     match &operation.outcome {
         Outcome::Answered(replies) => {
-            replies.len() == operation.request.commands.len() && replies.iter().all(|r| fate(r) == Fate::Done)
+            replies.len() == operation.request.commands.len()
+                && replies.iter().all(|r| resolution(r) == Resolution::Done)
         }
         Outcome::Lost => false,
     }
@@ -42,25 +43,25 @@ pub fn is_settled(operation: &Operation) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Fate, fate};
+    use super::{Resolution, resolution};
     use command::{Fault, Reply};
 
-    fn check(reply: impl Into<Reply>, expected: Fate) {
+    fn check(reply: impl Into<Reply>, expected: Resolution) {
         let reply = reply.into();
-        assert_eq!(fate(&reply), expected, "{reply:?}");
+        assert_eq!(resolution(&reply), expected, "{reply:?}");
     }
 
     #[test]
     fn replies_tell_their_fate() {
-        check(Reply::OK, Fate::Done);
-        check(Reply::Null, Fate::Done);
-        check(Reply::error("ERR value is not an integer or out of range"), Fate::Done);
-        check(Fault::OutcomeUnknown, Fate::Unknown);
+        check(Reply::OK, Resolution::Done);
+        check(Reply::Null, Resolution::Done);
+        check(Reply::error("ERR value is not an integer or out of range"), Resolution::Done);
+        check(Fault::OutcomeUnknown, Resolution::Unknown);
         for fault in [Fault::NoLeader, Fault::Overwritten, Fault::Overloaded, Fault::DiskFull, Fault::Fenced] {
-            check(fault, Fate::Refused);
+            check(fault, Resolution::Refused);
         }
-        check(Fault::REQUEST_TOO_LARGE, Fate::Refused);
-        check(Reply::error("MOVED 12 10.0.0.1:6380"), Fate::Refused);
-        check(Reply::error("EXECABORT Transaction discarded because of previous errors."), Fate::Refused);
+        check(Fault::REQUEST_TOO_LARGE, Resolution::Refused);
+        check(Reply::error("MOVED 12 10.0.0.1:6380"), Resolution::Refused);
+        check(Reply::error("EXECABORT Transaction discarded because of previous errors."), Resolution::Refused);
     }
 }
