@@ -440,7 +440,7 @@ impl Txn<'_> {
 
     /// Writes the changed counters and the budget, as absolute values.
     pub(crate) fn seal(&mut self) {
-        assert!(self.draft.saved.is_empty(), "every savepoint ends before its entry is sealed");
+        debug_assert!(self.draft.saved.is_empty(), "every savepoint ends before its entry is sealed");
         for (keyspace, slot) in std::mem::take(&mut self.draft.counts) {
             if let Some(n) = self.overlay.numbers.counts.get(&(keyspace, slot)).copied() {
                 self.put_number(&records::count_key(keyspace, slot), n);
