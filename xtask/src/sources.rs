@@ -15,6 +15,7 @@ const CORE: &[&str] = &[
     "core/cluster",
     "core/command",
     "core/consensus",
+    "core/etcd",
     "core/layer",
     "core/node",
     "core/protocol",
@@ -168,6 +169,8 @@ mod tests {
         let crates = root().join("crates");
         let mut files = rust_files(&crates).unwrap();
         files.retain(|file| !file.starts_with(crates.join("base/platform")) && !is_test_file(file));
+        // A test harness, which is not shipped.
+        files.retain(|file| !file.starts_with(crates.join("tools/chaos/src/bin/nemesis")));
         files.retain(|file| fs::read_to_string(file).unwrap().contains("target_os"));
         assert!(files.is_empty(), "{files:?}");
     }

@@ -101,12 +101,12 @@ fn connect(data: &Data, caller: &Caller, head: &Request<()>, namespace: &str) ->
     check_audience(node, caller, head, Protocol::Etcd).map_err(refuse)?;
     let table = node.shared.table();
     let is_etcd = table.map.namespace(namespace).is_some_and(|(_, record)| record.layout == Layout::Coordination);
-    // Any other name is the caller's own text, of any length, and stays out of the audit record.
-    if is_etcd {
-        node.describe_change(|event| event.in_namespace(namespace));
-    }
     // Whether a namespace exists is revealed only to a user who is granted it.
     if node.config.auth.required && !caller.user.as_ref().is_some_and(|user| user.may_use(namespace)) {
+        // Any other name is the caller's own text, of any length, and stays out of the audit record.
+        if is_etcd {
+            admission::enter(head, namespace);
+        }
         return Err(refuse(Error::new(ErrorCode::PermissionDenied, "the user is not granted this namespace")));
     }
     if !is_etcd {

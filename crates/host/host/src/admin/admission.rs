@@ -93,6 +93,11 @@ fn caller_in(caller: &Caller, namespace: &str) -> admission::Caller {
     user.map_or(admission::Caller::Anonymous, admission::Caller::Cluster)
 }
 
+/// Makes a request count as one to this namespace, and names that in its audit records.
+pub fn enter(head: &Request<()>, namespace: &str) {
+    request(head).enter(namespace);
+}
+
 /// Records an error that a handler has found before admission, if it is a denial. Returns the error.
 pub fn refuse(caller: &Caller, head: &Request<()>, error: Error) -> Error {
     request(head).refuse(client(head), caller_in(caller, ""), error, &ERRORS)
@@ -106,7 +111,7 @@ pub async fn admit(
     namespace: &str,
     bytes: usize,
 ) -> Result<Permit, Error> {
-    request(head).enter(namespace);
+    enter(head, namespace);
     check_etcd_audience(node, caller, head).map_err(|error| refuse(caller, head, error))?;
     request(head).admit(client(head), caller_in(caller, namespace), Cost::Body(bytes), &ERRORS).await
 }

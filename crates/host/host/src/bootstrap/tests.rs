@@ -28,10 +28,10 @@ fn bootstraps_only_with_all_nodes_or_as_an_initial_member() {
     check(&[], "waits for [1, 2]");
     check(&[(1, directory_status(11, &[]))], "waits for [2]");
     check(&[(1, directory_status(11, &[])), (2, directory_status(22, &[]))], "all empty {1: 11, 2: 22, 3: 33}");
-    check(&[(1, directory_status(11, &initial_members))], "Found({1: 11, 2: 22, 3: 33})");
+    check(&[(1, directory_status(11, &initial_members))], "Bootstrap({1: 11, 2: 22, 3: 33})");
     check(
         &[(1, directory_status(11, &initial_members)), (2, directory_status(22, &[]))],
-        "Found({1: 11, 2: 22, 3: 33})",
+        "Bootstrap({1: 11, 2: 22, 3: 33})",
     );
 }
 

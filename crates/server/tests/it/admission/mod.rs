@@ -92,6 +92,16 @@ fn redis_commands() {
     check(entries::redis, 150);
 }
 
+#[test]
+fn a_denied_put_over_http_is_audited_in_its_namespace() {
+    let site = Site::start();
+    let authorization = format!("Bearer {}", site.user("outsider", "nothing").token);
+    let body = r#"{"namespace": "coordination", "key": "k", "value": "v"}"#;
+    assert_eq!(site.http(site.cluster.ports[0].http, "POST /api/v1/data/etcd/put", &authorization, body).0, 403);
+    eventually("the denial is audited", || site.has_denial("outsider"));
+    assert_eq!(site.denial("outsider")["namespace"], "coordination");
+}
+
 /// DNS has no users, so all its usage is the default user's.
 #[test]
 fn dns_questions() {

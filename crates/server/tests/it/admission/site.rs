@@ -118,7 +118,12 @@ impl Site {
     }
 
     pub fn has_denial(&self, user: &str) -> bool {
-        self.admin("POST /audit/query", &json!({ "users": [user], "outcomes": ["denied"] }))["records"][0].is_object()
+        self.denial(user).is_object()
+    }
+
+    /// The first audit record of a denial of this user, or null.
+    pub fn denial(&self, user: &str) -> Value {
+        self.admin("POST /audit/query", &json!({ "users": [user], "outcomes": ["denied"] }))["records"][0].take()
     }
 
     pub fn has_span(&self, name: &str) -> bool {
