@@ -3,7 +3,7 @@
 use super::error::Report;
 use super::file;
 use super::typed::Typed;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use std::path::PathBuf;
 use std::time::Duration;
 
