@@ -123,7 +123,7 @@ impl Site {
 
     /// The first audit record of a denial of this user, or null.
     pub fn denial(&self, user: &str) -> Value {
-        self.admin("POST /audit/query", &json!({ "users": [user], "outcomes": ["denied"] }))["records"][0].take()
+        self.admin("POST /audit/query", &json!({ "users": [user], "outcomes": ["denied"] }))["records"][0].clone()
     }
 
     pub fn has_span(&self, name: &str) -> bool {
