@@ -4,7 +4,7 @@
 use super::{Broken, Print};
 use consensus::Restored;
 use node::ShardHandle;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use stdx::{NodeId, ShardId, crc};
 use storage::MemDisk;
 use storage::log::{Damage, LogReader, Record, WriteSet};
@@ -72,6 +72,11 @@ impl ReplicaLog {
         }
     }
 
+    /// Whether it has every entry of `other` that follows its own start.
+    fn covers(&self, other: &ReplicaLog) -> bool {
+        (self.start.max(other.start) + 1..=other.last()).all(|index| self.get(index) == other.get(index))
+    }
+
     fn begin_after(&mut self, index: u64, term: u64) {
         if index > self.last() || (index > self.start && self.get(index).is_some_and(|e| e.0 != term)) {
             self.entries.clear();
@@ -89,6 +94,8 @@ pub struct Logs {
     /// The former logs of replicas that lost everything, until they continue from a snapshot. Their acknowledgements
     /// were truthful, and may still be on their way to the leader.
     lost: BTreeMap<(ShardId, NodeId), ReplicaLog>,
+    /// The replicas that were created or rebuilt at run time, so that their first record follows other records of the log.
+    begun_anew: BTreeSet<(ShardId, NodeId)>,
     /// The damage that each node found at its latest start, by worker.
     known_damage: BTreeMap<NodeId, Vec<Vec<Damage>>>,
 }
@@ -96,20 +103,24 @@ pub struct Logs {
 impl Logs {
     /// A process has started. A replica whose log is damaged may have lost acknowledged entries or a vote, so it must
     /// be quarantined.
-    /// Damage of unknown ownership concerns all replicas of the log, but only at the start that first finds it.
+    /// Damage of unknown ownership concerns all replicas of the log, but only at the start that first finds it. A replica whose log
+    /// began anew may lie wholly after the damage; it must then still have every entry that was durable.
     pub fn recovered(&mut self, node: NodeId, found: &Recoveries) -> Result<(), Broken> {
         let known = self.known_damage.insert(node, found.damage.clone()).unwrap_or_default();
         for replica in &found.replicas {
             let is_new = |damage: &Damage| known.get(replica.worker).is_none_or(|known| !known.contains(damage));
+            let log = ReplicaLog { start: replica.start, entries: replica.entries.iter().copied().collect() };
+            let key = (replica.shard, node);
+            let is_spared =
+                self.begun_anew.contains(&key) && self.logs.get(&key).is_some_and(|durable| log.covers(durable));
             let concerns = |damage: &Damage| match damage {
                 Damage { shard: Some(shard), .. } => *shard == replica.shard,
-                Damage { shard: None, .. } => is_new(damage),
+                Damage { shard: None, .. } => is_new(damage) && !is_spared,
             };
             if !replica.quarantined && found.damage[replica.worker].iter().any(concerns) {
                 return Err(format!("{node} goes on with the log of {}, which is damaged", replica.shard));
             }
-            let log = ReplicaLog { start: replica.start, entries: replica.entries.iter().copied().collect() };
-            self.logs.insert((replica.shard, node), log);
+            self.logs.insert(key, log);
         }
         Ok(())
     }
@@ -129,6 +140,7 @@ impl Logs {
                 }
                 Record::Remove { .. } => {
                     self.lost.insert(replica, std::mem::take(log));
+                    self.begun_anew.insert(replica);
                 }
                 Record::HardState { .. } => {}
             }
