@@ -13,7 +13,7 @@ from .harness.cluster import CONSUL_OFFSET, DNS_OFFSET, READY_SECONDS, ROOT
 from .harness.report import Report, main
 from .harness.resp import Connection, NotSent, ReplyError
 from .harness.secure import Authority
-from .harness.setup import Shell
+from .harness.setup import DOCTOR, Shell
 
 LISTENERS = ("redis", "redis_cluster", "peer", "http", "etcd")
 FAILED, USAGE = 1, 2
@@ -127,12 +127,8 @@ def first_start(report: Report, node: Container) -> None:
     report.check("probes cause no refusal", "refused" not in node.log(), node.log())
     report.equal("by default, plain text is refused", node.call((password,), "PING"), "ERR")
     report.check("and the log says how to allow it", "POLDER_TLS_CLIENTS=prefer" in node.log())
-    findings = json.JSONDecoder().raw_decode(node.cli("doctor", "--json")[1])[0]["findings"]
-    # The others depend on the machine.
-    serious = {finding["check"] for finding in findings if finding["severity"] != "info"} - {
-        "low-disk",
-        "low-file-limit",
-    }
+    findings = json.JSONDecoder().raw_decode(node.cli(*DOCTOR, "--json")[1])[0]["findings"]
+    serious = {finding["check"] for finding in findings if finding["severity"] != "info"}
     report.equal("polder doctor finds nothing unsafe", serious, set())
     node.stop()
 

@@ -17,6 +17,7 @@ from .harness.cluster import BINARY
 from .harness.helm import HELM_3, Load, Release
 from .harness.kube import DEADLINE_SECONDS, POLL_SECONDS, Kubernetes, is_ready
 from .harness.report import Report, main
+from .harness.setup import DOCTOR
 
 # The first image plays an earlier release: it supports one cluster version less.
 OLD_VERSION = 21
@@ -91,7 +92,7 @@ def install(report: Report, kube: Kubernetes) -> Release:
     ) as page:
         report.check("the ServiceMonitor's token reads the metrics", b"polder_shards" in page.read())
     # Only the nodes play an earlier release.
-    doctor = release.polder("doctor", "--fail-on", "critical", "--ignore", "mixed-versions,unfinished-upgrade")
+    doctor = release.polder(*DOCTOR, "--fail-on", "critical", "--ignore", "mixed-versions,unfinished-upgrade")
     report.equal("polder doctor has no warning", [f for f in doctor["findings"] if f["severity"] != "info"], [])
     return release
 

@@ -14,7 +14,7 @@ from .harness.apiserver import NAMESPACE, Api, ApiServer, Resource
 from .harness.capture import Capture
 from .harness.machines import Machines
 from .harness.report import main
-from .harness.setup import Shell
+from .harness.setup import DOCTOR, Shell
 
 NAMES = [f"db{number}.polder.test" for number in (1, 2, 3)]
 # It resolves to the first host, whose certificate does not hold it.
@@ -89,7 +89,7 @@ def secure(report, shell, machines):
         except redis.ConnectionError as error:
             refusal = str(error)
         report.check("redis-py does verify names", "Hostname mismatch" in str(refusal), refusal)
-        code, said = shell.cli("doctor")
+        code, said = shell.cli(*DOCTOR)
         report.check("polder doctor has no warning", code == 0 and "Checked 3 of 3" in said, said)
 
         token = shell.json("cluster", "token")["token"]

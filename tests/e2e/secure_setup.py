@@ -15,7 +15,7 @@ from .harness import proc
 from .harness.cluster import KINDS
 from .harness.report import main
 from .harness.secure import client_context
-from .harness.setup import Shell
+from .harness.setup import DOCTOR, Shell
 
 # From a node's Redis port to its others.
 RANGES = {"redis": 0, "redis_cluster": 1000, "peer": 2000, "http": 3000, "etcd": -4000}
@@ -279,10 +279,10 @@ def scaling(report, shell):
 
 def doctor(report, shell):
     def found(*flags):
-        findings = shell.json("doctor", *flags)["findings"]
+        findings = shell.json(*DOCTOR, *flags)["findings"]
         return {(f["severity"], f["check"], *f["nodes"]) for f in findings if f["severity"] != "info"}
 
-    says(report, "a cluster from init has no warning", shell.cli("doctor"), 0, "ca-key-on-node on n1 n2 n3", "Remedy:")
+    says(report, "a cluster from init has no warning", shell.cli(*DOCTOR), 0, "ca-key-on-node on n1 n2 n3", "Remedy:")
     for path in ("", "moved 2", "moved 2/certs", "moved 2/certs/node.key"):
         (shell.folder / path).chmod(0o755)
     shell.cli("cluster", "pause")
@@ -295,8 +295,8 @@ def doctor(report, shell):
         ("warning", "not-checked", 1),
     }
     report.becomes("findings name their nodes, and the profile's next address is used", found, wanted)
-    says(report, "findings give their exit code", shell.cli("doctor"), FINDINGS, "2 critical, 2 warning")
-    lenient = shell.cli("doctor", "--fail-on", "critical", "--ignore", "readable-secret,certificate")
+    says(report, "findings give their exit code", shell.cli(*DOCTOR), FINDINGS, "2 critical, 2 warning")
+    lenient = shell.cli(*DOCTOR, "--fail-on", "critical", "--ignore", "readable-secret,certificate")
     says(report, "--fail-on and --ignore", lenient, 0, "WARNING")
 
 

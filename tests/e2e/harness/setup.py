@@ -13,6 +13,8 @@ from .cluster import ADMIN_SECONDS, BINARY, READY_SECONDS, STOP_SECONDS
 
 # Few shards and little memory, so that many nodes start quickly on one machine.
 SMALL = {"POLDER_NAMESPACES_CLUSTER_SHARDS": "3", "POLDER_LIMITS_MEMORY_TOTAL": "512MiB", "POLDER_WORKERS": "1"}
+# `polder doctor` without the checks whose result depends on the machine that runs the tests.
+DOCTOR = ("doctor", "--ignore", "low-disk,low-file-limit")
 
 
 class Shell:
