@@ -39,8 +39,6 @@ pub struct Options {
 
 /// Seeds that the simulator gets for each mutant.
 const SEEDS: u64 = 10_000;
-/// Seeds of the unmutated core that one process runs.
-const CONTROL_SEEDS: u64 = 50;
 const LIST: &str = "crates/tools/sim/mutants.toml";
 /// The one mutant of the whole binary.
 const BINARY_LIST: &str = "crates/tools/chaos/mutant.toml";
@@ -70,15 +68,6 @@ struct Mutant {
     edits: Vec<Edit>,
 }
 
-/// The histories that a mutant is hunted in: its layer, and its seed offset.
-type Histories<'a> = (Option<&'a str>, u64);
-
-impl Mutant {
-    fn histories(&self) -> Histories<'_> {
-        (self.layer.as_deref(), self.seed_offset)
-    }
-}
-
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Edit {
@@ -89,7 +78,7 @@ struct Edit {
 
 /// What the simulator said about one mutant.
 enum Verdict {
-    Caught { seed: u64, seeds: u64, milliseconds: u64, what: String },
+    Caught { seed: u64, milliseconds: u64, what: String },
     Survived { seeds: u64 },
 }
 
@@ -153,9 +142,15 @@ pub fn run(options: &Options) -> Outcome {
     let program = build(&chosen)?;
     let mut rows = BTreeMap::new();
     let mut failed = Vec::new();
-    let mut most_seeds: BTreeMap<Histories<'_>, u64> = chosen.iter().map(|m| (m.histories(), 1)).collect();
-    let hunt_mutant =
-        |m: &&Mutant| hunt(&program, &m.name, m.seed_offset + options.first, options.seeds, m.layer.as_deref());
+    let mut catching = BTreeSet::new();
+    let document = fs::read_to_string(root().join(DOCUMENT)).map_err(|e| format!("{DOCUMENT}: {e}"))?;
+    let hunt_mutant = |m: &&Mutant| {
+        let hunt_from = |first, seeds| hunt(&program, &m.name, first, seeds, m.layer.as_deref());
+        match recorded_seed(&document, &m.name).map(|seed| hunt_from(seed, 1)).transpose()? {
+            Some(caught @ Verdict::Caught { .. }) => Ok(caught),
+            _ => hunt_from(m.seed_offset + options.first, options.seeds),
+        }
+    };
     on_all_cores(&chosen, hunt_mutant, |mutant, verdict| {
         let verdict = match verdict {
             Ok(verdict) => verdict,
@@ -165,8 +160,8 @@ pub fn run(options: &Options) -> Outcome {
             }
         };
         match &verdict {
-            Verdict::Caught { seed, seeds, milliseconds, what } => {
-                most_seeds.entry(mutant.histories()).and_modify(|most| *most = (*most).max(*seeds));
+            Verdict::Caught { seed, milliseconds, what } => {
+                catching.insert((mutant.layer.as_deref(), *seed));
                 println!("{:<28} caught by seed {seed} after {milliseconds} ms: {what}", mutant.name);
             }
             Verdict::Survived { seeds } => {
@@ -176,27 +171,32 @@ pub fn run(options: &Options) -> Outcome {
         }
         rows.insert(mutant.name.as_str(), row(mutant, &verdict));
     });
-    check_unmutated(&program, options.first, &most_seeds)?;
+    let catching = Vec::from_iter(catching);
+    check_unmutated(&program, &catching)?;
     if !options.print {
         write_rows(&mutants, &rows)?;
     }
-    println!("the core itself passes all {} seeds that were needed", most_seeds.values().sum::<u64>());
+    println!("the core itself passes all {} seeds that caught a mutant", catching.len());
     println!("{} passed, {} failed", chosen.len() - failed.len(), failed.len());
     if failed.is_empty() { Ok(()) } else { Err(format!("not caught: {}", failed.join(", "))) }
 }
 
-/// The unmutated core passes so many seeds of each layer. Otherwise the catches would prove nothing.
-fn check_unmutated(program: &Path, first: u64, seeds: &BTreeMap<Histories<'_>, u64>) -> Outcome {
-    let mut jobs = Vec::new();
-    for ((layer, base), count) in seeds {
-        let offsets = (0..*count).step_by(CONTROL_SEEDS as usize);
-        jobs.extend(offsets.map(|offset| (*layer, base + first + offset, CONTROL_SEEDS.min(count - offset))));
-    }
+/// The seed that caught a mutant, from its row of the table. It still does, unless the simulator's histories have changed.
+fn recorded_seed(document: &str, mutant: &str) -> Option<u64> {
+    row_of(document, mutant)?.split(" | ").nth(2)?.parse().ok()
+}
+
+fn row_of<'a>(table: &'a str, mutant: &str) -> Option<&'a str> {
+    table.lines().find(|line| line.starts_with(&format!("| `{mutant}` |")))
+}
+
+/// The unmutated core passes these seeds of these layers. Otherwise the catches would prove nothing.
+fn check_unmutated(program: &Path, seeds: &[(Option<&str>, u64)]) -> Outcome {
     let mut failures = Vec::new();
     on_all_cores(
-        &jobs,
-        |&(layer, first, count)| hunt(program, "", first, count, layer),
-        |(layer, ..), verdict| match verdict {
+        seeds,
+        |&(layer, seed)| hunt(program, "", seed, 1, layer),
+        |(layer, _), verdict| match verdict {
             Ok(Verdict::Survived { .. }) => {}
             Ok(Verdict::Caught { seed, what, .. }) => {
                 let layer = layer.unwrap_or("the core");
@@ -280,13 +280,12 @@ fn hunt(program: &Path, mutant: &str, first: u64, seeds: u64, layer: Option<&str
 }
 
 fn parse(line: &str) -> Option<Verdict> {
-    let mut words = line.splitn(5, ' ');
+    let mut words = line.splitn(4, ' ');
     match words.next()? {
         "caught" => {
             let seed = words.next()?.parse().ok()?;
-            let seeds = words.next()?.parse().ok()?;
             let milliseconds = words.next()?.parse().ok()?;
-            Some(Verdict::Caught { seed, seeds, milliseconds, what: words.next()?.to_owned() })
+            Some(Verdict::Caught { seed, milliseconds, what: words.next()?.to_owned() })
         }
         "survived" => Some(Verdict::Survived { seeds: words.next()?.parse().ok()? }),
         _ => None,
@@ -316,10 +315,9 @@ fn row(mutant: &Mutant, verdict: &Verdict) -> String {
 
 /// The table with new rows in the place of older ones. Mutants that are not in the list any more are left out.
 fn renewed(table: &str, all: &[Mutant], rows: &BTreeMap<&str, String>) -> String {
-    let older = |name: &str| table.lines().find(|line| line.starts_with(&format!("| `{name}` |")));
     let mut text = "| mutant | what it breaks | caught by seed | what was seen |\n|---|---|---|---|\n".to_owned();
     for mutant in all {
-        if let Some(row) = rows.get(mutant.name.as_str()).map(String::as_str).or_else(|| older(&mutant.name)) {
+        if let Some(row) = rows.get(mutant.name.as_str()).map(String::as_str).or_else(|| row_of(table, &mutant.name)) {
             text.push_str(row);
             text.push('\n');
         }
@@ -333,13 +331,18 @@ mod tests {
 
     #[test]
     fn verdicts_are_read() {
-        let Some(Verdict::Caught { seed, seeds, milliseconds, what }) = parse("caught 7 3 1200 a read was stale")
-        else {
+        let Some(Verdict::Caught { seed, milliseconds, what }) = parse("caught 7 1200 a read was stale") else {
             panic!("a catch");
         };
-        assert_eq!((seed, seeds, milliseconds, what.as_str()), (7, 3, 1200, "a read was stale"));
+        assert_eq!((seed, milliseconds, what.as_str()), (7, 1200, "a read was stale"));
         assert!(matches!(parse("survived 9 1000"), Some(Verdict::Survived { seeds: 9 })));
         assert!(parse("panicked").is_none());
+    }
+
+    #[test]
+    fn recorded_seeds_are_read() {
+        let table = "| `a-b` | it | 12 | 3 \\| 4 |\n| `a` | it | **not caught** in 3 seeds |  |";
+        assert_eq!(["a-b", "a", "c"].map(|name| recorded_seed(table, name)), [Some(12), None, None]);
     }
 
     #[test]

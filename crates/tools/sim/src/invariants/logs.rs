@@ -1,6 +1,7 @@
 //! What each replica's log holds durably, rebuilt from the write sets that were synced. Log matching: two logs that hold
 //! the same term at an index hold the same entries up to it. And nothing is committed that a majority does not hold.
 
+use super::votes::Ballot;
 use super::{Broken, Print};
 use consensus::Restored;
 use node::ShardHandle;
@@ -32,6 +33,8 @@ pub struct Recovery {
     worker: usize,
     /// It serves nothing before it is rebuilt.
     pub quarantined: bool,
+    /// Its term and vote.
+    pub ballot: Ballot,
     start: u64,
     entries: Vec<(u64, u32)>,
 }
@@ -42,7 +45,14 @@ impl Recovery {
         let (shard, start) = (handle.id, restored.start.0);
         let entries = log.entries(shard, start + 1, restored.last.0 + 1, READ_BYTES_MAX).unwrap_or_default();
         let entries = entries.iter().map(|e| (e.term, crc::crc32c(&e.data))).collect();
-        Recovery { shard, applied: restored.applied, worker, quarantined: handle.is_quarantined(), start, entries }
+        let (quarantined, ballot) = (handle.is_quarantined(), (restored.hard_state.term, restored.hard_state.vote.0));
+        Recovery { shard, applied: restored.applied, worker, quarantined, ballot, start, entries }
+    }
+
+    /// A replica without entries.
+    #[cfg(test)]
+    pub fn empty(shard: ShardId, ballot: Ballot, quarantined: bool) -> Recovery {
+        Recovery { shard, applied: 1, worker: 0, quarantined, ballot, start: 1, entries: Vec::new() }
     }
 }
 
@@ -221,7 +231,7 @@ mod tests {
     fn a_replica_with_a_damaged_log_must_be_fenced() {
         let mut logs = Logs::default();
         let mut start = |owners: &[Option<ShardId>], quarantined| {
-            let replica = Recovery { shard: SHARD, applied: 1, worker: 0, quarantined, start: 1, entries: Vec::new() };
+            let replica = Recovery::empty(SHARD, (1, 0), quarantined);
             let damage =
                 (0..).zip(owners).map(|(offset, shard)| Damage { shard: *shard, segment: 1, offset }).collect();
             logs.recovered(NodeId(1), &Recoveries { replicas: vec![replica], damage: vec![damage] })

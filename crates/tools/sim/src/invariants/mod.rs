@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   Durable, Recovery ──▶ logs      what each replica's log holds durably; log matching; a damaged one is quarantined
+//!   Durable, Recovery ──▶ votes     a restart keeps a replica's term and vote
 //!   Committed ──────────▶ ledger    one history for all; committed only on a quorum; handed out one by one
 //!   Durable, cluster map▶ levels    no process meets a cluster version that it does not support
 //!   cluster map ────────▶ maps      a version is the same on every node
@@ -32,6 +33,7 @@ mod members;
 mod replicas;
 mod retries;
 mod standby;
+mod votes;
 mod waits;
 
 pub use barriers::Barriers;
@@ -55,6 +57,7 @@ use replicas::Replicas;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{Mono, NodeId, ShardId, crc};
 use storage::log::WriteSet;
+use votes::Votes;
 
 /// An entry as the rules compare it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -123,6 +126,7 @@ pub type Broken = String;
 #[derive(Default)]
 pub struct Invariants {
     logs: Logs,
+    votes: Votes,
     ledger: Ledger,
     leaders: Leaders,
     replicas: Replicas,
@@ -151,10 +155,11 @@ impl Invariants {
     /// A process started with these logs.
     ///
     /// # Errors
-    /// One of its replicas goes on though its log is damaged.
+    /// One of its replicas goes on though its log is damaged, or has lost its term or vote.
     pub fn started(&mut self, node: NodeId, recovered: &Recoveries) -> Result<(), Broken> {
         recovered.replicas.iter().for_each(|replica| self.ledger.starts(node, replica.shard, replica.applied));
-        self.logs.recovered(node, recovered)
+        self.logs.recovered(node, recovered)?;
+        self.votes.recovered(node, recovered)
     }
 
     /// Checks an action of a node. `leases` returns the current leader leases of a shard.
@@ -165,6 +170,7 @@ impl Invariants {
         match seen {
             Seen::Durable(set) => {
                 self.logs.durable(node, &set);
+                self.votes.durable(node, &set);
                 self.versions.durable(node, &set)
             }
             Seen::Committed(shard, entries) => {
