@@ -5,8 +5,7 @@ use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError};
 use std::io;
 use std::path::{Path, PathBuf};
-use stdx::show_time;
-use stdx::{WallMs, escape};
+use stdx::{WallMs, escape, show_time};
 
 /// A file that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

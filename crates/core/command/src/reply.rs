@@ -78,6 +78,12 @@ impl Reply {
         Reply::Bulk(Bytes::copy_from_slice(bytes))
     }
 
+    /// A length, count or index as an integer, at most `i64::MAX`.
+    #[must_use]
+    pub fn unsigned(n: impl TryInto<i64>) -> Reply {
+        Reply::Integer(n.try_into().unwrap_or(i64::MAX))
+    }
+
     /// Whether this is an error line.
     #[must_use]
     pub fn is_error(&self) -> bool {

@@ -7,9 +7,9 @@ use crate::space::{Claim, Space};
 use crate::worker::{Copied, CopyTask, Fetch, Fetched, Offload, Placement, ReplicaBoot, Returned};
 use access::Users;
 use bytes::Bytes;
-use cluster::Work;
 use cluster::{
-    AdminCommand, Changes, ClusterMap, ClusterVersion, Control, Eligibility, PeerMessage, Publication, Request, Unblock,
+    AdminCommand, Changes, ClusterMap, ClusterVersion, Control, Eligibility, PeerMessage, Publication, Request,
+    Unblock, Work,
 };
 use command::{Command, Fault, Reply, SessionId};
 use consensus::{Entry, Membership, Message, Role, SnapshotMeta};

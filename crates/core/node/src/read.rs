@@ -22,7 +22,7 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use stdx::{Mono, Rng, ShardId, WallMs};
-use storage::{EngineError, Miss, ReplicaSnapshot, View, without_waiting};
+use storage::{EngineError, Miss, ReplicaSnapshot, View, Visit, without_waiting};
 
 /// The most bytes that may be read under the lock: about 10,000 small records, which take some milliseconds.
 pub(crate) const BRIEF_BYTES: usize = 10_000 * RECORD_BYTES;
@@ -249,8 +249,6 @@ impl fmt::Debug for SnapshotRead {
         f.debug_struct("SnapshotRead").field("index", &self.index).field("work", &self.work).finish_non_exhaustive()
     }
 }
-
-type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
 /// A view that counts the bytes read, and fails the read when a piece is used up and `should_continue` refuses another.
 struct Metered<'a, V> {

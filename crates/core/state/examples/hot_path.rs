@@ -7,10 +7,9 @@ use state::{
     Awaited, Directory, Env, Layout, LeaderContext, Overlay, ProposalBuilder, Scripts, Watches, evaluate_read,
 };
 use std::collections::HashMap;
-use std::ops::ControlFlow;
 use std::time::Instant;
 use stdx::Rng;
-use storage::{EngineError, Op, View};
+use storage::{EngineError, Op, View, Visit};
 
 const KEYS: usize = 100_000;
 const OPERATIONS: usize = 2_000_000;
@@ -21,8 +20,6 @@ const LAG: u64 = 4;
 /// A hash map: as cheap as a base can be, so that the evaluator's own cost shows. It cannot scan.
 #[derive(Default)]
 struct Base(HashMap<Bytes, Bytes>);
-
-type Visit<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
 impl View for Base {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {

@@ -6,8 +6,7 @@ use crate::records::Kind;
 use crate::txn::Txn;
 use bytes::Bytes;
 use command::Reply;
-use std::ops::ControlFlow;
-use storage::EngineError;
+use storage::{EngineError, Visit};
 
 /// The audit records as proposed so far. Keys are given without their kind.
 pub struct AuditRecords<'t, 'a>(&'t mut Txn<'a>);
@@ -29,12 +28,7 @@ impl AuditRecords<'_, '_> {
     ///
     /// # Errors
     /// When the engine cannot read.
-    pub fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    pub fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         self.0.scan(&with_kind(start), &with_kind(end), &mut |key, value| visit(&key[1..], value))
     }
 

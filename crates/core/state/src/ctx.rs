@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::Rng;
-use storage::{EngineError, View};
+use storage::{EngineError, View, Visit};
 
 /// Effects of one command or one EXEC, in bytes: one log entry holds all of them.
 pub(crate) const EFFECTS_LIMIT_BYTES: usize = command::MAX_VALUE_BYTES;
@@ -31,8 +31,6 @@ const OLD_ENTRY_LIMIT_BYTES: usize = 132 << 20;
 
 /// The overhead of one sub-record change in an entry, in bytes: its key's prefix and lengths.
 pub(crate) const EFFECT_BYTES: u64 = 40;
-
-type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
 /// The evaluation context of one command.
 pub(crate) struct Ctx<'a> {
@@ -60,6 +58,13 @@ pub(crate) enum Access<'a> {
     Write(Txn<'a>),
 }
 
+impl<'a> Ctx<'a> {
+    pub(crate) fn new(env: Env, rng: &'a mut Rng, access: Access<'a>, scripts: Option<&'a mut Scripts>) -> Ctx<'a> {
+        let unproven = Cell::new(false);
+        Ctx { env, rng, access, scripts, deadline: None, unproven, wait: None, touches: false, full: false }
+    }
+}
+
 // Raw records.
 impl<'a> Ctx<'a> {
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
@@ -70,28 +75,37 @@ impl<'a> Ctx<'a> {
         }
     }
 
-    pub(crate) fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    pub(crate) fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         match &self.access {
             Access::Read { view, .. } => view.scan(start, end, visit),
             Access::Write(txn) => self.until_deadline(visit, |visit| txn.scan(start, end, visit)),
         }
     }
 
-    pub(crate) fn scan_reverse(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    pub(crate) fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         match &self.access {
             Access::Read { view, .. } => view.scan_reverse(start, end, visit),
             Access::Write(txn) => self.until_deadline(visit, |visit| txn.scan_reverse(start, end, visit)),
         }
+    }
+
+    /// Scans forwards or backwards with a visitor that may fail. Its first error ends the scan.
+    pub(crate) fn try_scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        backwards: bool,
+        mut visit: impl FnMut(&[u8], &Bytes) -> Outcome<ControlFlow<()>>,
+    ) -> Outcome<()> {
+        let mut result = Ok(());
+        let visit: Visit<'_> = &mut |key, value| {
+            visit(key, value).unwrap_or_else(|stop| {
+                result = Err(stop);
+                ControlFlow::Break(())
+            })
+        };
+        if backwards { self.scan_reverse(start, end, visit) } else { self.scan(start, end, visit) }?;
+        result
     }
 
     /// Runs a scan that fails once the running script's time is up.
@@ -218,6 +232,13 @@ impl Ctx<'_> {
         let record = self.read_uncounted(name)?;
         self.count_lookup(record.is_some());
         Ok(record)
+    }
+
+    /// Locates and reads a key of the connection's database; `WRONGTYPE` unless it is absent or of type `kind`.
+    pub(crate) fn read_typed(&mut self, user: &[u8], kind: Type) -> Outcome<Option<(Name, Record)>> {
+        let name = self.name(user)?;
+        let Some(record) = self.read(&name)? else { return Ok(None) };
+        Ok(Some((name, typed(record, kind)?)))
     }
 
     /// Counts a keyspace hit or miss.

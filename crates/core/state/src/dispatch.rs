@@ -5,8 +5,7 @@ use crate::directory::DATABASES_MAX;
 use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter};
 use crate::reply::{BAD_DB, Outcome, Stop, fail, fail_with};
 use crate::{bits, geo, hashes, hyperloglog, keys, lists, scripting, sets, streams, strings, users, zsets};
-use command::SHORT_NAME_BYTES;
-use command::{COMMAND_COUNT, Command, Reply, specs};
+use command::{COMMAND_COUNT, Command, Reply, SHORT_NAME_BYTES, specs};
 use std::sync::LazyLock;
 
 /// One command's evaluation. It validates everything before its first change: a command that fails has changed nothing,

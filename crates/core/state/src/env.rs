@@ -32,3 +32,20 @@ pub struct Env {
     /// The logical size at which this shard refuses to grow, if its namespace has a storage quota.
     pub storage_limit: Option<u64>,
 }
+
+impl Env {
+    /// The environment of work without a connection: database 0, RESP2, every format, no quota, and a time that the log proves.
+    pub(crate) const fn at(now_ms: u64, layout: Layout) -> Env {
+        Env {
+            db: 0,
+            now_ms,
+            proven_ms: now_ms,
+            layout,
+            resp3: false,
+            large_values: true,
+            extended_formats: true,
+            databases: crate::DATABASES,
+            storage_limit: None,
+        }
+    }
+}

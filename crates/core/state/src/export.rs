@@ -84,17 +84,7 @@ impl<'a> ShardExport<'a> {
         let directory = Directory::new();
         directory.load(view)?;
         directory.observe(&Batch { ops: vec![split::hold(slots)] });
-        let env = Env {
-            db: 0,
-            now_ms: stamp_ms,
-            proven_ms: stamp_ms,
-            layout,
-            resp3: false,
-            large_values: true,
-            extended_formats: true,
-            databases: crate::DATABASES,
-            storage_limit: None,
-        };
+        let env = Env::at(stamp_ms, layout);
         Ok(ShardExport { view, directory, env, options })
     }
 

@@ -54,6 +54,7 @@ mod hyperloglog;
 mod keys;
 mod lists;
 mod members;
+mod open_key;
 mod sampler;
 mod scripting;
 mod sets;

@@ -1,6 +1,6 @@
 //! Reading arguments as strictly as Redis does, and the limits of values and replies.
 
-use crate::reply::{NOT_FLOAT, NOT_IN_LONG, NOT_INTEGER, Outcome, fail};
+use crate::reply::{NOT_FLOAT, NOT_IN_LONG, NOT_INTEGER, Outcome, SYNTAX, fail};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -72,6 +72,32 @@ pub(crate) fn ranged(word: &[u8], min: i64, max: i64, otherwise: &'static str) -
 /// Whether a word is the option `name`, in any case.
 pub(crate) fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
+}
+
+/// Parses the arguments of LMPOP, ZMPOP and their blocking forms from `numkeys` on: keys, side and count.
+pub(crate) fn mpop_args<S>(words: &[Bytes], side: impl Fn(&[u8]) -> Outcome<S>) -> Outcome<(&[Bytes], S, u64)> {
+    let keys = ranged(&words[0], 1, i64::MAX, "ERR numkeys should be greater than 0")?;
+    let at = usize::try_from(keys).ok().and_then(|n| n.checked_add(1)).filter(|at| *at < words.len());
+    let Some(at) = at else { return fail(SYNTAX) };
+    let side = side(&words[at])?;
+    let count = match &words[at + 1..] {
+        [] => 1,
+        [word, count, rest @ ..] if is(word, "count") => {
+            let count = ranged(count, 1, i64::MAX, "ERR count should be greater than 0")?;
+            if !rest.is_empty() {
+                return fail(SYNTAX);
+            }
+            count.unsigned_abs()
+        }
+        _ => return fail(SYNTAX),
+    };
+    Ok((&words[1..at], side, count))
+}
+
+/// The optional count of a command that pops from one key.
+pub(crate) fn pop_count(word: Option<&Bytes>) -> Outcome<Option<u64>> {
+    let count = word.map(|word| ranged(word, 0, i64::MAX, "ERR value is out of range, must be positive"));
+    Ok(count.transpose()?.map(i64::unsigned_abs))
 }
 
 /// Each key once, in order of first mention, for commands on which a repeated key has no effect.

@@ -59,6 +59,14 @@ pub struct Evaluated {
     pub wait: Option<Box<Wait>>,
 }
 
+impl Evaluated {
+    /// A reply that has no effects and depends on no proposal.
+    #[must_use]
+    pub fn plain(reply: Reply) -> Evaluated {
+        Evaluated { reply, effects: false, observed: None, unproven: false, wait: None }
+    }
+}
+
 /// The commands of one EXEC.
 #[derive(Clone, Copy, Debug)]
 pub struct Transaction<'a> {
@@ -265,18 +273,7 @@ impl ProposalBuilder {
         };
         // Load the budget, so that size accounting covers the first change.
         txn.budget()?;
-        let access = Access::Write(txn);
-        let mut ctx = Ctx {
-            env,
-            rng: on.rng,
-            access,
-            scripts: Some(on.scripts),
-            deadline: None,
-            unproven: Cell::new(false),
-            wait: None,
-            touches: false,
-            full: false,
-        };
+        let mut ctx = Ctx::new(env, on.rng, Access::Write(txn), Some(on.scripts));
         let reply = match work(&mut ctx) {
             Ok(reply) | Err(Stop::Reply(reply)) => reply,
             Err(Stop::Engine(e)) => return Err(e),

@@ -8,7 +8,6 @@ use crate::records::{Name, Type, meta_position};
 use crate::reply::Stop;
 use crate::scripting;
 use command::{Command, Reply};
-use std::cell::Cell;
 use stdx::Rng;
 use storage::{EngineError, Miss, ReadGuard, View};
 
@@ -60,18 +59,7 @@ pub fn possible_misses<'a>(
 
 /// The context of a read-only command.
 pub(crate) fn reader<'a>(view: &'a dyn View, directory: &'a Directory, env: Env, rng: &'a mut Rng) -> Ctx<'a> {
-    let access = Access::Read { view, directory };
-    Ctx {
-        env,
-        rng,
-        access,
-        scripts: None,
-        deadline: None,
-        unproven: Cell::new(false),
-        wait: None,
-        touches: false,
-        full: false,
-    }
+    Ctx::new(env, rng, Access::Read { view, directory }, None)
 }
 
 /// Whether the script or function that a command runs has the flag `no-writes`. False if `view` does not have it.
@@ -80,17 +68,7 @@ pub(crate) fn reader<'a>(view: &'a dyn View, directory: &'a Directory, env: Env,
 /// When the engine cannot read.
 pub fn declares_no_writes(cmd: &Command, view: &dyn View, directory: &Directory) -> Result<bool, EngineError> {
     // A script's flags do not depend on the environment.
-    let env = Env {
-        db: 0,
-        now_ms: 0,
-        proven_ms: 0,
-        layout: Layout::Colocated,
-        resp3: false,
-        large_values: true,
-        extended_formats: true,
-        databases: crate::DATABASES,
-        storage_limit: None,
-    };
+    let env = Env::at(0, Layout::Colocated);
     match scripting::declares_no_writes(&reader(view, directory, env, &mut Rng::new(0)), cmd) {
         Ok(says) => Ok(says),
         Err(Stop::Reply(_)) => Ok(false),

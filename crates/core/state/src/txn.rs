@@ -17,8 +17,7 @@ use crate::watches::Watches;
 use bytes::Bytes;
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
-use storage::{Batch, EngineError, Op, View, allow_waiting};
+use storage::{Batch, EngineError, Op, View, Visit, allow_waiting};
 
 /// The entry under construction.
 #[derive(Debug, Default)]
@@ -204,23 +203,13 @@ impl Txn<'_> {
     }
 
     /// Makes the reply depend on all pending proposals, because a scan also depends on absent keys.
-    pub(crate) fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    pub(crate) fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         self.observe_all();
         Merged::new(self.base, self.overlay).scan(start, end, visit)
     }
 
     /// As `scan`, in descending order.
-    pub(crate) fn scan_reverse(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    pub(crate) fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         self.observe_all();
         Merged::new(self.base, self.overlay).scan_reverse(start, end, visit)
     }
@@ -473,21 +462,11 @@ impl View for Txn<'_> {
         Txn::get(self, key)
     }
 
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         Txn::scan(self, start, end, visit)
     }
 
-    fn scan_reverse(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         Txn::scan_reverse(self, start, end, visit)
     }
 }

@@ -33,5 +33,5 @@ pub use replica::{
     Applied, CacheShare, Checksum, Chunk, Finding, FlushReport, GarbageReport, Install, MemoryUse, PREFETCH_KEYS,
     ReadGuard, Replica, ReplicaSnapshot, SpanChecksum, Store, StoreOptions,
 };
-pub use view::{EngineError, View};
+pub use view::{EngineError, View, Visit};
 pub use waiting::{Miss, allow_waiting, before_waiting, counted_waits, counting_waits, without_waiting};

@@ -33,6 +33,9 @@ pub(crate) fn only(tag: &'static u8) -> Bytes {
     Bytes::from_static(std::slice::from_ref(tag))
 }
 
+/// A scan's callback. It receives each key and value, and breaks to end the scan.
+pub type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
+
 /// Ordered keys and values at one point in time. Keys are relative to one shard, except where an implementation says
 /// otherwise (an engine's keys carry the shard).
 pub trait View {
@@ -66,21 +69,11 @@ pub trait View {
     ///
     /// # Errors
     /// When the engine cannot read.
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError>;
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError>;
 
     /// Visits pairs with `start <= key < end` in descending order until `visit` breaks.
     ///
     /// # Errors
     /// When the engine cannot read.
-    fn scan_reverse(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError>;
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError>;
 }

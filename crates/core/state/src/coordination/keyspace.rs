@@ -1,11 +1,10 @@
 //! MVCC reads of an etcd namespace, at the current revision or any uncompacted one.
 
 use super::span::Span;
-use crate::records::Kind;
 use crate::records::coordination::{
     Current, Former, HEAD_KEY, Head, Stored, current_key, deleted_key, former_key, user_key,
 };
-use crate::records::damaged;
+use crate::records::{Kind, damaged};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -175,7 +174,7 @@ impl<'a> Keyspace<'a> {
         kind: Kind,
         start: &[u8],
         end: Option<&Bytes>,
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+        visit: storage::Visit<'_>,
     ) -> Result<(), EngineError> {
         let at = |key: &[u8]| if kind == Kind::Current { current_key(key) } else { deleted_key(key) };
         let end = end.map_or_else(|| Bytes::copy_from_slice(&[kind as u8 + 1]), |end| at(end));

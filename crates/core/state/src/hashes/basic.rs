@@ -96,7 +96,7 @@ pub(super) fn hlen(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         Some(hash) => hash.len()?,
         None => 0,
     };
-    Ok(Reply::Integer(i64::try_from(len).unwrap_or(i64::MAX)))
+    Ok(Reply::unsigned(len))
 }
 
 fn all(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<Vec<(Bytes, Bytes)>> {

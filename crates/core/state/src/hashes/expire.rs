@@ -99,13 +99,11 @@ fn expire_at(ctx: &mut Ctx<'_>, hash: &mut Writer, field: &Bytes, at: u64) -> Ou
 }
 
 pub(super) fn hexpire(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let now_ms = ctx.env.now_ms;
-    expire(ctx, cmd, 1000, now_ms)
+    expire(ctx, cmd, 1000, ctx.env.now_ms)
 }
 
 pub(super) fn hpexpire(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let now_ms = ctx.env.now_ms;
-    expire(ctx, cmd, 1, now_ms)
+    expire(ctx, cmd, 1, ctx.env.now_ms)
 }
 
 pub(super) fn hexpireat(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

@@ -22,6 +22,7 @@ use crate::ctx::Ctx;
 use crate::dispatch::{Row, reads, writes};
 use crate::members::Spilled;
 use crate::notifications::Event;
+use crate::open_key::OpenKey;
 use crate::rdb::{HashField, Value};
 use crate::records::{Name, Record};
 use crate::reply::Outcome;
@@ -137,5 +138,5 @@ pub(crate) fn store<'f>(
 
 /// Deletes at most `max` expired fields, and the key if no field is left. Returns their total `weight`, at most `max`.
 pub(crate) fn remove_expired_fields(ctx: &mut Ctx<'_>, name: Name, record: Record, max: usize) -> Outcome<usize> {
-    writer::Writer::of(name, Some(record))?.remove_expired_fields(ctx, max)
+    writer::Writer::of(OpenKey::of(name, Some(record)))?.remove_expired_fields(ctx, max)
 }

@@ -3,8 +3,8 @@
 use super::schedule::{OVERDUE_COUNTED_MAX, Schedule};
 use super::stored::Stored;
 use super::{inline, order};
-use crate::ctx::{Ctx, typed};
-use crate::members::{Members, Names, Pair, Spilled};
+use crate::ctx::Ctx;
+use crate::members::{Members, Names, Pair, Spilled, VisitMember};
 use crate::records::{Name, Record, Type};
 use crate::reply::Outcome;
 use bytes::Bytes;
@@ -24,13 +24,13 @@ pub(super) enum Reader {
 impl Reader {
     /// The hash under `user`; `None` when the key is absent.
     pub(super) fn open(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<Reader>> {
-        let Some((name, record)) = find(ctx, user)? else { return Ok(None) };
+        let Some((name, record)) = ctx.read_typed(user, Type::Hash)? else { return Ok(None) };
         Reader::of(ctx, &name, record).map(Some)
     }
 
     /// As `open`, for commands that read single fields.
     pub(super) fn open_for_fields(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<Reader>> {
-        let Some((name, record)) = find(ctx, user)? else { return Ok(None) };
+        let Some((name, record)) = ctx.read_typed(user, Type::Hash)? else { return Ok(None) };
         Reader::for_fields(&name, record).map(Some)
     }
 
@@ -87,13 +87,6 @@ impl Reader {
     }
 }
 
-/// The record of the hash under `user`.
-fn find(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<(Name, Record)>> {
-    let name = ctx.name(user)?;
-    let Some(record) = ctx.read(&name)? else { return Ok(None) };
-    Ok(Some((name, typed(record, Type::Hash)?)))
-}
-
 /// A field's record, unless it has expired.
 pub(super) fn stored(ctx: &Ctx<'_>, s: &Spilled, field: &[u8]) -> Outcome<Option<Stored>> {
     let record = ctx.get(&s.key(field))?;
@@ -116,12 +109,7 @@ impl Members for Reader {
         matches!(self, Reader::Inline(_))
     }
 
-    fn each(
-        &self,
-        ctx: &Ctx<'_>,
-        from: u32,
-        visit: &mut dyn FnMut(u32, Bytes, Bytes) -> ControlFlow<()>,
-    ) -> Outcome<()> {
+    fn each(&self, ctx: &Ctx<'_>, from: u32, visit: VisitMember<'_>) -> Outcome<()> {
         match self {
             Reader::Inline(body) => {
                 let _ = inline::decode(body)?.into_iter().try_for_each(|(field, value)| visit(0, field, value));

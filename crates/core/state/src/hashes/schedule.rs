@@ -131,15 +131,9 @@ impl Schedule {
     }
 
     fn each(&self, ctx: &Ctx<'_>, mut visit: impl FnMut(Due) -> ControlFlow<()>) -> Outcome<()> {
-        let mut bad = false;
-        ctx.scan(&self.key(self.from_ms, &[]), &successor(&self.prefix), &mut |key, _| match self.split(key) {
-            Some(due) => visit(due),
-            None => {
-                bad = true;
-                ControlFlow::Break(())
-            }
-        })?;
-        if bad { Err(broken("a field that expires at no time")) } else { Ok(()) }
+        ctx.try_scan(&self.key(self.from_ms, &[]), &successor(&self.prefix), false, |key, _| {
+            self.split(key).map(&mut visit).ok_or_else(|| broken("a field that expires at no time"))
+        })
     }
 
     fn split(&self, key: &[u8]) -> Option<Due> {

@@ -4,11 +4,12 @@ use super::reader::stored;
 use super::schedule::Schedule;
 use super::stored::Stored;
 use super::{INLINE_BYTES_MAX, LISTPACK_ENTRIES_MAX, LISTPACK_VALUE_MAX, inline, order};
-use crate::ctx::{Ctx, owned, typed};
+use crate::ctx::{Ctx, owned};
 use crate::env::Env;
 use crate::members::{Spilled, check_member};
 use crate::notifications::Event;
-use crate::records::{Flags, Head, Home, Name, Record, Type};
+use crate::open_key::OpenKey;
+use crate::records::{Flags, Head, Type};
 use crate::reply::Outcome;
 use crate::sweep::weight;
 use bytes::Bytes;
@@ -16,15 +17,12 @@ use stdx::codec::Put;
 
 /// A hash that is being changed. Its META record is written by `commit`.
 pub(super) struct Writer {
-    name: Name,
-    old: Option<Record>,
+    key: OpenKey,
     grew: bool,
     /// See `order::next_ordinal`.
     next_ordinal: Option<u64>,
     body: Body,
     changed: bool,
-    /// Whether the hash replaces the key's old value, of any type.
-    replaces: bool,
 }
 
 enum Body {
@@ -40,19 +38,17 @@ fn cost(field: &Bytes, value: &Bytes) -> usize {
 impl Writer {
     /// The hash under `user`, empty when the key is absent.
     pub(super) fn open(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
-        let name = ctx.name(user)?;
-        let old = ctx.open(&name)?.map(|r| typed(r, Type::Hash)).transpose()?;
-        Writer::of(name, old)
+        Writer::of(OpenKey::open(ctx, user, Type::Hash)?)
     }
 
-    /// The hash that a record holds.
-    pub(super) fn of(name: Name, old: Option<Record>) -> Outcome<Writer> {
-        let grew = old.as_ref().is_some_and(|r| r.head.flags.has(Flags::GREW));
-        let spilled = old.as_ref().map(|r| Spilled::decode(&name, r)).transpose()?.flatten();
-        let next_ordinal = old.as_ref().filter(|_| spilled.is_some()).map(order::next_ordinal).transpose()?.flatten();
-        let body = match (spilled, &old) {
+    /// The hash that an open key holds.
+    pub(super) fn of(key: OpenKey) -> Outcome<Writer> {
+        let (name, old, grew) = (&key.name, key.old.as_ref(), key.grew());
+        let spilled = old.map(|r| Spilled::decode(name, r)).transpose()?.flatten();
+        let next_ordinal = old.filter(|_| spilled.is_some()).map(order::next_ordinal).transpose()?.flatten();
+        let body = match (spilled, old) {
             (Some(s), Some(r)) => {
-                let schedule = Schedule::of(&name, r, &s)?;
+                let schedule = Schedule::of(name, r, &s)?;
                 Body::Spilled(s, schedule)
             }
             (None, Some(r)) => {
@@ -62,15 +58,14 @@ impl Writer {
             }
             (_, None) => Body::Inline { pairs: Vec::new(), bytes: 0 },
         };
-        Ok(Writer { name, old, grew, next_ordinal, body, changed: false, replaces: false })
+        Ok(Writer { key, grew, next_ordinal, body, changed: false })
     }
 
     /// An empty hash that will replace the value and expiry of `user`.
     pub(super) fn replacing(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
-        let name = ctx.name(user)?;
-        let old = ctx.open(&name)?;
+        let key = OpenKey::replacing(ctx, user)?;
         let body = Body::Inline { pairs: Vec::new(), bytes: 0 };
-        Ok(Writer { name, old, grew: false, next_ordinal: None, body, changed: true, replaces: true })
+        Ok(Writer { key, grew: false, next_ordinal: None, body, changed: true })
     }
 
     pub(super) fn get(&self, ctx: &Ctx<'_>, field: &[u8]) -> Outcome<Option<Bytes>> {
@@ -192,8 +187,8 @@ impl Writer {
     /// Moves every field into a sub-record. The hash stays spilled even if it shrinks.
     fn spill(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let Body::Inline { pairs, .. } = &mut self.body else { return Ok(()) };
-        let home = Home { slot: self.name.slot(), version: ctx.txn()?.allocate_version()? };
-        let (mut spilled, mut schedule) = (Spilled::new(&self.name, home, 0), Schedule::new(&self.name, home));
+        let home = self.key.new_home(ctx)?;
+        let (mut spilled, mut schedule) = (Spilled::new(&self.key.name, home, 0), Schedule::new(&self.key.name, home));
         self.next_ordinal = (ctx.env.extended_formats && !self.grew).then_some(0);
         for (field, value) in std::mem::take(pairs) {
             put_field(ctx, &mut spilled, &mut schedule, &mut self.next_ordinal, (&field, &value, None))?;
@@ -209,13 +204,9 @@ impl Writer {
         }
         if self.len() > 0 {
             self.write(ctx)?;
-            return ctx.notify(event, &self.name);
+            return ctx.notify(event, &self.key.name);
         }
-        let Some(old) = &self.old else { return Ok(()) };
-        if !self.replaces {
-            ctx.notify(event, &self.name)?;
-        }
-        ctx.remove(&self.name, old)
+        self.key.delete(ctx, event)
     }
 
     fn write(&self, ctx: &mut Ctx<'_>) -> Outcome<()> {
@@ -243,17 +234,7 @@ impl Writer {
                 body
             }
         };
-        let kept = self.old.as_ref().filter(|_| !self.replaces);
-        let head = Head { fields, ..Head::new(Type::Hash, flags, kept.and_then(|r| r.head.expire_ms)) };
-        if self.replaces {
-            return ctx.replace(&self.name, self.old.as_ref(), head, &[&body]);
-        }
-        if kept.is_some_and(|old| old.head == head && old.body == body) {
-            // Nothing changed, or only a field's record.
-            ctx.touch(&self.name)?;
-            return Ok(());
-        }
-        ctx.update(&self.name, kept, head, &[&body])
+        self.key.write(ctx, Head { fields, ..self.key.head(Type::Hash, flags) }, &body)
     }
 }
 

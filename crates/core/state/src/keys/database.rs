@@ -10,7 +10,7 @@ use command::{Command, Reply};
 
 pub(super) fn dbsize(ctx: &mut Ctx<'_>, _: &Command) -> Outcome {
     let keys = ctx.count_keys(ctx.env.db)?;
-    Ok(Reply::Integer(i64::try_from(keys).unwrap_or(i64::MAX)))
+    Ok(Reply::unsigned(keys))
 }
 
 /// SELECT inside a transaction: the commands after it use another database.

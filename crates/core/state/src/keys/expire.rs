@@ -73,13 +73,11 @@ fn set(ctx: &mut Ctx<'_>, cmd: &Command, unit_ms: i64, base_ms: u64) -> Outcome 
 }
 
 pub(super) fn expire(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let now_ms = ctx.env.now_ms;
-    set(ctx, cmd, 1000, now_ms)
+    set(ctx, cmd, 1000, ctx.env.now_ms)
 }
 
 pub(super) fn pexpire(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let now_ms = ctx.env.now_ms;
-    set(ctx, cmd, 1, now_ms)
+    set(ctx, cmd, 1, ctx.env.now_ms)
 }
 
 pub(super) fn expireat(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

@@ -101,7 +101,7 @@ pub(super) fn memory_usage(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let index = record.head.due_ms().map_or(0, |at| name.expiry_key(at).len());
     let parts = parts_bytes(ctx, &name, &record, samples)?;
     let total = (name.record().len() + value.len() + index) as u64 + parts;
-    Ok(Reply::Integer(i64::try_from(total).unwrap_or(i64::MAX)))
+    Ok(Reply::unsigned(total))
 }
 
 /// About how many bytes the sub-records of a key take.

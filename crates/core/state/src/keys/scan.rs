@@ -6,10 +6,9 @@
 use crate::ctx::Ctx;
 use crate::parse::{ReplyMeter, int_arg, is};
 use crate::records::{self, Record};
-use crate::reply::{Outcome, REPLY_TOO_LARGE, SYNTAX, Stop, fail, fail_with};
+use crate::reply::{Outcome, REPLY_TOO_LARGE, SYNTAX, fail, fail_with};
 use bytes::Bytes;
-use command::glob;
-use command::{Command, Reply};
+use command::{Command, Reply, glob};
 use std::ops::ControlFlow;
 
 /// Elements examined when COUNT is not given.
@@ -153,15 +152,10 @@ fn visit_keys(
     mut visit: impl FnMut(&[u8], Option<Record>) -> ControlFlow<()>,
 ) -> Outcome<()> {
     let (start, end) = ctx.keys_from(keyspace, position)?;
-    let mut bad = None;
-    ctx.scan(&start, &end, &mut |key, value| match Record::decode(value) {
-        Ok(record) => visit(key, Some(record).filter(|r| !ctx.is_gone(r))),
-        Err(e) => {
-            bad = Some(e);
-            ControlFlow::Break(())
-        }
-    })?;
-    bad.map_or(Ok(()), |e| Err(Stop::Engine(e)))
+    ctx.try_scan(&start, &end, false, |key, value| {
+        let record = Record::decode(value)?;
+        Ok(visit(key, Some(record).filter(|r| !ctx.is_gone(r))))
+    })
 }
 
 pub(super) fn keys(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

@@ -19,7 +19,7 @@ pub(super) fn count_keys_in_slot(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         return fail("ERR This instance has cluster support disabled");
     }
     let n = ctx.count(keyspace, Some(slot))?;
-    Ok(Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX)))
+    Ok(Reply::unsigned(n))
 }
 
 /// Keys of a slot, expired ones that were not removed yet included, as COUNTKEYSINSLOT counts them.

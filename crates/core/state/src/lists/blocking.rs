@@ -1,9 +1,10 @@
 //! BLPOP, BRPOP, BLMPOP, BLMOVE and BRPOPLPUSH: like their non-blocking forms, but they wait if the lists are empty.
 
 use super::Side;
-use super::ends::{move_one, parse_mpop, side, take_first};
+use super::ends::{move_one, side, take_first};
 use super::writer::Writer;
 use crate::ctx::Ctx;
+use crate::parse::mpop_args;
 use crate::records::Type;
 use crate::reply::Outcome;
 use crate::wait::{Wait, seconds};
@@ -35,7 +36,7 @@ pub(super) fn brpop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 }
 
 pub(super) fn blmpop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let (keys, side, count) = parse_mpop(&cmd.args[2..])?;
+    let (keys, side, count) = mpop_args(&cmd.args[2..], side)?;
     let timeout = seconds(&cmd.args[1])?;
     if let Some(taken) = take_first(ctx, keys, side, count)? {
         return Ok(taken);

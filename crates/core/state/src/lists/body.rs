@@ -2,7 +2,7 @@
 
 use super::Spilled;
 use super::runs::Runs;
-use crate::ctx::{Ctx, typed};
+use crate::ctx::Ctx;
 use crate::packed;
 use crate::parse::ReplyMeter;
 use crate::records::{Name, Record, Type, damaged};
@@ -29,9 +29,7 @@ impl Body {
 
     /// The list under `user` as a reader sees it; `None` when the key is absent.
     pub(super) fn read(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<Body>> {
-        let name = ctx.name(user)?;
-        let Some(record) = ctx.read(&name)? else { return Ok(None) };
-        let record = typed(record, Type::List)?;
+        let Some((name, record)) = ctx.read_typed(user, Type::List)? else { return Ok(None) };
         Body::of(&name, Some(&record)).map(Some)
     }
 

@@ -3,7 +3,7 @@
 use super::Side;
 use super::writer::Writer;
 use crate::ctx::Ctx;
-use crate::parse::{is, ranged};
+use crate::parse::{is, mpop_args, pop_count};
 use crate::reply::{Outcome, SYNTAX, fail, wrong_arity};
 use bytes::Bytes;
 use command::{Command, Reply};
@@ -18,7 +18,7 @@ fn push(ctx: &mut Ctx<'_>, cmd: &Command, side: Side, only_if_exists: bool) -> O
     }
     let len = list.len();
     list.commit(ctx, side.pushed())?;
-    Ok(Reply::Integer(i64::try_from(len).unwrap_or(i64::MAX)))
+    Ok(Reply::unsigned(len))
 }
 
 pub(super) fn lpush(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
@@ -54,10 +54,7 @@ fn pop(ctx: &mut Ctx<'_>, cmd: &Command, side: Side) -> Outcome {
     if cmd.args.len() > 3 {
         return wrong_arity(cmd.spec.name);
     }
-    let count = match cmd.args.get(2) {
-        Some(word) => Some(ranged(word, 0, i64::MAX, "ERR value is out of range, must be positive")?.unsigned_abs()),
-        None => None,
-    };
+    let count = pop_count(cmd.args.get(2))?;
     let mut list = Writer::open(ctx, &cmd.args[1])?;
     let reply = match count {
         _ if !list.exists() => return Ok(if count.is_some() { Reply::NullArray } else { Reply::Null }),
@@ -84,26 +81,6 @@ pub(super) fn side(word: &[u8]) -> Outcome<Side> {
     }
 }
 
-/// Parses the arguments of LMPOP and BLMPOP from `numkeys` on: keys, side and count.
-pub(super) fn parse_mpop(words: &[Bytes]) -> Outcome<(&[Bytes], Side, u64)> {
-    let keys = ranged(&words[0], 1, i64::MAX, "ERR numkeys should be greater than 0")?;
-    let at = usize::try_from(keys).ok().and_then(|n| n.checked_add(1)).filter(|at| *at < words.len());
-    let Some(at) = at else { return fail(SYNTAX) };
-    let side = side(&words[at])?;
-    let count = match &words[at + 1..] {
-        [] => 1,
-        [word, count, rest @ ..] if is(word, "count") => {
-            let count = ranged(count, 1, i64::MAX, "ERR count should be greater than 0")?;
-            if !rest.is_empty() {
-                return fail(SYNTAX);
-            }
-            count.unsigned_abs()
-        }
-        _ => return fail(SYNTAX),
-    };
-    Ok((&words[1..at], side, count))
-}
-
 /// Pops up to `count` elements from the first non-empty list, and returns them with its key.
 pub(super) fn take_first(ctx: &mut Ctx<'_>, keys: &[Bytes], side: Side, count: u64) -> Outcome<Option<Reply>> {
     for key in keys {
@@ -118,7 +95,7 @@ pub(super) fn take_first(ctx: &mut Ctx<'_>, keys: &[Bytes], side: Side, count: u
 }
 
 pub(super) fn lmpop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let (keys, side, count) = parse_mpop(&cmd.args[1..])?;
+    let (keys, side, count) = mpop_args(&cmd.args[1..], side)?;
     Ok(take_first(ctx, keys, side, count)?.unwrap_or(Reply::NullArray))
 }
 

@@ -78,7 +78,7 @@ pub(super) fn linsert(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     list.insert(ctx, pivot + u64::from(after), &cmd.args[4])?;
     let len = list.len();
     list.commit(ctx, Event::list("linsert"))?;
-    Ok(Reply::Integer(i64::try_from(len).unwrap_or(i64::MAX)))
+    Ok(Reply::unsigned(len))
 }
 
 /// Most elements that one LREM removes, so that its effects fit into a log entry.

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 
 pub(super) fn llen(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let len = Body::read(ctx, &cmd.args[1])?.map_or(0, |list| list.len());
-    Ok(Reply::Integer(i64::try_from(len).unwrap_or(i64::MAX)))
+    Ok(Reply::unsigned(len))
 }
 
 pub(super) fn lindex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
@@ -68,7 +68,7 @@ pub(super) fn lpos(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         Some(list) => positions(ctx, &list, &cmd.args[2], &search)?,
         None => Vec::new(),
     };
-    let mut found = found.into_iter().map(|at| Reply::Integer(i64::try_from(at).unwrap_or(i64::MAX)));
+    let mut found = found.into_iter().map(Reply::unsigned);
     Ok(match search.count {
         Some(_) => Reply::Array(found.collect()),
         None => found.next().unwrap_or(Reply::Null),

@@ -2,10 +2,11 @@
 
 use super::body::Body;
 use super::{INLINE_BYTES_MAX, LISTPACK_BYTES_MAX, LISTPACK_ELEMENT_BYTES, Side, Spilled};
-use crate::ctx::{Ctx, EFFECT_BYTES, EFFECTS_LIMIT_BYTES, owned, typed};
+use crate::ctx::{Ctx, EFFECT_BYTES, EFFECTS_LIMIT_BYTES, owned};
 use crate::notifications::Event;
+use crate::open_key::OpenKey;
 use crate::packed;
-use crate::records::{Flags, Head, Home, Name, Record, Type};
+use crate::records::{Flags, Type};
 use crate::reply::{EFFECTS_TOO_LARGE, Outcome, fail};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -13,41 +14,36 @@ use std::ops::Range;
 
 /// A list that is being changed. Its META record is written by `commit`.
 pub(super) struct Writer {
-    name: Name,
-    old: Option<Record>,
+    key: OpenKey,
     pub(super) body: Body,
     /// Bytes of all elements.
     bytes: u64,
     changed: bool,
     /// Whether the list was rebuilt, which makes the old sub-records garbage.
     rebuilt: bool,
-    /// Whether the list replaces the key's old value, of any type.
-    replaces: bool,
 }
 
 impl Writer {
     /// The list under `user`, empty when the key is absent.
     pub(super) fn open(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
-        let name = ctx.name(user)?;
-        let old = ctx.open(&name)?.map(|r| typed(r, Type::List)).transpose()?;
-        let body = Body::of(&name, old.as_ref())?;
+        let key = OpenKey::open(ctx, user, Type::List)?;
+        let body = Body::of(&key.name, key.old.as_ref())?;
         let bytes = match &body {
             Body::Inline(items) => items.iter().map(|e| e.len() as u64).sum(),
             Body::Spilled(s) => s.bytes,
         };
-        Ok(Writer { name, old, body, bytes, changed: false, rebuilt: false, replaces: false })
+        Ok(Writer { key, body, bytes, changed: false, rebuilt: false })
     }
 
     /// An empty list that will replace the value and expiry of `user`.
     pub(super) fn replacing(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
-        let name = ctx.name(user)?;
-        let old = ctx.open(&name)?;
-        let body = Body::of(&name, None)?;
-        Ok(Writer { name, old, body, bytes: 0, changed: true, rebuilt: true, replaces: true })
+        let key = OpenKey::replacing(ctx, user)?;
+        let body = Body::of(&key.name, None)?;
+        Ok(Writer { key, body, bytes: 0, changed: true, rebuilt: true })
     }
 
     pub(super) fn exists(&self) -> bool {
-        self.old.is_some()
+        self.key.old.is_some()
     }
 
     pub(super) fn len(&self) -> u64 {
@@ -176,8 +172,8 @@ impl Writer {
         if items.iter().map(packed::cost).sum::<usize>() <= INLINE_BYTES_MAX {
             return Ok(());
         }
-        let home = Home { slot: self.name.slot(), version: ctx.txn()?.allocate_version()? };
-        let mut spilled = Spilled::new(&self.name, home);
+        let home = self.key.new_home(ctx)?;
+        let mut spilled = Spilled::new(&self.key.name, home);
         for element in std::mem::take(items) {
             spilled.push(ctx, Side::Right, element)?;
         }
@@ -185,16 +181,10 @@ impl Writer {
         Ok(())
     }
 
-    /// The old record, unless the list replaces it.
-    fn kept(&self) -> Option<&Record> {
-        self.old.as_ref().filter(|_| !self.replaces)
-    }
-
     /// Whether OBJECT ENCODING says `quicklist`. As in Redis, a shrinking list reverts at half the threshold.
     fn grew(&self) -> bool {
-        let grew = self.kept().is_some_and(|r| r.head.flags.has(Flags::GREW));
         let size = self.bytes.saturating_add(self.len().saturating_mul(LISTPACK_ELEMENT_BYTES));
-        size > if grew { LISTPACK_BYTES_MAX / 2 } else { LISTPACK_BYTES_MAX }
+        size > if self.key.grew() { LISTPACK_BYTES_MAX / 2 } else { LISTPACK_BYTES_MAX }
     }
 
     /// Writes the META record, or deletes the key if the list is empty, and publishes `event`.
@@ -204,18 +194,13 @@ impl Writer {
         }
         if self.len() > 0 {
             self.write(ctx)?;
-            return ctx.notify(event, &self.name);
+            return ctx.notify(event, &self.key.name);
         }
-        let Some(old) = &self.old else { return Ok(()) };
-        if !self.replaces {
-            ctx.notify(event, &self.name)?;
-        }
-        ctx.remove(&self.name, old)
+        self.key.delete(ctx, event)
     }
 
     fn write(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let mut flags = if self.grew() { Flags::GREW } else { Flags::NONE };
-        let expire_ms = self.kept().and_then(|r| r.head.expire_ms);
         let body = match &mut self.body {
             Body::Inline(items) => packed::encode(items.iter()),
             Body::Spilled(s) => {
@@ -224,13 +209,11 @@ impl Writer {
                 s.encode()
             }
         };
-        let head = Head::new(Type::List, flags, expire_ms);
-        match &self.old {
-            // Only an element's record changed, if any.
-            Some(old) if !self.rebuilt && old.head == head && old.body == body => ctx.touch(&self.name),
-            old if self.rebuilt => ctx.replace(&self.name, old.as_ref(), head, &[&body]),
-            old => ctx.update(&self.name, old.as_ref(), head, &[&body]),
+        let head = self.key.head(Type::List, flags);
+        if self.rebuilt {
+            return ctx.replace(&self.key.name, self.key.old.as_ref(), head, &[&body]);
         }
+        self.key.write(ctx, head, &body)
     }
 }
 

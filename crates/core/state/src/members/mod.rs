@@ -11,7 +11,7 @@ use crate::ctx::Ctx;
 use crate::env::Env;
 use crate::parse::ReplyMeter;
 use crate::records::{self, Home, KeyBuf, Name, Part, Record, damaged, successor};
-use crate::reply::{Outcome, REPLY_TOO_LARGE, Stop, fail, fail_with};
+use crate::reply::{Outcome, REPLY_TOO_LARGE, fail, fail_with};
 use bytes::Bytes;
 use command::{MAX_KEY_BYTES, MAX_VALUE_BYTES, SHORT_NAME_BYTES};
 use std::ops::ControlFlow;
@@ -25,6 +25,9 @@ const EXPECTED_MAX: u64 = 1 << 16;
 
 /// A name and its value, which is empty for a set.
 pub(crate) type Pair = (Bytes, Bytes);
+
+/// The callback of [`Members::each`]. It receives each position, name and value.
+pub(crate) type VisitMember<'v> = &'v mut dyn FnMut(u32, Bytes, Bytes) -> ControlFlow<()>;
 
 /// A read view of a collection of names.
 pub(crate) trait Members {
@@ -40,12 +43,7 @@ pub(crate) trait Members {
     fn is_inline(&self) -> bool;
 
     /// Visits names in order with their positions, starting at `from`. Inline names are all visited, at position 0.
-    fn each(
-        &self,
-        ctx: &Ctx<'_>,
-        from: u32,
-        visit: &mut dyn FnMut(u32, Bytes, Bytes) -> ControlFlow<()>,
-    ) -> Outcome<()>;
+    fn each(&self, ctx: &Ctx<'_>, from: u32, visit: VisitMember<'_>) -> Outcome<()>;
 
     /// All names and values. Fails if they exceed the reply limit.
     fn all(&self, ctx: &Ctx<'_>) -> Outcome<Vec<Pair>> {
@@ -77,12 +75,7 @@ impl<M: Members> Members for Names<'_, M> {
         self.0.is_inline()
     }
 
-    fn each(
-        &self,
-        ctx: &Ctx<'_>,
-        from: u32,
-        visit: &mut dyn FnMut(u32, Bytes, Bytes) -> ControlFlow<()>,
-    ) -> Outcome<()> {
+    fn each(&self, ctx: &Ctx<'_>, from: u32, visit: VisitMember<'_>) -> Outcome<()> {
         self.0.each(ctx, from, &mut |position, name, _| visit(position, name, Bytes::new()))
     }
 }
@@ -147,15 +140,10 @@ impl Spilled {
         from: u32,
         mut visit: impl FnMut(u32, Bytes, &Bytes) -> Outcome<ControlFlow<()>>,
     ) -> Outcome<()> {
-        let mut bad: Option<Stop> = None;
-        ctx.scan(&self.position_key(from), &successor(&self.prefix), &mut |key, stored| {
+        ctx.try_scan(&self.position_key(from), &successor(&self.prefix), false, |key, stored| {
             let (position, name) = self.split(key);
-            visit(position, Bytes::copy_from_slice(name), stored).unwrap_or_else(|stop| {
-                bad = Some(stop);
-                ControlFlow::Break(())
-            })
-        })?;
-        bad.map_or(Ok(()), Err)
+            visit(position, Bytes::copy_from_slice(name), stored)
+        })
     }
 }
 

@@ -185,7 +185,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::ops::ControlFlow;
     use stdx::Rng;
-    use storage::{EngineError, View};
+    use storage::{EngineError, View, Visit};
 
     /// `len` evenly spaced members.
     struct Many {
@@ -230,8 +230,6 @@ mod tests {
 
     struct Nothing;
 
-    type Visit<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
-
     impl View for Nothing {
         fn get(&self, _: &[u8]) -> Result<Option<Bytes>, EngineError> {
             Ok(None)
@@ -246,17 +244,7 @@ mod tests {
         }
     }
 
-    const ENV: Env = Env {
-        db: 0,
-        now_ms: 0,
-        proven_ms: 0,
-        layout: Layout::Colocated,
-        resp3: false,
-        large_values: true,
-        extended_formats: true,
-        databases: crate::DATABASES,
-        storage_limit: None,
-    };
+    const ENV: Env = Env::at(0, Layout::Colocated);
 
     #[test]
     fn a_choice_costs_what_is_chosen_and_one_look_at_the_members_at_most() {

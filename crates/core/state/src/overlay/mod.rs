@@ -23,7 +23,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use storage::{EngineError, View};
+use storage::{EngineError, View, Visit};
 
 /// Effects proposed but not applied, and the shard's cached metadata as of the last proposal.
 ///
@@ -241,8 +241,8 @@ impl<'a> Merged<'a> {
         &self,
         mut pending: std::iter::Peekable<impl Iterator<Item = (&'e Bytes, &'e Effect)>>,
         before: Ordering,
-        scan: impl FnOnce(&mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>) -> Result<(), EngineError>,
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+        scan: impl FnOnce(Visit<'_>) -> Result<(), EngineError>,
+        visit: Visit<'_>,
     ) -> Result<(), EngineError> {
         let mut stopped = false;
         scan(&mut |key, value| {
@@ -282,12 +282,7 @@ impl View for Merged<'_> {
         }
     }
 
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         if self.overlay.is_empty() {
             return self.base.scan(start, end, visit);
         }
@@ -295,12 +290,7 @@ impl View for Merged<'_> {
         self.merge(pending, Ordering::Less, |v| self.base.scan(start, end, v), visit)
     }
 
-    fn scan_reverse(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         if self.overlay.is_empty() {
             return self.base.scan_reverse(start, end, visit);
         }

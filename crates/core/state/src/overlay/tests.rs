@@ -5,11 +5,9 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
-use storage::{EngineError, View};
+use storage::{EngineError, View, Visit};
 
 type Map = BTreeMap<Bytes, Bytes>;
-type Visit<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
-
 struct Base(Map);
 
 impl View for Base {

@@ -7,10 +7,9 @@
 //! 22 of Valkey: count | for each field: field | value | expiry in ms i64, or -1
 //! ```
 
-use super::packed;
 use super::reader::{Read, Reader};
 use super::writer::{put_length, put_string};
-use super::{Malformed, Value, kind};
+use super::{Malformed, Value, kind, packed};
 use crate::ctx::EFFECT_BYTES;
 use bytes::Bytes;
 

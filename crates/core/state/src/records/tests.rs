@@ -12,9 +12,8 @@ use command::{Command, slot_of};
 use etcd::authpb::Permission;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::ops::ControlFlow;
 use stdx::Rng;
-use storage::{EngineError, Op, View};
+use storage::{EngineError, Op, View, Visit};
 
 #[track_caller]
 fn golden(bytes: impl AsRef<[u8]>, expected: &str) {
@@ -204,17 +203,7 @@ impl Bench {
 
     fn run(&mut self, words: &[&str]) {
         let cmd = Command::parse(words.iter().map(|w| Bytes::copy_from_slice(w.as_bytes())).collect()).unwrap();
-        let env = Env {
-            db: 0,
-            now_ms: 1,
-            proven_ms: 1,
-            layout: Layout::Colocated,
-            resp3: false,
-            large_values: true,
-            extended_formats: true,
-            databases: crate::DATABASES,
-            storage_limit: None,
-        };
+        let env = Env::at(1, Layout::Colocated);
         self.sequence += 1;
         let (mut overlay, mut watches, mut rng, mut scripts) =
             (Overlay::new(), Watches::new(), Rng::new(1), Scripts::default());
@@ -261,8 +250,6 @@ impl Bench {
 }
 
 struct MapView<'a>(&'a BTreeMap<Bytes, Bytes>);
-
-type Visit<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
 impl View for MapView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {

@@ -100,7 +100,7 @@ fn perform(txn: &mut Txn<'_>, action: Action) -> Result<Reply, EngineError> {
         }
         Action::Time(restore) => {
             let time_ms = if restore == stored.restore { stored.time_ms } else { 0 };
-            return Ok(Reply::Integer(i64::try_from(time_ms).unwrap_or(i64::MAX)));
+            return Ok(Reply::unsigned(time_ms));
         }
         Action::Clear(restore) if restore == stored.restore => clear(txn),
         Action::Save(..) | Action::Clear(_) => {}

@@ -147,23 +147,12 @@ fn take_index(ctx: &mut Ctx<'_>) -> Outcome<ScriptIndex> {
     }
     let (start, end) = records::script_range();
     let mut index = ScriptIndex::default();
-    let mut failure = None;
-    ctx.scan(&start, &end, &mut |key, value| {
+    ctx.try_scan(&start, &end, false, |key, value| {
+        let (origin, number, body) = decode(value)?;
         let sha = key.get(1..).and_then(|sha| sha.try_into().ok());
-        match (sha, decode(value)) {
-            (Some(sha), Ok((origin, number, body))) => {
-                index.insert(number, Kept { sha: Sha(sha), origin, bytes: body.len() });
-                ControlFlow::Continue(())
-            }
-            (_, Err(stop)) => {
-                failure = Some(stop);
-                ControlFlow::Break(())
-            }
-            (None, _) => {
-                failure = Some(Stop::Engine(records::damaged("a script's key has another length")));
-                ControlFlow::Break(())
-            }
-        }
+        let sha = sha.ok_or_else(|| records::damaged("a script's key has another length"))?;
+        index.insert(number, Kept { sha: Sha(sha), origin, bytes: body.len() });
+        Ok(ControlFlow::Continue(()))
     })?;
-    failure.map_or(Ok(index), Err)
+    Ok(index)
 }

@@ -54,7 +54,7 @@ pub(super) fn scard(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         Some(set) => set.len()?,
         None => 0,
     };
-    Ok(Reply::Integer(i64::try_from(len).unwrap_or(i64::MAX)))
+    Ok(Reply::unsigned(len))
 }
 
 pub(super) fn sismember(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

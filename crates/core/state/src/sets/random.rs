@@ -5,7 +5,7 @@ use super::writer::Writer;
 use crate::ctx::{Ctx, EFFECT_BYTES, EFFECTS_LIMIT_BYTES};
 use crate::members::draw;
 use crate::notifications::Event;
-use crate::parse::{magnitude_arg, ranged};
+use crate::parse::{magnitude_arg, pop_count};
 use crate::reply::{EFFECTS_TOO_LARGE, Outcome, SYNTAX, fail};
 use command::{Command, Reply};
 
@@ -28,10 +28,7 @@ pub(super) fn spop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if cmd.args.len() > 3 {
         return fail(SYNTAX);
     }
-    let count = match cmd.args.get(2) {
-        Some(word) => Some(ranged(word, 0, i64::MAX, "ERR value is out of range, must be positive")?.unsigned_abs()),
-        None => None,
-    };
+    let count = pop_count(cmd.args.get(2))?;
     let mut set = Writer::open(ctx, &cmd.args[1])?;
     let drawn = draw(ctx, &set.body, count.unwrap_or(1), false)?;
     if drawn.len() as u64 == set.body.len()? {

@@ -1,7 +1,7 @@
 //! Reading a set in either form.
 
-use crate::ctx::{Ctx, typed};
-use crate::members::{Members, Spilled};
+use crate::ctx::Ctx;
+use crate::members::{Members, Spilled, VisitMember};
 use crate::packed;
 use crate::records::{Name, Record, Type};
 use crate::reply::Outcome;
@@ -24,9 +24,7 @@ impl Reader {
 
     /// The set under `user`; `None` when the key is absent.
     pub(crate) fn open(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<Reader>> {
-        let name = ctx.name(user)?;
-        let Some(record) = ctx.read(&name)? else { return Ok(None) };
-        let record = typed(record, Type::Set)?;
+        let Some((name, record)) = ctx.read_typed(user, Type::Set)? else { return Ok(None) };
         Reader::of(&name, &record).map(Some)
     }
 
@@ -70,12 +68,7 @@ impl Members for Reader {
         matches!(self, Reader::Inline(_))
     }
 
-    fn each(
-        &self,
-        ctx: &Ctx<'_>,
-        from: u32,
-        visit: &mut dyn FnMut(u32, Bytes, Bytes) -> ControlFlow<()>,
-    ) -> Outcome<()> {
+    fn each(&self, ctx: &Ctx<'_>, from: u32, visit: VisitMember<'_>) -> Outcome<()> {
         self.visit(ctx, from, |position, member| visit(position, member, Bytes::new()))
     }
 }

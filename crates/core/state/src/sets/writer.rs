@@ -2,45 +2,40 @@
 
 use super::reader::Reader;
 use super::{INLINE_BYTES_MAX, INTSET_ENTRIES_MAX, LISTPACK_ENTRIES_MAX, LISTPACK_VALUE_MAX, only_integers};
-use crate::ctx::{Ctx, owned, typed};
+use crate::ctx::{Ctx, owned};
 use crate::members::Spilled;
 use crate::notifications::Event;
+use crate::open_key::OpenKey;
 use crate::packed;
 use crate::parse::integer;
-use crate::records::{Flags, Head, Home, Name, Record, Type};
+use crate::records::{Flags, Type};
 use crate::reply::Outcome;
 use bytes::Bytes;
 
 /// A set that is being changed. Its META record is written by `commit`.
 pub(super) struct Writer {
-    name: Name,
-    old: Option<Record>,
+    key: OpenKey,
     pub(super) body: Reader,
     grew: bool,
     changed: bool,
-    /// Whether the set replaces the key's old value, of any type.
-    replaces: bool,
 }
 
 impl Writer {
     /// The set under `user`, empty when the key is absent.
     pub(super) fn open(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
-        let name = ctx.name(user)?;
-        let old = ctx.open(&name)?.map(|r| typed(r, Type::Set)).transpose()?;
-        let body = old.as_ref().map_or(Ok(Reader::Inline(Vec::new())), |r| Reader::of(&name, r))?;
-        let grew = old.as_ref().is_some_and(|r| r.head.flags.has(Flags::GREW));
-        Ok(Writer { name, old, body, grew, changed: false, replaces: false })
+        let key = OpenKey::open(ctx, user, Type::Set)?;
+        let body = key.old.as_ref().map_or(Ok(Reader::Inline(Vec::new())), |r| Reader::of(&key.name, r))?;
+        Ok(Writer { grew: key.grew(), key, body, changed: false })
     }
 
     /// An empty set that will replace the value and expiry of `user`.
     pub(super) fn replacing(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
-        let name = ctx.name(user)?;
-        let old = ctx.open(&name)?;
-        Ok(Writer { name, old, body: Reader::Inline(Vec::new()), grew: false, changed: true, replaces: true })
+        let key = OpenKey::replacing(ctx, user)?;
+        Ok(Writer { key, body: Reader::Inline(Vec::new()), grew: false, changed: true })
     }
 
     pub(super) fn exists(&self) -> bool {
-        self.old.is_some()
+        self.key.old.is_some()
     }
 
     /// Adds a member, whose length the caller has checked. Returns whether it is new.
@@ -108,8 +103,8 @@ impl Writer {
     /// Moves every member into a sub-record. The set stays spilled even if it shrinks.
     fn spill(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let Reader::Inline(members) = &mut self.body else { return Ok(()) };
-        let home = Home { slot: self.name.slot(), version: ctx.txn()?.allocate_version()? };
-        let spilled = Spilled::new(&self.name, home, members.len() as u64);
+        let home = self.key.new_home(ctx)?;
+        let spilled = Spilled::new(&self.key.name, home, members.len() as u64);
         for member in std::mem::take(members) {
             ctx.txn()?.put(owned(&spilled.key(&member)), Bytes::new());
         }
@@ -124,13 +119,9 @@ impl Writer {
         }
         if self.body.len()? > 0 {
             self.write(ctx)?;
-            return ctx.notify(event, &self.name);
+            return ctx.notify(event, &self.key.name);
         }
-        let Some(old) = &self.old else { return Ok(()) };
-        if !self.replaces {
-            ctx.notify(event, &self.name)?;
-        }
-        ctx.remove(&self.name, old)
+        self.key.delete(ctx, event)
     }
 
     fn write(&self, ctx: &mut Ctx<'_>) -> Outcome<()> {
@@ -142,15 +133,6 @@ impl Writer {
                 s.encode()
             }
         };
-        let kept = self.old.as_ref().filter(|_| !self.replaces);
-        let head = Head::new(Type::Set, flags, kept.and_then(|r| r.head.expire_ms));
-        if self.replaces {
-            return ctx.replace(&self.name, self.old.as_ref(), head, &[&body]);
-        }
-        if kept.is_some_and(|old| old.head == head && old.body == body) {
-            // Additions and removals cancelled out in the count, so only sub-records changed.
-            return ctx.touch(&self.name);
-        }
-        ctx.update(&self.name, kept, head, &[&body])
+        self.key.write(ctx, self.key.head(Type::Set, flags), &body)
     }
 }

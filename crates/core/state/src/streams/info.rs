@@ -19,10 +19,6 @@ pub(super) fn open(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<Stream> {
     }
 }
 
-fn number(n: u64) -> Reply {
-    Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX))
-}
-
 pub(super) fn stream(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let stream = open(ctx, cmd)?;
     let full = match &cmd.args[3..] {
@@ -38,12 +34,12 @@ pub(super) fn stream(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     // There is no radix tree: approximate the numbers of Redis.
     let nodes = meta.count.div_ceil(NODE_ENTRIES);
     let mut facts = vec![
-        ("length", number(meta.count)),
-        ("radix-tree-keys", number(nodes)),
-        ("radix-tree-nodes", number(nodes + 1)),
+        ("length", Reply::unsigned(meta.count)),
+        ("radix-tree-keys", Reply::unsigned(nodes)),
+        ("radix-tree-nodes", Reply::unsigned(nodes + 1)),
         ("last-generated-id", meta.last.reply()),
         ("max-deleted-entry-id", meta.max_deleted.reply()),
-        ("entries-added", number(meta.added)),
+        ("entries-added", Reply::unsigned(meta.added)),
         ("recorded-first-entry-id", meta.first.reply()),
     ];
     let mut meter = ReplyMeter::default();
@@ -54,7 +50,7 @@ pub(super) fn stream(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
                 Ok(found.into_iter().next().map_or(Reply::Null, entry::shown))
             };
             let (first, last) = (edge(false)?, edge(true)?);
-            facts.push(("groups", number(stream.group_count(ctx)?)));
+            facts.push(("groups", Reply::unsigned(stream.group_count(ctx)?)));
             facts.push(("first-entry", first));
             facts.push(("last-entry", last));
         }

@@ -10,7 +10,7 @@ use command::{Command, Reply};
 
 pub(super) fn xlen(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let count = Stream::read(ctx, &cmd.args[1])?.map_or(0, |s| s.meta.count);
-    Ok(Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)))
+    Ok(Reply::unsigned(count))
 }
 
 pub(super) fn xrange(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

@@ -316,18 +316,8 @@ pub(super) fn each_id(
     end.extend_from_slice(&to.bytes());
     // The smallest key after `to`.
     end.push(0);
-    let mut bad = false;
-    let mut see = |key: &[u8], value: &Bytes| match key.get(prefix.len()..).and_then(Id::of_bytes) {
-        Some(id) => visit(id, value),
-        None => {
-            bad = true;
-            ControlFlow::Break(())
-        }
-    };
-    if backwards {
-        ctx.scan_reverse(&start, &end, &mut see)?;
-    } else {
-        ctx.scan(&start, &end, &mut see)?;
-    }
-    if bad { Err(Stop::Engine(damaged("a stream's record without its ID"))) } else { Ok(()) }
+    ctx.try_scan(&start, &end, backwards, |key, value| {
+        let id = key.get(prefix.len()..).and_then(Id::of_bytes);
+        Ok(visit(id.ok_or_else(|| damaged("a stream's record without its ID"))?, value))
+    })
 }

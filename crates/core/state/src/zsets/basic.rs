@@ -9,7 +9,7 @@ use command::{Command, Reply, double};
 
 pub(super) fn zcard(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let len = Body::read(ctx, &cmd.args[1])?.map_or(0, |set| set.len());
-    Ok(Reply::Integer(i64::try_from(len).unwrap_or(i64::MAX)))
+    Ok(Reply::unsigned(len))
 }
 
 pub(super) fn zscore(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

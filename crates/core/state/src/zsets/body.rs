@@ -3,8 +3,8 @@
 use super::order::Order;
 use super::span::Span;
 use super::{Entry, entry_at};
-use crate::ctx::{Ctx, typed};
-use crate::members::{Members, Spilled};
+use crate::ctx::Ctx;
+use crate::members::{Members, Spilled, VisitMember};
 use crate::packed::cut;
 use crate::records::{Name, Record, Type, damaged};
 use crate::reply::Outcome;
@@ -32,9 +32,7 @@ impl Body {
 
     /// The sorted set under `user` as a reader sees it; `None` when the key is absent.
     pub(crate) fn read(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<Body>> {
-        let name = ctx.name(user)?;
-        let Some(record) = ctx.read(&name)? else { return Ok(None) };
-        let record = typed(record, Type::SortedSet)?;
+        let Some((name, record)) = ctx.read_typed(user, Type::SortedSet)? else { return Ok(None) };
         Body::of(&name, &record).map(Some)
     }
 
@@ -132,12 +130,7 @@ impl Members for Body {
     }
 
     /// Each value is the score's eight bytes.
-    fn each(
-        &self,
-        ctx: &Ctx<'_>,
-        from: u32,
-        visit: &mut dyn FnMut(u32, Bytes, Bytes) -> ControlFlow<()>,
-    ) -> Outcome<()> {
+    fn each(&self, ctx: &Ctx<'_>, from: u32, visit: VisitMember<'_>) -> Outcome<()> {
         match self {
             Body::Inline(entries) => {
                 let score = |entry: &Entry| Bytes::copy_from_slice(&score_bytes(entry.score));

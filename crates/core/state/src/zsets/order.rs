@@ -20,7 +20,7 @@ use super::Entry;
 use super::span::Span;
 use crate::ctx::Ctx;
 use crate::records::{self, Home, KeyBuf, Name, Part, damaged};
-use crate::reply::{Outcome, Stop};
+use crate::reply::Outcome;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use stdx::codec::{Put, Reader};
@@ -212,24 +212,11 @@ impl Order {
         }
         let (start, end) = (self.key(level, &span.from), self.key(level, &span.to));
         let prefix = self.0.len() + 1;
-        let mut bad: Option<Stop> = None;
-        let mut see = |key: &[u8], value: &Bytes| {
-            let place = key.get(prefix..).unwrap_or_default();
+        ctx.try_scan(&start, &end, backwards, |key, value| {
             let count = if level == ENTRIES { Some(1) } else { count_of(value) };
-            match count {
-                Some(count) => visit(place, count),
-                None => {
-                    bad = Some(damaged("a run without its count").into());
-                    ControlFlow::Break(())
-                }
-            }
-        };
-        if backwards {
-            ctx.scan_reverse(&start, &end, &mut see)?
-        } else {
-            ctx.scan(&start, &end, &mut see)?
-        }
-        bad.map_or(Ok(()), Err)
+            let count = count.ok_or_else(|| damaged("a run without its count"))?;
+            Ok(visit(key.get(prefix..).unwrap_or_default(), count))
+        })
     }
 
     /// The key of a record of a level.

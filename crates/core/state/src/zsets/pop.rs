@@ -6,7 +6,7 @@ use super::span::Span;
 use super::writer::Writer;
 use crate::ctx::Ctx;
 use crate::notifications::Event;
-use crate::parse::{is, ranged};
+use crate::parse::{is, mpop_args, pop_count};
 use crate::records::Type;
 use crate::reply::{Outcome, SYNTAX, fail};
 use crate::wait::{Wait, seconds};
@@ -36,10 +36,7 @@ fn pop(ctx: &mut Ctx<'_>, cmd: &Command, highest: bool) -> Outcome {
     if cmd.args.len() > 3 {
         return fail(SYNTAX);
     }
-    let count = match cmd.args.get(2) {
-        Some(word) => Some(ranged(word, 0, i64::MAX, "ERR value is out of range, must be positive")?.unsigned_abs()),
-        None => None,
-    };
+    let count = pop_count(cmd.args.get(2))?;
     let taken = take(ctx, &cmd.args[1], highest, count.unwrap_or(1))?;
     Ok(show(taken, true, ctx.env.resp3 && count.is_some()))
 }
@@ -52,27 +49,13 @@ pub(super) fn zpopmax(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     pop(ctx, cmd, true)
 }
 
-/// Parses the arguments of ZMPOP and BZMPOP from `numkeys` on: keys, whether to pop the highest scores, and count.
-fn parse_mpop(words: &[Bytes]) -> Outcome<(&[Bytes], bool, u64)> {
-    let keys = ranged(&words[0], 1, i64::MAX, "ERR numkeys should be greater than 0")?;
-    let at = usize::try_from(keys).ok().and_then(|n| n.checked_add(1)).filter(|at| *at < words.len());
-    let Some(at) = at else { return fail(SYNTAX) };
-    let highest = match () {
-        () if is(&words[at], "max") => true,
-        () if is(&words[at], "min") => false,
-        () => return fail(SYNTAX),
-    };
-    let mut count = None;
-    let mut rest = words[at + 1..].iter();
-    while let Some(word) = rest.next() {
-        match rest.next() {
-            Some(value) if is(word, "count") && count.is_none() => {
-                count = Some(ranged(value, 1, i64::MAX, "ERR count should be greater than 0")?.unsigned_abs());
-            }
-            _ => return fail(SYNTAX),
-        }
+/// Parses MIN or MAX: whether to pop the highest scores.
+fn is_max(word: &[u8]) -> Outcome<bool> {
+    match () {
+        () if is(word, "max") => Ok(true),
+        () if is(word, "min") => Ok(false),
+        () => fail(SYNTAX),
     }
-    Ok((&words[1..at], highest, count.unwrap_or(1)))
 }
 
 /// Pops up to `count` entries from the first non-empty set, and returns them with its key.
@@ -87,12 +70,12 @@ fn take_first(ctx: &mut Ctx<'_>, keys: &[Bytes], highest: bool, count: u64) -> O
 }
 
 pub(super) fn zmpop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let (keys, highest, count) = parse_mpop(&cmd.args[1..])?;
+    let (keys, highest, count) = mpop_args(&cmd.args[1..], is_max)?;
     Ok(take_first(ctx, keys, highest, count)?.unwrap_or(Reply::NullArray))
 }
 
 pub(super) fn bzmpop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let (keys, highest, count) = parse_mpop(&cmd.args[2..])?;
+    let (keys, highest, count) = mpop_args(&cmd.args[2..], is_max)?;
     let timeout = seconds(&cmd.args[1])?;
     if let Some(taken) = take_first(ctx, keys, highest, count)? {
         return Ok(taken);

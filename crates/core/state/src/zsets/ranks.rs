@@ -20,7 +20,7 @@ fn rank(ctx: &mut Ctx<'_>, cmd: &Command, reverse: bool) -> Outcome {
     let Some(score) = set.score(ctx, &cmd.args[2])? else { return Ok(absent) };
     let before = set.rank(ctx, &Entry::new(score, cmd.args[2].clone()).place())?;
     let rank = if reverse { set.len().saturating_sub(before + 1) } else { before };
-    let rank = Reply::Integer(i64::try_from(rank).unwrap_or(i64::MAX));
+    let rank = Reply::unsigned(rank);
     Ok(if with_score { Reply::Array(vec![rank, Reply::Double(score)]) } else { rank })
 }
 
@@ -37,7 +37,7 @@ fn count(ctx: &Ctx<'_>, set: &Body, span: &Span) -> Outcome {
         return Ok(Reply::Integer(0));
     }
     let count = set.rank(ctx, &span.to)? - set.rank(ctx, &span.from)?;
-    Ok(Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)))
+    Ok(Reply::unsigned(count))
 }
 
 pub(super) fn zcount(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

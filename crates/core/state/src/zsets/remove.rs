@@ -32,7 +32,7 @@ fn remove_range(ctx: &mut Ctx<'_>, cmd: &Command, by: By) -> Outcome {
     }
     let removed = before - set.body.len();
     set.commit(ctx, Event::sorted_set(cmd.spec.name))?;
-    Ok(Reply::Integer(i64::try_from(removed).unwrap_or(i64::MAX)))
+    Ok(Reply::unsigned(removed))
 }
 
 /// The entries of a range. Fails if their removal exceeds the effects limit of a log entry.

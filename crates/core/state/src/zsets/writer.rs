@@ -4,24 +4,22 @@ use super::body::{Body, encode, score_bytes};
 use super::order::Order;
 use super::outline::Outline;
 use super::{Entry, INLINE_BYTES_MAX, LISTPACK_ENTRIES_MAX, LISTPACK_VALUE_MAX, place};
-use crate::ctx::{Ctx, EFFECT_BYTES, EFFECTS_LIMIT_BYTES, owned, typed};
+use crate::ctx::{Ctx, EFFECT_BYTES, EFFECTS_LIMIT_BYTES, owned};
 use crate::members::Spilled;
 use crate::notifications::Event;
-use crate::records::{Flags, Head, Home, Name, Record, Type};
+use crate::open_key::OpenKey;
+use crate::records::{Flags, Type};
 use crate::reply::{EFFECTS_TOO_LARGE, Outcome, fail};
 use bytes::Bytes;
 
 /// A sorted set that is being changed. Its META record is written by `commit`.
 pub(super) struct Writer {
-    name: Name,
-    old: Option<Record>,
+    key: OpenKey,
     pub(super) body: Body,
     /// The rank counts, opened by the first change of a spilled set.
     outline: Option<Outline>,
     grew: bool,
     changed: bool,
-    /// Whether the set replaces the key's old value, of any type.
-    replaces: bool,
 }
 
 /// Inline size of an entry: its score, its member, and a length of at most two bytes.
@@ -32,11 +30,9 @@ fn cost(entry: &Entry) -> usize {
 impl Writer {
     /// The sorted set under `user`, empty when the key is absent.
     pub(super) fn open(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
-        let name = ctx.name(user)?;
-        let old = ctx.open(&name)?.map(|r| typed(r, Type::SortedSet)).transpose()?;
-        let body = old.as_ref().map_or(Ok(Body::Inline(Vec::new())), |r| Body::of(&name, r))?;
-        let grew = old.as_ref().is_some_and(|r| r.head.flags.has(Flags::GREW));
-        Ok(Writer { name, old, body, outline: None, grew, changed: false, replaces: false })
+        let key = OpenKey::open(ctx, user, Type::SortedSet)?;
+        let body = key.old.as_ref().map_or(Ok(Body::Inline(Vec::new())), |r| Body::of(&key.name, r))?;
+        Ok(Writer { grew: key.grew(), key, body, outline: None, changed: false })
     }
 
     /// Sets a member's score. `old` is its current score.
@@ -110,9 +106,9 @@ impl Writer {
 
     /// Moves every entry into sub-records. The set stays spilled even if it shrinks.
     fn spill(&mut self, ctx: &mut Ctx<'_>, entries: &[Entry]) -> Outcome<()> {
-        let home = Home { slot: self.name.slot(), version: ctx.txn()?.allocate_version()? };
-        let spilled = Spilled::new(&self.name, home, entries.len() as u64);
-        let order = Order::new(&self.name, home);
+        let home = self.key.new_home(ctx)?;
+        let spilled = Spilled::new(&self.key.name, home, entries.len() as u64);
+        let order = Order::new(&self.key.name, home);
         for entry in entries {
             ctx.put_part(spilled.key(&entry.member), &score_bytes(entry.score))?;
         }
@@ -131,13 +127,9 @@ impl Writer {
                 outline.close(ctx, order)?;
             }
             self.write(ctx)?;
-            return ctx.notify(event, &self.name);
+            return ctx.notify(event, &self.key.name);
         }
-        let Some(old) = &self.old else { return Ok(()) };
-        if !self.replaces {
-            ctx.notify(event, &self.name)?;
-        }
-        ctx.remove(&self.name, old)
+        self.key.delete(ctx, event)
     }
 
     fn write(&self, ctx: &mut Ctx<'_>) -> Outcome<()> {
@@ -149,16 +141,7 @@ impl Writer {
                 s.encode()
             }
         };
-        let kept = self.old.as_ref().filter(|_| !self.replaces);
-        let head = Head::new(Type::SortedSet, flags, kept.and_then(|r| r.head.expire_ms));
-        if self.replaces {
-            return ctx.replace(&self.name, self.old.as_ref(), head, &[&body]);
-        }
-        if kept.is_some_and(|old| old.head == head && old.body == body) {
-            // Only scores changed, each in its own records.
-            return ctx.touch(&self.name);
-        }
-        ctx.update(&self.name, kept, head, &[&body])
+        self.key.write(ctx, self.key.head(Type::SortedSet, flags), &body)
     }
 }
 
@@ -173,12 +156,11 @@ fn opened<'o>(outline: &'o mut Option<Outline>, ctx: &mut Ctx<'_>, order: &Order
 /// Stores sorted `entries` under `user`, replacing any value. Returns their number.
 pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], entries: Vec<Entry>, event: Event) -> Outcome<i64> {
     check_effects(&entries)?;
-    let name = ctx.name(user)?;
-    let old = ctx.open(&name)?;
+    let key = OpenKey::replacing(ctx, user)?;
     let count = entries.len();
     let grew = count as u64 > LISTPACK_ENTRIES_MAX || entries.iter().any(|e| e.member.len() > LISTPACK_VALUE_MAX);
     let body = Body::Inline(Vec::new());
-    let mut set = Writer { name, old, body, outline: None, grew, changed: true, replaces: true };
+    let mut set = Writer { key, body, outline: None, grew, changed: true };
     if entries.iter().map(cost).sum::<usize>() > INLINE_BYTES_MAX {
         set.spill(ctx, &entries)?;
     } else {

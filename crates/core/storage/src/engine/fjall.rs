@@ -41,7 +41,7 @@ pub(super) use files::is_fjall_entry;
 use super::compactor::{Compactor, Scheduler};
 use super::value::copied;
 use super::{Change, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
-use crate::{EngineError, View};
+use crate::{EngineError, View, Visit};
 use bytes::Bytes;
 use encryption::KeyId;
 use files::{KEYSPACES, clear_unfinished, remove_tables, restore_dataless};
@@ -55,7 +55,7 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::ops::{Bound, ControlFlow};
+use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -354,22 +354,12 @@ impl View for FjallEngine {
         self.tree.damage.reading(|| Ok(self.tree.keyspace.get(key)?.map(|value| copied(&value))))
     }
 
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         let Some(range) = bounds(start, end) else { return Ok(()) };
         visit_all(&self.tree.damage, || Ok(self.tree.keyspace.range::<&[u8], _>(range)), visit)
     }
 
-    fn scan_reverse(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         let Some(range) = bounds(start, end) else { return Ok(()) };
         visit_all(&self.tree.damage, || Ok(self.tree.keyspace.range::<&[u8], _>(range).rev()), visit)
     }
@@ -462,22 +452,12 @@ impl View for FjallSnapshot {
         self.damage.reading(|| Ok(self.snapshot.get(&self.keyspace, key)?.map(|value| copied(&value))))
     }
 
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         let Some(range) = bounds(start, end) else { return Ok(()) };
         visit_all(&self.damage, || Ok(self.snapshot.range::<&[u8], _>(&self.keyspace, range)), visit)
     }
 
-    fn scan_reverse(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         let Some(range) = bounds(start, end) else { return Ok(()) };
         visit_all(&self.damage, || Ok(self.snapshot.range::<&[u8], _>(&self.keyspace, range).rev()), visit)
     }
@@ -508,7 +488,7 @@ fn bounds<'a>(start: &'a [u8], end: &'a [u8]) -> Option<Bounds<'a>> {
 fn visit_all<I: Iterator<Item = Guard>>(
     damage: &Damage,
     open: impl FnOnce() -> Result<I, fjall::Error>,
-    visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    visit: Visit<'_>,
 ) -> Result<(), EngineError> {
     let mut pairs = damage.reading(open)?;
     while let Some((key, value)) = damage.reading(|| pairs.next().map(Guard::into_inner).transpose())? {

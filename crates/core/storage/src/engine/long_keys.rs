@@ -18,11 +18,11 @@ mod scan;
 mod tests;
 
 use super::{Change, DamagedTable, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
-use crate::{EngineError, View};
+use crate::{EngineError, View, Visit};
 use bytes::Bytes;
 use encryption::KeyId;
 use order::Orders;
-use scan::{Scan, Visit};
+use scan::Scan;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

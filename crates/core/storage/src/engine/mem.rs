@@ -2,12 +2,12 @@
 
 use super::value::copied;
 use super::{Change, DamagedTable, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
-use crate::{EngineError, View};
+use crate::{EngineError, View, Visit};
 use bytes::Bytes;
 use encryption::KeyId;
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// An injected fault, active until `heal`.
@@ -105,7 +105,7 @@ impl Contents {
     fn visit<'a>(
         &self,
         pairs: impl Iterator<Item = (&'a Bytes, &'a Bytes)>,
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+        visit: Visit<'_>,
     ) -> Result<(), EngineError> {
         for (key, value) in pairs {
             self.check_key(key)?;
@@ -131,12 +131,7 @@ impl View for Contents {
         Ok(self.map.get(key).cloned())
     }
 
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         self.check_reads()?;
         let Some(range) = bounds(start, end) else {
             return Ok(());
@@ -144,12 +139,7 @@ impl View for Contents {
         self.visit(self.map.range::<[u8], _>(range), visit)
     }
 
-    fn scan_reverse(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         self.check_reads()?;
         let Some(range) = bounds(start, end) else {
             return Ok(());
@@ -163,23 +153,13 @@ impl View for MemEngine {
         self.view().get(key)
     }
 
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         // A copy of the handle, so that a visitor may call the engine again.
         let contents = self.view().clone();
         contents.scan(start, end, visit)
     }
 
-    fn scan_reverse(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         let contents = self.view().clone();
         contents.scan_reverse(start, end, visit)
     }

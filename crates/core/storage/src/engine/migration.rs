@@ -12,7 +12,7 @@ mod tests;
 
 use super::directory::{EngineFormat, Space, exists, file_error};
 use super::{Change, Engine, FjallEngine, FjallOptions, MAX_ENGINE_KEY_BYTES, Purpose, TableEngine, TableOptions};
-use crate::{EngineError, View};
+use crate::{EngineError, View, Visit};
 use bytes::Bytes;
 use encryption::Keys;
 use std::fs;
@@ -239,7 +239,7 @@ fn of_copy(error: EngineError) -> EngineError {
 }
 
 /// Visits every record, those of long keys and of the node included.
-fn scan_all(view: &dyn View, visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>) -> Result<(), EngineError> {
+fn scan_all(view: &dyn View, visit: Visit<'_>) -> Result<(), EngineError> {
     view.scan(&[], &vec![0xff; MAX_ENGINE_KEY_BYTES + 1], visit)
 }
 

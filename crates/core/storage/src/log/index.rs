@@ -7,8 +7,7 @@
 //! - Every entry, and every record that holds a group's state, is in an indexed segment.
 //! - Σ `Group::bytes` = Σ `Segment::live`.
 
-use super::format;
-use super::{Damage, HardState, LogError, Position};
+use super::{Damage, HardState, LogError, Position, format};
 use crate::disk::DiskFile;
 use encryption::{KeyId, Keys};
 use parking_lot::RwLock;

@@ -3,10 +3,9 @@
 //! The writer starts a segment in a file of zeros. `reclaim` copies the live entries out of all older segments, and removes their
 //! files instead of recycling them. Nothing is recorded on disk: after a restart a purge begins again.
 
-use super::LogError;
-use super::format;
 use super::pool::Name;
 use super::writer::{LogWriter, Need};
+use super::{LogError, format};
 use crate::disk::Disk;
 
 impl<D: Disk> LogWriter<D> {

@@ -2,12 +2,11 @@
 
 use super::keys::{PREFIX_BYTES, Prefix, join, prefix_end};
 use super::table::{Slot, Table};
-use crate::{EngineError, View};
+use crate::{EngineError, View, Visit};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::cmp::Ordering;
 use std::iter::Peekable;
-use std::ops::ControlFlow;
 
 /// An owned bound of a span.
 pub(super) type Key = SmallVec<[u8; 64]>;
@@ -75,9 +74,6 @@ impl Span<'_> {
         self.end.is_some_and(|end| self.start >= end)
     }
 }
-
-/// A visitor of pairs that may stop the walk.
-pub(crate) type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
 /// Entries of a table in one direction.
 pub(super) type Walk<'a> = Box<dyn Iterator<Item = (&'a [u8], Slot<'a>)> + 'a>;

@@ -13,10 +13,10 @@
 //! Coherence. Ranges mirror the engine, so a memtable hides their stale pairs. A flush updates them after the ingestion, and before it
 //! drops the memtables. The results of a walk that overlaps this update are not cached.
 
-use super::merge::{Below, Direction, Key, Layers, Span, Visit};
+use super::merge::{Below, Direction, Key, Layers, Span};
 use super::sharded::{Sharded, allocated_bytes};
 use super::table::Slot;
-use crate::EngineError;
+use crate::{EngineError, Visit};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quick_cache::Weighter;

@@ -1,7 +1,7 @@
 //! Reading one applied state.
 
 use super::keys::{Applied, join};
-use super::merge::{Direction, Span, Visit};
+use super::merge::{Direction, Span};
 use super::prefetch::Group;
 use super::ranges::CachedEngine;
 use super::scan::scan_merged;
@@ -9,7 +9,7 @@ use super::table::Probe;
 use super::{Replica, State};
 use crate::view::{abridged, only};
 use crate::waiting::{self, counting_waits, without_waiting};
-use crate::{EngineError, Miss, View};
+use crate::{EngineError, Miss, View, Visit};
 use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::ops::ControlFlow;

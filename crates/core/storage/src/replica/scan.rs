@@ -3,9 +3,9 @@
 //! The cost follows the pairs that a scan visits, not the keys that were deleted. A memtable orders its tombstones apart from its values,
 //! so a scan seeks over those that hide nothing. Long runs of hidden keys are crossed once, and then skipped (see `hidden`).
 
-use super::merge::{Below, Direction, Key, Span, Visit, Walk};
+use super::merge::{Below, Direction, Key, Span, Walk};
 use super::table::Table;
-use crate::EngineError;
+use crate::{EngineError, Visit};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::iter::Peekable;

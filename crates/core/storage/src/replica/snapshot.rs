@@ -2,11 +2,11 @@
 
 use super::checksum::add_pair;
 use super::keys::{Applied, Prefix, join};
-use super::merge::{Direction, Part, Span, Visit};
+use super::merge::{Direction, Part, Span};
 use super::scan::scan_merged;
 use super::store::Shared;
 use super::{Frozen, Replica};
-use crate::{EngineError, View};
+use crate::{EngineError, View, Visit};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -94,11 +94,7 @@ impl ReplicaSnapshot {
         Ok(hash.digest())
     }
 
-    pub(super) fn walk(
-        &self,
-        after: Option<&[u8]>,
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    pub(super) fn walk(&self, after: Option<&[u8]>, visit: Visit<'_>) -> Result<(), EngineError> {
         // The least key greater than `after` is `after` and a zero byte.
         let start: Vec<u8> = after.map_or_else(Vec::new, |key| [key, &[0]].concat());
         self.scan_in(Span { start: &start, end: None }, Direction::Ascending, visit)

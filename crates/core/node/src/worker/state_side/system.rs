@@ -8,10 +8,9 @@ use super::shard::Shard;
 use super::shortages::Shortages;
 use crate::io::StateOutput;
 use access::Users;
-use cluster::Work;
 use cluster::placement::{ClusterView, Rules, Step, plan};
 use cluster::{
-    AdminCommand, ClusterMap, ClusterVersion, Control, Feature, NodeRecord, RestoreStep, bootstrap, carry_out_all,
+    AdminCommand, ClusterMap, ClusterVersion, Control, Feature, NodeRecord, RestoreStep, Work, bootstrap, carry_out_all,
 };
 use command::Reply;
 use state::coordination::Document;

@@ -28,12 +28,11 @@ use crate::records::auth::{AUTH_KEY, Authority, Role, User, name_of, role_record
 use crate::reply::Outcome;
 use access::Token;
 use command::{Auth, Reply};
-use etcd::Error;
-use etcd::authpb;
 use etcd::etcdserverpb::{
     AuthRoleGetResponse, AuthRoleListResponse, AuthStatusResponse, AuthUserGetResponse, AuthUserListResponse,
     AuthenticateResponse,
 };
+use etcd::{Error, authpb};
 use std::ops::ControlFlow;
 use storage::{EngineError, View};
 

@@ -2,7 +2,7 @@
 
 use super::editor::check_effects;
 use super::record::{Group, Pending};
-use super::{Editor, existing, number};
+use super::{Editor, existing};
 use crate::ctx::Ctx;
 use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter, int_arg, is};
 use crate::reply::{Outcome, REPLY_TOO_LARGE, SYNTAX, fail};
@@ -54,7 +54,7 @@ fn summary(ctx: &Ctx<'_>, stream: &Stream, group: &Group) -> Outcome {
     let consumers =
         consumers.map(|(name, c)| Reply::Array(vec![Reply::Bulk(name), Reply::bulk(c.pending.to_string().as_bytes())]));
     Ok(Reply::Array(vec![
-        number(group.pending),
+        Reply::unsigned(group.pending),
         group.first_pending.reply(),
         last.reply(),
         Reply::Array(consumers.collect()),
@@ -126,8 +126,13 @@ impl Found {
             return;
         }
         self.fits = self.meter.fits(pending.consumer.len() + 4 * REPLY_ELEMENT_BYTES);
-        let count = number(pending.count);
-        self.entries.push(Reply::Array(vec![id.reply(), Reply::Bulk(pending.consumer), number(idle_ms), count]));
+        let count = Reply::unsigned(pending.count);
+        self.entries.push(Reply::Array(vec![
+            id.reply(),
+            Reply::Bulk(pending.consumer),
+            Reply::unsigned(idle_ms),
+            count,
+        ]));
     }
 
     fn is_enough(&self, query: &PendingQuery<'_>) -> bool {

@@ -1,7 +1,7 @@
 //! XINFO GROUPS, XINFO CONSUMERS, and groups in XINFO STREAM FULL.
 
+use super::missing;
 use super::record::{Consumer, Group, Pending};
-use super::{missing, number};
 use crate::ctx::Ctx;
 use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter};
 use crate::reply::{Outcome, REPLY_TOO_LARGE, fail};
@@ -32,7 +32,7 @@ fn lag(stream: &Stream, group: &Group) -> Reply {
 }
 
 fn read(group: &Group) -> Reply {
-    group.read.map_or(Reply::Null, number)
+    group.read.map_or(Reply::Null, Reply::unsigned)
 }
 
 pub(super) fn groups(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
@@ -40,8 +40,8 @@ pub(super) fn groups(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let groups = stream.groups(ctx)?.into_iter().map(|(name, group)| {
         map(vec![
             ("name", Reply::Bulk(name)),
-            ("consumers", number(group.consumers)),
-            ("pending", number(group.pending)),
+            ("consumers", Reply::unsigned(group.consumers)),
+            ("pending", Reply::unsigned(group.pending)),
             ("last-delivered-id", group.last.reply()),
             ("entries-read", read(&group)),
             ("lag", lag(&stream, &group)),
@@ -55,11 +55,11 @@ pub(super) fn consumers(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let Some(group) = stream.group(ctx, &cmd.args[3])? else { return missing(&cmd.args[2], &cmd.args[3]) };
     let now_ms = ctx.env.now_ms;
     let consumers = stream.consumers(ctx, &group)?.into_iter().map(|(name, consumer)| {
-        let inactive = consumer.active_ms.map_or(Reply::Integer(-1), |at| number(now_ms.saturating_sub(at)));
+        let inactive = consumer.active_ms.map_or(Reply::Integer(-1), |at| Reply::unsigned(now_ms.saturating_sub(at)));
         map(vec![
             ("name", Reply::Bulk(name)),
-            ("pending", number(consumer.pending)),
-            ("idle", number(now_ms.saturating_sub(consumer.seen_ms))),
+            ("pending", Reply::unsigned(consumer.pending)),
+            ("idle", Reply::unsigned(now_ms.saturating_sub(consumer.seen_ms))),
             ("inactive", inactive),
         ])
     });
@@ -85,7 +85,7 @@ pub(in crate::streams) fn full(ctx: &Ctx<'_>, stream: &Stream, count: u64, meter
             ("last-delivered-id", group.last.reply()),
             ("entries-read", read(&group)),
             ("lag", lag(stream, &group)),
-            ("pel-count", number(group.pending)),
+            ("pel-count", Reply::unsigned(group.pending)),
             ("pending", pending),
             ("consumers", Reply::Array(consumers)),
         ]));
@@ -107,9 +107,9 @@ fn full_consumer(
     }
     Ok(map(vec![
         ("name", Reply::Bulk(name)),
-        ("seen-time", number(consumer.seen_ms)),
-        ("active-time", consumer.active_ms.map_or(Reply::Integer(-1), number)),
-        ("pel-count", number(consumer.pending)),
+        ("seen-time", Reply::unsigned(consumer.seen_ms)),
+        ("active-time", consumer.active_ms.map_or(Reply::Integer(-1), Reply::unsigned)),
+        ("pel-count", Reply::unsigned(consumer.pending)),
         ("pending", entries(pending, false, meter)?),
     ]))
 }
@@ -125,7 +125,7 @@ fn entries(pending: Vec<(Id, Pending)>, with_consumer: bool, meter: &mut ReplyMe
         if with_consumer {
             words.push(Reply::Bulk(p.consumer));
         }
-        words.extend([number(p.delivered_ms), number(p.count)]);
+        words.extend([Reply::unsigned(p.delivered_ms), Reply::unsigned(p.count)]);
         shown.push(Reply::Array(words));
     }
     Ok(Reply::Array(shown))

@@ -1,6 +1,6 @@
 //! XGROUP.
 
-use super::{Editor, missing, number, wrong_subcommand};
+use super::{Editor, missing, wrong_subcommand};
 use crate::ctx::Ctx;
 use crate::parse::{int_arg, is};
 use crate::reply::{Outcome, fail};
@@ -141,5 +141,5 @@ pub(super) fn delete_consumer(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if existed {
         stream.notify(ctx, "xgroup-delconsumer")?;
     }
-    Ok(number(pending))
+    Ok(Reply::unsigned(pending))
 }

@@ -26,7 +26,7 @@ use crate::ctx::Ctx;
 use crate::dispatch::{Row, reads, writes};
 use crate::reply::{Outcome, fail_with, shown};
 use bytes::Bytes;
-use command::{Command, Reply};
+use command::Command;
 
 pub(super) use editor::{Editor, check_effects};
 pub(super) use info::full;
@@ -85,8 +85,4 @@ fn editor<'s>(stream: &'s Stream, ctx: &Ctx<'_>, key: &[u8], name: &Bytes, conte
         Some(editor) => Ok(editor),
         None => no_group(key, name, context),
     }
-}
-
-fn number(n: u64) -> Reply {
-    Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX))
 }

@@ -1,6 +1,6 @@
 //! A consumer group's delivery delay and dead-letter settings: XGROUP SETPOLICY and GETPOLICY.
 
-use super::{manage, missing, number};
+use super::{manage, missing};
 use crate::ctx::Ctx;
 use crate::parse::{is, ranged};
 use crate::records::Type;
@@ -144,8 +144,8 @@ pub(super) fn get(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let Some(group) = stream.group(ctx, &cmd.args[3])? else { return missing(&cmd.args[2], &cmd.args[3]) };
     let Policy { dead_letters, delay_ms } = group.policy;
     Ok(map(vec![
-        ("max-deliveries", number(dead_letters.as_ref().map_or(0, |to| to.deliveries_max))),
+        ("max-deliveries", Reply::unsigned(dead_letters.as_ref().map_or(0, |to| to.deliveries_max))),
         ("dead-letter", dead_letters.map_or(Reply::Null, |to| Reply::Bulk(to.key))),
-        ("delay", number(delay_ms)),
+        ("delay", Reply::unsigned(delay_ms)),
     ]))
 }

@@ -3,7 +3,7 @@
 use super::record::{Consumer, Group, Pending};
 use crate::ctx::Ctx;
 use crate::records::{KeyBuf, Part, successor};
-use crate::reply::{Outcome, Stop};
+use crate::reply::Outcome;
 use crate::streams::id::Id;
 use crate::streams::stream::{Stream, each_id};
 use bytes::Bytes;
@@ -117,17 +117,13 @@ impl Stream {
 /// The first `max` records under a prefix, each with its key's suffix as its name.
 fn named<T>(ctx: &Ctx<'_>, prefix: &KeyBuf, max: usize, decode: fn(&Bytes) -> Outcome<T>) -> Outcome<Vec<(Bytes, T)>> {
     let mut all = Vec::new();
-    let mut bad: Option<Stop> = None;
-    ctx.scan(prefix, &successor(prefix), &mut |key, value| match decode(value) {
-        Ok(_) if all.len() == max => ControlFlow::Break(()),
-        Ok(record) => {
-            all.push((Bytes::copy_from_slice(key.get(prefix.len()..).unwrap_or_default()), record));
-            ControlFlow::Continue(())
+    ctx.try_scan(prefix, &successor(prefix), false, |key, value| {
+        let record = decode(value)?;
+        if all.len() == max {
+            return Ok(ControlFlow::Break(()));
         }
-        Err(stop) => {
-            bad = Some(stop);
-            ControlFlow::Break(())
-        }
+        all.push((Bytes::copy_from_slice(key.get(prefix.len()..).unwrap_or_default()), record));
+        Ok(ControlFlow::Continue(()))
     })?;
-    bad.map_or(Ok(all), Err)
+    Ok(all)
 }

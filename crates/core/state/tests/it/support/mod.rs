@@ -19,12 +19,12 @@ use state::{
 };
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::{Bound, ControlFlow};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::codec::Reader;
 use stdx::{NodeId, Rng};
-use storage::{Batch, EngineError, Op, View};
+use storage::{Batch, EngineError, Op, View, Visit};
 
 /// A view over a map.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -68,8 +68,6 @@ fn with_misses<T>(on: &mut LeaderContext<'_>, mut work: impl FnMut(&mut LeaderCo
         (*on.rng, warm) = (rng.clone(), warm + 1 + warm / 8);
     }
 }
-
-type Visit<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
 impl MapView {
     pub fn apply(&mut self, batch: &Batch) {

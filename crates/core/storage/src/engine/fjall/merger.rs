@@ -21,6 +21,7 @@ use super::Tree;
 use super::large::COMPACT_AT_TABLES;
 use crate::EngineError;
 use crate::engine::compactor::{Pace, Round};
+use crate::engine::table::least_left;
 use fjall::AbstractTree;
 use fjall::compaction::Leveled;
 use std::sync::Arc;
@@ -145,17 +146,6 @@ type RunSize = (u64, u64);
 /// Whether the last run but one is so large that it may hide much of the last one.
 fn hides_much(runs: &[RunSize]) -> bool {
     matches!(runs, [.., (_, above), (_, last)] if *above > last / HIDING_PART)
-}
-
-/// A lower bound of the bytes left by compacting all runs, given newest first: each entry hides at most one of every older run.
-fn least_left(runs: &[RunSize]) -> u64 {
-    let (mut above, mut least) = (0u64, 0);
-    for (entries, bytes) in runs {
-        let seen = u128::from(*bytes) * u128::from(entries.saturating_sub(above)) / u128::from((*entries).max(1));
-        least = least.max(u64::try_from(seen).unwrap_or(u64::MAX));
-        above = above.saturating_add(*entries);
-    }
-    least
 }
 
 /// The size of the first level.

@@ -2,11 +2,8 @@
 
 use super::order::{Bucket, Orders};
 use super::{Digest, HEAD_BYTES, Part, REGION};
-use crate::{EngineError, View};
-use bytes::Bytes;
+use crate::{EngineError, View, Visit};
 use std::ops::ControlFlow;
-
-pub(super) type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
 /// A scan of `start..end` in a view that does not change.
 pub(super) struct Scan<'a> {

@@ -37,17 +37,17 @@ mod writer;
 
 pub(super) use files::table_number;
 pub(super) use manifest::MANIFEST;
+pub(super) use policy::least_left;
 
 use super::compactor::{Compactor, Pace, Scheduler};
 use super::{Change, DamagedTable, Engine, EngineStats, Purpose, SteppedCompactor};
-use crate::{Disk, EngineError, Lookups, View};
+use crate::{Disk, EngineError, Lookups, View, Visit};
 use bytes::Bytes;
 use compaction::Compaction;
 use encryption::{KeyId, Keys};
 use files::{Directory, Files};
 use policy::Policy;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -308,22 +308,12 @@ macro_rules! view_of_version {
                 $version.get(key)
             }
 
-            fn scan(
-                &self,
-                start: &[u8],
-                end: &[u8],
-                visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-            ) -> Result<(), EngineError> {
+            fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
                 let $this = self;
                 $version.scan(start, end, visit)
             }
 
-            fn scan_reverse(
-                &self,
-                start: &[u8],
-                end: &[u8],
-                visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-            ) -> Result<(), EngineError> {
+            fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
                 let $this = self;
                 $version.scan_reverse(start, end, visit)
             }

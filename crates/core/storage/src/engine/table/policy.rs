@@ -219,7 +219,7 @@ impl Policy<'_> {
 }
 
 /// A lower bound of the bytes left by compacting runs of these entries and bytes, newest first. Each entry hides at most one of every older run.
-fn least_left(runs: &[(u64, u64)]) -> u64 {
+pub(in crate::engine) fn least_left(runs: &[(u64, u64)]) -> u64 {
     let (mut above, mut least) = (0u64, 0);
     for &(entries, bytes) in runs {
         let visible = u128::from(bytes) * u128::from(entries.saturating_sub(above)) / u128::from(entries.max(1));

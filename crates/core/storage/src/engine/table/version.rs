@@ -5,9 +5,9 @@ use super::filter::KeyHash;
 use super::reader::{Caching, Summary, TableFile};
 use super::records::{Records, is_record};
 use crate::waiting::{Wanted, note_miss};
-use crate::{EngineError, View};
+use crate::{EngineError, View, Visit};
 use bytes::Bytes;
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Levels below the first one.
@@ -157,25 +157,13 @@ impl Version {
         })
     }
 
-    fn visit(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        direction: Direction,
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn visit(&self, start: &[u8], end: &[u8], direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
         let is_reverse = direction == Direction::Reverse;
         let wanted = || Wanted::Range { start: start.to_vec(), end: end.to_vec(), is_reverse };
         self.merge(start, end, direction, visit).inspect_err(|error| note_miss(error, wanted))
     }
 
-    fn merge(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        direction: Direction,
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn merge(&self, start: &[u8], end: &[u8], direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
         let is_forward = direction == Direction::Forward;
         let from = if is_forward { start } else { end };
         let mut merge = Merge::new(self.runs_between(start, end), from, direction, Caching::Cached)?;
@@ -217,21 +205,11 @@ impl View for Version {
         Ok(None)
     }
 
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         self.visit(start, end, Direction::Forward, visit)
     }
 
-    fn scan_reverse(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         self.visit(start, end, Direction::Reverse, visit)
     }
 }

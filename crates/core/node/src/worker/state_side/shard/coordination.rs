@@ -6,8 +6,7 @@
 use super::{IN_FLIGHT_MAX, Shard, Step};
 use crate::io::{ConsensusInput, StateOutput, Task};
 use crate::read::SnapshotRead;
-use cluster::Work;
-use cluster::{Layout, Retention};
+use cluster::{Layout, Retention, Work};
 use command::{Coordinate, Fault};
 use state::coordination::{Limits, Watched, read, revision};
 use std::time::Duration;

@@ -41,7 +41,7 @@ impl<R: Clone> Shard<R> {
             Ok(Message::Settle(mut settling)) if is_ready => {
                 let is_proposed = self.settle_remains(&mut settling, now, wall, rng, out)?;
                 let reply = Reply::Bulk(serde_json::to_vec(&settling).expect("numbers have a JSON form").into());
-                return Ok(Evaluated { reply, effects: false, observed: None, unproven: is_proposed, wait: None });
+                return Ok(Evaluated { unproven: is_proposed, ..Evaluated::plain(reply) });
             }
             Ok(Message::Subject(request)) if is_ready && self.handle.layout != Layout::System => {
                 let env = self.env(0, 2, wall);
@@ -50,7 +50,7 @@ impl<R: Clone> Shard<R> {
             Ok(_) => Reply::error("ERR it is being split, merged or restored"),
             Err(_) => Reply::error("ERR the erasure message does not decode"),
         };
-        Ok(Evaluated { reply, effects: false, observed: None, unproven: false, wait: None })
+        Ok(Evaluated::plain(reply))
     }
 
     /// Advances the settling. Returns whether the answer must wait for the entry under construction.

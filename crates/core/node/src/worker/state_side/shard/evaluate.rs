@@ -202,13 +202,7 @@ impl<R: Clone> Shard<R> {
         if let Work::Transaction { watched: true, .. } = &task.request.work
             && self.watches.take(session, env.now_ms) != WatchOutcome::Clean
         {
-            return Ok(Evaluated {
-                reply: Reply::NullArray,
-                effects: false,
-                observed: None,
-                unproven: false,
-                wait: None,
-            });
+            return Ok(Evaluated::plain(Reply::NullArray));
         }
         if let Work::Watch { continues: true, .. } = &task.request.work {
             self.watches.resume(session);
@@ -254,7 +248,7 @@ impl<R: Clone> Shard<R> {
                 }
                 Work::Unwatch => {
                     on.watches.unwatch(session);
-                    Ok(Evaluated { reply: Reply::OK, effects: false, observed: None, unproven: false, wait: None })
+                    Ok(Evaluated::plain(Reply::OK))
                 }
             }
         })?;

@@ -40,7 +40,7 @@ impl<R: Clone> Shard<R> {
         }
         let Admission::Replay(reply) = admission else { return Ok(Some(task)) };
         self.evaluations += 1;
-        let replayed = Evaluated { reply, effects: false, observed: None, unproven: true, wait: None };
+        let replayed = Evaluated { unproven: true, ..Evaluated::plain(reply) };
         self.release(self.evaluations, task, replayed, now, out);
         Ok(None)
     }

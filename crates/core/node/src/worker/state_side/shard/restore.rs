@@ -36,10 +36,6 @@ enum Answer {
     With(Reply, Batch, Progress),
 }
 
-fn integer(number: u64) -> Reply {
-    Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
-}
-
 impl<R: Clone> Shard<R> {
     /// Handles the messages of a restore, and keeps requests away from a sealed shard. Returns a task that must be evaluated.
     pub(super) fn admit_during_restore(
@@ -112,7 +108,7 @@ impl<R: Clone> Shard<R> {
             RestoreStep::Load { part } => self.load_part(progress, part, payload),
             RestoreStep::LoadRedacted { part } => self.load_redacted_part(progress, part, payload)?,
             RestoreStep::Claim { epoch, parts } => self.claim_for_follower(progress, epoch, parts),
-            RestoreStep::AppliedIndex => Answer::Behind(integer(self.applied.index)),
+            RestoreStep::AppliedIndex => Answer::Behind(Reply::unsigned(self.applied.index)),
             RestoreStep::Digest => {
                 let page = DigestPage::read(&self.replica.read(), self.applied.index, &payload)?;
                 Answer::Behind(Reply::Bulk(page.encode()))
@@ -127,7 +123,7 @@ impl<R: Clone> Shard<R> {
             }
             RestoreStep::Inspect => {
                 let holds_data = restore::holds_data(&Merged::new(&self.replica.read(), &self.overlay))?;
-                Answer::Behind(integer(holds_data.into()))
+                Answer::Behind(Reply::Integer(holds_data.into()))
             }
             RestoreStep::Seal { restore, replace } => self.seal_for_restore(progress, restore, replace)?,
             RestoreStep::ReadCredentials => {
@@ -146,11 +142,11 @@ impl<R: Clone> Shard<R> {
             return Answer::Behind(NOT_LOADING);
         }
         if part != progress.parts || records.is_empty() {
-            return Answer::Behind(integer(progress.parts));
+            return Answer::Behind(Reply::unsigned(progress.parts));
         }
         let Ok(batch) = restore::decode_part(records) else { return Answer::Behind(MALFORMED) };
         let parts = progress.parts + 1;
-        Answer::Ahead(integer(parts), batch, Progress { parts, ..progress })
+        Answer::Ahead(Reply::unsigned(parts), batch, Progress { parts, ..progress })
     }
 
     fn load_redacted_part(&self, progress: Progress, part: u64, records: Bytes) -> Result<Answer, EngineError> {
@@ -159,7 +155,7 @@ impl<R: Clone> Shard<R> {
         let view = self.replica.read();
         // Derived records depend on the previous part, which must be applied first.
         if Progress::read(&view)? != progress {
-            return Ok(Answer::Behind(integer(part)));
+            return Ok(Answer::Behind(Reply::unsigned(part)));
         }
         let batch = restore::with_derived_records(&view, entries, self.handle.layout == Layout::Sharded)?;
         Ok(Answer::Ahead(reply, batch, next))
@@ -170,9 +166,9 @@ impl<R: Clone> Shard<R> {
         if !self.handle.is_restoring() {
             Answer::Behind(NOT_LOADING)
         } else if (parts_min..first).contains(&progress.parts) {
-            Answer::With(integer(first), Batch::default(), Progress { parts: first, ..progress })
+            Answer::With(Reply::unsigned(first), Batch::default(), Progress { parts: first, ..progress })
         } else {
-            Answer::Behind(integer(progress.parts))
+            Answer::Behind(Reply::unsigned(progress.parts))
         }
     }
 
@@ -180,21 +176,21 @@ impl<R: Clone> Shard<R> {
         let view = self.replica.read();
         let applied = Progress::read(&view)?;
         if applied.is_finished {
-            return Ok(Answer::Behind(integer(self.applied.index)));
+            return Ok(Answer::Behind(Reply::unsigned(self.applied.index)));
         }
         if !self.handle.is_restoring() {
             return Ok(Answer::Behind(NOT_LOADING));
         }
         // Parts bypass the overlay, so their records can be read only once they are applied.
         if applied != progress {
-            return Ok(Answer::Behind(integer(0)));
+            return Ok(Answer::Behind(Reply::Integer(0)));
         }
         let batch = match self.handle.layout {
             Layout::Sharded => restore::finish_sharded(self.handle.extent().slots),
             Layout::Coordination => restore::finish_coordination(&view, clock, secret)?,
             Layout::Colocated | Layout::System => Batch::default(),
         };
-        Ok(Answer::With(integer(0), batch, Progress { is_finished: true, ..progress }))
+        Ok(Answer::With(Reply::Integer(0), batch, Progress { is_finished: true, ..progress }))
     }
 
     fn seal_for_restore(&self, progress: Progress, restore: u32, replace: bool) -> Result<Answer, EngineError> {
@@ -238,7 +234,7 @@ impl<R: Clone> Shard<R> {
         self.evaluations += 1;
         let order = self.evaluations;
         let observed = (!self.pending.is_empty()).then(|| self.next_sequence - 1);
-        let behind = |reply| Evaluated { reply, effects: false, observed, unproven: false, wait: None };
+        let behind = |reply| Evaluated { observed, ..Evaluated::plain(reply) };
         let (mut batch, progress, waiters) = match answer {
             Answer::Behind(reply) => return self.release(order, task, behind(reply), now, out),
             Answer::Ahead(reply, batch, progress) => {

@@ -2,6 +2,7 @@ use super::*;
 use cluster::Principal;
 use command::{Command, SessionId};
 use stdx::{NodeId, ShardId};
+use storage::Visit;
 
 /// A leader whose entries are applied as they are sealed.
 #[derive(Default)]
@@ -13,8 +14,6 @@ struct Leader {
 
 #[derive(Default)]
 struct Records(BTreeMap<Bytes, Bytes>);
-
-type Visit<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
 impl View for Records {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {

@@ -13,6 +13,7 @@ use super::*;
 use crate::MemDisk;
 use crate::engine::compactor::{Pace, Round};
 use ::encryption::MemKeys;
+use std::ops::ControlFlow;
 use stdx::Rng;
 
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;

@@ -15,13 +15,11 @@
 //! - The shard's replicas are removed only after the cluster map has recorded that.
 //! - A shard that has declined a merge never retires for it.
 
-use super::RESEND;
-use super::encode_records;
+use super::{RESEND, encode_records};
 use crate::io::StateOutput;
 use crate::shared::{Absorbed, Extent};
 use crate::worker::state_side::shard::{Shard, Step};
-use cluster::{AdminCommand, Merging};
-use cluster::{Handoff, MergePayload};
+use cluster::{AdminCommand, Handoff, MergePayload, Merging};
 use command::SlotRange;
 use state::merge;
 use stdx::{Mono, Rng, ShardId, WallMs};
