@@ -6,17 +6,15 @@ use api::{
     ALERT_SECONDS_MAX, Alert, AlertList, AlertReceiver, AlertRule, AlertState, AlertTest, CreateSilence, Error,
     ErrorCode, SILENCE_COMMENT_MAX, Severity, Silence, UpdateAlertRule,
 };
-use cluster::{AdminCommand, AlertChange, AlertOverrides, ClusterMap, Refusal};
+use cluster::{AdminCommand, AlertChange, AlertOverrides, Refusal};
 use futures_util::future::join_all;
 use host::admin::access::Caller;
-use host::control::commands::{self, MAP_LAG_MAX};
-use host::control::namespaces::{await_map, catch_up};
+use host::admin::handlers::{commit_policy, invalid};
 use host::{Node, clock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use telemetry::Registry;
-use tokio::time::Instant;
 
 pub fn list(alerts: &Alerts) -> AlertList {
     let node = &alerts.node;
@@ -93,10 +91,6 @@ fn describe_receiver(kind: Receiver, queued: usize, error: Option<String>) -> Al
     AlertReceiver { name: kind.name().to_owned(), format: kind.name().to_owned(), queued: queued as u64, error }
 }
 
-fn invalid<T>(why: String) -> Result<T, Error> {
-    Err(Error::new(ErrorCode::InvalidArgument, why))
-}
-
 fn find_rule(name: &str) -> Result<Rule, Error> {
     Rule::named(name).ok_or_else(|| {
         let names = Rule::all().map(Rule::name).collect::<Vec<_>>().join(", ");
@@ -108,11 +102,11 @@ fn find_rule(name: &str) -> Result<Rule, Error> {
 pub async fn update_rule(node: &Node, name: &str, request: UpdateAlertRule) -> Result<AlertRule, Error> {
     let (rule, UpdateAlertRule { threshold, for_seconds, enabled, reset }) = (find_rule(name)?, request);
     match (threshold, rule.threshold_max()) {
-        (Some(_), None) => return invalid(format!("{} has no threshold; change how long it waits", rule.name())),
+        (Some(_), None) => return Err(invalid(format!("{} has no threshold; change how long it waits", rule.name()))),
         (Some(value), Some(max)) if !(0.0..=max).contains(&value) => {
-            return invalid(format!("the threshold of {} is from 0 to {max} {}", rule.name(), rule.unit()));
+            return Err(invalid(format!("the threshold of {} is from 0 to {max} {}", rule.name(), rule.unit())));
         }
-        _ if for_seconds > Some(ALERT_SECONDS_MAX) => return invalid("a rule can wait for at most a year".to_owned()),
+        _ if for_seconds > Some(ALERT_SECONDS_MAX) => return Err(invalid("a rule can wait for at most a year")),
         _ => {}
     }
     let threshold_micros = threshold.map(|value| (value * 1e6).round() as u64);
@@ -125,10 +119,10 @@ pub async fn silence(node: &Node, caller: &Caller, request: CreateSilence) -> Re
     let CreateSilence { rule, labels, seconds, comment } = request;
     let rule = if rule.trim() == "*" { None } else { Some(find_rule(&rule)?) };
     if !(1..=ALERT_SECONDS_MAX).contains(&seconds) {
-        return invalid("a silence lasts from a second to a year".to_owned());
+        return Err(invalid("a silence lasts from a second to a year"));
     }
     if comment.chars().count() > SILENCE_COMMENT_MAX {
-        return invalid(format!("a comment has at most {SILENCE_COMMENT_MAX} characters"));
+        return Err(invalid(format!("a comment has at most {SILENCE_COMMENT_MAX} characters")));
     }
     let silence = cluster::Silence {
         rule: rule.map_or("*", Rule::name).to_owned(),
@@ -151,16 +145,16 @@ fn checked_labels(
     labels: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, String>, Error> {
     if labels.keys().any(|name| name != "node") {
-        return invalid("the only label is `node`".to_owned());
+        return Err(invalid("the only label is `node`"));
     }
     let Some(written) = labels.get("node") else { return Ok(BTreeMap::new()) };
     if let Some(rule) = rule.filter(|rule| !rule.is_per_node()) {
-        return invalid(format!("{} is about the whole cluster, and has no label `node`", rule.name()));
+        return Err(invalid(format!("{} is about the whole cluster, and has no label `node`", rule.name())));
     }
     match written.trim().trim_start_matches('n').parse::<u64>() {
         Ok(id) if node.shared.table().map.nodes.contains_key(&id) => Ok([("node".to_owned(), id.to_string())].into()),
         Ok(id) => Err((&Refusal::NoNode(id)).into()),
-        Err(_) => invalid("the label `node` is a node's number".to_owned()),
+        Err(_) => Err(invalid("the label `node` is a node's number")),
     }
 }
 
@@ -171,17 +165,7 @@ pub async fn unsilence(node: &Node, id: &str) -> Result<(), Error> {
 
 /// Commits a change, and waits until every reachable node applies it.
 async fn commit(node: &Node, change: AlertChange) -> Result<(), Error> {
-    let before = catch_up(node).await.version;
-    let command = AdminCommand::Alerts { change };
-    commands::run(node, &command).await?;
-    let committed = Instant::now();
-    let shows_change = |map: &ClusterMap| match map.after_at(&command, clock::wall()) {
-        Ok(None) => true,
-        Err(Refusal::NoSilence(_)) => map.version > before,
-        // A concurrent change may have replaced this one.
-        _ => map.version > before && committed.elapsed() > MAP_LAG_MAX,
-    };
-    await_map(node, "the alert policy", &shows_change).await
+    commit_policy(node, "the alert policy", AdminCommand::Alerts { change }).await
 }
 
 pub async fn test(alerts: &Alerts) -> Result<AlertTest, Error> {

@@ -6,13 +6,11 @@ use api::{
 };
 use audit::{Checkpoint, Cursor, Event, Page, PublicKey, RecordLine, unescape};
 use bytes::Bytes;
-use cluster::{AdminCommand, AuditChange, ClusterMap, Feature, Refusal};
+use cluster::{AdminCommand, AuditChange, Feature, Refusal};
 use command::glob;
 use host::Node;
-use host::control::commands::{self, MAP_LAG_MAX};
-use host::control::namespaces::{await_map, catch_up};
+use host::admin::handlers::{commit_policy, invalid};
 use stdx::WallMs;
-use tokio::time::Instant;
 
 const DEFAULT_LIMIT: u32 = 1_000;
 /// The pages of the leader that one request examines: about 4 MiB.
@@ -51,17 +49,7 @@ pub async fn remove_rule(node: &Node, id: &str) -> Result<(), Error> {
 
 /// Commits a change, and waits until every reachable node applies it.
 async fn commit(node: &Node, change: AuditChange) -> Result<(), Error> {
-    let before = catch_up(node).await.version;
-    let command = AdminCommand::Audit { change };
-    commands::run(node, &command).await?;
-    let committed = Instant::now();
-    let shows_change = |map: &ClusterMap| match map.after(&command) {
-        Ok(None) => true,
-        Err(Refusal::NoAuditRule(_)) => map.version > before,
-        // A concurrent change may have replaced this one.
-        _ => map.version > before && committed.elapsed() > MAP_LAG_MAX,
-    };
-    await_map(node, "the audit policy", &shows_change).await
+    commit_policy(node, "the audit policy", AdminCommand::Audit { change }).await
 }
 
 pub async fn checkpoint(node: &Node) -> Result<Checkpoint, Error> {
@@ -153,10 +141,10 @@ impl Filter<'_> {
         let sizes = [users.len(), actions.len(), namespaces.len(), categories.len(), outcomes.len(), pattern];
         if sizes.iter().any(|size| *size > FILTER_MAX) {
             let why = format!("a filter has at most {FILTER_MAX} items, and a key pattern as many bytes");
-            return Err(Error::new(ErrorCode::InvalidArgument, why));
+            return Err(invalid(why));
         }
         if limit.is_some_and(|limit| limit > AUDIT_PAGE_MAX) {
-            return Err(Error::new(ErrorCode::InvalidArgument, format!("`limit` is at most {AUDIT_PAGE_MAX}")));
+            return Err(invalid(format!("`limit` is at most {AUDIT_PAGE_MAX}")));
         }
         Ok(Filter {
             query,

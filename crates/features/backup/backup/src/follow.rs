@@ -2,7 +2,7 @@
 
 use crate::catalog::{CutShard, EMPTY_INDEX, LogObject, Round};
 use crate::{Archive, Error, Plan, ShardPlan, Summary, Timeline, layout};
-use cluster::{ClusterMap, NamespaceId, SlotRange};
+use cluster::{ClusterMap, NamespaceId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -55,15 +55,7 @@ impl Cursor {
     /// A plan that describes this restore point and replays nothing. `map` is the cluster map at that time.
     #[must_use]
     pub fn plan(&self, map: ClusterMap) -> Plan {
-        let shard = |(namespace, CutShard(id, index, start, end)): &(NamespaceId, CutShard)| ShardPlan {
-            id: ShardId(*id),
-            namespace: *namespace,
-            slots: SlotRange { start: *start, end: *end },
-            index: *index,
-            last_index: *index,
-            base_index: *index,
-        };
-        let (time, shards) = (WallMs(self.time_ms), self.shards.iter().map(shard).collect());
+        let (time, shards) = (WallMs(self.time_ms), self.shards.iter().map(ShardPlan::at_cut).collect());
         let timeline = Timeline { name: self.timeline.clone(), head: 0, damage: None, summary: Summary::default() };
         let (older, chunks, logs, regional) = Default::default();
         Plan { time, map, shards, bytes: 0, timeline, older, chunks, logs, regional }

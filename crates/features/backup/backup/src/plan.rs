@@ -6,8 +6,7 @@ use cluster::{ClusterMap, Layout, NamespaceId, SlotRange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use stdx::show_time_ms;
-use stdx::{ShardId, WallMs, escape};
+use stdx::{ShardId, WallMs, escape, show_time_ms};
 
 /// What a restore will hold.
 #[derive(Clone, Debug)]
@@ -45,6 +44,14 @@ pub struct ShardPlan {
     pub last_index: u64,
     /// Its oldest chunk has the entries up to here.
     pub(crate) base_index: u64,
+}
+
+impl ShardPlan {
+    /// A shard as it is at a cut, with no entries to replay.
+    pub(crate) fn at_cut(&(namespace, CutShard(id, index, start, end)): &(NamespaceId, CutShard)) -> ShardPlan {
+        let slots = SlotRange { start, end };
+        ShardPlan { id: ShardId(id), namespace, slots, index, last_index: index, base_index: index }
+    }
 }
 
 /// A cut, reduced to the namespaces that were asked for.
@@ -144,14 +151,7 @@ impl Archive {
         }
         let none = || Error::NotRestorable("the backup has no restore point with these namespaces by then".into());
         let point = before.ok_or_else(none)?;
-        let shard_plan = |(namespace, CutShard(id, index, start, end)): &(NamespaceId, CutShard)| ShardPlan {
-            id: ShardId(*id),
-            namespace: *namespace,
-            slots: SlotRange { start: *start, end: *end },
-            index: *index,
-            last_index: *index,
-            base_index: EMPTY_INDEX,
-        };
+        let shard_plan = |shard| ShardPlan { base_index: EMPTY_INDEX, ..ShardPlan::at_cut(shard) };
         let shards = point.shards.iter().map(shard_plan).collect();
         let (time, map) = (WallMs(point.time_ms), ClusterMap::clone(&point.map));
         let regional = Vec::from_iter(point.regional);

@@ -5,6 +5,7 @@ use api::{BackupDamage, BackupGrace, BackupJob, BackupList, BackupProof, BackupS
 use backup::ProofStatus;
 use cluster::{AdminCommand, ArchiveSettings, BackupChange, BackupEnd, BackupKey, BackupSpec, ClusterMap, Feature};
 use encryption::KeyError;
+use host::admin::handlers::invalid;
 use host::control::commands;
 use host::control::namespaces::{await_map, catch_up};
 use host::{Node, tasks};
@@ -108,7 +109,7 @@ pub async fn start(backups: &Arc<Backups>, request: StartBackup) -> Result<Backu
     }
     let skips_grace =
         request.schedule.is_some_and(|s| s.skip_grace) && before.cluster_version.allows(Feature::Resilience);
-    let spec = spec_of(node, request).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
+    let spec = spec_of(node, request).map_err(invalid)?;
     let command = AdminCommand::Backup { change: BackupChange::Start(spec.clone()) };
     commands::local_refusal(node, &command).map_or(Ok(()), |refusal| Err(Error::from(&refusal)))?;
     identify(node).await?;

@@ -5,6 +5,7 @@ use cluster::{AdminCommand, Refusal};
 use config::{TlsSettings, parse_token};
 use host::Node;
 use host::admin::access::Caller;
+use host::admin::handlers::invalid;
 use host::admin::{recording, unready_reasons};
 use host::control::commands;
 use host::tasks::blocking;
@@ -117,9 +118,7 @@ fn sign(settings: &TlsSettings, request: &CertificateRequest) -> Result<NodeCert
 
 fn explain(error: IssueError) -> Error {
     match error {
-        IssueError::Host(_) | IssueError::HostCount | IssueError::Request => {
-            Error::new(ErrorCode::InvalidArgument, error.to_string())
-        }
+        IssueError::Host(_) | IssueError::HostCount | IssueError::Request => invalid(error.to_string()),
         _ => unusable(error),
     }
 }

@@ -1,9 +1,10 @@
 //! A dry run of an admin command: placement runs on a copy of the cluster map until no replica moves any more.
 
 use super::placement;
-use api::{Error, ErrorCode, Preview, PreviewMove, PreviewNode};
+use api::{Error, Preview, PreviewMove, PreviewNode};
 use cluster::placement::{ClusterView, Rules, Step, foresee, shortage};
 use cluster::{AdminCommand, ClusterMap, ShardRecord};
+use host::admin::handlers::invalid;
 use host::control::commands;
 use host::{Node, clock, redundancy, tasks};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,7 @@ const ROUNDS_MAX: usize = 64;
 
 /// Fails as the command would. It needs no majority, except to find the middle of a shard.
 pub async fn preview(node: &Node, mut command: AdminCommand) -> Result<Preview, Error> {
-    commands::check_names(&command).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
+    commands::check_names(&command).map_err(invalid)?;
     if let Err(refused) = commands::complete(node, &mut command).await.map_err(commands::unavailable)? {
         return Err(commands::classify(node, &command, refused.why).await);
     }

@@ -13,7 +13,7 @@ mod redis;
 use ::etcd::authpb::permission::Type;
 use access::User;
 use api::Operation::*;
-use api::{Blob, DataNamespace, DataNamespaceList, Error, ErrorCode};
+use api::{Blob, DataNamespace, DataNamespaceList, Error};
 use axum::http::Request;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -22,6 +22,7 @@ use cluster::Layout;
 use host::admin::Routes;
 use host::admin::access::Caller;
 use host::admin::audience::{Protocol, check_audience, databases};
+use host::admin::handlers::invalid;
 use host::layers::Layers;
 use host::{Node, tasks};
 use port_etcd::Etcd;
@@ -89,10 +90,6 @@ fn etcd_access(user: &User, namespace: &str) -> Option<bool> {
     let grants = gateway::etcd::grants(user, namespace);
     let writes = grants.is_root || grants.permissions.iter().any(|granted| granted.perm_type != Type::Read as i32);
     (writes || !grants.permissions.is_empty()).then_some(writes)
-}
-
-fn invalid(why: impl Into<String>) -> Error {
-    Error::new(ErrorCode::InvalidArgument, why)
 }
 
 fn decode(blob: Blob) -> Result<Bytes, Error> {

@@ -4,6 +4,7 @@ use api::{
     DebugInfo, EVENTS_MAX, Error, ErrorCode, Event, EventPage, EventQuery, LogLevels, NodeLogLevel, SetLogLevel,
 };
 use cluster::Refusal;
+use host::admin::handlers::invalid;
 use host::logging::{journal, level};
 use host::{Gathered, Json, Node, VERSION, clock};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ const KINDS_MAX: usize = 64;
 pub async fn query(node: &Arc<Node>, query: &EventQuery) -> Result<EventPage, Error> {
     if query.limit > Some(EVENTS_MAX) || query.kinds.len() > KINDS_MAX {
         let why = format!("`limit` is at most {EVENTS_MAX}, and `kinds` has at most {KINDS_MAX} items");
-        return Err(Error::new(ErrorCode::InvalidArgument, why));
+        return Err(invalid(why));
     }
     let Gathered { reports, missing } = node.gather(&EVENTS, query).await;
     let mut events: Vec<Event> = reports.into_values().flatten().collect();
@@ -46,7 +47,7 @@ pub async fn log_levels(node: &Arc<Node>, change: Option<SetLogLevel>) -> Result
         return Err((&Refusal::NoNode(unknown)).into());
     }
     if change.as_ref().is_some_and(|change| change.seconds == Some(0)) {
-        return Err(Error::new(ErrorCode::InvalidArgument, "a temporary level lasts at least a second"));
+        return Err(invalid("a temporary level lasts at least a second"));
     }
     if change.is_some() {
         node.audit_start().await.map_err(|why| Error::new(ErrorCode::Unavailable, why.to_string()))?;

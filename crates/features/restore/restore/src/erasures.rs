@@ -12,8 +12,7 @@ use encryption::ThrowawayKey;
 use shredding::{Apply, Erasures, KeyStore, LeftOut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use stdx::show_time_ms;
-use stdx::{WallMs, escape};
+use stdx::{WallMs, escape, show_time_ms};
 use storage::{EngineError, Store, StoreOptions, TableEngine, TableOptions};
 
 /// So many of the longest subjects fit into a request, however JSON escapes them.

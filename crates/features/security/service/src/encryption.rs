@@ -2,6 +2,7 @@
 
 use api::{DataKeyStatus, EncryptionStatus, Error, ErrorCode, Finding, RotateKeys, Severity};
 use encryption::{KeyError, KeyId, StoredRing};
+use host::admin::handlers::invalid;
 use host::keys::RotationError;
 use host::{Node, tasks};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub fn status(node: &Node) -> EncryptionStatus {
 /// Rotates this node's keys. The request names no key: the node takes only one that its own configuration names.
 pub async fn rotate(node: &Arc<Node>, RotateKeys { master, data }: RotateKeys) -> Result<EncryptionStatus, Error> {
     if !master && !data {
-        return Err(Error::new(ErrorCode::InvalidArgument, "set `master`, `data` or both to true"));
+        return Err(invalid("set `master`, `data` or both to true"));
     }
     let keys = node.keys.clone();
     let rotated = tasks::blocking(move || keys.rotate(master, data)).await;

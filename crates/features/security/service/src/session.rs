@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use host::admin::access::{Caller, login_error};
 use host::admin::cookies::{Cookie, require_same_origin, session_id};
+use host::admin::handlers::invalid;
 use host::login::{self, Credentials, Port, code_flow};
 use host::login_limits::{Session, SessionId};
 use host::{Node, clock};
@@ -40,7 +41,7 @@ pub async fn create(
     let credentials = match (login.password, login.oidc) {
         (Some(Secret(secret)), None) => Credentials::Password { user: login.user.into(), secret: secret.into() },
         (None, Some(callback)) => Credentials::Bearer(redeem(node, caller, headers, callback).await?.into()),
-        _ => return Err(Error::new(ErrorCode::InvalidArgument, "send either `password` or `oidc`")),
+        _ => return Err(invalid("send either `password` or `oidc`")),
     };
     // Read before the check, so that a password that is replaced meanwhile ends the session.
     let before = node.gateway.users.get();

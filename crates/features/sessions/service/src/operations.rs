@@ -9,6 +9,7 @@ use api::{
     UserSessionWithData,
 };
 use bytes::Bytes;
+use host::admin::handlers::invalid;
 use sessions::{
     Access, Authorizer as _, Cap, Handle, Issued, NewSession, Overflow, Scope, Session, SessionId, Sessions,
 };
@@ -57,7 +58,7 @@ pub async fn update(stores: &Stores, guard: &Guard, call: UpdateUserSession) -> 
 
 pub async fn rotate(stores: &Stores, guard: &Guard, call: RotateUserSession) -> Result<IssuedUserSession, Error> {
     if call.user.is_none() && call.max_sessions.is_some() {
-        return Err(Error::new(ErrorCode::InvalidArgument, "`max_sessions` needs `user`"));
+        return Err(invalid("`max_sessions` needs `user`"));
     }
     let (store, id) = locate(stores, guard, &call.id).await?;
     let _permit = stores.login_permit(call.max_sessions.is_some()).await;
@@ -93,7 +94,7 @@ pub async fn revoke(stores: &Stores, guard: &Guard, call: RevokeUserSession) -> 
             let handle = parse_handle("handle", &handle)?;
             stores.find_or_create(&guard.permit).await?.revoke_handle(guard, handle).await
         }
-        _ => return Err(Error::new(ErrorCode::InvalidArgument, "give either `id` or `handle`")),
+        _ => return Err(invalid("give either `id` or `handle`")),
     };
     Ok(RevokedUserSessions { revoked: existed.map_err(failure)?.into() })
 }
@@ -121,8 +122,7 @@ fn not_found() -> Error {
 
 /// The message does not quote the text, which may be an id in the wrong field.
 fn parse_handle(field: &str, text: &str) -> Result<Handle, Error> {
-    let invalid = || Error::new(ErrorCode::InvalidArgument, format!("`{field}` must be 32 hexadecimal digits"));
-    Handle::parse(text).ok_or_else(invalid)
+    Handle::parse(text).ok_or_else(|| invalid(format!("`{field}` must be 32 hexadecimal digits")))
 }
 
 fn cap(max: Option<u32>, on_limit: OnSessionLimit) -> Option<Cap> {

@@ -2,13 +2,11 @@
 
 use access::{OIDC_PREFIX, ROOT_USER};
 use api::{Error, ErrorCode, QuotaLimit, QuotaList, SetFairShares, UpdateQuota};
-use cluster::{AdminCommand, ClusterMap, QuotaChange, QuotaHolder};
+use cluster::{AdminCommand, QuotaChange, QuotaHolder};
 use host::Node;
-use host::control::commands::{self, MAP_LAG_MAX};
-use host::control::namespaces::{await_map, catch_up};
+use host::admin::handlers::commit_policy;
 use telemetry::Registry;
 use tenancy::QuotaStatus;
-use tokio::time::Instant;
 
 /// The limits that have metrics: those that are used most.
 const LIMIT_SERIES_MAX: usize = 200;
@@ -50,12 +48,7 @@ pub async fn set_fair_shares(node: &Node, request: SetFairShares) -> Result<Quot
 
 /// Commits a change, and waits until every reachable node enforces it.
 async fn commit(node: &Node, change: QuotaChange) -> Result<(), Error> {
-    let (before, command) = (catch_up(node).await.version, AdminCommand::Quotas { change });
-    commands::run(node, &command).await?;
-    let committed = Instant::now();
-    // A concurrent change may replace this one before this node has seen it.
-    let is_superseded = |map: &ClusterMap| map.version > before && committed.elapsed() > MAP_LAG_MAX;
-    await_map(node, "the quotas", &|map| is_superseded(map) || map.after(&command) == Ok(None)).await
+    commit_policy(node, "the quotas", AdminCommand::Quotas { change }).await
 }
 
 /// Adds the limits, their use, and what this node has held back.

@@ -26,12 +26,6 @@ pub enum Cause {
 }
 
 impl Refusal {
-    /// Whether the connection is refused, rather than one request.
-    #[must_use]
-    pub fn is_of_connection(&self) -> bool {
-        matches!(self.cause, Cause::Quota(_, Resource::Connections, _))
-    }
-
     /// `retry_after` in milliseconds, rounded up.
     #[must_use]
     pub fn retry_after_ms(&self) -> u64 {

@@ -216,7 +216,8 @@ fn connections_are_counted_on_all_nodes() {
     let connect = |world: &World, node: usize| world.nodes[node].account(DEFAULT_NAMESPACE, b"ada").connect();
     let mut seats = vec![connect(&world, 0).unwrap(), connect(&world, 1).unwrap()];
     world.run(1);
-    assert!((0..3).all(|node| connect(&world, node).is_err_and(|refusal| refusal.is_of_connection())));
+    let is_over_quota = |refusal: Box<Refusal>| matches!(refusal.cause, Cause::Quota(_, Resource::Connections, _));
+    assert!((0..3).all(|node| connect(&world, node).is_err_and(is_over_quota)));
     seats.pop();
     world.run(2);
     assert!(connect(&world, 2).is_ok());

@@ -6,6 +6,7 @@ pub mod access;
 pub mod admission;
 pub mod audience;
 pub mod cookies;
+pub mod handlers;
 mod readiness;
 pub mod recording;
 mod routes;

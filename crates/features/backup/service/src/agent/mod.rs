@@ -4,8 +4,9 @@ mod shredder;
 
 pub use shredder::shred_subjects;
 
-use backup::{Agent, Archive, Assignment, Error, Failure, Message, Outcome, Output, Progress, StoreError};
-use backup::{Surroundings, Writer};
+use backup::{
+    Agent, Archive, Assignment, Error, Failure, Message, Outcome, Output, Progress, StoreError, Surroundings, Writer,
+};
 use cluster::{BackupKey, BackupSpec, Control, PeerMessage};
 use encryption::{KeyError, MasterKey, Salt};
 use host::mailbox::Wakes;

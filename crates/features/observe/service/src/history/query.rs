@@ -1,7 +1,8 @@
 //! `POST /history/query`: the history of every node, on one time axis.
 
 use crate::history::{HistoryRange, SERIES};
-use api::{Error, ErrorCode, HISTORY_SECONDS_MAX, History, HistoryQuery, NodeHistory};
+use api::{Error, HISTORY_SECONDS_MAX, History, HistoryQuery, NodeHistory};
+use host::admin::handlers::invalid;
 use host::{Gathered, Node, clock};
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use std::sync::Arc;
 pub async fn query(node: &Arc<Node>, HistoryQuery { range_seconds, until_ms }: HistoryQuery) -> Result<History, Error> {
     if !(1..=HISTORY_SECONDS_MAX).contains(&range_seconds) {
         let why = format!("range_seconds: {range_seconds} is not between 1 and {HISTORY_SECONDS_MAX}");
-        return Err(Error::new(ErrorCode::InvalidArgument, why));
+        return Err(invalid(why));
     }
     let now = clock::wall();
     let range = HistoryRange::ending(range_seconds, until_ms, now);

@@ -16,6 +16,7 @@ use command::Reply;
 use erasure::job::Cluster as _;
 use erasure::{Command, Message, shards};
 use host::Node;
+use host::admin::handlers::invalid;
 use host::control::{commands, namespaces};
 use host::mailbox::Answer;
 use privacy::{Action, PseudonymKey, Target};
@@ -27,10 +28,6 @@ use tokio::time::Instant;
 
 /// How long a request waits for a shard that is applying new rules.
 const INDEX_WAIT: Duration = Duration::from_secs(3);
-
-fn invalid(why: impl Into<String>) -> Error {
-    Error::new(ErrorCode::InvalidArgument, why.into())
-}
 
 fn check_version(map: &ClusterMap) -> Result<(), Error> {
     if map.cluster_version.allows(Feature::Privacy) { Ok(()) } else { Err((&Refusal::NotYet(Feature::Privacy)).into()) }

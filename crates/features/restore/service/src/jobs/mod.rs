@@ -15,6 +15,7 @@ use api::{
     RestoreJobState, StartRestoreJob,
 };
 use host::admin::access::Caller;
+use host::admin::handlers::invalid;
 use host::{Node, tasks};
 use parking_lot::Mutex;
 use restore::{Control, Report};
@@ -63,7 +64,7 @@ impl RestoreJobs {
 
     pub async fn preview(&self, caller: &Caller, request: StartRestoreJob) -> Result<RestoreEffect, Error> {
         if request.namespaces.is_empty() {
-            return Err(Error::new(ErrorCode::InvalidArgument, "`namespaces`: name at least one"));
+            return Err(invalid("`namespaces`: name at least one"));
         }
         let (source, id) = (Source::of(&self.node, request.backup)?, random_id()?);
         let target = LocalTarget::new(&self.node, caller);

@@ -22,6 +22,7 @@ use command::Reply;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use gateway::RequestPath;
 use host::admin::access::Caller;
+use host::admin::handlers::invalid;
 use host::control::commands::{self, unavailable};
 use host::control::namespaces::{self, await_map, catch_up};
 use host::{Node, clock};
@@ -81,10 +82,6 @@ pub async fn execute(
         Operation::CancelRestore => return cancel(node, number(name)?).await.map(|()| None),
         _ => return Err(Error::new(ErrorCode::Internal, format!("{operation:?} is not about a restore"))),
     }))
-}
-
-fn invalid(why: impl Into<String>) -> Error {
-    Error::new(ErrorCode::InvalidArgument, why)
 }
 
 fn number(name: &str) -> Result<u32, Error> {

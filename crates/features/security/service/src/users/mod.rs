@@ -15,6 +15,7 @@ use bytes::Bytes;
 use cluster::{Feature, Refusal, Work};
 use command::{Command, Fault, Reply};
 use host::admin::access::Caller;
+use host::admin::handlers::invalid;
 use host::control::commands::unavailable;
 use host::{Node, clock};
 use serde::Serialize;
@@ -97,10 +98,6 @@ pub async fn execute(
 
 fn json(body: &impl Serialize) -> Option<Value> {
     Some(serde_json::to_value(body).expect("numbers, strings and lists always have a JSON form"))
-}
-
-fn invalid(why: impl Into<String>) -> Error {
-    Error::new(ErrorCode::InvalidArgument, why)
 }
 
 async fn create_user(node: &Arc<Node>, request: CreateUser) -> Result<Option<Value>, Error> {

@@ -9,6 +9,7 @@ use api::{
     UsageQuery, parse_body,
 };
 use cluster::{AdminCommand, Feature, Layout, Refusal, Retention};
+use host::admin::handlers::invalid;
 use host::admin::{Request, RoutesWith};
 use host::control::{commands, namespaces};
 use host::layers::Layers;
@@ -174,10 +175,6 @@ impl Costs {
         let records = sums.into_iter().map(|((start_ms, account), usage)| UsageRecord { start_ms, account, usage });
         Ok(UsageList { records: records.collect() })
     }
-}
-
-fn invalid(why: String) -> Error {
-    Error::new(ErrorCode::InvalidArgument, why)
 }
 
 fn failure(error: impl Into<metering::Error>) -> Error {
