@@ -4,9 +4,10 @@
 //! in the last read exactly once, at the place it was told; every read is a beginning of the last one; and places follow
 //! real time.
 
-use crate::calls::{Call, broken, by_key, calls_of};
-use crate::lives::{Lives, Span, beginning};
-use crate::options::{Pace, conclude, words};
+use crate::calls::{Call, broken, by_key};
+use crate::key_pool::{KeyPool, UseLimit};
+use crate::options::{Pace, words};
+use crate::timeline::timeline;
 use crate::{ClientId, Operation, Options, Request, Step, Violation, Workload};
 use bytes::Bytes;
 use command::Reply;
@@ -16,7 +17,7 @@ use stdx::{Mono, Rng};
 const NAME: &str = "append";
 
 /// Commands on a key before another takes its place: reads return all of it.
-const SPAN: Span = Span { uses: 800, unknown: u32::MAX };
+const USE_LIMIT: UseLimit = UseLimit { uses: 800, unknown: u32::MAX };
 
 /// Most commands of one request.
 const MAX_PIPELINE: u64 = 5;
@@ -24,9 +25,8 @@ const MAX_PIPELINE: u64 = 5;
 /// See the module.
 #[derive(Debug)]
 pub struct Append {
-    beginning: String,
     pace: Pace,
-    lives: Lives,
+    pool: KeyPool,
     tokens: u64,
     /// One command in this many is a GET, and as many are STRLEN.
     reads: u64,
@@ -37,12 +37,12 @@ impl Append {
     #[must_use]
     pub fn new(options: &Options, seed: u64) -> Append {
         let reads = Rng::new(seed).range(3, 12);
-        let lives = Lives::new(options, NAME, SPAN);
-        Append { beginning: beginning(options, NAME), pace: Pace::new(options), lives, tokens: 0, reads }
+        let pool = KeyPool::new(options, NAME, USE_LIMIT);
+        Append { pace: Pace::new(options), pool, tokens: 0, reads }
     }
 
     fn command(&mut self, n: usize, rng: &mut Rng) -> Vec<Bytes> {
-        let key = &self.lives.name(n)[..];
+        let key = &self.pool.name(n)[..];
         if rng.one_in(self.reads) {
             return words(&[b"GET", key]);
         }
@@ -63,25 +63,22 @@ impl Workload for Append {
         if let Some(step) = self.pace.idle(client, rng) {
             return step;
         }
-        let n = rng.below(self.lives.count() as u64) as usize;
+        let n = self.pool.pick(rng);
         let times = if rng.one_in(8) { rng.range(2, MAX_PIPELINE + 1) } else { 1 };
         let commands = (0..times).map(|_| self.command(n, rng)).collect();
-        Step::Send(Request { namespace: self.lives.namespace(n), commands })
+        Step::Send(Request { namespace: self.pool.namespace(n), commands })
     }
 
     fn ended(&mut self, operation: &Operation) {
-        for call in calls_of(0, operation) {
-            self.lives.used(call.key(), call.reply().is_some());
-        }
+        self.pool.count_uses(operation);
     }
 
     fn conclusion(&mut self) -> Vec<Request> {
-        let all = self.lives.all().into_iter();
-        conclude(all.map(|(namespace, key)| (namespace, words(&[b"GET", &key[..]]))))
+        self.pool.conclusion(|key| words(&[b"GET", key]))
     }
 
     fn check(&self, history: &[Operation]) -> Result<(), Violation> {
-        by_key(history, &self.beginning).into_iter().try_for_each(|(key, calls)| check_key(key, &calls))
+        by_key(history, self.pool.prefix()).into_iter().try_for_each(|(key, calls)| check_key(key, &calls))
     }
 }
 
@@ -187,12 +184,7 @@ fn judge_alone(key: &[u8], call: &Call<'_>, reply: &Reply, last: &Last<'_>) -> R
 
 /// Lengths never shrink from what had ended to what began later; a token stands behind all that was seen before it was sent.
 fn follow_time(key: &[u8], calls: &[Call<'_>], lengths: &[Option<Length>]) -> Result<(), Violation> {
-    let mut edges: Vec<(Mono, bool, usize)> = Vec::with_capacity(2 * calls.len());
-    for (i, call) in calls.iter().enumerate() {
-        edges.push((call.invoked, true, i));
-        edges.extend(call.done_at().map(|ended| (ended.max(Mono(call.invoked.0.saturating_add(1))), false, i)));
-    }
-    edges.sort_unstable();
+    let edges = timeline(calls.iter().enumerate().map(|(i, call)| (i, call.invoked, call.done_at())));
     let (mut floor, mut by) = (0, 0);
     for (_, begins, i) in edges {
         let Some(length) = lengths[i] else { continue };

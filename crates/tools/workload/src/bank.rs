@@ -13,8 +13,8 @@
 mod judge;
 
 use crate::calls::calls_of;
-use crate::lives::{Lives, Span, beginning};
-use crate::options::{Pace, conclude, words};
+use crate::key_pool::{KeyPool, UseLimit};
+use crate::options::{Pace, words};
 use crate::{ClientId, Operation, Options, Outcome, Request, Step, Violation, Workload, is_settled};
 use bytes::Bytes;
 use command::Reply;
@@ -24,7 +24,7 @@ use stdx::{Mono, Rng};
 const NAME: &str = "bank";
 
 /// Requests to a bank before another takes its place.
-const SPAN: Span = Span { uses: 40_000, unknown: u32::MAX };
+const USE_LIMIT: UseLimit = UseLimit { uses: 40_000, unknown: u32::MAX };
 
 /// Accounts of a bank.
 const ACCOUNTS: usize = 4;
@@ -38,9 +38,8 @@ const MAX_AMOUNT: u64 = 30;
 /// See the module.
 #[derive(Debug)]
 pub struct Bank {
-    beginning: String,
     pace: Pace,
-    lives: Lives,
+    pool: KeyPool,
     /// Banks whose accounts are known to exist.
     opened: BTreeSet<Bytes>,
     /// Transfers that wait for the second half, by client.
@@ -68,9 +67,8 @@ impl Bank {
     pub fn new(options: &Options, seed: u64) -> Bank {
         let mut mix = Rng::new(seed);
         Bank {
-            beginning: beginning(options, NAME),
             pace: Pace::new(options),
-            lives: Lives::tagged(options, NAME, options.key_count(), SPAN),
+            pool: KeyPool::tagged(options, NAME, options.key_count(), USE_LIMIT),
             opened: BTreeSet::new(),
             watching: BTreeMap::new(),
             reads: mix.range(2, 6),
@@ -79,11 +77,11 @@ impl Bank {
     }
 
     fn send(&self, bank: usize, commands: Vec<Vec<Bytes>>) -> Step {
-        Step::Send(Request { namespace: self.lives.namespace(bank), commands })
+        Step::Send(Request { namespace: self.pool.namespace(bank), commands })
     }
 
     fn transfer(&mut self, client: ClientId, bank: usize, rng: &mut Rng) -> Step {
-        let name = self.lives.name(bank).clone();
+        let name = self.pool.name(bank).clone();
         let from = rng.below(ACCOUNTS as u64) as usize;
         let to = (from + 1 + rng.below(ACCOUNTS as u64 - 1) as usize) % ACCOUNTS;
         let amount = 1 + rng.below(MAX_AMOUNT) as i64;
@@ -108,7 +106,7 @@ impl Bank {
     }
 
     fn read(&self, bank: usize, in_transaction: bool) -> Step {
-        let read = with("MGET", &all_keys(self.lives.name(bank)));
+        let read = with("MGET", &all_keys(self.pool.name(bank)));
         let commands = if in_transaction { vec![words(&[b"MULTI"]), read, words(&[b"EXEC"])] } else { vec![read] };
         self.send(bank, commands)
     }
@@ -165,8 +163,8 @@ impl Workload for Bank {
         if let Some(step) = self.pace.idle(client, rng) {
             return step;
         }
-        let bank = rng.below(self.lives.count() as u64) as usize;
-        let name = self.lives.name(bank);
+        let bank = self.pool.pick(rng);
+        let name = self.pool.name(bank);
         if !self.opened.contains(name) {
             let opening = OPENING.to_string();
             let first = (0..ACCOUNTS).flat_map(|a| {
@@ -198,18 +196,17 @@ impl Workload for Bank {
         for call in calls_of(0, operation).filter(|c| c.name() == b"EXEC" || c.name() == b"MGET") {
             let key = operation.request.commands.iter().find_map(|words| words.get(1));
             if let Some(bank) = key.and_then(|k| judge::bank_of(k)) {
-                self.lives.used(bank, call.reply().is_some());
+                self.pool.used(bank, call.reply().is_some());
             }
         }
     }
 
     fn conclusion(&mut self) -> Vec<Request> {
-        let all = self.lives.all().into_iter();
-        conclude(all.map(|(namespace, bank)| (namespace, with("MGET", &all_keys(&bank)))))
+        self.pool.conclusion(|bank| with("MGET", &all_keys(bank)))
     }
 
     fn check(&self, history: &[Operation]) -> Result<(), Violation> {
-        judge::judge(&self.beginning, history)
+        judge::judge(self.pool.prefix(), history)
     }
 }
 

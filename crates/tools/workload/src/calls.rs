@@ -92,13 +92,22 @@ pub(crate) fn calls_of(position: usize, operation: &Operation) -> impl Iterator<
 
 /// The commands on keys that begin with `prefix` and may have run, by key, in the order in which they were sent.
 pub(crate) fn by_key<'a>(history: &'a [Operation], prefix: &str) -> BTreeMap<&'a [u8], Vec<Call<'a>>> {
-    let mut keys: BTreeMap<&[u8], Vec<Call<'_>>> = BTreeMap::new();
+    by_group(history, prefix, |key| key)
+}
+
+/// Like [`by_key`], but with the commands on all keys of a group together.
+pub(crate) fn by_group<'a>(
+    history: &'a [Operation],
+    prefix: &str,
+    group_of: fn(&[u8]) -> &[u8],
+) -> BTreeMap<&'a [u8], Vec<Call<'a>>> {
+    let mut groups: BTreeMap<&[u8], Vec<Call<'_>>> = BTreeMap::new();
     for call in history.iter().enumerate().flat_map(|(at, operation)| calls_of(at, operation)) {
         if call.key().starts_with(prefix.as_bytes()) && call.answer != Answer::Refused {
-            keys.entry(call.key()).or_default().push(call);
+            groups.entry(group_of(call.key())).or_default().push(call);
         }
     }
-    keys
+    groups
 }
 
 /// A violation about one key.

@@ -11,7 +11,7 @@ mod tests;
 
 pub use etcd_call::EtcdCall;
 
-use crate::lives::beginning;
+use crate::key_pool::key_prefix;
 use crate::options::{Pace, words};
 use crate::{ClientId, Coverage, Namespace, Operation, Options, Request, Step, Violation, Workload};
 use bytes::Bytes;
@@ -47,7 +47,7 @@ pub enum Protocol {
 pub struct WeakReads {
     protocol: Protocol,
     drift_ppm: u64,
-    beginning: String,
+    prefix: String,
     namespaces: Vec<Namespace>,
     keys: u64,
     pace: Pace,
@@ -66,7 +66,7 @@ impl WeakReads {
         WeakReads {
             protocol,
             drift_ppm,
-            beginning: beginning(options, NAME),
+            prefix: key_prefix(options, NAME),
             namespaces: if is_plain { vec![Namespace::Plain] } else { options.namespaces.clone() },
             keys: options.key_count().min(KEYS_MAX),
             pace: Pace::new(options),
@@ -77,7 +77,7 @@ impl WeakReads {
     }
 
     fn key(&self, namespace: Namespace, number: u64) -> Bytes {
-        format!("{}{}.{number}", self.beginning, namespace as u8).into()
+        format!("{}{}.{number}", self.prefix, namespace as u8).into()
     }
 
     /// The token to send with a request, if any: the client's own, or one that another client passed on.
@@ -188,10 +188,10 @@ impl Workload for WeakReads {
     }
 
     fn check(&self, history: &[Operation]) -> Result<(), Violation> {
-        checker::check(history, &self.beginning, self.drift_ppm).map(drop)
+        checker::check(history, &self.prefix, self.drift_ppm).map(drop)
     }
 
     fn coverage(&self, history: &[Operation]) -> Vec<Coverage> {
-        checker::check(history, &self.beginning, self.drift_ppm).unwrap_or_default()
+        checker::check(history, &self.prefix, self.drift_ppm).unwrap_or_default()
     }
 }

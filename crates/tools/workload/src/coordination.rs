@@ -10,7 +10,7 @@ mod words;
 pub use watchers::Listen;
 pub use words::{request, words};
 
-use crate::lives::beginning;
+use crate::key_pool::key_prefix;
 use crate::options::Pace;
 use crate::{ClientId, Namespace, Operation, Options, Outcome, Request, Step, Violation, Workload};
 use bytes::Bytes;
@@ -33,7 +33,7 @@ const SETTLE_MS: u32 = 2_000;
 /// See the module.
 #[derive(Debug)]
 pub struct Coordination {
-    beginning: String,
+    prefix: String,
     pace: Pace,
     keys: u64,
     values: u64,
@@ -51,7 +51,7 @@ impl Coordination {
     pub fn new(options: &Options, seed: u64) -> Coordination {
         let mut mix = Rng::new(seed);
         Coordination {
-            beginning: beginning(options, NAME),
+            prefix: key_prefix(options, NAME),
             pace: Pace::new(options),
             keys: options.key_count(),
             values: 0,
@@ -63,7 +63,7 @@ impl Coordination {
     }
 
     fn key(&self, rng: &mut Rng) -> Bytes {
-        format!("{}{}", self.beginning, rng.below(self.keys)).into()
+        format!("{}{}", self.prefix, rng.below(self.keys)).into()
     }
 
     /// One key, those from one on, or all of them.
@@ -71,8 +71,8 @@ impl Coordination {
         if rng.one_in(2) {
             return (self.key(rng), Bytes::new());
         }
-        let first = if rng.one_in(3) { self.key(rng) } else { self.beginning.clone().into() };
-        (first, format!("{}~", self.beginning).into())
+        let first = if rng.one_in(3) { self.key(rng) } else { self.prefix.clone().into() };
+        (first, format!("{}~", self.prefix).into())
     }
 
     fn put(&mut self, key: Bytes) -> PutRequest {

@@ -5,9 +5,10 @@
 //! increments are all acknowledged this is linearizability (Herlihy and Wing); increments of unknown outcome may fill
 //! gaps.
 
-use crate::calls::{Call, broken, by_key, calls_of};
-use crate::lives::{Lives, Span, beginning};
-use crate::options::{Pace, conclude, words};
+use crate::calls::{Call, broken, by_key};
+use crate::key_pool::{KeyPool, UseLimit};
+use crate::options::{Pace, words};
+use crate::timeline::timeline;
 use crate::{ClientId, Operation, Options, Request, Step, Violation, Workload};
 use command::Reply;
 use stdx::{Mono, Rng};
@@ -15,7 +16,7 @@ use stdx::{Mono, Rng};
 const NAME: &str = "counter";
 
 /// Commands on a key before another takes its place; many, because the checker is linear.
-const SPAN: Span = Span { uses: 100_000, unknown: u32::MAX };
+const USE_LIMIT: UseLimit = UseLimit { uses: 100_000, unknown: u32::MAX };
 
 /// Most commands of one request.
 const MAX_PIPELINE: u64 = 6;
@@ -29,9 +30,8 @@ const SCRIPTED: u64 = 4;
 /// See the module.
 #[derive(Debug)]
 pub struct Counter {
-    beginning: String,
     pace: Pace,
-    lives: Lives,
+    pool: KeyPool,
     /// One request in this many only reads.
     reads: u64,
 }
@@ -41,8 +41,8 @@ impl Counter {
     #[must_use]
     pub fn new(options: &Options, seed: u64) -> Counter {
         let reads = Rng::new(seed).range(2, 6);
-        let lives = Lives::new(options, NAME, SPAN);
-        Counter { beginning: beginning(options, NAME), pace: Pace::new(options), lives, reads }
+        let pool = KeyPool::new(options, NAME, USE_LIMIT);
+        Counter { pace: Pace::new(options), pool, reads }
     }
 }
 
@@ -55,30 +55,27 @@ impl Workload for Counter {
         if let Some(step) = self.pace.idle(client, rng) {
             return step;
         }
-        let n = rng.below(self.lives.count() as u64) as usize;
-        let key: &[u8] = self.lives.name(n);
+        let n = self.pool.pick(rng);
+        let key: &[u8] = self.pool.name(n);
         let command = match () {
             () if rng.one_in(self.reads) => words(&[b"GET", key]),
             () if rng.one_in(SCRIPTED) => words(&[b"EVAL", INCREMENT, b"1", key]),
             () => words(&[b"INCR", key]),
         };
         let times = if rng.one_in(8) { rng.range(2, MAX_PIPELINE + 1) } else { 1 };
-        Step::Send(Request { namespace: self.lives.namespace(n), commands: vec![command; times as usize] })
+        Step::Send(Request { namespace: self.pool.namespace(n), commands: vec![command; times as usize] })
     }
 
     fn ended(&mut self, operation: &Operation) {
-        for call in calls_of(0, operation) {
-            self.lives.used(call.key(), call.reply().is_some());
-        }
+        self.pool.count_uses(operation);
     }
 
     fn conclusion(&mut self) -> Vec<Request> {
-        let all = self.lives.all().into_iter();
-        conclude(all.map(|(namespace, key)| (namespace, words(&[b"GET", &key[..]]))))
+        self.pool.conclusion(|key| words(&[b"GET", key]))
     }
 
     fn check(&self, history: &[Operation]) -> Result<(), Violation> {
-        by_key(history, &self.beginning).into_iter().try_for_each(|(key, calls)| check_key(key, &calls))
+        by_key(history, self.pool.prefix()).into_iter().try_for_each(|(key, calls)| check_key(key, &calls))
     }
 }
 
@@ -129,14 +126,7 @@ fn distinct(key: &[u8], all: &[Seen<'_>]) -> Result<(), Violation> {
 
 /// Walks through beginnings and ends in the order of time; an end at the instant of a beginning counts as before.
 fn follow_time(key: &[u8], all: &[Seen<'_>]) -> Result<(), Violation> {
-    let mut edges: Vec<(Mono, bool, usize)> = Vec::with_capacity(2 * all.len());
-    for (i, seen) in all.iter().enumerate() {
-        edges.push((seen.call.invoked, true, i));
-        if seen.value.is_some() {
-            edges.push((seen.call.ended.max(Mono(seen.call.invoked.0.saturating_add(1))), false, i));
-        }
-    }
-    edges.sort_unstable();
+    let edges = timeline(all.iter().enumerate().map(|(i, seen)| (i, seen.call.invoked, seen.call.done_at())));
     // The largest number acknowledged so far, by whom, and the increments sent so far.
     let (mut floor, mut by, mut sent) = (0, None, 0);
     for (_, begins, i) in edges {

@@ -7,9 +7,9 @@
 //! deadline between the bounds explains came too early, too late, or back from the dead.
 
 use crate::calls::{Call, broken, by_key, calls_of, gravest};
+use crate::key_pool::{KeyPool, UseLimit};
 use crate::linearizability::{self, Event, Failure, Specification};
-use crate::lives::{Lives, Span, beginning};
-use crate::options::{Pace, conclude, words};
+use crate::options::{Pace, words};
 use crate::{ClientId, Operation, Options, Request, Step, Violation, Workload};
 use bytes::Bytes;
 use command::Reply;
@@ -20,7 +20,7 @@ use stdx::{Mono, Rng};
 const NAME: &str = "expiry";
 
 /// Commands on a key before another takes its place.
-const SPAN: Span = Span { uses: 1_000, unknown: 6 };
+const USE_LIMIT: UseLimit = UseLimit { uses: 1_000, unknown: 6 };
 
 /// Deadlines are this far away at most, in milliseconds.
 const MAX_TTL_MS: u64 = 4_000;
@@ -37,10 +37,9 @@ const NEVER_MS: i64 = i64::MAX / 4;
 /// See the module.
 #[derive(Debug)]
 pub struct Expiry {
-    beginning: String,
     options: Options,
     pace: Pace,
-    lives: Lives,
+    pool: KeyPool,
     values: u64,
     error_ms: i64,
     /// Of 10 commands, how many read.
@@ -52,10 +51,9 @@ impl Expiry {
     #[must_use]
     pub fn new(options: &Options, seed: u64) -> Expiry {
         Expiry {
-            beginning: beginning(options, NAME),
             options: options.clone(),
             pace: Pace::new(options),
-            lives: Lives::neighbourly(options, NAME, SPAN),
+            pool: KeyPool::neighbourly(options, NAME, USE_LIMIT),
             values: 0,
             error_ms: milliseconds(options.clock_error) + ROUNDING_MS,
             reads: Rng::new(seed).range(3, 9),
@@ -63,7 +61,7 @@ impl Expiry {
     }
 
     fn command(&mut self, n: usize, rng: &mut Rng) -> Vec<Bytes> {
-        let key = &self.lives.name(n)[..];
+        let key = &self.pool.name(n)[..];
         if rng.below(10) < self.reads {
             let name: &[u8] = if rng.one_in(3) { b"PTTL" } else { b"GET" };
             return words(&[name, key]);
@@ -102,24 +100,23 @@ impl Workload for Expiry {
         if rng.one_in(6) {
             return Step::Wait(Duration::from_millis(rng.below(MAX_TTL_MS / 4)));
         }
-        let n = self.lives.near(client, &self.options, rng);
+        let n = self.pool.near(client, &self.options, rng);
         let command = self.command(n, rng);
-        Step::Send(Request { namespace: self.lives.namespace(n), commands: vec![command] })
+        Step::Send(Request { namespace: self.pool.namespace(n), commands: vec![command] })
     }
 
     fn ended(&mut self, operation: &Operation) {
         for call in calls_of(0, operation) {
-            self.lives.used(call.key(), call.reply().is_some() || matches!(call.name(), b"GET" | b"PTTL"));
+            self.pool.used(call.key(), call.reply().is_some() || matches!(call.name(), b"GET" | b"PTTL"));
         }
     }
 
     fn conclusion(&mut self) -> Vec<Request> {
-        let all = self.lives.all().into_iter();
-        conclude(all.map(|(namespace, key)| (namespace, words(&[b"GET", &key[..]]))))
+        self.pool.conclusion(|key| words(&[b"GET", key]))
     }
 
     fn check(&self, history: &[Operation]) -> Result<(), Violation> {
-        gravest(by_key(history, &self.beginning).into_iter().map(|(key, calls)| self.check_key(key, &calls)))
+        gravest(by_key(history, self.pool.prefix()).into_iter().map(|(key, calls)| self.check_key(key, &calls)))
     }
 }
 

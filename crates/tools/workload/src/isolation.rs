@@ -5,7 +5,7 @@
 //! [`Isolation::login`] as `AUTH NAME/default`, and replies with the number that the name has on that node.
 
 use crate::calls::{Answer, Call, broken, calls_of};
-use crate::lives::beginning;
+use crate::key_pool::key_prefix;
 use crate::options::{Pace, words};
 use crate::{ClientId, Coverage, Namespace, Operation, Options, Request, Step, Violation, Workload};
 use bytes::Bytes;
@@ -30,7 +30,7 @@ const STAYS_LONGER: u64 = 6;
 /// See the module.
 #[derive(Debug)]
 pub struct Isolation {
-    beginning: String,
+    prefix: String,
     port: Namespace,
     keys: u64,
     pace: Pace,
@@ -51,7 +51,7 @@ impl Isolation {
     #[must_use]
     pub fn new(options: &Options) -> Isolation {
         Isolation {
-            beginning: beginning(options, NAME),
+            prefix: key_prefix(options, NAME),
             port: options.namespaces.last().copied().unwrap_or(Namespace::Plain),
             keys: options.key_count().min(KEYS_MAX),
             pace: Pace::new(options),
@@ -103,7 +103,7 @@ impl Workload for Isolation {
             None => {}
         }
         let login = self.next_login(client, rng).map(|name| words(&[LOGIN, name.as_bytes()]));
-        let key = format!("{}{}", self.beginning, rng.below(self.keys));
+        let key = format!("{}{}", self.prefix, rng.below(self.keys));
         let command = if rng.one_in(4) {
             self.values += 1;
             words(&[b"SET", key.as_bytes(), format!("v{}", self.values).as_bytes()])
@@ -132,11 +132,11 @@ impl Workload for Isolation {
     }
 
     fn check(&self, history: &[Operation]) -> Result<(), Violation> {
-        check(history, &self.beginning).map(drop)
+        check(history, &self.prefix).map(drop)
     }
 
     fn coverage(&self, history: &[Operation]) -> Vec<Coverage> {
-        check(history, &self.beginning).unwrap_or_default()
+        check(history, &self.prefix).unwrap_or_default()
     }
 }
 

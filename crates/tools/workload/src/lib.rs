@@ -20,8 +20,8 @@ mod counter;
 mod expiry;
 mod history;
 mod isolation;
+mod key_pool;
 pub mod linearizability;
-mod lives;
 pub mod model;
 mod options;
 mod queue;
@@ -33,6 +33,7 @@ mod set;
 mod stream;
 #[cfg(test)]
 mod testing;
+mod timeline;
 
 pub use append::Append;
 pub use bank::Bank;

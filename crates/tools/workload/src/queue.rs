@@ -5,8 +5,8 @@
 //! command whose answer was lost. Elements leave a list in the order in which they came, as far as that is known, and nobody is
 //! told that a list is empty while an element is there.
 
-use crate::calls::{Call, broken, calls_of};
-use crate::lives::{Lives, Span, beginning};
+use crate::calls::{Call, broken, by_group, calls_of};
+use crate::key_pool::{KeyPool, UseLimit};
 use crate::options::{Pace, conclude, words};
 use crate::{ClientId, Operation, Options, Request, Step, Violation, Workload};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use stdx::{Mono, Rng};
 const NAME: &str = "queue";
 
 /// Commands on a group of lists before another takes its place: the checker compares elements in pairs.
-const SPAN: Span = Span { uses: 300, unknown: 40 };
+const USE_LIMIT: UseLimit = UseLimit { uses: 300, unknown: 40 };
 
 /// Most elements of one RPUSH.
 const MAX_ELEMENTS: u64 = 3;
@@ -29,9 +29,8 @@ const LISTS: [char; 3] = ['a', 'b', 'd'];
 /// See the module.
 #[derive(Debug)]
 pub struct Queue {
-    beginning: String,
     pace: Pace,
-    lives: Lives,
+    pool: KeyPool,
     elements: u64,
     /// One command in this many pushes.
     pushes: u64,
@@ -42,8 +41,8 @@ impl Queue {
     #[must_use]
     pub fn new(options: &Options, seed: u64) -> Queue {
         let pushes = Rng::new(seed).range(2, 4);
-        let lives = Lives::tagged(options, NAME, options.key_count(), SPAN);
-        Queue { beginning: beginning(options, NAME), pace: Pace::new(options), lives, elements: 0, pushes }
+        let pool = KeyPool::tagged(options, NAME, options.key_count(), USE_LIMIT);
+        Queue { pace: Pace::new(options), pool, elements: 0, pushes }
     }
 
     /// The lists that a command of this workload waits for, and for how long; `None` for any other command. For a shell that sees in which
@@ -61,7 +60,7 @@ impl Queue {
     }
 
     fn command(&mut self, n: usize, rng: &mut Rng) -> Vec<Bytes> {
-        let list = |which: char| [self.lives.name(n), which.to_string().as_bytes()].concat();
+        let list = |which: char| [self.pool.name(n), which.to_string().as_bytes()].concat();
         let (first, other) = if rng.one_in(3) { (list('b'), list('a')) } else { (list('a'), list('b')) };
         if rng.one_in(self.pushes) {
             let mut command = words(&[b"RPUSH", &first[..]]);
@@ -92,33 +91,27 @@ impl Workload for Queue {
         if let Some(step) = self.pace.idle(client, rng) {
             return step;
         }
-        let n = rng.below(self.lives.count() as u64) as usize;
+        let n = self.pool.pick(rng);
         let times = if rng.one_in(8) { 2 } else { 1 };
         let commands = (0..times).map(|_| self.command(n, rng)).collect();
-        Step::Send(Request { namespace: self.lives.namespace(n), commands })
+        Step::Send(Request { namespace: self.pool.namespace(n), commands })
     }
 
     fn ended(&mut self, operation: &Operation) {
         for call in calls_of(0, operation) {
-            self.lives.used(group_of(call.key()), call.reply().is_some());
+            self.pool.used(group_of(call.key()), call.reply().is_some());
         }
     }
 
     fn conclusion(&mut self) -> Vec<Request> {
-        let all = self.lives.all();
+        let all = self.pool.all();
         let lists = all.iter().flat_map(|(at, group)| LISTS.map(|list| (*at, group, list.to_string())));
         let read = |group: &Bytes, list: &str| words(&[b"LRANGE", &[group, list.as_bytes()].concat()[..], b"0", b"-1"]);
         conclude(lists.map(|(at, group, list)| (at, read(group, &list))))
     }
 
     fn check(&self, history: &[Operation]) -> Result<(), Violation> {
-        let mut groups: BTreeMap<&[u8], Vec<Call<'_>>> = BTreeMap::new();
-        for call in history.iter().enumerate().flat_map(|(at, operation)| calls_of(at, operation)) {
-            let refused = call.answer == crate::calls::Answer::Refused;
-            if call.key().starts_with(self.beginning.as_bytes()) && !refused {
-                groups.entry(group_of(call.key())).or_default().push(call);
-            }
-        }
+        let groups = by_group(history, self.pool.prefix(), group_of);
         groups.into_values().try_for_each(|calls| Group::read(&calls).and_then(|group| group.check(&calls)))
     }
 }

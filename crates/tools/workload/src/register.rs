@@ -4,8 +4,8 @@
 //! change. Compare-and-set is SET NX, SET XX and SETNX; GETSET and GETDEL read what they replace.
 
 use crate::calls::{by_key, calls_of, gravest};
-use crate::lives::{Lives, Span, beginning};
-use crate::options::{Pace, conclude, words};
+use crate::key_pool::{KeyPool, UseLimit};
+use crate::options::{Pace, words};
 use crate::reference::judge;
 use crate::{ClientId, Operation, Options, Request, Step, Violation, Workload};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use stdx::{Mono, Rng};
 const NAME: &str = "register";
 
 /// Commands on a key before another takes its place. Each one of unknown outcome can double what the search considers.
-const SPAN: Span = Span { uses: 3_000, unknown: 8 };
+const USE_LIMIT: UseLimit = UseLimit { uses: 3_000, unknown: 8 };
 
 /// Most commands of one request.
 const MAX_PIPELINE: u64 = 4;
@@ -22,10 +22,9 @@ const MAX_PIPELINE: u64 = 4;
 /// See the module.
 #[derive(Debug)]
 pub struct Register {
-    beginning: String,
     options: Options,
     pace: Pace,
-    lives: Lives,
+    pool: KeyPool,
     values: u64,
     /// Of 12 commands, how many are GET.
     reads: u64,
@@ -39,10 +38,9 @@ impl Register {
     pub fn new(options: &Options, seed: u64) -> Register {
         let mut mix = Rng::new(seed);
         Register {
-            beginning: beginning(options, NAME),
             options: options.clone(),
             pace: Pace::new(options),
-            lives: Lives::neighbourly(options, NAME, SPAN),
+            pool: KeyPool::neighbourly(options, NAME, USE_LIMIT),
             values: 0,
             reads: mix.range(2, 9),
             pipelines: mix.range(3, 20),
@@ -50,7 +48,7 @@ impl Register {
     }
 
     fn command(&mut self, n: usize, rng: &mut Rng) -> Vec<Bytes> {
-        let key = self.lives.name(n).clone();
+        let key = self.pool.name(n).clone();
         let key = &key[..];
         if rng.below(12) < self.reads {
             return words(&[b"GET", key]);
@@ -99,25 +97,24 @@ impl Workload for Register {
         if let Some(step) = self.pace.idle(client, rng) {
             return step;
         }
-        let n = self.lives.near(client, &self.options, rng);
+        let n = self.pool.near(client, &self.options, rng);
         let times = if rng.one_in(self.pipelines) { rng.range(2, MAX_PIPELINE + 1) } else { 1 };
         let commands = (0..times).map(|_| self.command(n, rng)).collect();
-        Step::Send(Request { namespace: self.lives.namespace(n), commands })
+        Step::Send(Request { namespace: self.pool.namespace(n), commands })
     }
 
     fn ended(&mut self, operation: &Operation) {
         for call in calls_of(0, operation) {
-            self.lives.used(call.key(), call.reply().is_some() || call.name() == b"GET");
+            self.pool.used(call.key(), call.reply().is_some() || call.name() == b"GET");
         }
     }
 
     fn conclusion(&mut self) -> Vec<Request> {
-        let all = self.lives.all().into_iter();
-        conclude(all.map(|(namespace, key)| (namespace, words(&[b"GET", &key[..]]))))
+        self.pool.conclusion(|key| words(&[b"GET", key]))
     }
 
     fn check(&self, history: &[Operation]) -> Result<(), Violation> {
-        gravest(by_key(history, &self.beginning).into_iter().map(|(key, calls)| judge(NAME, key, &calls)))
+        gravest(by_key(history, self.pool.prefix()).into_iter().map(|(key, calls)| judge(NAME, key, &calls)))
     }
 }
 

@@ -5,7 +5,7 @@
 //! SCAN is for the co-located namespace: in the sharded one it walks the shards that one node leads.
 
 use crate::calls::{Answer, Call, broken, calls_of};
-use crate::lives::{Lives, Span, beginning};
+use crate::key_pool::{KeyPool, UseLimit};
 use crate::options::{Pace, words};
 use crate::{ClientId, Namespace, Operation, Options, Request, Step, Violation, Workload};
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use stdx::{Mono, Rng};
 const NAME: &str = "scan";
 
 /// Requests on a collection before another takes its place.
-const SPAN: Span = Span { uses: 3_000, unknown: u32::MAX };
+const USE_LIMIT: UseLimit = UseLimit { uses: 3_000, unknown: u32::MAX };
 
 /// Elements that a collection has about at a time.
 const ELEMENTS: usize = 60;
@@ -27,9 +27,8 @@ const MAX_PAGES: u32 = 1_000;
 /// See the module.
 #[derive(Debug)]
 pub struct Scan {
-    beginning: String,
     pace: Pace,
-    lives: Lives,
+    pool: KeyPool,
     /// Elements that were added and that nobody has removed, by collection.
     present: BTreeMap<Bytes, Vec<Bytes>>,
     walks: BTreeMap<ClientId, Walk>,
@@ -58,9 +57,8 @@ impl Scan {
     #[must_use]
     pub fn new(options: &Options, seed: u64) -> Scan {
         Scan {
-            beginning: beginning(options, NAME),
             pace: Pace::new(options),
-            lives: Lives::new(options, NAME, SPAN),
+            pool: KeyPool::new(options, NAME, USE_LIMIT),
             present: BTreeMap::new(),
             walks: BTreeMap::new(),
             elements: 0,
@@ -69,7 +67,7 @@ impl Scan {
     }
 
     fn page(&self, walk: &Walk) -> Step {
-        let namespace = self.lives.namespace(walk.n);
+        let namespace = self.pool.namespace(walk.n);
         let count = walk.count.to_string();
         let command = if is_hash(walk.n, namespace) {
             words(&[b"HSCAN", &walk.name[..], &walk.cursor, b"COUNT", count.as_bytes()])
@@ -81,7 +79,7 @@ impl Scan {
     }
 
     fn change(&mut self, n: usize, rng: &mut Rng) -> Step {
-        let (name, namespace) = (self.lives.name(n).clone(), self.lives.namespace(n));
+        let (name, namespace) = (self.pool.name(n).clone(), self.pool.namespace(n));
         let present = self.present.entry(name.clone()).or_default();
         let hash = is_hash(n, namespace);
         let command = if present.len() >= ELEMENTS || (present.len() > ELEMENTS / 2 && rng.one_in(2)) {
@@ -156,12 +154,12 @@ impl Workload for Scan {
         {
             return self.page(walk);
         }
-        let n = rng.below(self.lives.count() as u64) as usize;
+        let n = self.pool.pick(rng);
         if self.walks.contains_key(&client) || rng.below(10) >= self.iterations {
             return self.change(n, rng);
         }
-        let count = if is_hash(n, self.lives.namespace(n)) { rng.range(1, 20) } else { rng.range(5, 200) };
-        let walk = Walk { n, name: self.lives.name(n).clone(), cursor: Bytes::from_static(b"0"), count, pages: 0 };
+        let count = if is_hash(n, self.pool.namespace(n)) { rng.range(1, 20) } else { rng.range(5, 200) };
+        let walk = Walk { n, name: self.pool.name(n).clone(), cursor: Bytes::from_static(b"0"), count, pages: 0 };
         self.walks.insert(client, walk.clone());
         self.page(&walk)
     }
@@ -175,7 +173,7 @@ impl Workload for Scan {
                 present.push(Bytes::copy_from_slice(element));
             }
             if let Some((name, ..)) = change_of(&call)
-                && self.lives.used(name, call.reply().is_some())
+                && self.pool.used(name, call.reply().is_some())
             {
                 self.present.remove(name);
             }
@@ -194,10 +192,10 @@ impl Workload for Scan {
 
     /// One page with all fields of every hash; keys that are left are other workloads' business.
     fn conclusion(&mut self) -> Vec<Request> {
-        let hashes = (0..self.lives.count()).filter(|n| is_hash(*n, self.lives.namespace(*n)));
+        let hashes = (0..self.pool.count()).filter(|n| is_hash(*n, self.pool.namespace(*n)));
         let whole = |n: usize| Request {
-            namespace: self.lives.namespace(n),
-            commands: vec![words(&[b"HSCAN", &self.lives.name(n)[..], b"0", b"COUNT", b"100000"])],
+            namespace: self.pool.namespace(n),
+            commands: vec![words(&[b"HSCAN", &self.pool.name(n)[..], b"0", b"COUNT", b"100000"])],
         };
         hashes.map(whole).collect()
     }
@@ -207,7 +205,7 @@ impl Workload for Scan {
             let all = history.iter().enumerate().flat_map(|(at, operation)| calls_of(at, operation));
             all.filter(|c| c.answer != Answer::Refused)
         };
-        let ours = |name: &[u8]| name.starts_with(self.beginning.as_bytes());
+        let ours = |name: &[u8]| name.starts_with(self.pool.prefix().as_bytes());
         let mut collections: BTreeMap<&[u8], BTreeMap<&[u8], Element>> = BTreeMap::new();
         for call in calls() {
             if let Some((name, element, adds)) = change_of(&call).filter(|(name, ..)| ours(name)) {

@@ -1,9 +1,10 @@
 //! Sets: unique fields go into hashes with HSET and HSETNX and stay. HGETALL, HLEN, HGET and HEXISTS read in between; at
 //! the end all of them do. Nothing is lost, nothing is invented, and the length agrees.
 
-use crate::calls::{Call, broken, by_key, calls_of, pairs};
-use crate::lives::{Lives, Span, beginning};
-use crate::options::{Pace, conclude, words};
+use crate::calls::{Call, broken, by_key, pairs};
+use crate::key_pool::{KeyPool, UseLimit};
+use crate::options::{Pace, words};
+use crate::timeline::timeline;
 use crate::{ClientId, Operation, Options, Request, Step, Violation, Workload};
 use bytes::Bytes;
 use command::Reply;
@@ -13,7 +14,7 @@ use stdx::{Mono, Rng};
 const NAME: &str = "set";
 
 /// Commands on a key before another takes its place: reads return all of it.
-const SPAN: Span = Span { uses: 600, unknown: u32::MAX };
+const USE_LIMIT: UseLimit = UseLimit { uses: 600, unknown: u32::MAX };
 
 /// Most fields of one HSET.
 const MAX_FIELDS: u64 = 3;
@@ -21,9 +22,8 @@ const MAX_FIELDS: u64 = 3;
 /// See the module.
 #[derive(Debug)]
 pub struct Set {
-    beginning: String,
     pace: Pace,
-    lives: Lives,
+    pool: KeyPool,
     fields: u64,
     /// One command in this many is a read of one kind.
     reads: u64,
@@ -34,12 +34,12 @@ impl Set {
     #[must_use]
     pub fn new(options: &Options, seed: u64) -> Set {
         let reads = Rng::new(seed).range(4, 16);
-        let lives = Lives::new(options, NAME, SPAN);
-        Set { beginning: beginning(options, NAME), pace: Pace::new(options), lives, fields: 0, reads }
+        let pool = KeyPool::new(options, NAME, USE_LIMIT);
+        Set { pace: Pace::new(options), pool, fields: 0, reads }
     }
 
     fn command(&mut self, n: usize, rng: &mut Rng) -> Vec<Bytes> {
-        let key = &self.lives.name(n)[..];
+        let key = &self.pool.name(n)[..];
         let known = format!("f{}", rng.below(self.fields + 1));
         match rng.below(self.reads) {
             0 if rng.one_in(2) => return words(&[b"HGETALL", key]),
@@ -68,27 +68,24 @@ impl Workload for Set {
         if let Some(step) = self.pace.idle(client, rng) {
             return step;
         }
-        let n = rng.below(self.lives.count() as u64) as usize;
+        let n = self.pool.pick(rng);
         let times = if rng.one_in(10) { rng.range(2, 5) } else { 1 };
         let commands = (0..times).map(|_| self.command(n, rng)).collect();
-        Step::Send(Request { namespace: self.lives.namespace(n), commands })
+        Step::Send(Request { namespace: self.pool.namespace(n), commands })
     }
 
     fn ended(&mut self, operation: &Operation) {
-        for call in calls_of(0, operation) {
-            self.lives.used(call.key(), call.reply().is_some());
-        }
+        self.pool.count_uses(operation);
     }
 
     /// The length before and after, so that both frame the elements.
     fn conclusion(&mut self) -> Vec<Request> {
-        let all = self.lives.all();
-        let each = |name: &'static [u8]| conclude(all.iter().map(|(at, key)| (*at, words(&[name, &key[..]]))));
+        let each = |name: &[u8]| self.pool.conclusion(|key| words(&[name, key]));
         [each(b"HLEN"), each(b"HGETALL"), each(b"HLEN")].concat()
     }
 
     fn check(&self, history: &[Operation]) -> Result<(), Violation> {
-        by_key(history, &self.beginning).into_iter().try_for_each(|(key, calls)| check_key(key, &calls))
+        by_key(history, self.pool.prefix()).into_iter().try_for_each(|(key, calls)| check_key(key, &calls))
     }
 }
 
@@ -217,12 +214,7 @@ fn loses_nothing(key: &[u8], call: &Call<'_>, reply: &Reply, elements: &Elements
 
 /// A read that began after another had ended sees no fewer elements.
 fn never_shrinks(key: &[u8], lengths: &[(&Call<'_>, usize)]) -> Result<(), Violation> {
-    let mut edges: Vec<(Mono, bool, usize)> = Vec::with_capacity(2 * lengths.len());
-    for (i, (call, _)) in lengths.iter().enumerate() {
-        edges.push((call.invoked, true, i));
-        edges.push((call.ended.max(Mono(call.invoked.0.saturating_add(1))), false, i));
-    }
-    edges.sort_unstable();
+    let edges = timeline(lengths.iter().enumerate().map(|(i, (call, _))| (i, call.invoked, Some(call.ended))));
     let (mut floor, mut by) = (0, 0);
     for (_, begins, i) in edges {
         let (call, length) = lengths[i];

@@ -7,8 +7,8 @@
 mod judge;
 
 use crate::calls::calls_of;
-use crate::lives::{Lives, Span, beginning};
-use crate::options::{Pace, conclude, words};
+use crate::key_pool::{KeyPool, UseLimit};
+use crate::options::{Pace, words};
 use crate::{ClientId, Operation, Options, Request, Step, Violation, Workload};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use stdx::{Mono, Rng};
 const NAME: &str = "stream";
 
 /// Commands on a key before another takes its place: reads return all of it.
-const SPAN: Span = Span { uses: 600, unknown: u32::MAX };
+const USE_LIMIT: UseLimit = UseLimit { uses: 600, unknown: u32::MAX };
 
 /// Most commands of one request.
 const MAX_PIPELINE: u64 = 5;
@@ -37,9 +37,8 @@ const ALL: &[u8] = b"1000000";
 /// See the module.
 #[derive(Debug)]
 pub struct Stream {
-    beginning: String,
     pace: Pace,
-    lives: Lives,
+    pool: KeyPool,
     tokens: u64,
     /// One command in this many only reads.
     reads: u64,
@@ -55,9 +54,8 @@ impl Stream {
     pub fn new(options: &Options, seed: u64) -> Stream {
         let reads = Rng::new(seed).range(4, 16);
         Stream {
-            beginning: beginning(options, NAME),
             pace: Pace::new(options),
-            lives: Lives::new(options, NAME, SPAN),
+            pool: KeyPool::new(options, NAME, USE_LIMIT),
             tokens: 0,
             reads,
             made: BTreeSet::new(),
@@ -66,7 +64,7 @@ impl Stream {
     }
 
     fn command(&mut self, client: ClientId, n: usize, rng: &mut Rng) -> Vec<Bytes> {
-        let key = self.lives.name(n).clone();
+        let key = self.pool.name(n).clone();
         if !self.made.contains(&key) {
             return words(&[b"XGROUP", b"CREATE", &key[..], GROUP, b"0", b"MKSTREAM"]);
         }
@@ -112,10 +110,10 @@ impl Workload for Stream {
         if let Some(step) = self.pace.idle(client, rng) {
             return step;
         }
-        let n = rng.below(self.lives.count() as u64) as usize;
+        let n = self.pool.pick(rng);
         let times = if rng.one_in(8) { rng.range(2, MAX_PIPELINE + 1) } else { 1 };
         let commands = (0..times).map(|_| self.command(client, n, rng)).collect();
-        Step::Send(Request { namespace: self.lives.namespace(n), commands })
+        Step::Send(Request { namespace: self.pool.namespace(n), commands })
     }
 
     fn ended(&mut self, operation: &Operation) {
@@ -131,27 +129,23 @@ impl Workload for Stream {
                     held.extend(given.into_iter().map(|(id, _)| id.clone()));
                 }
             }
-            self.lives.used(&key, call.reply().is_some());
+            self.pool.used(&key, call.reply().is_some());
         }
     }
 
     fn conclusion(&mut self) -> Vec<Request> {
-        let all = self.lives.all();
-        let phase = |command: &dyn Fn(&[u8]) -> Vec<Bytes>| {
-            conclude(all.iter().map(|(namespace, key)| (*namespace, command(&key[..]))))
-        };
         // One after the other: what was there is delivered, and what is delivered is pending.
         [
-            phase(&|key| words(&[b"XGROUP", b"CREATE", key, GROUP, b"0", b"MKSTREAM"])),
-            phase(&|key| words(&[b"XRANGE", key, b"-", b"+"])),
-            phase(&|key| read_group(key, LAST_CONSUMER, ALL, b">")),
-            phase(&|key| words(&[b"XPENDING", key, GROUP, b"-", b"+", ALL])),
+            self.pool.conclusion(|key| words(&[b"XGROUP", b"CREATE", key, GROUP, b"0", b"MKSTREAM"])),
+            self.pool.conclusion(|key| words(&[b"XRANGE", key, b"-", b"+"])),
+            self.pool.conclusion(|key| read_group(key, LAST_CONSUMER, ALL, b">")),
+            self.pool.conclusion(|key| words(&[b"XPENDING", key, GROUP, b"-", b"+", ALL])),
         ]
         .concat()
     }
 
     fn check(&self, history: &[Operation]) -> Result<(), Violation> {
-        judge::check(history, &self.beginning)
+        judge::check(history, self.pool.prefix())
     }
 }
 

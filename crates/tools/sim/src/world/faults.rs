@@ -1,8 +1,7 @@
 //! Injects and ends the faults of the plan.
 
-use super::reshape;
 use super::slot::{Doom, Slot, Stuck};
-use super::{Event, World, describe};
+use super::{Event, World, describe, reshape};
 use crate::atlas::{NodeView, may_destroy};
 use crate::fault::{Fault, Kind};
 use crate::layers::Phase;

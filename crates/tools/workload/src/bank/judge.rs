@@ -3,6 +3,7 @@
 use super::{ACCOUNTS, NAME, OPENING, integer, integers};
 use crate::calls::{Call, broken, calls_of, show_words};
 use crate::resolution::{Resolution, resolution};
+use crate::timeline::timeline;
 use crate::{Operation, Outcome, Violation};
 use bytes::Bytes;
 use command::Reply;
@@ -266,12 +267,8 @@ fn chains(bank: &[u8], ledger: &Ledger) -> Result<(), Violation> {
 /// Versions never go back from what had ended to what began later, and never exceed the transfers that had been sent.
 fn follow_time(bank: &[u8], ledger: &Ledger, account: usize) -> Result<(), Violation> {
     let of = |f: &Fact| f.seen.iter().find(|s| s.account == account).map(|s| s.version);
-    let mut edges: Vec<(Mono, bool, usize)> = Vec::new();
-    for (i, fact) in ledger.facts.iter().enumerate().filter(|(_, f)| of(f).is_some()) {
-        edges.push((fact.invoked, true, i));
-        edges.push((fact.ended.max(Mono(fact.invoked.0.saturating_add(1))), false, i));
-    }
-    edges.sort_unstable();
+    let facts = ledger.facts.iter().enumerate().filter(|(_, f)| of(f).is_some());
+    let edges = timeline(facts.map(|(i, fact)| (i, fact.invoked, Some(fact.ended))));
     let mut sent = ledger.sent.get(&account).cloned().unwrap_or_default();
     sent.sort_unstable();
     let (mut floor, mut by) = (0, None);

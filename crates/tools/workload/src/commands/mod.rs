@@ -10,8 +10,8 @@ mod tables;
 
 pub use placeholders::FAR_MS;
 
-use crate::calls::{Call, calls_of, gravest};
-use crate::lives::{Lives, Span, beginning};
+use crate::calls::{by_group, calls_of, gravest};
+use crate::key_pool::{KeyPool, UseLimit};
 use crate::options::{Pace, conclude};
 use crate::reference::judge;
 use crate::{ClientId, Namespace, Operation, Options, Request, Step, Violation, Workload};
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use stdx::{Mono, Rng};
 
 /// Commands on a group before another takes its place; each one of unknown outcome multiplies the possible states.
-const SPAN: Span = Span { uses: 400, unknown: 4 };
+const USE_LIMIT: UseLimit = UseLimit { uses: 400, unknown: 4 };
 
 /// Keys of a group, a letter each behind its name.
 const KEYS: [char; 4] = ['a', 'b', 'c', 'd'];
@@ -93,10 +93,9 @@ static KINDS: [Kind; 11] = [
 #[derive(Debug)]
 pub struct Commands {
     kind: &'static Kind,
-    beginning: String,
     options: Options,
     pace: Pace,
-    lives: Lives,
+    pool: KeyPool,
     groups: BTreeMap<ClientId, usize>,
     /// One request in this many has several commands.
     pipelines: u64,
@@ -109,9 +108,8 @@ impl Commands {
         let kind = KINDS.iter().find(|kind| kind.name == name)?;
         Some(Commands {
             kind,
-            beginning: beginning(options, kind.name),
             pace: Pace::new(options),
-            lives: Lives::tagged(options, kind.name, 0, SPAN),
+            pool: KeyPool::tagged(options, kind.name, 0, USE_LIMIT),
             options: options.clone(),
             groups: BTreeMap::new(),
             pipelines: Rng::new(seed).range(2, 12),
@@ -121,11 +119,11 @@ impl Commands {
     /// The groups that a client uses: as many as there are keys in the options, of no other client.
     fn group(&mut self, client: ClientId, rng: &mut Rng) -> usize {
         let count = self.options.key_count() as usize;
-        let lives = &mut self.lives;
+        let pool = &mut self.pool;
         let first = *self.groups.entry(client).or_insert_with(|| {
-            let first = lives.add();
+            let first = pool.add();
             for _ in 1..count {
-                lives.add();
+                pool.add();
             }
             first
         });
@@ -133,7 +131,7 @@ impl Commands {
     }
 
     fn all_keys(&self) -> impl Iterator<Item = (Namespace, Bytes)> {
-        self.lives.all().into_iter().flat_map(|(at, group)| KEYS.map(|k| (at, key_of(&group, k))))
+        self.pool.all().into_iter().flat_map(|(at, group)| KEYS.map(|k| (at, key_of(&group, k))))
     }
 }
 
@@ -157,16 +155,16 @@ impl Workload for Commands {
         }
         let n = self.group(client, rng);
         let times = if rng.one_in(self.pipelines) { rng.range(2, MAX_PIPELINE + 1) } else { 1 };
-        let group = self.lives.name(n);
+        let group = self.pool.name(n);
         let commands = (0..times).map(|_| command(self.kind, group, rng)).collect();
-        Step::Send(Request { namespace: self.lives.namespace(n), commands })
+        Step::Send(Request { namespace: self.pool.namespace(n), commands })
     }
 
     fn ended(&mut self, operation: &Operation) {
         for call in calls_of(0, operation) {
-            self.lives.used(group_of(call.key()), call.reply().is_some());
+            self.pool.used(group_of(call.key()), call.reply().is_some());
             if call.hides_an_id() {
-                self.lives.leave(group_of(call.key()));
+                self.pool.leave(group_of(call.key()));
             }
         }
     }
@@ -182,12 +180,7 @@ impl Workload for Commands {
     }
 
     fn check(&self, history: &[Operation]) -> Result<(), Violation> {
-        let mut groups: BTreeMap<&[u8], Vec<Call<'_>>> = BTreeMap::new();
-        for call in history.iter().enumerate().flat_map(|(at, operation)| calls_of(at, operation)) {
-            if call.key().starts_with(self.beginning.as_bytes()) && call.answer != crate::calls::Answer::Refused {
-                groups.entry(group_of(call.key())).or_default().push(call);
-            }
-        }
+        let groups = by_group(history, self.pool.prefix(), group_of);
         gravest(groups.values().map(|calls| judge(self.kind.name, calls[0].key(), calls)))
     }
 }

@@ -18,6 +18,7 @@ mod frontier;
 #[cfg(test)]
 mod tests;
 
+use crate::timeline::timeline;
 use frontier::{Bits, Frontier, MAX_OPEN};
 use std::collections::BTreeSet;
 use stdx::Mono;
@@ -79,13 +80,7 @@ pub enum Failure {
 /// # Errors
 /// There is none, or the search was too large.
 pub fn check<S: Specification>(spec: &S, events: &[Event<S::Call>]) -> Result<(), Failure> {
-    let mut edges: Vec<(Mono, bool, usize)> = Vec::with_capacity(2 * events.len());
-    for (i, event) in events.iter().enumerate() {
-        edges.push((event.invoked, true, i));
-        // An end at the instant of another's beginning counts as before it; an operation ends after it begins.
-        edges.extend(event.ended.map(|ended| (ended.max(Mono(event.invoked.0.saturating_add(1))), false, i)));
-    }
-    edges.sort_unstable();
+    let edges = timeline(events.iter().enumerate().map(|(i, event)| (i, event.invoked, event.ended)));
     let mut search = Search::new(spec, events);
     for (_, begins, i) in edges {
         if begins { search.begin(i)? } else { search.end(i)? }

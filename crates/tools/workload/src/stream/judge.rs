@@ -2,6 +2,7 @@
 
 use super::{LAST_CONSUMER, NAME, key_of};
 use crate::calls::{Answer, Call, broken, calls_of};
+use crate::timeline::timeline;
 use crate::{Operation, Violation};
 use bytes::Bytes;
 use command::Reply;
@@ -179,13 +180,8 @@ impl<'a> Judge<'a> {
     fn follow_time(&self) -> Result<(), Violation> {
         let spans: Vec<_> = self.calls.iter().map(|call| self.span(call)).collect();
         let mut sent_at: BTreeMap<Id, (Mono, usize)> = BTreeMap::new();
-        let (mut edges, mut floor, mut by) = (Vec::new(), 0, 0);
         for (i, call) in self.calls.iter().enumerate() {
             let Some((_, after)) = spans[i] else { continue };
-            edges.push((call.invoked, true, i));
-            if call.reply().is_some() {
-                edges.push((call.ended.max(Mono(call.invoked.0.saturating_add(1))), false, i));
-            }
             if call.name() == b"XADD" {
                 sent_at.insert(after, (call.invoked, call.position));
             }
@@ -198,7 +194,8 @@ impl<'a> Judge<'a> {
                 return Err(broken(NAME, what, self.key, &[call.position, *by]));
             }
         }
-        edges.sort_unstable();
+        let edges = timeline(self.calls.iter().enumerate().map(|(i, call)| (i, call.invoked, call.done_at())));
+        let (mut floor, mut by) = (0, 0);
         for (_, begins, i) in edges {
             let (Some((before, after)), call) = (spans[i], &self.calls[i]) else { continue };
             if begins && before < floor {

@@ -1,14 +1,16 @@
 //! Names of keys. A key that has been used enough is left as it is, and another takes its place: histories of single keys
 //! stay short enough to be judged, and values short enough to be read.
 
-use crate::{ClientId, Namespace, Options};
+use crate::calls::calls_of;
+use crate::options::conclude;
+use crate::{ClientId, Namespace, Operation, Options, Request};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use stdx::Rng;
 
-/// When a key's life ends.
+/// The use after which a key is replaced.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Span {
+pub(crate) struct UseLimit {
     /// Commands on it.
     pub(crate) uses: u32,
     /// Commands of unknown outcome among them.
@@ -17,34 +19,34 @@ pub(crate) struct Span {
 
 /// The keys of a workload.
 #[derive(Debug)]
-pub(crate) struct Lives {
-    beginning: String,
+pub(crate) struct KeyPool {
+    prefix: String,
     tagged: bool,
-    span: Span,
+    limit: UseLimit,
     namespaces: Vec<Namespace>,
-    current: Vec<Life>,
+    current: Vec<Key>,
     by_name: BTreeMap<Bytes, usize>,
     past: Vec<(Namespace, Bytes)>,
 }
 
 #[derive(Debug)]
-struct Life {
+struct Key {
     name: Bytes,
     generation: u32,
     uses: u32,
     unknown: u32,
 }
 
-impl Lives {
+impl KeyPool {
     /// Keys `{prefix}{kind}:{number}.{generation}`.
-    pub(crate) fn new(options: &Options, kind: &str, span: Span) -> Lives {
-        Lives::with(options, kind, options.key_count(), span, false)
+    pub(crate) fn new(options: &Options, kind: &str, limit: UseLimit) -> KeyPool {
+        KeyPool::with(options, kind, options.key_count(), limit, false)
     }
 
     /// Keys of which each has few clients, so that few operations on one overlap: as many for each neighbourhood of
     /// clients as the options say.
-    pub(crate) fn neighbourly(options: &Options, kind: &str, span: Span) -> Lives {
-        Lives::with(options, kind, options.key_count() * neighbourhoods(options), span, false)
+    pub(crate) fn neighbourly(options: &Options, kind: &str, limit: UseLimit) -> KeyPool {
+        KeyPool::with(options, kind, options.key_count() * neighbourhoods(options), limit, false)
     }
 
     /// A key of the client's neighbourhood.
@@ -55,24 +57,24 @@ impl Lives {
     }
 
     /// `count` groups of keys, whose names begin with a hash tag.
-    pub(crate) fn tagged(options: &Options, kind: &str, count: u64, span: Span) -> Lives {
-        Lives::with(options, kind, count, span, true)
+    pub(crate) fn tagged(options: &Options, kind: &str, count: u64, limit: UseLimit) -> KeyPool {
+        KeyPool::with(options, kind, count, limit, true)
     }
 
-    fn with(options: &Options, kind: &str, count: u64, span: Span, tagged: bool) -> Lives {
-        let mut lives = Lives {
-            beginning: beginning(options, kind),
+    fn with(options: &Options, kind: &str, count: u64, limit: UseLimit, tagged: bool) -> KeyPool {
+        let mut pool = KeyPool {
+            prefix: key_prefix(options, kind),
             tagged,
-            span,
+            limit,
             namespaces: options.namespaces.clone(),
             current: Vec::new(),
             by_name: BTreeMap::new(),
             past: Vec::new(),
         };
         for _ in 0..count {
-            lives.add();
+            pool.add();
         }
-        lives
+        pool
     }
 
     /// One more key; its number.
@@ -80,14 +82,24 @@ impl Lives {
         let n = self.current.len();
         let name = self.spell(n, 0);
         self.by_name.insert(name.clone(), n);
-        self.current.push(Life { name, generation: 0, uses: 0, unknown: 0 });
+        self.current.push(Key { name, generation: 0, uses: 0, unknown: 0 });
         n
     }
 
     fn spell(&self, n: usize, generation: u32) -> Bytes {
-        let (beginning, tagged) = (&self.beginning, self.tagged);
+        let (prefix, tagged) = (&self.prefix, self.tagged);
         let name = format!("{n}.{generation}");
-        Bytes::from(if tagged { format!("{beginning}{{{beginning}{name}}}") } else { format!("{beginning}{name}") })
+        Bytes::from(if tagged { format!("{prefix}{{{prefix}{name}}}") } else { format!("{prefix}{name}") })
+    }
+
+    /// How the names of all its keys begin.
+    pub(crate) fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    /// The number of a random key.
+    pub(crate) fn pick(&self, rng: &mut Rng) -> usize {
+        rng.below(self.count() as u64) as usize
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -103,31 +115,38 @@ impl Lives {
         if all.is_empty() { Namespace::Plain } else { all[n % all.len()] }
     }
 
-    /// Counts a use of a key. Whether that ended its life.
+    /// Counts a use of a key. Returns whether the key was replaced.
     pub(crate) fn used(&mut self, name: &[u8], known: bool) -> bool {
         let Some(n) = self.by_name.get(name).copied() else { return false };
-        let life = &mut self.current[n];
-        life.uses += 1;
-        life.unknown += u32::from(!known);
-        let over = life.uses >= self.span.uses || life.unknown >= self.span.unknown;
+        let key = &mut self.current[n];
+        key.uses += 1;
+        key.unknown += u32::from(!known);
+        let over = key.uses >= self.limit.uses || key.unknown >= self.limit.unknown;
         if over {
             self.renew(n);
         }
         over
     }
 
-    /// Ends the life of the key with this name, if that is in use.
+    /// Counts each command of an operation as a use of its key.
+    pub(crate) fn count_uses(&mut self, operation: &Operation) {
+        for call in calls_of(0, operation) {
+            self.used(call.key(), call.reply().is_some());
+        }
+    }
+
+    /// Replaces the key with this name, if it is in use.
     pub(crate) fn leave(&mut self, name: &[u8]) {
         if let Some(n) = self.by_name.get(name).copied() {
             self.renew(n);
         }
     }
 
-    /// Ends the life of a key.
+    /// Replaces a key with its next generation.
     pub(crate) fn renew(&mut self, n: usize) {
         let generation = self.current[n].generation + 1;
         let name = self.spell(n, generation);
-        let old = std::mem::replace(&mut self.current[n], Life { name: name.clone(), generation, uses: 0, unknown: 0 });
+        let old = std::mem::replace(&mut self.current[n], Key { name: name.clone(), generation, uses: 0, unknown: 0 });
         self.by_name.remove(&old.name);
         self.by_name.insert(name, n);
         self.past.push((self.namespace(n), old.name));
@@ -137,6 +156,11 @@ impl Lives {
     pub(crate) fn all(&self) -> Vec<(Namespace, Bytes)> {
         let now = (0..self.count()).map(|n| (self.namespace(n), self.name(n).clone()));
         self.past.iter().cloned().chain(now).collect()
+    }
+
+    /// Requests that run one command on each key that was ever in use.
+    pub(crate) fn conclusion(&self, command: impl Fn(&[u8]) -> Vec<Bytes>) -> Vec<Request> {
+        conclude(self.all().into_iter().map(|(namespace, key)| (namespace, command(&key))))
     }
 }
 
@@ -148,6 +172,6 @@ fn neighbourhoods(options: &Options) -> u64 {
 }
 
 /// How the names of a workload's keys begin.
-pub(crate) fn beginning(options: &Options, kind: &str) -> String {
+pub(crate) fn key_prefix(options: &Options, kind: &str) -> String {
     format!("{}{kind}:", options.prefix)
 }
