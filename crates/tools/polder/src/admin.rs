@@ -48,13 +48,13 @@ pub struct Failure {
 
 impl Failure {
     /// The user can correct it.
-    pub fn usage(message: String) -> Failure {
-        Failure { message, code: EXIT_USAGE, cause: None }
+    pub fn usage(message: impl Into<String>) -> Failure {
+        Failure { message: message.into(), code: EXIT_USAGE, cause: None }
     }
 
     /// Any other failure.
-    pub fn failed(message: String) -> Failure {
-        Failure { message, code: EXIT_FAILED, cause: None }
+    pub fn failed(message: impl Into<String>) -> Failure {
+        Failure { message: message.into(), code: EXIT_FAILED, cause: None }
     }
 
     /// The same with another exit code.

@@ -151,7 +151,7 @@ impl ConnectionSettings {
 
     /// The password or token, if there is one.
     pub fn credentials(&self) -> Result<Option<Credentials>, Failure> {
-        let usage = |message: &str| Err(Failure::usage(message.to_owned()));
+        let usage = |message: &str| Err(Failure::usage(message));
         let token = match (&self.login, &self.token_file) {
             (Some(_), Some(_)) => return usage("log in either with --login or with --token-file"),
             (Some(user), None) if user.contains(':') => {

@@ -30,9 +30,7 @@ pub fn run(config: &Config) -> Result<(), Failure> {
         return Ok(());
     };
     if files.key == files.cert {
-        return Err(Failure::usage(
-            "a node that gets its certificate by token needs a file of its own in tls.key".into(),
-        ));
+        return Err(Failure::usage("a node that gets its certificate by token needs a file of its own in tls.key"));
     }
     let member = Client::new(address).with_transport(Transport::secure(Pin::download_config()));
     let bundle = retry(&member, Client::ca_bundle)?;

@@ -5,7 +5,9 @@ use crate::cli::{
     ConnectionSettings, EXIT_INCOMPLETE, EXIT_INTERRUPTED, ImportArgs, ImportSecurityArgs, redis_address,
 };
 use crate::connection::{PROBE_TIMEOUT, chosen_profile, read_secret};
+use crate::namespace::check_namespace_flag;
 use crate::profile;
+use crate::progress::{DRAW_INTERVAL, LINE_INTERVAL};
 use ::import::file::FileError;
 use ::import::{Address, Control, Error, Options, Progress, Report, STANDARD_INPUT};
 use indicatif::{HumanCount, ProgressBar, ProgressStyle};
@@ -14,13 +16,9 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use stdx::Size;
 use tokio::runtime::{Builder, Runtime};
-
-/// How often the progress is drawn on a terminal, and how often a line reports it elsewhere.
-const DRAW_INTERVAL: Duration = Duration::from_millis(200);
-const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs an import until its end, or until Ctrl-C.
 pub fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
@@ -58,7 +56,7 @@ pub fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
 fn failure(error: &Error, name: &str) -> Failure {
     match error {
         Error::Interrupted => {
-            Failure::failed("interrupted; the same command resumes the import".to_owned()).with_code(EXIT_INTERRUPTED)
+            Failure::failed("interrupted; the same command resumes the import").with_code(EXIT_INTERRUPTED)
         }
         Error::NotEmpty(_) | Error::KeysThere | Error::NoCheckpoint(_) | Error::OtherImport { .. } => {
             Failure::usage(error.to_string())
@@ -136,11 +134,7 @@ fn target(args: &ImportArgs) -> Result<Vec<Address>, Failure> {
     let parse = |text: &str| redis_address(text).map_err(|why| Failure::usage(format!("--to: {why}")));
     let nodes = args.to.iter().map(|text| secure(parse(text)?, &settings)).collect::<Result<Vec<_>, _>>()?;
     let Some(namespace) = &args.namespace else { return Ok(nodes) };
-    if namespace.is_empty() || namespace.contains('/') {
-        return Err(Failure::usage(
-            "--namespace takes the name of a namespace; `polder namespace list` shows them".to_owned(),
-        ));
-    }
+    check_namespace_flag(Some(namespace))?;
     Ok(nodes.iter().map(|node| node.in_namespace(namespace)).collect())
 }
 

@@ -70,6 +70,14 @@ pub fn run(args: NamespaceArgs) -> Result<Output, Failure> {
     })
 }
 
+/// Refuses a `--namespace` that cannot be part of a login's `NAMESPACE/USER`.
+pub fn check_namespace_flag(name: Option<&str>) -> Result<(), Failure> {
+    if name.is_some_and(|name| name.is_empty() || name.contains('/')) {
+        return Err(Failure::usage("--namespace takes the name of a namespace; `polder namespace list` shows them"));
+    }
+    Ok(())
+}
+
 /// A layout as `--layout` names it. JSON says `coordination` for `etcd`.
 pub fn layout_name(layout: Layout) -> String {
     if layout == Layout::Coordination { "etcd".to_owned() } else { layout.to_string() }
@@ -80,13 +88,13 @@ fn constraint(regions: Vec<String>) -> Result<Vec<String>, Failure> {
     match (regions.iter().any(|region| region.eq_ignore_ascii_case("any")), regions.len()) {
         (false, _) => Ok(regions),
         (true, 1) => Ok(Vec::new()),
-        (true, _) => Err(Failure::usage("--region any cannot be combined with other regions".to_owned())),
+        (true, _) => Err(Failure::usage("--region any cannot be combined with other regions")),
     }
 }
 
 fn check_history(layout: Layout, history: HistoryArgs) -> Result<(), Failure> {
     if history.is_given() && layout != Layout::Coordination {
-        return Err(Failure::usage("--history and --revisions apply only to the etcd layout".to_owned()));
+        return Err(Failure::usage("--history and --revisions apply only to the etcd layout"));
     }
     Ok(())
 }

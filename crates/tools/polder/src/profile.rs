@@ -43,7 +43,7 @@ enum Addresses {
 
 /// Runs the command.
 pub fn run(args: &ProfileArgs) -> Result<Output, Failure> {
-    let store = Store::open().ok_or_else(|| Failure::usage("neither HOME nor XDG_CONFIG_HOME is set".to_owned()))?;
+    let store = Store::open().ok_or_else(|| Failure::usage("neither HOME nor XDG_CONFIG_HOME is set"))?;
     Ok(match &args.command {
         ProfileCommand::Add { name, from, make_current, force, settings } => {
             store.add(name, from.as_deref(), settings, *force)?;
@@ -224,7 +224,7 @@ impl Store {
         }
         let mut settings = flags.clone().over(from.map(read).transpose()?.unwrap_or_default());
         if settings.http.is_empty() {
-            return Err(Failure::usage("a profile needs an address: pass --http, or a profile's folder".to_owned()));
+            return Err(Failure::usage("a profile needs an address: pass --http, or a profile's folder"));
         }
         settings.key = settings.tls_options().key;
         if settings.cacert.is_some() || settings.cert.is_some() {

@@ -4,7 +4,10 @@ use indicatif::{ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-const LINE_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the progress is drawn on a terminal.
+pub const DRAW_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a line reports the progress where there is no terminal.
+pub const LINE_INTERVAL: Duration = Duration::from_secs(10);
 const STEPS: f64 = 1_000.0;
 
 /// Dropping it clears the bar.

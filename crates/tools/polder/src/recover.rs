@@ -27,9 +27,7 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
         // Quarantined replicas still vote, and the intact one repairs them.
         recovery.recovery_sources.clear();
         if recovery.emptied.is_empty() {
-            return Err(Failure::usage(
-                "every shard has an intact replica: name the nodes that are gone for good".into(),
-            ));
+            return Err(Failure::usage("every shard has an intact replica: name the nodes that are gone for good"));
         }
     }
     if recovery == Recovery::default() {

@@ -6,6 +6,7 @@ mod standby;
 use crate::admin::{Failure, Output, call};
 use crate::cli::{BackupKeyArgs, EXIT_INTERRUPTED, RestoreArgs};
 use crate::namespace::layout_name;
+use crate::progress::{DRAW_INTERVAL, LINE_INTERVAL};
 use crate::table::{align, row};
 use ::restore::{Control, Error, Options, Report, UserMode};
 use api::{AccessChanges, Client, NameChanges};
@@ -21,9 +22,6 @@ use std::time::{Duration, Instant};
 use stdx::{Size, WallMs, escape, show_time_ms};
 use tokio::signal::unix::{SignalKind, signal};
 
-const DRAW_INTERVAL: Duration = Duration::from_millis(200);
-/// How often a line reports the progress where there is no terminal.
-const LINE_INTERVAL: Duration = Duration::from_secs(10);
 /// A failover ends sooner than this, and is not worth a line.
 const QUIET_WAIT: Duration = Duration::from_secs(2);
 /// Names of users or roles in one line of text. JSON has all of them.
@@ -106,7 +104,7 @@ fn options(args: &RestoreArgs) -> Result<Options, Failure> {
 fn base_options(keys: &BackupKeyArgs, timeout: Duration) -> Result<Options, Failure> {
     let mut random = [0; 8];
     if !platform::fill_secret(&mut random[..6]) {
-        return Err(Failure::failed("the system's random number generator failed".to_owned()));
+        return Err(Failure::failed("the system's random number generator failed"));
     }
     let subject_keys = keys.subject_keys.as_deref().map(|url| {
         let store =

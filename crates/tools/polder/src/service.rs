@@ -74,7 +74,7 @@ fn show(client: &Client, name: &str, mut query: InstanceQuery) -> Result<Service
 fn registration(namespace: Option<String>, args: RegisterArgs) -> Result<RegisterInstance, Failure> {
     let (address, port) = args.address.map_or((None, None), |(host, port)| (Some(host), port));
     if port.zip(args.port).is_some_and(|(one, other)| one != other) {
-        return Err(Failure::usage("--address and --port name different ports".to_owned()));
+        return Err(Failure::usage("--address and --port name different ports"));
     }
     let check = |kind, target, interval: Option<Duration>| RegisterCheck {
         kind,

@@ -33,7 +33,7 @@ pub fn run(args: SessionArgs) -> Result<Output, Failure> {
             let request = RevokeUserSession { namespace, id: None, handle };
             let done = call(&client, |client| client.revoke_user_session(&request))?;
             if done.revoked == 0 {
-                return Err(Failure::usage("no session has this handle; it may have ended already".to_owned()));
+                return Err(Failure::usage("no session has this handle; it may have ended already"));
             }
             Output { text: "Revoked 1 session.\n".to_owned(), json: json!(done) }
         }

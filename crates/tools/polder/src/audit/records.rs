@@ -191,7 +191,7 @@ impl Export<'_> {
     pub fn begin(client: &Client, after: Option<u64>) -> Result<Export<'_>, Failure> {
         let query = AuditQuery { cursor: after, checkpoint: true, limit: Some(AUDIT_PAGE_MAX), ..Default::default() };
         let mut page = fetch(client, &query)?;
-        let checkpoint = page.checkpoint.take().ok_or_else(|| Failure::failed("the node sent no checkpoint".into()))?;
+        let checkpoint = page.checkpoint.take().ok_or_else(|| Failure::failed("the node sent no checkpoint"))?;
         let (base, head) = (checkpoint.base_seq, checkpoint.head_seq);
         match after.unwrap_or(base) {
             cursor if cursor > head => {

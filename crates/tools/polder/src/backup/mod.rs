@@ -66,7 +66,7 @@ pub fn run(args: BackupArgs) -> Result<ExitCode, Failure> {
 fn latest_destination(client: &Client) -> Result<String, Failure> {
     let jobs = call(client, Client::backups)?.jobs.into_iter();
     let latest = jobs.max_by_key(|job| (job.schedule.is_some() && job.state == BackupState::Running, job.id));
-    let none = || Failure::usage("the cluster has no backup job; name the destination with --from".into());
+    let none = || Failure::usage("the cluster has no backup job; name the destination with --from");
     latest.map(|job| job.destination).ok_or_else(none)
 }
 
@@ -197,10 +197,10 @@ fn stop(client: &Client, id: Option<u32>) -> Result<Output, Failure> {
     let job = match (running.as_slice(), id) {
         ([job], _) => job,
         ([], Some(id)) => return Err(Failure::usage(format!("there is no running backup job {id}"))),
-        ([], None) => return Err(Failure::usage("no backup job is running".into())),
+        ([], None) => return Err(Failure::usage("no backup job is running")),
         _ => {
             return Err(Failure::usage(
-                "a backup and a schedule are running; name one by its ID from `polder backup status`".into(),
+                "a backup and a schedule are running; name one by its ID from `polder backup status`",
             ));
         }
     };

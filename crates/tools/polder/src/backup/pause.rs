@@ -31,7 +31,7 @@ pub fn schedule(map: &ClusterMap, args: &ScheduleArgs, is_resume: bool) -> Resul
         if lacks_keys && is_resume {
             let why =
                 "the paused schedule's subject keys belong to the old cluster; name a new place with --subject-keys";
-            return Err(Failure::usage(why.to_owned()));
+            return Err(Failure::usage(why));
         }
         if lacks_keys {
             eprintln!("warning: the old cluster had --subject-keys; without them, erasures do not reach the backups");

@@ -34,7 +34,7 @@ pub fn schedule(map: &ClusterMap, args: &ScheduleArgs) -> Result<StartBackup, Fa
     // A node of an earlier release would reset what the request omits.
     request.complete(&map.backups);
     if request.destination.is_empty() {
-        return Err(Failure::usage("no schedule is running; name the destination of a new one with --to".to_owned()));
+        return Err(Failure::usage("no schedule is running; name the destination of a new one with --to"));
     }
     Ok(request)
 }

@@ -5,17 +5,15 @@ mod text;
 
 use crate::admin::{Failure, Output};
 use crate::cli::{BenchArgs, BenchWorkload, EXIT_FAILED, EXIT_INCOMPLETE, EXIT_INTERRUPTED};
-use crate::progress::Progress;
+use crate::progress::{DRAW_INTERVAL, Progress};
 use bench::{Cleanup, Control, Outcome, Phase, Plan, Report, Target};
 use serde_json::{Value, json};
 use server::QUICK_BUILD_NOTICE;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
-const DRAW_INTERVAL: Duration = Duration::from_millis(200);
 const DEFAULT_READ_PERCENT: u64 = 50;
 /// By default, the generator leaves half the cores to nodes on the same machine, and uses no more than this.
 const DEFAULT_THREADS_MAX: u64 = 4;
@@ -47,7 +45,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
 fn plan(args: &BenchArgs) -> Result<Plan, Failure> {
     let read_percent = match (args.workload, args.reads) {
         (BenchWorkload::Mixed, reads) => reads.unwrap_or(DEFAULT_READ_PERCENT),
-        (_, Some(_)) => return Err(Failure::usage("--reads applies only to --workload mixed".to_owned())),
+        (_, Some(_)) => return Err(Failure::usage("--reads applies only to --workload mixed")),
         (BenchWorkload::Set, None) => 0,
         (BenchWorkload::Get, None) => 100,
     };

@@ -2,17 +2,14 @@
 
 use crate::admin::Failure;
 use crate::cli::{BenchArgs, BenchProtocol, ConnectionSettings};
+use crate::namespace::check_namespace_flag;
 use api::http::Credentials;
 use bench::{Endpoint, Login, Protocol, Target};
 use server::config::Address;
 
 /// The target that the flags, the environment and the profile describe.
 pub fn resolve(args: &BenchArgs) -> Result<Target, Failure> {
-    if args.namespace.as_ref().is_some_and(|name| name.is_empty() || name.contains('/')) {
-        return Err(Failure::usage(
-            "--namespace takes the name of a namespace; `polder namespace list` shows them".to_owned(),
-        ));
-    }
+    check_namespace_flag(args.namespace.as_deref())?;
     if args.to.is_empty() { discovered(args) } else { given(args) }
 }
 

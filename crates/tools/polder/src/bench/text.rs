@@ -8,8 +8,7 @@ use bench::{
 };
 use indicatif::HumanCount;
 use std::io::ErrorKind;
-use stdx::Size;
-use stdx::escape;
+use stdx::{Size, escape};
 
 /// In a shorter run, one pause near the end looks like a rate that is too high.
 const CONCLUSIVE_SECONDS: f64 = 10.0;

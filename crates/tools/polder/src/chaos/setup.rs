@@ -47,7 +47,7 @@ pub fn open(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Setup, F
         return local(args, run, terminal);
     }
     if args.nodes.is_some() || args.binary.is_some() {
-        return Err(Failure::usage("--nodes and --binary need --local".to_owned()));
+        return Err(Failure::usage("--nodes and --binary need --local"));
     }
     if let Some(pods) = platform::pods(args) {
         return kubernetes(args, pods, run, terminal);
@@ -104,7 +104,7 @@ fn target(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Box<dyn Ta
         // Not parsed by clap, whose message would repeat a password.
         let url = redis_address(text).map_err(|why| Failure::usage(format!("--redis: {why}")))?;
         if url.db.is_some_and(|db| db != 0) {
-            return Err(Failure::usage("--redis: only database 0 can be tested".to_owned()));
+            return Err(Failure::usage("--redis: only database 0 can be tested"));
         }
         let host = if url.host.contains(':') { format!("[{}]", url.host) } else { url.host };
         let address = format!("{host}:{}", url.port);
@@ -116,7 +116,7 @@ fn target(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Box<dyn Ta
     }
     if let Some(first) = args.etcd.first() {
         if args.etcd.iter().any(|other| other.tls != first.tls) {
-            return Err(Failure::usage("--etcd: write all addresses with the same scheme".to_owned()));
+            return Err(Failure::usage("--etcd: write all addresses with the same scheme"));
         }
         let transports = args.etcd.iter().map(|member| transport(flags, &member.address, member.tls, None));
         let transport = transports.collect::<Result<Vec<_>, _>>()?.swap_remove(0);
@@ -156,7 +156,7 @@ fn transport(
     login: Option<Credentials>,
 ) -> Result<Transport, Failure> {
     if flags.token_file.is_some() {
-        return Err(Failure::usage("only Polder takes --token-file; use --login".to_owned()));
+        return Err(Failure::usage("only Polder takes --token-file; use --login"));
     }
     let has_login = flags.login.is_some() || flags.password_file.is_some();
     let credentials = if has_login && login.is_none() { flags.credentials()? } else { login };

@@ -26,7 +26,7 @@ impl Terminal {
     /// Fails unless the user answers yes.
     pub fn confirm(&self, question: &str) -> Result<(), Failure> {
         if !io::stdin().is_terminal() {
-            return Err(Failure::usage("there is no terminal to ask on; pass --yes to run this plan".to_owned()));
+            return Err(Failure::usage("there is no terminal to ask on; pass --yes to run this plan"));
         }
         write(&format!("{question} [y/N] "));
         // On a thread, because a signal does not end the read.
@@ -39,7 +39,7 @@ impl Terminal {
                 _ => break,
             }
         }
-        Err(Failure::usage("not confirmed; nothing was done".to_owned()))
+        Err(Failure::usage("not confirmed; nothing was done"))
     }
 }
 

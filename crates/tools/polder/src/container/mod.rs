@@ -67,9 +67,7 @@ fn run_node(args: &ContainerArgs) -> Result<ExitCode, Failure> {
     let written = Written::read(&args.config)?;
     let plan = Plan::new(&args.config, &volume, &written)?;
     if given.is_some() && !plan.keeps_password {
-        return Err(Failure::usage(
-            "auth.root_password_file and POLDER_PASSWORD[_FILE] are both set; remove one".into(),
-        ));
+        return Err(Failure::usage("auth.root_password_file and POLDER_PASSWORD[_FILE] are both set; remove one"));
     }
     let mut certificate = plan.issues_certificate.then(|| NodeCertificate::new(args, &volume)).transpose()?;
     let _claim = volume.claim()?;

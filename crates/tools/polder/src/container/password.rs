@@ -62,7 +62,7 @@ pub fn store(path: &Path, password: &str) -> Result<(), Failure> {
 fn generate() -> Result<String, Failure> {
     let mut random = [0; RANDOM_BYTES];
     if !platform::fill_secret(&mut random) {
-        return Err(Failure::failed("the system's random number generator failed".to_owned()));
+        return Err(Failure::failed("the system's random number generator failed"));
     }
     Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
 }

@@ -24,7 +24,7 @@ pub fn run(args: CostArgs) -> Result<Output, Failure> {
     | CostCommand::Budget { amount: None, edit, .. } = &args.command
         && edit.currency.is_some()
     {
-        return Err(Failure::usage("--currency needs a price sheet or an amount; nothing is converted".to_owned()));
+        return Err(Failure::usage("--currency needs a price sheet or an amount; nothing is converted"));
     }
     Ok(match args.command {
         CostCommand::Enable => switch(&client, true)?,

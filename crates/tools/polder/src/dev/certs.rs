@@ -1,6 +1,7 @@
 //! The certificates of a secure development cluster. All nodes share one, as they share a machine.
 
-use super::layout::{is_running, local};
+use super::directory::is_running;
+use super::node_plan::local;
 use crate::admin::Failure;
 use crate::cert::{self, CA_CERT, CA_KEY, CRL, validity, write_public};
 use crate::cli::{ConnectionSettings, DEV_DATA, HttpAddress};

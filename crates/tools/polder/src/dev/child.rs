@@ -1,6 +1,6 @@
 //! One node as a child process: starting it, detecting its exit, and the backoff before a restart.
 
-use super::layout::NodePlan;
+use super::node_plan::NodePlan;
 use super::tail::Tail;
 use crate::cli::{EXIT_REMOVED, EXIT_USAGE};
 use rustix::process::{Pid, Signal, kill_process};

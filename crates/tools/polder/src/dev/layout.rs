@@ -1,57 +1,15 @@
-//! The directory of a development cluster: its content, its ownership, and the nodes' configuration.
-//!
-//! ```text
-//!   polder-data/
-//!     .polder-dev     marker: this directory is ours, and how the cluster in it was created
-//!     dev.lock        held while a `polder dev` runs here
-//!     dev.json        endpoints and process numbers, while it runs; for tests and tools
-//!     certs/          with `--secure`: the CA, the certificates and root's profile
-//!     master.key      with `--secure`: the key that encrypts the nodes' data
-//!     n1/polder.toml  written at every start
-//!     n1/log.txt      standard error of the node; n1/log.1.txt holds what came before
-//!     n1/data/        the node's own; a gateway has none
-//! ```
+//! The plan of a development cluster, and the configuration files that follow from it.
 
 use super::certs;
+use super::directory::{ENDPOINTS, MASTER_KEY, empty, lock, refuse_foreign_dir, write_json};
+use super::marker::{MARKER, Marker, read_marker};
+use super::node_plan::{NodePlan, endpoints, local};
 use crate::admin::Failure;
 use crate::cli::{DEV_NODES_MAX, DevArgs};
-use crate::discovery_ports::DiscoveryPort;
-use crate::ports::{PORT_RANGE, etcd_port};
+use crate::ports::PORT_RANGE;
 use api::http::Transport;
-use serde::{Deserialize, Serialize};
-use std::collections::hash_map::RandomState;
-use std::fs::{self, File, TryLockError};
-use std::hash::{BuildHasher, Hasher};
-use std::net::Ipv4Addr;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-
-const MARKER: &str = ".polder-dev";
-const LOCK: &str = "dev.lock";
-const ENDPOINTS: &str = "dev.json";
-const MASTER_KEY: &str = "master.key";
-
-/// Version of the marker's format.
-const MARKER_FORMAT: u32 = 1;
-/// The format of a secure cluster. A release without TLS refuses it, instead of starting the cluster unprotected.
-const MARKER_FORMAT_SECURE: u32 = 2;
-const NODES_DEFAULT: u8 = 3;
-const BASE_PORT_DEFAULT: u16 = 6379;
-
-/// How the cluster in a directory was created.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Marker {
-    format: u32,
-    cluster: String,
-    nodes: u8,
-    base_port: u16,
-    #[serde(default = "shards_default")]
-    shards: u16,
-}
-
-/// The number of shards if the marker has none.
-fn shards_default() -> u16 {
-    server::config::SHARDS_DEFAULT
-}
 
 /// The locked directory of a development cluster, and the plan of its nodes.
 #[derive(Debug)]
@@ -69,93 +27,6 @@ pub struct Layout {
     wants_discovery: bool,
     /// Held until the process ends, however it ends.
     _lock: File,
-}
-
-/// One node: its ports on loopback and its files.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodePlan {
-    pub id: u64,
-    pub redis: u16,
-    pub redis_cluster: u16,
-    pub peer: u16,
-    pub http: u16,
-    pub etcd: u16,
-    /// `None` if it is off.
-    pub consul: Option<u16>,
-    /// `None` if it is off.
-    pub dns: Option<u16>,
-    pub dir: PathBuf,
-}
-
-impl NodePlan {
-    fn new(dir: &Path, base_port: u16, index: u8) -> NodePlan {
-        let port = |range: u16| base_port + range * PORT_RANGE + u16::from(index);
-        let id = u64::from(index) + 1;
-        NodePlan {
-            id,
-            redis: port(0),
-            redis_cluster: port(1),
-            peer: port(2),
-            http: port(3),
-            etcd: etcd_port(base_port) + u16::from(index),
-            consul: None,
-            dns: None,
-            dir: dir.join(format!("n{id}")),
-        }
-    }
-
-    /// The nodes with data, then the gateways. Those take the numbers and ports after the last possible node, so that nodes can be added.
-    fn all(dir: &Path, base_port: u16, nodes: u8, gateways: u8) -> Vec<NodePlan> {
-        let indices = (0..nodes).chain(DEV_NODES_MAX..DEV_NODES_MAX + gateways);
-        indices.map(|index| NodePlan::new(dir, base_port, index)).collect()
-    }
-
-    /// Whether it has the role gateway.
-    pub fn is_gateway(&self) -> bool {
-        self.id > u64::from(DEV_NODES_MAX)
-    }
-
-    /// Turns on its Consul and DNS ports. Returns a warning for each that is taken, and so stays off.
-    fn claim_discovery_ports(&mut self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        [self.consul, self.dns] = DiscoveryPort::ALL.map(|kind| {
-            let port = kind.beside(self.redis)?;
-            let warn = |why| warnings.push(format!("n{} runs without its {} port: {port} {why}", self.id, kind.name()));
-            kind.probe((Ipv4Addr::LOCALHOST, port).into()).map(|()| port).map_err(warn).ok()
-        });
-        warnings
-    }
-
-    /// The required ports, each with its purpose.
-    pub fn ports(&self) -> [(&'static str, u16); 5] {
-        [
-            ("redis", self.redis),
-            ("redis cluster", self.redis_cluster),
-            ("peers", self.peer),
-            ("http", self.http),
-            ("etcd", self.etcd),
-        ]
-    }
-
-    /// The node's configuration file.
-    pub fn config(&self) -> PathBuf {
-        self.dir.join("polder.toml")
-    }
-
-    /// The node's data directory.
-    pub fn data(&self) -> PathBuf {
-        self.dir.join("data")
-    }
-
-    /// The file with the node's standard error.
-    pub fn log(&self) -> PathBuf {
-        self.dir.join("log.txt")
-    }
-}
-
-/// An address on loopback.
-pub fn local(port: u16) -> String {
-    format!("127.0.0.1:{port}")
 }
 
 impl Layout {
@@ -200,7 +71,7 @@ impl Layout {
 
     /// Whether every port but DNS needs TLS and a login.
     pub fn is_secure(&self) -> bool {
-        self.marker.format == MARKER_FORMAT_SECURE
+        self.marker.is_secure()
     }
 
     /// A client of the first node; in a secure cluster it logs in as root.
@@ -335,141 +206,10 @@ impl Layout {
     }
 }
 
-fn endpoints(node: &NodePlan) -> String {
-    let (redis, cluster, peer) = (local(node.redis), local(node.redis_cluster), local(node.peer));
-    let (http, etcd) = (local(node.http), local(node.etcd));
-    format!("redis = {redis:?}\nredis_cluster = {cluster:?}\npeer = {peer:?}\nhttp = {http:?}\netcd = {etcd:?}\n")
-}
-
-impl Marker {
-    fn create(args: &DevArgs) -> Marker {
-        // Not a secret, only different from other clusters on this machine.
-        let number = RandomState::new().build_hasher().finish() as u32;
-        Marker {
-            format: if args.secure { MARKER_FORMAT_SECURE } else { MARKER_FORMAT },
-            cluster: format!("dev-{number:08x}"),
-            nodes: args.nodes.unwrap_or(NODES_DEFAULT),
-            base_port: args.base_port.unwrap_or(BASE_PORT_DEFAULT),
-            shards: args.shards.unwrap_or_else(shards_default),
-        }
-    }
-
-    /// Checks the flags against the existing cluster. They may add nodes, but not change its ports or shards.
-    fn agree(self, args: &DevArgs, shown: &str) -> Result<Marker, Failure> {
-        let start_over = format!(
-            "start over with --fresh (deletes the data in {shown}), or choose another directory with --data-dir"
-        );
-        if let Some(nodes) = args.nodes.filter(|n| *n < self.nodes) {
-            let created = self.nodes;
-            let what = format!("{shown} holds a cluster of {created} nodes, not {nodes}");
-            let leave = "remove nodes from the running cluster with `polder node drain N` and `polder node remove N`";
-            return Err(Failure::usage(format!("{what}\n    {leave}, or {start_over}")));
-        }
-        if let Some(base_port) = args.base_port.filter(|p| *p != self.base_port) {
-            let created = self.base_port;
-            let what = format!(
-                "{shown} holds a cluster whose first port is {created}, not {base_port}; its nodes know each other by it"
-            );
-            return Err(Failure::usage(format!("{what}\n    leave --base-port out, or {start_over}")));
-        }
-        if let Some(shards) = args.shards.filter(|n| *n != self.shards) {
-            let created = self.shards;
-            let what = format!(
-                "{shown} holds a cluster of {created} shards, not {shards}; `polder cluster split` adds shards"
-            );
-            return Err(Failure::usage(format!("{what}\n    leave --shards out, or {start_over}")));
-        }
-        // New nodes join the others by themselves.
-        let format = if args.secure { MARKER_FORMAT_SECURE } else { self.format };
-        Ok(Marker { format, nodes: args.nodes.unwrap_or(self.nodes), ..self })
-    }
-}
-
-/// Accepts only a directory that is missing, is empty, or has the marker.
-fn refuse_foreign_dir(dir: &Path, shown: &str) -> Result<(), Failure> {
-    let entries = match fs::read_dir(dir) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => {
-            return Err(Failure::usage(format!("{shown}: {error}\n    choose another directory with --data-dir")));
-        }
-    };
-    let foreign = entries.flatten().any(|entry| entry.file_name() != LOCK);
-    if foreign && !dir.join(MARKER).is_file() {
-        let what = format!("{shown} is not empty and was not made by polder dev, so nothing in it is touched");
-        return Err(Failure::usage(format!("{what}\n    choose another directory with --data-dir")));
-    }
-    Ok(())
-}
-
-/// Whether a development cluster is running in this directory.
-pub fn is_running(dir: &Path) -> bool {
-    File::open(dir.join(LOCK)).is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
-}
-
-fn lock(dir: &Path, shown: &str) -> Result<File, Failure> {
-    let path = dir.join(LOCK);
-    let open = File::options().create(true).truncate(false).read(true).write(true).open(&path);
-    let file = open.map_err(|e| Failure::failed(format!("{}: {e}", path.display())))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => {
-            let what = format!("a polder dev runs in {shown} already");
-            Err(Failure::usage(format!("{what}\n    stop it, or start another one with --data-dir and --base-port")))
-        }
-        Err(TryLockError::Error(e)) => Err(Failure::failed(format!("{}: cannot be locked: {e}", path.display()))),
-    }
-}
-
-/// Deletes what a development cluster made and nothing else; the marker last, so that an interrupted deletion can be repeated.
-fn empty(dir: &Path) -> std::io::Result<()> {
-    let was_secure = matches!(read_marker(dir, ""), Ok(Some(Marker { format: MARKER_FORMAT_SECURE, .. })));
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        let digits = name.to_str().and_then(|n| n.strip_prefix('n')).unwrap_or_default();
-        let is_node = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
-        if (is_node || (was_secure && name == certs::DIRECTORY)) && entry.file_type()?.is_dir() {
-            fs::remove_dir_all(entry.path())?;
-        } else if name == ENDPOINTS || (was_secure && name == MASTER_KEY) {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    match fs::remove_file(dir.join(MARKER)) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
-fn read_marker(dir: &Path, shown: &str) -> Result<Option<Marker>, Failure> {
-    let text = match fs::read_to_string(dir.join(MARKER)) {
-        Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(Failure::failed(format!("{shown}: {MARKER} cannot be read: {error}"))),
-    };
-    match serde_json::from_str::<Marker>(&text) {
-        Ok(marker) if matches!(marker.format, MARKER_FORMAT | MARKER_FORMAT_SECURE) => Ok(Some(marker)),
-        _ => {
-            let what = format!("{shown}: {MARKER} is damaged, or of another version of Polder");
-            Err(Failure::usage(format!(
-                "{what}\n    use --fresh to delete the data, or choose another directory with --data-dir"
-            )))
-        }
-    }
-}
-
-/// Replaces a file atomically.
-fn write_json(path: &Path, value: &impl Serialize) -> std::io::Result<()> {
-    let aside = path.with_extension("tmp");
-    let mut text = serde_json::to_string_pretty(value)?;
-    text.push('\n');
-    fs::write(&aside, text)?;
-    fs::rename(aside, path)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ports::etcd_port;
 
     struct Dir(PathBuf);
 

@@ -1,7 +1,9 @@
 //! `polder dev`: a cluster on this machine, one child process per node.
 //!
 //! ```text
-//!   layout ── the directory: whose it is, lock, marker, configuration files, dev.json
+//!   layout ── the cluster's plan, configuration files, dev.json
+//!   node_plan ── one node's ports and files
+//!   directory ── its owner and its lock                 marker ── how the cluster was created
 //!   certs  ── with `--secure`: the CA and the certificates
 //!   ports  ── are they free, and if not, who has them
 //!   child  ── one process: start, exit, backoff         tail  ── its log file
@@ -14,7 +16,10 @@
 
 mod certs;
 mod child;
+mod directory;
 mod layout;
+mod marker;
+mod node_plan;
 mod ports;
 mod probe;
 mod scaler;

@@ -1,6 +1,7 @@
 //! Finds the ports that are taken, and their owners where the system reveals them.
 
-use super::layout::{Layout, NodePlan};
+use super::layout::Layout;
+use super::node_plan::NodePlan;
 use crate::cli::DEV_DATA;
 use std::net::{Ipv4Addr, TcpListener};
 use std::thread;

@@ -1,7 +1,8 @@
 //! Starts, restarts and stops the nodes, and shows their state.
 
 use super::child::{Exit, Node};
-use super::layout::{Layout, local};
+use super::layout::Layout;
+use super::node_plan::local;
 use super::probe::{Health, Probe};
 use super::screen::Screen;
 use super::{scaler, view};

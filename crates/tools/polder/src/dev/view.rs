@@ -1,7 +1,8 @@
 //! The text of the development cluster's status.
 
 use super::child::Node;
-use super::layout::{Layout, local};
+use super::layout::Layout;
+use super::node_plan::local;
 use super::probe::{Health, Seen};
 use crate::shell::{ClientFiles, program, quote};
 use crate::table::{align, counted, row};

@@ -5,7 +5,7 @@ mod source;
 
 use crate::admin::{Failure, Output};
 use crate::cli::{EXIT_INTERRUPTED, ExportArgs};
-use crate::progress::Progress;
+use crate::progress::{DRAW_INTERVAL, Progress};
 use import::Address;
 use import::export::{ExportError, ExportOptions, ExportProgress};
 use indicatif::HumanCount;
@@ -13,13 +13,9 @@ use output::Destination;
 use serde_json::json;
 use std::io::Write;
 use std::process::ExitCode;
-use std::time::Duration;
 use stdx::Size;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{oneshot, watch};
-
-/// How often the progress is updated.
-const DRAW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs an export to its end, or until Ctrl-C or SIGTERM.
 pub fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
@@ -35,7 +31,7 @@ pub fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
         Some(Ok(done)) => done,
         Some(Err(ExportError::Write(error))) => return Err(unwritable(error)),
         Some(Err(error)) => return Err(explain(&error, &address)),
-        None => return Err(Failure::failed("interrupted; nothing was exported".to_owned()).with_code(EXIT_INTERRUPTED)),
+        None => return Err(Failure::failed("interrupted; nothing was exported").with_code(EXIT_INTERRUPTED)),
     };
     destination.commit().map_err(unwritable)?;
     let summary = summarize(args, &name, done);

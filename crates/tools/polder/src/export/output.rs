@@ -19,7 +19,7 @@ pub enum Destination {
 impl Destination {
     /// Checks the flags, and creates the temporary file, which only its owner can read.
     pub fn create(args: &ExportArgs) -> Result<Destination, Failure> {
-        let usage = |message: &str| Err(Failure::usage(message.to_owned()));
+        let usage = |message: &str| Err(Failure::usage(message));
         if args.rdb == Path::new(STANDARD_OUTPUT) {
             return match (args.json, io::stdout().is_terminal()) {
                 (true, _) => usage("--json and --rdb - both write to standard output; name a file"),

@@ -2,17 +2,14 @@
 
 use crate::admin::Failure;
 use crate::cli::{ConnectionSettings, ExportArgs, redis_address};
+use crate::namespace::check_namespace_flag;
 use api::http::Credentials;
 use import::Address;
 use std::net::IpAddr;
 
 /// The address to export from.
 pub fn address(args: &ExportArgs) -> Result<Address, Failure> {
-    if args.namespace.as_ref().is_some_and(|name| name.is_empty() || name.contains('/')) {
-        return Err(Failure::usage(
-            "--namespace takes the name of a namespace; `polder namespace list` shows them".to_owned(),
-        ));
-    }
+    check_namespace_flag(args.namespace.as_deref())?;
     let address = match &args.from {
         Some(text) => given(args, text)?,
         None => discovered(&args.connection.resolve()?)?,

@@ -25,7 +25,7 @@ pub fn node(args: &PodNodeArgs) -> Result<ExitCode, Failure> {
         std::fs::read_to_string(&path).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
     };
     let initial =
-        read("members")?.trim().parse().map_err(|_| Failure::usage("--bootstrap: `members` is not a number".into()))?;
+        read("members")?.trim().parse().map_err(|_| Failure::usage("--bootstrap: `members` is not a number"))?;
     let mut settings = membership(&release, ordinal, initial, read("done")?.trim() == "true");
     settings.push(("data_dir".to_owned(), args.volume.join(DATA_DIRECTORY).display().to_string()));
     if let Some(machine) = &args.machine {

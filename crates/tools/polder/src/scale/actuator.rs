@@ -45,7 +45,7 @@ impl Hook {
     /// How the hook is reached. It never gets the cluster's credentials.
     pub fn transport(&self, ca: Option<PathBuf>) -> Result<Transport, Failure> {
         if ca.is_some() && !self.is_https {
-            return Err(Failure::usage("--hook-cacert needs a hook that begins with https://".to_owned()));
+            return Err(Failure::usage("--hook-cacert needs a hook that begins with https://"));
         }
         let options = tls::ClientOptions { ca, ..Default::default() };
         Ok(if self.is_https { Transport::secure(options.config()?) } else { Transport::default() })

@@ -50,7 +50,7 @@ fn set_password(client: &Client, name: Option<String>, source: &PasswordArgs, ad
     let name = name.unwrap_or(me.name);
     if is_own && (me.method != "password" || source.no_password || add) {
         let how = "log in with --login and the current password to replace your own, or name a user as an admin";
-        return Err(Failure::usage(how.to_owned()));
+        return Err(Failure::usage(how));
     }
     match password::read(source)? {
         Some(password) if is_own => call(client, |client| client.change_password(&ChangePassword { password }))?,

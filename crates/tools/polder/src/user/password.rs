@@ -36,7 +36,7 @@ fn from_stdin() -> Result<String, String> {
 fn ask_twice() -> Result<Secret, Failure> {
     let first = ask("New password: ")?;
     if first != ask("Repeat it: ")? {
-        return Err(Failure::usage("the passwords differ; nothing was changed".to_owned()));
+        return Err(Failure::usage("the passwords differ; nothing was changed"));
     }
     let text = String::from_utf8(first).map_err(|_| "is not text in UTF-8".to_owned());
     text.and_then(|text| password_in(&text)).map(Secret).map_err(|why| Failure::usage(format!("the password {why}")))
@@ -54,7 +54,7 @@ fn ask(prompt: &str) -> Result<Vec<u8>, Failure> {
     let line = write!(io::stderr(), "{prompt}").and_then(|()| read_line(io::stdin().lock().bytes()));
     set(&before)?;
     eprintln!("");
-    let interrupted = || Failure::failed("interrupted; nothing was changed".to_owned()).with_code(EXIT_INTERRUPTED);
+    let interrupted = || Failure::failed("interrupted; nothing was changed").with_code(EXIT_INTERRUPTED);
     line.map_err(failed)?.ok_or_else(interrupted)
 }
 

@@ -14,9 +14,7 @@ pub fn run(args: RoleArgs) -> Result<Output, Failure> {
         RoleCommand::Create { name, grants } => {
             let rules = rules(client, &grants, &[])?;
             if grants.namespaces.is_empty() && !rules.is_empty() {
-                return Err(Failure::usage(
-                    "name the role's namespaces: --namespace NAME, or --namespace '*'".to_owned(),
-                ));
+                return Err(Failure::usage("name the role's namespaces: --namespace NAME, or --namespace '*'"));
             }
             let request = CreateRole { name, rights: grants.rights, namespaces: grants.namespaces, rules };
             show(&call(client, |client| client.create_role(&request))?)
