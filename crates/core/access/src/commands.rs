@@ -67,7 +67,7 @@ impl Commands {
     pub(crate) fn rule(&mut self, on: bool, rule: &str) -> Result<(), Invalid> {
         let rule = rule.to_ascii_lowercase();
         if let Some(category) = rule.strip_prefix('@') {
-            let category = Category::ALL.into_iter().find(|c| c.name() == category).ok_or(Invalid::Unknown)?;
+            let category = Category::ALL.iter().copied().find(|c| c.name() == category).ok_or(Invalid::Unknown)?;
             specs().iter().filter(|spec| spec.categories.has(category)).for_each(|spec| self.set(spec, on));
         } else if let Some(spec) = lookup(rule.as_bytes()) {
             self.set(spec, on);

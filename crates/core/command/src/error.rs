@@ -107,9 +107,6 @@ impl Fault {
     /// The request is too large to be sent to the node that would serve it.
     pub const REQUEST_TOO_LARGE: Fault = Fault::TooLarge(LIMITS[1]);
 
-    /// The reply is too large to be sent back to the node that asked.
-    pub const REPLY_TOO_LARGE: Fault = Fault::TooLarge(LIMITS[2]);
-
     /// `TooLarge` with a sentence that another node sent; one this version does not know becomes a general one.
     #[must_use]
     pub fn too_large(sentence: &str) -> Fault {

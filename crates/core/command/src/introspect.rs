@@ -69,7 +69,7 @@ fn command_list(options: &[Bytes]) -> Reply {
         return Reply::Array(Vec::new());
     }
     if kind.eq_ignore_ascii_case(b"aclcat") {
-        let wanted = Category::ALL.into_iter().find(|c| value.eq_ignore_ascii_case(c.name().as_bytes()));
+        let wanted = Category::ALL.iter().copied().find(|c| value.eq_ignore_ascii_case(c.name().as_bytes()));
         return names(&mut all.filter(|s| wanted.is_some_and(|c| s.categories.has(c))));
     }
     if kind.eq_ignore_ascii_case(b"pattern") {

@@ -4,32 +4,13 @@ use crate::reply::{NOT_FLOAT, NOT_IN_LONG, NOT_INTEGER, Outcome, SYNTAX, fail};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
+pub(crate) use command::integer;
+
 /// The largest reply that one command may build, in bytes of its parts. A node's memory can hold a few of them.
 pub const REPLY_LIMIT_BYTES: usize = 256 << 20;
 
 /// The overhead of a reply element, so that many tiny ones are limited as well.
 pub(crate) const REPLY_ELEMENT_BYTES: usize = 64;
-
-/// A 64-bit integer in its one canonical form: no spaces, no plus sign, no leading zeros, no `-0`.
-pub(crate) fn integer(word: &[u8]) -> Option<i64> {
-    let (negative, digits) = match word {
-        [b'-', rest @ ..] => (true, rest),
-        _ => (false, word),
-    };
-    match digits {
-        [b'0'] if !negative => return Some(0),
-        [b'1'..=b'9', ..] if digits.len() <= 19 => {}
-        _ => return None,
-    }
-    let mut value = 0i128;
-    for d in digits {
-        if !d.is_ascii_digit() {
-            return None;
-        }
-        value = value * 10 + i128::from(d - b'0');
-    }
-    i64::try_from(if negative { -value } else { value }).ok()
-}
 
 /// An integer argument, or the error Redis gives for it.
 pub(crate) fn int_arg(word: &[u8]) -> Outcome<i64> {

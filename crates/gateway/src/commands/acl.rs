@@ -132,9 +132,9 @@ fn permissions(selector: &Selector) -> Vec<(Reply, Reply)> {
 
 fn categories(command: &Command) -> Reply {
     match &command.args[2..] {
-        [] => Reply::Array(Category::ALL.into_iter().map(|category| text(category.name())).collect()),
+        [] => Reply::Array(Category::ALL.iter().copied().map(|category| text(category.name())).collect()),
         [name] => {
-            let wanted = Category::ALL.into_iter().find(|c| name.eq_ignore_ascii_case(c.name().as_bytes()));
+            let wanted = Category::ALL.iter().copied().find(|c| name.eq_ignore_ascii_case(c.name().as_bytes()));
             let Some(wanted) = wanted else { return error(format!("ERR Unknown category '{}'", word(name))) };
             let found = specs().iter().filter(|spec| spec.served && spec.categories.has(wanted));
             Reply::Array(found.map(|spec| text(spec.name)).collect())

@@ -29,7 +29,7 @@ use super::action::Action;
 use super::connection::ConnectionState;
 use super::context::Context;
 use ::cluster::Layout;
-use command::{Command, Reply, introspect};
+use command::{Command, Reply, integer, introspect};
 
 impl ConnectionState {
     /// Runs a command that the gateway serves.
@@ -80,20 +80,6 @@ impl ConnectionState {
         self.profile_changed = true;
         Reply::OK
     }
-}
-
-/// Parses an integer as Redis does: decimal, without spaces, plus sign or leading zeros.
-fn integer(word: &[u8]) -> Option<i64> {
-    let digits = word.strip_prefix(b"-").unwrap_or(word);
-    let canonical = match digits {
-        b"0" => word == b"0",
-        [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
-        _ => false,
-    };
-    if !canonical {
-        return None;
-    }
-    std::str::from_utf8(word).ok()?.parse().ok()
 }
 
 /// An error reply that may quote client input. Line breaks are replaced, since they would break the protocol.

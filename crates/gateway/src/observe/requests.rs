@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
+use strum::IntoStaticStr;
 use telemetry::{Counter, DurationCounts, Durations, Striped};
 
 /// Series that have their own namespace and command.
@@ -28,7 +29,8 @@ const OTHER: &str = "(other)";
 pub const UNKNOWN_COMMAND: &str = "(unknown)";
 
 /// The protocol of a request.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Protocol {
     /// RESP, on any port.
     #[default]
@@ -47,13 +49,7 @@ impl Protocol {
     /// The value of the label.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Protocol::Redis => "redis",
-            Protocol::Etcd => "etcd",
-            Protocol::Admin => "admin",
-            Protocol::Consul => "consul",
-            Protocol::Dns => "dns",
-        }
+        self.into()
     }
 }
 

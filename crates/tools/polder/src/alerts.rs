@@ -1,7 +1,7 @@
 //! `polder alerts`: the built-in alerts, their rules and silences.
 
 use crate::admin::{Failure, Output, call};
-use crate::cli::{AlertsArgs, AlertsCommand, EXIT_FAILED};
+use crate::cli::{AlertsCommand, EXIT_FAILED, ListingArgs};
 use crate::clock::{now, show_millis};
 use crate::table::{or_dash, row, table};
 use api::{Alert, AlertList, AlertRule, AlertState, Client, CreateSilence, Silence, UpdateAlertRule};
@@ -12,7 +12,7 @@ use std::time::Duration;
 use stdx::{escape, show_span};
 
 /// Runs the command.
-pub fn run(args: AlertsArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: ListingArgs<AlertsCommand>) -> Result<ExitCode, Failure> {
     let client = args.connection.client()?;
     let output = match args.command.unwrap_or(AlertsCommand::List) {
         AlertsCommand::List => {

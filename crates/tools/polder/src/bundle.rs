@@ -3,7 +3,7 @@
 //! Invariant: it reads only operations that return no keys, values or secrets, and removes the few fields that derive from them.
 
 use crate::admin::{self, Failure, Output};
-use crate::cli::{DebugArgs, DebugCommand};
+use crate::cli::{DebugCommand, GroupArgs};
 use crate::clock::now;
 use api::{Client, ClientError, DebugInfo, EVENTS_MAX};
 use flate2::Compression;
@@ -35,7 +35,7 @@ const REDACTED_METRICS: &str = "polder_stream_";
 type Files = BTreeMap<String, Result<String, String>>;
 
 /// Runs the command.
-pub fn run(args: &DebugArgs) -> Result<Output, Failure> {
+pub fn run(args: &GroupArgs<DebugCommand>) -> Result<Output, Failure> {
     let DebugCommand::Bundle { out } = &args.command;
     let name = format!("polder-debug-{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
     let path = out.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());

@@ -11,6 +11,7 @@ mod container;
 mod cost;
 mod encryption;
 mod export;
+mod group;
 mod help;
 mod hidden;
 mod kit;
@@ -31,38 +32,33 @@ mod user;
 mod values;
 
 pub use self::audit::{AuditArgs, AuditCommand, FilterArgs, RecordFormat, RuleCommand};
-pub use self::backup::{BackupArgs, BackupCommand, JobArgs, ScheduleArgs};
+pub use self::backup::{BackupCommand, JobArgs, ScheduleArgs};
 pub use self::bench::{BenchArgs, BenchProtocol, BenchWorkload};
 pub use self::chaos::{ChaosArgs, chaos_duration};
-pub use self::encryption::{EncryptionArgs, EncryptionCommand, EncryptionScope};
-pub use self::privacy::{
-    ErasureCommand, HoldCommand, PrivacyArgs, PrivacyCommand, PrivacyRuleCommand, RetentionCommand, TagArgs,
-};
-pub use self::quota::{HolderKind, QuotaArgs, QuotaCommand, Switch};
+pub use self::encryption::{EncryptionCommand, EncryptionScope};
+pub use self::privacy::{ErasureCommand, HoldCommand, PrivacyCommand, PrivacyRuleCommand, RetentionCommand, TagArgs};
+pub use self::quota::{HolderKind, QuotaCommand, Switch};
 pub use self::restore::{BackupKeyArgs, DrillArgs, RestoreArgs};
-pub use cluster::{
-    AdmissionMode, ClusterArgs, ClusterCommand, KeyspaceArgs, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs,
-};
+pub use cluster::{AdmissionMode, ClusterCommand, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs};
 pub use connection::{ConnectionArgs, ConnectionSettings};
 pub use container::{ContainerArgs, ContainerCommand, HealthArgs, VolumeArgs};
-pub use cost::{CostArgs, CostCommand, CostEditArgs, CostFormat, CostListingArgs};
+pub use cost::{CostCommand, CostEditArgs, CostFormat, CostListingArgs};
 pub use export::ExportArgs;
+pub use group::{GroupArgs, ListingArgs};
 pub use help::command;
 pub use hidden::without_hidden_names;
 pub use kit::KitArgs;
 pub use kubernetes::{ControllerArgs, KubernetesCommand, PodGatewayArgs, PodNodeArgs, SmokeTestArgs};
-pub use namespace::{HistoryArgs, NamespaceArgs, NamespaceCommand, SettingsArgs, join_consistency_bound};
-pub use node::{NodeArgs, NodeCommand, OneNode};
-pub use observe::{AlertsArgs, AlertsCommand, DebugArgs, DebugCommand, EventsArgs, LogLevelArgs};
+pub use namespace::{HistoryArgs, NamespaceCommand, SettingsArgs, join_consistency_bound};
+pub use node::{NodeCommand, OneNode};
+pub use observe::{AlertsCommand, DebugCommand, EventsArgs, LogLevelArgs};
 pub use service::{RegisterArgs, ServiceArgs, ServiceCommand};
 pub use session::{NewSessionArgs, SessionArgs, SessionCommand};
 pub use setup::{CertArgs, CertCommand, DoctorArgs, InitArgs, IssueArgs, ProfileArgs, ProfileCommand};
 pub use simulator::SimArgs;
 pub use slow::SlowArgs;
 pub use time::check_time_range;
-pub use user::{
-    DataAccess, GrantArgs, PasswordArgs, RoleArgs, RoleCommand, TokenCommand, UserArgs, UserCertCommand, UserCommand,
-};
+pub use user::{DataAccess, GrantArgs, PasswordArgs, RoleCommand, TokenCommand, UserCertCommand, UserCommand};
 
 use clap::{Args, FromArgMatches, Parser, Subcommand};
 use std::io::Write;
@@ -146,15 +142,15 @@ pub enum Command {
     /// List, show, create and revoke the sessions of an application's users
     Session(SessionArgs),
     /// Meter usage, and manage prices, budgets and cost reports
-    Cost(CostArgs),
+    Cost(GroupArgs<CostCommand>),
     /// Show the built-in alerts, change their rules, and silence them
-    Alerts(AlertsArgs),
+    Alerts(ListingArgs<AlertsCommand>),
     /// List recent events: starts, elections, failures, admin commands
     Events(EventsArgs),
     /// Show or change the log level of running nodes
     LogLevel(LogLevelArgs),
     /// Collect diagnostics for a bug report
-    Debug(DebugArgs),
+    Debug(GroupArgs<DebugCommand>),
     /// Import from a live Redis or Valkey, RDB or AOF files, or an etcd snapshot
     Import(ImportArgs),
     /// Restore a backup into a running cluster, or keep a standby
@@ -163,28 +159,28 @@ pub enum Command {
     /// Write a namespace as an RDB file that Redis and Valkey load
     Export(ExportArgs),
     /// Manage replica placement, shards, join tokens, upgrades and recovery
-    Cluster(ClusterArgs),
+    Cluster(GroupArgs<ClusterCommand>),
     /// List, inspect, drain and remove nodes
-    Node(NodeArgs),
+    Node(ListingArgs<NodeCommand>),
     /// Create, inspect, change and delete namespaces: the tenants of a cluster
-    Namespace(NamespaceArgs),
+    Namespace(ListingArgs<NamespaceCommand>),
     /// Set and show the rate, storage and connection limits of tenants
-    Quota(QuotaArgs),
+    Quota(ListingArgs<QuotaCommand>),
     /// Find, export and erase a person's data; retention rules and legal holds
-    Privacy(PrivacyArgs),
+    Privacy(GroupArgs<PrivacyCommand>),
     /// Manage etcd namespaces; superseded by `polder namespace` and `polder quota`
     #[command(hide = true)]
-    Keyspace(KeyspaceArgs),
+    Keyspace(GroupArgs<KeyspaceCommand>),
     /// Manage users, passwords, API tokens and revoked client certificates
-    User(UserArgs),
+    User(ListingArgs<UserCommand>),
     /// Manage roles: named sets of permissions and admin rights
-    Role(RoleArgs),
+    Role(ListingArgs<RoleCommand>),
     /// Query, export and verify the audit log, and choose what it records
     Audit(AuditArgs),
     /// Create, schedule, verify and restore backups
-    Backup(BackupArgs),
+    Backup(GroupArgs<BackupCommand>),
     /// Create, show and rotate the keys for encryption at rest
-    Encryption(EncryptionArgs),
+    Encryption(GroupArgs<EncryptionCommand>),
     /// Scale the number of nodes with the load
     Scale(ScaleArgs),
     /// Measure the throughput and latency of a running cluster

@@ -1,7 +1,7 @@
 //! `polder cluster`: replica placement, join tokens and admission.
 
 use crate::admin::{self, Failure, Output};
-use crate::cli::{AdmissionMode, ClusterArgs, ClusterCommand, NodeCommand};
+use crate::cli::{AdmissionMode, ClusterCommand, GroupArgs, NodeCommand};
 use crate::clock::millis;
 use crate::table::counted;
 use crate::{check, node, recover, status, upgrade};
@@ -16,7 +16,7 @@ use stdx::show_span;
 const MERGE_LIMIT: Duration = Duration::from_secs(90);
 
 /// Runs the command.
-pub fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: GroupArgs<ClusterCommand>) -> Result<ExitCode, Failure> {
     let (client, as_json) = (&args.connection.client()?, args.json);
     let submit = |command| {
         admin::submit(client, &command)

@@ -1,7 +1,7 @@
 //! `polder encryption`: making a master key, and asking each node about its keys or to rotate them.
 
 use crate::admin::{self, Failure, Output};
-use crate::cli::{EXIT_FAILED, EncryptionArgs, EncryptionCommand, EncryptionScope};
+use crate::cli::{EXIT_FAILED, EncryptionCommand, EncryptionScope, GroupArgs};
 use crate::cluster::names;
 use crate::table::{align, row};
 use api::{Client, ClientError, EncryptionStatus, RotateKeys};
@@ -22,7 +22,7 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 type Answers = BTreeMap<u64, Result<EncryptionStatus, String>>;
 
 /// Runs the command.
-pub fn run(args: &EncryptionArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: &GroupArgs<EncryptionCommand>) -> Result<ExitCode, Failure> {
     let (scope, rotation) = match &args.command {
         EncryptionCommand::NewKey { file } => return new_key(file, args.json),
         EncryptionCommand::Status(scope) => (scope, None),

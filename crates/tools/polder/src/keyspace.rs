@@ -1,7 +1,7 @@
 //! `polder keyspace`: the hidden predecessor of `polder namespace`, for etcd namespaces only.
 
 use crate::admin::{self, Failure, Output};
-use crate::cli::{KeyspaceArgs, KeyspaceCommand, RetentionArgs};
+use crate::cli::{GroupArgs, KeyspaceCommand, RetentionArgs};
 use crate::clock::show_millis;
 use crate::cluster::names;
 use crate::table::{row, table};
@@ -15,7 +15,7 @@ use stdx::Size;
 const CREATE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs the command.
-pub fn run(args: KeyspaceArgs) -> Result<Output, Failure> {
+pub fn run(args: GroupArgs<KeyspaceCommand>) -> Result<Output, Failure> {
     let client = &args.connection.client()?;
     let submit = |command| admin::submit(client, &command).map(|()| Output::done("done\n"));
     Ok(match args.command {

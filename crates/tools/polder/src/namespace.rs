@@ -1,7 +1,7 @@
 //! `polder namespace`: the tenants of a cluster.
 
 use crate::admin::{self, Failure, Output, call};
-use crate::cli::{HistoryArgs, NamespaceArgs, NamespaceCommand, SettingsArgs};
+use crate::cli::{HistoryArgs, ListingArgs, NamespaceCommand, SettingsArgs};
 use crate::cluster::names;
 use crate::shell::quote;
 use crate::table::{align, row, table};
@@ -13,7 +13,7 @@ use std::time::Duration;
 use stdx::show_span;
 
 /// Runs the command.
-pub fn run(args: NamespaceArgs) -> Result<Output, Failure> {
+pub fn run(args: ListingArgs<NamespaceCommand>) -> Result<Output, Failure> {
     let connection = args.connection.resolve()?;
     let client = &connection.client()?;
     let ca_flag = client.transport().tls.as_ref().map(|_| ca_flag(connection.cacert.as_deref()));

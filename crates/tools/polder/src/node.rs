@@ -1,14 +1,14 @@
 //! `polder node`: lists, shows, drains and removes the nodes of a cluster.
 
 use crate::admin::{Failure, Output, call, submit};
-use crate::cli::{NodeArgs, NodeCommand, OneNode};
+use crate::cli::{ListingArgs, NodeCommand, OneNode};
 use crate::cluster::names;
 use crate::table::{align, or_dash, row, table};
 use api::{Client, ClientError, Command, ErrorCode, NodeStatus, ShardStatus, Status};
 use serde_json::{Value, json};
 
 /// Runs the command.
-pub fn run(args: NodeArgs) -> Result<Output, Failure> {
+pub fn run(args: ListingArgs<NodeCommand>) -> Result<Output, Failure> {
     execute(&args.connection.client()?, args.command.unwrap_or(NodeCommand::List))
 }
 

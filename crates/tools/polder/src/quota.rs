@@ -1,7 +1,7 @@
 //! `polder quota`: the limits of namespaces and users, and fair shares.
 
 use crate::admin::{Failure, Output, call};
-use crate::cli::{HolderKind, QuotaArgs, QuotaCommand, Switch};
+use crate::cli::{HolderKind, ListingArgs, QuotaCommand, Switch};
 use crate::table::{align, row};
 use api::{Client, QuotaLimit, QuotaList, UpdateQuota};
 use serde_json::json;
@@ -11,7 +11,7 @@ use stdx::{Size, escape};
 const KEYSPACE_LIMIT: &str = "keyspace-limit";
 
 /// Runs the command.
-pub fn run(args: QuotaArgs) -> Result<Output, Failure> {
+pub fn run(args: ListingArgs<QuotaCommand>) -> Result<Output, Failure> {
     let client = &args.connection.client()?;
     let update = |kind, name: &str, request: &UpdateQuota| match kind {
         HolderKind::Namespace => call(client, |client| client.update_namespace_quota(name, request)),

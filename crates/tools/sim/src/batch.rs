@@ -115,7 +115,7 @@ impl fmt::Display for Summary {
         for (case, n) in &self.cases {
             writeln!(f, "  {case:<32}{n:>12}")?;
         }
-        for kind in Kind::ALL.into_iter().filter(|kind| self.cases.is_empty() || self.counts.of(*kind) > 0) {
+        for kind in Kind::general().filter(|kind| self.cases.is_empty() || self.counts.of(*kind) > 0) {
             writeln!(f, "  {:<32}{:>12}", kind.name(), self.counts.of(kind))?;
         }
         for kind in Kind::OF_TABLES.into_iter().filter(|_| self.counts.of(Kind::Tables) > 0) {

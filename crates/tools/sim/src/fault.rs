@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 use stdx::NodeId;
+use strum::VariantArray;
 use workload::Coverage;
 
 /// Among so many histories on the table engine, each of [`Kind::OF_TABLES`] must occur.
 const SEEDS_FOR_TABLE_KINDS: u64 = 150;
 
 /// Every kind of fault, and the cases that checkers depend on. A batch in which one of them never occurred is an error.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, VariantArray)]
 pub enum Kind {
     /// A message was lost by chance.
     Loss,
@@ -183,81 +184,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The kinds that every batch must cover, in the order of reports.
-    pub const ALL: [Kind; 71] = [
-        Kind::Loss,
-        Kind::Delay,
-        Kind::Duplication,
-        Kind::Reordering,
-        Kind::CutOff,
-        Kind::Partition,
-        Kind::PartialPartition,
-        Kind::OneWayCut,
-        Kind::SlowLink,
-        Kind::Congestion,
-        Kind::SizeLimit,
-        Kind::Reset,
-        Kind::ClientReset,
-        Kind::Kill,
-        Kind::KillAtEffect,
-        Kind::KillInWrite,
-        Kind::KillInRebuild,
-        Kind::RollingRestart,
-        Kind::Pause,
-        Kind::StuckState,
-        Kind::StuckConsensus,
-        Kind::LostSector,
-        Kind::Rot,
-        Kind::Misdirected,
-        Kind::DiskLost,
-        Kind::ReadError,
-        Kind::WriteError,
-        Kind::SyncError,
-        Kind::FullDisk,
-        Kind::SlowDisk,
-        Kind::HungDisk,
-        Kind::SlowEngine,
-        Kind::EngineError,
-        Kind::EngineDamage,
-        Kind::DoubleDamage,
-        Kind::FullCluster,
-        Kind::Skew,
-        Kind::Drift,
-        Kind::ClockLeap,
-        Kind::AllClocksLeap,
-        Kind::ClockStep,
-        Kind::Move,
-        Kind::Join,
-        Kind::TokenUsed,
-        Kind::NodeRemoved,
-        Kind::Gateway,
-        Kind::Upgrade,
-        Kind::Downgrade,
-        Kind::Outdated,
-        Kind::VersionRaised,
-        Kind::Audit,
-        Kind::Quota,
-        Kind::SubjectIndex,
-        Kind::Restore,
-        Kind::Split,
-        Kind::Merge,
-        Kind::EtcdNamespace,
-        Kind::PointInTime,
-        Kind::Zones,
-        Kind::Replicate,
-        Kind::RegionConstraint,
-        Kind::ColdMerge,
-        Kind::Namespace,
-        Kind::NamespaceDeleted,
-        Kind::ReusedNameRead,
-        Kind::StaleSessionRead,
-        Kind::StaleTokenRead,
-        Kind::StaleBoundedRead,
-        Kind::StaleEventualRead,
-        Kind::StaleEtcdRead,
-        Kind::Resend,
-    ];
-
     /// The kinds that only the table engine has.
     pub const OF_TABLES: [Kind; 13] = [
         Kind::Tables,
@@ -274,6 +200,11 @@ impl Kind {
         Kind::IngestionRefused,
         Kind::Salvage,
     ];
+
+    /// The kinds that every batch must cover.
+    pub fn general() -> impl Iterator<Item = Kind> {
+        Kind::VARIANTS.iter().copied().filter(|kind| !Kind::OF_TABLES.contains(kind))
+    }
 
     /// Its name in reports.
     #[must_use]
@@ -487,6 +418,6 @@ impl Counts {
     #[must_use]
     pub fn missing(&self) -> Vec<Kind> {
         let of_tables = Kind::OF_TABLES.into_iter().filter(|_| self.of(Kind::Tables) >= SEEDS_FOR_TABLE_KINDS);
-        Kind::ALL.into_iter().chain(of_tables).filter(|kind| self.of(*kind) == 0).collect()
+        Kind::general().chain(of_tables).filter(|kind| self.of(*kind) == 0).collect()
     }
 }

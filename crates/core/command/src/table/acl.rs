@@ -2,10 +2,12 @@
 
 use super::flag::{Flag, Flags};
 use super::group::Group;
+use strum::{IntoStaticStr, VariantArray};
 
 /// A category, in the order in which `COMMAND INFO` lists them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, IntoStaticStr, VariantArray)]
 #[repr(u8)]
+#[strum(serialize_all = "lowercase")]
 pub enum Category {
     /// Keys of any type.
     Keyspace,
@@ -52,57 +54,13 @@ pub enum Category {
 }
 
 impl Category {
-    /// Every category, in the order of `COMMAND INFO`.
-    pub const ALL: [Category; 21] = [
-        Category::Keyspace,
-        Category::Read,
-        Category::Write,
-        Category::Set,
-        Category::SortedSet,
-        Category::List,
-        Category::Hash,
-        Category::String,
-        Category::Bitmap,
-        Category::HyperLogLog,
-        Category::Geo,
-        Category::Stream,
-        Category::Pubsub,
-        Category::Admin,
-        Category::Fast,
-        Category::Slow,
-        Category::Blocking,
-        Category::Dangerous,
-        Category::Connection,
-        Category::Transaction,
-        Category::Scripting,
-    ];
+    /// All of them, in Redis's order.
+    pub const ALL: &[Category] = Category::VARIANTS;
 
     /// The word clients see, without the `@`.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Category::Keyspace => "keyspace",
-            Category::Read => "read",
-            Category::Write => "write",
-            Category::Set => "set",
-            Category::SortedSet => "sortedset",
-            Category::List => "list",
-            Category::Hash => "hash",
-            Category::String => "string",
-            Category::Bitmap => "bitmap",
-            Category::HyperLogLog => "hyperloglog",
-            Category::Geo => "geo",
-            Category::Stream => "stream",
-            Category::Pubsub => "pubsub",
-            Category::Admin => "admin",
-            Category::Fast => "fast",
-            Category::Slow => "slow",
-            Category::Blocking => "blocking",
-            Category::Dangerous => "dangerous",
-            Category::Connection => "connection",
-            Category::Transaction => "transaction",
-            Category::Scripting => "scripting",
-        }
+        self.into()
     }
 
     /// The category every command of a group is in, where there is one.
@@ -176,6 +134,6 @@ impl Categories {
 
     /// The categories of the set, in the order of `COMMAND INFO`.
     pub fn iter(self) -> impl Iterator<Item = Category> {
-        Category::ALL.into_iter().filter(move |c| self.has(*c))
+        Category::ALL.iter().copied().filter(move |c| self.has(*c))
     }
 }

@@ -1,20 +1,25 @@
 //! What a command does and where it may run, as Redis 7.2 names it.
 
+use strum::{IntoStaticStr, VariantArray};
+
 /// One property of a command. The order is the order in which `COMMAND INFO` lists them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, IntoStaticStr, VariantArray)]
 #[repr(u8)]
+#[strum(serialize_all = "snake_case")]
 pub enum Flag {
     /// May change data.
     Write,
     /// Reads data and never changes it.
     Readonly,
     /// May use more memory or disk, so it is refused when they are short.
+    #[strum(serialize = "denyoom")]
     DenyOom,
     /// For operators.
     Admin,
     /// About channels.
     Pubsub,
     /// Not allowed in scripts.
+    #[strum(serialize = "noscript")]
     NoScript,
     /// May make the connection wait.
     Blocking,
@@ -43,6 +48,7 @@ pub enum Flag {
     /// Not allowed inside MULTI.
     NoMulti,
     /// Its keys are not at fixed positions; derived from the key specifications.
+    #[strum(serialize = "movablekeys")]
     MovableKeys,
     /// Allowed while a script runs for too long.
     AllowBusy,
@@ -51,57 +57,10 @@ pub enum Flag {
 }
 
 impl Flag {
-    /// Every flag, in the order of `COMMAND INFO`.
-    pub const ALL: [Flag; 22] = [
-        Flag::Write,
-        Flag::Readonly,
-        Flag::DenyOom,
-        Flag::Admin,
-        Flag::Pubsub,
-        Flag::NoScript,
-        Flag::Blocking,
-        Flag::Loading,
-        Flag::Stale,
-        Flag::SkipMonitor,
-        Flag::SkipSlowlog,
-        Flag::Asking,
-        Flag::Fast,
-        Flag::NoAuth,
-        Flag::MayReplicate,
-        Flag::NoMandatoryKeys,
-        Flag::Protected,
-        Flag::NoAsyncLoading,
-        Flag::NoMulti,
-        Flag::MovableKeys,
-        Flag::AllowBusy,
-        Flag::TouchesArbitraryKeys,
-    ];
-
     /// The word clients see, or `None` for a flag that Redis keeps to itself.
     #[must_use]
     pub fn name(self) -> Option<&'static str> {
-        Some(match self {
-            Flag::Write => "write",
-            Flag::Readonly => "readonly",
-            Flag::DenyOom => "denyoom",
-            Flag::Admin => "admin",
-            Flag::Pubsub => "pubsub",
-            Flag::NoScript => "noscript",
-            Flag::Blocking => "blocking",
-            Flag::Loading => "loading",
-            Flag::Stale => "stale",
-            Flag::SkipMonitor => "skip_monitor",
-            Flag::SkipSlowlog => "skip_slowlog",
-            Flag::Asking => "asking",
-            Flag::Fast => "fast",
-            Flag::NoAuth => "no_auth",
-            Flag::NoMandatoryKeys => "no_mandatory_keys",
-            Flag::NoAsyncLoading => "no_async_loading",
-            Flag::NoMulti => "no_multi",
-            Flag::MovableKeys => "movablekeys",
-            Flag::AllowBusy => "allow_busy",
-            Flag::MayReplicate | Flag::Protected | Flag::TouchesArbitraryKeys => return None,
-        })
+        (!matches!(self, Flag::MayReplicate | Flag::Protected | Flag::TouchesArbitraryKeys)).then(|| self.into())
     }
 }
 
@@ -136,6 +95,6 @@ impl Flags {
 
     /// The flags of the set, in the order of `COMMAND INFO`.
     pub fn iter(self) -> impl Iterator<Item = Flag> {
-        Flag::ALL.into_iter().filter(move |f| self.has(*f))
+        Flag::VARIANTS.iter().copied().filter(move |f| self.has(*f))
     }
 }

@@ -1,7 +1,10 @@
 //! The chapter of the manual a command belongs to.
 
+use strum::IntoStaticStr;
+
 /// A group of commands, as `COMMAND DOCS` names it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Group {
     /// Bits of strings.
     Bitmap,
@@ -28,6 +31,7 @@ pub enum Group {
     /// Sets.
     Set,
     /// Sorted sets.
+    #[strum(serialize = "sorted-set")]
     SortedSet,
     /// Streams.
     Stream,
@@ -41,23 +45,6 @@ impl Group {
     /// The word clients see.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Group::Bitmap => "bitmap",
-            Group::Cluster => "cluster",
-            Group::Connection => "connection",
-            Group::Generic => "generic",
-            Group::Geo => "geo",
-            Group::Hash => "hash",
-            Group::HyperLogLog => "hyperloglog",
-            Group::List => "list",
-            Group::PubSub => "pubsub",
-            Group::Scripting => "scripting",
-            Group::Server => "server",
-            Group::Set => "set",
-            Group::SortedSet => "sorted-set",
-            Group::Stream => "stream",
-            Group::String => "string",
-            Group::Transactions => "transactions",
-        }
+        self.into()
     }
 }

@@ -1,17 +1,24 @@
 //! Where a command's keys are among its words, and what the command does to them: the key specifications of Redis 7
 //! (redis.io, "Command key specifications").
 
+use strum::IntoStaticStr;
+
 /// What a command does to the keys of one specification. The first four say what happens to the value as a whole; of
 /// `Access` to `Delete` those that apply to what the user stored in it are given. The order is that of `COMMAND INFO`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum KeyFlag {
     /// Reads the value.
+    #[strum(serialize = "RO")]
     Ro,
     /// Reads and changes the value.
+    #[strum(serialize = "RW")]
     Rw,
     /// Overwrites the value without reading it.
+    #[strum(serialize = "OW")]
     Ow,
     /// Removes the value without reading it.
+    #[strum(serialize = "RM")]
     Rm,
     /// Returns or uses what the user stored.
     Access,
@@ -33,19 +40,7 @@ impl KeyFlag {
     /// The word clients see.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            KeyFlag::Ro => "RO",
-            KeyFlag::Rw => "RW",
-            KeyFlag::Ow => "OW",
-            KeyFlag::Rm => "RM",
-            KeyFlag::Access => "access",
-            KeyFlag::Update => "update",
-            KeyFlag::Insert => "insert",
-            KeyFlag::Delete => "delete",
-            KeyFlag::NotKey => "not_key",
-            KeyFlag::Incomplete => "incomplete",
-            KeyFlag::VariableFlags => "variable_flags",
-        }
+        self.into()
     }
 }
 

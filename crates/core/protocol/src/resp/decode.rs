@@ -3,7 +3,7 @@
 use super::ProtocolError;
 use super::inline::{is_http, split_line};
 use bytes::{Buf, BytesMut};
-use command::{Args, MAX_ARGUMENTS, MAX_INLINE_BYTES, MAX_REQUEST_BYTES, MAX_VALUE_BYTES};
+use command::{Args, MAX_ARGUMENTS, MAX_INLINE_BYTES, MAX_REQUEST_BYTES, MAX_VALUE_BYTES, integer};
 use memchr::memchr;
 use smallvec::SmallVec;
 
@@ -310,18 +310,4 @@ impl Header {
             Header::Word => ProtocolError::BulkCountTooBig,
         }
     }
-}
-
-/// A whole number in the one way Redis accepts: no plus sign, blanks, or leading zeros.
-pub(super) fn integer(text: &[u8]) -> Option<i64> {
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let canonical = match digits {
-        [b'0'] => digits.len() == text.len(),
-        [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
-        _ => false,
-    };
-    if !canonical {
-        return None;
-    }
-    std::str::from_utf8(text).ok()?.parse().ok()
 }

@@ -1,8 +1,8 @@
 //! Replies, cut out of a client's receive buffer.
 
 use super::ReplyError;
-use super::decode::integer;
 use bytes::{Buf, Bytes, BytesMut};
+use command::integer;
 use command::{MAX_INLINE_BYTES, MAX_VALUE_BYTES, Reply};
 use memchr::memchr;
 

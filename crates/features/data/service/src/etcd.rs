@@ -129,16 +129,14 @@ fn failure(status: &Status, writes: bool) -> Error {
             return Error::new(ErrorCode::DiskFull, layer::Error::DiskFull.to_string());
         }
         _ if is(etcd::Error::NoSpace) => ErrorCode::Conflict,
-        _ if source.is_some_and(|source| source.is::<tenancy::Refusal>()) => {
-            return Error::new(ErrorCode::Throttled, status.message().trim_start_matches("Polder: "));
-        }
+        _ if source.is_some_and(|source| source.is::<tenancy::Refusal>()) => ErrorCode::Throttled,
         Code::PermissionDenied => ErrorCode::PermissionDenied,
         Code::Unauthenticated => ErrorCode::Unauthenticated,
         Code::InvalidArgument | Code::OutOfRange => ErrorCode::InvalidArgument,
         Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted => ErrorCode::Unavailable,
         _ => ErrorCode::Conflict,
     };
-    Error::new(code, status.message())
+    Error::new(code, status.message().trim_start_matches("Polder: "))
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@ use api::RestoreUsers;
 use bytes::Bytes;
 use state::records::Kind;
 use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
-use storage::{Batch, EngineError, Op, View};
+use std::ops::Bound;
+use storage::{Batch, EngineError, Op, View, Visit};
 
 /// The records of the system shard. Its history is limited to 10,000 revisions, so they fit into memory.
 pub struct SystemRecords {
@@ -60,22 +60,12 @@ impl View for SystemRecords {
         Ok(self.records.get(key).cloned())
     }
 
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         let _ = self.range(start, end).try_for_each(|(key, value)| visit(key, value));
         Ok(())
     }
 
-    fn scan_reverse(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         let _ = self.range(start, end).rev().try_for_each(|(key, value)| visit(key, value));
         Ok(())
     }

@@ -4,14 +4,16 @@ use crate::{Money, Usage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use strum::IntoStaticStr;
 
 /// The month of monthly prices: a twelfth of a year, as cloud providers count it.
 pub(crate) const MONTH_SECONDS: u64 = 730 * 3_600;
 const GIB: u64 = 1 << 30;
 
 /// Something that has a price.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Resource {
     /// Per million requests that were not refused.
     Requests,
@@ -43,15 +45,7 @@ impl Resource {
     /// Its name in price sheets and reports.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Resource::Requests => "requests",
-            Resource::Cpu => "cpu",
-            Resource::BytesIn => "bytes_in",
-            Resource::BytesOut => "bytes_out",
-            Resource::BytesBetweenZones => "bytes_between_zones",
-            Resource::Storage => "storage",
-            Resource::Node => "node",
-        }
+        self.into()
     }
 
     /// What one price pays for.

@@ -51,7 +51,12 @@ impl fmt::Display for Refusal {
         write!(f, "retry in {} ms: ", self.retry_after_ms())?;
         match &self.cause {
             Cause::Quota(holder, resource, limit) => {
-                write!(f, "{holder} has reached its quota of {limit} {}", resource.unit())
+                let unit = match (resource, limit) {
+                    (Resource::Rate, 1) => "request per second",
+                    (Resource::Connections, 1) => "connection",
+                    _ => resource.unit(),
+                };
+                write!(f, "{holder} has reached its quota of {limit} {unit}")
             }
             Cause::Probation => write!(
                 f,

@@ -5,6 +5,7 @@ use cluster::Eligibility;
 use cluster::health::{Sign, Trouble};
 use cluster::placement::{ClusterView, Disk};
 use node::{Health, LogTimes};
+use strum::IntoStaticStr;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -38,7 +39,8 @@ impl LogSampler {
 }
 
 /// The state of a node, from good to bad.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum NodeState {
     /// Healthy.
     Alive,
@@ -47,6 +49,7 @@ pub enum NodeState {
     /// Its disk or its network is slow.
     Slow,
     /// It and another node cannot reach each other, though a third node reaches both.
+    #[strum(serialize = "cut off")]
     CutOff,
     /// Its disk is full.
     Full,
@@ -66,15 +69,7 @@ impl NodeState {
     /// The name in `/status` and in metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            NodeState::Alive => "alive",
-            NodeState::Draining => "draining",
-            NodeState::Slow => "slow",
-            NodeState::CutOff => "cut off",
-            NodeState::Full => "full",
-            NodeState::Suspect => "suspect",
-            NodeState::Dead => "dead",
-        }
+        self.into()
     }
 }
 

@@ -9,7 +9,7 @@ use state::export::{self, ShardExport};
 use state::rdb::ChunkWriter;
 use std::ops::ControlFlow;
 use stdx::ShardId;
-use storage::{EngineError, ReplicaSnapshot, View};
+use storage::{EngineError, ReplicaSnapshot, View, Visit};
 use tokio::sync::mpsc::Sender;
 
 /// A replica at one moment.
@@ -80,8 +80,6 @@ impl ShardSnapshot {
 fn remedy(targets: &str) -> String {
     format!("choose {targets} with `CONFIG SET rdb-export-target` for redis-cli, or with `polder export --target`")
 }
-
-type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
 /// A view whose reads fail once the session is closed.
 struct Cancellable<'a> {

@@ -8,7 +8,7 @@ mod request;
 mod rewrap;
 
 use crate::admin::{Failure, Output, call, call_all};
-use crate::cli::{BackupArgs, BackupCommand, EXIT_FAILED};
+use crate::cli::{BackupCommand, EXIT_FAILED, GroupArgs};
 use crate::clock::show_millis;
 use crate::progress::Progress;
 use crate::table::{row, table};
@@ -26,8 +26,8 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 const PROBLEM_LIMIT: Duration = Duration::from_secs(30);
 
 /// Runs the command.
-pub fn run(args: BackupArgs) -> Result<ExitCode, Failure> {
-    let BackupArgs { connection, json, command } = args;
+pub fn run(args: GroupArgs<BackupCommand>) -> Result<ExitCode, Failure> {
+    let GroupArgs { connection, json, command } = args;
     let source = |from: Option<String>| from.map_or_else(|| latest_destination(&connection.client()?), Ok);
     let is_resume = matches!(command, BackupCommand::Resume(_));
     let (output, is_well) = match command {

@@ -1,21 +1,10 @@
 //! The command line of `polder backup`.
 
+use super::RestoreArgs;
 use super::quota::{Limit, size};
 use super::values::{byte_count, duration};
-use super::{ConnectionArgs, RestoreArgs};
 use clap::{Args, Subcommand};
 use std::time::Duration;
-
-#[derive(Args, Debug)]
-pub struct BackupArgs {
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    #[command(subcommand)]
-    pub command: BackupCommand,
-}
 
 #[derive(Subcommand, Debug)]
 pub enum BackupCommand {

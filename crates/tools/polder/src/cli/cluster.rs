@@ -1,21 +1,10 @@
 //! The command line of `polder cluster` and `polder keyspace`.
 
 use super::values::{byte_count, duration, node_id, shard_id};
-use super::{ConnectionArgs, HistoryArgs, OneNode};
+use super::{HistoryArgs, OneNode};
 use clap::{Args, Subcommand, ValueEnum};
 use server::SLOT_COUNT;
 use std::time::Duration;
-
-#[derive(Args, Debug)]
-pub struct ClusterArgs {
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    #[command(subcommand)]
-    pub command: ClusterCommand,
-}
 
 #[derive(Subcommand, Debug)]
 pub enum ClusterCommand {
@@ -154,17 +143,6 @@ pub struct RecoverArgs {
     /// Recover, although acknowledged writes may be lost; without this flag, only the plan is shown
     #[arg(long)]
     pub accept_data_loss: bool,
-}
-
-#[derive(Args, Debug)]
-pub struct KeyspaceArgs {
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    #[command(subcommand)]
-    pub command: KeyspaceCommand,
 }
 
 #[derive(Subcommand, Debug)]

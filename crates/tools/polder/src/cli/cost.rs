@@ -1,6 +1,6 @@
 //! The command line of `polder cost`.
 
-use super::ConnectionArgs;
+use super::GroupArgs;
 use super::calendar::month;
 use super::time::lookback;
 use super::values::{byte_count, path};
@@ -8,17 +8,6 @@ use api::Month;
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
-
-#[derive(Args, Debug)]
-pub struct CostArgs {
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    #[command(subcommand)]
-    pub command: CostCommand,
-}
 
 #[derive(Subcommand, Debug)]
 pub enum CostCommand {
@@ -113,7 +102,7 @@ pub enum CostFormat {
     Json,
 }
 
-impl CostArgs {
+impl GroupArgs<CostCommand> {
     /// Whether `--json` or `--format json` was given.
     pub fn wants_json(&self) -> bool {
         match &self.command {

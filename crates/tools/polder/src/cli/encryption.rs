@@ -1,20 +1,8 @@
 //! The command line of `polder encryption`.
 
-use super::ConnectionArgs;
 use super::values::{node_id, path};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
-
-#[derive(Args, Debug)]
-pub struct EncryptionArgs {
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    #[command(subcommand)]
-    pub command: EncryptionCommand,
-}
 
 #[derive(Subcommand, Debug)]
 pub enum EncryptionCommand {

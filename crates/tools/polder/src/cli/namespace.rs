@@ -1,6 +1,5 @@
 //! The command line of `polder namespace`.
 
-use super::ConnectionArgs;
 use super::quota::{LIMIT_FLAGS, LimitArgs};
 use super::values::{count, duration};
 use crate::clock::millis;
@@ -10,17 +9,6 @@ use clap::{Args, Subcommand};
 use server::{Consistency, EtcdLimits};
 use std::ffi::OsString;
 use std::time::Duration;
-
-#[derive(Args, Debug)]
-pub struct NamespaceArgs {
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    #[command(subcommand)]
-    pub command: Option<NamespaceCommand>,
-}
 
 #[derive(Subcommand, Debug)]
 pub enum NamespaceCommand {

@@ -1,19 +1,7 @@
 //! The command line of `polder node`.
 
-use super::ConnectionArgs;
 use super::values::node_id;
 use clap::{Args, Subcommand};
-
-#[derive(Args, Debug)]
-pub struct NodeArgs {
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    #[command(subcommand)]
-    pub command: Option<NodeCommand>,
-}
 
 #[derive(Subcommand, Debug)]
 pub enum NodeCommand {

@@ -8,17 +8,6 @@ use clap::{ArgGroup, Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
 
-#[derive(Args, Debug)]
-pub struct AlertsArgs {
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    #[command(subcommand)]
-    pub command: Option<AlertsCommand>,
-}
-
 #[derive(Subcommand, Debug)]
 pub enum AlertsCommand {
     /// Show the pending and firing alerts, the silences and the receivers (the default)
@@ -115,17 +104,6 @@ pub struct LogLevelArgs {
     /// Print JSON
     #[arg(long)]
     pub json: bool,
-}
-
-#[derive(Args, Debug)]
-pub struct DebugArgs {
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    #[command(subcommand)]
-    pub command: DebugCommand,
 }
 
 #[derive(Subcommand, Debug)]

@@ -1,21 +1,9 @@
 //! The arguments of `polder privacy`.
 
-use super::ConnectionArgs;
 use super::values::{duration, path};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
-
-#[derive(Args, Debug)]
-pub struct PrivacyArgs {
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    #[command(subcommand)]
-    pub command: PrivacyCommand,
-}
 
 #[derive(Subcommand, Debug)]
 pub enum PrivacyCommand {

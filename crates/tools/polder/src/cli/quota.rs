@@ -1,6 +1,6 @@
 //! The arguments of `polder quota`, and the limits that `polder namespace set` shares with it.
 
-use super::{ConnectionArgs, values};
+use super::values;
 use crate::clock::millis;
 use api::UpdateQuota;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
@@ -9,17 +9,6 @@ use server::config::{parse_duration, parse_size};
 /// The flags of `LimitArgs`.
 pub const LIMIT_FLAGS: [&str; 8] =
     ["rate", "burst", "bandwidth", "connections", "script_time", "storage", "cache", "weight"];
-
-#[derive(Args, Debug)]
-pub struct QuotaArgs {
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    #[command(subcommand)]
-    pub command: Option<QuotaCommand>,
-}
 
 #[derive(Subcommand, Debug)]
 pub enum QuotaCommand {

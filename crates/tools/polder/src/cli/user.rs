@@ -1,22 +1,10 @@
 //! The command lines of `polder user` and `polder role`.
 
-use super::ConnectionArgs;
 use super::values::{duration, path};
 use api::Right;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
-
-#[derive(Args, Debug)]
-pub struct UserArgs {
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    #[command(subcommand)]
-    pub command: Option<UserCommand>,
-}
 
 #[derive(Subcommand, Debug)]
 pub enum UserCommand {
@@ -143,17 +131,6 @@ pub enum UserCertCommand {
     },
     /// List the serial numbers of the revoked certificates
     List,
-}
-
-#[derive(Args, Debug)]
-pub struct RoleArgs {
-    #[command(flatten)]
-    pub connection: ConnectionArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    #[command(subcommand)]
-    pub command: Option<RoleCommand>,
 }
 
 #[derive(Subcommand, Debug)]

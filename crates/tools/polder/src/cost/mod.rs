@@ -4,7 +4,7 @@ mod csv;
 mod text;
 
 use crate::admin::{Failure, Output, call};
-use crate::cli::{CostArgs, CostCommand, CostEditArgs, CostFormat, CostListingArgs};
+use crate::cli::{CostCommand, CostEditArgs, CostFormat, CostListingArgs, GroupArgs};
 use crate::clock::{millis, now};
 use api::{AdviceQuery, Client, CostQuery, Month, SetAmount, SetPrices, UsageQuery};
 use serde_json::json;
@@ -17,7 +17,7 @@ use std::time::Duration;
 const SHEET_BYTES_MAX: u64 = 64 << 10;
 
 /// Runs the command.
-pub fn run(args: CostArgs) -> Result<Output, Failure> {
+pub fn run(args: GroupArgs<CostCommand>) -> Result<Output, Failure> {
     let client = args.connection.client()?;
     if let CostCommand::Prices { file: None, edit, .. }
     | CostCommand::Bill { amount: None, edit, .. }

@@ -6,13 +6,13 @@ mod policy;
 mod report;
 
 use crate::admin::{Failure, Output, call};
-use crate::cli::{PrivacyArgs, PrivacyCommand, TagArgs};
+use crate::cli::{GroupArgs, PrivacyCommand, TagArgs};
 use api::{Blob, Client, TagKey};
 use serde_json::json;
 use std::process::ExitCode;
 
 /// Runs the command.
-pub fn run(args: PrivacyArgs) -> Result<ExitCode, Failure> {
+pub fn run(args: GroupArgs<PrivacyCommand>) -> Result<ExitCode, Failure> {
     let client = || args.connection.client();
     let output = match args.command {
         PrivacyCommand::Rule { command } => policy::rule(&client()?, command)?,

@@ -4,7 +4,7 @@ mod password;
 pub mod role;
 
 use crate::admin::{Failure, Output, call};
-use crate::cli::{PasswordArgs, TokenCommand, UserArgs, UserCertCommand, UserCommand};
+use crate::cli::{ListingArgs, PasswordArgs, TokenCommand, UserCertCommand, UserCommand};
 use crate::clock::millis;
 use crate::table::{row, table};
 use api::{
@@ -15,7 +15,7 @@ use std::path::Path;
 use stdx::{WallMs, escape};
 
 /// Runs the command.
-pub fn run(args: UserArgs) -> Result<Output, Failure> {
+pub fn run(args: ListingArgs<UserCommand>) -> Result<Output, Failure> {
     let client = &args.connection.client()?;
     let update =
         |name: &str, request| call(client, |client| client.update_user(name, &request)).map(|user| show(&user));

@@ -2,13 +2,13 @@
 
 use super::{list, rights};
 use crate::admin::{Failure, Output, call};
-use crate::cli::{DataAccess, GrantArgs, RoleArgs, RoleCommand};
+use crate::cli::{DataAccess, GrantArgs, ListingArgs, RoleCommand};
 use crate::table::{row, table};
 use api::{Client, CreateRole, Role, UpdateRole};
 use serde_json::json;
 
 /// Runs the command.
-pub fn run(args: RoleArgs) -> Result<Output, Failure> {
+pub fn run(args: ListingArgs<RoleCommand>) -> Result<Output, Failure> {
     let client = &args.connection.client()?;
     Ok(match args.command.unwrap_or(RoleCommand::List) {
         RoleCommand::Create { name, grants } => {

@@ -10,7 +10,7 @@ use encryption::KeyId;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use storage::{Change, DamagedTable, Engine, EngineError, EngineStats, Purpose, TableEngine, View};
+use storage::{Change, DamagedTable, Engine, EngineError, EngineStats, Purpose, TableEngine, View, Visit};
 
 /// Sorts after every key of an engine, the records of long keys included.
 const END: [u8; 9] = [u8::MAX; 9];
@@ -129,21 +129,11 @@ impl View for CheckedEngine {
         Ok(found)
     }
 
-    fn scan(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         self.inner.scan(start, end, visit)
     }
 
-    fn scan_reverse(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), EngineError> {
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         self.inner.scan_reverse(start, end, visit)
     }
 }

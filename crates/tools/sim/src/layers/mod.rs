@@ -35,6 +35,7 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 use stdx::{NodeId, Rng};
+use strum::IntoStaticStr;
 
 /// Separates the random stream of a layer's plans from those of ordinary seeds.
 const STREAM: u64 = 0x006c_6179_6572;
@@ -48,7 +49,8 @@ const LAG_KINDS: [Kind; 3] = [Kind::Partition, Kind::StuckState, Kind::Pause];
 pub type Cases = BTreeMap<&'static str, u64>;
 
 /// A feature that is built on a coordination namespace.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Layer {
     /// User sessions.
     Sessions,
@@ -84,14 +86,7 @@ impl Layer {
     /// Its name in reports and on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Layer::Sessions => "sessions",
-            Layer::Registry => "registry",
-            Layer::Idempotency => "idempotency",
-            Layer::Metering => "metering",
-            Layer::Erasure => "erasure",
-            Layer::Rollback => "rollback",
-        }
+        self.into()
     }
 
     /// The plan of a seed: an ordinary cluster and its faults, with this layer in place of the workloads.

@@ -1,5 +1,6 @@
 //! The inputs that go to every shard of a worker, and a shard's work at a tick.
 
+use super::context::Context;
 use super::offload::Broadcast;
 use super::shard::Shard;
 use super::{StateSide, fence};
@@ -57,7 +58,7 @@ impl<R: Clone> StateSide<R> {
         }
         shard.notice_damage(now, out);
         let ended = shard.end_due_tails(now, out);
-        match ended.and_then(|()| shard.end_due_waits(now, wall, &mut self.rng, out)) {
+        match ended.and_then(|()| shard.end_due_waits(&mut Context { now, wall, rng: &mut self.rng, out })) {
             Ok(false) => {}
             Ok(true) => drop(self.touched.insert(id)),
             Err(error) => self.failed |= fence(shard, &error, now, out),
@@ -77,13 +78,13 @@ impl<R: Clone> StateSide<R> {
         shard.sweep_at = now + self.config.sweep_interval;
         self.touched.insert(id);
         let swept = if shard.handle.layout == Layout::System {
-            let led = self.system.lead(shard, &mut self.presence, now, wall, &mut self.rng, out);
+            let led = self.system.lead(shard, &mut self.presence, &mut Context { now, wall, rng: &mut self.rng, out });
             led.map(|has_more| shard.sweep_at = if has_more { now } else { shard.sweep_at })
         } else if shard.defers_background() {
             shard.deferred.sweep = true;
             Ok(())
         } else {
-            shard.noting_waits(now, |shard| shard.sweep_data(now, wall, &mut self.rng, out))
+            shard.noting_waits(now, |shard| shard.sweep_data(&mut Context { now, wall, rng: &mut self.rng, out }))
         };
         if let Err(error) = swept {
             self.failed |= fence(shard, &error, now, out);

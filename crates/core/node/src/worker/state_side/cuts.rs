@@ -4,6 +4,7 @@
 //!
 //! Invariant: a held shard has a mark, whose expiry ends the hold.
 
+use super::context::Context;
 use super::{StateSide, fence};
 use crate::io::{StateEvent, StateInput, StateOutput, Task};
 use cluster::CutStep;
@@ -86,7 +87,7 @@ impl<R: Clone> StateSide<R> {
         }
         let Some(shard) = self.shards.get_mut(&id) else { return out.push(StateOutput::Bounce(task, None)) };
         self.touched.insert(id);
-        if let Err(error) = shard.task(task, now, wall, &mut self.rng, out) {
+        if let Err(error) = shard.task(task, &mut Context { now, wall, rng: &mut self.rng, out }) {
             self.failed |= fence(shard, &error, now, out);
         }
     }

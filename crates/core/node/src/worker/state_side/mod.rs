@@ -5,6 +5,7 @@
 //! - Each shard, with its queues and pending proposals, keeps the invariants of its own module.
 
 mod broadcasts;
+mod context;
 mod cuts;
 mod events;
 mod fetch;
@@ -32,6 +33,7 @@ use crate::milestone::Stamper;
 use crate::shared::ShardHandle;
 use cluster::placement::Rules;
 use cluster::{ClusterVersion, Control, Feature, Layout, NamespaceId, NodeRecord, Work};
+use context::Context;
 use offload::{Broadcast, Offloads};
 use presence::Presence;
 use shard::{Shard, Split};
@@ -168,7 +170,7 @@ impl<R: Clone> StateSide<R> {
             StateInput::Returned(returned) => self.returned(returned, now, wall, out),
             StateInput::Fetched(Fetched { shard: id, session }) => {
                 if let Some(shard) = self.shards.get_mut(&id) {
-                    shard.fetched(session, now, wall, &mut self.rng, out);
+                    shard.fetched(session, &mut Context { now, wall, rng: &mut self.rng, out });
                     self.touched.insert(id);
                 }
             }
@@ -205,8 +207,8 @@ impl<R: Clone> StateSide<R> {
         }
         for id in std::mem::take(&mut self.touched) {
             let Some(shard) = self.shards.get_mut(&id).filter(|_| !self.transfers.is_installing(id)) else { continue };
-            let settled = shard.settle(now, wall, &mut self.rng, out);
-            let advance = |shard: &mut Shard<R>| shard.advance(now, wall, &mut self.rng, out);
+            let settled = shard.settle(&mut Context { now, wall, rng: &mut self.rng, out });
+            let advance = |shard: &mut Shard<R>| shard.advance(&mut Context { now, wall, rng: &mut self.rng, out });
             if let Err(error) = settled.and_then(|()| shard.noting_waits(now, advance)) {
                 self.failed |= fence(shard, &error, now, out);
                 continue;
@@ -264,7 +266,7 @@ impl<R: Clone> StateSide<R> {
             return out.push(StateOutput::Bounce(task, None));
         }
         self.touched.insert(id);
-        if let Err(error) = shard.task(task, now, wall, &mut self.rng, out) {
+        if let Err(error) = shard.task(task, &mut Context { now, wall, rng: &mut self.rng, out }) {
             self.failed |= fence(shard, &error, now, out);
         }
     }
@@ -283,7 +285,11 @@ impl<R: Clone> StateSide<R> {
         if is_busy || self.draining || now < self.span_at || !self.config.cluster_version.allows(Feature::Comparing) {
             return;
         }
-        if self.shards.values_mut().any(|shard| shard.begin_span(&config, now, wall, &mut self.rng, out)) {
+        if self
+            .shards
+            .values_mut()
+            .any(|shard| shard.begin_span(&config, &mut Context { now, wall, rng: &mut self.rng, out }))
+        {
             self.span_at = now + config.timeout / SPANS_PER_TIMEOUT;
         }
     }

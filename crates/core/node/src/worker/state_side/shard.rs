@@ -40,6 +40,7 @@ pub use repair::is_repairable;
 pub use split::{Split, SplitConfig};
 
 use super::StateConfig;
+use super::context::Context;
 use super::pending::{Pending, Waiter};
 use super::stored_replies::StoredReplies;
 use super::wait_queue::WaitQueue;
@@ -302,37 +303,30 @@ impl<R: Clone> Shard<R> {
     }
 
     /// A task arrived.
-    pub fn task(
-        &mut self,
-        task: Task<R>,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Step {
+    pub fn task(&mut self, task: Task<R>, cx: &mut Context<'_, R>) -> Step {
         if self.quarantined {
             // The leader serves it meanwhile.
-            out.push(StateOutput::Bounce(task, self.leader));
+            cx.out.push(StateOutput::Bounce(task, self.leader));
             return Ok(());
         }
-        let Some(task) = self.bounce_if_restoring(task, out) else { return Ok(()) };
+        let Some(task) = self.bounce_if_restoring(task, cx.out) else { return Ok(()) };
         if matches!(task.request.work, Work::Coordinate(Coordinate::Events { .. })) {
-            return self.tail(task, now, wall, out);
+            return self.tail(task, cx.now, cx.wall, cx.out);
         }
-        if self.handle_part_ack(&task, now) {
-            out.push(StateOutput::Reply(task.to, Ok(Reply::OK)));
+        if self.handle_part_ack(&task, cx.now) {
+            cx.out.push(StateOutput::Reply(task.to, Ok(Reply::OK)));
             return Ok(());
         }
-        let Some(task) = self.read_at_replica(task, now, wall, rng, out) else { return Ok(()) };
+        let Some(task) = self.read_at_replica(task, cx) else { return Ok(()) };
         if self.waiting.lets_pass(&task) && self.takes(&task) {
-            return self.evaluate(task, now, wall, rng, out);
+            return self.evaluate(task, cx);
         }
         // A follower bounces a task at once, unless earlier tasks may still have to be bounced.
         if self.leader_state.is_none() && self.pending.is_empty() && !self.pending.has_lost() && self.waiting.is_empty()
         {
-            out.push(StateOutput::Bounce(task, self.leader));
+            cx.out.push(StateOutput::Bounce(task, self.leader));
         } else {
-            self.wait(task, out);
+            self.wait(task, cx.out);
         }
         Ok(())
     }
@@ -352,24 +346,24 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Evaluates or bounces the queued tasks, as leadership allows.
-    pub fn settle(&mut self, now: Mono, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
-        self.handle_slot_change(now);
+    pub fn settle(&mut self, cx: &mut Context<'_, R>) -> Step {
+        self.handle_slot_change(cx.now);
         if let Some(leader_state) = &mut self.leader_state
-            && leader_state.settling.is_some_and(|until| now >= until)
+            && leader_state.settling.is_some_and(|until| cx.now >= until)
             && self.pending.is_empty()
         {
             leader_state.settling = None;
         }
         self.requeue_lost();
-        self.release_read(now, wall, rng, out)?;
-        if self.wants_rewind(now, wall) {
-            self.rewind(now, wall, rng, out)?;
+        self.release_read(cx)?;
+        if self.wants_rewind(cx.now, cx.wall) {
+            self.rewind(cx)?;
         }
         while self.evaluates() && !self.has_task_to_offload() {
             let Some(task) = self.waiting.pop_front() else { break };
-            self.evaluate(task, now, wall, rng, out)?;
+            self.evaluate(task, cx)?;
         }
-        self.bounce_waiting(out);
+        self.bounce_waiting(cx.out);
         Ok(())
     }
 
@@ -388,21 +382,21 @@ impl<R: Clone> Shard<R> {
     ///
     /// # Errors
     /// When the engine fails.
-    pub fn advance(&mut self, now: Mono, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
+    pub fn advance(&mut self, cx: &mut Context<'_, R>) -> Step {
         if self.evaluates() {
             // A sweep may have deleted a key that blocked commands wait for.
-            self.serve(now, wall, rng, out)?;
+            self.serve(cx)?;
         }
         if self.may_propose() {
-            self.seal(wall, rng, out);
+            self.seal(cx.wall, cx.rng, cx.out);
         }
         if !self.barrier_wanted.is_empty() {
             let token = self.next_token;
             self.next_token += 1;
             self.barriers.insert(token, std::mem::take(&mut self.barrier_wanted));
-            out.push(StateOutput::Consensus(ConsensusInput::Barrier { shard: self.handle.id, token }));
+            cx.out.push(StateOutput::Consensus(ConsensusInput::Barrier { shard: self.handle.id, token }));
         }
-        self.pursue_split(now, wall, rng, out)
+        self.pursue_split(cx)
     }
 
     /// Changes the cluster map on the leader's own initiative.

@@ -1,6 +1,7 @@
 //! The system shard's records of the cluster: changed by its leader, read by every replica as they are applied.
 
 use super::StateConfig;
+use super::context::Context;
 use super::loads::Loads;
 use super::presence::Presence;
 use super::restore_timeouts::RestoreTimeouts;
@@ -18,7 +19,7 @@ use state::records::coordination::Head;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::{Mono, NodeId, Rng, WallMs};
+use stdx::{Mono, NodeId};
 use storage::EngineError;
 
 /// How often the leader plans placement. It also plans when the map has changed, because a finished move allows the
@@ -180,24 +181,21 @@ impl SystemShard {
         &mut self,
         shard: &mut Shard<R>,
         presence: &mut Presence,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
+        cx: &mut Context<'_, R>,
     ) -> Result<bool, EngineError> {
-        self.place(shard, presence, now, wall, rng, out)?;
+        self.place(shard, presence, cx)?;
         if !self.known.as_ref().is_some_and(|known| known.cluster_version.allows(Feature::SystemKeyspace)) {
             return Ok(false);
         }
-        shard.open_system_keyspace(wall, rng)?;
-        if let Some(restore) = self.known.as_ref().and_then(|known| self.restores.step(known, now)) {
-            shard.abort_restore(restore, wall, rng)?;
+        shard.open_system_keyspace(cx.wall, cx.rng)?;
+        if let Some(restore) = self.known.as_ref().and_then(|known| self.restores.step(known, cx.now)) {
+            shard.abort_restore(restore, cx.wall, cx.rng)?;
         }
         let more = match self.known.as_ref().filter(|known| known.cluster_version.allows(Feature::Audit)) {
-            Some(known) => shard.trim_audit_log(&known.audit, wall, rng)?,
+            Some(known) => shard.trim_audit_log(&known.audit, cx.wall, cx.rng)?,
             None => false,
         };
-        Ok(shard.tend(now, wall, rng, out)? || more)
+        Ok(shard.tend(cx)? || more)
     }
 
     /// Writes the initial map, and the placement of replicas.
@@ -205,10 +203,7 @@ impl SystemShard {
         &mut self,
         shard: &mut Shard<R>,
         presence: &mut Presence,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
+        cx: &mut Context<'_, R>,
     ) -> Result<(), EngineError> {
         // A pending change of the map may change the plan. Audit batches do not, and under load some are always pending.
         let is_audited =
@@ -217,42 +212,43 @@ impl SystemShard {
             return Ok(());
         }
         if self.known.is_none() {
-            self.observe_map(shard, out)?;
+            self.observe_map(shard, cx.out)?;
         }
         let Some(known) = self.known.clone() else {
             let mut first = bootstrap(self.nodes.clone(), self.shards);
             first.cluster_version = self.cluster_version;
-            return shard.amend_map(wall, rng, |stored| Ok(stored.is_none().then(|| first.to_json())));
+            return shard.amend_map(cx.wall, cx.rng, |stored| Ok(stored.is_none().then(|| first.to_json())));
         };
         let is_forming = |shard: &u32| known.shards.get(shard).is_some_and(|record| record.forming.is_some());
         let formed = std::mem::take(&mut self.formed).into_iter().filter(is_forming);
         let commands: Vec<_> = formed.map(|shard| AdminCommand::Formed { shard }).collect();
         if !commands.is_empty() {
             let in_force = shard.handle.map();
-            return shard.amend_map(wall, rng, |stored| carry_out_all(stored, in_force.as_deref(), &commands, wall));
+            return shard
+                .amend_map(cx.wall, cx.rng, |stored| carry_out_all(stored, in_force.as_deref(), &commands, cx.wall));
         }
-        if known.version == self.planned && now.since(self.planned_at) < PLAN_INTERVAL {
+        if known.version == self.planned && cx.now.since(self.planned_at) < PLAN_INTERVAL {
             return Ok(());
         }
-        let steady = self.steady(&known, now);
+        let steady = self.steady(&known, cx.now);
         if steady.is_zero() {
-            self.steady_since = now;
+            self.steady_since = cx.now;
         }
-        (self.planned_at, self.planned) = (now, known.version);
+        (self.planned_at, self.planned) = (cx.now, known.version);
         // This node may have lacked the disk space to store the map, and no other node would send it again.
-        out.push(StateOutput::MapChanged(known.clone()));
-        let view = self.view(&known, presence, now);
+        cx.out.push(StateOutput::MapChanged(known.clone()));
+        let view = self.view(&known, presence, cx.now);
         let anew = if steady >= self.bootstrap_timeout { bootstrap_again(&known) } else { Vec::new() };
         let in_force = shard.handle.map();
         for step in plan(&known, &view, &self.rules).into_iter().chain(anew) {
             let mut changes = false;
-            shard.amend_map(wall, rng, |stored| {
-                let after = step.carry_out(stored, in_force.as_deref(), wall);
+            shard.amend_map(cx.wall, cx.rng, |stored| {
+                let after = step.carry_out(stored, in_force.as_deref(), cx.wall);
                 changes = matches!(after, Ok(Some(_)));
                 after
             })?;
             if changes {
-                out.push(StateOutput::Planned(step.reason));
+                cx.out.push(StateOutput::Planned(step.reason));
             }
         }
         Ok(())

@@ -15,6 +15,7 @@ use crate::io::{StateOutput, Task};
 use crate::requested_check::{CheckResult, RequestedCheck};
 use crate::shared::ShardHandle;
 use crate::worker::entry::Payload;
+use crate::worker::state_side::context::Context;
 use crate::worker::state_side::pending::Waiter;
 use bytes::Bytes;
 use cluster::{Check as CheckStep, Control};
@@ -140,31 +141,24 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Begins the next span if this replica leads and it is time. Returns whether it did.
-    pub fn begin_span(
-        &mut self,
-        config: &CheckConfig,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> bool {
+    pub fn begin_span(&mut self, config: &CheckConfig, cx: &mut Context<'_, R>) -> bool {
         if self.check.due_at.is_none() && !config.interval.is_zero() {
             // Shards are spread over the time, also when all replicas have just been opened.
             let spread_ms = u64::try_from(config.interval.as_millis()).unwrap_or(u64::MAX);
-            self.check.due_at = Some(now + Duration::from_millis(rng.below(spread_ms)));
+            self.check.due_at = Some(cx.now + Duration::from_millis(cx.rng.below(spread_ms)));
         }
-        if !self.evaluates() || self.check.due_at.is_none_or(|at| now < at) {
+        if !self.evaluates() || self.check.due_at.is_none_or(|at| cx.now < at) {
             return false;
         }
         // Retry after the timeout, unless the span completes.
-        self.check.due_at = Some(now + config.timeout);
+        self.check.due_at = Some(cx.now + config.timeout);
         // A sole voter has no peer to rebuild from, so there is no use in looking for latent damage.
         if self.members().voters.len() < 2 {
             self.check.conclude(CheckResult::SingleReplica);
             return false;
         }
         let step = CheckStep::Span { bytes: config.span_bytes, after: self.span_start() };
-        self.log_step(&step, Vec::new(), wall, rng, out);
+        self.log_step(&step, Vec::new(), cx.wall, cx.rng, cx.out);
         true
     }
 

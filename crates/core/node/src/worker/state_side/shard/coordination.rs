@@ -6,11 +6,12 @@
 use super::{IN_FLIGHT_MAX, Shard, Step};
 use crate::io::{ConsensusInput, StateOutput, Task};
 use crate::read::SnapshotRead;
+use crate::worker::state_side::context::Context;
 use cluster::{Layout, Retention, Work};
 use command::{Coordinate, Fault};
 use state::coordination::{Limits, Watched, read, revision};
 use std::time::Duration;
-use stdx::{Mono, Rng, WallMs};
+use stdx::{Mono, WallMs};
 use storage::{EngineError, without_waiting};
 
 /// Requests that wait for events of one namespace on one node; one more is refused as overload. Each node needs one.
@@ -124,30 +125,24 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Revokes expired leases, and deletes compacted history. Returns whether more is due.
-    pub fn tend(
-        &mut self,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Result<bool, EngineError> {
+    pub fn tend(&mut self, cx: &mut Context<'_, R>) -> Result<bool, EngineError> {
         if !self.evaluates() {
             return Ok(false);
         }
-        let elapsed = now.since(std::mem::replace(&mut self.tended_at, now));
+        let elapsed = cx.now.since(std::mem::replace(&mut self.tended_at, cx.now));
         let watched =
-            Watched { elapsed, leads: self.handle.lease_valid(now), written: std::mem::take(&mut self.written) };
-        let env = self.env(0, 2, wall);
+            Watched { elapsed, leads: self.handle.lease_valid(cx.now), written: std::mem::take(&mut self.written) };
+        let env = self.env(0, 2, cx.wall);
         let limits = self.limits();
-        let tended = self.build(rng, |builder, on| builder.tend(on, env, &limits, watched))?;
-        let is_applying_rules = self.apply_privacy_rules(env, rng)?;
+        let tended = self.build(cx.rng, |builder, on| builder.tend(on, env, &limits, watched))?;
+        let is_applying_rules = self.apply_privacy_rules(env, cx.rng)?;
         self.drop_empty_builder();
-        self.seal_if_large(wall, rng, out);
+        self.seal_if_large(cx.wall, cx.rng, cx.out);
         if tended.doubt {
             // No reply waits for this barrier: it renews the leader lease for the next step.
             let token = self.next_token;
             self.next_token += 1;
-            out.push(StateOutput::Consensus(ConsensusInput::Barrier { shard: self.handle.id, token }));
+            cx.out.push(StateOutput::Consensus(ConsensusInput::Barrier { shard: self.handle.id, token }));
         }
         // Writers may keep the pipeline full indefinitely. The work then continues at the sweep interval, and leaves
         // them most of the time.

@@ -4,7 +4,7 @@
 //! A shard has *settled* once those of all earlier deletions are deleted too.
 
 use super::Shard;
-use crate::io::StateOutput;
+use crate::worker::state_side::context::Context;
 use bytes::Bytes;
 use cluster::Layout;
 use command::{Reply, SessionId};
@@ -24,28 +24,25 @@ impl<R: Clone> Shard<R> {
     pub(super) fn erasure_message(
         &mut self,
         encoded: &Bytes,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
+        cx: &mut Context<'_, R>,
     ) -> Result<Evaluated, EngineError> {
         let is_ready = !self.handle.awaits_slots() && !self.split.is_retired() && !self.handle.is_restoring();
         let reply = match serde_json::from_slice(encoded) {
             Ok(Message::Ledger(command)) if self.handle.layout == Layout::System => {
-                let env = self.env(0, 2, wall);
-                return self.with_audit_log(env, rng, |records| {
+                let env = self.env(0, 2, cx.wall);
+                return self.with_audit_log(env, cx.rng, |records| {
                     let answer = ledger::handle(records, command, WallMs(env.now_ms))?;
                     Ok(answer.map_or_else(|why| Reply::Error(format!("ERR {why}").into()), Reply::Bulk))
                 });
             }
             Ok(Message::Settle(mut settling)) if is_ready => {
-                let is_proposed = self.settle_remains(&mut settling, now, wall, rng, out)?;
+                let is_proposed = self.settle_remains(&mut settling, cx)?;
                 let reply = Reply::Bulk(serde_json::to_vec(&settling).expect("numbers have a JSON form").into());
                 return Ok(Evaluated { unproven: is_proposed, ..Evaluated::plain(reply) });
             }
             Ok(Message::Subject(request)) if is_ready && self.handle.layout != Layout::System => {
-                let env = self.env(0, 2, wall);
-                return self.serve_subject(&request, env, rng);
+                let env = self.env(0, 2, cx.wall);
+                return self.serve_subject(&request, env, cx.rng);
             }
             Ok(_) => Reply::error("ERR it is being split, merged or restored"),
             Err(_) => Reply::error("ERR the erasure message does not decode"),
@@ -54,14 +51,7 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Advances the settling. Returns whether the answer must wait for the entry under construction.
-    fn settle_remains(
-        &mut self,
-        settling: &mut Settling,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Result<bool, EngineError> {
+    fn settle_remains(&mut self, settling: &mut Settling, cx: &mut Context<'_, R>) -> Result<bool, EngineError> {
         if settling.replies_gone && settling.garbage_gone {
             // An earlier answer said so, and was sent only after its entry was committed.
             let index = *settling.index.get_or_insert(self.applied.index);
@@ -69,43 +59,36 @@ impl<R: Clone> Shard<R> {
             return Ok(false);
         }
         if !settling.replies_gone {
-            settling.replies_gone = self.scrub_replies(settling, now, wall, rng, out)?;
+            settling.replies_gone = self.scrub_replies(settling, cx)?;
         }
         if !settling.garbage_gone {
             settling.garbage_gone = match self.handle.layout {
-                Layout::Colocated | Layout::Sharded => self.collect_all_garbage(wall, rng)?,
+                Layout::Colocated | Layout::Sharded => self.collect_all_garbage(cx.wall, cx.rng)?,
                 Layout::Coordination | Layout::System => self.is_history_collected(&mut settling.compacted)?,
             };
         }
-        self.build(rng, |builder, _| builder.prove_time());
+        self.build(cx.rng, |builder, _| builder.prove_time());
         Ok(true)
     }
 
-    fn scrub_replies(
-        &mut self,
-        settling: &mut Settling,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Result<bool, EngineError> {
+    fn scrub_replies(&mut self, settling: &mut Settling, cx: &mut Context<'_, R>) -> Result<bool, EngineError> {
         // Replies become records when their entry is sealed.
-        self.seal(wall, rng, out);
-        self.load_replies(now)?;
+        self.seal(cx.wall, cx.rng, cx.out);
+        self.load_replies(cx.now)?;
         let (term, stored) =
             (self.leader_state.map_or(0, |leader_state| leader_state.term), self.stored.get_or_insert_default());
         let since = match settling.since {
             Some((asked_term, since)) if asked_term == term => Mono(since),
             _ => {
                 stored.drop_deferred();
-                now
+                cx.now
             }
         };
         settling.since = Some((term, since.0));
-        let scrubbed = stored.scrub(&Merged::new(&self.replica.long_read_view(), &self.overlay), since, now)?;
+        let scrubbed = stored.scrub(&Merged::new(&self.replica.long_read_view(), &self.overlay), since, cx.now)?;
         if scrubbed.has_changes {
-            self.build(rng, |builder, _| builder.prove_time());
-            self.seal(wall, rng, out);
+            self.build(cx.rng, |builder, _| builder.prove_time());
+            self.seal(cx.wall, cx.rng, cx.out);
         }
         Ok(scrubbed.is_complete)
     }

@@ -6,10 +6,11 @@ use crate::milestone::Milestone;
 use crate::read::Attempt;
 use crate::shared::Local;
 use crate::space::Claim;
+use crate::worker::state_side::context::Context;
 use cluster::{Control, Freshness, Layout, Principal, RestoreStep, Work};
 use command::{Fault, Reply};
 use state::{Env, Evaluated, LeaderContext, ProposalBuilder, Transaction, WatchOutcome, evaluate_read};
-use stdx::{Mono, Rng, WallMs};
+use stdx::{Rng, WallMs};
 use storage::{EngineError, View, counting_waits, without_waiting};
 
 /// The result of evaluating a task.
@@ -22,71 +23,58 @@ pub(super) enum Outcome {
 
 impl<R: Clone> Shard<R> {
     /// Evaluates a task, and answers it or leaves it with the entry or the wait that its answer depends on.
-    pub(super) fn evaluate(
-        &mut self,
-        task: Task<R>,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Step {
+    pub(super) fn evaluate(&mut self, task: Task<R>, cx: &mut Context<'_, R>) -> Step {
         if self.waiting.is_parked(task.request.session) {
-            self.park_behind(task, out);
+            self.park_behind(task, cx.out);
             return Ok(());
         }
-        let (step, has_waited) = counting_waits(|| self.evaluate_unparked(task, now, wall, rng, out));
+        let (step, has_waited) = counting_waits(|| self.evaluate_unparked(task, cx));
         if has_waited {
-            self.note_miss(true, now);
+            self.note_miss(true, cx.now);
         }
         step
     }
 
     /// `evaluate` for a task whose session is not parked.
-    fn evaluate_unparked(
-        &mut self,
-        mut task: Task<R>,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Step {
+    fn evaluate_unparked(&mut self, mut task: Task<R>, cx: &mut Context<'_, R>) -> Step {
         if let Some(how) = task.ended() {
-            out.push(StateOutput::Reply(task.to, how.answer()));
+            cx.out.push(StateOutput::Reply(task.to, how.answer()));
             return Ok(());
         }
-        if self.script_delay.is_late(task.deadline, now) {
-            out.push(StateOutput::Reply(task.to, Err(self.timeout_fault(now))));
+        if self.script_delay.is_late(task.deadline, cx.now) {
+            cx.out.push(StateOutput::Reply(task.to, Err(self.timeout_fault(cx.now))));
             return Ok(());
         }
         if self.lacks_space_for(|| Claim::of(&task.request.work)) {
-            out.push(StateOutput::Reply(task.to, Err(Fault::DiskFull)));
+            cx.out.push(StateOutput::Reply(task.to, Err(Fault::DiskFull)));
             return Ok(());
         }
-        (self.pending.stamper)(&mut task.to, Milestone::Evaluating(now));
-        let Some(task) = self.admit_by_slots(task, out) else { return Ok(()) };
-        let Some(task) = self.admit_during_restore(task, now, wall, rng, out)? else { return Ok(()) };
-        let Some(task) = self.admit_once(task, now, rng, out)? else { return Ok(()) };
+        (self.pending.stamper)(&mut task.to, Milestone::Evaluating(cx.now));
+        let Some(task) = self.admit_by_slots(task, cx.out) else { return Ok(()) };
+        let Some(task) = self.admit_during_restore(task, cx)? else { return Ok(()) };
+        let Some(task) = self.admit_once(task, cx.now, cx.rng, cx.out)? else { return Ok(()) };
         if let Work::Control(Control::Check(step)) = &task.request.work {
-            self.log_step_for(&step.clone(), task, wall, rng, out);
+            self.log_step_for(&step.clone(), task, cx.wall, cx.rng, cx.out);
             return Ok(());
         }
-        let Some(task) = self.fetch_ahead(task, now, out) else { return Ok(()) };
-        let brief = match self.probe(&task, wall) {
+        let Some(task) = self.fetch_ahead(task, cx.now, cx.out) else { return Ok(()) };
+        let brief = match self.probe(&task, cx.wall) {
             Attempt::Miss(miss) if !task.must_wait() => {
-                self.park(task, miss, now, rng, out);
+                self.park(task, miss, cx.now, cx.rng, cx.out);
                 return Ok(());
             }
-            Attempt::TooLong | Attempt::Miss(_) => return self.hold_read(task, now, wall, rng, out),
+            Attempt::TooLong | Attempt::Miss(_) => return self.hold_read(task, cx),
             Attempt::Done(reply, ..) => Some(reply),
             Attempt::Pass => None,
         };
         let mut repeated_rng = task.repeated_rng();
-        let outcome = || self.outcome(&task, brief, now, wall, repeated_rng.as_mut().unwrap_or(rng), out);
+        let rng = repeated_rng.as_mut().unwrap_or(cx.rng);
+        let outcome = || self.outcome(&task, brief, &mut Context { now: cx.now, wall: cx.wall, rng, out: cx.out });
         let outcome = match if task.stops_at_miss() { without_waiting(outcome) } else { Ok(outcome()) } {
             Ok(outcome) => outcome,
             Err(miss) => {
                 self.drop_empty_builder();
-                self.park(task, miss, now, rng, out);
+                self.park(task, miss, cx.now, cx.rng, cx.out);
                 return Ok(());
             }
         };
@@ -98,18 +86,18 @@ impl<R: Clone> Shard<R> {
             }
             Ok((_, outcome)) if !self.admits_reply(&task, &outcome) => {
                 self.drop_empty_builder();
-                self.hold_read(task, now, wall, rng, out)
+                self.hold_read(task, cx)
             }
             Ok((order, Outcome::Read(reply))) => {
-                self.note_reply(&task, &reply, false, now);
-                self.reply_as_leader(order, task, reply, now, out);
+                self.note_reply(&task, &reply, false, cx.now);
+                self.reply_as_leader(order, task, reply, cx.now, cx.out);
                 Ok(())
             }
             Ok((order, Outcome::Evaluated(evaluated))) => {
-                self.conclude(order, task, evaluated, now, out);
-                self.seal_if_large(wall, rng, out);
+                self.conclude(order, task, evaluated, cx.now, cx.out);
+                self.seal_if_large(cx.wall, cx.rng, cx.out);
                 // Blocked commands are served right after the command, transaction or script that unblocked them.
-                self.serve(now, wall, rng, out)
+                self.serve(cx)
             }
         }
     }
@@ -119,14 +107,11 @@ impl<R: Clone> Shard<R> {
         &mut self,
         task: &Task<R>,
         brief: Option<Reply>,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
+        cx: &mut Context<'_, R>,
     ) -> Result<(u64, Outcome), EngineError> {
-        if self.wake_due(wall) {
+        if self.wake_due(cx.wall) {
             // Items that have become due go to blocked clients before this later request.
-            counting_waits(|| self.serve(now, wall, rng, out)).0?;
+            counting_waits(|| self.serve(cx)).0?;
         }
         self.evaluations += 1;
         let order = self.evaluations;
@@ -140,13 +125,13 @@ impl<R: Clone> Shard<R> {
         if let Work::Control(Control::Cut(step)) = task.request.work {
             return Ok((order, Outcome::Read(self.confirm_cut(step))));
         }
-        if let Some(reply) = self.handle_handoff(task, now, wall, rng, out)? {
+        if let Some(reply) = self.handle_handoff(task, cx)? {
             return Ok((order, Outcome::Read(reply)));
         }
-        let env = self.env(task.request.db, task.request.resp, wall);
+        let env = self.env(task.request.db, task.request.resp, cx.wall);
         if let Work::Control(Control::Erasure(message)) = &task.request.work {
-            let evaluated = self.erasure_message(&message.0, now, wall, rng, out)?;
-            return Ok((order, Outcome::Evaluated(self.audited(task, evaluated, env, rng)?)));
+            let evaluated = self.erasure_message(&message.0, cx)?;
+            return Ok((order, Outcome::Evaluated(self.audited(task, evaluated, env, cx.rng)?)));
         }
         if let Work::Single(command) | Work::Everywhere { command, .. } = &task.request.work
             && command.spec.is_readonly()
@@ -159,7 +144,7 @@ impl<R: Clone> Shard<R> {
             } else {
                 let base: &dyn View =
                     if self.is_offloaded { &self.replica.long_read_view() } else { &self.replica.read() };
-                evaluate_read(command, base, directory, env, rng)?
+                evaluate_read(command, base, directory, env, cx.rng)?
             };
             if let Some(reply) = reply {
                 return Ok((order, Outcome::Read(reply)));
@@ -176,7 +161,7 @@ impl<R: Clone> Shard<R> {
             }
         }
         self.overlay.repeats_read = was_probed;
-        let evaluated = self.run(task, env, rng);
+        let evaluated = self.run(task, env, cx.rng);
         self.overlay.repeats_read = false;
         Ok((order, Outcome::Evaluated(evaluated?)))
     }

@@ -9,9 +9,10 @@ use super::{Shard, Step};
 use crate::io::{ConsensusInput, StateOutput, Task};
 use crate::memory::LARGE_BYTES;
 use crate::read::{Attempt, BRIEF_BYTES, SnapshotRead, attempt, is_read_only};
+use crate::worker::state_side::context::Context;
 use cluster::Work;
 use command::{Fault, Flag};
-use stdx::{Mono, Rng, WallMs};
+use stdx::{Mono, WallMs};
 
 /// A command that is constant-time for each key or field is still probed when it names more than this many.
 const FAST_WORDS_MAX: usize = 8;
@@ -75,22 +76,15 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Makes a read run from a snapshot. Scripts and transactions cannot, and are refused.
-    pub(super) fn hold_read(
-        &mut self,
-        task: Task<R>,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Step {
+    pub(super) fn hold_read(&mut self, task: Task<R>, cx: &mut Context<'_, R>) -> Step {
         if !can_use_snapshot(&task.request.work) {
-            out.push(StateOutput::Reply(task.to, Err(Fault::Overloaded)));
+            cx.out.push(StateOutput::Reply(task.to, Err(Fault::Overloaded)));
             return Ok(());
         }
         assert!(self.held_read.is_none(), "nothing is evaluated while a read is held");
         self.held_read = Some(HeldRead { task, proof: Proof::Missing });
-        self.ask_proof(now, out);
-        self.release_read(now, wall, rng, out)
+        self.ask_proof(cx.now, cx.out);
+        self.release_read(cx)
     }
 
     fn ask_proof(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
@@ -105,21 +99,15 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Takes the snapshot for the held read, once all earlier writes are applied and leadership is proven.
-    pub(super) fn release_read(
-        &mut self,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Step {
+    pub(super) fn release_read(&mut self, cx: &mut Context<'_, R>) -> Step {
         let is_applied = self.pending.is_empty() && self.builder.is_none();
         let Some(held) = self.held_read.as_ref().filter(|held| is_applied && held.proof == Proof::Given) else {
             return Ok(());
         };
         // On an error the read stays held, and is bounced when the replica is quarantined.
-        let snapshot = SnapshotRead::take(&self.handle, &held.task.request, wall, rng.next_u64() ^ now.0)?;
+        let snapshot = SnapshotRead::take(&self.handle, &held.task.request, cx.wall, cx.rng.next_u64() ^ cx.now.0)?;
         if let Some(HeldRead { task, .. }) = self.held_read.take() {
-            out.push(match snapshot {
+            cx.out.push(match snapshot {
                 Some(read) => StateOutput::Read(task.to, read),
                 None => StateOutput::Reply(task.to, Err(Fault::NotLeader { leader: None })),
             });

@@ -13,11 +13,12 @@
 use super::Shard;
 use crate::io::{StateOutput, Task};
 use crate::read::{Read, SnapshotRead, read};
+use crate::worker::state_side::context::Context;
 use crate::worker::state_side::fetch::{Fetch, Fetched};
 use cluster::{Control, Layout, Work};
 use command::{Command, Coordinate, SessionId};
 use std::time::Duration;
-use stdx::{Mono, Rng, WallMs};
+use stdx::{Mono, Rng};
 use storage::{Miss, counting_waits};
 
 /// Enough for the few dependent lookups of most commands, and for ranges of about 2 MiB.
@@ -214,37 +215,23 @@ impl<R: Clone> Shard<R> {
     }
 
     /// A fetch of the session has ended. After the last one, its tasks resume.
-    pub fn fetched(
-        &mut self,
-        session: SessionId,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) {
+    pub fn fetched(&mut self, session: SessionId, cx: &mut Context<'_, R>) {
         let tasks = self.waiting.end_fetch(session).into_iter();
-        let ordered = Vec::from_iter(tasks.filter_map(|task| self.read_at_replica(task, now, wall, rng, out)));
+        let ordered = Vec::from_iter(tasks.filter_map(|task| self.read_at_replica(task, cx)));
         self.waiting.resume(ordered);
     }
 
     /// Serves a read that needs no leader, and came to the worker because of a miss. Returns any other task.
-    pub(super) fn read_at_replica(
-        &mut self,
-        task: Task<R>,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Option<Task<R>> {
+    pub(super) fn read_at_replica(&mut self, task: Task<R>, cx: &mut Context<'_, R>) -> Option<Task<R>> {
         if !task.request.is_replica_read() {
             return Some(task);
         }
-        match read(&self.handle, &task.request, self.replies.budget(), now, wall) {
-            Read::Done(reply, _) => out.push(StateOutput::Reply(task.to, Ok(reply))),
-            Read::Long(read) => out.push(StateOutput::Read(task.to, read)),
-            Read::Miss(miss) if !task.must_wait() => self.park(task, miss, now, rng, out),
-            Read::Miss(_) => match SnapshotRead::take(&self.handle, &task.request, wall, now.0) {
-                Ok(Some(read)) => out.push(StateOutput::Read(task.to, read)),
+        match read(&self.handle, &task.request, self.replies.budget(), cx.now, cx.wall) {
+            Read::Done(reply, _) => cx.out.push(StateOutput::Reply(task.to, Ok(reply))),
+            Read::Long(read) => cx.out.push(StateOutput::Read(task.to, read)),
+            Read::Miss(miss) if !task.must_wait() => self.park(task, miss, cx.now, cx.rng, cx.out),
+            Read::Miss(_) => match SnapshotRead::take(&self.handle, &task.request, cx.wall, cx.now.0) {
+                Ok(Some(read)) => cx.out.push(StateOutput::Read(task.to, read)),
                 Ok(None) | Err(_) => return Some(task),
             },
             Read::Pass => return Some(task),

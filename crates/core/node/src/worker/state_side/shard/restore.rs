@@ -10,6 +10,7 @@
 use super::{Shard, Step};
 use crate::io::{StateOutput, Task};
 use crate::revocations::Credentials;
+use crate::worker::state_side::context::Context;
 use crate::worker::state_side::pending::Waiter;
 use access::Users;
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use command::{Fault, Reply};
 use state::restore::checkpoint::{Action, Header};
 use state::restore::{self, DigestPage, Progress, RevisionClock};
 use state::{Env, Evaluated, Merged};
-use stdx::{Mono, Rng, WallMs};
+use stdx::{Rng, WallMs};
 use storage::{Batch, EngineError};
 
 const NOT_LOADING: Reply = Reply::error("ERR the shard is not being restored");
@@ -41,14 +42,11 @@ impl<R: Clone> Shard<R> {
     pub(super) fn admit_during_restore(
         &mut self,
         task: Task<R>,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
+        cx: &mut Context<'_, R>,
     ) -> Result<Option<Task<R>>, EngineError> {
         let answer = match &task.request.work {
             _ if self.handle.layout == Layout::System => return Ok(Some(task)),
-            Work::Control(Control::Restore(message)) => self.handle_restore(message, wall, rng, out).map(Some),
+            Work::Control(Control::Restore(message)) => self.handle_restore(message, cx.wall, cx.rng, cx.out).map(Some),
             Work::Control(_) | Work::Unwatch => return Ok(Some(task)),
             _ => match self.is_sealed() {
                 Ok(false) => return Ok(Some(task)),
@@ -56,9 +54,9 @@ impl<R: Clone> Shard<R> {
             },
         };
         match answer {
-            Ok(Some(answer)) => self.answer_restore(task, answer, now, wall, rng, out),
-            Ok(None) if self.awaits_promotion() => out.push(StateOutput::Reply(task.to, Err(Fault::Standby))),
-            Ok(None) => out.push(StateOutput::Bounce(task, self.leader)),
+            Ok(Some(answer)) => self.answer_restore(task, answer, cx),
+            Ok(None) if self.awaits_promotion() => cx.out.push(StateOutput::Reply(task.to, Err(Fault::Standby))),
+            Ok(None) => cx.out.push(StateOutput::Bounce(task, self.leader)),
             Err(error) => {
                 self.waiting.push_front(task);
                 return Err(error);
@@ -222,23 +220,15 @@ impl<R: Clone> Shard<R> {
         Ok(if batch.is_empty() { Answer::Behind(reply) } else { Answer::With(reply, batch, progress) })
     }
 
-    fn answer_restore(
-        &mut self,
-        task: Task<R>,
-        answer: Answer,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) {
+    fn answer_restore(&mut self, task: Task<R>, answer: Answer, cx: &mut Context<'_, R>) {
         self.evaluations += 1;
         let order = self.evaluations;
         let observed = (!self.pending.is_empty()).then(|| self.next_sequence - 1);
         let behind = |reply| Evaluated { observed, ..Evaluated::plain(reply) };
         let (mut batch, progress, waiters) = match answer {
-            Answer::Behind(reply) => return self.release(order, task, behind(reply), now, out),
+            Answer::Behind(reply) => return self.release(order, task, behind(reply), cx.now, cx.out),
             Answer::Ahead(reply, batch, progress) => {
-                self.release(order, task, behind(reply), now, out);
+                self.release(order, task, behind(reply), cx.now, cx.out);
                 (batch, progress, Vec::new())
             }
             Answer::With(reply, batch, progress) => (batch, progress, vec![Waiter { order, task, reply, wrote: true }]),
@@ -246,7 +236,7 @@ impl<R: Clone> Shard<R> {
         // Last, because a range that the batch deletes may include it.
         batch.ops.push(progress.put());
         self.restore = Some(progress);
-        self.log_alone(batch, waiters, wall, rng, out);
+        self.log_alone(batch, waiters, cx.wall, cx.rng, cx.out);
     }
 
     /// Bounces a client's request while the replica lacks some of its restored records.

@@ -5,8 +5,8 @@
 //! leader remembers the keys that were about to expire, and deletes them when they would have.
 
 use super::{Shard, Step};
-use crate::io::StateOutput;
 use crate::worker::entry::Stamp;
+use crate::worker::state_side::context::Context;
 use cluster::Feature;
 use command::SessionId;
 use state::{Deadline, Env};
@@ -61,23 +61,23 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Takes the next step, if any.
-    pub(super) fn rewind(&mut self, now: Mono, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
-        let is_ahead = self.is_ahead(now, wall);
+    pub(super) fn rewind(&mut self, cx: &mut Context<'_, R>) -> Step {
+        let is_ahead = self.is_ahead(cx.now, cx.wall);
         // A pending entry may carry the later time, which would expire the writes behind it.
         let is_idle = self.pending.is_empty() && self.builder.is_none();
         self.rewind.is_running = is_ahead || (self.rewind.is_running && !is_idle);
         if self.evaluates() {
-            return self.expire_imminent(now, wall, rng);
+            return self.expire_imminent(cx.now, cx.wall, cx.rng);
         }
         if !(is_ahead && is_idle && self.can_build()) {
             return Ok(());
         }
-        let env = self.env(0, 2, wall);
-        let is_swept = !self.handle.layout.is_redis() || self.sweep_for_rewind(env, now, wall, rng)?;
-        self.seal(wall, rng, out);
+        let env = self.env(0, 2, cx.wall);
+        let is_swept = !self.handle.layout.is_redis() || self.sweep_for_rewind(env, cx.now, cx.wall, cx.rng)?;
+        self.seal(cx.wall, cx.rng, cx.out);
         if is_swept {
-            assert!(wall.0 < env.now_ms, "a rewind takes the time back");
-            self.log_stamped(Batch::default(), Vec::new(), Stamp::Rewind(wall), out);
+            assert!(cx.wall.0 < env.now_ms, "a rewind takes the time back");
+            self.log_stamped(Batch::default(), Vec::new(), Stamp::Rewind(cx.wall), cx.out);
         }
         Ok(())
     }

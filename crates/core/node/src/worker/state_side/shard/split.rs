@@ -20,6 +20,7 @@
 mod merge;
 mod size;
 
+use crate::worker::state_side::context::Context;
 use merge::{DecodedPayload, Merge};
 use size::Rate;
 
@@ -309,49 +310,35 @@ impl<R: Clone> Shard<R> {
     ///
     /// # Errors
     /// When the engine cannot read, as everywhere here.
-    pub(super) fn pursue_split(
-        &mut self,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Step {
-        if !self.has_slot_work(now) {
+    pub(super) fn pursue_split(&mut self, cx: &mut Context<'_, R>) -> Step {
+        if !self.has_slot_work(cx.now) {
             return Ok(());
         }
         let extent = self.handle.extent();
-        if self.reconciles(&extent, wall, rng, out)? || self.handle.awaits_slots() {
+        if self.reconciles(&extent, cx.wall, cx.rng, cx.out)? || self.handle.awaits_slots() {
             return Ok(());
         }
         let holds =
             |slots: SlotRange| self.split.held.is_none_or(|held| held.start <= slots.start && slots.end <= held.end);
         match extent.child.filter(|(_, slots)| holds(*slots)) {
-            Some((to, slots)) => self.give(to, slots, now, wall, rng, out)?,
+            Some((to, slots)) => self.give(to, slots, cx)?,
             None => self.split.giving = None,
         }
-        self.pursue_merge(&extent, now, wall, rng, out)?;
-        if now >= self.split.remind_at {
-            self.remind_of_merge(&extent, out)?;
-            self.split.remind_at = now + REMIND;
-            self.remind(wall, rng, out)?;
+        self.pursue_merge(&extent, cx)?;
+        if cx.now >= self.split.remind_at {
+            self.remind_of_merge(&extent, cx.out)?;
+            self.split.remind_at = cx.now + REMIND;
+            self.remind(cx.wall, cx.rng, cx.out)?;
         }
-        if now >= self.split.measure_at {
-            self.split.measure_at = now + MEASURE;
-            self.measure(now, out)?;
+        if cx.now >= self.split.measure_at {
+            self.split.measure_at = cx.now + MEASURE;
+            self.measure(cx.now, cx.out)?;
         }
         Ok(())
     }
 
     /// Takes the next step of transferring slots to another shard.
-    fn give(
-        &mut self,
-        to: ShardId,
-        slots: SlotRange,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Step {
+    fn give(&mut self, to: ShardId, slots: SlotRange, cx: &mut Context<'_, R>) -> Step {
         let Some(LeaderState { term, .. }) = self.leader_state else { return Ok(()) };
         let before = self.split.giving.take().filter(|giving| giving.to == to);
         if split::is_withheld(&self.replica.read(), to)? {
@@ -362,38 +349,38 @@ impl<R: Clone> Shard<R> {
             left_behind => {
                 self.split.copies += 1;
                 let tries = left_behind.map_or(0, |giving| giving.tries + 1);
-                SlotTransfer::new(to, slots, Mark { term, copy: self.split.copies, part: 0 }, tries, now)
+                SlotTransfer::new(to, slots, Mark { term, copy: self.split.copies, part: 0 }, tries, cx.now)
             }
         };
         let is_idle = self.pending.is_empty() && self.builder.is_none();
         match giving.pace {
             Pace::Given => {}
-            Pace::Paused { until } | Pace::Complete { until } if now >= until => giving.go_on(now),
+            Pace::Paused { until } | Pace::Complete { until } if cx.now >= until => giving.go_on(cx.now),
             Pace::Complete { .. } => {
                 assert!(is_idle && giving.copying.changed_bytes() == 0, "nothing changed since the last part left");
                 let held = self.split.held.unwrap_or(self.handle.extent().slots);
                 let left = SlotRange { start: held.start, end: slots.start - 1 };
                 let given = Given { to, last: giving.mark, slots };
                 let batch = split::give(&self.replica.read(), left, &given)?;
-                self.log_alone(batch, Vec::new(), wall, rng, out);
+                self.log_alone(batch, Vec::new(), cx.wall, cx.rng, cx.out);
                 giving.pace = Pace::Given;
             }
             Pace::Used { .. }
-                if giving.tries >= TRIES_MAX || now.since(giving.heard_at) >= self.split.config.timeout =>
+                if giving.tries >= TRIES_MAX || cx.now.since(giving.heard_at) >= self.split.config.timeout =>
             {
-                self.log_alone(split::withhold(to), Vec::new(), wall, rng, out);
-                self.split.measure_at = now + AFTER_FAILURE;
+                self.log_alone(split::withhold(to), Vec::new(), cx.wall, cx.rng, cx.out);
+                self.split.measure_at = cx.now + AFTER_FAILURE;
                 // Until that is applied another copy may begin, which has no effect.
                 return Ok(());
             }
             pace => {
                 if let Some((part, again_at)) = &mut giving.sent {
-                    if now >= *again_at {
-                        *again_at = now + RESEND;
-                        out.push(StateOutput::SendControl(to, part.clone()));
+                    if cx.now >= *again_at {
+                        *again_at = cx.now + RESEND;
+                        cx.out.push(StateOutput::SendControl(to, part.clone()));
                     }
                 } else if matches!(pace, Pace::Used { .. }) || is_idle {
-                    self.send_part(&mut giving, now, out)?;
+                    self.send_part(&mut giving, cx.now, cx.out)?;
                 }
             }
         }
@@ -444,10 +431,7 @@ impl<R: Clone> Shard<R> {
     pub(super) fn handle_handoff(
         &mut self,
         task: &Task<R>,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
+        cx: &mut Context<'_, R>,
     ) -> Result<Option<Reply>, EngineError> {
         let Work::Control(Control::Handoff(handoff)) = &task.request.work else { return Ok(None) };
         match handoff.clone() {
@@ -455,7 +439,7 @@ impl<R: Clone> Shard<R> {
                 let middle = self.middle()?.map(|slot| Reply::Integer(slot.into()));
                 return Ok(Some(middle.unwrap_or_else(|| Reply::error("ERR the shard holds a single slot"))));
             }
-            Handoff::Ready { number } => self.handle_merge_ready(number, now, out)?,
+            Handoff::Ready { number } => self.handle_merge_ready(number, cx.now, cx.out)?,
             Handoff::Merge(payload) => {
                 let Some(records) = decode_records(payload.records) else { return Ok(Some(MALFORMED)) };
                 self.handle_merge_payload(DecodedPayload {
@@ -468,7 +452,7 @@ impl<R: Clone> Shard<R> {
             _ if !self.pending.is_empty() || !self.handle.awaits_slots() => {}
             Handoff::Part { from, mark, is_last, records } => {
                 let Some(batch) = decode_records(records) else { return Ok(Some(MALFORMED)) };
-                self.take(from, Taken { mark, is_last }, batch, wall, rng, out)?;
+                self.take(from, Taken { mark, is_last }, batch, cx.wall, cx.rng, cx.out)?;
             }
             Handoff::Open { last, slots, stamp_ms } => {
                 let taken = split::taken(&self.replica.read())?;
@@ -478,8 +462,8 @@ impl<R: Clone> Shard<R> {
                 }
                 let batch = split::open(&self.replica.read(), slots)?;
                 // Keys that expired in the old shard stay expired.
-                self.handle.time.advance_ms(wall, stamp_ms);
-                self.log_alone(batch, Vec::new(), wall, rng, out);
+                self.handle.time.advance_ms(cx.wall, stamp_ms);
+                self.log_alone(batch, Vec::new(), cx.wall, cx.rng, cx.out);
             }
             Handoff::Ack(_) => {}
         }

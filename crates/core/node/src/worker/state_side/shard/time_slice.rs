@@ -4,6 +4,7 @@
 use super::{CheckConfig, Shard, Step};
 use crate::io::{StateOutput, Task};
 use crate::worker::state_side::Execution;
+use crate::worker::state_side::context::Context;
 use cluster::Layout;
 use consensus::Entry;
 use std::time::Duration;
@@ -90,7 +91,7 @@ impl<R: Clone> Shard<R> {
         let (mut now, mut wall) = clock();
         if !self.deferred.is_empty() {
             let has_entries = !self.deferred.entries.is_empty();
-            self.noting_waits(now, |shard| shard.run_deferred(now, wall, rng, out))?;
+            self.noting_waits(now, |shard| shard.run_deferred(&mut Context { now, wall, rng, out }))?;
             // Applying may have changed the shard's slots or its leadership, which the worker settles first.
             if has_entries {
                 return Ok(());
@@ -105,7 +106,7 @@ impl<R: Clone> Shard<R> {
         {
             let (session, work, began) = (task.request.session, &task.request.work, now);
             let is_script = work.may_take_long().then(|| work.has_script());
-            let step = self.evaluate(task, now, wall, rng, out);
+            let step = self.evaluate(task, &mut Context { now, wall, rng, out });
             (now, wall) = clock();
             if is_script == Some(true) {
                 self.script_delay.note(began, now);
@@ -116,30 +117,30 @@ impl<R: Clone> Shard<R> {
         Ok(())
     }
 
-    fn run_deferred(&mut self, now: Mono, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
+    fn run_deferred(&mut self, cx: &mut Context<'_, R>) -> Step {
         if !self.deferred.entries.is_empty() {
             let entries = std::mem::take(&mut self.deferred.entries);
-            return self.commit(&entries, out);
+            return self.commit(&entries, cx.out);
         }
         let Deferred { sweep, checksum, split, .. } = std::mem::take(&mut self.deferred);
         if split {
-            self.pursue_split(now, wall, rng, out)?;
+            self.pursue_split(cx)?;
         }
-        if sweep && self.leads() && self.may_sweep(wall) {
-            self.sweep_data(now, wall, rng, out)?;
+        if sweep && self.leads() && self.may_sweep(cx.wall) {
+            self.sweep_data(cx)?;
         }
-        checksum.map_or(Ok(()), |config| self.step_checksum(&config, true, now, out).map(drop))
+        checksum.map_or(Ok(()), |config| self.step_checksum(&config, true, cx.now, cx.out).map(drop))
     }
 
     /// One step of expiry and background deletion. If more is due, the next step need not wait for its interval.
     ///
     /// # Errors
     /// When the engine fails.
-    pub fn sweep_data(&mut self, now: Mono, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
+    pub fn sweep_data(&mut self, cx: &mut Context<'_, R>) -> Step {
         let is_coordination = self.handle.layout == Layout::Coordination;
-        let has_more = if is_coordination { self.tend(now, wall, rng, out)? } else { self.sweep(wall, rng)? };
+        let has_more = if is_coordination { self.tend(cx)? } else { self.sweep(cx.wall, cx.rng)? };
         if has_more {
-            self.sweep_at = now;
+            self.sweep_at = cx.now;
         }
         Ok(())
     }

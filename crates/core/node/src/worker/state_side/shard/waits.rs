@@ -2,6 +2,7 @@
 
 use super::{Shard, Step};
 use crate::io::{StateOutput, Task};
+use crate::worker::state_side::context::Context;
 use bytes::Bytes;
 use cluster::Unblock;
 use cluster::Work;
@@ -68,14 +69,14 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Evaluates the blocked commands of touched keys again, until no touched key is left.
-    pub(super) fn serve(&mut self, now: Mono, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
+    pub(super) fn serve(&mut self, cx: &mut Context<'_, R>) -> Step {
         while let Some((db, key)) = self.wait_queue.awaited.next_touched() {
             let mut after = 0;
             loop {
-                let found = self.kind_of(db, &key, wall, rng)?;
+                let found = self.kind_of(db, &key, cx.wall, cx.rng)?;
                 let Some(ticket) = self.wait_queue.next(db, &key, after, found) else { break };
                 after = ticket;
-                self.reevaluate(ticket, now, wall, rng, out)?;
+                self.reevaluate(ticket, cx)?;
             }
         }
         Ok(())
@@ -93,28 +94,21 @@ impl<R: Clone> Shard<R> {
         found
     }
 
-    fn reevaluate(
-        &mut self,
-        ticket: u64,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Step {
+    fn reevaluate(&mut self, ticket: u64, cx: &mut Context<'_, R>) -> Step {
         let Some(waiting) = self.wait_queue.lift(ticket) else { return Ok(()) };
         if let Some(how) = waiting.task.ended() {
             let task = self.wait_queue.leave(ticket, waiting);
-            out.push(StateOutput::Reply(task.to, how.answer()));
+            cx.out.push(StateOutput::Reply(task.to, how.answer()));
             return Ok(());
         }
         if self.stored.as_ref().is_some_and(|stored| stored.is_fenced(&waiting.task.request)) {
             let task = self.wait_queue.leave(ticket, waiting);
-            out.push(StateOutput::Bounce(task, self.leader));
+            cx.out.push(StateOutput::Bounce(task, self.leader));
             return Ok(());
         }
-        let env = self.env(waiting.task.request.db, waiting.task.request.resp, wall);
+        let env = self.env(waiting.task.request.db, waiting.task.request.resp, cx.wall);
         let touched = self.wait_queue.awaited.touched();
-        let evaluated = match self.run(&waiting.task, env, rng) {
+        let evaluated = match self.run(&waiting.task, env, cx.rng) {
             Ok(evaluated) => evaluated,
             Err(error) => {
                 self.wait_queue.put_back(ticket, waiting, None);
@@ -129,25 +123,19 @@ impl<R: Clone> Shard<R> {
             return Ok(());
         }
         let mut task = self.wait_queue.leave(ticket, waiting);
-        task.renew(now);
-        self.answer(ticket, task, evaluated, now, out);
-        self.seal_if_large(wall, rng, out);
+        task.renew(cx.now);
+        self.answer(ticket, task, evaluated, cx.now, cx.out);
+        self.seal_if_large(cx.wall, cx.rng, cx.out);
         Ok(())
     }
 
     /// Ends the waits that have timed out. Their commands are evaluated once more, so that the reply is true when it is sent.
-    pub fn end_due_waits(
-        &mut self,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Result<bool, EngineError> {
+    pub fn end_due_waits(&mut self, cx: &mut Context<'_, R>) -> Result<bool, EngineError> {
         let mut any = false;
-        while let Some(mut task) = self.wait_queue.remove_due(now) {
+        while let Some(mut task) = self.wait_queue.remove_due(cx.now) {
             any = true;
-            task.renew(now);
-            self.task(task, now, wall, rng, out)?;
+            task.renew(cx.now);
+            self.task(task, cx)?;
         }
         Ok(any)
     }

@@ -18,6 +18,7 @@
 use super::{RESEND, encode_records};
 use crate::io::StateOutput;
 use crate::shared::{Absorbed, Extent};
+use crate::worker::state_side::context::Context;
 use crate::worker::state_side::shard::{Shard, Step};
 use cluster::{AdminCommand, Handoff, MergePayload, Merging};
 use command::SlotRange;
@@ -141,26 +142,19 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Logs the next step of a merge, if one is due.
-    pub(super) fn pursue_merge(
-        &mut self,
-        extent: &Extent,
-        now: Mono,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Step {
+    pub(super) fn pursue_merge(&mut self, extent: &Extent, cx: &mut Context<'_, R>) -> Step {
         let stands_still = self.pending.is_empty() && self.builder.is_none();
         let batch = match self.split.merge.halt.take_if(|halt| stands_still && !matches!(halt, Halt::Logged)) {
             Some(Halt::Retire(number)) => self.retirement(extent, number)?,
             Some(Halt::Absorb(payload)) => {
                 // Keys that expired in the retired shard stay expired.
-                self.handle.time.advance_ms(wall, payload.stamp_ms);
+                self.handle.time.advance_ms(cx.wall, payload.stamp_ms);
                 self.absorption(extent, payload)?
             }
-            Some(Halt::Logged | Halt::Reconcile) | None => self.decline_on_timeout(extent, now)?,
+            Some(Halt::Logged | Halt::Reconcile) | None => self.decline_on_timeout(extent, cx.now)?,
         };
         if let Some(batch) = batch {
-            self.log_alone(batch, Vec::new(), wall, rng, out);
+            self.log_alone(batch, Vec::new(), cx.wall, cx.rng, cx.out);
         }
         Ok(())
     }
