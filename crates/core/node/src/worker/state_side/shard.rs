@@ -388,7 +388,7 @@ impl<R: Clone> Shard<R> {
             self.serve(cx)?;
         }
         if self.may_propose() {
-            self.seal(cx.wall, cx.rng, cx.out);
+            self.seal(cx);
         }
         if !self.barrier_wanted.is_empty() {
             let token = self.next_token;

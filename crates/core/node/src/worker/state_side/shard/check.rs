@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::{Mono, NodeId, Rng, WallMs};
+use stdx::{Mono, NodeId};
 use storage::{Batch, Checksum, EngineError, Op, SpanChecksum, View};
 
 /// How replicas are compared.
@@ -115,29 +115,15 @@ impl Check {
 
 impl<R: Clone> Shard<R> {
     /// As leader, logs a step that a task carries.
-    pub(super) fn log_step_for(
-        &mut self,
-        step: &CheckStep,
-        task: Task<R>,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) {
+    pub(super) fn log_step_for(&mut self, step: &CheckStep, task: Task<R>, cx: &mut Context<'_, R>) {
         self.evaluations += 1;
         let order = self.evaluations;
-        self.log_step(step, vec![Waiter { order, task, reply: Reply::OK, wrote: true }], wall, rng, out);
+        self.log_step(step, vec![Waiter { order, task, reply: Reply::OK, wrote: true }], cx);
     }
 
     /// Logs a step in an entry of its own.
-    fn log_step(
-        &mut self,
-        step: &CheckStep,
-        waiters: Vec<Waiter<R>>,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) {
-        self.log_alone(batch_of(step), waiters, wall, rng, out);
+    fn log_step(&mut self, step: &CheckStep, waiters: Vec<Waiter<R>>, cx: &mut Context<'_, R>) {
+        self.log_alone(batch_of(step), waiters, cx);
     }
 
     /// Begins the next span if this replica leads and it is time. Returns whether it did.
@@ -158,7 +144,7 @@ impl<R: Clone> Shard<R> {
             return false;
         }
         let step = CheckStep::Span { bytes: config.span_bytes, after: self.span_start() };
-        self.log_step(&step, Vec::new(), cx.wall, cx.rng, cx.out);
+        self.log_step(&step, Vec::new(), cx);
         true
     }
 
@@ -321,6 +307,7 @@ fn majority(members: &Membership, sums: &BTreeMap<NodeId, u64>) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use stdx::WallMs;
 
     #[test]
     fn a_step_is_found_in_its_entry_and_in_no_other() {

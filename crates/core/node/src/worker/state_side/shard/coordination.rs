@@ -137,7 +137,7 @@ impl<R: Clone> Shard<R> {
         let tended = self.build(cx.rng, |builder, on| builder.tend(on, env, &limits, watched))?;
         let is_applying_rules = self.apply_privacy_rules(env, cx.rng)?;
         self.drop_empty_builder();
-        self.seal_if_large(cx.wall, cx.rng, cx.out);
+        self.seal_if_large(cx);
         if tended.doubt {
             // No reply waits for this barrier: it renews the leader lease for the next step.
             let token = self.next_token;

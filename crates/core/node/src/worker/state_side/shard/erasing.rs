@@ -73,7 +73,7 @@ impl<R: Clone> Shard<R> {
 
     fn scrub_replies(&mut self, settling: &mut Settling, cx: &mut Context<'_, R>) -> Result<bool, EngineError> {
         // Replies become records when their entry is sealed.
-        self.seal(cx.wall, cx.rng, cx.out);
+        self.seal(cx);
         self.load_replies(cx.now)?;
         let (term, stored) =
             (self.leader_state.map_or(0, |leader_state| leader_state.term), self.stored.get_or_insert_default());
@@ -88,7 +88,7 @@ impl<R: Clone> Shard<R> {
         let scrubbed = stored.scrub(&Merged::new(&self.replica.long_read_view(), &self.overlay), since, cx.now)?;
         if scrubbed.has_changes {
             self.build(cx.rng, |builder, _| builder.prove_time());
-            self.seal(cx.wall, cx.rng, cx.out);
+            self.seal(cx);
         }
         Ok(scrubbed.is_complete)
     }

@@ -52,15 +52,15 @@ impl<R: Clone> Shard<R> {
         (self.pending.stamper)(&mut task.to, Milestone::Evaluating(cx.now));
         let Some(task) = self.admit_by_slots(task, cx.out) else { return Ok(()) };
         let Some(task) = self.admit_during_restore(task, cx)? else { return Ok(()) };
-        let Some(task) = self.admit_once(task, cx.now, cx.rng, cx.out)? else { return Ok(()) };
+        let Some(task) = self.admit_once(task, cx)? else { return Ok(()) };
         if let Work::Control(Control::Check(step)) = &task.request.work {
-            self.log_step_for(&step.clone(), task, cx.wall, cx.rng, cx.out);
+            self.log_step_for(&step.clone(), task, cx);
             return Ok(());
         }
         let Some(task) = self.fetch_ahead(task, cx.now, cx.out) else { return Ok(()) };
         let brief = match self.probe(&task, cx.wall) {
             Attempt::Miss(miss) if !task.must_wait() => {
-                self.park(task, miss, cx.now, cx.rng, cx.out);
+                self.park(task, miss, cx);
                 return Ok(());
             }
             Attempt::TooLong | Attempt::Miss(_) => return self.hold_read(task, cx),
@@ -74,7 +74,7 @@ impl<R: Clone> Shard<R> {
             Ok(outcome) => outcome,
             Err(miss) => {
                 self.drop_empty_builder();
-                self.park(task, miss, cx.now, cx.rng, cx.out);
+                self.park(task, miss, cx);
                 return Ok(());
             }
         };
@@ -95,7 +95,7 @@ impl<R: Clone> Shard<R> {
             }
             Ok((order, Outcome::Evaluated(evaluated))) => {
                 self.conclude(order, task, evaluated, cx.now, cx.out);
-                self.seal_if_large(cx.wall, cx.rng, cx.out);
+                self.seal_if_large(cx);
                 // Blocked commands are served right after the command, transaction or script that unblocked them.
                 self.serve(cx)
             }

@@ -2,6 +2,7 @@
 
 use super::{Shard, Step};
 use crate::io::{StateOutput, Task};
+use crate::worker::state_side::context::Context;
 use crate::worker::state_side::stored_replies::{Admission, StoredReplies};
 use state::{Evaluated, Merged};
 use std::time::Duration;
@@ -16,16 +17,14 @@ impl<R: Clone> Shard<R> {
     pub(super) fn admit_once(
         &mut self,
         task: Task<R>,
-        now: Mono,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
+        cx: &mut Context<'_, R>,
     ) -> Result<Option<Task<R>>, EngineError> {
         if task.request.forwarding.is_none() {
             return Ok(Some(task));
         }
-        let admission = match self.admission(&task, now) {
+        let admission = match self.admission(&task, cx.now) {
             Ok(Admission::Fenced) => {
-                out.push(StateOutput::Bounce(task, self.leader));
+                cx.out.push(StateOutput::Bounce(task, self.leader));
                 return Ok(None);
             }
             Ok(admission) => admission,
@@ -36,12 +35,12 @@ impl<R: Clone> Shard<R> {
         };
         if task.request.is_resend() {
             // The entry carries the fence, and its commit proves what a replay has found.
-            self.build(rng, |builder, _| builder.prove_time());
+            self.build(cx.rng, |builder, _| builder.prove_time());
         }
         let Admission::Replay(reply) = admission else { return Ok(Some(task)) };
         self.evaluations += 1;
         let replayed = Evaluated { unproven: true, ..Evaluated::plain(reply) };
-        self.release(self.evaluations, task, replayed, now, out);
+        self.release(self.evaluations, task, replayed, cx.now, cx.out);
         Ok(None)
     }
 

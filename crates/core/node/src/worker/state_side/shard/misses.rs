@@ -165,17 +165,10 @@ impl<R: Clone> Shard<R> {
     }
 
     /// The evaluation of a task has stopped at a miss.
-    pub(super) fn park(
-        &mut self,
-        mut task: Task<R>,
-        miss: Miss,
-        now: Mono,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) {
-        self.note_miss(may_wait_midway(&task.request.work), now);
+    pub(super) fn park(&mut self, mut task: Task<R>, miss: Miss, cx: &mut Context<'_, R>) {
+        self.note_miss(may_wait_midway(&task.request.work), cx.now);
         if task.misses == 0 {
-            task.seed = rng.next_u64() as u32;
+            task.seed = cx.rng.next_u64() as u32;
         }
         if task.blocking.is_some() {
             // Blocked clients are served in their order of arrival, so it keeps its place and waits offloaded.
@@ -188,7 +181,7 @@ impl<R: Clone> Shard<R> {
         if !misses.contains(&miss) {
             misses.push(miss);
         }
-        self.park_with(task, misses, out);
+        self.park_with(task, misses, cx.out);
     }
 
     /// Possible misses. The fetch pool checks them, so that a large command does not block the worker.
@@ -229,7 +222,7 @@ impl<R: Clone> Shard<R> {
         match read(&self.handle, &task.request, self.replies.budget(), cx.now, cx.wall) {
             Read::Done(reply, _) => cx.out.push(StateOutput::Reply(task.to, Ok(reply))),
             Read::Long(read) => cx.out.push(StateOutput::Read(task.to, read)),
-            Read::Miss(miss) if !task.must_wait() => self.park(task, miss, cx.now, cx.rng, cx.out),
+            Read::Miss(miss) if !task.must_wait() => self.park(task, miss, cx),
             Read::Miss(_) => match SnapshotRead::take(&self.handle, &task.request, cx.wall, cx.now.0) {
                 Ok(Some(read)) => cx.out.push(StateOutput::Read(task.to, read)),
                 Ok(None) | Err(_) => return Some(task),

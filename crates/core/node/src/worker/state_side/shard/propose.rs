@@ -3,20 +3,21 @@
 use super::{IN_FLIGHT_MAX, LeaderState, Notifications, Shard};
 use crate::io::{ConsensusInput, StateOutput};
 use crate::worker::entry::{Payload, Stamp};
+use crate::worker::state_side::context::Context;
 use crate::worker::state_side::pending::Waiter;
 use crate::worker::state_side::stored_replies::StoredReplies;
 use state::LeaderContext;
-use stdx::{Rng, WallMs};
+use stdx::WallMs;
 use storage::{Batch, Op};
 
 /// An entry is closed at this size, in bytes; one command may exceed it.
 const ENTRY_BYTES_TARGET: usize = 1 << 20;
 
 impl<R: Clone> Shard<R> {
-    pub(super) fn seal_if_large(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) {
+    pub(super) fn seal_if_large(&mut self, cx: &mut Context<'_, R>) {
         let replies = self.stored.as_ref().map_or(0, StoredReplies::unwritten_bytes);
         if self.builder.as_ref().is_some_and(|(b, _)| b.size() + replies >= ENTRY_BYTES_TARGET) {
-            self.seal(wall, rng, out);
+            self.seal(cx);
         }
     }
 
@@ -29,7 +30,7 @@ impl<R: Clone> Shard<R> {
         self.pending.is_empty() || worth_it || self.overdue
     }
 
-    pub(super) fn seal(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) {
+    pub(super) fn seal(&mut self, cx: &mut Context<'_, R>) {
         let Some(LeaderState { term, .. }) = self.leader_state else { return };
         let Some((mut builder, waiters)) = self.builder.take() else { return };
         self.overdue = false;
@@ -46,27 +47,20 @@ impl<R: Clone> Shard<R> {
                 overlay: &mut self.overlay,
                 watches: &mut self.watches,
                 awaited: &mut self.wait_queue.awaited,
-                rng,
+                rng: cx.rng,
                 scripts: &mut self.scripts,
             };
             builder.finish_with(on, replies)
         };
-        self.propose(batch, term, waiters, self.stamp(wall), out);
+        self.propose(batch, term, waiters, self.stamp(cx.wall), cx.out);
         self.pending.announce(told);
     }
 
     /// Proposes a batch that bypasses the overlay, in an entry of its own. Returns its sequence, if this replica leads.
-    pub(super) fn log_alone(
-        &mut self,
-        batch: Batch,
-        waiters: Vec<Waiter<R>>,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Option<u64> {
+    pub(super) fn log_alone(&mut self, batch: Batch, waiters: Vec<Waiter<R>>, cx: &mut Context<'_, R>) -> Option<u64> {
         // The entry under construction already has the next sequence number.
-        self.seal(wall, rng, out);
-        self.log_stamped(batch, waiters, self.stamp(wall), out)
+        self.seal(cx);
+        self.log_stamped(batch, waiters, self.stamp(cx.wall), cx.out)
     }
 
     /// Like `log_alone`, when no entry is under construction.

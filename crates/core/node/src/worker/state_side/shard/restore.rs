@@ -46,7 +46,7 @@ impl<R: Clone> Shard<R> {
     ) -> Result<Option<Task<R>>, EngineError> {
         let answer = match &task.request.work {
             _ if self.handle.layout == Layout::System => return Ok(Some(task)),
-            Work::Control(Control::Restore(message)) => self.handle_restore(message, cx.wall, cx.rng, cx.out).map(Some),
+            Work::Control(Control::Restore(message)) => self.handle_restore(message, cx).map(Some),
             Work::Control(_) | Work::Unwatch => return Ok(Some(task)),
             _ => match self.is_sealed() {
                 Ok(false) => return Ok(Some(task)),
@@ -91,15 +91,9 @@ impl<R: Clone> Shard<R> {
         standby.is_some_and(|(id, follower)| sealed_by == Some(id) && !follower.promotes)
     }
 
-    fn handle_restore(
-        &mut self,
-        message: &RestoreMessage,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Result<Answer, EngineError> {
+    fn handle_restore(&mut self, message: &RestoreMessage, cx: &mut Context<'_, R>) -> Result<Answer, EngineError> {
         // The entry under construction writes its counts of keys only when it is closed.
-        self.seal(wall, rng, out);
+        self.seal(cx);
         let progress = self.restore_progress()?;
         let payload = message.payload.clone();
         Ok(match message.step {
@@ -115,7 +109,7 @@ impl<R: Clone> Shard<R> {
                 Answer::Behind(Reply::Error(format!("ERR the shard has {} of {parts} parts", progress.parts).into()))
             }
             RestoreStep::Finish { time_ms, replaced_revision, .. } => {
-                let now_ms = self.time_ms(wall);
+                let now_ms = self.time_ms(cx.wall);
                 let clock = RevisionClock { now_ms, restored_ms: time_ms, replaced: replaced_revision };
                 self.finish_loading(progress, clock, payload)?
             }
@@ -236,7 +230,7 @@ impl<R: Clone> Shard<R> {
         // Last, because a range that the batch deletes may include it.
         batch.ops.push(progress.put());
         self.restore = Some(progress);
-        self.log_alone(batch, waiters, cx.wall, cx.rng, cx.out);
+        self.log_alone(batch, waiters, cx);
     }
 
     /// Bounces a client's request while the replica lacks some of its restored records.

@@ -74,7 +74,7 @@ impl<R: Clone> Shard<R> {
         }
         let env = self.env(0, 2, cx.wall);
         let is_swept = !self.handle.layout.is_redis() || self.sweep_for_rewind(env, cx.now, cx.wall, cx.rng)?;
-        self.seal(cx.wall, cx.rng, cx.out);
+        self.seal(cx);
         if is_swept {
             assert!(cx.wall.0 < env.now_ms, "a rewind takes the time back");
             self.log_stamped(Batch::default(), Vec::new(), Stamp::Rewind(cx.wall), cx.out);

@@ -34,7 +34,7 @@ use command::{Fault, Reply, Scope, SlotRange};
 use state::split::{self, Copying, Given, Mark, Taken};
 use std::time::Duration;
 use stdx::codec::Reader;
-use stdx::{Mono, Rng, ShardId, WallMs};
+use stdx::{Mono, ShardId};
 use storage::{Batch, EngineError};
 
 /// How shards are split and merged.
@@ -315,7 +315,7 @@ impl<R: Clone> Shard<R> {
             return Ok(());
         }
         let extent = self.handle.extent();
-        if self.reconciles(&extent, cx.wall, cx.rng, cx.out)? || self.handle.awaits_slots() {
+        if self.reconciles(&extent, cx)? || self.handle.awaits_slots() {
             return Ok(());
         }
         let holds =
@@ -328,7 +328,7 @@ impl<R: Clone> Shard<R> {
         if cx.now >= self.split.remind_at {
             self.remind_of_merge(&extent, cx.out)?;
             self.split.remind_at = cx.now + REMIND;
-            self.remind(cx.wall, cx.rng, cx.out)?;
+            self.remind(cx)?;
         }
         if cx.now >= self.split.measure_at {
             self.split.measure_at = cx.now + MEASURE;
@@ -362,13 +362,13 @@ impl<R: Clone> Shard<R> {
                 let left = SlotRange { start: held.start, end: slots.start - 1 };
                 let given = Given { to, last: giving.mark, slots };
                 let batch = split::give(&self.replica.read(), left, &given)?;
-                self.log_alone(batch, Vec::new(), cx.wall, cx.rng, cx.out);
+                self.log_alone(batch, Vec::new(), cx);
                 giving.pace = Pace::Given;
             }
             Pace::Used { .. }
                 if giving.tries >= TRIES_MAX || cx.now.since(giving.heard_at) >= self.split.config.timeout =>
             {
-                self.log_alone(split::withhold(to), Vec::new(), cx.wall, cx.rng, cx.out);
+                self.log_alone(split::withhold(to), Vec::new(), cx);
                 self.split.measure_at = cx.now + AFTER_FAILURE;
                 // Until that is applied another copy may begin, which has no effect.
                 return Ok(());
@@ -452,7 +452,7 @@ impl<R: Clone> Shard<R> {
             _ if !self.pending.is_empty() || !self.handle.awaits_slots() => {}
             Handoff::Part { from, mark, is_last, records } => {
                 let Some(batch) = decode_records(records) else { return Ok(Some(MALFORMED)) };
-                self.take(from, Taken { mark, is_last }, batch, cx.wall, cx.rng, cx.out)?;
+                self.take(from, Taken { mark, is_last }, batch, cx)?;
             }
             Handoff::Open { last, slots, stamp_ms } => {
                 let taken = split::taken(&self.replica.read())?;
@@ -463,7 +463,7 @@ impl<R: Clone> Shard<R> {
                 let batch = split::open(&self.replica.read(), slots)?;
                 // Keys that expired in the old shard stay expired.
                 self.handle.time.advance_ms(cx.wall, stamp_ms);
-                self.log_alone(batch, Vec::new(), cx.wall, cx.rng, cx.out);
+                self.log_alone(batch, Vec::new(), cx);
             }
             Handoff::Ack(_) => {}
         }
@@ -471,20 +471,12 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Takes a part of a copy, if it is the next one.
-    fn take(
-        &mut self,
-        from: ShardId,
-        taken: Taken,
-        part: Batch,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Step {
+    fn take(&mut self, from: ShardId, taken: Taken, part: Batch, cx: &mut Context<'_, R>) -> Step {
         let mark = taken.mark;
         let before = split::taken(&self.replica.read())?.map(|taken| taken.mark);
         let (batch, mark) = match before {
             Some(before) if before == mark => {
-                out.push(StateOutput::SendControl(from, Handoff::Ack(mark).into()));
+                cx.out.push(StateOutput::SendControl(from, Handoff::Ack(mark).into()));
                 return Ok(());
             }
             Some(before) if before.is_of(mark) && before.part + 1 == mark.part => (split::take(part, taken), mark),
@@ -496,15 +488,15 @@ impl<R: Clone> Shard<R> {
                 None => (split::take(part, taken), mark),
             },
         };
-        let sequence = self.log_alone(batch, Vec::new(), wall, rng, out);
+        let sequence = self.log_alone(batch, Vec::new(), cx);
         self.split.owed = sequence.map(|sequence| (sequence, from, Handoff::Ack(mark)));
         Ok(())
     }
 
     /// Repeats the messages that this shard's state implies, to the system shard and the new shard.
-    fn remind(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
+    fn remind(&mut self, cx: &mut Context<'_, R>) -> Step {
         let extent = self.handle.extent();
-        let mut send = |command: AdminCommand| out.push(StateOutput::SendControl(ShardId::SYSTEM, command.into()));
+        let mut send = |command: AdminCommand| cx.out.push(StateOutput::SendControl(ShardId::SYSTEM, command.into()));
         if extent.forming && self.split.held.is_some() {
             send(AdminCommand::Formed { shard: self.handle.id.0 });
         }
@@ -520,9 +512,9 @@ impl<R: Clone> Shard<R> {
         if let Some(Given { to, last, slots }) = given {
             let stamp_ms = self.applied.stamp_ms;
             if extent.slots.end >= slots.start {
-                out.push(StateOutput::SendControl(to, Handoff::Open { last, slots, stamp_ms }.into()));
+                cx.out.push(StateOutput::SendControl(to, Handoff::Open { last, slots, stamp_ms }.into()));
             } else if self.evaluates() && self.pending.is_empty() {
-                self.log_alone(split::clear_given(), Vec::new(), wall, rng, out);
+                self.log_alone(split::clear_given(), Vec::new(), cx);
             }
         }
         Ok(())

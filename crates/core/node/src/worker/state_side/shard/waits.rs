@@ -125,7 +125,7 @@ impl<R: Clone> Shard<R> {
         let mut task = self.wait_queue.leave(ticket, waiting);
         task.renew(cx.now);
         self.answer(ticket, task, evaluated, cx.now, cx.out);
-        self.seal_if_large(cx.wall, cx.rng, cx.out);
+        self.seal_if_large(cx);
         Ok(())
     }
 

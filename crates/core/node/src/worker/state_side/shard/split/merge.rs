@@ -23,7 +23,7 @@ use crate::worker::state_side::shard::{Shard, Step};
 use cluster::{AdminCommand, Handoff, MergePayload, Merging};
 use command::SlotRange;
 use state::merge;
-use stdx::{Mono, Rng, ShardId, WallMs};
+use stdx::{Mono, ShardId};
 use storage::{Batch, EngineError};
 
 /// A leader's state of a merge, on either side of it.
@@ -111,13 +111,7 @@ impl<R: Clone> Shard<R> {
 
     /// After a recovery the shard's log may lack a split or a merge that the cluster map has, and the map wins. Returns
     /// whether that must still be logged, which blocks all other work on slots.
-    pub(super) fn reconciles(
-        &mut self,
-        extent: &Extent,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Result<bool, EngineError> {
+    pub(super) fn reconciles(&mut self, extent: &Extent, cx: &mut Context<'_, R>) -> Result<bool, EngineError> {
         let Some(number) = extent.recovered else { return Ok(false) };
         // Splits and merges from before the recovery finish first.
         let trades = [
@@ -135,7 +129,7 @@ impl<R: Clone> Shard<R> {
                 let batch = merge::reconcile(&self.replica.read(), number, extent.slots)?;
                 // The entry leaves garbage, and the overlay may have cached that there is none.
                 self.overlay.clear();
-                self.log_alone(batch, Vec::new(), wall, rng, out);
+                self.log_alone(batch, Vec::new(), cx);
             }
         }
         Ok(true)
@@ -154,7 +148,7 @@ impl<R: Clone> Shard<R> {
             Some(Halt::Logged | Halt::Reconcile) | None => self.decline_on_timeout(extent, cx.now)?,
         };
         if let Some(batch) = batch {
-            self.log_alone(batch, Vec::new(), cx.wall, cx.rng, cx.out);
+            self.log_alone(batch, Vec::new(), cx);
         }
         Ok(())
     }
