@@ -237,8 +237,10 @@ def into_new_cluster(report, system, backup, revision):
 def restored_again(report, first, second, revision):
     """The restored node is backed up, and restored over the three nodes."""
     source, node, folder = first.nodes[0], second.nodes[0], first.data / "backup"
+    keys = connect(source).dbsize()
     connect(source).set("brief", "life", px=1)
-    proc.wait_for("its expiry", lambda: not connect(source).exists("brief"))
+    # DBSIZE counts an expired key until the leader has deleted it.
+    proc.wait_for("its deletion", lambda: connect(source).dbsize() == keys)
     ask(source.redis, "ACL", "SETUSER", "default", ">secret")
     login = {**os.environ, "POLDER_LOGIN": "default", "POLDER_PASSWORD": "secret"}
     backup = Backup(folder, dumps(source, password="secret"), b"", "")
