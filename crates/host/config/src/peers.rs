@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// More initial nodes than this are a mistake: each talks to every other.
 const PEERS_MAX: usize = 99;
 
-/// A record's addresses by field, in the order of [`Listen::by_field`].
+/// A record's addresses by field, in the order of `Listen::by_field`.
 pub fn endpoints(record: &NodeRecord) -> [(&'static str, &str); 5] {
     [
         ("redis", &record.redis),

@@ -7,7 +7,7 @@
 //!                                                                └─▶ Exporter ─▶ OTLP collector
 //! ```
 //!
-//! No trace context travels with a request. Every node keeps a short [`Journal`] of its work. When a request turns out to be sampled or
+//! No trace context travels with a request. Every node keeps a short `Journal` of its work. When a request turns out to be sampled or
 //! slow, the node of its client looks up the stages in the journals of the shard's replicas, and exports all spans itself.
 //!
 //! Invariants: a request that is neither sampled nor slow takes no lock and allocates nothing here. Every queue is bounded, and drops

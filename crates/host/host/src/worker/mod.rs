@@ -9,7 +9,7 @@
 //!
 //! Each thread drains its queue before it acts, so batches grow with the load, and share one fsync, one wake-up and one
 //! write. While the consensus thread sleeps, the state thread, the log thread and the links step it themselves
-//! ([`stage`]). A thread that panics ends the process, because the others would wait for it for ever.
+//! (`stage`). A thread that panics ends the process, because the others would wait for it for ever.
 
 mod consensus;
 mod copy;
