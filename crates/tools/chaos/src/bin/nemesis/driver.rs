@@ -222,6 +222,7 @@ impl Rolling {
     /// Takes the next step without waiting, and returns whether all nodes are done. Claimed nodes are skipped.
     fn advance(&mut self, cluster: &mut Cluster) -> Outcome<bool> {
         match self.current {
+            None if self.remaining.last().is_some_and(|next| cluster.nodes[*next].is_launching()) => {}
             None => {
                 if let Some(next) = self.remaining.pop().filter(|next| cluster.unclaimed().contains(next)) {
                     (cluster.nodes[next].is_claimed, self.current) = (true, Some((next, None)));

@@ -56,6 +56,14 @@ impl Node {
         stat.unwrap_or_default().rsplit(") ").next().is_some_and(|rest| rest.starts_with('T'))
     }
 
+    /// Whether its process is so new that it has no handler for SIGTERM yet, and would die of that signal.
+    pub fn is_launching(&self) -> bool {
+        let status = self.server.pid().and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/status")).ok());
+        let mask = status.as_deref().and_then(|status| status.lines().find_map(|line| line.strip_prefix("SigCgt:")));
+        let caught = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+        caught.is_some_and(|caught| caught & (1 << (Signal::TERM.as_raw() - 1)) == 0)
+    }
+
     /// Starts it in its network namespace, unless it runs.
     pub fn start(&mut self) -> Outcome {
         if !self.is_down() {
