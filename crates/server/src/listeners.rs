@@ -30,6 +30,7 @@ pub(super) struct Entrance<'a> {
     http: Listener,
     guard: host::net::Guard,
     auth_required: bool,
+    proxies: config::TrustedProxies,
     clients: [BoundPort; 3],
     consul: Option<BoundPort>,
     dns: Option<BoundDns>,
@@ -43,6 +44,7 @@ impl<'a> Entrance<'a> {
         let transport = Transport::start(config)?;
         let peer = BoundPort::new(config.listen.peer, "peers")?.listen(&transport, Service::Peer)?;
         let http = BoundPort::new(config.listen.http, "HTTP")?.listen(&transport, Service::Http)?;
+        let http = http.behind(&config.trusted_proxies);
         let clients = [
             BoundPort::new(config.listen.redis, "the Redis protocol")?,
             BoundPort::new(config.listen.redis_cluster, "the Redis Cluster protocol")?,
@@ -54,6 +56,7 @@ impl<'a> Entrance<'a> {
             http,
             guard: host::net::Guard::new(config),
             auth_required: config.auth.required,
+            proxies: config.trusted_proxies.clone(),
             clients,
             consul: config.listen.consul.map(|address| BoundPort::new(address, "Consul's API")).transpose()?,
             dns: config.listen.dns.map(BoundDns::new).transpose()?,
@@ -78,12 +81,14 @@ impl<'a> Entrance<'a> {
         let _in_runtime = self.runtime.enter();
         let [redis, redis_cluster, etcd] = self.clients;
         let transport = self.peer.transport();
+        let listen = |port: BoundPort, service| port.listen(transport, service).map(|port| port.behind(&self.proxies));
+        let dns = self.dns.map(BoundDns::listen).transpose()?;
         Ok(Listeners {
-            redis: redis.listen(transport, Service::Redis)?,
-            redis_cluster: redis_cluster.listen(transport, Service::Redis)?,
-            etcd: etcd.listen(transport, Service::Etcd)?,
-            consul: self.consul.map(|port| port.listen(transport, Service::Consul)).transpose()?,
-            dns: self.dns.map(BoundDns::listen).transpose()?,
+            redis: listen(redis, Service::Redis)?,
+            redis_cluster: listen(redis_cluster, Service::Redis)?,
+            etcd: listen(etcd, Service::Etcd)?,
+            consul: self.consul.map(|port| listen(port, Service::Consul)).transpose()?,
+            dns: dns.map(|dns| DnsSockets { tcp: dns.tcp.behind(&self.proxies), ..dns }),
             http: self.http,
             peer: self.peer,
         })

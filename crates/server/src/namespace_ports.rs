@@ -63,6 +63,7 @@ fn listen(
         if is_etcd { (node.config.listen.etcd, Service::Etcd) } else { (node.config.listen.redis, Service::Redis) };
     let listener =
         BoundPort::new(SocketAddr::new(standard.ip(), port), "a namespace")?.listen(&node.transport, service)?;
+    let listener = listener.behind(&node.config.trusted_proxies);
     let accepting = if is_etcd {
         let keyspace = map.shards_of(id).find_map(|(_, shard)| shard.keyspace.clone());
         let keyspace = keyspace.unwrap_or_else(|| DEFAULT_KEYSPACE.to_owned());

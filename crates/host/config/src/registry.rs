@@ -2,7 +2,9 @@
 
 use super::check_targets::{self, CheckTargets};
 use super::error::Report;
+use super::kind::Value;
 use super::typed::Typed;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 /// The longest DNS label, in bytes (RFC 1035).
@@ -14,7 +16,13 @@ const NAMESPACES_MAX: usize = 64;
 /// Namespaces that Polder uses for other data.
 const RESERVED_NAMESPACES: [&str; 6] = ["system", "default", "cluster", "coordination", "sessions", "idempotency"];
 
+const DNS_PORT: u16 = 53;
+/// What a request to the namespace holds besides values: keys, and the conditions on them.
+const REQUEST_SPARE_BYTES: usize = 64 << 10;
+
 const NAMESPACES: &str = "registry.namespaces";
+const VALUE_SIZE: &str = "registry.kv.max_value_size";
+const TXN_SIZE: &str = "registry.kv.max_txn_size";
 const DNS_TTL: &str = "registry.dns_ttl";
 
 /// The settings of `[registry]`. Names are in lower case.
@@ -30,6 +38,16 @@ pub struct RegistrySettings {
     pub dns_ttl: Duration,
     /// What health checks may reach.
     pub check_targets: CheckTargets,
+    /// The resolvers for registered host names, in the order in which they are asked.
+    pub recursors: Vec<SocketAddr>,
+    /// The role of requests without credentials on the Consul port.
+    pub anonymous_role: Option<String>,
+    /// The largest KV value.
+    pub value_bytes_max: usize,
+    /// The largest body of a KV transaction.
+    pub txn_bytes_max: usize,
+    /// The most that one KV listing holds; `None` if that follows the node's memory.
+    pub list_bytes_max: Option<usize>,
 }
 
 pub(super) fn read(typed: &Typed<'_>, report: &mut Report) -> RegistrySettings {
@@ -39,9 +57,29 @@ pub(super) fn read(typed: &Typed<'_>, report: &mut Report) -> RegistrySettings {
         domain: typed.text("registry.domain"),
         dns_ttl: typed.duration(DNS_TTL),
         check_targets: check_targets::read(typed, report),
+        recursors: typed.list("registry.recursors").iter().filter_map(|entry| parse_name_server(entry)).collect(),
+        anonymous_role: Some(typed.text("registry.anonymous_role")).filter(|role| !role.is_empty()),
+        value_bytes_max: typed.number(VALUE_SIZE) as usize,
+        txn_bytes_max: typed.number(TXN_SIZE) as usize,
+        list_bytes_max: match typed.value("registry.kv.max_list_size") {
+            Value::Number(bytes) => Some(*bytes as usize),
+            _ => None,
+        },
     };
     if let Some((what, remedy)) = namespaces_error(&settings.namespaces) {
         report.error(&typed.origin(NAMESPACES), format!("`{NAMESPACES}` {what}"), remedy);
+    }
+    // A quarter of a transaction's body is the overhead of base64.
+    for (key, bytes) in [(VALUE_SIZE, settings.value_bytes_max), (TXN_SIZE, settings.txn_bytes_max / 4 * 3)] {
+        let needed = bytes + REQUEST_SPARE_BYTES;
+        if typed.is_written(key) && needed as u64 > typed.number("etcd.max_request_bytes") {
+            let remedy = format!("raise etcd.max_request_bytes to at least \"{}KiB\"", needed.div_ceil(1024));
+            report.error(
+                &typed.origin(key),
+                format!("`{key}` exceeds what one request to the namespace holds"),
+                remedy,
+            );
+        }
     }
     if settings.dns_ttl.subsec_nanos() != 0 {
         let what = format!("`{DNS_TTL}` has a fraction of a second, which DNS cannot express");
@@ -80,4 +118,10 @@ pub(super) fn parse_domain(text: &str) -> Option<String> {
     let text = text.strip_prefix('.').unwrap_or(text);
     let is_domain = text.len() <= DOMAIN_BYTES_MAX && text.split('.').all(|label| parse_label(label).is_some());
     is_domain.then(|| text.to_ascii_lowercase())
+}
+
+/// Reads an IP address, with a port unless that is 53.
+pub(super) fn parse_name_server(text: &str) -> Option<SocketAddr> {
+    let without_port = || Some(SocketAddr::new(text.trim_matches(['[', ']']).parse::<IpAddr>().ok()?, DNS_PORT));
+    text.parse().ok().or_else(without_port).filter(|at: &SocketAddr| at.port() != 0 && !at.ip().is_unspecified())
 }

@@ -73,3 +73,17 @@ fn wrong_names_are_refused() {
         refused(&format!("[registry]\n{line}"), reason);
     }
 }
+
+#[test]
+fn recursors_are_addresses_with_the_port_of_dns_by_default() {
+    let config = accept("[registry]\nrecursors = [\"192.0.2.53\", \"[2001:db8::53]:5353\"]");
+    let shown: Vec<_> = config.registry.recursors.iter().map(ToString::to_string).collect();
+    assert_eq!(shown, ["192.0.2.53:53", "[2001:db8::53]:5353"]);
+    refused("[registry]\nrecursors = [\"dns.example\"]", "is not an IP address");
+}
+
+#[test]
+fn a_value_must_fit_one_request_to_the_namespace() {
+    refused("[registry.kv]\nmax_value_size = \"2MiB\"", "raise etcd.max_request_bytes");
+    accept("[registry.kv]\nmax_value_size = \"2MiB\"\n[etcd]\nmax_request_bytes = \"3MiB\"");
+}

@@ -1,10 +1,13 @@
 //! Binding a port, and the accept loop.
 
+use super::proxied::{self, Proxies};
 use super::transport::Acceptor;
 use super::{Stream, Transport};
 use crate::error::StartError;
 use crate::tasks;
+use config::TrustedProxies;
 use futures_util::FutureExt as _;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,6 +22,8 @@ const BACKLOG: u32 = 4096;
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(300);
 /// Pause after a failed accept, whose usual cause is the limit of open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Connections of one port whose PROXY header is awaited. Further ones wait in the backlog.
+const HEADERS_AWAITED_MAX: usize = 256;
 
 /// A port that is bound and still refuses connections.
 pub struct BoundPort {
@@ -38,7 +43,13 @@ impl BoundPort {
     pub fn listen(self, transport: &Transport, service: Service) -> Result<Listener, StartError> {
         let BoundPort { socket, address, purpose } = self;
         let socket = socket.listen(BACKLOG).map_err(|error| StartError::Listen { address, purpose, error })?;
-        Ok(Listener { socket: Arc::new(socket), purpose, transport: transport.clone(), service })
+        Ok(Listener {
+            socket: Arc::new(socket),
+            purpose,
+            transport: transport.clone(),
+            service,
+            proxies: Proxies::default(),
+        })
     }
 }
 
@@ -60,9 +71,26 @@ pub struct Listener {
     purpose: &'static str,
     transport: Transport,
     service: Service,
+    proxies: Proxies,
 }
 
+/// A connection with its client's address; `None` if it was refused.
+type Arrival = Option<(TcpStream, SocketAddr)>;
+/// Connections of trusted proxies whose header is being read.
+type Awaited = FuturesUnordered<futures_util::future::BoxFuture<'static, Arrival>>;
+
 impl Listener {
+    /// Takes the PROXY protocol from these proxies. For client ports only.
+    #[must_use]
+    pub fn behind(self, trusted: &TrustedProxies) -> Listener {
+        Listener { proxies: Proxies::new(&trusted.proxy_protocol), ..self }
+    }
+
+    /// The sources that may send a PROXY header.
+    pub fn proxies(&self) -> &Proxies {
+        &self.proxies
+    }
+
     /// The address that it listens on, with the port that the system has chosen for port 0.
     pub fn local_addr(&self) -> std::io::Result<SocketAddr> {
         self.socket.local_addr()
@@ -94,8 +122,9 @@ impl Listener {
             tasks::spawn("connection", connection(stream).map(move |()| drop(permit)));
         };
         let Some(acceptor) = self.transport.acceptor(self.service) else {
+            let mut awaited = Awaited::new();
             while let Ok(permit) = permits.clone().acquire_owned().await {
-                let (socket, remote) = self.accept().await;
+                let (socket, remote) = self.next_client(&mut awaited).await;
                 spawn(Stream::plain(socket, remote), permit);
             }
             return;
@@ -117,8 +146,9 @@ impl Listener {
         permits: Arc<Semaphore>,
         established: mpsc::UnboundedSender<(Stream, OwnedSemaphorePermit)>,
     ) {
+        let mut awaited = Awaited::new();
         while permits.acquire().await.is_ok() {
-            let (socket, remote) = self.accept().await;
+            let (socket, remote) = self.next_client(&mut awaited).await;
             let mut slot = acceptor.slot().await;
             let (acceptor, permits, established) = (acceptor.clone(), permits.clone(), established.clone());
             tasks::spawn("tls-handshake", async move {
@@ -130,6 +160,29 @@ impl Listener {
                     () = slot.evicted() => {}
                 }
             });
+        }
+    }
+
+    /// The next connection whose client is known. A header that is slow to arrive delays no other connection.
+    async fn next_client(&self, awaited: &mut Awaited) -> (TcpStream, SocketAddr) {
+        if self.proxies.is_empty() {
+            return self.accept().await;
+        }
+        loop {
+            let arrival = tokio::select! {
+                biased;
+                Some(arrival) = awaited.next() => arrival,
+                (socket, source) = self.accept(), if awaited.len() < HEADERS_AWAITED_MAX => {
+                    if !self.proxies.includes(source) {
+                        return (socket, source);
+                    }
+                    awaited.push(read_header(socket, source, self.purpose).boxed());
+                    None
+                }
+            };
+            if let Some(client) = arrival {
+                return client;
+            }
         }
     }
 
@@ -145,5 +198,17 @@ impl Listener {
                 }
             }
         }
+    }
+}
+
+async fn read_header(mut socket: TcpStream, proxy: SocketAddr, port: &'static str) -> Arrival {
+    match proxied::read_client(&mut socket, proxy).await {
+        Ok(client) => Some((socket, client)),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            tracing::warn!(%error, %proxy, port, "a proxy's connection was refused");
+            None
+        }
+        // Health checks end with a reset.
+        Err(_) => None,
     }
 }

@@ -7,6 +7,7 @@ mod connect;
 mod dns;
 mod guard;
 mod listener;
+mod proxied;
 mod session;
 mod stream;
 mod transport;
@@ -15,6 +16,7 @@ pub use connect::{ConnectError, connect, connect_blocking};
 pub use dns::{BoundDns, DnsSockets};
 pub use guard::Guard;
 pub use listener::{BoundPort, Listener};
+pub use proxied::{Proxies, forwarded_client};
 pub use stream::{SharedStream, Stream};
 pub use transport::{HANDSHAKES_MAX, Transport, is_tls_alert};
 

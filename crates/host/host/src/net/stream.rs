@@ -1,5 +1,6 @@
 //! A connection, in plain text or with TLS.
 
+use super::proxied;
 use super::session::Session;
 use crate::backlog::{Backlog, Backlogs};
 use access::ClientCertificate;
@@ -20,16 +21,18 @@ pub struct Stream {
     remote: SocketAddr,
     session: Option<Box<Session>>,
     backlog: Option<Arc<Backlog>>,
+    /// No plain text has been read yet.
+    is_unread: bool,
 }
 
 impl Stream {
     /// A connection without TLS.
     pub fn plain(socket: TcpStream, remote: SocketAddr) -> Stream {
-        Stream { socket, remote, session: None, backlog: None }
+        Stream { socket, remote, session: None, backlog: None, is_unread: true }
     }
 
     pub(super) fn secure(socket: TcpStream, remote: SocketAddr, session: Session) -> Stream {
-        Stream { socket, remote, session: Some(Box::new(session)), backlog: None }
+        Stream { socket, remote, session: Some(Box::new(session)), backlog: None, is_unread: false }
     }
 
     /// The verified certificate that the client presented.
@@ -122,8 +125,20 @@ impl Drop for Stream {
 
 impl AsyncRead for Stream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Stream { socket, session, .. } = self.get_mut();
+        let Stream { socket, session, remote, is_unread, .. } = self.get_mut();
         match session {
+            // The listener has consumed the header of a trusted proxy. Redis' inline syntax would skip any other as an unknown command.
+            None if *is_unread => {
+                let before = buffer.filled().len();
+                ready!(Pin::new(socket).poll_read(cx, buffer))?;
+                *is_unread = false;
+                if !proxied::is_header(&buffer.filled()[before..]) {
+                    return Poll::Ready(Ok(()));
+                }
+                buffer.set_filled(before);
+                tracing::warn!(source = %remote, "a PROXY header was refused: see trusted_proxies.proxy_protocol");
+                Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "a PROXY header from an untrusted source")))
+            }
             None => Pin::new(socket).poll_read(cx, buffer),
             Some(session) => session.poll_read(socket, cx, buffer),
         }
