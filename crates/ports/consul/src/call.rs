@@ -3,10 +3,10 @@
 use super::admission::{ERRORS, completion, operation};
 use super::caller::{self, Client, Login};
 use super::{Port, cluster, read, write};
-use ::consul::{Cluster, Error, Query, Response, Route};
+use ::consul::{Cluster, Endpoint, Error, Query, Response, Route, canonical_path, is_stored};
 use ::registry::{Origin, Permissions};
 use bytes::Bytes;
-use feature_discovery::OpenError;
+use feature_discovery::{Evidence, OpenError};
 use gateway::Protocol;
 use host::admission::exemptions::Check;
 use host::admission::{self, Caller, Cost, Operation, Permit};
@@ -17,7 +17,7 @@ use hyper::header::{
     CONNECTION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Request, StatusCode};
+use hyper::{HeaderMap, Request, StatusCode, Uri};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,7 +78,7 @@ impl Call<'_> {
 pub async fn answer(port: &Port, client: &Client, http: Request<Incoming>) -> hyper::Response<Full<Bytes>> {
     Scope::run(async move {
         let guarded = port.guard.check(&http).map_err(|refusal| Error::denied(refusal.to_string()));
-        let route = guarded.and_then(|()| Route::of(http.method().as_str(), http.uri().path()));
+        let route = guarded.and_then(|()| route(&http));
         let operation =
             route.as_ref().map_or_else(|_| Operation::unknown(Protocol::Consul), |to| operation(to.endpoint));
         let request = admission::Request::begin(&port.node, operation, TraceContext::from_headers(http.headers()));
@@ -97,6 +97,15 @@ pub async fn answer(port: &Port, client: &Client, http: Request<Incoming>) -> hy
         response
     })
     .await
+}
+
+/// The redirection of a URL whose path is not canonical.
+fn redirection(uri: &Uri) -> Option<Error> {
+    canonical_path(uri.path()).map(|path| Error::moved(&path, uri.query()))
+}
+
+fn route(http: &Request<Incoming>) -> Result<Route, Error> {
+    Route::of(http.method().as_str(), http.uri().path()).map_err(|error| redirection(http.uri()).unwrap_or(error))
 }
 
 /// Reads what is left of a refused request's body. Returns whether its connection can serve another request.
@@ -126,13 +135,18 @@ async fn dispatch(
     request.enter(namespace);
     let needs_login = request.operation().has(Check::Rights);
     let login = if needs_login { caller::log_in(&port.node, client, &head.headers, &query).await? } else { None };
-    drop(head);
     let caller = client.caller(&port.node, login.as_deref(), namespace);
     let caller = caller.map_err(|error| request.refuse(&client.connection, Caller::Anonymous, error, &ERRORS))?;
     // A claimed length above the limit is refused without being read.
-    let cost = Cost::Body((body.size_hint().lower() as usize).min(write::JSON_BYTES_MAX));
+    let cost = Cost::Body((body.size_hint().lower() as usize).min(write::body_bytes_max(&port.node, endpoint)));
     let permit = request.admit(&client.connection, caller, cost, &ERRORS).await?;
-    let origin = port.registries.origin(client.connection.address.ip(), query.text("node").map(str::to_owned));
+    let (address, common_name) = (client.connection.address, client.common_name());
+    let evidence = Evidence { address, headers: &head.headers, common_name };
+    let origin = port.registries.origin(&permit, evidence, query.text("node").map(str::to_owned));
+    let is_kv = matches!(endpoint, Endpoint::KvGet | Endpoint::KvPut | Endpoint::KvDelete);
+    let moved = is_kv.then(|| redirection(&head.uri)).flatten().map(Box::new);
+    drop(head);
+    query.require_local()?;
     let call = Call { port, client, route, query, permit, origin, login };
     if call.query.text("dc").is_some_and(|named| !named.eq_ignore_ascii_case(call.datacenter())) {
         return Err(Error::no_datacenter());
@@ -144,14 +158,22 @@ async fn dispatch(
         Some(hosted) => hosted,
         None => Box::pin(port.registries.open(&call.permit)).await.map_err(open_error)?,
     };
-    if endpoint.is_write() {
+    // Keys such as `a//b` can be stored through a transaction or the etcd port, and stay reachable by their paths.
+    if let Some(moved) = moved
+        && !Box::pin(is_stored(&call.route, &call.query, &hosted.registry, &call.permissions()?)).await?
+    {
+        return Err(*moved);
+    }
+    let answer = if endpoint.is_write() {
         // Boxed, so that it does not enlarge the futures of blocking queries.
-        return Box::pin(write::serve(&call, &hosted, body)).await.map(Answer::from);
-    }
-    if call.query.text("index").is_some_and(|index| index != "0") || call.query.has("hash") {
-        request.allow_waiting();
-    }
-    read::serve(&call, &hosted).await
+        Box::pin(write::serve(&call, &hosted, body)).await.map(Answer::from)
+    } else {
+        if call.query.text("index").is_some_and(|index| index != "0") || call.query.has("hash") {
+            request.allow_waiting();
+        }
+        read::serve(&call, &hosted).await
+    };
+    answer.map_err(|error| if hosted.namespace.leader().is_none() { error.without_leader() } else { error })
 }
 
 fn named_namespace<'r>(headers: &'r HeaderMap, query: &'r Query) -> Option<&'r str> {

@@ -18,6 +18,8 @@ use std::sync::Arc;
 
 /// Consul's text for a token that is wrong, expired or revoked. Clients match it.
 const UNKNOWN_TOKEN: &str = "ACL not found";
+/// The user's name of a request that has the anonymous role.
+const ANONYMOUS: &[u8] = b"anonymous";
 
 /// The other end of a connection.
 pub struct Client {
@@ -51,6 +53,11 @@ impl Client {
         }
     }
 
+    /// The common name of its verified certificate.
+    pub fn common_name(&self) -> Option<&str> {
+        Some(&self.certificate.as_ref()?.common_name)
+    }
+
     /// A login's user as it is now. `None` once its credentials or the connection's certificate are no longer valid.
     fn user(&self, node: &Node, login: &Login) -> Option<Arc<User>> {
         let users = node.gateway.users.get();
@@ -62,7 +69,11 @@ impl Client {
 
     /// The caller of a login, with its current grants in a namespace.
     pub fn caller(&self, node: &Node, login: Option<&Login>, namespace: &str) -> Result<Caller, Error> {
-        let Some(login) = login else { return Ok(Caller::Anonymous) };
+        let Some(login) = login else {
+            let Some(user) = anonymous(node) else { return Ok(Caller::Anonymous) };
+            let identity = Identity { name: user.name.clone(), proof: Proof::Anonymous, expires: None };
+            return Ok(Caller::Cluster(Arc::new(ClusterUser::new(identity, &user, namespace))));
+        };
         let user = self.user(node, login).ok_or_else(|| Error::denied(UNKNOWN_TOKEN))?;
         Ok(Caller::Cluster(Arc::new(ClusterUser::new(login.identity.clone(), &user, namespace))))
     }
@@ -70,9 +81,18 @@ impl Client {
     /// What an admitted login may do in a namespace now. Fails if that is nothing.
     pub fn permissions(&self, node: &Node, login: Option<&Login>, namespace: &str) -> Result<Permissions, Error> {
         let user = login.map(|login| self.user(node, login).ok_or_else(|| Error::denied(UNKNOWN_TOKEN))).transpose()?;
-        let permissions = layers::permissions(node, user.as_deref(), namespace);
+        let permissions = layers::permissions(node, user.or_else(|| anonymous(node)).as_deref(), namespace);
         if permissions.is_empty() { Err(of_refusal(Refusal::Denied(namespace))) } else { Ok(permissions) }
     }
+}
+
+/// The user of requests without credentials, if `registry.anonymous_role` applies.
+fn anonymous(node: &Node) -> Option<Arc<User>> {
+    let role = node.config.registry.anonymous_role.clone().filter(|_| node.config.auth.required)?;
+    // Like a user of an identity provider, it is not stored and has only roles.
+    let identity =
+        Identity { name: Bytes::from_static(ANONYMOUS), proof: Proof::Oidc { roles: vec![role] }, expires: None };
+    node.gateway.users.get().resolve(&identity, clock::wall())
 }
 
 /// Checks a request's credentials. `None` if it has none, or none are required.

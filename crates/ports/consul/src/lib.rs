@@ -49,6 +49,8 @@ struct Port {
     guard: Guard,
     cache: Cache,
     listings: Semaphore,
+    /// One listing at a time may be larger than the others.
+    large_listing: Semaphore,
 }
 
 /// Serves until `stop` is set, and then answers what is under way.
@@ -57,6 +59,7 @@ pub async fn serve(node: Arc<Node>, registries: Arc<Registries>, listener: Liste
         guard: Guard::new(&node.config),
         cache: Cache::new(node.memory.budget.limit()),
         listings: Semaphore::new(LISTINGS_MAX),
+        large_listing: Semaphore::new(1),
         registries,
         node,
     });

@@ -4,9 +4,11 @@ use super::admission::ERRORS;
 use super::cache::Rendered;
 use super::call::{Answer, Call, Recency};
 use ::consul::{Blocking, CONTENT_HASH, Endpoint, Error, KvRead, Reader, Response, Selection};
+use ::registry::kv::LIST_BYTES_MAX;
 use ::registry::{Consistency, Indexed, Permissions, Topic, View};
 use feature_discovery::Hosted;
 use host::clock;
+use hyper::StatusCode;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -19,6 +21,8 @@ const KEPT_BYTES_MAX: usize = 4 << 10;
 const JITTER_DIVISOR: u64 = 16;
 /// How long a filter may hold the view, which cannot follow changes meanwhile.
 const FILTER_TIME_MAX: Duration = Duration::from_secs(1);
+/// Unless a setting says otherwise, one KV listing may hold this fraction of the node's memory.
+const LISTING_DIVISOR: usize = 4;
 
 enum Source<'r> {
     View(Selection<'r>),
@@ -117,7 +121,11 @@ impl Read<'_> {
             if let Some(known) = latest.lock().clone().filter(|_| is_closed.load(Relaxed)) {
                 return Ok(known);
             }
-            let seen = Box::pin(self.once(consistency)).await?.map(Seen::from);
+            let mut seen = Box::pin(self.once(consistency)).await?.map(Seen::from);
+            // Clients wait on the list of services to learn that an instance has changed, although its body may stay the same.
+            if self.call.route.endpoint == Endpoint::CatalogServices {
+                seen.value.digest ^= u128::from(seen.index.unsigned_abs());
+            }
             *latest.lock() = Some(seen.clone());
             Ok(seen)
         };
@@ -133,14 +141,31 @@ impl Read<'_> {
                 let render = |view: &View, index| self.render(selection, &permissions, view, index);
                 registry.read(&self.topic, consistency, render).await?
             }
-            Source::Kv(read) => {
-                let is_listing = matches!(self.topic, Topic::Prefix(_));
-                let _permit = if is_listing { self.call.port.listings.acquire().await.ok() } else { None };
-                let found = read.read(registry, &permissions, consistency).await?;
-                found.map(|response| Rendered::new(&self.call.port.node, response))
-            }
+            Source::Kv(read) => self.keys(read, &permissions, consistency).await?,
         };
         Ok(Indexed { value: value?, index, revision })
+    }
+
+    async fn keys(
+        &self,
+        read: &KvRead<'_>,
+        permissions: &Permissions,
+        consistency: Consistency,
+    ) -> Result<Indexed<Result<Rendered, Error>>, Error> {
+        let (port, registry) = (self.call.port, &self.hosted.registry);
+        let by_memory = (port.node.config.limits.memory.total_bytes / LISTING_DIVISOR).max(LIST_BYTES_MAX);
+        let bytes_max = port.node.config.registry.list_bytes_max.unwrap_or(by_memory);
+        let is_listing = matches!(self.topic, Topic::Prefix(_));
+        let mut _permit = if is_listing { port.listings.acquire().await.ok() } else { None };
+        let found = match read.read(registry, permissions, consistency, bytes_max.min(LIST_BYTES_MAX)).await {
+            Err(error) if error.status == StatusCode::PAYLOAD_TOO_LARGE && bytes_max > LIST_BYTES_MAX => {
+                drop(_permit.take());
+                _permit = port.large_listing.acquire().await.ok();
+                Box::pin(read.read(registry, permissions, consistency, bytes_max)).await?
+            }
+            found => found?,
+        };
+        Ok(found.map(|response| Rendered::new(&port.node, response)))
     }
 
     fn render(
@@ -155,7 +180,7 @@ impl Read<'_> {
         let is_late = || clock::now().since(started) > FILTER_TIME_MAX;
         let reader = Reader { permissions, origin, datacenter: self.call.datacenter(), is_late: &is_late };
         let render = || Rendered::new(&port.node, selection.render(view, reader)?);
-        if selection.is_shared_with(permissions) {
+        if selection.is_shared_with(permissions, origin) {
             port.cache.get((self.hosted, route, query), (view.generation(), index), render)
         } else {
             render()

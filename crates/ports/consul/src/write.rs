@@ -3,26 +3,38 @@
 use super::admission::ERRORS;
 use super::call::Call;
 use ::consul::{Endpoint, Error, Response, WriteRequest};
-use ::registry::kv::VALUE_BYTES_MAX;
 use bytes::Bytes;
 use feature_discovery::Hosted;
 use host::Node;
 use host::backlog::counted;
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use node::LARGE_BYTES;
 use std::time::Duration;
 
-/// The size of a JSON body. A transaction can hold the largest value in base64.
-pub const JSON_BYTES_MAX: usize = 1 << 20;
-/// This much of a refused body is read and dropped, so that a client that is still sending gets the refusal.
-const DROPPED_BYTES_MAX: usize = 8 << 20;
+/// The size of a body that is neither a KV value nor a transaction.
+const JSON_BYTES_MAX: usize = 1 << 20;
+/// This much of a refused body is read and dropped, so that a client that is still sending gets the refusal. OpenTofu sends a whole
+/// state to learn that it must split it.
+const DROPPED_BYTES_MAX: usize = 256 << 20;
 /// How long a body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The size of an endpoint's body.
+pub fn body_bytes_max(node: &Node, endpoint: Endpoint) -> usize {
+    match endpoint {
+        Endpoint::KvPut => node.config.registry.value_bytes_max,
+        Endpoint::Txn => node.config.registry.txn_bytes_max,
+        _ => JSON_BYTES_MAX,
+    }
+}
+
 pub async fn serve(call: &Call<'_>, hosted: &Hosted, body: &mut Incoming) -> Result<Response, Error> {
-    let bytes_max = if call.route.endpoint == Endpoint::KvPut { VALUE_BYTES_MAX } else { JSON_BYTES_MAX };
+    let bytes_max = body_bytes_max(&call.port.node, call.route.endpoint);
     let received = tokio::time::timeout(BODY_TIMEOUT, receive(&call.port.node, body, bytes_max)).await;
+    if matches!(received, Ok(Err(_))) {
+        let _ = tokio::time::timeout(BODY_TIMEOUT, discard(body)).await;
+    }
     // The response to a transaction can be large, and cannot be refused once it has written.
     if call.route.endpoint == Endpoint::Txn && call.port.node.memory.must_refuse(0) {
         return Err(Error::busy());
@@ -36,6 +48,7 @@ pub async fn serve(call: &Call<'_>, hosted: &Hosted, body: &mut Incoming) -> Res
         permissions: &permissions,
         namespace: call.permit.namespace(),
         datacenter: call.datacenter(),
+        value_bytes_max: call.port.node.config.registry.value_bytes_max,
         registry: &hosted.registry,
     };
     let change = request.resolve().await?;
@@ -57,20 +70,14 @@ async fn receive(node: &Node, body: &mut Incoming, bytes_max: usize) -> Result<B
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| Error::bad_request("The request body is incomplete"))?;
         let Ok(data) = frame.into_data() else { continue };
-        let refusal = match all.len() + data.len() {
+        match all.len() + data.len() {
             bytes if bytes > bytes_max => {
-                Error::new(413, format!("Request body too large, max size: {bytes_max} bytes"))
+                return Err(Error::body_too_large(bytes.saturating_add(body.size_hint().lower() as usize), bytes_max));
             }
-            bytes if bytes >= LARGE_BYTES && node.memory.must_refuse(memory.bytes()) => Error::busy(),
-            _ => {
-                all.extend_from_slice(&data);
-                memory.resize(all.capacity());
-                continue;
-            }
-        };
-        drop((all, memory));
-        discard(body).await;
-        return Err(refusal);
+            bytes if bytes >= LARGE_BYTES && node.memory.must_refuse(memory.bytes()) => return Err(Error::busy()),
+            _ => all.extend_from_slice(&data),
+        }
+        memory.resize(all.capacity());
     }
     Ok(counted(all, &node.memory.budget))
 }

@@ -1,20 +1,22 @@
 //! The DNS port. It answers from this node's view of the registry, so it needs no other node.
 //!
-//! Invariants: a question needs no login, and never reads from a shard. Only a question whose namespace is not loaded waits; the
-//! number of these and their wait are bounded.
+//! Invariants: a question needs no login, and never reads from a shard. Only a question whose namespace is not loaded waits, or one
+//! whose answer is a host name that a recursor resolves; the number of these and their wait are bounded.
 //!
 //! Not here: the wire format and the zone's records (crate `dns`), and the registry's rules (crate `registry`).
 
 mod local_addresses;
+mod recursors;
 mod tcp;
 mod udp;
 
-use dns::{Catalog, Missing, Query, Transport, Verdict, Zone};
+use dns::{Catalog, Missing, Query, Recursion, Transport, Verdict, Zone};
 use feature_discovery::{Hosted, Registries};
 use gateway::{ErrorKind, Protocol};
 use host::admission::{Completion, Cost, Form, Operation, Permit, Request};
-use host::net::DnsSockets;
+use host::net::{DnsSockets, Proxies};
 use host::{Node, clock, tasks};
+use recursors::Recursors;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +36,8 @@ pub async fn serve(node: Arc<Node>, registries: Arc<Registries>, sockets: DnsSoc
         zone: Zone::new(&settings.domain, &settings.datacenter, settings.dns_ttl).expect("the domain was validated"),
         default_namespace: settings.namespaces[0].clone(),
         registries,
+        recursors: Recursors::new(&settings.recursors),
+        proxies: sockets.tcp.proxies().clone(),
         waiting: Arc::new(Semaphore::new(WAITING_MAX)),
         creating: Arc::new(Semaphore::new(1)),
         node,
@@ -45,6 +49,8 @@ struct Responder {
     zone: Zone,
     default_namespace: String,
     registries: Arc<Registries>,
+    recursors: Recursors,
+    proxies: Proxies,
     node: Arc<Node>,
     waiting: Arc<Semaphore>,
     /// Questions start one creation of a namespace at a time.
@@ -105,8 +111,14 @@ impl Responder {
         }
     }
 
-    /// Replaces the contents of `packet` with the response.
-    fn respond(&self, question: &Question, transport: Transport, rng: &mut Rng, packet: &mut Vec<u8>) {
+    /// Replaces the contents of `packet` with the response. Returns a permit if [`Responder::recurse`] should complete it.
+    fn respond(
+        &self,
+        question: &Question,
+        transport: Transport,
+        rng: &mut Rng,
+        packet: &mut Vec<u8>,
+    ) -> Option<OwnedSemaphorePermit> {
         let mut respond = |catalog| self.zone.respond(&question.query, catalog, transport, rng, packet);
         let view;
         let verdict = match &question.hosted {
@@ -118,11 +130,26 @@ impl Responder {
             Err(missing) => respond(Err(*missing)),
         };
         let error = match verdict {
-            Verdict::Answered => None,
+            Verdict::Answered | Verdict::NamesHost => None,
             Verdict::Refused => Some(ErrorKind::Client),
             Verdict::Failed => Some(ErrorKind::Server),
         };
         question.request.finish(Completion { error, bytes: packet.len(), ..Completion::default() });
+        (verdict == Verdict::NamesHost).then(|| self.recursors.admit()).flatten()
+    }
+
+    /// Adds the addresses of the host names in a response.
+    async fn recurse(&self, query: &Query, transport: Transport, packet: &mut Vec<u8>, _place: OwnedSemaphorePermit) {
+        if let Some((recursion, targets)) = Recursion::of(&self.zone, query, transport, packet) {
+            self.recursors.complete(recursion, &targets, packet).await;
+        }
+    }
+
+    /// Responds after all the waiting that a question needs.
+    async fn respond_fully(&self, question: &Question, transport: Transport, rng: &mut Rng, packet: &mut Vec<u8>) {
+        if let Some(place) = self.respond(question, transport, rng, packet) {
+            self.recurse(&question.query, transport, packet, place).await;
+        }
     }
 }
 

@@ -45,17 +45,23 @@ async fn answer(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
     loop {
         // An error concerns a single datagram, and its client asks again.
         let Ok((length, client)) = socket.recv_from(&mut request).await else { continue };
-        let Some(mut question) = responder.read(&request[..length]) else { continue };
+        let packet = responder.proxies.payload(client, &request[..length]);
+        let Some(mut question) = packet.and_then(|packet| responder.read(packet)) else { continue };
         if let Some(place) = responder.should_wait(&question) {
             let (socket, responder, mut rng) = (socket.clone(), responder.clone(), rng.fork());
             tasks::spawn("dns-question", async move {
                 let mut response = Vec::new();
                 responder.wait(&mut question, place).await;
-                responder.respond(&question, Transport::Udp, &mut rng, &mut response);
+                responder.respond_fully(&question, Transport::Udp, &mut rng, &mut response).await;
+                let _ = socket.send_to(&response, client).await;
+            });
+        } else if let Some(place) = responder.respond(&question, Transport::Udp, &mut rng, &mut response) {
+            let (socket, responder, mut response) = (socket.clone(), responder.clone(), response.clone());
+            tasks::spawn("dns-question", async move {
+                responder.recurse(&question.query, Transport::Udp, &mut response, place).await;
                 let _ = socket.send_to(&response, client).await;
             });
         } else {
-            responder.respond(&question, Transport::Udp, &mut rng, &mut response);
             let _ = socket.send_to(&response, client).await;
         }
     }

@@ -81,13 +81,13 @@ impl Registry {
         }
         // A member that cannot see the checks must not be given any.
         self.sync(Consistency::Linearizable).await?;
-        let granted = self.keyspace.grant(LEASE_TTL).await?;
+        let granted = self.keyspace.over_quota().grant(LEASE_TTL).await?;
         let mut txn = Txn::default();
         // Instances of an earlier process that are not replaced expire with its lease.
         for (key, value) in member.records() {
             txn.put_leased(key, value, granted);
         }
-        self.keyspace.commit(txn).await?;
+        self.keyspace.over_quota().commit(txn).await?;
         *lease = Some(granted);
         Ok(())
     }

@@ -104,7 +104,7 @@ pub struct Service {
     /// Stored for clients; nothing else overrides tags.
     #[prost(bool, tag = "10")]
     pub enable_tag_override: bool,
-    /// The address of the client that registered it through the agent API. The registry sets it.
+    /// The client that registered it through the agent API: its address, or `consul-agent@NODE`. The registry sets it.
     #[prost(string, tag = "11")]
     pub registered_from: String,
 }
@@ -333,7 +333,7 @@ pub struct LockSession {
 }
 
 impl LockSession {
-    /// The check of Consul's agents, which do not exist here.
+    /// The check of Consul's agents. It is not stored, and always passes.
     pub const AGENT_CHECK: &str = "serfHealth";
 
     /// The checks that can end it.

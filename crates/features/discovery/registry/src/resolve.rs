@@ -1,18 +1,17 @@
-//! Stands in for Consul's agent on each host: decides which host a call of the agent API is about.
+//! Stands in for Consul's agent on each host: decides which node and which entries a call of the agent API is about.
 //!
-//! A registration belongs to the host in its address, or else to its caller's. A later call names only an ID, and means:
+//! A registration belongs to its caller's node, whatever its address. A later call names only an ID, and means:
 //!
-//! 1. the instance on the node that the call names;
-//! 2. else the one on the caller's host;
-//! 3. else the one that the caller's address registered;
-//! 4. else the only one that was registered from another address than its own, since its callers come through a proxy.
+//! 1. the entry on the caller's node, or on the one that the call names;
+//! 2. else the one that an operator or an import put on a node with the caller's address;
+//! 3. else the one that the caller registered on another node.
 //!
-//! So a host whose instance was removed never keeps alive or removes the instance that another host registered itself.
+//! So no caller keeps alive, lists or removes what another host registered for itself.
 
 use crate::Error;
 use crate::keys::{self, CheckKey, InstanceKey};
 use crate::model::{Node, Probe, ProbeKind};
-use crate::view::View;
+use crate::view::{NodeEntry, View};
 use layer::Permissions;
 use std::net::IpAddr;
 
@@ -21,11 +20,16 @@ const SHOWN_MAX: usize = 5;
 /// How the name of an IP address's node begins.
 const IP_PREFIX: &str = "ip-";
 
+/// How the name of a user, or a certificate's common name, begins if the rest names its node.
+const AGENT_PREFIX: &str = "consul-agent@";
+
 /// Where a call of the agent API comes from.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Origin {
     /// The caller's host: its IP address in canonical form, or for a local caller the node's own host.
     pub host: String,
+    /// The node that the caller's credentials name.
+    pub agent: Option<String>,
     /// The node that the call names with `?node=`.
     pub node: Option<String>,
 }
@@ -63,19 +67,63 @@ fn may_know(view: &View, permissions: &Permissions, key: &CheckKey) -> bool {
 }
 
 impl Origin {
-    /// The node of the caller itself.
+    /// The node that a user's name or a certificate's common name stands for, if any.
     #[must_use]
-    pub fn node_name(&self) -> String {
-        self.node.clone().unwrap_or_else(|| node_name(&self.host))
+    pub fn agent_named_by(name: &str) -> Option<&str> {
+        name.strip_prefix(AGENT_PREFIX).filter(|node| !node.is_empty())
     }
 
-    /// The node for an instance with this address.
-    pub(crate) fn node_for(&self, address: &str) -> Node {
+    /// The name of the caller's node.
+    #[must_use]
+    pub fn node_name(&self) -> String {
+        self.node.as_ref().or(self.agent.as_ref()).cloned().unwrap_or_else(|| node_name(&self.host))
+    }
+
+    /// The record that the caller's node gets with its first entry.
+    #[must_use]
+    pub fn own_node(&self) -> Node {
+        self.node_for("")
+    }
+
+    /// The same caller as an operator, who registers an instance on the host in its address unless it names a node.
+    #[must_use]
+    pub fn on_behalf_of(self, address: &str) -> Origin {
+        let host = self.host_of(address.trim().trim_matches(['[', ']']));
+        let node = if self.node.is_some() || host == self.host { self.node_name() } else { node_name(host) };
+        Origin { node: Some(node), ..self }
+    }
+
+    /// Who has registered an instance, as it is stored.
+    pub(crate) fn registrant(&self) -> String {
+        self.agent.as_ref().map_or_else(|| self.host.clone(), |agent| format!("{AGENT_PREFIX}{agent}"))
+    }
+
+    /// The host at which an instance with this address runs.
+    #[must_use]
+    pub fn host_of<'a>(&'a self, address: &'a str) -> &'a str {
         let is_own = address.is_empty() || (is_loopback(address) && !is_loopback(&self.host));
-        let host = if is_own { &self.host } else { address };
-        let name = self.node.clone().unwrap_or_else(|| node_name(host));
+        if is_own { &self.host } else { address }
+    }
+
+    /// The node for an instance with this address. Only a node that the call names takes the instance's address.
+    pub(crate) fn node_for(&self, address: &str) -> Node {
+        let host = if self.node.is_some() { self.host_of(address) } else { &self.host };
         let address = host.parse::<IpAddr>().map_or_else(|_| host.to_owned(), |ip| ip.to_canonical().to_string());
-        Node { name, address, is_implicit: true, ..Node::default() }
+        Node { name: self.node_name(), address, is_implicit: true, ..Node::default() }
+    }
+
+    /// Whether the caller's node is known by its credentials, and so may come back with another address.
+    pub(crate) fn is_named_agent(&self) -> bool {
+        self.agent.is_some() && self.node.is_none()
+    }
+
+    /// The caller's instances with an ID on other nodes than its own. A registration of that ID replaces them.
+    pub(crate) fn strays(&self, view: &View, id: &str) -> Vec<InstanceKey> {
+        let own = self.node_name();
+        let was_named = |node: &Node| node.is_implicit && node.name != node_name(&node.address);
+        let is_stray = |entry: &NodeEntry| self.claim_elsewhere(entry, id).is_some() && !was_named(&entry.node);
+        let elsewhere = view.instances_with_id(id).filter(|key| key.node != own);
+        elsewhere.filter(|key| view.node(&key.node).is_some_and(is_stray)).collect()
     }
 
     /// Points a remote caller's probe of `localhost` at `host`. Members would otherwise probe themselves.
@@ -98,33 +146,39 @@ impl Origin {
         }
     }
 
-    /// Which rule of the module makes an entry the caller's, if any.
-    fn claim(&self, view: &View, node: &str, service_id: &str) -> Option<u8> {
-        if let Some(named) = &self.node {
-            return (named == node).then_some(1);
-        }
-        let entry = view.node(node).filter(|entry| entry.node.member == 0)?;
-        let from = entry.instances.get(service_id).map_or("", |instance| &instance.service.registered_from);
-        match () {
-            () if entry.node.address == self.host => Some(2),
-            () if from == self.host => Some(3),
-            () => (!from.is_empty() && from != entry.node.address).then_some(4),
-        }
+    /// Which rule of the module makes an entry the caller's, if any. `own` is the name of the caller's node.
+    fn claim(&self, view: &View, own: &str, node: &str, service_id: &str) -> Option<u8> {
+        if node == own { Some(1) } else { self.claim_elsewhere(view.node(node)?, service_id) }
     }
 
-    /// Whether an entry is listed as the caller's own, as by `/agent/services`. `service_id` is empty for a check of the node.
-    #[must_use]
-    pub fn owns(&self, view: &View, node: &str, service_id: &str) -> bool {
-        self.claim(view, node, service_id).is_some_and(|rule| rule < 4)
+    fn claim_elsewhere(&self, entry: &NodeEntry, service_id: &str) -> Option<u8> {
+        if self.node.is_some() || entry.node.member != 0 {
+            return None;
+        }
+        let from = entry.instances.get(service_id).map(|instance| instance.service.registered_from.as_str());
+        let is_callers = |from: &str| match &self.agent {
+            Some(agent) => Origin::agent_named_by(from) == Some(agent),
+            None => from == self.host,
+        };
+        // Agents with names may share an address.
+        let is_unnamed = from.map_or(!entry.node.is_implicit, |from| Origin::agent_named_by(from).is_none());
+        if self.agent.is_none() && is_unnamed && entry.node.address == self.host {
+            return Some(2);
+        }
+        from.is_some_and(is_callers).then_some(3)
     }
 
-    /// Whether rule 1 or 2 applies. The other hosts that use the ID need no look then.
-    fn is_on_own_node(&self, view: &View, key: &CheckKey) -> bool {
-        self.claim(view, &key.node, &key.service_id).is_some_and(|rule| rule <= 2)
+    /// Tells by node and instance ID whether an entry is the caller's, as for `/agent/services`. The ID is empty for a check of the node.
+    pub fn owned<'a>(&'a self, view: &'a View) -> impl Fn(&str, &str) -> bool + 'a {
+        let own = self.node_name();
+        move |node, service_id| self.claim(view, &own, node, service_id).is_some()
     }
 
     fn choose(&self, view: &View, what: &str, id: &str, all: Vec<CheckKey>) -> Result<CheckKey, Error> {
-        let claim = |key: &CheckKey| self.claim(view, &key.node, &key.service_id);
+        let own = self.node_name();
+        let claim = |key: &CheckKey| self.claim(view, &own, &key.node, &key.service_id);
+        // Consul's text, which clients match.
+        let unknown = format!("Unknown {what} ID {id:?}. Ensure that the {what} ID is passed, not the {what} name.");
         let nodes =
             |keys: &[&CheckKey]| keys.iter().take(SHOWN_MAX).map(|key| &*key.node).collect::<Vec<_>>().join(", ");
         let best = all.iter().filter_map(claim).min();
@@ -132,10 +186,10 @@ impl Origin {
         let hint = "name the node with ?node=";
         match chosen[..] {
             [only] => Ok(only.clone()),
-            [] if all.is_empty() => Err(Error::NotFound(format!("Unknown {what} ID {id:?}"))),
+            [] if all.is_empty() => Err(Error::NotFound(unknown)),
             [] => {
                 let others = nodes(&all.iter().collect::<Vec<_>>());
-                Err(Error::NotFound(format!("Unknown {what} ID {id:?} on this host; it exists on {others}: {hint}")))
+                Err(Error::NotFound(format!("{unknown} It exists on {others}, not on {own}: {hint}")))
             }
             _ => Err(Error::Ambiguous(format!(
                 "The {what} ID {id:?} exists on several nodes ({}): {hint}",
@@ -150,11 +204,12 @@ impl Origin {
     /// There is none, or more than one.
     pub fn instance(&self, view: &View, permissions: &Permissions, id: &str) -> Result<InstanceKey, Error> {
         let own = InstanceKey { node: self.node_name(), id: id.to_owned() };
-        if view.instance(&own).is_some() && self.is_on_own_node(view, &own.check("")) {
+        if view.instance(&own).is_some() {
             return Ok(own);
         }
         let all = view.instances_with_id(id).map(|instance| instance.check(""));
-        let all = all.filter(|key| self.owns(view, &key.node, id) || may_know(view, permissions, key));
+        let is_own = self.owned(view);
+        let all = all.filter(|key| is_own(&key.node, id) || may_know(view, permissions, key));
         self.choose(view, "service", id, all.collect()).map(|key| InstanceKey { node: key.node, id: key.service_id })
     }
 
@@ -163,10 +218,11 @@ impl Origin {
     /// # Errors
     /// There is none, or more than one.
     pub fn check(&self, view: &View, permissions: &Permissions, id: &str) -> Result<CheckKey, Error> {
-        if let Some(own) = view.find_check(&self.node_name(), id).filter(|key| self.is_on_own_node(view, key)) {
+        if let Some(own) = view.find_check(&self.node_name(), id) {
             return Ok(own);
         }
-        let is_known = |key: &CheckKey| self.owns(view, &key.node, &key.service_id) || may_know(view, permissions, key);
+        let is_own = self.owned(view);
+        let is_known = |key: &CheckKey| is_own(&key.node, &key.service_id) || may_know(view, permissions, key);
         self.choose(view, "check", id, view.checks_with_id(id, "").filter(is_known).collect())
     }
 }
@@ -178,7 +234,8 @@ mod tests {
     #[test]
     fn only_an_address_has_the_node_name_of_that_address() {
         let poses = |name: Option<&str>, address| {
-            poses_as_another_host(&Origin { host: "192.0.2.1".into(), node: name.map(str::to_owned) }.node_for(address))
+            let origin = Origin { host: "192.0.2.1".into(), agent: None, node: name.map(str::to_owned) };
+            poses_as_another_host(&origin.on_behalf_of(address).node_for(address))
         };
         assert!(poses(Some("ip-192-0-2-7"), "203.0.113.9"));
         assert!(poses(Some("ip-2001-db8--1"), ""));
@@ -194,7 +251,7 @@ mod tests {
     fn a_remote_callers_localhost_is_its_own_host() {
         let target = |from: &str, kind: ProbeKind, target: &str, host: &str| {
             let mut probe = Probe { kind: kind as i32, target: target.to_owned(), ..Probe::default() };
-            Origin { host: from.to_owned(), node: None }.redirect(&mut probe, host);
+            Origin { host: from.to_owned(), ..Origin::default() }.redirect(&mut probe, host);
             probe.target
         };
         for (kind, given, host, expected) in [

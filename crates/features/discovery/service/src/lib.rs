@@ -6,7 +6,7 @@ mod probe;
 mod registries;
 mod routes;
 
-pub use registries::{Hosted, OpenError, Registries};
+pub use registries::{Evidence, Hosted, OpenError, Registries};
 
 use api::Operation::*;
 use host::Node;

@@ -28,6 +28,8 @@ pub struct WriteRequest<'r> {
     pub namespace: &'r str,
     /// The datacenter's name.
     pub datacenter: &'r str,
+    /// The largest KV value.
+    pub value_bytes_max: usize,
     /// That namespace's registry.
     pub registry: &'r Registry,
 }
@@ -46,8 +48,9 @@ enum Action {
     DeregisterCheck(CheckKey),
     DeregisterNode(String),
     Heartbeat(CheckKey, Health),
-    /// An empty ID means the node. `None` ends the maintenance.
+    /// `None` ends the maintenance.
     Maintenance(InstanceKey, Option<String>),
+    NodeMaintenance(Option<String>),
     Kv(Operation),
     Txn(Vec<Operation>),
     CreateSession(LockSession),
@@ -65,16 +68,14 @@ impl<'r> WriteRequest<'r> {
         let WriteRequest { route, query, origin, .. } = self;
         let action = match route.endpoint {
             KvPut | KvDelete => Action::Kv(kv::operation(route, query, self.body.clone())?),
-            Txn => Action::Txn(kv::operations(&self.body)?),
+            Txn => Action::Txn(kv::operations(&self.body, self.value_bytes_max)?),
             ServiceRegister => self.registration()?,
             ServiceDeregister => Action::Deregister(self.instance(&route.name).await?),
             ServiceMaintenance => {
                 let reason = self.reason()?;
                 Action::Maintenance(self.instance(&route.name).await?, reason)
             }
-            NodeMaintenance => {
-                Action::Maintenance(InstanceKey { node: origin.node_name(), id: String::new() }, self.reason()?)
-            }
+            NodeMaintenance => Action::NodeMaintenance(self.reason()?),
             CheckRegister => self.check_registration().await?,
             CheckDeregister => Action::DeregisterCheck(self.check().await?),
             CheckPass | CheckWarn | CheckFail | CheckUpdate => {
@@ -105,7 +106,7 @@ impl<'r> WriteRequest<'r> {
         if !datacenter.is_empty() && !datacenter.eq_ignore_ascii_case(self.datacenter) {
             return Err(Error::no_datacenter());
         }
-        Ok(fields)
+        fields.default_partition().map(|()| fields)
     }
 
     async fn sync(&self) -> Result<(), Error> {
@@ -151,8 +152,8 @@ impl<'r> WriteRequest<'r> {
         let instance = if check.service_id.is_empty() { None } else { Some(self.instance(&check.service_id).await?) };
         if let Some(probe) = &mut check.probe {
             let view = self.registry.view();
-            let node = instance.as_ref().and_then(|instance| view.node(&instance.node));
-            self.origin.redirect(probe, node.map_or(&self.origin.host, |entry| &entry.node.address));
+            let found = instance.as_ref().and_then(|instance| view.instance(instance));
+            self.origin.redirect(probe, self.origin.host_of(found.map_or("", |found| found.address())));
         }
         Ok(Action::RegisterCheck(instance, check))
     }
@@ -220,7 +221,9 @@ impl Change<'_> {
             Action::Kv(operation) => return vec![kv::resource(operation)],
             Action::Txn(operations) => return operations.iter().map(kv::resource).collect(),
             Action::Register(registration) => vec![keys::service_resource(&registration.service.name)],
-            Action::RegisterCheck(None, _) => vec![keys::node_resource(&origin.node_name())],
+            Action::RegisterCheck(None, _) | Action::NodeMaintenance(_) => {
+                vec![keys::node_resource(&origin.node_name())]
+            }
             Action::RegisterCheck(Some(key), _) | Action::Deregister(key) | Action::Maintenance(key, _) => {
                 vec![owner(&view, &key.node, &key.id)]
             }
@@ -260,6 +263,7 @@ impl Change<'_> {
             Action::DeregisterNode(name) => registry.deregister_node(permissions, &name).await?,
             Action::Heartbeat(key, health) => registry.heartbeat(permissions, &key, health).await?,
             Action::Maintenance(key, reason) => registry.set_maintenance(permissions, &key, reason.as_deref()).await?,
+            Action::NodeMaintenance(why) => registry.set_own_maintenance(permissions, origin, why.as_deref()).await?,
             Action::DestroySession => registry.destroy_session(permissions, &route.name).await?,
             Action::Kv(operation) => {
                 return Ok(Response::json(&registry.kv_write(permissions, operation).await?, is_pretty));

@@ -5,7 +5,7 @@ use registry::{Member, Origin};
 use serde_json::{Value, json};
 
 /// The release of Consul whose API this is. Clients choose features by it.
-const API_VERSION: &str = "1.7.3";
+const API_VERSION: &str = "1.22.0";
 /// Serf's numbers for a member's state.
 const ALIVE: u8 = 1;
 const FAILED: u8 = 4;
@@ -114,8 +114,14 @@ impl Cluster<'_> {
         })
     }
 
-    /// `NodeName` is the caller's node, since clients use it to find their own registrations.
+    /// The agent has the name and address of the caller's node, since clients use them to find their own registrations.
     fn agent(&self, origin: &Origin) -> Value {
+        let member = self.server(Some(self.own_id)).map(|server| {
+            let mut member = self.member(server);
+            member["Name"] = origin.node_name().into();
+            member["Addr"] = origin.host.as_str().into();
+            member
+        });
         json!({
             "Config": {
                 "Datacenter": self.datacenter,
@@ -127,7 +133,7 @@ impl Cluster<'_> {
                 "Version": API_VERSION,
             },
             "DebugConfig": {},
-            "Member": self.server(Some(self.own_id)).map(|server| self.member(server)),
+            "Member": member,
             "Stats": {},
             "Meta": {},
         })

@@ -48,6 +48,9 @@ fn service(fields: &mut Fields, name_field: &str) -> Result<Service, Error> {
     if fields.discard(&["Kind", "Proxy"]) || connect.object("SidecarService")?.is_some() || !connect.is_blank() {
         return Err(Error::unsupported("Connect (the service mesh): remove Kind, Proxy and Connect"));
     }
+    // Only the service mesh routes by locality.
+    fields.discard(&["Locality"]);
+    fields.default_partition()?;
     let (weight_passing, weight_warning) = match fields.object("Weights")?.filter(|weights| !weights.is_blank()) {
         Some(mut weights) => (weights.get::<u16>("Passing")?.into(), weights.get::<u16>("Warning")?.into()),
         None => (1, 1),
@@ -56,14 +59,15 @@ fn service(fields: &mut Fields, name_field: &str) -> Result<Service, Error> {
         let mut fields = Fields::of(address, "each of TaggedAddresses")?;
         Ok((tag, Endpoint { address: fields.get("Address")?, port: fields.get::<u16>("Port")?.into() }))
     };
-    let tagged_addresses = fields.get::<BTreeMap<String, Value>>("TaggedAddresses")?.into_iter().map(tagged);
+    let tagged_addresses =
+        fields.map::<Value>("TaggedAddresses")?.into_iter().filter(|(_, at)| !at.is_null()).map(tagged);
     Ok(Service {
         id: fields.get("ID")?,
         name: fields.get(name_field)?,
-        tags: fields.get("Tags")?,
+        tags: fields.texts("Tags")?,
         address: fields.get("Address")?,
         port: fields.get::<u16>("Port")?.into(),
-        meta: fields.get("Meta")?,
+        meta: fields.map("Meta")?,
         tagged_addresses: tagged_addresses.collect::<Result<_, Error>>()?,
         weight_passing,
         weight_warning,
@@ -76,7 +80,9 @@ fn service(fields: &mut Fields, name_field: &str) -> Result<Service, Error> {
 pub fn agent_check(mut fields: Fields) -> Result<Check, Error> {
     let mut check = described_check(&mut fields)?;
     define(&mut check, &mut fields)?;
-    fields.discard(&["Token", "OutputMaxSize", "Shell"]);
+    // A check is in its instance's namespace.
+    fields.discard(&["Token", "OutputMaxSize", "Shell", "H2PingUseTLS", "Namespace"]);
+    fields.default_partition()?;
     fields.finish()?;
     if check.ttl_ms == 0 && check.probe.is_none() {
         return Err(Error::bad_request("Invalid check: TTL must be > 0 for TTL checks"));
@@ -127,7 +133,7 @@ fn probe_options(fields: &mut Fields) -> Result<Probe, Error> {
         interval_ms: duration_ms(fields, "Interval")?,
         timeout_ms: duration_ms(fields, "Timeout")?,
         method: fields.get("Method")?,
-        headers: headers(fields.get("Header")?)?,
+        headers: headers(fields.map("Header")?)?,
         body: fields.get("Body")?,
         tls_skip_verify: fields.get("TLSSkipVerify")?,
         tls_server_name: fields.get("TLSServerName")?,
@@ -162,8 +168,8 @@ pub fn catalog_entry(mut fields: Fields) -> Result<CatalogEntry, Error> {
         name: node_name(&mut fields)?,
         id: fields.get("ID")?,
         address: fields.get("Address")?,
-        tagged_addresses: fields.get("TaggedAddresses")?,
-        meta: fields.get("NodeMeta")?,
+        tagged_addresses: fields.map("TaggedAddresses")?,
+        meta: fields.map("NodeMeta")?,
         ..Node::default()
     };
     let catalog_check = |mut fields: Fields| {

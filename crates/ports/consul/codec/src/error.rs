@@ -82,6 +82,33 @@ impl Error {
         Error { cause: Cause::Server, ..Error::new(429, "The node has no memory for this request now; try again") }
     }
 
+    /// Status 413 for a body, of which `bytes` are announced or have arrived. Clients look for "too large", and then split their data.
+    #[must_use]
+    pub fn body_too_large(bytes: usize, bytes_max: usize) -> Error {
+        Error::new(413, format!("Request body({bytes} bytes) too large, max size: {bytes_max} bytes"))
+    }
+
+    /// Adds the text by which clients recognize a cluster that has no leader.
+    #[must_use]
+    pub fn without_leader(self) -> Error {
+        let is_unavailable = self.cause == Cause::Server && self.status == 500;
+        if is_unavailable { Error { message: format!("No cluster leader: {}", self.message), ..self } } else { self }
+    }
+
+    /// Status 301. `path` and `query` are as in a URL.
+    #[must_use]
+    pub fn moved(path: &str, query: Option<&str>) -> Error {
+        let location = query.map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
+        Error { header: Some(("location", location)), ..Error::new(301, "Moved Permanently") }
+    }
+
+    pub(crate) fn unless_default_partition(name: &str) -> Result<(), Error> {
+        match name {
+            "" | "default" => Ok(()),
+            _ => Err(Error::bad_request(format!("Invalid partition {}: there is only \"default\"", quoted(name)))),
+        }
+    }
+
     pub(crate) fn unsupported(what: &str) -> Error {
         Error::new(501, format!("Polder does not support {what}"))
     }

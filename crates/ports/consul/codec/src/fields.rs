@@ -4,6 +4,7 @@ use crate::error::quoted;
 use crate::{Error, duration};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The fields of an object that have not been read yet.
@@ -69,6 +70,22 @@ impl Fields {
     /// A field of any type, or that type's zero value.
     pub fn get<T: DeserializeOwned + Default>(&mut self, name: &str) -> Result<T, Error> {
         self.optional(name).map(Option::unwrap_or_default)
+    }
+
+    /// A list of texts. As in Go, `null` is an empty one.
+    pub fn texts(&mut self, name: &str) -> Result<Vec<String>, Error> {
+        Ok(self.get::<Vec<Option<String>>>(name)?.into_iter().map(Option::unwrap_or_default).collect())
+    }
+
+    /// A map. As in Go, `null` is the zero value.
+    pub fn map<T: DeserializeOwned + Default>(&mut self, name: &str) -> Result<BTreeMap<String, T>, Error> {
+        let pairs = self.get::<BTreeMap<String, Option<T>>>(name)?.into_iter();
+        Ok(pairs.map(|(key, value)| (key, value.unwrap_or_default())).collect())
+    }
+
+    /// Drops `Partition`, which may only name the one that there is.
+    pub fn default_partition(&mut self) -> Result<(), Error> {
+        Error::unless_default_partition(&self.get::<String>("Partition")?)
     }
 
     /// A duration, as text or in nanoseconds.

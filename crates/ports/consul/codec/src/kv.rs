@@ -4,19 +4,24 @@ use crate::error::quoted;
 use crate::fields::{self, Fields, undecodable};
 use crate::{Endpoint, Error, Query, Resource, Response, Route};
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
 use bytes::Bytes;
 use registry::kv::{Entry, Operation, Outcome, Verb};
 use registry::{Consistency, Indexed, Permissions, Registry, Topic, keys};
 use serde::Serialize;
 use serde_json::Value;
 
-const VERBS: [(&str, Verb); 12] = [
+/// Decodes as Go does, which ignores the unused bits of the last character.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
+
+const VERBS: [(&str, Verb); 13] = [
     ("set", Verb::Set),
     ("cas", Verb::Cas),
     ("lock", Verb::Lock),
     ("unlock", Verb::Unlock),
     ("get", Verb::Get),
+    ("get-or-empty", Verb::GetOrEmpty),
     ("get-tree", Verb::GetTree),
     ("check-index", Verb::CheckIndex),
     ("check-session", Verb::CheckSession),
@@ -105,15 +110,16 @@ impl<'r> KvRead<'r> {
     /// Reads the keys. A missing key or prefix is a response with status 404 and an index.
     ///
     /// # Errors
-    /// The key may not be read, the list is too large, or the namespace fails.
+    /// The key may not be read, the list exceeds `bytes_max`, or the namespace fails.
     pub async fn read(
         &self,
         registry: &Registry,
         permissions: &Permissions,
         consistency: Consistency,
+        bytes_max: usize,
     ) -> Result<Indexed<Response>, Error> {
         let found = if self.is_list() {
-            registry.kv_list(permissions, self.key, self.form != Form::Tree, consistency).await?
+            registry.kv_list_within(bytes_max, permissions, self.key, self.form != Form::Tree, consistency).await?
         } else {
             registry.kv_get(permissions, self.key, consistency).await?.map(Vec::from_iter)
         };
@@ -125,11 +131,11 @@ impl<'r> KvRead<'r> {
             (Form::Keys(separator), _) if !entries.is_empty() || self.key.is_empty() => {
                 let mut keys: Vec<_> = entries.iter().map(|entry| self.cut(&entry.key, separator)).collect();
                 keys.dedup();
-                Response::json(&keys, self.is_pretty)
+                Response::listing(&keys, self.is_pretty)
             }
             (_, []) => Response::empty(404),
             (Form::Raw, [entry, ..]) => Response::text(200, entry.record.value.clone()),
-            _ => Response::json(&entries.iter().map(EntryRecord::of).collect::<Vec<_>>(), self.is_pretty),
+            _ => Response::listing(&entries.iter().map(EntryRecord::of).collect::<Vec<_>>(), self.is_pretty),
         }
     }
 
@@ -137,6 +143,23 @@ impl<'r> KvRead<'r> {
         let end = separator.and_then(|separator| Some(key[self.key.len()..].find(separator)? + separator.len()));
         end.map_or(key, |end| &key[..self.key.len() + end])
     }
+}
+
+/// Whether a request names a key that is stored, or a prefix of one, as far as the caller may read.
+///
+/// # Errors
+/// The namespace fails.
+pub async fn is_stored(
+    route: &Route,
+    query: &Query,
+    registry: &Registry,
+    permissions: &Permissions,
+) -> Result<bool, Error> {
+    let (key, consistency) = (&route.name, query.blocking()?.consistency);
+    if query.has("recurse") || query.has("keys") {
+        return Ok(!registry.kv_list(permissions, key, true, consistency).await?.value.is_empty());
+    }
+    Ok(permissions.may_read(&keys::kv(key)) && registry.kv_get(permissions, key, consistency).await?.value.is_some())
 }
 
 /// The operation of a `PUT` or `DELETE`.
@@ -162,22 +185,28 @@ pub(crate) fn operation(route: &Route, query: &Query, value: Bytes) -> Result<Op
 }
 
 /// The operations of a transaction.
-pub(crate) fn operations(body: &[u8]) -> Result<Vec<Operation>, Error> {
+pub(crate) fn operations(body: &[u8], value_bytes_max: usize) -> Result<Vec<Operation>, Error> {
     let Value::Array(items) = fields::parse(body)? else { return Err(undecodable("the body must be a JSON array")) };
-    items.into_iter().map(|item| txn_operation(Fields::of(item, "each operation")?)).collect()
+    items.into_iter().map(|item| txn_operation(Fields::of(item, "each operation")?, value_bytes_max)).collect()
 }
 
-fn txn_operation(mut outer: Fields) -> Result<Operation, Error> {
+fn txn_operation(mut outer: Fields, value_bytes_max: usize) -> Result<Operation, Error> {
     let Some(mut fields) = outer.object("KV")?.filter(|_| outer.is_blank()) else {
         return Err(Error::unsupported("operations other than KV in a transaction"));
     };
     let name: String = fields.get("Verb")?;
     let verb = VERBS.iter().find(|(known, _)| *known == name);
     let (_, verb) = verb.ok_or_else(|| Error::bad_request(format!("unknown KV verb {}", quoted(&name))))?;
-    let value = STANDARD.decode(fields.get::<String>("Value")?).map_err(|_| undecodable("Value is not base64"))?;
+    let (key, mut text): (String, String) = (fields.get("Key")?, fields.get("Value")?);
+    text.retain(|c| !matches!(c, '\r' | '\n'));
+    let value = BASE64.decode(text).map_err(|_| undecodable("Value is not base64"))?;
+    if value.len() > value_bytes_max {
+        let (key, bytes) = (quoted(&key), value.len());
+        return Err(Error::new(413, format!("Value for key {key} is too large ({bytes} > {value_bytes_max} bytes)")));
+    }
     Ok(Operation {
         verb: *verb,
-        key: fields.get("Key")?,
+        key,
         value: value.into(),
         flags: fields.get("Flags")?,
         index: fields.get("Index")?,

@@ -94,6 +94,17 @@ impl Query {
         self.get(name).map(|value| value.parse().map_err(invalid)).transpose()
     }
 
+    /// Refuses a request for the data of another partition or cluster.
+    ///
+    /// # Errors
+    /// It is one.
+    pub fn require_local(&self) -> Result<(), Error> {
+        if self.text("peer").or_else(|| self.text("sameness-group")).is_some() {
+            return Err(Error::unsupported("cluster peering"));
+        }
+        Error::unless_default_partition(self.get("partition").unwrap_or_default())
+    }
+
     /// The parameters of a blocking query.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 //!
 //! Consul writes some empty maps as `null` and others as `{}`, depending on the endpoint. These types do the same.
 
-use registry::{Check, InstanceRef, LockSession, Node, Service, Stored};
+use registry::{Check, InstanceRef, LockSession, Node, NodeEntry, Service, Status, Stored};
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -98,6 +98,12 @@ pub struct NodeRecord<'v> {
 
 impl<'v> NodeRecord<'v> {
     pub fn of(node: &'v Stored<Node>, datacenter: &'v str) -> NodeRecord<'v> {
+        let (create_index, modify_index) = (node.create_index, node.modify_index);
+        NodeRecord { create_index, modify_index, ..NodeRecord::unstored(node, datacenter) }
+    }
+
+    /// The caller's own node, before anything is registered on it.
+    pub fn unstored(node: &'v Node, datacenter: &'v str) -> NodeRecord<'v> {
         NodeRecord {
             id: &node.id,
             node: &node.name,
@@ -105,8 +111,8 @@ impl<'v> NodeRecord<'v> {
             datacenter,
             tagged_addresses: unless_empty(&node.tagged_addresses),
             meta: unless_empty(&node.meta),
-            create_index: node.create_index,
-            modify_index: node.modify_index,
+            create_index: 0,
+            modify_index: 0,
         }
     }
 }
@@ -207,6 +213,30 @@ impl<'v> CheckRecord<'v> {
         }
     }
 
+    /// `serfHealth`, which Consul has on every node with an agent. Here those are the cluster's nodes and the callers of the agent API.
+    pub fn of_agent(node: &'v Node, index: i64) -> Option<CheckRecord<'v>> {
+        (node.is_implicit || node.member != 0).then_some(CheckRecord {
+            node: &node.name,
+            id: LockSession::AGENT_CHECK,
+            name: "Serf Health Status",
+            status: Status::Passing.name(),
+            notes: "",
+            output: "",
+            service_id: "",
+            service_name: "",
+            service_tags: &[],
+            kind: "",
+            definition: Empty {},
+            create_index: index,
+            modify_index: index,
+        })
+    }
+
+    /// The same for a node of the catalog, unless it has a check with that ID.
+    pub fn of_agent_on(entry: &'v NodeEntry) -> Option<CheckRecord<'v>> {
+        CheckRecord::of_agent(&entry.node, entry.node.create_index).filter(|check| !entry.checks.contains_key(check.id))
+    }
+
     /// The checks of an instance's node, and then its own.
     pub fn all_of(found: InstanceRef<'v>) -> impl Iterator<Item = CheckRecord<'v>> {
         found.checks().map(move |check| {
@@ -230,7 +260,7 @@ impl<'v> HealthRecord<'v> {
         HealthRecord {
             node: NodeRecord::of(&found.node.node, datacenter),
             service: ServiceRecord::of(found.service()),
-            checks: CheckRecord::all_of(found).collect(),
+            checks: CheckRecord::of_agent_on(found.node).into_iter().chain(CheckRecord::all_of(found)).collect(),
         }
     }
 }

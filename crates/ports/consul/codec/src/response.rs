@@ -35,7 +35,16 @@ impl Response {
 
     /// Status 200, or 413 if the body is too large.
     pub(crate) fn json(value: &impl Serialize, is_pretty: bool) -> Response {
-        let mut out = Bounded(Vec::new());
+        Response::json_within(JSON_BYTES_MAX, value, is_pretty)
+    }
+
+    /// Status 200 for KV entries, whose size was limited when they were read.
+    pub(crate) fn listing(value: &impl Serialize, is_pretty: bool) -> Response {
+        Response::json_within(usize::MAX, value, is_pretty)
+    }
+
+    fn json_within(bytes_max: usize, value: &impl Serialize, is_pretty: bool) -> Response {
+        let mut out = Bounded(Vec::new(), bytes_max);
         let written = if is_pretty {
             serde_json::to_writer_pretty(&mut out, value)
         } else {
@@ -45,7 +54,7 @@ impl Response {
             assert!(error.is_io(), "every map of a response has text as its keys");
             return Response::text(
                 413,
-                format!("The response exceeds {} MiB; select fewer entries", JSON_BYTES_MAX >> 20),
+                format!("The response is too large: it exceeds {} MiB; select fewer entries", bytes_max >> 20),
             );
         }
         let mut body = out.0;
@@ -61,8 +70,8 @@ impl Response {
     }
 }
 
-/// A buffer that refuses to grow beyond [`JSON_BYTES_MAX`].
-struct Bounded(Vec<u8>);
+/// A buffer that refuses to grow beyond a size.
+struct Bounded(Vec<u8>, usize);
 
 impl io::Write for Bounded {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -71,7 +80,7 @@ impl io::Write for Bounded {
 
     #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.0.len() + bytes.len() > JSON_BYTES_MAX {
+        if self.0.len() + bytes.len() > self.1 {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         self.0.extend_from_slice(bytes);

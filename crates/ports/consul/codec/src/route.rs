@@ -171,6 +171,25 @@ impl Route {
     }
 }
 
+/// The path to which Consul redirects this one: without empty, `.` and `..` segments, and `/v1/kv` with its slash. `None` if that is
+/// the same path, or lies outside the API.
+#[must_use]
+pub fn canonical_path(path: &str) -> Option<String> {
+    if !path.contains("//") && !path.contains("/.") && path != "/v1/kv" {
+        return None;
+    }
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => drop(segments.pop()),
+            _ => segments.push(segment),
+        }
+    }
+    let end = if path.ends_with('/') || segments == ["v1", "kv"] { "/" } else { "" };
+    Some(format!("/{}{end}", segments.join("/"))).filter(|clean| clean != path && clean.starts_with("/v1/"))
+}
+
 fn unknown(path: &str) -> Error {
     let is_below = |part: &&str| {
         let rest = path.strip_prefix("/v1/").and_then(|path| path.strip_prefix(*part));

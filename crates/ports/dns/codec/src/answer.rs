@@ -112,6 +112,7 @@ impl Answerer<'_, '_> {
     fn endpoints(&mut self, owner: Owner<'_>, endpoints: &Pool<Endpoint>) -> Result<Outcome, Full> {
         let mut named = BTreeSet::new();
         for Endpoint { target, address, port, weight } in endpoints.shuffled(self.rng) {
+            self.response.names_host |= address.is_none();
             let address = address.filter(|_| named.insert(target)).map(|address| (target, address));
             self.response.answer_with_address(owner, Data::Srv { weight: *weight, port: *port, target }, address)?;
         }
@@ -153,9 +154,10 @@ impl Answerer<'_, '_> {
         self.response.answer(owner, Data::Address(address)).map(|()| Outcome::Answered)
     }
 
-    /// Adds a CNAME, and follows it if it stays in this zone and namespace. Otherwise the client's resolver does.
+    /// Adds a CNAME, and follows it if it stays in this zone and namespace. Otherwise a recursor or the client's resolver does.
     fn alias(&mut self, owner: Owner<'_>, target: &Name) -> Result<Outcome, Full> {
         self.response.answer(owner, Data::Cname(target))?;
+        self.response.names_host = true;
         let is_followed = |lookup: &Lookup| lookup.namespace.as_deref() == self.namespace;
         let Some(lookup) = self.zone.lookup(target).filter(is_followed).filter(|_| !self.wants(RecordType::CNAME))
         else {

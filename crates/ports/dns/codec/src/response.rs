@@ -22,7 +22,7 @@ const UDP_BYTES_MIN: usize = 512;
 /// The limit over UDP, whatever the client announces. HAProxy's manual recommends this size for service discovery.
 pub const UDP_BYTES_MAX: usize = 8192;
 /// The size that responses announce: it needs no fragments on any IPv6 path.
-const ANNOUNCED_BYTES: u16 = 1232;
+pub(crate) const ANNOUNCED_BYTES: u16 = 1232;
 const HEADER_BYTES: usize = 12;
 /// An OPT record without options.
 const OPT_BYTES: usize = 11;
@@ -74,18 +74,22 @@ pub(crate) struct Response<'a> {
     additionals: Vec<u8>,
     counts: HeaderCounts,
     is_truncated: bool,
+    /// An answer names a host without its address.
+    pub names_host: bool,
+}
+
+/// The size of the response that a client accepts.
+pub(crate) fn bytes_max(request: &Request, transport: Transport) -> usize {
+    match transport {
+        Transport::Udp => request.edns.map_or(0, |edns| edns.payload_bytes.into()).clamp(UDP_BYTES_MIN, UDP_BYTES_MAX),
+        Transport::Tcp => usize::from(u16::MAX),
+    }
 }
 
 impl<'a> Response<'a> {
     /// Replaces the contents of `packet` with the start of a response.
     pub fn new(request: &'a Request, transport: Transport, ttl_s: u32, packet: &'a mut Vec<u8>) -> Response<'a> {
-        let size = match transport {
-            Transport::Udp => {
-                request.edns.map_or(0, |edns| edns.payload_bytes.into()).clamp(UDP_BYTES_MIN, UDP_BYTES_MAX)
-            }
-            Transport::Tcp => usize::from(u16::MAX),
-        };
-        let limit = size - request.edns.map_or(0, |_| OPT_BYTES);
+        let limit = bytes_max(request, transport) - request.edns.map_or(0, |_| OPT_BYTES);
         packet.clear();
         packet.resize(HEADER_BYTES, 0);
         if let Some(question) = &request.question {
@@ -93,7 +97,17 @@ impl<'a> Response<'a> {
             put_words(packet, &[question.record_type.into(), question.class.into()]);
         }
         let counts = HeaderCounts { queries: request.question.is_some().into(), ..HeaderCounts::default() };
-        Response { request, transport, ttl_s, limit, packet, additionals: Vec::new(), counts, is_truncated: false }
+        Response {
+            request,
+            transport,
+            ttl_s,
+            limit,
+            packet,
+            additionals: Vec::new(),
+            counts,
+            is_truncated: false,
+            names_host: false,
+        }
     }
 
     /// Adds an answer.

@@ -39,7 +39,7 @@ pub struct Zone {
 
 /// A packet that gets a response.
 pub struct Query {
-    request: Request,
+    pub(crate) request: Request,
     /// What it asks for, or the code that refuses it.
     lookup: Result<Lookup, ResponseCode>,
 }
@@ -69,6 +69,8 @@ pub enum Missing {
 pub enum Verdict {
     /// NOERROR or NXDOMAIN.
     Answered,
+    /// NOERROR, with a name whose address a [`Recursion`](crate::Recursion) may add.
+    NamesHost,
     /// It was malformed, unsupported or for another zone.
     Refused,
     /// SERVFAIL.
@@ -143,8 +145,10 @@ impl Zone {
             }
             _ => ResponseCode::ServFail,
         };
+        let names_host = response.names_host;
         response.finish(code);
         match code {
+            ResponseCode::NoError if names_host => Verdict::NamesHost,
             ResponseCode::NoError | ResponseCode::NXDomain => Verdict::Answered,
             ResponseCode::ServFail => Verdict::Failed,
             _ => Verdict::Refused,

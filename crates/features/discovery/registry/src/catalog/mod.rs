@@ -51,14 +51,14 @@ fn validate_checks(checks: &mut [Check]) -> Result<(), Error> {
 }
 
 impl Registration {
-    /// Checks it, fills in its defaults, and points checks of `localhost` at its host. Returns that host's node.
+    /// Checks it, fills in its defaults, and points checks of `localhost` at its host. Returns its node.
     /// [`Registry::register`] does this too.
     ///
     /// # Errors
     /// It is invalid.
     pub fn complete(&mut self, origin: &Origin) -> Result<Node, Error> {
         let Registration { service, checks, .. } = self;
-        service.registered_from.clone_from(&origin.host);
+        service.registered_from = origin.registrant();
         validate::service(service)?;
         let mut node = origin.node_for(&service.address);
         validate::node(&mut node)?;
@@ -72,7 +72,7 @@ impl Registration {
                 check.name = format!("Service '{}' check", service.name);
             }
             check.service_id.clone_from(&service.id);
-            check.probe.iter_mut().for_each(|probe| origin.redirect(probe, &node.address));
+            check.probe.iter_mut().for_each(|probe| origin.redirect(probe, origin.host_of(&service.address)));
         }
         validate_checks(checks).map(|()| node)
     }
@@ -102,8 +102,9 @@ impl Registry {
                 }
             };
             if !steps.grants.is_empty() {
+                let keyspace = self.keyspace_for(&steps);
                 for (check, ttl) in steps.grants {
-                    granted.insert(check, self.keyspace.grant(ttl).await?);
+                    granted.insert(check, keyspace.grant(ttl).await?);
                 }
                 continue;
             }
@@ -144,8 +145,14 @@ impl Registry {
         )))
     }
 
+    /// A change that does not enlarge the catalog passes the namespace's quota, or dead instances would stay healthy.
+    fn keyspace_for(&self, steps: &Steps) -> layer::Keyspace {
+        if steps.grows { self.keyspace.clone() } else { self.keyspace.over_quota() }
+    }
+
     /// Returns whether the plan still applied.
     async fn carry_out(&self, steps: Steps) -> Result<bool, layer::Error> {
+        let keyspace = self.keyspace_for(&steps);
         for lease in steps.renewals {
             if !self.keyspace.renew(lease).await? {
                 return Ok(false);
@@ -156,7 +163,7 @@ impl Registry {
             let changed = [Topic::Catalog, Topic::Checks].map(|topic| self.view().index(&topic));
             return self.confirm(changed[0].max(changed[1])).await.map(|()| true);
         }
-        if !self.keyspace.commit(steps.txn).await?.succeeded {
+        if !keyspace.commit(steps.txn).await?.succeeded {
             return Ok(false);
         }
         for lease in steps.revocations {
@@ -168,7 +175,7 @@ impl Registry {
         Ok(true)
     }
 
-    /// Registers an instance on the host that `origin` and its address give.
+    /// Registers an instance on the caller's node, or replaces the caller's instance with that ID.
     ///
     /// # Errors
     /// It is invalid or not permitted, the registry is full, or the namespace fails.
@@ -184,10 +191,13 @@ impl Registry {
         let key = InstanceKey { node: node.name.clone(), id: service.id.clone() };
         self.change(permissions, false, |plan| {
             let known = plan.view.instance(&key);
-            if known.is_none() {
+            let is_readdressed = origin.is_named_agent() && plan.readdress_node(&node);
+            if known.is_none() && !is_readdressed {
                 plan.ensure_node(&node)?;
             }
             plan.put_service(&key, service)?;
+            let strays = origin.strays(plan.view, &key.id);
+            let checks = &plan.take_over(&strays, known.is_none(), checks, *replaces_checks)?;
             if *replaces_checks {
                 let others = known.into_iter().flat_map(|known| known.instance.checks.values());
                 let is_replaced = |old: &Check| !old.is_maintenance() && checks.iter().all(|check| check.id != old.id);
@@ -215,10 +225,11 @@ impl Registry {
         instance: Option<&InstanceKey>,
         mut check: Check,
     ) -> Result<(), Error> {
-        let mut node = origin.node_for("");
+        let mut node = origin.own_node();
         if let Some(instance) = instance {
             node.name.clone_from(&instance.node);
-            node.address = self.view().node(&instance.node).map_or(node.address, |entry| entry.node.address.clone());
+            let address = self.view().instance(instance).map(|found| origin.host_of(found.address()).to_owned());
+            node.address = address.unwrap_or(node.address);
         }
         validate::node(&mut node)?;
         check.service_id = instance.map(|instance| instance.id.clone()).unwrap_or_default();
@@ -352,7 +363,10 @@ impl Registry {
             if known.check.ttl_ms == 0 {
                 return Err(Error::Refused(format!("CheckID {:?} does not have associated TTL", key.id)));
             }
-            plan.put_check(&key.node, &Check { health: Some(health.clone()), ..known.check.value.clone() })
+            plan.put_check(&key.node, &Check { health: Some(health.clone()), ..known.check.value.clone() })?;
+            // The output is bounded, and a failure must be recorded in a full registry.
+            plan.steps.grows = false;
+            Ok(())
         })
         .await
     }
@@ -366,6 +380,32 @@ impl Registry {
         &self,
         permissions: &Permissions,
         key: &InstanceKey,
+        reason: Option<&str>,
+    ) -> Result<(), Error> {
+        self.maintain(permissions, key, None, reason).await
+    }
+
+    /// The same for the caller's node, which need not have an entry yet.
+    ///
+    /// # Errors
+    /// It is not permitted, or the namespace fails.
+    pub async fn set_own_maintenance(
+        &self,
+        permissions: &Permissions,
+        origin: &Origin,
+        reason: Option<&str>,
+    ) -> Result<(), Error> {
+        let mut node = origin.own_node();
+        validate::node(&mut node)?;
+        self.maintain(permissions, &InstanceKey { node: node.name.clone(), id: String::new() }, Some(&node), reason)
+            .await
+    }
+
+    async fn maintain(
+        &self,
+        permissions: &Permissions,
+        key: &InstanceKey,
+        own: Option<&Node>,
         reason: Option<&str>,
     ) -> Result<(), Error> {
         validate::foreign_node(&key.node)?;
@@ -385,14 +425,17 @@ impl Registry {
         let check = Check { id, name: name.to_owned(), notes, service_id: key.id.clone(), health, ..Check::default() };
         validate::size("reason", &check, validate::OUTPUT_BYTES_MAX)?;
         self.change(permissions, false, |plan| {
-            if plan.view.node(&key.node).is_none() {
-                return Err(Error::NotFound(format!("Unknown node {:?}: nothing is registered on it", key.node)));
+            let is_new = plan.view.node(&key.node).is_none();
+            if is_new {
+                let unknown = || Error::NotFound(format!("Unknown node {:?}: nothing is registered on it", key.node));
+                plan.ensure_node(own.ok_or_else(unknown)?)?;
+            } else {
+                plan.steps.txn.if_present(keys::node(&key.node));
             }
             plan.guard_owner(&check_key)?;
-            plan.steps.txn.if_present(keys::node(&key.node));
             plan.put_check(&key.node, &check)?;
             // Draining an instance must work in a full registry.
-            plan.steps.grows = false;
+            plan.steps.grows = is_new;
             Ok(())
         })
         .await

@@ -55,6 +55,42 @@ impl Plan<'_> {
         Ok(())
     }
 
+    /// Gives an implicit node the address from which its agent calls. Returns whether that is a change.
+    pub fn readdress_node(&mut self, node: &Node) -> bool {
+        let known = self.view.node(&node.name).map(|entry| &entry.node);
+        let known = known.filter(|known| known.is_implicit && known.address != node.address);
+        let Some(known) = known.filter(|_| !poses_as_another_host(node)) else { return false };
+        let key = keys::node(&node.name);
+        self.steps.txn.if_revision(key.clone(), known.modify_index).put(key, node.encode_to_vec());
+        true
+    }
+
+    /// Removes the instances that a registration replaces on other nodes, and returns the checks to register. An instance that
+    /// `is_moved` keeps its checks' status, its maintenance, and unless `replaces_checks` its other checks that are run.
+    pub fn take_over(
+        &mut self,
+        strays: &[InstanceKey],
+        is_moved: bool,
+        checks: &[Check],
+        replaces_checks: bool,
+    ) -> Result<Vec<Check>, Error> {
+        let mut checks = checks.to_vec();
+        let moved = strays.first().filter(|_| is_moved).and_then(|key| self.view.instance(key));
+        for old in moved.into_iter().flat_map(|found| found.instance.checks.values()).map(|entry| &entry.check.value) {
+            let is_run = old.ttl_ms > 0 || old.probe.is_some();
+            match checks.iter_mut().find(|check| check.id == old.id) {
+                Some(check) => check.health = Some(Health::new(old.status(), "")),
+                None if old.is_maintenance() || (is_run && !replaces_checks) => checks.push(old.clone()),
+                None => {}
+            }
+        }
+        for stray in strays {
+            self.guard_instance(stray)?;
+            self.remove_instance(stray);
+        }
+        Ok(checks)
+    }
+
     /// Notes that the transaction deletes or replaces the heartbeats of these checks.
     pub fn release<'c>(&mut self, checks: impl IntoIterator<Item = &'c CheckEntry>) {
         let lasting = checks.into_iter().filter(|entry| entry.check.ttl_ms > EXPIRING_TTL_MS_MAX);

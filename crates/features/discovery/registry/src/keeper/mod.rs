@@ -97,7 +97,9 @@ impl Registry {
     async fn write(&self, subject: Subject, task: Task) -> (Subject, Result<(), Error>) {
         let work = async {
             match task {
-                Task::Commit(txn) => return Ok(self.reach(self.keyspace.commit(txn).await?.revision).await?),
+                Task::Commit(txn) => {
+                    return Ok(self.reach(self.keyspace.over_quota().commit(txn).await?.revision).await?);
+                }
                 Task::Deregister { check, revision } => self.deregister_critical(&check, revision).await?,
                 Task::EndSession { session, lease } => self.end_session(&session, lease).await?,
                 Task::Probe(_) => unreachable!("probes are not writes"),

@@ -20,12 +20,12 @@ use etcd::etcdserverpb::RangeRequest;
 use layer::{Consistency, KeyValue, Page, Permissions, Span, Txn};
 use prost::Message;
 
-/// The largest value.
-pub const VALUE_BYTES_MAX: usize = 512 << 10;
 /// The longest key.
 pub const KEY_BYTES_MAX: usize = 4096;
-/// The most that one listing holds.
-const LIST_BYTES_MAX: usize = 64 << 20;
+/// The most that one listing holds, unless its caller sets another limit.
+pub const LIST_BYTES_MAX: usize = 64 << 20;
+/// The largest value that is set in one request, which holds it twice.
+const DIRECT_BYTES_MAX: usize = 512 << 10;
 const UNLOCKED: u8 = 0xf8;
 const LOCKED: u8 = 0xf9;
 
@@ -86,17 +86,22 @@ impl Entry {
 
 impl Registry {
     /// Reads keys at a revision that is at least the view's, so that a read after a wake-up sees its cause.
-    async fn read_keys(&self, request: RangeRequest, consistency: Consistency) -> Result<Page, Error> {
+    async fn read_keys(
+        &self,
+        request: RangeRequest,
+        bytes_max: usize,
+        consistency: Consistency,
+    ) -> Result<Page, Error> {
         let known = self.view().revision();
-        let mut page = self.keyspace.scan(request.clone(), LIST_BYTES_MAX, consistency).await?;
+        let mut page = self.keyspace.scan(request.clone(), bytes_max, consistency).await?;
         if page.revision < known {
             self.confirm(known).await?;
-            page = self.keyspace.scan(request, LIST_BYTES_MAX, Consistency::Linearizable).await?;
+            page = self.keyspace.scan(request, bytes_max, Consistency::Linearizable).await?;
         }
         if page.rest.is_some() {
             return Err(Error::TooLarge(format!(
-                "The keys exceed {} MiB; ask for a longer prefix",
-                LIST_BYTES_MAX >> 20
+                "The listing is too large: it exceeds {} MiB. Ask for a longer prefix, or raise registry.kv.max_list_size",
+                bytes_max >> 20
             )));
         }
         Ok(page)
@@ -122,7 +127,7 @@ impl Registry {
             return Err(Error::Denied(keys::kv(key)));
         }
         let Page { mut entries, revision, .. } =
-            self.read_keys(Span::key(keys::kv(key)).request(), consistency).await?;
+            self.read_keys(Span::key(keys::kv(key)).request(), LIST_BYTES_MAX, consistency).await?;
         let value = entries.pop().and_then(Entry::of);
         let index = match &value {
             Some(entry) => entry.modify_index,
@@ -142,8 +147,23 @@ impl Registry {
         keys_only: bool,
         consistency: Consistency,
     ) -> Result<Indexed<Vec<Entry>>, Error> {
+        self.kv_list_within(LIST_BYTES_MAX, permissions, prefix, keys_only, consistency).await
+    }
+
+    /// The same with another limit.
+    ///
+    /// # Errors
+    /// The keys and values exceed `bytes_max`, or the namespace fails.
+    pub async fn kv_list_within(
+        &self,
+        bytes_max: usize,
+        permissions: &Permissions,
+        prefix: &str,
+        keys_only: bool,
+        consistency: Consistency,
+    ) -> Result<Indexed<Vec<Entry>>, Error> {
         let request = RangeRequest { keys_only, ..Span::prefix(&keys::kv(prefix)).request() };
-        let Page { entries, revision, .. } = self.read_keys(request, consistency).await?;
+        let Page { entries, revision, .. } = self.read_keys(request, bytes_max, consistency).await?;
         let deleted = self.deletion_index(&Topic::Prefix(prefix.to_owned()), revision).await?;
         let mut value: Vec<_> = entries.into_iter().filter_map(Entry::of).collect();
         if !permissions.may_read_all(&keys::kv(prefix)) {
@@ -159,7 +179,8 @@ impl Registry {
     /// Those of [`Registry::kv_txn`], and [`Error::Refused`] for an invalid session.
     pub async fn kv_write(&self, permissions: &Permissions, operation: Operation) -> Result<bool, Error> {
         operation.check(permissions)?;
-        if matches!(operation.verb, Verb::Set | Verb::Delete) && self.write_unlocked(&operation).await? {
+        let is_direct = matches!(operation.verb, Verb::Set | Verb::Delete) && operation.value.len() <= DIRECT_BYTES_MAX;
+        if is_direct && self.write_unlocked(&operation).await? {
             return Ok(true);
         }
         match self.kv_txn(permissions, &[operation]).await? {

@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::{Entry, KEY_BYTES_MAX, Record, VALUE_BYTES_MAX};
+use super::{Entry, KEY_BYTES_MAX, Record};
 use crate::{ATTEMPTS_MAX, Error, Registry, keys};
 use bytes::Bytes;
 use layer::{KeyValue, Permissions, Span, Txn};
@@ -28,6 +28,7 @@ pub enum Verb {
     Lock,
     Unlock,
     Get,
+    GetOrEmpty,
     GetTree,
     CheckIndex,
     CheckSession,
@@ -41,7 +42,8 @@ impl Verb {
     /// Whether it may change something.
     #[must_use]
     pub fn writes(self) -> bool {
-        !matches!(self, Verb::Get | Verb::GetTree | Verb::CheckIndex | Verb::CheckSession | Verb::CheckNotExists)
+        use Verb::*;
+        !matches!(self, Get | GetOrEmpty | GetTree | CheckIndex | CheckSession | CheckNotExists)
     }
 
     /// Whether its key is a prefix.
@@ -89,9 +91,6 @@ impl Operation {
         }
         if self.key.len().max(self.session.len()) > KEY_BYTES_MAX {
             return Err(Error::Invalid(format!("The key or session exceeds {KEY_BYTES_MAX} bytes")));
-        }
-        if self.value.len() > VALUE_BYTES_MAX {
-            return Err(Error::TooLarge(format!("Value exceeds {VALUE_BYTES_MAX} byte limit")));
         }
         let resource = keys::kv(&self.key);
         let is_permitted = match self.verb {
@@ -172,6 +171,10 @@ impl<'a> Evaluation<'a> {
             }
             Verb::Unlock => self.write(operation, lock_index, ""),
             Verb::Get => self.results.push(known.ok_or_else(|| format!("key {key:?} doesn't exist"))?),
+            Verb::GetOrEmpty => {
+                let empty = || Entry { key: key.clone(), record: Record::default(), create_index: 0, modify_index: 0 };
+                self.results.push(known.unwrap_or_else(empty));
+            }
             Verb::GetTree => self.results.extend(self.entries.values().filter(|e| e.key.starts_with(key)).cloned()),
             Verb::CheckIndex | Verb::CheckSession => self.results.push(check(operation, known)?),
             Verb::CheckNotExists if known.is_some() => return Err(format!("key {key:?} exists")),

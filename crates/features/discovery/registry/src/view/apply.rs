@@ -171,10 +171,9 @@ impl Edit<'_> {
             Some(instance) => (Some(instance.service), instance.checks),
             None => (None, BTreeMap::new()),
         };
-        // Adding first keeps a name or tag that stays from counting as a change.
-        let mut is_summary_changed = service.as_ref().is_some_and(|service| self.add_to_summary(service));
+        service.iter().for_each(|service| self.add_to_summary(service));
         if let Some(before) = &before {
-            is_summary_changed |= self.remove_from_summary(before);
+            self.remove_from_summary(before);
             self.unlist(key, before);
         }
         let has_checks = !checks.is_empty();
@@ -183,10 +182,8 @@ impl Edit<'_> {
             let node = self.view.nodes.get_mut(&key.node).expect("the node was found above");
             node.instances.insert(key.id.clone(), Box::new(Instance { service, checks }));
         }
-        self.touch([Topic::Catalog, Topic::Node(key.node.clone())]);
-        self.touch(
-            is_summary_changed.then_some(Topic::Services).into_iter().chain(has_checks.then_some(Topic::Checks)),
-        );
+        self.touch([Topic::Catalog, Topic::Services, Topic::Node(key.node.clone())]);
+        self.touch(has_checks.then_some(Topic::Checks));
     }
 
     fn list(&mut self, key: &InstanceKey, service: &Stored<Service>) {
@@ -208,19 +205,14 @@ impl Edit<'_> {
         self.touch([Topic::service(&name), Topic::health(&name)]);
     }
 
-    /// Returns whether the name or one of the tags is new.
-    fn add_to_summary(&mut self, service: &Service) -> bool {
+    fn add_to_summary(&mut self, service: &Service) {
         let summary = self.view.summaries.entry(service.name.clone()).or_default();
-        let known = (summary.instances > 0, summary.tags.len());
         summary.instances += 1;
         service.tags.iter().for_each(|tag| *summary.tags.entry(tag.clone()).or_default() += 1);
-        known != (true, summary.tags.len())
     }
 
-    /// Returns whether the name or one of the tags is gone.
-    fn remove_from_summary(&mut self, service: &Service) -> bool {
+    fn remove_from_summary(&mut self, service: &Service) {
         let summary = self.view.summaries.get_mut(&service.name).expect("every instance is counted");
-        let tags = summary.tags.len();
         summary.instances -= 1;
         for tag in &service.tags {
             let count = summary.tags.get_mut(tag).expect("every tag is counted");
@@ -229,11 +221,9 @@ impl Edit<'_> {
                 summary.tags.remove(tag);
             }
         }
-        if summary.instances > 0 {
-            return summary.tags.len() != tags;
+        if summary.instances == 0 {
+            self.view.summaries.remove(&service.name);
         }
-        self.view.summaries.remove(&service.name);
-        true
     }
 
     fn check(&mut self, key: &CheckKey, check: Option<Stored<Check>>) {

@@ -117,7 +117,7 @@ impl<'v> InstanceRef<'v> {
 /// A set of results that change together. A query blocks on one.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Topic {
-    /// The names of all services, and their tags.
+    /// The names of all services, and their tags. As in Consul, it changes with every instance: clients use it to learn of those.
     Services,
     /// All nodes' own records.
     Nodes,

@@ -35,12 +35,12 @@ fn view_of(instances: &[(&str, &str)]) -> View {
 }
 
 #[test]
-fn the_list_of_services_changes_only_with_a_name_or_a_tag() {
+fn the_list_of_services_changes_with_every_instance() {
     let mut view = view_of(&[("a", "a"), ("b", "b")]);
     let mut changes_list = |node, value| apply(&mut view, &web_on(node).path(), value).contains(&Topic::Services);
-    assert!(!changes_list("a", web("elsewhere", &["v1"])));
+    assert!(changes_list("a", web("elsewhere", &["v1"])));
     assert!(changes_list("a", web("a", &["v1", "v2"])));
-    assert!(!changes_list("b", None));
+    assert!(changes_list("b", None));
     assert!(changes_list("a", None));
 }
 
@@ -68,21 +68,27 @@ fn records_that_an_etcd_client_has_damaged_count_as_absent() {
 #[test]
 fn a_caller_never_means_the_instance_that_another_host_registered_itself() {
     let meant = |instances: &[(&str, &str)], host: &str, node: Option<&str>| {
-        let origin = Origin { host: host.to_owned(), node: node.map(str::to_owned) };
+        let origin = Origin { host: host.to_owned(), agent: None, node: node.map(str::to_owned) };
         origin.instance(&view_of(instances), &layer::Permissions::ALL, "web").map(|key| key.node)
     };
     let all = [("a", "a"), ("b", "deployer"), ("c", "proxy")];
     assert_eq!(meant(&all, "a", Some("c")), Ok("c".into()));
     assert_eq!(meant(&all, "b", None), Ok("b".into()));
     assert_eq!(meant(&all, "deployer", None), Ok("b".into()));
-    assert_eq!(meant(&all[..2], "other", None), Ok("b".into()));
-    assert!(matches!(meant(&all, "other", None), Err(Error::Ambiguous(_))));
-    assert!(matches!(meant(&all[..1], "other", None), Err(Error::NotFound(_))));
+    assert!(matches!(meant(&all, "other", None), Err(Error::NotFound(_))));
+    assert!(matches!(meant(&[("b", "deployer"), ("c", "deployer")], "deployer", None), Err(Error::Ambiguous(_))));
+    assert!(matches!(meant(&[("a", "consul-agent@a")], "other", None), Err(Error::NotFound(_))));
+}
+
+#[test]
+fn a_registration_replaces_the_callers_instance_on_the_node_of_its_address() {
+    let view = view_of(&[("a", "a"), ("b", "a"), ("c", "c"), ("d", "consul-agent@a")]);
+    assert_eq!(Origin { host: "a".to_owned(), ..Origin::default() }.strays(&view, "web"), [web_on("b")]);
 }
 
 #[test]
 fn a_caller_without_permission_learns_no_host() {
-    let (view, origin) = (view_of(&[("a", "a")]), Origin { host: "other".to_owned(), node: None });
+    let (view, origin) = (view_of(&[("a", "a")]), Origin { host: "other".to_owned(), ..Origin::default() });
     let nothing = layer::Permissions::of(Default::default());
-    assert_eq!(origin.instance(&view, &nothing, "web"), Err(Error::NotFound("Unknown service ID \"web\"".into())));
+    assert_eq!(origin.instance(&view, &nothing, "web"), origin.instance(&view_of(&[]), &nothing, "web"));
 }

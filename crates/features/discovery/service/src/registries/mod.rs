@@ -2,17 +2,20 @@
 //!
 //! A namespace is created at its first use. Until then a node only looks for it in the cluster map.
 
+mod history;
+mod identity;
 mod member;
 mod member_ports;
 
+pub use identity::Evidence;
+
 use crate::probe::Probes;
-use ::registry::{Origin, Registry};
+use ::registry::Registry;
 use host::admission::Permit;
 use host::layers::{LayerNamespace, Layers};
 use host::net::wait_until_set;
 use host::{Node, clock, tasks};
 use parking_lot::RwLock;
-use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -141,15 +144,6 @@ impl Registries {
         self.slots.iter().filter_map(|slot| slot.read().clone())
     }
 
-    /// The origin of a call from this address. A client on this node's machine counts as the host that the node announces.
-    pub fn origin(&self, caller: IpAddr, node: Option<String>) -> Origin {
-        let caller = caller.to_canonical();
-        let is_local = caller == Ipv4Addr::LOCALHOST || (caller.is_ipv6() && caller.is_loopback());
-        let own = || member::host(&self.node.config).filter(|host| !host.is_loopback()).map(|host| member::bare(&host));
-        let host = if is_local { own().unwrap_or_else(|| Ipv4Addr::LOCALHOST.to_string()) } else { caller.to_string() };
-        Origin { host, node }
-    }
-
     fn host(self: &Arc<Self>, name: &str, namespace: LayerNamespace) -> Arc<Hosted> {
         let bytes_max = self.node.config.limits.memory.total_bytes / MEMORY_DIVISOR / self.slots.len();
         let hosted = Arc::new(Hosted {
@@ -172,6 +166,7 @@ impl Registries {
             tokio::select! {
                 () = registry.stay_member(&me, |error| log(error)) => {}
                 () = registry.keep(me.id, &self.probes, Rng::new(clock::now().0 ^ me.id), |error| log(error)) => {}
+                () = self.layers.while_leader(&hosted.name, history::compact) => {}
                 () = hosted.closed() => {}
             }
             registry.leave(me.id).await.unwrap_or_else(|error| log(&error));

@@ -1,7 +1,7 @@
 //! Registration, deregistration and maintenance. Each is audited as an admin operation, under the key that its permission names.
 
 use super::{Context, Scope, denied, invalid, not_found, of_open, of_registry};
-use crate::registries::Hosted;
+use crate::registries::{Evidence, Hosted};
 use api::{
     ChangedInstance, CheckKind, DeregisterInstance, Error, ErrorCode, RegisterCheck, RegisterInstance, SetMaintenance,
 };
@@ -16,7 +16,9 @@ const NODES_SHOWN_MAX: usize = 5;
 
 pub async fn register(cx: Context<'_>, request: RegisterInstance) -> Result<ChangedInstance, Error> {
     let scope = cx.admit(request.namespace.as_deref()).await?;
-    let origin = cx.registries.origin(cx.caller.address.ip(), request.node.clone());
+    let evidence = Evidence { address: cx.caller.address, headers: cx.head.headers(), common_name: None };
+    let origin = cx.registries.origin(&scope.permit, evidence, request.node.clone());
+    let origin = origin.on_behalf_of(request.address.as_deref().unwrap_or_default());
     let mut registration = to_registration(request)?;
     // Checked before the namespace is created.
     let node = registration.complete(&origin).map_err(of_registry)?;

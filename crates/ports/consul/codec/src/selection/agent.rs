@@ -37,8 +37,9 @@ fn aggregate(instances: &[InstanceRef<'_>]) -> &'static str {
     instances.iter().map(|found| found.status()).max().unwrap_or(Status::Critical).name()
 }
 
-fn is_own(view: &View, reader: Reader<'_>, found: InstanceRef<'_>) -> bool {
-    reader.origin.owns(view, &found.node.node.name, &found.service().id)
+fn is_own<'a>(view: &'a View, reader: Reader<'a>) -> impl Fn(&InstanceRef<'_>) -> bool + 'a {
+    let is_own = reader.origin.owned(view);
+    move |found| is_own(&found.node.node.name, &found.service().id)
 }
 
 fn require_service(reader: Reader<'_>, name: &str) -> Result<(), registry::Error> {
@@ -47,7 +48,7 @@ fn require_service(reader: Reader<'_>, name: &str) -> Result<(), registry::Error
 
 impl Selection<'_> {
     pub(super) fn agent_services(&self, view: &View, reader: Reader<'_>) -> Response {
-        let own = view.all_instances().filter(|found| is_own(view, reader, *found)).map(InstanceRef::service);
+        let own = view.all_instances().filter(is_own(view, reader)).map(InstanceRef::service);
         let readable = own.filter(|service| reader.may_read_service(&service.name));
         let records = readable.map(|service| (&service.id, ServiceRecord::for_agent(service)));
         self.json(&records.filter(|(_, record)| self.accepts(reader, record)).collect::<BTreeMap<_, _>>())
@@ -55,8 +56,8 @@ impl Selection<'_> {
 
     pub(super) fn agent_checks(&self, view: &View, reader: Reader<'_>) -> Response {
         let all = view.nodes().flat_map(|entry| checks_on(entry, reader));
-        let own =
-            all.filter(|check| reader.origin.owns(view, check.node, check.service_id) && self.accepts(reader, check));
+        let is_own = reader.origin.owned(view);
+        let own = all.filter(|check| is_own(check.node, check.service_id) && self.accepts(reader, check));
         self.json(&own.map(|check| (check.id, check)).collect::<BTreeMap<_, _>>())
     }
 
@@ -88,7 +89,7 @@ impl Selection<'_> {
 
     pub(super) fn agent_health_by_name(&self, view: &View, reader: Reader<'_>) -> Result<Response, Error> {
         require_service(reader, self.name)?;
-        let own: Vec<_> = view.instances(self.name).filter(|found| is_own(view, reader, *found)).collect();
+        let own: Vec<_> = view.instances(self.name).filter(is_own(view, reader)).collect();
         Ok(self.health(&own, &own.iter().copied().map(LocalHealth::of).collect::<Vec<_>>()))
     }
 

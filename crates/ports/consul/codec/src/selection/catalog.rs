@@ -3,7 +3,7 @@
 use super::{Reader, Selection};
 use crate::records::{CatalogRecord, CheckRecord, HealthRecord, NodeRecord, ServiceRecord};
 use crate::{Endpoint, Response};
-use registry::{InstanceRef, NodeEntry, Status, View};
+use registry::{InstanceRef, Node, NodeEntry, Status, View};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,19 @@ pub(super) fn checks_on<'v>(entry: &'v NodeEntry, reader: Reader<'v>) -> impl It
     }))
 }
 
+/// The same with `serfHealth`, which the agent API leaves out.
+fn catalog_checks_on<'v>(entry: &'v NodeEntry, reader: Reader<'v>) -> impl Iterator<Item = CheckRecord<'v>> {
+    let of_agent = CheckRecord::of_agent_on(entry).filter(|check| reader.may_read_node(check.node));
+    of_agent.into_iter().chain(checks_on(entry, reader))
+}
+
 impl Selection<'_> {
+    /// The caller's node, if the request names it and nothing is registered on it. An agent's node always exists.
+    fn unstored_node(&self, view: &View, reader: Reader<'_>) -> Option<Node> {
+        let is_unstored = view.node(self.name).is_none() && self.names_own_node(reader.origin);
+        (is_unstored && reader.may_read_node(self.name)).then(|| reader.origin.own_node())
+    }
+
     fn has_node_meta(&self, entry: &NodeEntry) -> bool {
         self.node_meta.iter().all(|(key, value)| entry.node.meta.get(*key).is_some_and(|own| own == value))
     }
@@ -46,11 +58,15 @@ impl Selection<'_> {
     }
 
     pub(super) fn health_node(&self, view: &View, reader: Reader<'_>) -> Response {
-        self.list(reader, view.node(self.name).into_iter().flat_map(|entry| checks_on(entry, reader)))
+        if let Some(own) = self.unstored_node(view, reader) {
+            return self.list(reader, CheckRecord::of_agent(&own, 0).into_iter());
+        }
+        self.list(reader, view.node(self.name).into_iter().flat_map(|entry| catalog_checks_on(entry, reader)))
     }
 
     pub(super) fn health_state(&self, view: &View, reader: Reader<'_>) -> Response {
-        let checks = view.nodes().filter(|entry| self.has_node_meta(entry)).flat_map(|entry| checks_on(entry, reader));
+        let checks =
+            view.nodes().filter(|entry| self.has_node_meta(entry)).flat_map(|entry| catalog_checks_on(entry, reader));
         self.list(reader, checks.filter(|check| self.name == "any" || self.name == check.status))
     }
 
@@ -82,6 +98,11 @@ impl Selection<'_> {
     /// `/catalog/node` has a map of the instances, and `/catalog/node-services` a list.
     pub(super) fn catalog_node(&self, view: &View, reader: Reader<'_>) -> Response {
         let as_list = self.endpoint == Endpoint::CatalogNodeServices;
+        if let Some(own) = self.unstored_node(view, reader) {
+            let none = if as_list { serde_json::json!([]) } else { serde_json::json!({}) };
+            let node = Some(NodeRecord::unstored(&own, reader.datacenter));
+            return self.json(&NodeServices { node, services: Some(none) });
+        }
         let Some(entry) = view.node(self.name).filter(|_| reader.may_read_node(self.name)) else {
             return self.json(&as_list.then_some(NodeServices::<()> { node: None, services: None }));
         };

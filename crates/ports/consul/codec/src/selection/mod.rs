@@ -131,11 +131,17 @@ impl<'r> Selection<'r> {
 
     /// Whether a caller gets the same result as an unrestricted one on any host, so that the two can share it.
     #[must_use]
-    pub fn is_shared_with(&self, permissions: &Permissions) -> bool {
+    pub fn is_shared_with(&self, permissions: &Permissions, origin: &Origin) -> bool {
         let may_read = |Resource { name, is_prefix, .. }: &Resource| {
             if *is_prefix { permissions.may_read_all(name) } else { permissions.may_read(name) }
         };
-        !self.is_local() && (*permissions == Permissions::ALL || self.resources().iter().all(may_read))
+        let is_same_on_any_host = !self.is_local() && !self.names_own_node(origin);
+        is_same_on_any_host && (*permissions == Permissions::ALL || self.resources().iter().all(may_read))
+    }
+
+    fn names_own_node(&self, origin: &Origin) -> bool {
+        use Endpoint::*;
+        matches!(self.endpoint, HealthNode | CatalogNode | CatalogNodeServices) && self.name == origin.node_name()
     }
 
     /// The response.

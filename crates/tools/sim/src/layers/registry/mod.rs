@@ -107,7 +107,7 @@ fn service(name: &str, id: &str, port: u32) -> Service {
 }
 
 fn origin(host: &str) -> Origin {
-    Origin { host: host.to_owned(), node: None }
+    Origin { host: host.to_owned(), ..Origin::default() }
 }
 
 impl Client {
