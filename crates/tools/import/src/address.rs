@@ -33,6 +33,9 @@ pub enum InvalidAddress {
     /// Neither form.
     #[error("{0} is neither host:port nor redis[s]://[user:password@]host[:port][/db]")]
     Form(String),
+    /// Not a URL of Consul.
+    #[error("{0} is not the address of a Consul agent; write consul[s]://[token@]host[:port]")]
+    Consul(String),
 }
 
 impl Address {

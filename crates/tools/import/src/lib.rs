@@ -1,4 +1,4 @@
-//! Imports data from Redis or Valkey (a live server, an RDB file or an append-only file), and from a snapshot of etcd.
+//! Imports data from Redis or Valkey (a live server, an RDB file or an append-only file), from a snapshot of etcd, and from [`consul`].
 //!
 //! ```text
 //!   dump.rdb ─ file::Reader ─┐                                   ┌─ lane ─ Target ─▶ RESTORE, or a transaction for each part
@@ -17,6 +17,7 @@
 //!
 //! Not here: how progress is drawn, signals, exit codes (the binary); the encodings of values (`state::rdb`).
 
+pub mod consul;
 pub mod export;
 pub mod file;
 
@@ -117,6 +118,14 @@ pub enum Error {
     /// The target is in use.
     #[error("the target holds keys (database {0}); --replace lets those of the source replace them")]
     NotEmpty(u32),
+    /// A service file of Consul cannot be read.
+    #[error("{}: {reason}", .path.display())]
+    Definitions {
+        /// The file or folder.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: String,
+    },
     /// The user has interrupted it.
     #[error("interrupted")]
     Interrupted,

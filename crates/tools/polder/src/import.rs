@@ -1,15 +1,18 @@
 //! `polder import`: runs an import, shows its progress, and handles Ctrl-C.
 
+mod consul;
+
 use crate::admin::{Failure, Output};
 use crate::cli::{
     ConnectionSettings, EXIT_INCOMPLETE, EXIT_INTERRUPTED, ImportArgs, ImportSecurityArgs, redis_address,
+    server_address,
 };
 use crate::connection::{PROBE_TIMEOUT, chosen_profile, read_secret};
 use crate::namespace::check_namespace_flag;
 use crate::profile;
 use crate::progress::{DRAW_INTERVAL, LINE_INTERVAL};
 use ::import::file::FileError;
-use ::import::{Address, Control, Error, Options, Progress, Report, STANDARD_INPUT};
+use ::import::{Address, Control, Error, Options, Progress, STANDARD_INPUT};
 use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -18,11 +21,21 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
 use stdx::Size;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Builder;
+
+/// The port of a target that names none.
+const REDIS_PORT: u16 = 6379;
 
 /// Runs an import until its end, or until Ctrl-C.
 pub fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
-    let (source, target) = (source(args)?, target(args)?);
+    if let Some(source) = consul::source(args)? {
+        return consul::run(args, source);
+    }
+    let (source, mut target) = (source(args)?, target(args, REDIS_PORT)?);
+    if let Some(namespace) = &args.namespace {
+        check_namespace_flag(Some(namespace))?;
+        target = target.iter().map(|node| node.in_namespace(namespace)).collect();
+    }
     if let Some(source) = source.as_ref().filter(|_| !args.dry_run)
         && target.iter().any(|target| is_same_server(source, target))
     {
@@ -39,13 +52,12 @@ pub fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
         state: args.state.clone(),
     };
     let control = Arc::new(Control::new(args.rate));
-    let runtime = Builder::new_current_thread().enable_all().build().map_err(|e| Failure::failed(e.to_string()))?;
     let (worker, path) = (control.clone(), args.source.clone());
-    let import = runtime.spawn_blocking(move || match source {
+    let import = move || match source {
         Some(address) => ::import::copy(&address, &options, &worker),
         None => ::import::load(Path::new(&path), &options, &worker),
-    });
-    let report = watch(&runtime, &control, import, args.dry_run).map_err(|error| failure(&error, name))?;
+    };
+    let report = watch(&control, import, args.dry_run)?.map_err(|error| failure(&error, name))?;
     let mut json = serde_json::json!(report);
     json["complete"] = report.is_complete().into();
     Output { text: report.render(), json }.print(args.json);
@@ -71,15 +83,18 @@ fn failure(error: &Error, name: &str) -> Failure {
 
 /// The source with its TLS files and password, or `None` if it is a file or a pipe.
 fn source(args: &ImportArgs) -> Result<Option<Address>, Failure> {
+    live_source(args).map_err(Failure::usage)?.map(|address| secure(address, &source_settings(args))).transpose()
+}
+
+fn source_settings(args: &ImportArgs) -> ConnectionSettings {
     let ImportSecurityArgs { source_cacert, source_cert, source_key, source_password_file, .. } = &args.security;
-    let settings = ConnectionSettings {
+    ConnectionSettings {
         cacert: source_cacert.clone(),
         cert: source_cert.clone(),
         key: source_key.clone(),
         password_file: source_password_file.clone(),
         ..ConnectionSettings::default()
-    };
-    live_source(args).map_err(Failure::usage)?.map(|address| secure(address, &settings)).transpose()
+    }
 }
 
 /// Adds the TLS files and the login of `settings`, and checks the files. A login in the address itself wins.
@@ -109,8 +124,8 @@ fn live_source(args: &ImportArgs) -> Result<Option<Address>, String> {
     }
 }
 
-/// The nodes of the target, with the login that selects `--namespace`.
-fn target(args: &ImportArgs) -> Result<Vec<Address>, Failure> {
+/// The nodes of the target, with their login. `port` is that of an address without one.
+fn target(args: &ImportArgs, port: u16) -> Result<Vec<Address>, Failure> {
     let ImportSecurityArgs { profile, cacert, cert, key, password_file, .. } = &args.security;
     let flags = ConnectionSettings {
         cacert: cacert.clone(),
@@ -131,11 +146,8 @@ fn target(args: &ImportArgs) -> Result<Vec<Address>, Failure> {
     };
     let settings = flags.over(profile.unwrap_or_default());
     // Not parsed by clap, whose message would repeat a password.
-    let parse = |text: &str| redis_address(text).map_err(|why| Failure::usage(format!("--to: {why}")));
-    let nodes = args.to.iter().map(|text| secure(parse(text)?, &settings)).collect::<Result<Vec<_>, _>>()?;
-    let Some(namespace) = &args.namespace else { return Ok(nodes) };
-    check_namespace_flag(Some(namespace))?;
-    Ok(nodes.iter().map(|node| node.in_namespace(namespace)).collect())
+    let parse = |text: &str| server_address(text, port).map_err(|why| Failure::usage(format!("--to: {why}")));
+    args.to.iter().map(|text| secure(parse(text)?, &settings)).collect()
 }
 
 /// The user's chosen profile, if `--to` names TLS ports of its hosts, and nothing else says how to connect. It never
@@ -167,14 +179,15 @@ fn is_same_server(a: &Address, b: &Address) -> bool {
 }
 
 /// Draws the progress until the import has ended, and passes Ctrl-C on to it.
-fn watch(
-    runtime: &Runtime,
+fn watch<R: Send + 'static>(
     control: &Control,
-    import: tokio::task::JoinHandle<Result<Report, Error>>,
+    import: impl FnOnce() -> Result<R, Error> + Send + 'static,
     is_dry_run: bool,
-) -> Result<Report, Error> {
-    let mut screen = Screen::new(if is_dry_run { "read" } else { "written" });
-    runtime.block_on(async {
+) -> Result<Result<R, Error>, Failure> {
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(|e| Failure::failed(e.to_string()))?;
+    let (import, mut screen) =
+        (runtime.spawn_blocking(import), Screen::new(if is_dry_run { "read" } else { "written" }));
+    Ok(runtime.block_on(async {
         tokio::pin!(import);
         loop {
             tokio::select! {
@@ -186,7 +199,7 @@ fn watch(
                 () = tokio::time::sleep(DRAW_INTERVAL) => screen.draw(&control.progress()),
             }
         }
-    })
+    }))
 }
 
 /// A bar on a terminal, lines elsewhere.

@@ -131,7 +131,12 @@ pub fn peer_address(text: &str) -> Result<String, String> {
 
 /// The address of a Redis port, or a Redis URL with a user, a password or a database.
 pub fn redis_address(text: &str) -> Result<import::Address, String> {
-    let plain = endpoint(text, REDIS_PORT);
+    server_address(text, REDIS_PORT)
+}
+
+/// The same for a server whose usual port is another.
+pub fn server_address(text: &str, default_port: u16) -> Result<import::Address, String> {
+    let plain = endpoint(text, default_port);
     import::Address::parse(plain.as_deref().unwrap_or(text)).map_err(|error| error.to_string())
 }
 
