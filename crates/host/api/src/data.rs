@@ -37,6 +37,16 @@ pub enum Blob {
     },
 }
 
+/// A command's name, or one of its arguments.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "expected a string, a number, or an object with the field `base64`")]
+pub enum Argument {
+    /// These bytes.
+    Bytes(Blob),
+    /// Its decimal digits: an integer of 64 bits, or a fraction of at most 15 significant digits.
+    Number(serde_json::Number),
+}
+
 /// The namespaces whose data the caller may use.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DataNamespaceList {
@@ -71,7 +81,7 @@ pub struct RedisRequest {
     pub db: u16,
     /// Each command with its arguments.
     #[schemars(length(min = 1, max = COMMANDS_MAX))]
-    pub commands: Vec<Vec<Blob>>,
+    pub commands: Vec<Vec<Argument>>,
     /// Runs the commands between `MULTI` and `EXEC`.
     #[serde(default)]
     pub transaction: bool,

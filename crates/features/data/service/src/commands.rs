@@ -1,12 +1,15 @@
 //! The commands of a request: which are served over HTTP, and what they may do.
 
 use super::{decode, invalid};
-use api::{Blob, COMMANDS_MAX, Error};
+use api::{Argument, COMMANDS_MAX, Error};
+use bytes::Bytes;
 use command::{Args, Command, Fault, Group, Reply, Retry};
 use std::time::Duration;
 
 /// The longest that the commands of one request may block together. It leaves time within the limit of a batch.
 const BLOCKING_MAX: Duration = Duration::from_secs(20);
+/// A fraction with more significant digits may not survive its way through binary floating point.
+const FRACTION_DIGITS_MAX: usize = f64::DIGITS as usize;
 
 /// Commands that change nothing, although they lack the flag `readonly`. Some of their replies must not be stored.
 const UNFLAGGED_READS: &[&str] = &[
@@ -37,11 +40,11 @@ pub struct Commands {
 }
 
 impl Commands {
-    pub fn parse(commands: Vec<Vec<Blob>>, is_transaction: bool) -> Result<Commands, Error> {
+    pub fn parse(commands: Vec<Vec<Argument>>, is_transaction: bool) -> Result<Commands, Error> {
         if !(1..=COMMANDS_MAX).contains(&commands.len()) {
             return Err(invalid(format!("`commands` must hold 1 to {COMMANDS_MAX} commands")));
         }
-        let decode_line = |words: Vec<Blob>| words.into_iter().map(decode).collect::<Result<Args, _>>();
+        let decode_line = |words: Vec<Argument>| words.into_iter().map(word).collect::<Result<Args, _>>();
         let lines = commands.into_iter().map(decode_line).collect::<Result<Vec<_>, _>>()?;
         if lines.iter().any(|line| line.is_empty()) {
             return Err(invalid("`commands` holds an empty command"));
@@ -102,6 +105,20 @@ impl Commands {
     }
 }
 
+/// The bytes of an argument. A number that may have been rounded is refused.
+fn word(argument: Argument) -> Result<Bytes, Error> {
+    let number = match argument {
+        Argument::Bytes(blob) => return decode(blob),
+        Argument::Number(number) => number,
+    };
+    let Some(fraction) = number.as_f64().filter(|_| number.is_f64()) else { return Ok(number.to_string().into()) };
+    let text = fraction.to_string();
+    if text.trim_start_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit).count() > FRACTION_DIGITS_MAX {
+        return Err(invalid(format!("the number {number} has too many digits to be exact; send it as a string")));
+    }
+    Ok(text.into())
+}
+
 /// Whether an error says that nothing was written. The whole text must match, because scripts can choose an error's code.
 fn is_unwritten(line: &str) -> bool {
     Fault::of_line(line)
@@ -157,7 +174,8 @@ mod tests {
     use super::*;
 
     fn parse(lines: &[&str], is_transaction: bool) -> Result<Commands, Error> {
-        let words = |line: &&str| line.split(' ').map(|word| Blob::Text(word.to_owned())).collect();
+        let words =
+            |line: &&str| line.split(' ').map(|word| Argument::Bytes(api::Blob::Text(word.to_owned()))).collect();
         Commands::parse(lines.iter().map(words).collect(), is_transaction)
     }
 
