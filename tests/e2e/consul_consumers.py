@@ -13,7 +13,16 @@ from functools import partial
 from . import consul_patroni
 from .harness import namespace, proc
 from .harness.consul import LOOPBACK, Client
-from .harness.consumers import HAPROXY_PORT, TRAEFIK_PORT, WebServer, balancer, consumers, fetch, scraped
+from .harness.consumers import (
+    BEHIND_BALANCER,
+    HAPROXY_PORT,
+    TRAEFIK_PORT,
+    WebServer,
+    balancer,
+    consumers,
+    fetch,
+    scraped,
+)
 from .harness.nodes import Nodes
 from .harness.report import Report, main
 
@@ -125,7 +134,7 @@ def node_killed(report: Report, fleet: Fleet, system: Nodes, victim: int) -> Non
 def web(report: Report) -> None:
     """Every node is killed once, the registry's leader first, so every consumer loses its connection."""
     with (
-        Nodes({"namespaces.cluster.shards": 3}, discovery=True).start() as system,
+        Nodes({"namespaces.cluster.shards": 3, **BEHIND_BALANCER}, discovery=True).start() as system,
         balancer(system.data, system.nodes) as client,
     ):
         proc.wait_for("the nodes to register", lambda: len(client.passing("consul")) == len(system.nodes))

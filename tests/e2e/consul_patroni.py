@@ -9,7 +9,7 @@ import yaml
 from . import patroni
 from .harness import proc
 from .harness.consul import LOOPBACK, Client
-from .harness.consumers import balancer, documented
+from .harness.consumers import BEHIND_BALANCER, balancer, documented
 from .harness.nodes import Nodes
 from .harness.primaries import TABLE, Primaries, connect
 from .harness.reigns import at_once, reigns
@@ -123,7 +123,10 @@ def faults(report: Report, postgres: Postgres, system: Nodes, hosts: Hosts, clie
 
 def run(report: Report) -> None:
     """Three Patronis on three nodes."""
-    with Nodes({"namespaces.cluster.shards": 3}, discovery=True).start() as system, ExitStack() as stack:
+    with (
+        Nodes({"namespaces.cluster.shards": 3, **BEHIND_BALANCER}, discovery=True).start() as system,
+        ExitStack() as stack,
+    ):
         client = stack.enter_context(balancer(system.data, system.nodes))
         hosts = Hosts(system)
         for machine in range(patroni.MACHINES):

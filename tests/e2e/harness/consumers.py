@@ -21,6 +21,8 @@ MANUAL = ROOT / "docs/develop/discovery.md"
 HAPROXY = "/usr/sbin/haproxy"
 CONSUL_PORT, DNS_PORT = 8500, 8600
 TRAEFIK_PORT, HAPROXY_PORT, PROMETHEUS_PORT = 8080, 8081, 9090
+# The settings of nodes behind a `balancer`.
+BEHIND_BALANCER = {"trusted_proxies.proxy_protocol": LOOPBACK}
 
 
 def documented(name: str, nodes: list[Node]) -> str:
