@@ -30,7 +30,7 @@ def bad_input(report, system):
     node, folder = system.nodes[0], system.data / "refused"
     (system.data / "file").write_text("")
     for name, words, hint in [
-        ("an unknown scheme", ["--to", "gs://bucket"], "not supported"),
+        ("an unknown scheme", ["--to", "ftp://bucket"], "not supported"),
         ("a secret in the URL", ["--to", "s3://bucket?secret_key=x"], "must not hold credentials"),
         (
             "a missing credentials file",

@@ -1,25 +1,32 @@
 //! One blocking HTTP client for all services, and its adapter for `object_store`.
 
+use crate::proxy::{self, Proxy};
 use bytes::Bytes;
+use client::http::TlsError;
 use http_body_util::BodyExt;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use std::future::Future;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use ureq::Agent;
 use ureq::http::{Method, Request, Response};
+use ureq::{Agent, AsSendBody, Body};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// No object of a backup is larger.
 const RESPONSE_BYTES_MAX: u64 = 2 << 30;
 
-/// A client with a pool of connections. It follows no redirect and ignores proxies in the environment.
+/// A client with a pool of connections. It follows no redirect, and uses no proxy but that of [`proxy`].
 #[derive(Clone, Debug)]
-pub struct Http(pub(crate) Agent);
+pub struct Http {
+    agent: Agent,
+    proxy: Option<Proxy>,
+    response_bytes_max: u64,
+}
 
 impl Http {
     /// A client that trusts the CAs in the file `ca`, or those of the system. `timeout` bounds each request as a whole.
@@ -33,7 +40,30 @@ impl Http {
             Err(_) if ca.is_none() => client::http::trusting_nothing(),
             Err(error) => return Err(error.to_string()),
         };
-        Ok(Http(client::http::agent(config.map(Arc::new), timeout, Some(CONNECT_TIMEOUT))))
+        let agent = client::http::agent(config.map(Arc::new), timeout, Some(CONNECT_TIMEOUT));
+        Ok(Http { agent, proxy: proxy::installed()?, response_bytes_max: RESPONSE_BYTES_MAX })
+    }
+
+    /// Makes [`Http::send`] fail on a larger response.
+    #[must_use]
+    pub fn with_response_limit(self, response_bytes_max: u64) -> Http {
+        Http { response_bytes_max, ..self }
+    }
+
+    /// Sends a request, through the proxy unless its host is an exception.
+    pub(crate) fn run(&self, request: Request<impl AsSendBody>) -> Result<Response<Body>, ureq::Error> {
+        let proxy = self.proxy.as_ref().and_then(|proxy| proxy.route(request.uri()));
+        let sent = match proxy {
+            Some(proxy) => self.agent.run(self.agent.configure_request(request).proxy(Some(proxy.clone())).build()),
+            None => self.agent.run(request),
+        };
+        sent.map_err(|error| match (error, proxy) {
+            (error, Some(proxy)) if is_unreachable(&error) => {
+                ureq::Error::ConnectProxyFailed(format!("{}:{} cannot be reached", proxy.host(), proxy.port()))
+            }
+            (ureq::Error::Io(error), _) => ureq::Error::Io(TlsError::within(&error).map_or(error, io::Error::other)),
+            (error, _) => error,
+        })
     }
 
     /// Sends a request and reads the whole response, whatever its status.
@@ -43,13 +73,20 @@ impl Http {
     pub fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ureq::Error> {
         let (parts, body) = request.into_parts();
         let response = if body.is_empty() && !matches!(parts.method, Method::PUT | Method::POST) {
-            self.0.run(Request::from_parts(parts, ()))?
+            self.run(Request::from_parts(parts, ()))?
         } else {
-            self.0.run(Request::from_parts(parts, &body[..]))?
+            self.run(Request::from_parts(parts, &body[..]))?
         };
         let (parts, mut body) = response.into_parts();
-        let bytes = body.with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
+        let bytes = body.with_config().limit(self.response_bytes_max).read_to_vec()?;
         Ok(Response::from_parts(parts, bytes.into()))
+    }
+}
+
+fn is_unreachable(error: &ureq::Error) -> bool {
+    match error {
+        ureq::Error::Io(error) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::HostUnreachable),
+        other => matches!(other, ureq::Error::HostNotFound | ureq::Error::ConnectionFailed),
     }
 }
 
@@ -78,7 +115,9 @@ impl HttpService for Http {
         let response = self.send(Request::from_parts(parts, body)).map_err(|error| {
             let kind = match error {
                 ureq::Error::Timeout(_) => HttpErrorKind::Timeout,
-                ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => HttpErrorKind::Connect,
+                ureq::Error::HostNotFound | ureq::Error::ConnectionFailed | ureq::Error::ConnectProxyFailed(_) => {
+                    HttpErrorKind::Connect
+                }
                 ureq::Error::Io(_) => HttpErrorKind::Request,
                 _ => HttpErrorKind::Unknown,
             };

@@ -2,10 +2,13 @@
 //!
 //! Every call blocks and has a timeout. Do not call from an async task.
 
-pub mod aws;
+mod aws;
+mod environment;
 pub mod http;
 pub mod master_key;
+pub mod proxy;
+mod query;
 mod store;
 pub mod webhook;
 
-pub use store::{Destination, Retries, open_archive};
+pub use store::{Destination, Provider, Retries, open_archive};

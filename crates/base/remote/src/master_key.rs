@@ -12,7 +12,8 @@ mod vault;
 pub use file::create as create_file;
 pub use vault::TokenLease;
 
-use crate::aws::Aws;
+use crate::aws;
+use crate::query::Query;
 use encryption::{KeyError, MasterKey};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub fn open(url: &str) -> Result<Arc<dyn MasterKey>, KeyError> {
     let open = |location| -> Result<Arc<dyn MasterKey>, String> {
         Ok(match location {
             Location::File(path) => Arc::new(file::FileKey::read(&path)?),
-            Location::Kms { id, aws } => Arc::new(kms::KmsKey::new(id, aws)?),
+            Location::Kms { id, query } => Arc::new(kms::KmsKey::new(id, query)?),
             Location::Vault(address) => Arc::new(vault::VaultKey::new(address)?),
         })
     };
@@ -79,7 +80,7 @@ pub fn resolve_paths(url: &str, resolve: impl Fn(&Path) -> PathBuf) -> String {
 #[derive(Debug)]
 enum Location {
     File(PathBuf),
-    Kms { id: String, aws: Aws },
+    Kms { id: String, query: Query },
     Vault(vault::Address),
 }
 
@@ -114,14 +115,14 @@ impl Location {
 
     fn kms(text: &str) -> Result<Location, String> {
         let (id, query) = text.split_once('?').unwrap_or((text, ""));
-        let mut aws = Aws::parse(query)?;
+        let mut query = Query::parse(query, aws::OPTIONS)?;
         if id.is_empty() || !id.bytes().all(|b| b.is_ascii_alphanumeric() || b":/_-".contains(&b)) {
             return Err("awskms: must be followed by a key's ID, its ARN, or alias/NAME".into());
         }
         if let ["arn", _, _, region, ..] = id.split(':').collect::<Vec<_>>()[..] {
-            aws.region.get_or_insert_with(|| region.to_owned());
+            query.region.get_or_insert_with(|| region.to_owned());
         }
-        Ok(Location::Kms { id: id.to_owned(), aws })
+        Ok(Location::Kms { id: id.to_owned(), query })
     }
 }
 

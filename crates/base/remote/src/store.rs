@@ -1,36 +1,33 @@
-//! The destinations of backups: folders, and S3 or compatible stores.
+//! The destinations of backups: folders, S3 and compatible stores, Google Cloud Storage, and Azure Blob Storage.
+
+mod azure;
+mod ballots;
+mod folder;
+mod google;
+mod objects;
 
 use crate::aws::Aws;
-use crate::http::block_on;
+use crate::environment::Environment;
 use crate::master_key;
+use crate::query::Query;
 use backup::{Archive, Error, Store, StoreError};
-use bytes::Bytes;
-use futures_util::StreamExt;
+use ballots::Ballots;
+use folder::Folder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
 use object_store::prefix::PrefixStore;
-use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
-use std::collections::BTreeSet;
+use object_store::{BackoffConfig, ObjectStore, RetryConfig};
+use objects::Objects;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, fs, thread};
+use std::{fmt, fs};
 use stdx::escape;
 
+const HINT: &str = "write a folder's path, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Threads that fetch objects together.
-const FETCHERS: usize = 8;
-/// The codes of S3 that no retry overcomes, and their remedies.
-const REFUSALS: [(&str, &str); 6] = [
-    ("NoSuchBucket", "the bucket does not exist"),
-    ("InvalidAccessKeyId", "the store does not know the access key"),
-    ("SignatureDoesNotMatch", "the secret key is wrong"),
-    ("AccessDenied", "access is denied; backups need to get, put, list and delete objects"),
-    ("AuthorizationHeaderMalformed", "the bucket is in another region; add region=NAME to the URL"),
-    ("PermanentRedirect", "the bucket is in another region; add region=NAME to the URL"),
-];
 
 /// Where backups are kept.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -38,14 +35,69 @@ pub enum Destination {
     /// A folder, by its absolute path.
     Folder(PathBuf),
     /// A prefix in a bucket.
-    S3 {
-        /// The bucket.
+    Bucket {
+        /// Its protocol.
+        provider: Provider,
+        /// The bucket, or Azure's container.
         bucket: String,
         /// The prefix, without slashes at its ends.
         prefix: String,
-        /// The options of [`Aws::parse`].
+        /// The URL's options.
         query: String,
     },
+}
+
+/// The protocol of an object store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Provider {
+    /// S3, and compatible stores.
+    S3,
+    /// Google Cloud Storage.
+    Google,
+    /// Azure Blob Storage.
+    Azure,
+}
+
+impl Provider {
+    fn of_scheme(scheme: &str) -> Option<Provider> {
+        [Provider::S3, Provider::Google, Provider::Azure].into_iter().find(|provider| provider.scheme() == scheme)
+    }
+
+    fn scheme(self) -> &'static str {
+        match self {
+            Provider::S3 => "s3",
+            Provider::Google => "gs",
+            Provider::Azure => "az",
+        }
+    }
+
+    fn parse_query(self, text: &str) -> Result<Query, String> {
+        let known = match self {
+            Provider::S3 => &[crate::aws::OPTIONS, &["checksum", "conditional_writes"]].concat()[..],
+            Provider::Google => &["endpoint", "credentials", "ca", "auth"],
+            Provider::Azure => &["account", "endpoint", "credentials", "ca", "auth"],
+        };
+        Query::parse(text, known)
+    }
+
+    fn connect(self, bucket: &str, query: Query, retries: Retries) -> Result<Box<dyn ObjectStore>, String> {
+        let backoff = BackoffConfig { max_backoff: Duration::from_secs(5), ..BackoffConfig::default() };
+        let (max_retries, seconds) = if retries == Retries::Long { (20, 30) } else { (2, 2) };
+        let retry = RetryConfig { backoff, max_retries, retry_timeout: Duration::from_secs(seconds) };
+        let environment = Environment::current();
+        Ok(match self {
+            Provider::S3 => {
+                let aws = Aws::new(query, environment)?;
+                let builder = aws.s3(&aws.http(REQUEST_TIMEOUT)?)?.with_bucket_name(bucket).with_retry(retry);
+                Box::new(builder.build().map_err(|error| error.to_string())?)
+            }
+            Provider::Google => Box::new(google::connect(bucket, &query, &environment, retry)?),
+            Provider::Azure => {
+                let builder = azure::builder(&query, &environment)?.with_container_name(bucket).with_retry(retry);
+                Box::new(builder.build().map_err(|error| error.to_string())?)
+            }
+        })
+    }
 }
 
 /// How long a failing request is retried.
@@ -67,13 +119,13 @@ pub fn open_archive(url: &str, keys: &[String]) -> Result<Archive, Error> {
 }
 
 impl Destination {
-    /// Reads a path, a `file:` URL or `s3://BUCKET/PREFIX?OPTIONS`. A relative path starts at the working directory.
+    /// Reads a path, a `file:` URL, or `SCHEME://BUCKET/PREFIX?OPTIONS` with `s3`, `gs` or `az`. A relative path starts at the working directory.
     ///
     /// # Errors
     /// What is wrong with it.
     pub fn parse(text: &str) -> Result<Destination, String> {
         let text = text.trim();
-        let hint = "write a folder's path, or s3://BUCKET/PREFIX";
+        let hint = HINT;
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
         match scheme.to_ascii_lowercase().as_str() {
             _ if rest.is_empty() => Err(format!("the URL is empty; {hint}")),
@@ -85,25 +137,37 @@ impl Destination {
                 let path = url::Url::parse(text).ok().and_then(|url| url.to_file_path().ok());
                 Destination::folder(&path.ok_or("a file URL has three slashes, as in file:///var/backups")?)
             }
-            "s3" => {
-                let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
-                if place.split('/').next().is_some_and(|host| host.contains(['@', ':'])) {
-                    return Err(
-                        "s3:// is followed by the bucket; name a server with ?endpoint=https://HOST:PORT".into()
-                    );
-                }
-                let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-                if bucket.is_empty() || !bucket.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b)) {
-                    return Err(format!("{} is not the name of a bucket; {hint}", escape(bucket)));
-                }
-                Aws::parse(query)?;
-                let prefix = ObjectPath::parse(prefix.trim_matches('/'))
-                    .map_err(|_| "the prefix has an empty part, a dot or a control character")?;
-                Ok(Destination::S3 { bucket: bucket.into(), prefix: prefix.into(), query: query.into() })
-            }
             "http" | "https" => Err("name a compatible store as s3://BUCKET/PREFIX?endpoint=https://HOST:PORT".into()),
-            other => Err(format!("{}:// is not supported; {hint}", escape(other))),
+            other => match Provider::of_scheme(other) {
+                Some(provider) => Destination::bucket(provider, rest),
+                None => Err(format!("{}:// is not supported; {hint}", escape(other))),
+            },
         }
+    }
+
+    fn bucket(provider: Provider, text: &str) -> Result<Destination, String> {
+        let (place, query) = text.split_once('?').unwrap_or((text, ""));
+        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+        if bucket.contains(['@', ':']) {
+            let scheme = provider.scheme();
+            return Err(format!(
+                "{scheme}:// is followed by the bucket; name a server with ?endpoint=https://HOST:PORT"
+            ));
+        }
+        if bucket.is_empty() || !bucket.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b)) {
+            return Err(format!("{} is not the name of a bucket; {HINT}", escape(bucket)));
+        }
+        provider.parse_query(query)?;
+        let prefix = ObjectPath::parse(prefix.trim_matches('/'))
+            .map_err(|_| "the prefix has an empty part, a dot or a control character")?;
+        Ok(Destination::Bucket { provider, bucket: bucket.into(), prefix: prefix.into(), query: query.into() })
+    }
+
+    /// Whether it has a scheme or an option that nodes below cluster version 25 do not know.
+    #[must_use]
+    pub fn is_extended(&self) -> bool {
+        matches!(self, Destination::Bucket { provider, query, .. }
+            if *provider != Provider::S3 || Query::parse(query, crate::aws::OPTIONS).is_err())
     }
 
     fn folder(path: &Path) -> Result<Destination, String> {
@@ -117,7 +181,9 @@ impl Destination {
     pub fn overlaps(&self, other: &Destination) -> bool {
         let path = |place: &Destination| match place {
             Destination::Folder(path) => path.clone(),
-            Destination::S3 { bucket, prefix, .. } => Path::new(bucket).join(prefix),
+            Destination::Bucket { provider, bucket, prefix, .. } => {
+                [provider.scheme(), bucket, prefix].iter().collect()
+            }
         };
         path(self).starts_with(path(other)) || path(other).starts_with(path(self))
     }
@@ -137,25 +203,23 @@ impl Destination {
     /// The folder is missing, or there are no credentials.
     pub fn open(&self, retries: Retries) -> Result<Arc<dyn Store>, StoreError> {
         let refused = |error: object_store::Error| StoreError::Refused(format!("{self}: {error}"));
-        let (objects, folder): (Box<dyn ObjectStore>, _) = match self {
+        match self {
             Destination::Folder(path) => {
-                let identity = identity(path).map_err(|error| self.io_error(&error))?;
+                let folder = Folder::open(path).map_err(|error| self.io_error(&error))?;
                 let files = LocalFileSystem::new_with_prefix(path).map_err(refused)?;
-                (Box::new(files.with_fsync(true).with_automatic_cleanup(true)), Some((path.clone(), identity)))
+                let objects = Box::new(files.with_fsync(true).with_automatic_cleanup(true));
+                Ok(Arc::new(Objects { objects, destination: self.clone(), folder: Some(folder) }))
             }
-            Destination::S3 { bucket, prefix, query } => {
-                let aws = Aws::parse(query).map_err(StoreError::Refused)?;
-                let builder =
-                    aws.http(REQUEST_TIMEOUT).and_then(|http| aws.builder(&http)).map_err(StoreError::Refused)?;
-                let backoff = BackoffConfig { max_backoff: Duration::from_secs(5), ..BackoffConfig::default() };
-                let (max_retries, seconds) = if retries == Retries::Long { (20, 30) } else { (2, 2) };
-                let retry = RetryConfig { backoff, max_retries, retry_timeout: Duration::from_secs(seconds) };
-                let s3 = builder.with_bucket_name(bucket).with_retry(retry).build().map_err(refused)?;
+            Destination::Bucket { provider, bucket, prefix, query } => {
+                let query = provider.parse_query(query).map_err(StoreError::Refused)?;
+                let needs_ballots = query.lacks_conditional_writes;
+                let bucket = provider.connect(bucket, query, retries).map_err(StoreError::Refused)?;
                 let prefix = ObjectPath::parse(prefix).map_err(|error| refused(error.into()))?;
-                (Box::new(PrefixStore::new(s3, prefix)), None)
+                let objects = Box::new(PrefixStore::new(bucket, prefix));
+                let store = Objects { objects, destination: self.clone(), folder: None };
+                Ok(if needs_ballots { Arc::new(Ballots(store)) } else { Arc::new(store) })
             }
-        };
-        Ok(Arc::new(Objects { objects, destination: self.clone(), folder }))
+        }
     }
 
     fn io_error(&self, error: &io::Error) -> StoreError {
@@ -174,9 +238,9 @@ impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Destination::Folder(path) => path.display().fmt(f),
-            Destination::S3 { bucket, prefix, query } => {
+            Destination::Bucket { provider, bucket, prefix, query } => {
                 let (slash, mark) = (if prefix.is_empty() { "" } else { "/" }, if query.is_empty() { "" } else { "?" });
-                write!(f, "s3://{bucket}{slash}{prefix}{mark}{query}")
+                write!(f, "{}://{bucket}{slash}{prefix}{mark}{query}", provider.scheme())
             }
         }
     }
@@ -187,102 +251,15 @@ impl fmt::Display for Destination {
 fn is_mistyped_url(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     let first = text.split('/').next().unwrap_or_default();
-    text.starts_with("s3:") || text.starts_with("s3//") || (first.ends_with(':') && first != "file:")
-}
-
-/// The device and the inode of a folder.
-fn identity(path: &Path) -> io::Result<(u64, u64)> {
-    let metadata = fs::metadata(path)?;
-    if metadata.is_dir() { Ok((metadata.dev(), metadata.ino())) } else { Err(ErrorKind::NotADirectory.into()) }
-}
-
-#[derive(Debug)]
-struct Objects {
-    objects: Box<dyn ObjectStore>,
-    destination: Destination,
-    /// A folder's path, and what was there when it was opened.
-    folder: Option<(PathBuf, (u64, u64))>,
-}
-
-impl Objects {
-    fn write(&self, name: &str, bytes: Bytes, mode: PutMode) -> Result<(), StoreError> {
-        // After a volume is unmounted, objects would land on the disk beneath it.
-        if self.folder.as_ref().is_some_and(|(path, opened)| identity(path).ok() != Some(*opened)) {
-            return Err(StoreError::Unavailable(format!("the folder {} was moved or unmounted", self.destination)));
-        }
-        let written = block_on(self.objects.put_opts(&name.into(), bytes.into(), mode.into()));
-        written.map(drop).map_err(|error| self.explain(name, &error))
-    }
-
-    fn explain(&self, name: &str, error: &object_store::Error) -> StoreError {
-        use object_store::Error::{AlreadyExists, NotFound, NotImplemented, PermissionDenied, Unauthenticated};
-        let (text, place) = (error.to_string(), &self.destination);
-        let tagged = |tag: &str| Some(text.split_once(&format!("<{tag}>"))?.1.split_once('<')?.0);
-        if let Some((_, why)) = REFUSALS.iter().find(|(code, _)| tagged("Code") == Some(*code)) {
-            return StoreError::Refused(format!("{place}: {why}"));
-        }
-        let causes = || std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
-        let cause = match tagged("Code") {
-            Some(code) => format!("{code}: {}", tagged("Message").unwrap_or_default()),
-            None => causes().last().map_or_else(String::new, ToString::to_string),
-        };
-        let why = format!("{place}: {}", escape(&cause.trim().chars().take(300).collect::<String>()));
-        match error {
-            NotFound { .. } => StoreError::NotFound(name.to_owned()),
-            AlreadyExists { .. } => StoreError::Exists(name.to_owned()),
-            PermissionDenied { .. } | Unauthenticated { .. } | NotImplemented { .. } => StoreError::Refused(why),
-            _ => match causes().find_map(|cause| cause.downcast_ref::<io::Error>()).filter(|_| self.folder.is_some()) {
-                Some(error) => place.io_error(error),
-                None => StoreError::Unavailable(why),
-            },
-        }
-    }
-}
-
-impl Store for Objects {
-    fn put(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
-        self.write(name, bytes, PutMode::Overwrite)
-    }
-
-    fn create(&self, name: &str, bytes: Bytes) -> Result<(), StoreError> {
-        self.write(name, bytes, PutMode::Create)
-    }
-
-    fn get(&self, name: &str) -> Result<Bytes, StoreError> {
-        let read = block_on(async { self.objects.get(&name.into()).await?.bytes().await });
-        read.map_err(|error| self.explain(name, &error))
-    }
-
-    fn get_all(&self, names: &[String]) -> Vec<Result<Bytes, StoreError>> {
-        thread::scope(|scope| {
-            let shares = names.chunks(names.len().div_ceil(FETCHERS).max(1));
-            let fetch = |share: &[String]| share.iter().map(|name| self.get(name)).collect::<Vec<_>>();
-            let threads: Vec<_> = shares.map(|share| scope.spawn(move || fetch(share))).collect();
-            threads
-                .into_iter()
-                .flat_map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-                .collect()
-        })
-    }
-
-    fn list(&self, folder: &str) -> Result<BTreeSet<String>, StoreError> {
-        let listed = block_on(self.objects.list_with_delimiter(Some(&folder.into())));
-        let listed = listed.map_err(|error| self.explain(folder, &error))?;
-        let paths = listed.common_prefixes.iter().chain(listed.objects.iter().map(|object| &object.location));
-        Ok(paths.filter_map(ObjectPath::filename).map(str::to_owned).collect())
-    }
-
-    fn delete(&self, names: &[String]) -> Result<(), StoreError> {
-        let paths: Vec<_> = names.iter().map(|name| Ok(ObjectPath::from(name.as_str()))).collect();
-        let results: Vec<_> = block_on(self.objects.delete_stream(futures_util::stream::iter(paths).boxed()).collect());
-        let mut errors = results.iter().filter_map(|result| Some(self.explain("", result.as_ref().err()?)));
-        errors.find(|error| !matches!(error, StoreError::NotFound(_))).map_or(Ok(()), Err)
-    }
+    let is_scheme =
+        |separator| text.split_once(separator).is_some_and(|(start, _)| Provider::of_scheme(start).is_some());
+    is_scheme(":") || is_scheme("//") || (first.ends_with(':') && first != "file:")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
 
     #[test]
     fn urls_are_read_as_people_write_them() {
@@ -292,6 +269,8 @@ mod tests {
             ("file:/var/backups", "/var/backups"),
             ("/var/s3:/backups", "/var/s3:/backups"),
             ("S3://bucket", "s3://bucket"),
+            ("GS://bucket/a/", "gs://bucket/a"),
+            ("az://container/a?account=shop", "az://container/a?account=shop"),
             ("s3://bucket/a/b/?region=eu-west-1", "s3://bucket/a/b?region=eu-west-1"),
         ] {
             assert_eq!(Destination::parse(text).unwrap().to_string(), meant);
@@ -299,7 +278,11 @@ mod tests {
         }
         for (text, hint) in [
             ("", "empty"),
-            ("gs://bucket", "not supported"),
+            ("ftp://bucket", "not supported"),
+            ("gs://bucket?region=eu", "unknown option region"),
+            ("gs:bucket", "neither"),
+            ("az://container?sig=hunter2", "must not hold credentials"),
+            ("s3://bucket?conditional_writes=no", "true or false"),
             ("http://minio:9000/bucket", "?endpoint="),
             ("s3://minio:9000/bucket", "?endpoint="),
             ("s3://id:hunter2@bucket", "followed by the bucket"),

@@ -49,12 +49,13 @@ impl Http {
         let request = basic.into_iter().fold(request, |request, basic| request.header(header::AUTHORIZATION, basic));
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let request = request.body(body).map_err(|_| transient("the URL or the token is malformed"))?;
-        let status = match self.0.run(request) {
+        let status = match self.run(request) {
             Ok(response) => response.status(),
             Err(ureq::Error::Timeout(_)) => return Err(transient("the request timed out")),
             Err(ureq::Error::HostNotFound) => return Err(transient("the host name does not resolve")),
             Err(ureq::Error::Protocol(_)) => return Err(transient("the server does not speak HTTP")),
             Err(ureq::Error::Io(error)) => return Err(transient(&error.to_string())),
+            Err(error @ ureq::Error::ConnectProxyFailed(_)) => return Err(transient(&error.to_string())),
             // The other errors may quote the URL.
             Err(_) => return Err(transient("the connection failed")),
         };

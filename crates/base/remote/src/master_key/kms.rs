@@ -2,7 +2,9 @@
 
 use super::retry::{Failure, REQUEST_TIMEOUT, quote, retry, secret};
 use crate::aws::Aws;
+use crate::environment::Environment;
 use crate::http::Http;
+use crate::query::Query;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -14,22 +16,22 @@ use ureq::http::{Request, Response};
 pub(super) struct KmsKey {
     id: String,
     endpoint: String,
-    aws: Aws,
+    query: Query,
     http: Http,
 }
 
 impl KmsKey {
-    pub fn new(id: String, aws: Aws) -> Result<KmsKey, String> {
+    pub fn new(id: String, query: Query) -> Result<KmsKey, String> {
+        let named = |why| format!("awskms:{id}: {why}");
+        let aws = Aws::new(query.clone(), Environment::current()).map_err(named)?;
         let http = aws.http(REQUEST_TIMEOUT)?;
         // Missing credentials are reported now, and not retried.
-        aws.builder(&http).map_err(|why| format!("awskms:{id}: {why}"))?;
-        let variable = |name| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
-        let named = aws.endpoint.clone().or_else(|| variable("AWS_ENDPOINT_URL_KMS"));
-        let endpoint = named.or_else(|| variable("AWS_ENDPOINT_URL")).unwrap_or_else(|| {
-            let region = aws.signing_region();
+        aws.builder(&http).map_err(named)?;
+        let region = aws.region().map_err(named)?;
+        let endpoint = aws.endpoint("kms").map_err(named)?.unwrap_or_else(|| {
             format!("https://kms.{region}.amazonaws.com{}", if region.starts_with("cn-") { ".cn" } else { "" })
         });
-        Ok(KmsKey { id, endpoint: format!("{}/", endpoint.trim().trim_end_matches('/')), aws, http })
+        Ok(KmsKey { id, endpoint: format!("{endpoint}/"), query, http })
     }
 
     fn call(&self, action: &str, field: &str, value: &[u8]) -> Result<Value, KeyError> {
@@ -41,7 +43,9 @@ impl KmsKey {
                 .header("x-amz-target", format!("TrentService.{action}"))
                 .body(Bytes::from(body.to_string()))
                 .map_err(|error| Failure::Final(KeyError::Unavailable(format!("{}: {error}", self.name()))))?;
-            let response = self.aws.send(&self.http, "kms", request).map_err(|why| {
+            // The files are read each time, because temporary keys are replaced.
+            let aws = Aws::new(self.query.clone(), Environment::current());
+            let response = aws.and_then(|aws| aws.send(&self.http, "kms", request)).map_err(|why| {
                 Failure::Transient(format!("{}: no answer from {}: {}", self.name(), self.endpoint, quote(&why)))
             })?;
             self.answer(&response)

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub enum BackupCommand {
     /// Take one backup; it continues in the cluster if this command is interrupted
     Create {
-        /// A folder that all nodes share, or s3://BUCKET/PREFIX[?endpoint=URL&region=NAME&credentials=FILE]
+        /// A folder that all nodes share, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or s3://BUCKET/PREFIX[?endpoint=URL&region=NAME&credentials=FILE]
         #[arg(long, value_name = "URL")]
         to: String,
         #[command(flatten)]
@@ -67,7 +67,7 @@ pub enum BackupCommand {
 
 #[derive(Args, Debug)]
 pub struct ScheduleArgs {
-    /// A folder that all nodes share, or s3://BUCKET/PREFIX[?endpoint=URL&region=NAME&credentials=FILE]; a new schedule needs it
+    /// A folder that all nodes share, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or s3://BUCKET/PREFIX[?endpoint=URL&region=NAME&credentials=FILE]; a new schedule needs it
     #[arg(long, value_name = "URL")]
     pub to: Option<String>,
     /// The time between full backups [default: 1d]
