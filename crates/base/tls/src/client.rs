@@ -52,7 +52,8 @@ impl ClientOptions {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
-            .with_root_certificates(self.authorities()?.store());
+            .dangerous()
+            .with_custom_certificate_verifier(self.authorities()?.server_verifier());
         Ok(match self.key_pair()? {
             Some(pair) => builder.with_client_cert_resolver(pair.resolver()),
             None => builder.with_no_client_auth(),

@@ -1,6 +1,7 @@
 //! A node's certificate, CAs and revocation lists, and the rustls configurations made from them.
 
 use crate::revocation::Revocations;
+use crate::selection::Selection;
 use crate::verify::{Verifier, check_node};
 use crate::{Authorities, Certificate, Error, KeyPair, Problem, describe, pem, provider};
 use rustls::client::Resumption;
@@ -24,6 +25,8 @@ pub struct Files {
     pub cert: PathBuf,
     /// Its private key.
     pub key: PathBuf,
+    /// Another certificate and its key, for the client ports.
+    pub for_clients: Option<(PathBuf, PathBuf)>,
     /// The CAs of clients and peers. Without it, no certificate is asked for.
     pub ca: Option<PathBuf>,
     /// Revocation lists.
@@ -47,6 +50,7 @@ impl TimeProvider for Clock {
 pub struct Contents {
     cert: Result<Vec<u8>, Error>,
     key: Result<Vec<u8>, Error>,
+    for_clients: Option<[Result<Vec<u8>, Error>; 2]>,
     ca: Option<Result<Vec<u8>, Error>>,
     crl: Option<Result<Vec<u8>, Error>>,
 }
@@ -58,6 +62,7 @@ impl Files {
         Contents {
             cert: pem::read(&self.cert),
             key: pem::read(&self.key),
+            for_clients: self.for_clients.as_ref().map(|(cert, key)| [pem::read(cert), pem::read(key)]),
             ca: self.ca.as_deref().map(pem::read),
             crl: self.crl.as_deref().map(pem::read),
         }
@@ -65,20 +70,17 @@ impl Files {
 
     fn key_pair(&self, contents: &Contents, now: WallMs) -> Result<KeyPair, Error> {
         let pair = KeyPair::parse((&self.cert, bytes(&contents.cert)?), (&self.key, bytes(&contents.key)?))?;
-        self.check_own(pair.certificate(), now).map_err(|problem| problem.of(&self.cert))?;
+        check_own(pair.certificate(), self.peer_names.as_deref(), now).map_err(|problem| problem.of(&self.cert))?;
         Ok(pair)
     }
 
-    fn check_own(&self, certificate: &Certificate, now: WallMs) -> Result<(), Problem> {
-        certificate.check_time(now)?;
-        let has_peers = self.peer_names.is_some();
-        match certificate {
-            Certificate { is_authority: true, .. } if has_peers => Err(Problem::IsAuthority),
-            Certificate { allows_server: false, .. } => Err(Problem::MissingUsage("serverAuth")),
-            Certificate { allows_client: false, .. } if has_peers => Err(Problem::MissingUsage("clientAuth")),
-            Certificate { hosts, .. } if hosts.is_empty() => Err(Problem::NoHosts),
-            _ => self.peer_names.as_ref().map_or(Ok(()), |names| check_node(certificate, names).map_err(refused)),
-        }
+    fn clients_pair(&self, contents: &Contents, now: WallMs) -> Result<Option<KeyPair>, Error> {
+        let (Some((cert, key)), Some([cert_bytes, key_bytes])) = (&self.for_clients, &contents.for_clients) else {
+            return Ok(None);
+        };
+        let pair = KeyPair::parse((cert, bytes(cert_bytes)?), (key, bytes(key_bytes)?))?;
+        check_own(pair.certificate(), None, now).map_err(|problem| problem.of(cert))?;
+        Ok(Some(pair))
     }
 
     fn authorities(&self, contents: &Contents) -> Result<Option<Authorities>, Error> {
@@ -88,6 +90,19 @@ impl Files {
     fn revocations(&self, contents: &Contents) -> Result<Arc<Revocations>, Error> {
         let parsed = parse_optional(self.crl.as_deref(), contents.crl.as_ref(), Revocations::parse)?;
         Ok(Arc::new(parsed.unwrap_or_default()))
+    }
+}
+
+/// Checks a certificate that the node presents: to peers as well if there are `peer_names`.
+fn check_own(certificate: &Certificate, peer_names: Option<&[String]>, now: WallMs) -> Result<(), Problem> {
+    certificate.check_time(now)?;
+    let has_peers = peer_names.is_some();
+    match certificate {
+        Certificate { is_authority: true, .. } if has_peers => Err(Problem::IsAuthority),
+        Certificate { allows_server: false, .. } => Err(Problem::MissingUsage("serverAuth")),
+        Certificate { allows_client: false, .. } if has_peers => Err(Problem::MissingUsage("clientAuth")),
+        Certificate { hosts, .. } if hosts.is_empty() => Err(Problem::NoHosts),
+        _ => peer_names.map_or(Ok(()), |names| check_node(certificate, names).map_err(refused)),
     }
 }
 
@@ -137,6 +152,7 @@ pub enum Validity {
 #[derive(Debug)]
 pub struct Credentials {
     pair: KeyPair,
+    for_clients: Option<KeyPair>,
     authorities: Option<Authorities>,
     revocations: Arc<Revocations>,
     verifier: Option<Verifier>,
@@ -152,12 +168,18 @@ impl Credentials {
     /// # Errors
     /// One for each file that cannot be used.
     pub fn load(files: &Files, contents: &Contents, now: WallMs) -> Result<Credentials, Vec<Error>> {
-        match (files.key_pair(contents, now), files.authorities(contents), files.revocations(contents)) {
-            (Ok(pair), Ok(authorities), Ok(revocations)) => Credentials::new(files, pair, authorities, revocations)
-                .and_then(|credentials| credentials.check_issuer(files, now))
-                .map_err(|error| vec![error]),
-            (pair, authorities, revocations) => {
-                Err([pair.err(), authorities.err(), revocations.err()].into_iter().flatten().collect())
+        let pairs = (files.key_pair(contents, now), files.clients_pair(contents, now));
+        match (pairs, files.authorities(contents), files.revocations(contents)) {
+            ((Ok(pair), Ok(for_clients)), Ok(authorities), Ok(revocations)) => {
+                Credentials::new(files, pair, for_clients, authorities, revocations)
+                    .and_then(|credentials| credentials.check_issuer(files, now))
+                    .map_err(|error| vec![error])
+            }
+            ((pair, for_clients), authorities, revocations) => {
+                Err([pair.err(), for_clients.err(), authorities.err(), revocations.err()]
+                    .into_iter()
+                    .flatten()
+                    .collect())
             }
         }
     }
@@ -168,6 +190,10 @@ impl Credentials {
     pub fn reload(&self, files: &Files, contents: &Contents, now: WallMs) -> (Option<Credentials>, Vec<Error>) {
         let mut errors = Vec::new();
         let pair = files.key_pair(contents, now).map_err(|error| errors.push(error)).ok();
+        let for_clients = files.clients_pair(contents, now).unwrap_or_else(|error| {
+            errors.push(error);
+            self.for_clients.clone()
+        });
         let authorities = files.authorities(contents).unwrap_or_else(|error| {
             errors.push(error);
             self.authorities.clone()
@@ -177,7 +203,7 @@ impl Credentials {
             self.revocations.clone()
         });
         let build = |pair: &KeyPair, authorities: &Option<Authorities>| {
-            Credentials::new(files, pair.clone(), authorities.clone(), revocations.clone())
+            Credentials::new(files, pair.clone(), for_clients.clone(), authorities.clone(), revocations.clone())
         };
         if let Some(pair) = pair {
             match build(&pair, &authorities).and_then(|new| new.check_issuer(files, now)) {
@@ -199,23 +225,31 @@ impl Credentials {
     fn new(
         files: &Files,
         pair: KeyPair,
+        for_clients: Option<KeyPair>,
         authorities: Option<Authorities>,
         revocations: Arc<Revocations>,
     ) -> Result<Credentials, Error> {
         let verifier = authorities.as_ref().map(|authorities| Verifier::new(authorities, revocations.clone()));
         let rejected = |error| Problem::Rejected(format!("{error}")).of(files.ca.as_ref().unwrap_or(&files.cert));
         let verifier = verifier.transpose().map_err(rejected)?;
-        let for_clients: Arc<dyn ClientCertVerifier> = match &verifier {
+        let of_clients: Arc<dyn ClientCertVerifier> = match &verifier {
             Some(verifier) => Arc::new(verifier.clone()),
             None => Arc::new(NoClientAuth),
         };
-        let server = |protocols| server_config(&pair, for_clients.clone(), rustls::DEFAULT_VERSIONS, protocols);
-        let (redis, etcd, http) = (server(&[]), server(&["h2", "http/1.1"]), server(&["http/1.1"]));
+        let server = |service, protocols| {
+            let mut config = server_config(&pair, of_clients.clone(), rustls::DEFAULT_VERSIONS, protocols);
+            if let Some(for_clients) = &for_clients {
+                Arc::make_mut(&mut config).cert_resolver = Arc::new(Selection::new(&pair, for_clients, service));
+            }
+            config
+        };
+        let (redis, etcd) = (server(Service::Redis, &[]), server(Service::Etcd, &["h2", "http/1.1"]));
+        let http = server(Service::Http, &["http/1.1"]);
         let peers = verifier.as_ref().zip(files.peer_names.as_ref()).map(|(verifier, names)| {
             let verifier = Arc::new(verifier.for_peers(names));
             (server_config(&pair, verifier.clone(), PEER_VERSIONS, &[]), dialler_config(&pair, verifier))
         });
-        Ok(Credentials { pair, authorities, revocations, verifier, redis, etcd, http, peers })
+        Ok(Credentials { pair, for_clients, authorities, revocations, verifier, redis, etcd, http, peers })
     }
 
     /// Peers have the same CAs, so the node's own certificate must pass its own check.
@@ -281,6 +315,12 @@ impl Credentials {
     #[must_use]
     pub fn certificate(&self) -> &Certificate {
         self.pair.certificate()
+    }
+
+    /// The certificate for the client ports, if they have one of their own.
+    #[must_use]
+    pub fn clients_certificate(&self) -> Option<&Certificate> {
+        self.for_clients.as_ref().map(KeyPair::certificate)
     }
 
     /// The certificates of the trusted CAs.

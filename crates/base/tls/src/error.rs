@@ -7,6 +7,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use stdx::{WallMs, escape, show_time};
 
+/// The remedy for a handshake without a common version or cipher.
+const CIPHERS: &str =
+    "enable TLS 1.3 there, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20 (CBC ciphers are not supported)";
+
 /// A file that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} {problem}; {}", escape(.path.as_os_str().as_encoded_bytes()), .problem.remedy())]
@@ -93,7 +97,10 @@ impl Problem {
             Problem::Expired(_) => "issue a new certificate, for example with `polder cert`",
             Problem::NotYetValid(_) => "check the clocks of this machine and of the one that issued it",
             Problem::IsAuthority => "give a certificate that the CA issued, for example with `polder cert`",
-            Problem::MissingUsage(_) => "a node's certificate needs serverAuth and clientAuth, a client's clientAuth",
+            Problem::MissingUsage(_) => {
+                "a node's certificate needs serverAuth and clientAuth, a client's clientAuth; one with only serverAuth \
+                 belongs in tls.clients_cert"
+            }
             Problem::NoHosts => "issue it for the node's DNS names and IP addresses: clients ignore the common name",
             Problem::RefusedByPeers(_) => "check tls.ca and tls.peer_names, or issue one with `polder cert node`",
             Problem::DropsOwnAuthority => "replace the node's certificate before removing its CA",
@@ -112,7 +119,9 @@ pub fn describe(error: &rustls::Error) -> String {
         E::AlertReceived(alert) => describe_alert(*alert),
         E::InvalidMessage(_) => "the other end does not speak TLS".to_owned(),
         E::NoApplicationProtocol => "the client asks for a protocol (ALPN) that this port does not serve".to_owned(),
-        E::PeerIncompatible(why) => format!("the other end has no TLS version or cipher in common ({why:?})"),
+        E::PeerIncompatible(why) => {
+            format!("the other end has no TLS version or cipher in common ({why:?}); {CIPHERS}")
+        }
         other => escape(&other.to_string()).to_string(),
     }
 }
@@ -141,7 +150,12 @@ fn describe_certificate(error: &CertificateError) -> String {
         E::Other(other) => match other.0.downcast_ref::<NotANode>() {
             Some(not_a_node) => not_a_node.to_string(),
             // rustls does not export webpki's error type.
-            None if other.to_string() == "CaUsedAsEndEntity" => "is self-signed, or that of a CA".to_owned(),
+            None if other.to_string() == "CaUsedAsEndEntity" => {
+                "is self-signed, or that of a CA; to trust a server's, name that very certificate as the CA".to_owned()
+            }
+            None if other.to_string() == "UnsupportedCertVersion" => "is of X.509 version 1; issue it again with a \
+                subject alternative name, which makes it version 3 (`openssl x509 -req` needs -extfile for that)"
+                .to_owned(),
             None => format!("is invalid ({other})"),
         },
         other => format!("is invalid ({other})"),
@@ -163,6 +177,9 @@ fn describe_alert(alert: AlertDescription) -> String {
         A::CertificateRequired => "the other end demands a certificate".to_owned(),
         A::BadCertificate | A::CertificateUnknown | A::UnsupportedCertificate | A::AccessDenied => {
             "the other end refuses this end's certificate".to_owned()
+        }
+        A::HandshakeFailure | A::InsufficientSecurity | A::ProtocolVersion => {
+            format!("the other end sent the TLS alert {alert:?}: it may have no version or cipher in common; {CIPHERS}")
         }
         other => format!("the other end sent the TLS alert {other:?}"),
     }

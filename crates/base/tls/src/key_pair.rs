@@ -56,6 +56,10 @@ impl KeyPair {
         &self.key
     }
 
+    pub(crate) fn certified(&self) -> Arc<CertifiedKey> {
+        self.certified.clone()
+    }
+
     /// Presents this pair in every handshake, as server or client.
     pub(crate) fn resolver(&self) -> Arc<SingleCertAndKey> {
         Arc::new(SingleCertAndKey::from(self.certified.clone()))

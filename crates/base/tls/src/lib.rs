@@ -18,6 +18,8 @@ pub mod issue;
 mod key_pair;
 pub mod pem;
 mod revocation;
+mod selection;
+mod servers;
 #[cfg(test)]
 mod tests;
 mod verify;

@@ -49,7 +49,14 @@ fn hosts_are_covered_as_clients_match_them() {
 fn a_pair_of_another_ca_is_loaded_only_together_with_that_ca() {
     let folder = tempfile::tempdir().unwrap();
     let [cert, key, ca] = ["node.crt", "node.key", "ca.crt"].map(|name| folder.path().join(name));
-    let files = Files { cert, key, ca: Some(ca.clone()), crl: None, peer_names: Some(vec![NODE_NAME.to_owned()]) };
+    let files = Files {
+        for_clients: None,
+        cert,
+        key,
+        ca: Some(ca.clone()),
+        crl: None,
+        peer_names: Some(vec![NODE_NAME.to_owned()]),
+    };
     let write = |pair: &Issued, trusted: &Authority| {
         std::fs::write(&files.cert, &pair.certificate).unwrap();
         std::fs::write(&files.key, &pair.key).unwrap();

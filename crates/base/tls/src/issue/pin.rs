@@ -41,14 +41,14 @@ impl Pin {
     #[must_use]
     pub fn download_config() -> ClientConfig {
         let verifier = Arc::new(AnyServer(provider().signature_verification_algorithms));
-        builder().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
+        joining(builder().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
     }
 
     /// If `bundle` is the pinned one, a configuration that trusts only its CAs, and verifies the server's name.
     #[must_use]
     pub fn verify(&self, bundle: &Authorities) -> Option<ClientConfig> {
         (Pin::of_bundle(bundle) == *self)
-            .then(|| builder().with_root_certificates(bundle.store()).with_no_client_auth())
+            .then(|| joining(builder().with_root_certificates(bundle.store()).with_no_client_auth()))
     }
 }
 
@@ -56,6 +56,11 @@ impl fmt::Display for Pin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&hex(&self.0))
     }
+}
+
+fn joining(mut config: ClientConfig) -> ClientConfig {
+    config.alpn_protocols = vec![b"http/1.1".to_vec(), crate::selection::JOINING.to_vec()];
+    config
 }
 
 fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {

@@ -60,9 +60,9 @@ impl TlsClient {
         let authorities = self.ca.as_deref().map_or_else(tls::Authorities::system, tls::Authorities::load);
         let unusable =
             |error: tls::Error| Error::Invalid(format!("no CAs (see registry.checks.ca): {}", error.problem));
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(authorities.map_err(unusable)?.certificates().iter().cloned());
-        Ok(self.verifying.get_or_init(|| Arc::new(config(roots))).clone())
+        let mut verifying = config(RootCertStore::empty());
+        verifying.dangerous().set_certificate_verifier(authorities.map_err(unusable)?.server_verifier());
+        Ok(self.verifying.get_or_init(|| Arc::new(verifying)).clone())
     }
 }
 

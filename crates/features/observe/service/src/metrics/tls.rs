@@ -13,6 +13,9 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
     let help = "When the node's certificate expires, and the first of its trusted CAs.";
     let mut expiry = metrics.gauges("polder_tls_expiry_timestamp_seconds", help);
     expiry.set(&[("certificate", "node")], report.credentials.certificate().expires.0 / 1000);
+    if let Some(certificate) = report.credentials.clients_certificate() {
+        expiry.set(&[("certificate", "clients")], certificate.expires.0 / 1000);
+    }
     if let Some(first) = report.credentials.authorities().iter().map(|authority| authority.expires).min() {
         expiry.set(&[("certificate", "ca")], first.0 / 1000);
     }
