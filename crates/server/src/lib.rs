@@ -57,6 +57,7 @@ const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 /// When it cannot start, or cannot go on.
 pub fn run(mut config: Config) -> Result<(), StartError> {
     logging::init(&config.log);
+    config.install_proxy();
     let data_dir = (!config.is_gateway()).then(|| tracing::field::display(config.data_dir.display()));
     let (version, pid, node, cluster) = (host::VERSION, std::process::id(), config.node.0, &config.cluster);
     tracing::info!(event = "starting", version, pid, node, %cluster, data_dir, "Polder is starting");

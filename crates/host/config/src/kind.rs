@@ -3,7 +3,7 @@
 use super::address::{self, AddressError, Host, quoted};
 use super::check_targets::AddressRange;
 use super::quantity::{parse_duration, parse_size, show_duration, show_size};
-use super::registry::{DOMAIN_BYTES_MAX, LABEL_BYTES_MAX, parse_domain, parse_label};
+use super::registry::{DOMAIN_BYTES_MAX, LABEL_BYTES_MAX, parse_domain, parse_label, parse_name_server};
 use super::telemetry::{RATIO_PARTS, parse_endpoint, parse_ratio};
 use super::{allowed, oidc, parse_token};
 use std::fmt::Display;
@@ -54,6 +54,8 @@ pub(super) enum Kind {
     Labels,
     /// A list of networks with optional ports.
     AddressRanges,
+    /// A list of IP addresses with optional ports.
+    NameServers,
     /// A DNS domain.
     Domain,
     /// A path that is not empty.
@@ -84,6 +86,10 @@ pub(super) enum Kind {
     SecretUrlOrEmpty,
     /// A list of `GROUP=ROLE`.
     RoleMappings,
+    /// A list of `CLAIM=VALUE`.
+    ClaimValues,
+    /// A list of domains and networks with optional ports.
+    ProxyExceptions,
     /// The URL of a master key, or empty.
     MasterKeyOrEmpty,
     /// A list of such URLs.
@@ -145,6 +151,9 @@ impl Kind {
             Kind::AddressRanges => {
                 list(text, |entry| AddressRange::parse(entry).map(|_| entry.to_owned()), "is not an address range")
             }
+            Kind::NameServers => {
+                list(text, |entry| parse_name_server(entry).map(|at| at.to_string()), "is not an IP address")
+            }
             Kind::Labels => list(text, parse_label, "is not a DNS label"),
             Kind::Domain => parse_domain(text).map(Value::Text).ok_or_else(|| wrong(&"is not a domain")),
             Kind::EndpointOrEmpty(port) if !text.is_empty() => {
@@ -164,6 +173,12 @@ impl Kind {
             Kind::Origins => list(text, allowed::parse_origin, "is not an origin"),
             Kind::RoleMappings => {
                 list(text, |entry| oidc::parse_mapping(entry).map(|_| entry.to_owned()), "is not GROUP=ROLE")
+            }
+            Kind::ClaimValues => {
+                list(text, |entry| oidc::parse_claim(entry).map(|_| entry.to_owned()), "is not CLAIM=VALUE")
+            }
+            Kind::ProxyExceptions => {
+                list(text, |entry| remote::proxy::Exception::parse(entry).map(|_| entry.to_owned()), "is not a host")
             }
             // These errors do not repeat the text, which may be a secret.
             Kind::MasterKeyOrEmpty if !text.is_empty() => {
@@ -222,6 +237,7 @@ impl Kind {
                 "a list of IP addresses, CIDRs or *, with optional ports, such as [\"10.0.0.0/8:8000-8999\", \"*:22\"]"
                     .into()
             }
+            Kind::NameServers => "a list of IP addresses with optional ports, such as [\"192.0.2.53\"]".into(),
             Kind::Labels => format!("a list of names, each of {}", Kind::Label.describe()),
             Kind::Domain => format!("a domain of at most {DOMAIN_BYTES_MAX} bytes, such as \"discovery.example\""),
             Kind::Ratio => "a number from 0 to 1, such as 0.01, or a percentage such as \"1%\"".into(),
@@ -234,6 +250,10 @@ impl Kind {
             }
             Kind::MasterKeys => "a list of master keys, such as [\"old.key\"]".into(),
             Kind::RoleMappings => "a list of GROUP=ROLE, such as [\"platform=admin\", \"*=viewer\"]".into(),
+            Kind::ClaimValues => "a list of CLAIM=VALUE, such as [\"hd=example.com\"]".into(),
+            Kind::ProxyExceptions => {
+                "a list of domains, IP addresses or CIDRs, with optional ports, such as [\"corp.example\", \"10.0.0.0/8\"]".into()
+            }
             Kind::FileOrEmpty => "the path of a file, or nothing".into(),
             Kind::CertificateNames => "a list of names, such as [\"node\", \"*.polder.example\"]".into(),
             Kind::Name => format!("1 to {NAME_LEN_MAX} lower-case letters, digits, '-', '_' or '.'"),
@@ -253,10 +273,13 @@ impl Kind {
             self,
             Kind::Labels
                 | Kind::AddressRanges
+                | Kind::NameServers
                 | Kind::Hosts
                 | Kind::Origins
                 | Kind::CertificateNames
                 | Kind::RoleMappings
+                | Kind::ClaimValues
+                | Kind::ProxyExceptions
                 | Kind::MasterKeys
         )
     }

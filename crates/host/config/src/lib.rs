@@ -31,6 +31,7 @@ mod join;
 mod kind;
 mod listeners;
 mod oidc;
+mod outbound;
 mod peers;
 mod quantity;
 mod record;
@@ -44,6 +45,7 @@ mod telemetry;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod trusted_proxies;
 mod typed;
 
 pub use self::alerts::{AlertSettings, ReceiverSettings};
@@ -58,7 +60,7 @@ pub use encryption::EncryptionSettings;
 pub use error::{ConfigError, ConfigErrors, Origin};
 pub use file::{lookalike_remedy, read_text};
 pub use join::{CERTIFICATES_DIRECTORY, Join, http_beside, parse_token, show_token};
-pub use oidc::{OidcClient, OidcSettings};
+pub use oidc::{OIDC_ISSUERS_MAX, OidcClient, OidcSettings};
 pub use peers::endpoints;
 pub use quantity::{QuantityError, parse_duration, parse_size};
 pub use record::{check_name, check_record};
@@ -68,6 +70,7 @@ pub use shared::{INHERITED_FILE, Inherited, SharedSettings, render_inherited};
 pub use source::Sources;
 pub use telemetry::{Collector, TelemetrySettings};
 pub use tls::{TlsMode, TlsSettings, certificate_warnings};
+pub use trusted_proxies::TrustedProxies;
 pub use typed::default_memory_budget;
 
 use cluster::placement::Rules;
@@ -141,6 +144,8 @@ pub struct Config {
     pub alerts: AlertSettings,
     /// Foreign hosts and origins that the HTTP ports accept in protected mode.
     pub allowed: Allowed,
+    /// The proxies that may name their clients.
+    pub trusted_proxies: TrustedProxies,
     /// Whether other machines get data over HTTP without a login.
     pub serves_remote_data: bool,
     /// Transport security.
@@ -149,8 +154,10 @@ pub struct Config {
     pub auth: AuthSettings,
     /// Encryption at rest.
     pub encryption: EncryptionSettings,
-    /// The provider of JWTs, if there is one.
-    pub oidc: Option<OidcSettings>,
+    /// The providers of JWTs, with different issuers.
+    pub oidc: Vec<OidcSettings>,
+    /// The proxy for outside services.
+    pub proxy: Option<remote::proxy::Proxy>,
     /// Traces and slow requests.
     pub telemetry: TelemetrySettings,
     /// Addresses this node listens on; all different.
@@ -197,6 +204,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// Makes this process reach outside services as `[outbound]` says.
+    pub fn install_proxy(&self) {
+        remote::proxy::install(self.proxy.clone());
+    }
+
     /// Whether this node has the role gateway: no data directory, no replicas and no workers.
     #[must_use]
     pub fn is_gateway(&self) -> bool {

@@ -1,13 +1,23 @@
-//! The `[oidc]` table.
+//! The tables `[oidc]`, `[oidc.2]` and `[oidc.3]`, one for each issuer.
 
 use super::error::Report;
 use super::typed::Typed;
 use oidc::Policy;
 use std::path::PathBuf;
 
-/// The OpenID Connect provider whose tokens log clients in.
+/// The number of tables.
+pub const OIDC_ISSUERS_MAX: usize = TABLES.len();
+const TABLES: [&str; 3] = ["oidc", "oidc.2", "oidc.3"];
+
+/// An OpenID Connect provider whose tokens log clients in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OidcSettings {
+    /// The number of its table; 1 for `[oidc]`.
+    pub number: usize,
+    /// The URL of its keys, if that is not to be discovered.
+    pub keys_url: Option<String>,
+    /// A file with the bearer token that it demands for its documents.
+    pub token_file: Option<PathBuf>,
     /// Which tokens are accepted, and their roles.
     pub policy: Policy,
     /// The CAs of the provider's certificate. Without a file, those of the system.
@@ -33,44 +43,112 @@ pub(super) fn parse_mapping(entry: &str) -> Option<(&str, &str)> {
     (!group.is_empty() && !role.is_empty() && !role.contains(char::is_whitespace)).then_some((group, role))
 }
 
-pub(super) fn read(typed: &Typed<'_>, report: &mut Report) -> Option<OidcSettings> {
-    let (issuer, audience, ca) = (typed.text("oidc.issuer"), typed.text("oidc.audience"), typed.file("oidc.ca"));
-    let mappings = typed.list("oidc.roles");
-    let roles: Vec<_> = mappings.iter().filter_map(|entry| parse_mapping(entry)).collect();
-    let mut error = |key: &str, what: &str, remedy: &str| {
-        if typed.usable(&[key]) {
-            let origin = typed.culprit(&[key, "oidc.issuer", "oidc.audience", "oidc.roles"]);
-            report.error(&origin, format!("`{key}` {what}"), remedy);
+/// Splits an entry of `oidc.required_claims` into its claim and its value, which may contain `=`.
+pub(super) fn parse_claim(entry: &str) -> Option<(&str, &str)> {
+    let (claim, value) = entry.split_once('=').map(|(claim, value)| (claim.trim(), value.trim()))?;
+    (!claim.is_empty() && !value.is_empty()).then_some((claim, value))
+}
+
+pub(super) fn read(typed: &Typed<'_>, report: &mut Report) -> Vec<OidcSettings> {
+    let mut providers = Vec::new();
+    for (index, name) in TABLES.into_iter().enumerate() {
+        let provider = Table { typed, report, name }.provider(index + 1, &providers);
+        providers.extend(provider);
+    }
+    providers
+}
+
+/// One issuer's table.
+struct Table<'a> {
+    typed: &'a Typed<'a>,
+    report: &'a mut Report,
+    name: &'static str,
+}
+
+impl Table<'_> {
+    fn key(&self, field: &str) -> String {
+        format!("{}.{field}", self.name)
+    }
+
+    /// Empty for a field that this table does not have.
+    fn text(&self, field: &str) -> String {
+        self.typed.text(&self.key(field))
+    }
+
+    fn pairs(&self, field: &str, parse: fn(&str) -> Option<(&str, &str)>) -> Vec<(String, String)> {
+        let entries = self.typed.list(&self.key(field));
+        entries.iter().filter_map(|entry| parse(entry)).map(|(left, right)| (left.into(), right.into())).collect()
+    }
+
+    fn error(&mut self, field: &str, what: &str, remedy: &str) {
+        let keys = [field, "issuer", "audience", "roles"].map(|field| self.key(field));
+        if self.typed.usable(&[&keys[0]]) {
+            let origin = self.typed.culprit(&keys.each_ref().map(String::as_str));
+            self.report.error(&origin, format!("`{}` {what}", keys[0]), remedy);
         }
-    };
-    if issuer.is_empty() {
-        if !audience.is_empty() || !roles.is_empty() || !typed.text("oidc.client_id").is_empty() {
-            error("oidc.issuer", "is missing", "set it to the claim `iss` of the provider's tokens");
+    }
+
+    fn provider(&mut self, number: usize, earlier: &[OidcSettings]) -> Option<OidcSettings> {
+        let policy = Policy {
+            issuer: self.text("issuer"),
+            audience: self.text("audience"),
+            groups_claim: self.text("groups_claim"),
+            name_claim: self.text("name_claim"),
+            roles: self.pairs("roles", parse_mapping),
+            required: self.pairs("required_claims", parse_claim),
+        };
+        if policy.issuer.is_empty() {
+            if !policy.audience.is_empty() || !policy.roles.is_empty() || !self.text("client_id").is_empty() {
+                self.error("issuer", "is missing", "set it to the claim `iss` of the provider's tokens");
+            }
+            return None;
         }
-        return None;
+        self.check(&policy);
+        if earlier.iter().any(|other| other.policy.issuer == policy.issuer) {
+            self.error("issuer", "is also that of another table", "give each issuer one table");
+        }
+        let keys_url = Some(self.text("keys_url")).filter(|url| !url.is_empty());
+        if keys_url.as_ref().is_some_and(|url| !oidc::is_trusted_url(url)) {
+            self.error("keys_url", "is not an https URL", "write the URL of the key set; http works only on loopback");
+        }
+        let (ca, token_file) =
+            (self.typed.ca_file(&self.key("ca"), self.report), self.typed.file(&self.key("token_file")));
+        self.secret("token_file", "name a file with a token on one line");
+        let secret = self.secret("client_secret_file", "name a file with the client's secret on one line");
+        let (id, scopes) = (self.text("client_id"), self.text("scopes"));
+        let client = (!id.is_empty()).then_some(OidcClient { id, secret, scopes });
+        Some(OidcSettings { number, keys_url, token_file, policy, ca, client })
     }
-    if !oidc::is_trusted_url(&issuer) {
-        error("oidc.issuer", "is not an https URL", "write the claim `iss` of the tokens; http works only on loopback");
-    } else if issuer.contains("/.well-known/") {
-        error("oidc.issuer", "is the URL of the discovery document", "leave out /.well-known/openid-configuration");
+
+    fn check(&mut self, policy: &Policy) {
+        if !oidc::is_trusted_url(&policy.issuer) {
+            self.error(
+                "issuer",
+                "is not an https URL",
+                "write the claim `iss` of the tokens; http works only on loopback",
+            );
+        } else if policy.issuer.contains("/.well-known/") {
+            self.error("issuer", "is the URL of the discovery document", "leave out /.well-known/openid-configuration");
+        }
+        if policy.audience.is_empty() {
+            self.error("audience", "is missing", "set it to the claim `aud` of the tokens that are meant for Polder");
+        }
+        if policy.roles.is_empty() {
+            self.error(
+                "roles",
+                "is missing, so no token would be accepted",
+                "write a list such as [\"platform=admin\"]",
+            );
+        }
+        if policy.name_claim.is_empty() {
+            self.error("name_claim", "is empty", "name a claim, such as sub or email");
+        }
     }
-    if audience.is_empty() {
-        error("oidc.audience", "is missing", "set it to the claim `aud` of the tokens that are meant for Polder");
-    }
-    if roles.is_empty() {
-        error("oidc.roles", "is missing, so no token would be accepted", "write a list such as [\"platform=admin\"]");
-    }
-    if let Some(Err(why)) = ca.as_deref().map(tls::Authorities::load) {
-        error("oidc.ca", &format!("cannot be used: {} {}", why.path.display(), why.problem), why.problem.remedy());
-    }
-    let secret = typed.file("oidc.client_secret_file").and_then(|path| {
-        let remedy = "name a file with the client's secret on one line";
-        let report = |why: &String| error("oidc.client_secret_file", &format!("names {path:?}, which {why}"), remedy);
+
+    /// The content of the file that a field names.
+    fn secret(&mut self, field: &str, remedy: &str) -> Option<api::Secret> {
+        let path = self.typed.file(&self.key(field))?;
+        let report = |why: &String| self.error(field, &format!("names {path:?}, which {why}"), remedy);
         super::auth::read_password_file(&path).inspect_err(report).ok().map(api::Secret)
-    });
-    let (id, scopes) = (typed.text("oidc.client_id"), typed.text("oidc.scopes"));
-    let client = (!id.is_empty()).then_some(OidcClient { id, secret, scopes });
-    let roles = roles.into_iter().map(|(group, role)| (group.to_owned(), role.to_owned())).collect();
-    let policy = Policy { issuer, audience, groups_claim: typed.text("oidc.groups_claim"), roles };
-    Some(OidcSettings { policy, ca, client })
+    }
 }

@@ -45,6 +45,8 @@ const ON_NODES_WITH_DATA: &[&str] = &[
 /// A node that sets a key with the first prefix inherits none with the second: a receiver's token must not go to another URL.
 const UNITS: &[(&str, &str)] = &[
     ("encryption.key", "encryption."),
+    ("oidc.2.issuer", "oidc.2."),
+    ("oidc.3.issuer", "oidc.3."),
     ("oidc.issuer", "oidc."),
     ("raft.", "raft."),
     ("alerts.webhook.url", "alerts.webhook."),

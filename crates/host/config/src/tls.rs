@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 use stdx::{WallMs, escape, show_time};
 
-const FILE_KEYS: [&str; 4] = ["tls.cert", "tls.key", "tls.ca", "tls.crl"];
+const FILE_KEYS: [&str; 6] = ["tls.cert", "tls.key", "tls.ca", "tls.crl", "tls.clients_cert", "tls.clients_key"];
 /// A certificate is due for renewal in the last fifth of its life, but no earlier than this before its end.
 const RENEWAL_MS_MAX: u64 = 30 * 24 * 3_600_000;
 
@@ -106,6 +106,9 @@ impl Typed<'_> {
         let files = cert.filter(|_| clients.max(peers) != TlsMode::Off).map(|cert| Files {
             key: self.file("tls.key").unwrap_or_else(|| cert.clone()),
             cert,
+            for_clients: self
+                .file("tls.clients_cert")
+                .map(|cert| (cert.clone(), self.file("tls.clients_key").unwrap_or(cert))),
             ca: self.file("tls.ca"),
             crl: self.file("tls.crl"),
             peer_names: (peers != TlsMode::Off).then(|| self.list("tls.peer_names")),
@@ -133,6 +136,10 @@ pub(super) fn check(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     if let Some(key) = ["tls.crl", "tls.ca_key"].into_iter().find(|key| files.ca.is_none() && typed.file(key).is_some())
     {
         return report.error(&typed.origin(key), format!("`{key}` needs `tls.ca`"), "set that too, or remove it");
+    }
+    if files.for_clients.is_none() && typed.file("tls.clients_key").is_some() {
+        let what = "`tls.clients_key` needs `tls.clients_cert`";
+        return report.error(&typed.origin("tls.clients_key"), what, "set that too, or remove it");
     }
     // A joining node gets its certificate with its token.
     if config.lacks_certificate() {
@@ -178,9 +185,13 @@ pub fn certificate_warnings(
 ) -> Vec<String> {
     let certificate = credentials.certificate();
     let uses_tls = |field: &str| (if field == "peer" { peers } else { clients }) != TlsMode::Off;
-    let announced = endpoints(own).into_iter().filter(|(field, _)| uses_tls(field));
-    let hosts: BTreeSet<_> =
-        announced.filter_map(|(_, text)| Some(Address::parse(text).ok()?.host?.to_string())).collect();
+    let for_clients = credentials.clients_certificate();
+    let uncovered = |(field, text): (&str, &str)| {
+        let host = Address::parse(text).ok()?.host?.to_string();
+        let mut presented = for_clients.filter(|_| field != "peer").into_iter().chain([certificate]);
+        (uses_tls(field) && !presented.any(|certificate| certificate.covers(&host))).then_some(host)
+    };
+    let hosts: BTreeSet<_> = endpoints(own).into_iter().filter_map(uncovered).collect();
     let lacks = |host: &String| {
         format!(
             "this node announces {host}, but its certificate is for {}: clients and nodes that dial it will refuse the \
@@ -188,11 +199,13 @@ pub fn certificate_warnings(
             escape(&certificate.hosts.join(", "))
         )
     };
-    let mut warnings: Vec<_> = hosts.iter().filter(|host| !certificate.covers(host)).map(lacks).collect();
+    let mut warnings: Vec<_> = hosts.iter().map(lacks).collect();
     if credentials.is_revoked(certificate) {
         warnings.push("this node's certificate is revoked in tls.crl; replace tls.cert and tls.key".to_owned());
     }
     warnings.extend(expiry(certificate, now).map(|when| format!("this node's certificate {when}; renew it")));
+    let clients_expiry = for_clients.and_then(|certificate| expiry(certificate, now));
+    warnings.extend(clients_expiry.map(|when| format!("the certificate in tls.clients_cert {when}; renew it")));
     for authority in credentials.authorities() {
         let name = escape(&authority.common_name);
         warnings.extend(expiry(&authority, now).map(|when| format!("the CA \"{name}\" {when}; replace it")));

@@ -60,6 +60,8 @@ pub struct Endpoints {
     pub authorization: String,
     /// Where a code is exchanged for tokens.
     pub token: String,
+    /// Whether it takes a client's secret only in the form, and not as Basic credentials.
+    pub wants_secret_in_form: bool,
 }
 
 /// The endpoints in the discovery document of `issuer`.
@@ -68,7 +70,13 @@ pub struct Endpoints {
 /// As [`keys_url`].
 pub fn endpoints(issuer: &str, discovery: &str) -> Result<Endpoints, InvalidDocument> {
     let url = |name| url_in(issuer, discovery, name);
-    Ok(Endpoints { authorization: url("authorization_endpoint")?, token: url("token_endpoint")? })
+    let methods = crate::claims::values(
+        &serde_json::from_str(discovery).unwrap_or_default(),
+        "token_endpoint_auth_methods_supported",
+    );
+    let has = |method: &str| methods.iter().any(|listed| listed == method);
+    let wants_secret_in_form = has("client_secret_post") && !has("client_secret_basic");
+    Ok(Endpoints { authorization: url("authorization_endpoint")?, token: url("token_endpoint")?, wants_secret_in_form })
 }
 
 fn url_in(issuer: &str, discovery: &str, name: &'static str) -> Result<String, InvalidDocument> {

@@ -16,6 +16,8 @@ fn policy() -> Policy {
         issuer: "https://id.example".into(),
         audience: "polder".into(),
         groups_claim: "groups".into(),
+        name_claim: "sub".into(),
+        required: Vec::new(),
         roles: roles.map(|(group, role)| (group.into(), role.into())).into(),
     }
 }
@@ -51,7 +53,7 @@ fn verify(policy: &Policy, changes: Value) -> Result<Verified, Refusal> {
 #[test]
 fn a_valid_token_gets_the_roles_of_its_groups() {
     let roles = vec!["operator".to_owned(), "viewer".to_owned()];
-    let expected = Verified { subject: "ann".into(), roles, expires: WallMs(2_000_000) };
+    let expected = Verified { name: "ann".into(), roles, expires: WallMs(2_000_000) };
     for changes in [json!({}), json!({"aud": ["other", "polder"]}), json!({"nbf": 1059}), json!({"exp": 2000.0})] {
         assert_eq!(verify(&policy(), changes), Ok(expected.clone()));
     }
@@ -86,6 +88,8 @@ fn groups_are_found_where_providers_put_them() {
     for (claim, changes) in [
         ("groups", json!({"groups": "Site Admins"})),
         ("realm_access.roles", json!({"realm_access": {"roles": ["Site Admins"]}})),
+        ("kubernetes.io.namespace", json!({"kubernetes.io": {"namespace": "Site Admins"}, "kubernetes": {}})),
+        ("resource_access.db.example.roles", json!({"resource_access": {"db.example": {"roles": ["Site Admins"]}}})),
         ("https://id.example/groups", json!({"https://id.example/groups": ["Site Admins", 7]})),
     ] {
         assert_eq!(verify(&Policy { groups_claim: claim.into(), ..policy() }, changes).unwrap().roles, ["admin"]);
@@ -94,6 +98,35 @@ fn groups_are_found_where_providers_put_them() {
     assert_eq!(verify(&by_scope, json!({"scope": "openid ops"})).unwrap().roles, ["operator", "viewer"]);
     let everyone = Policy { roles: vec![("*".into(), "viewer".into())], ..policy() };
     assert_eq!(verify(&everyone, json!({"groups": null})).unwrap().roles, ["viewer"]);
+}
+
+#[test]
+fn an_address_counts_unless_it_is_unverified() {
+    let by_name = Policy { name_claim: "email".into(), ..policy() };
+    let by_group = Policy { groups_claim: "email".into(), roles: vec![("a@b".into(), "admin".into())], ..policy() };
+    for (verified, counts) in [
+        (json!(true), true),
+        (json!("true"), true),
+        (json!(null), true),
+        (json!(false), false),
+        (json!("false"), false),
+    ] {
+        let changes = json!({"email": "a@b", "email_verified": verified});
+        let expected = |name: &str| if counts { Ok(name.to_owned()) } else { Err(Refusal::UnverifiedEmail) };
+        assert_eq!(verify(&by_name, changes.clone()).map(|user| user.name), expected("a@b"));
+        assert_eq!(verify(&by_group, changes.clone()).map(|user| user.name), expected("ann"));
+        assert!(verify(&policy(), changes).is_ok());
+    }
+    assert_eq!(verify(&by_name, json!({})), Err(Refusal::Claim("email".into())));
+}
+
+#[test]
+fn each_required_claim_needs_one_of_its_values() {
+    let required = [("hd", "a.example"), ("hd", "b.example"), ("amr", "mfa")].map(|(c, v)| (c.into(), v.into())).into();
+    let policy = Policy { required, ..policy() };
+    assert!(verify(&policy, json!({"hd": "b.example", "amr": ["pwd", "mfa"]})).is_ok());
+    assert_eq!(verify(&policy, json!({"hd": "mfa", "amr": ["mfa"]})), Err(Refusal::Required("hd".into())));
+    assert_eq!(verify(&policy, json!({"hd": "a.example"})), Err(Refusal::Required("amr".into())));
 }
 
 #[test]
@@ -126,7 +159,7 @@ fn ecdsa_signatures_verify() {
     let key = json!({"kty": "EC", "crv": "P-256", "alg": "ES256", "x": BASE64.encode(x), "y": BASE64.encode(y)});
     let keys = KeySet::parse(&json!({"keys": [key]}).to_string()).unwrap();
     let token = token(json!({"alg": "ES256"}), &claims(json!({})), |message| pair.sign(&random, message).unwrap());
-    assert_eq!(policy().verify(&token, &keys, NOW).unwrap().subject, "ann");
+    assert_eq!(policy().verify(&token, &keys, NOW).unwrap().name, "ann");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Checks a token's signature and claims, and maps its groups to roles.
 
 use crate::KeySet;
+use crate::claims::{find, values};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{AlgorithmFamily, Validation};
 use serde_json::Value;
@@ -21,6 +22,10 @@ pub struct Policy {
     pub audience: String,
     /// The claim with the groups: its name, or a dotted path.
     pub groups_claim: String,
+    /// The claim with the user's name.
+    pub name_claim: String,
+    /// Pairs of a claim and a value. A token needs one of the listed values of each claim.
+    pub required: Vec<(String, String)>,
     /// Pairs of a group and a role that it grants. The group `*` matches every token.
     pub roles: Vec<(String, String)>,
 }
@@ -28,8 +33,8 @@ pub struct Policy {
 /// An accepted token.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Verified {
-    /// The claim `sub`.
-    pub subject: String,
+    /// The claim with the user's name.
+    pub name: String,
     /// The roles of its groups, sorted. There is at least one.
     pub roles: Vec<String>,
     /// The claim `exp`.
@@ -52,12 +57,25 @@ pub enum Refusal {
     Issuer,
     #[error("the token's audience is not `oidc.audience`")]
     Audience,
+    #[error("the token's claim `{0}` is not as `oidc.required_claims` demands")]
+    Required(String),
+    #[error("the provider has not verified the token's e-mail address")]
+    UnverifiedEmail,
     #[error("the token has expired")]
     Expired,
     #[error("the token is not valid yet")]
     NotYetValid,
     #[error("`oidc.roles` maps none of the token's groups to a role")]
     NoRole,
+}
+
+/// The issuer that a token names, which says whose policy must verify it.
+///
+/// # Errors
+/// It is not a JWT, or names none.
+pub fn claimed_issuer(token: &str) -> Result<String, Refusal> {
+    let claims: Value = jsonwebtoken::dangerous::insecure_decode(token).map_err(|_| Refusal::Malformed)?.claims;
+    claims["iss"].as_str().map(str::to_owned).ok_or_else(|| Refusal::Claim("iss".to_owned()))
 }
 
 impl Policy {
@@ -80,10 +98,28 @@ impl Policy {
         if !claims["nbf"].is_null() && time("nbf")? > now.0 + CLOCK_SKEW_MS {
             return Err(Refusal::NotYetValid);
         }
-        let subject = claims["sub"].as_str().filter(|subject| (1..=SUBJECT_BYTES_MAX).contains(&subject.len()));
-        let subject = subject.ok_or(invalid("sub"))?.to_owned();
+        let text = |claim: &str| {
+            let found = find(&claims, claim).and_then(Value::as_str);
+            found.filter(|text| (1..=SUBJECT_BYTES_MAX).contains(&text.len())).ok_or(invalid(claim))
+        };
+        let name = text("sub").and_then(|_| text(&self.name_claim))?.to_owned();
+        self.check_required(&claims)?;
         let roles = self.roles_of(&claims);
-        if roles.is_empty() { Err(Refusal::NoRole) } else { Ok(Verified { subject, roles, expires }) }
+        if roles.is_empty() { Err(Refusal::NoRole) } else { Ok(Verified { name, roles, expires }) }
+    }
+
+    fn check_required(&self, claims: &Value) -> Result<(), Refusal> {
+        let mut used = self.required.iter().map(|(claim, _)| claim).chain([&self.name_claim, &self.groups_claim]);
+        // As in Kubernetes, a provider that never sends `email_verified` is believed.
+        let is_unverified = !claims["email_verified"].is_null() && values(claims, "email_verified") != ["true"];
+        if is_unverified && used.any(|claim| claim == "email") {
+            return Err(Refusal::UnverifiedEmail);
+        }
+        let is_met = |claim: &String| {
+            values(claims, claim).into_iter().any(|value| self.required.contains(&(claim.clone(), value)))
+        };
+        let unmet = self.required.iter().find(|(claim, _)| !is_met(claim));
+        unmet.map_or(Ok(()), |(claim, _)| Err(Refusal::Required(claim.clone())))
     }
 
     fn signed_claims(&self, token: &str, keys: &KeySet) -> Result<Value, Refusal> {
@@ -115,16 +151,8 @@ impl Policy {
     }
 
     fn roles_of(&self, claims: &Value) -> Vec<String> {
-        // A claim's name may be a URL, which has dots of its own.
-        let nested = || self.groups_claim.split('.').fold(claims, |value, name| &value[name]);
-        let groups: Vec<&str> = match claims.get(&self.groups_claim).unwrap_or_else(nested) {
-            Value::Array(groups) => groups.iter().filter_map(Value::as_str).collect(),
-            // OAuth defines `scope` as a list with spaces. Other strings are one group, whose name may have spaces.
-            Value::String(scopes) if matches!(&*self.groups_claim, "scope" | "scp") => scopes.split(' ').collect(),
-            Value::String(group) => vec![group],
-            _ => Vec::new(),
-        };
-        let granted = self.roles.iter().filter(|(group, _)| group == "*" || groups.contains(&group.as_str()));
+        let groups = values(claims, &self.groups_claim);
+        let granted = self.roles.iter().filter(|(group, _)| group == "*" || groups.contains(group));
         granted.map(|(_, role)| role.clone()).collect::<BTreeSet<_>>().into_iter().collect()
     }
 }

@@ -18,6 +18,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_BYTES_MAX: u64 = 4 << 20;
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 /// Whether the node is a client of the provider.
@@ -26,7 +27,7 @@ pub fn is_enabled(node: &Node) -> bool {
 }
 
 fn settings(node: &Node) -> Result<(&OidcSettings, &OidcClient), LoginError> {
-    let both = node.config.oidc.as_ref().and_then(|settings| Some((settings, settings.client.as_ref()?)));
+    let both = node.config.oidc.iter().find_map(|settings| Some((settings, settings.client.as_ref()?)));
     both.ok_or_else(|| LoginError::Refused("no OIDC client is configured".to_owned()))
 }
 
@@ -60,19 +61,26 @@ pub async fn redeem(
     source: SocketAddr,
 ) -> Result<String, LoginError> {
     let (settings, client) = settings(node)?;
-    let mut request = Request::post(endpoints(node, settings).await?.token)
-        .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-    if let Some(secret) = &client.secret {
-        let pair = format!("{}:{}", encode(&client.id), encode(&secret.0));
-        request = request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(pair)));
-    }
-    let body = form(&[
+    let endpoints = endpoints(node, settings).await?;
+    let mut request = Request::post(&endpoints.token).header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+    let mut fields = vec![
         ("grant_type", "authorization_code"),
-        ("client_id", &client.id),
         ("redirect_uri", redirect_uri),
         ("code", code),
         ("code_verifier", verifier),
-    ]);
+    ];
+    // A client identifies itself in one way only (RFC 6749, 2.3).
+    match &client.secret {
+        Some(secret) if endpoints.wants_secret_in_form => {
+            fields.extend([("client_id", &*client.id), ("client_secret", &*secret.0)])
+        }
+        Some(secret) => {
+            let pair = format!("{}:{}", encode(&client.id), encode(&secret.0));
+            request = request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(pair)));
+        }
+        None => fields.push(("client_id", &client.id)),
+    }
+    let body = form(&fields);
     let answer: Value = serde_json::from_str(&send(node, settings, request, body).await?).unwrap_or_default();
     // An ID token's audience is the client.
     let field = if client.id == settings.policy.audience { "id_token" } else { "access_token" };
@@ -110,7 +118,8 @@ async fn send(node: &Node, settings: &OidcSettings, request: Builder, body: Stri
     let work = move || -> Result<String, String> {
         let _permit = permit;
         let request = request.body(Bytes::from(body)).map_err(|error| error.to_string())?;
-        let response = Http::new(ca.as_deref(), REQUEST_TIMEOUT)?.send(request).map_err(|error| error.to_string())?;
+        let http = Http::new(ca.as_deref(), REQUEST_TIMEOUT)?.with_response_limit(RESPONSE_BYTES_MAX);
+        let response = http.send(request).map_err(|error| error.to_string())?;
         Ok(String::from_utf8_lossy(response.body()).into_owned())
     };
     let sent: Result<String, String> = tasks::blocking(work).await;

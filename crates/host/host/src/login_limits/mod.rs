@@ -29,8 +29,8 @@ pub struct LoginLimits {
     pub certificate_log: LogBudget,
     /// Refused logins since the process started.
     pub refused: AtomicU64,
-    /// The signing keys of the OIDC provider.
-    pub provider_keys: ProviderKeys,
+    /// The signing keys of each OIDC provider, in the order of the configuration.
+    pub provider_keys: [ProviderKeys; config::OIDC_ISSUERS_MAX],
     /// Bounds the requests to the OIDC provider.
     pub provider_calls: ProviderCalls,
     /// The console's logins.

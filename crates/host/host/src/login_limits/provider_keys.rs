@@ -1,10 +1,12 @@
 //! The OIDC provider's public keys: fetched on demand at a bounded rate, and kept while the provider is down.
 
 use crate::{clock, tasks};
-use api::http::Transport;
+use axum::http::{Request, header};
+use bytes::Bytes;
 use config::OidcSettings;
 use oidc::KeySet;
 use parking_lot::Mutex;
+use remote::http::Http;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::Mono;
@@ -16,6 +18,8 @@ const MAX_AGE: Duration = Duration::from_secs(300);
 const FETCH_INTERVAL: Duration = Duration::from_secs(2);
 /// For each of the two requests of a fetch.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The largest discovery document or key set.
+const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 
 type Fetched = (Arc<KeySet>, Mono);
 
@@ -66,27 +70,32 @@ impl ProviderKeys {
 }
 
 fn fetch(settings: &OidcSettings) -> Result<KeySet, String> {
-    let issuer = &settings.policy.issuer;
-    let keys_url = read(settings, &oidc::discovery_url(issuer), |document| oidc::keys_url(issuer, document))?;
-    read(settings, &keys_url, KeySet::parse)
+    let http = Http::new(settings.ca.as_deref(), REQUEST_TIMEOUT)?.with_response_limit(DOCUMENT_BYTES_MAX);
+    let read_token = |path| config::read_password_file(path).map_err(|why| format!("the token file {path:?} {why}"));
+    let (issuer, token) = (&settings.policy.issuer, settings.token_file.as_deref().map(read_token).transpose()?);
+    let token = token.as_deref();
+    let keys_url = match &settings.keys_url {
+        Some(url) => url.clone(),
+        None => read(&http, token, &oidc::discovery_url(issuer), |document| oidc::keys_url(issuer, document))?,
+    };
+    read(&http, token, &keys_url, KeySet::parse)
 }
 
 fn read<T>(
-    settings: &OidcSettings,
+    http: &Http,
+    token: Option<&str>,
     url: &str,
     parse: impl FnOnce(&str) -> Result<T, oidc::InvalidDocument>,
 ) -> Result<T, String> {
     let failed = |why: &dyn std::fmt::Display| format!("{}: {why}", stdx::escape(url));
-    let (scheme, rest) = url.split_once("://").unwrap_or_default();
-    let (address, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
-    let transport = if scheme == "http" {
-        Transport::default()
-    } else {
-        let options = tls::ClientOptions { ca: settings.ca.clone(), ..Default::default() };
-        Transport::secure(options.config().map_err(|error| failed(&error))?)
-    };
-    match transport.get(address, path, REQUEST_TIMEOUT).map_err(|error| failed(&error))? {
-        response if response.code == 200 => parse(&response.body).map_err(|error| failed(&error)),
-        response => Err(failed(&format_args!("status {}", response.code))),
+    let request = token
+        .into_iter()
+        .fold(Request::get(url), |get, token| get.header(header::AUTHORIZATION, format!("Bearer {token}")));
+    let request = request.body(Bytes::new()).map_err(|error| failed(&error))?;
+    let response = http.send(request).map_err(|error| failed(&error))?;
+    match response.status().as_u16() {
+        200 => parse(&String::from_utf8_lossy(response.body())).map_err(|error| failed(&error)),
+        code @ (401 | 403) => Err(failed(&format_args!("status {code}; check the issuer's token_file"))),
+        code => Err(failed(&format_args!("status {code}"))),
     }
 }

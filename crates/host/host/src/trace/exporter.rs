@@ -12,7 +12,7 @@ use remote::http::Http;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// Traces that may wait, about 1 KiB each. Further ones are dropped.
 const QUEUE_TRACES_MAX: usize = 4_096;
@@ -23,6 +23,8 @@ const LINGER: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pauses before the second and third attempt of an export. Then its traces are dropped.
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3)];
+/// The longest pause that a collector can ask for.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 /// The shortest time between two log lines about failures.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -92,6 +94,8 @@ impl Drop for Exporter {
 struct Failure {
     cause: String,
     is_retryable: bool,
+    /// How long the collector wants no request.
+    retry_after: Duration,
 }
 
 struct Sender {
@@ -130,15 +134,25 @@ impl Sender {
     /// Returns whether the collector accepted the body.
     fn export(&mut self, body: &Bytes) -> bool {
         let mut delays = RETRY_DELAYS.into_iter();
-        while let Err(Failure { cause, is_retryable }) = self.attempt(body.clone()) {
+        while let Err(Failure { cause, is_retryable, retry_after }) = self.attempt(body.clone()) {
             self.log_failure(&cause);
-            let Some(delay) = delays.next().filter(|_| is_retryable) else { return false };
-            std::thread::sleep(delay);
+            let delay = delays.next().filter(|_| is_retryable);
+            // After the last attempt, the collector's pause holds for the next export.
+            if !self.pause(retry_after.max(delay.unwrap_or_default())) || delay.is_none() {
+                return false;
+            }
         }
         if std::mem::take(&mut self.has_logged_failure) {
             tracing::info!(endpoint = %self.collector.url, "trace export works again");
         }
         true
+    }
+
+    /// Returns false if the node stops meanwhile.
+    fn pause(&self, duration: Duration) -> bool {
+        let mut queue = self.shared.queue.lock();
+        self.shared.changed.wait_while_for(&mut queue, |queue| !queue.is_closed, duration);
+        !queue.is_closed
     }
 
     fn attempt(&self, body: Bytes) -> Result<(), Failure> {
@@ -147,8 +161,11 @@ impl Sender {
         *request.uri_mut() = self.collector.url.clone();
         *request.headers_mut() = self.collector.headers.clone();
         request.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/x-protobuf"));
-        let response =
-            self.http.send(request).map_err(|error| Failure { cause: error.to_string(), is_retryable: true })?;
+        let response = self.http.send(request).map_err(|error| Failure {
+            cause: error.to_string(),
+            is_retryable: true,
+            retry_after: Duration::ZERO,
+        })?;
         // The body of a refusal is not logged, because it may repeat a header.
         let status = response.status();
         let hint = match status {
@@ -159,7 +176,9 @@ impl Sender {
         };
         // The statuses for which the OTLP specification asks for a retry.
         let is_retryable = matches!(status.as_u16(), 429 | 502 | 503 | 504);
-        Err(Failure { cause: format!("the collector answered {status}{hint}"), is_retryable })
+        let asked = response.headers().get(header::RETRY_AFTER).filter(|_| is_retryable);
+        let retry_after = asked.and_then(|value| parse_retry_after(value.to_str().ok()?)).unwrap_or_default();
+        Err(Failure { cause: format!("the collector answered {status}{hint}"), is_retryable, retry_after })
     }
 
     fn log_failure(&mut self, cause: &str) {
@@ -169,4 +188,10 @@ impl Sender {
             tracing::warn!(endpoint = %self.collector.url, error = cause, hint, "trace export failed");
         }
     }
+}
+
+/// Reads seconds or an HTTP date (RFC 9110, 10.2.3).
+fn parse_retry_after(text: &str) -> Option<Duration> {
+    let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).ok();
+    Some(text.parse().ok().map(Duration::from_secs).or_else(until_date)?.min(RETRY_AFTER_MAX))
 }
