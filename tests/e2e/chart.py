@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -47,6 +48,7 @@ SETTINGS = {
     "limits.worker_queue": 2_000_000,
     "http.allowed_hosts": ["a.example", "b.example"],
     "oidc.scopes": "$(A): #",
+    "oidc.2.groups_claim": "kubernetes.io.namespace",
 }
 # The last value of each is the one that the message must name.
 WRONG = [
@@ -68,7 +70,7 @@ WRONG = [
     {"tls.source": "existing", "tls.nodeSecret": ""},
     {"tls.issuerRef": {"name": "ca"}},
     {"tls.extraHosts": ["db.example:6379"]},
-    {"backup.destination": "gs://bucket"},
+    {"backup.destination": "ftp://bucket"},
     {"backup.destination": "/tmp"},
     {"settings.raft.tik": "20ms"},
     {"settings.listen.redis": "0.0.0.0:1"},
@@ -198,13 +200,65 @@ def discovery(report: Report) -> None:
     report.check("discovery can be turned off", "6379" in off and not re.search(r"\b8[56]00\b", off))
 
 
+def copy_of_chart(folder: Path) -> Path:
+    return Path(shutil.copytree(CHART, folder / "polder"))
+
+
+def as_dependency(report: Report, version: str) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        copy_of_chart(Path(folder, "charts"))
+        dependency = {"name": "polder", "version": "*", "condition": "polder.enabled"}
+        parent = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}
+        Path(folder, "Chart.yaml").write_text(json.dumps(parent))
+        for enabled in (True, False):
+            done = helm(version, "template", folder, "--kube-version=1.34.0", *set_flags({"polder.enabled": enabled}))
+            found = [done.returncode, "StatefulSet" in kinds(done.stdout), done.stderr]
+            report.equal(f"{version}: as a dependency with enabled={enabled}", found, [0, enabled, ""])
+
+
+def reused_values(report: Report, version: str) -> None:
+    """With --reuse-values, Helm replaces the chart's values.yaml by the values of the earlier release."""
+    with tempfile.TemporaryDirectory() as folder:
+        chart = copy_of_chart(Path(folder))
+        (chart / "values.yaml").write_text(json.dumps({"replicas": 5, "gateways": {"autoscaling": {"enabled": False}}}))
+        done = helm(version, "template", "db", str(chart), "--kube-version=1.34.0")
+    expected = template(version, {"replicas": 5, "gateways.autoscaling.enabled": False}).stdout
+    report.check(f"{version}: missing values get their defaults", done.stdout == expected != "", done.stderr)
+    unset = helm(version, "template", str(CHART), "--kube-version=1.34.0", "--set=podSecurityContext.runAsUser=null")
+    report.check(f"{version}: null removes the user ID", "fsGroup" in unset.stdout and "runAsUser" not in unset.stdout)
+
+
+def platforms(report: Report) -> None:
+    manifest = template(HELM_4, EVERYTHING | {"metrics": {}, "gateways.kind": "StatefulSet"}).stdout
+    gateways, domain = document(manifest, "StatefulSet", "db-polder-gateway"), "db-polder-gateways.default.svc"
+    is_named = (
+        f"--set=advertise_host=$(POD_NAME).{domain}." in gateways and "serviceName: db-polder-gateways" in gateways
+    )
+    report.check("gateways can be named without pod records", is_named, gateways)
+    service = document(manifest, "Service", "db-polder-gateways")
+    report.check("their names resolve before they are ready", "publishNotReadyAddresses: true" in service, service)
+    report.check("their certificate holds the names", f"*.{domain}." in document(manifest, "Certificate", "db-polder"))
+    scaler = document(manifest, "HorizontalPodAutoscaler", "db-polder-gateway")
+    report.check("they are autoscaled", "kind: StatefulSet" in scaler, scaler)
+    egress = document(manifest, "NetworkPolicy", "db-polder-egress")
+    report.check("OpenShift's DNS may be asked", "port: 5353" in egress and "openshift-dns" in egress, egress)
+    values, defaults = (
+        [line for line in (CHART / name).read_text().splitlines() if line.strip()[:1] not in ("", "#")]
+        for name in ("values.yaml", "files/defaults.yaml")
+    )
+    report.equal("files/defaults.yaml is values.yaml without its comments", defaults, values)
+
+
 def body(report: Report) -> None:
     for version in (HELM_3, HELM_4):
         rendering(report, version)
         wrong_values(report, version)
+        as_dependency(report, version)
+        reused_values(report, version)
     finalizing(report)
     settings(report)
     discovery(report)
+    platforms(report)
     rules = [path.read_text() for path in (CHART / "files/alerts.yml", ROOT / "deploy/prometheus/alerts.yml")]
     report.check("files/alerts.yml is a copy of deploy/prometheus/alerts.yml", rules[0] == rules[1], "copy it again")
     version = polder("--version").stdout.split()[1]

@@ -71,6 +71,9 @@ nodes:
 # Gateways hold no data. Their clients keep their connections while nodes restart. Without gateways, the Service leads to the nodes.
 gateways:
   enabled: true
+  # A Deployment's gateways are named by pod records (10-1-2-3.NAMESPACE.pod.cluster.local), which some DNS servers lack.
+  # A StatefulSet's need none, but an upgrade stops each gateway before its successor starts.
+  kind: Deployment
   # With autoscaling, the fewest.
   replicas: 2
   # A HorizontalPodAutoscaler. It needs the metrics server.
@@ -120,7 +123,7 @@ encryption:
   existingSecret: ""
 
 backup:
-  # s3://BUCKET/PREFIX?OPTIONS (docs/operate/backups.md), or with existingClaim a folder in /var/backups/polder. Empty: no schedule.
+  # An s3://, gs:// or az:// URL (docs/operate/backups.md), or with existingClaim a folder in /var/backups/polder. Empty: no schedule.
   destination: ""
   fullEvery: 1d
   keep: 7d
@@ -157,7 +160,8 @@ networkPolicy:
   dns:
     - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}
       podSelector: {matchLabels: {k8s-app: kube-dns}}
-  # Egress rules for nodes and gateways, which may always reach each other and port 53. Empty: egress is not limited.
+    - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: openshift-dns}}
+  # Egress rules for nodes and gateways, which may always reach each other and DNS. Empty: egress is not limited.
   # Otherwise name the targets of health checks, the API server, and any backup store, identity provider or alert receiver.
   egress: []
 

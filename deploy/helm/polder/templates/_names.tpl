@@ -58,6 +58,7 @@ labels:
 {{- $namespace := .Release.Namespace -}}
 {{- $service := list $name (printf "%s.%s" $name $namespace) (printf "%s.%s.svc" $name $namespace) (printf "%s.%s" $name $zone) -}}
 {{- $pods := list (printf "*.%s-nodes.%s" $name $zone) (printf "%s-join.%s" $name $zone) (printf "*.%s.pod.%s" $namespace .Values.clusterDomain) -}}
+{{- if eq .Values.gateways.kind "StatefulSet" }}{{ $pods = append $pods (printf "*.%s-gateways.%s" $name $zone) }}{{ end -}}
 {{- concat $service $pods (list "localhost" "127.0.0.1") .Values.tls.extraHosts | uniq | toJson -}}
 {{- end -}}
 

@@ -1,3 +1,4 @@
+{{- include "polder.defaults" . -}}
 {{- if eq .Values.tls.source "certManager" }}
 {{- $name := include "polder.name" . }}
 {{- $issuer := .Values.tls.issuerRef | default (dict "kind" "Issuer" "name" (printf "%s-ca" $name)) }}

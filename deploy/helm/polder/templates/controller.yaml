@@ -1,3 +1,4 @@
+{{- include "polder.defaults" . -}}
 {{- $checksum := include "polder.checksum" . }}
 {{- $values := .Values }}
 {{- $desired := dict

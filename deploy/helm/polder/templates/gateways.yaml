@@ -1,15 +1,22 @@
+{{- include "polder.defaults" . -}}
 {{- if .Values.gateways.enabled }}
 {{- $gateways := .Values.gateways }}
+{{- $isNamed := eq $gateways.kind "StatefulSet" }}
 apiVersion: apps/v1
-kind: Deployment
+kind: {{ $gateways.kind }}
 metadata: {{- include "polder.metadata" (list . "-gateway" "gateway") | nindent 2 }}
 spec:
   {{- if not $gateways.autoscaling.enabled }}
   replicas: {{ $gateways.replicas }}
   {{- end }}
   minReadySeconds: {{ include "polder.seconds" .Values.upgrade.minReady }}
+  {{- if $isNamed }}
+  serviceName: {{ include "polder.name" . }}-gateways
+  podManagementPolicy: Parallel
+  {{- else }}
   strategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  {{- end }}
   selector:
     matchLabels: {{- include "polder.selector" (list . "gateway") | nindent 6 }}
   template:
@@ -24,6 +31,9 @@ spec:
             - kubernetes
             - gateway
             - --ip=$(POD_IP)
+            {{- if $isNamed }}
+            - --set=advertise_host=$(POD_NAME).{{ include "polder.name" . }}-gateways.{{ include "polder.zone" . }}
+            {{- end }}
             {{- include "polder.serverArgs" . | nindent 12 }}
             {{- range $gateways.extraArgs }}
             - {{ quote . }}
@@ -38,7 +48,7 @@ apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata: {{- include "polder.metadata" (list . "-gateway" "gateway") | nindent 2 }}
 spec:
-  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: {{ include "polder.name" . }}-gateway}
+  scaleTargetRef: {apiVersion: apps/v1, kind: {{ $gateways.kind }}, name: {{ include "polder.name" . }}-gateway}
   minReplicas: {{ $gateways.replicas }}
   maxReplicas: {{ $gateways.autoscaling.maxReplicas }}
   metrics:

@@ -1,3 +1,4 @@
+{{- include "polder.defaults" . -}}
 {{- $name := include "polder.name" . }}
 {{- $job := printf "polder/%s/%s" .Release.Namespace $name }}
 {{- if .Values.metrics.serviceMonitor.enabled }}

@@ -1,3 +1,4 @@
+{{- include "polder.defaults" . -}}
 {{- if .Values.networkPolicy.enabled }}
 {{- $servers := list (dict "key" "app.kubernetes.io/component" "operator" "In" "values" (list "node" "gateway")) }}
 {{- $release := dict "matchLabels" (include "polder.selector" (list .) | fromYaml) }}
@@ -37,6 +38,10 @@ spec:
     - to:
         - podSelector: {{- toYaml $release | nindent 12 }}
     - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+    # A policy sees the port of the pod behind a Service, and OpenShift's DNS pods listen on 5353.
+    - ports: [{port: 5353, protocol: UDP}, {port: 5353, protocol: TCP}]
+      to:
+        - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: openshift-dns}}
     {{- toYaml . | nindent 4 }}
 {{- end }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- include "polder.defaults" . -}}
 {{- define "polder.nodeTemplate" -}}
 metadata: {{- include "polder.podMetadata" (list . "node") | nindent 2 }}
 spec:

@@ -1,3 +1,4 @@
+{{- include "polder.defaults" . -}}
 {{- $name := include "polder.name" . }}
 apiVersion: v1
 kind: ServiceAccount

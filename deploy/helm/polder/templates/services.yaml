@@ -1,3 +1,4 @@
+{{- include "polder.defaults" . -}}
 {{- $ports := (include "polder.clientPorts" . | fromYaml).ports }}
 apiVersion: v1
 kind: Service
@@ -46,9 +47,9 @@ spec:
     - {name: dns, port: 53, targetPort: 8600, protocol: UDP}
     - {name: dns-tcp, port: 53, targetPort: 8600, protocol: TCP}
 {{- end }}
-{{- if and .Values.gateways.enabled .Values.metrics.serviceMonitor.enabled }}
+{{- if and .Values.gateways.enabled (or .Values.metrics.serviceMonitor.enabled (eq .Values.gateways.kind "StatefulSet")) }}
 ---
-# Every gateway, for Prometheus.
+# Every gateway, for Prometheus and for the DNS names of a StatefulSet's pods.
 apiVersion: v1
 kind: Service
 metadata: {{- include "polder.metadata" (list . "-gateways" "gateway") | nindent 2 }}

@@ -1,3 +1,4 @@
+{{- include "polder.defaults" . -}}
 apiVersion: v1
 kind: Pod
 metadata:
