@@ -31,6 +31,7 @@ class ApiServer:
         self.port = proc.free_base_port([0])
         self.endpoints = endpoints
         self.options = options
+        self.issuer = "https://tests.invalid"
         self.process = None
 
     def __enter__(self):
@@ -57,7 +58,7 @@ class ApiServer:
             "secure-port": self.port,
             "cert-dir": self.folder / "certificates",
             "service-cluster-ip-range": "10.96.0.0/16",
-            "service-account-issuer": "https://tests.invalid",
+            "service-account-issuer": self.issuer,
             "service-account-key-file": self.folder / "accounts.key",
             "service-account-signing-key-file": self.folder / "accounts.key",
             "token-auth-file": self.folder / "tokens.csv",

@@ -21,6 +21,8 @@ pub const OLDEST_RUST: Package = Package {
     spec: concat!("rust=", env!("CARGO_PKG_RUST_VERSION"), " rust-std-aarch64-apple-darwin"),
 };
 pub const CARGO_DENY: Package = Package { folder: "cargo-deny-0.19", spec: "cargo-deny==0.19.0" };
+pub const NOMAD: Package = Package { folder: "nomad-1.11", spec: "nomad==1.11.3" };
+pub const OPENTOFU: Package = Package { folder: "opentofu-1.11", spec: "opentofu==1.11.5" };
 pub const PROMETHEUS: Package = Package { folder: "prometheus-2.34", spec: "prometheus==2.34.0" };
 pub const REDIS_7_2: Package = Package { folder: "redis-7.2", spec: "redis-server==7.2.11" };
 pub const REDIS_8_8: Package = Package { folder: "redis-8.8", spec: "redis-server==8.8.0" };

@@ -27,6 +27,7 @@ pub const ETCD_CLIENTS: Venv = Venv { folder: "venv-etcd", list: "tests/requirem
 pub const SCHEMATHESIS: Venv = Venv { folder: "venv-schemathesis", list: "tests/requirements-schemathesis.txt" };
 pub const BROWSER: Venv = Venv { folder: "venv-console", list: "tests/requirements-console.txt" };
 pub const KMS: Venv = Venv { folder: "venv-kms", list: "tests/requirements-kms.txt" };
+pub const GCS: Venv = Venv { folder: "venv-gcs", list: "tests/requirements-gcs.txt" };
 pub const OTLP: Venv = Venv { folder: "venv-traces", list: "tests/requirements-traces.txt" };
 pub const SUITES_CLIENTS: Venv = Venv { folder: "venv-suites", list: "tests/suites/requirements.txt" };
 pub const DJANGO: Venv = Venv { folder: "venv-session-stores", list: "tests/session-stores/requirements.txt" };

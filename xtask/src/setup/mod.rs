@@ -38,12 +38,18 @@ pub enum Need {
     Valkey91,
     /// MinIO, from conda-forge.
     Minio,
+    /// Azurite from npm, and a Python environment with an emulator of Google Cloud Storage.
+    CloudStores,
     /// Helm 3 and Helm 4, from conda-forge.
     Helm,
     /// Consul 1.7, from conda-forge.
     Consul,
     /// Traefik 3.7, from conda-forge.
     Traefik,
+    /// Nomad 1.11, from conda-forge.
+    Nomad,
+    /// OpenTofu 1.11, from conda-forge.
+    OpenTofu,
     /// Prometheus from conda-forge. Debian's build has no discovery through Consul.
     UpstreamPrometheus,
     /// HAProxy.
@@ -188,6 +194,8 @@ impl Setup {
             ("E2E_BULLMQ", cache().join("bullmq")),
             ("E2E_SESSION_STORES", cache().join("session-stores")),
             ("E2E_CONSOLE", cache().join("console")),
+            ("E2E_AZURITE", cache().join("azurite")),
+            ("E2E_GCS", cache().join("venv-gcs")),
             ("E2E_OIDC", cache().join("oidc")),
             ("E2E_UNICODE_DATA", packages::UNICODE_DATA.into()),
         ]
@@ -219,10 +227,13 @@ fn provide(need: Need, profile: Profile) -> Outcome {
         Need::Valkey91 => conda::VALKEY_9_1.install(),
         Need::Docker => conda::COMPOSE.install(),
         Need::Minio => conda::MINIO.install(),
+        Need::CloudStores => downloads::GCS.create().and_then(|()| downloads::npm_packages("azurite")),
         Need::Helm => conda::HELM_3.install().and_then(|()| conda::HELM_4.install()),
         Need::Consul => conda::CONSUL.install(),
         Need::CoreDns => conda::COREDNS.install(),
         Need::Traefik => conda::TRAEFIK.install(),
+        Need::Nomad => conda::NOMAD.install(),
+        Need::OpenTofu => conda::OPENTOFU.install(),
         Need::UpstreamPrometheus => conda::PROMETHEUS.install(),
         Need::Vault => conda::VAULT.install(),
         Need::Moto => downloads::KMS.create(),
