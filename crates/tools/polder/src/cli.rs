@@ -63,7 +63,7 @@ pub use user::{DataAccess, GrantArgs, PasswordArgs, RoleCommand, TokenCommand, U
 use clap::{Args, FromArgMatches, Parser, Subcommand};
 use std::io::Write;
 use std::path::PathBuf;
-pub use values::{HttpAddress, certificate_host, redis_address};
+pub use values::{HttpAddress, certificate_host, redis_address, server_address};
 use values::{byte_rate, path, peer_address};
 
 /// Something failed while running; the message says what.
@@ -151,7 +151,7 @@ pub enum Command {
     LogLevel(LogLevelArgs),
     /// Collect diagnostics for a bug report
     Debug(GroupArgs<DebugCommand>),
-    /// Import from a live Redis or Valkey, RDB or AOF files, or an etcd snapshot
+    /// Import from a live Redis or Valkey, RDB or AOF files, an etcd snapshot, or Consul
     Import(ImportArgs),
     /// Restore a backup into a running cluster, or keep a standby
     #[command(hide = true, long_about = restore::ABOUT)]
@@ -330,12 +330,13 @@ pub struct TopArgs {
 #[derive(Args, Debug)]
 pub struct ImportArgs {
     /// redis://user:password@host:port/db, of which only the host is needed, or rediss:// for TLS; or the path of an RDB file, an AOF, an appendonlydir
-    /// or an etcd snapshot, which may be packed with gzip or tar; or - for standard input
+    /// or an etcd snapshot, which may be packed with gzip or tar; or - for standard input; or consul://token@host:port, consuls:// for
+    /// TLS, or a folder of Consul's service files
     #[arg(value_name = "SOURCE")]
     pub source: String,
     /// Nodes of the cluster, as host:port or URL, separated by commas; one is enough. For a snapshot of an etcd: with their etcd
-    /// port
-    #[arg(long, value_name = "ADDR", value_delimiter = ',', default_value = "127.0.0.1:6379")]
+    /// port. The port is 6379 by default, and from Consul 8500
+    #[arg(long, value_name = "ADDR", value_delimiter = ',', default_value = "127.0.0.1")]
     pub to: Vec<String>,
     /// The namespace to import into; without it, the one that the port and the login select
     #[arg(long, value_name = "NAME")]
