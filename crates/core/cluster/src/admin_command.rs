@@ -48,6 +48,14 @@ pub enum AdminCommand {
         /// The epoch.
         epoch: u64,
     },
+    /// From a shard's leader, before it changes the group's members: records its term. A map with that term is no older
+    /// than the leader's election, so the leader cannot undo a move that an earlier leader has finished.
+    ClaimMove {
+        /// The shard.
+        shard: u32,
+        /// The leader's term.
+        term: u64,
+    },
     /// Moves all replicas off a node, so that it can be switched off.
     Drain {
         /// The node.
@@ -289,6 +297,7 @@ impl AdminCommand {
         matches!(
             self,
             AdminCommand::Placed { .. }
+                | AdminCommand::ClaimMove { .. }
                 | AdminCommand::Formed { .. }
                 | AdminCommand::Abandon { .. }
                 | AdminCommand::EndMerge { .. }
@@ -367,6 +376,7 @@ impl ClusterMap {
                     (record.moving, record.from) = (false, Vec::new());
                 }
             }
+            AdminCommand::ClaimMove { shard, term } => record(&mut map, *shard)?.claimed_term = *term,
             AdminCommand::Drain { node } => {
                 self.may_drain(*node)?;
                 map.draining.insert(*node);

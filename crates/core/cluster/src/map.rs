@@ -136,6 +136,9 @@ pub struct ShardRecord {
     /// During a move, the members at its start. The move needs a majority of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub from: Vec<u64>,
+    /// The term of the leader that may change the members (`AdminCommand::ClaimMove`); 0 for none.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub claimed_term: u64,
     /// Set until it serves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forming: Option<Forming>,
@@ -193,6 +196,7 @@ impl ShardRecord {
             epoch: 1,
             moving: false,
             from: Vec::new(),
+            claimed_term: 0,
             forming: None,
             split_off: false,
             created: false,

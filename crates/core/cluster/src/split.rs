@@ -57,8 +57,10 @@ impl ClusterMap {
         let engine = |node: &u64| self.nodes.get(node).map(|record| (*node, record.engine));
         let forming = Some(Forming { from, initial_members: record.replicas.iter().filter_map(engine).collect() });
         let number = self.next_number();
-        self.shards
-            .insert(number, ShardRecord { forming, split_off: from.is_some(), created: from.is_none(), ..record });
+        self.shards.insert(
+            number,
+            ShardRecord { forming, split_off: from.is_some(), created: from.is_none(), claimed_term: 0, ..record },
+        );
         Ok(())
     }
 

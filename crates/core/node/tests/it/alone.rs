@@ -30,7 +30,7 @@ fn damage_of_the_engine_does_not_cost_the_only_log() {
     let boot = ReplicaBoot {
         handle: handle.clone(),
         restored: Restored::initial_member(Membership::of_voters([NODE])),
-        placement: Placement { members: vec![NODE], epoch: 1, moving: false },
+        placement: Placement { members: vec![NODE], epoch: 1, moving: false, claimed_term: 0 },
     };
     let config = ConsensusConfig {
         raft: Config::new(NODE),

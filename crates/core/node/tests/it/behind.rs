@@ -175,7 +175,7 @@ fn replica(shard: ShardId, restored: Restored, now: Mono) -> ReplicaBoot {
     ReplicaBoot {
         handle: Arc::new(ShardHandle::new(shard, 0, Layout::Colocated, 0, None, now)),
         restored,
-        placement: Placement { members: members().voters, epoch: 1, moving: false },
+        placement: Placement { members: members().voters, epoch: 1, moving: false, claimed_term: 0 },
     }
 }
 

@@ -40,7 +40,7 @@ fn restarted(harm: impl FnOnce(&MemDisk)) -> ConsensusSide<MemDisk> {
     let boot = ReplicaBoot {
         handle: Arc::new(ShardHandle::new(SHARD, 0, Layout::Colocated, 0, None, BEGIN)),
         restored,
-        placement: Placement { members, epoch: 1, moving: false },
+        placement: Placement { members, epoch: 1, moving: false, claimed_term: 0 },
     };
     let config = ConsensusConfig {
         raft: Config::new(NodeId(1)),

@@ -123,7 +123,7 @@ fn process(id: NodeId, rng: &mut Rng, now: Mono) -> Process {
     let boot = ReplicaBoot {
         handle: handle.clone(),
         restored,
-        placement: Placement { members: (1..=3).map(NodeId).collect(), epoch: 1, moving: false },
+        placement: Placement { members: (1..=3).map(NodeId).collect(), epoch: 1, moving: false, claimed_term: 0 },
     };
     let config = ConsensusConfig {
         raft: Config::new(id),

@@ -1,8 +1,9 @@
 //! An entry is committed only when a majority of the current members holds it durably; during a change of members, a
 //! majority of both configurations. A removed node votes in no shard. A gateway gets neither a replica nor a vote.
+//! Once the cluster map has recorded the end of a move, no other node joins the shard.
 
 use super::{Broken, Print};
-use cluster::{ClusterMap, Role};
+use cluster::{ClusterMap, Feature, Role};
 use consensus::Membership;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{NodeId, ShardId};
@@ -16,6 +17,8 @@ pub struct Members {
     cluster: (u64, BTreeSet<NodeId>),
     /// Shards that no longer exist, whose voters do not matter.
     gone: BTreeSet<ShardId>,
+    /// The replicas of the shards that are not moving in that map.
+    placed: BTreeMap<ShardId, Vec<u64>>,
 }
 
 impl Members {
@@ -40,6 +43,9 @@ impl Members {
         }
         self.cluster = (map.version, map.nodes.keys().filter(|id| !is_gateway(id)).map(|id| NodeId(*id)).collect());
         self.gone = (0..map.next_shard).map(ShardId).filter(|shard| map.is_gone(*shard)).collect();
+        let has_claims = map.cluster_version.allows(Feature::Resilience);
+        let placed = map.shards.iter().filter(|(_, record)| has_claims && !record.moving);
+        self.placed = placed.map(|(shard, record)| (ShardId(*shard), record.replicas.clone())).collect();
         self.shards.keys().try_for_each(|shard| self.check_voters_are_members(*shard))
     }
 
@@ -58,8 +64,20 @@ impl Members {
         }
     }
 
+    /// A new change of a shard that is not moving adds only the shard's replicas.
+    fn check_newcomers(&self, shard: ShardId, index: u64, members: &Membership) -> Result<(), Broken> {
+        let latest = self.shards.get(&shard).and_then(|known| known.last_key_value()).filter(|(at, _)| **at < index);
+        let (Some((_, before)), Some(replicas)) = (latest, self.placed.get(&shard)) else { return Ok(()) };
+        let before = before.members();
+        match members.members().into_iter().find(|id| !before.contains(id) && !replicas.contains(&id.0)) {
+            Some(outsider) => Err(format!("{outsider} joins {shard}, whose move to other nodes has ended")),
+            None => Ok(()),
+        }
+    }
+
     /// A node applied a change of members.
     pub fn changed(&mut self, shard: ShardId, index: u64, members: Membership) -> Result<(), Broken> {
+        self.check_newcomers(shard, index, &members)?;
         let known = self.shards.entry(shard).or_default();
         match known.get(&index) {
             Some(other) if *other != members => Err(format!(
@@ -142,12 +160,28 @@ mod tests {
     }
 
     #[test]
+    fn a_finished_move_is_not_undone() {
+        let mut members = Members::new(BTreeMap::from([(SHARD, ids(&[1, 2, 3]))]));
+        let mut map = cluster::bootstrap(crate::node::records(4, 0), 1);
+        map.cluster_version = cluster::ClusterVersion::LATEST;
+        map.shards.get_mut(&SHARD.0).unwrap().replicas = vec![1, 2, 3];
+        assert_eq!(members.adopted(&map), Ok(()));
+        let with_learner = Membership { learners: ids(&[4]), ..Membership::of_voters(ids(&[1, 2, 3])) };
+        assert!(members.changed(SHARD, 5, with_learner.clone()).is_err_and(|why| why.starts_with("n4 joins")));
+        map.version += 1;
+        map.shards.get_mut(&SHARD.0).unwrap().moving = true;
+        assert_eq!(members.adopted(&map), Ok(()));
+        assert_eq!(members.changed(SHARD, 5, with_learner), Ok(()));
+    }
+
+    #[test]
     fn nobody_votes_whom_the_cluster_has_forgotten() {
         let mut members = Members::new(BTreeMap::from([(SHARD, ids(&[1, 2, 3]))]));
         let map = |version, nodes: &[u64]| {
             let mut map = cluster::bootstrap(crate::node::records(4, 0), 1);
             map.nodes.retain(|id, _| nodes.contains(id));
             map.version = version;
+            map.shards.values_mut().for_each(|record| record.moving = true);
             map
         };
         assert_eq!(members.adopted(&map(1, &[1, 2, 3, 4])), Ok(()));

@@ -1,10 +1,13 @@
 //! Changes each group's membership to match the cluster map. New members join as learners and are promoted before any
 //! old member is removed. The leader derives each step from the current membership, so a step that was lost, repeated
 //! or begun by another leader does no harm.
+//!
+//! Invariant: a leader changes the membership only by a cluster map that is no older than its election. An older map
+//! may lack a move that another leader has finished, and whose former members may be removed already.
 
 use super::{ConsensusSide, Slot};
 use crate::io::{ConsensusOutput, StateEvent};
-use cluster::{AdminCommand, ShardRecord};
+use cluster::{AdminCommand, Feature, ShardRecord};
 use consensus::{ChangeKind, Membership, MembershipChange, Role};
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
@@ -14,7 +17,8 @@ use storage::Disk;
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 /// How often an unwanted replica asks for its release.
 const LEAVE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a leader waits for a newer map before it changes a membership whose move is complete in its own map.
+/// In a cluster version without claims: how long a leader waits for a newer map before it changes a membership whose
+/// move is complete in its own map.
 const STALE_MAP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A learner at most this many entries behind is promoted: it then delays commits no more than other voters do.
 const CLOSE_ENTRIES: u64 = 1_000;
@@ -28,6 +32,8 @@ pub struct Placement {
     pub epoch: u64,
     /// Whether other nodes may still be members.
     pub moving: bool,
+    /// The term of the leader that may change the members.
+    pub claimed_term: u64,
 }
 
 impl Placement {
@@ -35,7 +41,7 @@ impl Placement {
     #[must_use]
     pub fn of(record: &ShardRecord) -> Placement {
         let members = record.replicas.iter().map(|id| NodeId(*id)).collect();
-        Placement { members, epoch: record.epoch, moving: record.moving }
+        Placement { members, epoch: record.epoch, moving: record.moving, claimed_term: record.claimed_term }
     }
 }
 
@@ -95,10 +101,6 @@ impl<D: Disk + Clone> Slot<D> {
         if self.is_placed() || now.since(self.reconciled_at) < RECONCILE_INTERVAL {
             return;
         }
-        // Either a leader with an older map has restarted a finished move, or the map here is the older one.
-        if !self.placement.moving && now.since(self.led_since) < STALE_MAP_TIMEOUT {
-            return;
-        }
         self.reconciled_at = now;
         let (progress, last) = (self.group.progress(), self.group.last_index());
         let is_close = |id| {
@@ -107,6 +109,7 @@ impl<D: Disk + Clone> Slot<D> {
         };
         match next(node, &self.placement.members, self.group.membership(), is_close) {
             Next::Wait => {}
+            Next::Change(_) | Next::HandOver if !self.claim_move(now, out) => {}
             // A refused change, for example while another is pending, is retried.
             Next::Change(changes) => drop(self.group.propose_membership(MembershipChange::new(changes))),
             Next::HandOver => {
@@ -123,6 +126,20 @@ impl<D: Disk + Clone> Slot<D> {
                 out.push(ConsensusOutput::AdminCommand(AdminCommand::Placed { shard, epoch }));
             }
         }
+    }
+
+    /// Returns whether the placement here is at least as new as this leader's election. Until then, it asks the system
+    /// shard to record its term, which it recognises in the map that comes back.
+    fn claim_move(&self, now: Mono, out: &mut Vec<ConsensusOutput>) -> bool {
+        if !self.handle.map().is_some_and(|map| map.cluster_version.allows(Feature::Resilience)) {
+            return self.placement.moving || now.since(self.led_since) >= STALE_MAP_TIMEOUT;
+        }
+        let (shard, term) = (self.handle.id.0, self.group.term());
+        let is_claimed = self.placement.claimed_term == term;
+        if !is_claimed {
+            out.push(ConsensusOutput::AdminCommand(AdminCommand::ClaimMove { shard, term }));
+        }
+        is_claimed
     }
 
     /// Asks for the release of this unwanted replica. Returns whether it is released.
