@@ -16,6 +16,8 @@ const INTERVAL: Duration = Duration::from_millis(50);
 const FLUSH_AGE_MAX: Duration = Duration::from_secs(30);
 /// The same while a log is too large, or its disk is full.
 const FLUSH_AGE_PRESSED: Duration = Duration::from_secs(1);
+/// How long a disk counts as full here after it has space again: the deletions that freed it usually continue.
+const FULL_DISK_AFTERMATH: Duration = Duration::from_secs(60);
 /// Pause after a failed flush.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// Keys removed in one step of garbage collection.
@@ -37,10 +39,15 @@ impl<D: Disk> FlushThread<D> {
     pub fn run(self) {
         platform::lower_thread_priority();
         let mut flushed = Instant::now();
+        let mut full_at: Option<Instant> = None;
         loop {
             let stop = !matches!(self.stop.recv_timeout(INTERVAL), Err(RecvTimeoutError::Timeout));
             let bytes = self.node.store.memory_bytes();
-            let age_max = if self.is_pressed() { FLUSH_AGE_PRESSED } else { FLUSH_AGE_MAX };
+            if self.node.workers.iter().any(|worker| worker.full.load(Relaxed)) {
+                full_at = Some(Instant::now());
+            }
+            let is_pressed = full_at.is_some_and(|at| at.elapsed() < FULL_DISK_AFTERMATH) || self.has_large_log();
+            let age_max = if is_pressed { FLUSH_AGE_PRESSED } else { FLUSH_AGE_MAX };
             let is_wanted = self.node.replicas.wants_flush.swap(false, Relaxed);
             if stop || is_wanted || self.node.store.needs_flush() || (bytes > 0 && flushed.elapsed() > age_max) {
                 self.flush();
@@ -59,10 +66,9 @@ impl<D: Disk> FlushThread<D> {
 
     /// Whether the logs need space that only a flush frees: overwrites of the same keys fill the logs, but not the
     /// active table.
-    fn is_pressed(&self) -> bool {
+    fn has_large_log(&self) -> bool {
         let bytes_max = self.node.config.limits.log.max_log_bytes;
-        self.node.workers.iter().any(|worker| worker.full.load(Relaxed))
-            || self.preparers.iter().any(|preparer| preparer.reader().live_bytes() > bytes_max)
+        self.preparers.iter().any(|preparer| preparer.reader().live_bytes() > bytes_max)
     }
 
     fn flush(&self) {
