@@ -66,7 +66,20 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "gateway",
-        &["access", "audit", "cluster", "node", "state", "storage", "telemetry", "tenancy", "command", "etcd", "stdx"],
+        &[
+            "access",
+            "audit",
+            "cluster",
+            "node",
+            "privacy",
+            "state",
+            "storage",
+            "telemetry",
+            "tenancy",
+            "command",
+            "etcd",
+            "stdx",
+        ],
     ),
     (
         "config",

@@ -5,7 +5,7 @@
 
 mod grants;
 
-pub use grants::grants;
+pub use grants::{INTERNAL_NAMESPACES, grants, may_use};
 
 use crate::consistency::{BadToken, FutureToken, LastRead, Position, Ticket};
 use crate::context::Context;

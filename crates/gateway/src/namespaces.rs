@@ -114,16 +114,9 @@ impl Gateway {
     }
 }
 
-/// The Redis namespace that a user's roles name, if there is exactly one.
-fn only_namespace<'a>(user: &'a User, map: &ClusterMap) -> Option<&'a str> {
-    let is_redis = |name: &&str| map.namespace(name).is_some_and(|(_, record)| record.layout.is_redis());
-    let mut names = user.role_namespaces().filter(is_redis);
-    names.next().filter(|first| names.all(|name| name == *first))
-}
-
 impl ConnectionState {
-    /// The namespace that a login leads to: the one that it names, else that of a namespace's own port, else the user's
-    /// home, else the port's default if the user may use it, else the only one that the user's roles name.
+    /// The namespace that a login leads to: the one that it names, else that of a namespace's own port, else
+    /// [`User::landing`].
     ///
     /// # Errors
     /// The reply to the login. It reveals whether a namespace exists only to a user who is granted it.
@@ -131,8 +124,9 @@ impl ConnectionState {
         let of_port =
             map.namespaces.get_key_value(&self.port.namespace()).map(|(id, record)| (*id, record)).ok_or(DELETED)?;
         let is_own_port = matches!(self.port, Port::Namespace(_));
-        let home = || user.home().or_else(|| only_namespace(user, map).filter(|_| !user.may_use(&of_port.1.name)));
-        let name = named.or_else(|| home().filter(|_| !is_own_port)).unwrap_or(&of_port.1.name);
+        let is_redis = |name: &str| map.namespace(name).is_some_and(|(_, record)| record.layout.is_redis());
+        let landing = || if is_own_port { of_port.1.name.as_str() } else { user.landing(&of_port.1.name, is_redis) };
+        let name = named.unwrap_or_else(landing);
         let (shown, who) = (stdx::escape(name), stdx::escape(&user.name));
         if !user.may_use(name) {
             return Err(error(format!(

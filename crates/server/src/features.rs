@@ -27,7 +27,7 @@ impl Features {
         feature_sessions::start(node, layers, routes);
         feature_data::start(node, etcd, layers, routes);
         let backups = feature_backup::start(node, routes);
-        feature_restore::start(node, routes);
+        feature_restore::start(node, layers, routes);
         feature_cluster::start(node, &backups, routes);
         let meter = feature_tenants::start(node, layers, routes);
         Features {
@@ -35,7 +35,7 @@ impl Features {
             observer: feature_observe::start(node, routes),
             registries: feature_discovery::start(node, layers, drain, routes),
             exports: port_redis::Exports::start(node),
-            _purging: feature_privacy::start(node, routes),
+            _purging: feature_privacy::start(node, layers, routes),
             meter,
         }
     }

@@ -7,6 +7,7 @@
 use crate::login::normalize_serial;
 use crate::role::{Role, role_name};
 use crate::rules::{InvalidRule, has_blanks, merge_selectors};
+use crate::tenant::Tenant;
 use crate::user::User;
 use crate::users::{DEFAULT_USER, Users};
 use bytes::Bytes;
@@ -59,6 +60,17 @@ pub enum Refused {
     /// A built-in role cannot be changed.
     #[error("BUILTIN role '{0}' is built in and cannot be changed")]
     BuiltIn(String),
+    /// A tenant's admin may not make the change.
+    #[error(
+        "NOPERM the change concerns a user, role, right or namespace outside the namespaces that you manage, or leaves a user without one of your roles"
+    )]
+    BeyondTenant,
+    /// The tenant's share of the record is used up.
+    #[error("ERR the users and roles of your namespaces have reached their size limit; nothing was changed")]
+    TenantFull,
+    /// The right `manage` in a role for all namespaces, or for none.
+    #[error("ERR the right manage needs a role that names its namespaces")]
+    ManageNeedsNames,
 }
 
 /// A change of the admin API. It has a subject, and some have rules.
@@ -132,7 +144,14 @@ impl Users {
     /// Nothing was changed.
     pub fn execute(&mut self, name: &Bytes, rules: &[Bytes]) -> Result<(), Refused> {
         match (ACTIONS.iter().find(|(_, action)| name == action), rules) {
-            (Some((change, _)), [subject, rules @ ..]) => self.change(*change, subject, rules),
+            (Some((change, _)), [subject, rules @ ..]) => {
+                let Some(tenant) = rules.last().and_then(|rule| Tenant::of_rule(rule)) else {
+                    return self.change(*change, subject, rules);
+                };
+                let mut after = self.clone();
+                after.change(*change, subject, &rules[..rules.len() - 1])?;
+                tenant.check_change(self, &after).map(|()| *self = after)
+            }
             _ => self.set(name, rules),
         }
     }
@@ -251,6 +270,9 @@ impl Users {
     fn put_role(&mut self, mut role: Role, rules: &[Bytes]) -> Result<(), Refused> {
         for rule in merge_selectors(rules).map_err(|word| Refused::Parenthesis(text(&word)))? {
             role.apply(&rule, false).map_err(|why| Refused::Invalid(shown_rule(&rule), why))?;
+        }
+        if role.manages() && role.namespaces().is_none_or(|names| names.is_empty()) {
+            return Err(Refused::ManageNeedsNames);
         }
         let mut read_back = Role::new(role.name.clone());
         if role.rules().iter().any(|rule| read_back.apply(rule, true).is_err()) || read_back != role {

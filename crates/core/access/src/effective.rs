@@ -54,6 +54,19 @@ impl User {
         self.roles.iter().filter_map(|role| role.namespaces()).flatten()
     }
 
+    /// The same user without what `*` in a role, or an own rule for all namespaces, gives it. Admins keep everything.
+    #[must_use]
+    pub fn without_wildcards(&self) -> User {
+        let mut user = self.clone();
+        if !self.is_admin() {
+            user.roles.retain(|role| !role.covers_all());
+            if self.own_rules_span_namespaces() {
+                user.scope.grant_nothing();
+            }
+        }
+        user
+    }
+
     /// Whether the user is a tenant: limited to some namespaces, and so shown nothing that concerns the whole node.
     #[must_use]
     pub fn is_tenant(&self) -> bool {

@@ -27,6 +27,7 @@ mod identity;
 #[cfg(test)]
 mod identity_tests;
 mod import;
+mod landing;
 mod login;
 mod password;
 mod role;
@@ -34,6 +35,7 @@ mod rules;
 mod scope;
 mod selector;
 mod slow_hash;
+mod tenant;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -53,6 +55,7 @@ pub use rules::{InvalidRule, is_identity_rule};
 pub use scope::is_scope_rule;
 pub use selector::Selector;
 pub use slow_hash::{SALT_BYTES, SlowHash};
+pub use tenant::Tenant;
 pub use token::{Token, signature};
 pub use user::User;
 pub use users::{DEFAULT_USER, Users};

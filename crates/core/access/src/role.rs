@@ -41,7 +41,10 @@ static BUILT_IN: LazyLock<Vec<Arc<Role>>> = LazyLock::new(|| {
     definitions.into_iter().map(build).collect()
 });
 
-/// An admin right. Rights hold for the whole cluster.
+/// The permissions that the right `manage` includes.
+static EVERYTHING: LazyLock<Selector> = LazyLock::new(Selector::all);
+
+/// An admin right. All but `Manage` hold for the whole cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Right {
     /// To read the cluster's status, metrics and layout.
@@ -52,11 +55,13 @@ pub enum Right {
     Audit,
     /// Everything, including the other rights and the management of users.
     Admin,
+    /// To administer the role's namespaces as their tenant. It includes all permissions on their data.
+    Manage,
 }
 
 impl Right {
     /// Every right.
-    pub const ALL: [Right; 4] = [Right::View, Right::Operate, Right::Audit, Right::Admin];
+    pub const ALL: [Right; 5] = [Right::View, Right::Operate, Right::Audit, Right::Admin, Right::Manage];
 
     /// Its name in rules.
     #[must_use]
@@ -66,6 +71,7 @@ impl Right {
             Right::Operate => "operate",
             Right::Audit => "audit",
             Right::Admin => "admin",
+            Right::Manage => "manage",
         }
     }
 }
@@ -139,6 +145,12 @@ impl Role {
         self.rights.contains(&right) || self.rights.contains(&Right::Admin)
     }
 
+    /// Whether it names the right `manage`.
+    #[must_use]
+    pub fn manages(&self) -> bool {
+        self.rights.contains(&Right::Manage)
+    }
+
     /// The namespaces in which its permissions hold; `None` for all.
     #[must_use]
     pub fn namespaces(&self) -> Option<Vec<&str>> {
@@ -158,7 +170,7 @@ impl Role {
     }
 
     pub(crate) fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
-        std::iter::once(&self.root).chain(&self.selectors)
+        std::iter::once(&self.root).chain(&self.selectors).chain(self.manages().then(|| &*EVERYTHING))
     }
 
     /// Its key, channel and command rules, and its selectors.

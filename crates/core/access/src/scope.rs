@@ -5,7 +5,8 @@
 //! | `namespaces=a,b` | exactly these namespaces |
 //! | `allnamespaces` | every namespace |
 //! | `home=a` | the namespace of a login that names none, which it also grants |
-//! | `resetnamespaces` | removes the three above |
+//! | `landing=a,b` | written by Polder: where logins landed before more roles were granted (`landing.rs`) |
+//! | `resetnamespaces` | removes the four above |
 //! | `consistency=LEVEL` | the default level of reads; `consistency=default` removes it |
 //!
 //! Without a namespace rule, the user `default` has every namespace and other users have `default` and `cluster`.
@@ -24,6 +25,8 @@ const NAME_BYTES_MAX: usize = 63;
 pub(crate) struct Scope {
     grant: Grant,
     home: Option<String>,
+    /// The oldest first.
+    pub(crate) landings: Vec<BTreeSet<String>>,
     consistency: Option<Consistency>,
 }
 
@@ -75,7 +78,11 @@ impl Scope {
         let (word, value) = rule.split_once('=').map_or((&*rule, None), |(word, value)| (word, Some(value)));
         match (word.to_ascii_lowercase().as_str(), value) {
             ("allnamespaces", None) => self.grant = Grant::All,
-            ("resetnamespaces", None) => (self.grant, self.home) = (Grant::Unset, None),
+            ("resetnamespaces", None) => *self = Scope { consistency: self.consistency, ..Scope::default() },
+            ("landing", Some(names)) => {
+                let names = names.split(',').map(namespace).collect::<Result<_, _>>()?;
+                self.landings.extend(Some(names).filter(|names| !self.landings.contains(names)));
+            }
             ("namespaces" | "namespace", Some(names)) => self.grant = Grant::parse(names)?,
             ("home", Some(name)) => self.home = Some(namespace(name)?),
             ("consistency", Some(level)) if level.eq_ignore_ascii_case("default") => self.consistency = None,
@@ -130,7 +137,16 @@ impl User {
         let home = self.home().map(|name| format!("home={name}"));
         let consistency = self.consistency().map(|level| format!("consistency={level}"));
         let roles = self.has_roles().then(|| format!("roles={}", Vec::from_iter(self.role_names()).join(",")));
-        [self.scope.grant.rule(), home, consistency, roles].into_iter().flatten().collect()
+        let landing = |names: &BTreeSet<String>| format!("landing={}", Vec::from_iter(names.iter().cloned()).join(","));
+        let own = [self.scope.grant.rule(), home, consistency, roles].into_iter().flatten();
+        own.chain(self.scope.landings.iter().map(landing)).collect()
+    }
+
+    /// The namespaces that its own rules name; `None` if those rules are not limited to some.
+    pub fn own_namespaces(&self) -> Option<impl Iterator<Item = &str>> {
+        let granted = if let Grant::These(names) = &self.scope.grant { Some(names) } else { None };
+        (!self.own_rules_span_namespaces())
+            .then(|| granted.into_iter().flatten().map(String::as_str).chain(self.home()))
     }
 }
 

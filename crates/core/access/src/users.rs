@@ -219,10 +219,14 @@ impl Users {
         out.into()
     }
 
+    pub(crate) fn entry_of_role(role: &Role) -> Bytes {
+        format!("{ROLE_ENTRY}{}", role.name).into()
+    }
+
     /// Each entry's name, and the entry encoded.
     pub fn parts(&self) -> impl ExactSizeIterator<Item = (Bytes, Bytes)> {
         let users = self.iter().map(|user| (user.name.clone(), user.created, user.rules()));
-        let roles = self.roles.values().map(|role| (format!("{ROLE_ENTRY}{}", role.name).into(), 0, role.rules()));
+        let roles = self.roles.values().map(|role| (Users::entry_of_role(role), 0, role.rules()));
         let revoked = self.revoked().map(|serial| (format!("{REVOKED_ENTRY}{serial}").into(), 0, Vec::new()));
         let key = self.token_key.map(|key| (TOKEN_KEY_ENTRY.into(), 0, vec![key.to_string().into_bytes()]));
         let hold_keys: Vec<_> = self.hold_keys.iter().map(|key| key.to_string().into_bytes()).collect();

@@ -13,7 +13,7 @@ use stdx::WallMs;
 /// Rules and holds together. Every node holds the map, and every change rewrites it.
 const ENTRIES_MAX: usize = 1_024;
 const REASON_BYTES_MAX: usize = 512;
-/// Rules of each kind in one namespace. Every write is compared with them.
+/// Rules of each kind, and holds, in one namespace. Every write is compared with the rules.
 const NAMESPACE_RULES_MAX: usize = 64;
 /// From a second to a hundred years.
 const AGES_MS: std::ops::RangeInclusive<u64> = 1_000..=36_525 * 86_400_000;
@@ -61,6 +61,17 @@ pub struct LegalHold {
     pub pseudonym: String,
     /// Why.
     pub reason: String,
+    /// The name of the namespace in which it holds; `None` for all. It outlives the namespace, as backups do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+}
+
+impl LegalHold {
+    /// Whether it blocks an erasure in a namespace, or with `None` in all.
+    #[must_use]
+    pub fn blocks(&self, namespace: Option<&str>) -> bool {
+        self.namespace.as_deref().zip(namespace).is_none_or(|(own, other)| own == other)
+    }
 }
 
 /// A change of the privacy policy.
@@ -85,6 +96,20 @@ pub enum PrivacyChange {
     AddHold(LegalHold),
     /// Removes the rule or hold with this ID.
     Remove(u64),
+}
+
+impl PrivacyChange {
+    /// Whether it needs `Feature::Resilience`.
+    pub(crate) fn is_extended(&self) -> bool {
+        match self {
+            PrivacyChange::AddRule { pattern, .. }
+            | PrivacyChange::SetRetention { limit: Retention { pattern, .. }, .. } => {
+                Pattern::parse(pattern).is_ok_and(|pattern| pattern.is_extended())
+            }
+            PrivacyChange::AddHold(hold) => hold.namespace.is_some(),
+            PrivacyChange::Remove(_) => false,
+        }
+    }
 }
 
 impl PrivacyPolicy {
@@ -129,11 +154,6 @@ impl PrivacyPolicy {
         })
     }
 
-    /// The holds on a subject, with their IDs.
-    pub fn holds_on(&self, pseudonym: &str) -> impl Iterator<Item = (&u64, &LegalHold)> {
-        self.holds.iter().filter(move |(_, hold)| hold.pseudonym == pseudonym)
-    }
-
     fn change(&mut self, now: WallMs, change: impl FnOnce(&mut Self) -> Result<(), String>) -> Result<(), String> {
         let before = self.clone();
         change(self)?;
@@ -167,7 +187,7 @@ impl PrivacyPolicy {
     }
 
     fn set_retention(&mut self, namespace: NamespaceId, limit: &Retention) -> Result<(), String> {
-        Selector::parse(&limit.pattern).map_err(|why| why.to_string())?;
+        Selector::parse_new(&limit.pattern).map_err(|why| why.to_string())?;
         if !AGES_MS.contains(&limit.max_age_ms) {
             return Err("the longest life of a key is from 1 second to 100 years".to_owned());
         }
@@ -188,6 +208,9 @@ impl PrivacyPolicy {
             return Err(format!("the reason for a hold has 1 to {REASON_BYTES_MAX} bytes"));
         }
         if !self.holds.values().any(|known| known == hold) {
+            if hold.namespace.is_some() {
+                check_rule_limit(self.holds.values().filter(|known| known.namespace == hold.namespace).count())?;
+            }
             let id = self.next_id()?;
             self.holds.insert(id, hold.clone());
         }
@@ -204,7 +227,7 @@ impl PrivacyPolicy {
 
 fn check_rule_limit(rules: usize) -> Result<(), String> {
     if rules >= NAMESPACE_RULES_MAX {
-        return Err(format!("a namespace can have at most {NAMESPACE_RULES_MAX} such rules"));
+        return Err(format!("a namespace can have at most {NAMESPACE_RULES_MAX} such rules or holds"));
     }
     Ok(())
 }
@@ -230,6 +253,17 @@ impl ClusterMap {
         targets
     }
 
+    /// The patterns of all rules, by the name of their namespace.
+    #[must_use]
+    pub fn privacy_patterns(&self) -> BTreeMap<String, Vec<Pattern>> {
+        let mut patterns = BTreeMap::<_, Vec<_>>::new();
+        for rule in self.privacy.rules.values() {
+            let Some(namespace) = self.namespaces.get(&rule.namespace) else { continue };
+            patterns.entry(namespace.name.clone()).or_default().extend(Pattern::parse(&rule.pattern));
+        }
+        patterns
+    }
+
     pub(crate) fn change_privacy(&mut self, change: &PrivacyChange, now: WallMs) -> Result<(), Refusal> {
         let changed = match change {
             PrivacyChange::AddRule { namespace, pattern } => {
@@ -241,7 +275,10 @@ impl ClusterMap {
                 let namespace = self.namespace_for_rules(namespace)?;
                 self.privacy.change(now, |policy| policy.set_retention(namespace, limit))
             }
-            PrivacyChange::AddHold(hold) => self.privacy.change(now, |policy| policy.add_hold(hold)),
+            PrivacyChange::AddHold(hold) => {
+                hold.namespace.iter().try_for_each(|name| self.namespace_for_rules(name).map(drop))?;
+                self.privacy.change(now, |policy| policy.add_hold(hold))
+            }
             PrivacyChange::Remove(id) => self.privacy.change(now, |policy| policy.remove(*id)),
         };
         changed.map_err(Refusal::PrivacyPolicy)
@@ -286,11 +323,11 @@ mod tests {
     #[test]
     fn a_hold_names_a_pseudonym_until_it_is_removed() {
         let hold = |pseudonym| AdminCommand::Privacy {
-            change: PrivacyChange::AddHold(LegalHold { pseudonym, reason: "litigation".into() }),
+            change: PrivacyChange::AddHold(LegalHold { pseudonym, reason: "litigation".into(), namespace: None }),
         };
         assert!(map(&[""]).after(&hold("ada".to_owned())).is_err());
         let held = after(&map(&[""]), hold(Pseudonym(1).to_string()));
-        assert_eq!([1, 2].map(|n| held.privacy.holds_on(&Pseudonym(n).to_string()).count()), [1, 0]);
+        assert!(held.privacy.holds.values().map(|hold| &hold.pseudonym).eq([&Pseudonym(1).to_string()]));
         assert!(after(&held, AdminCommand::Privacy { change: PrivacyChange::Remove(1) }).privacy.holds.is_empty());
     }
 

@@ -177,6 +177,8 @@ impl ClusterMap {
             AdminCommand::Invite { .. } | AdminCommand::Join { .. } | AdminCommand::Admission { by_token: true } => {
                 Feature::Tokens
             }
+            AdminCommand::ClaimMove { .. } => Feature::Resilience,
+            AdminCommand::Privacy { change } if change.is_extended() => Feature::Resilience,
             AdminCommand::Split { .. } => Feature::Splits,
             AdminCommand::CreateKeyspace { .. } | AdminCommand::LimitKeyspace { .. } => Feature::Keyspaces,
             AdminCommand::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,

@@ -85,6 +85,12 @@ pub enum Caller {
     Token(Bytes),
     /// A user of the cluster, whom the gateway has authenticated. Needs cluster version 17.
     Granted(Arc<Grants>),
+    /// A node, with a bounded write that must pass the keyspace's quota, such as the result of a health check. Needs cluster
+    /// version 25.
+    OverQuota {
+        /// Whether it acts as root. Otherwise it is anonymous.
+        is_root: bool,
+    },
 }
 
 /// What a user may do in one keyspace.

@@ -16,6 +16,8 @@ use stdx::{Mono, WallMs};
 
 /// The size of one page of keys or events, in bytes.
 const PAGE_BYTES: u32 = 1 << 20;
+/// The key that [`Keyspace::mark_history`] writes.
+const HISTORY_MARK: &str = "compaction";
 
 /// A future that a trait object returns.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -59,7 +61,10 @@ pub struct Page {
 
 /// One coordination namespace. Every method fails with the [`Error`] of its request.
 #[derive(Clone)]
-pub struct Keyspace(Arc<dyn Transport>);
+pub struct Keyspace {
+    transport: Arc<dyn Transport>,
+    is_over_quota: bool,
+}
 
 fn revision_of(header: Option<&ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
@@ -69,18 +74,30 @@ impl Keyspace {
     /// A keyspace that is reached through `transport`.
     #[must_use]
     pub fn new(transport: Arc<dyn Transport>) -> Keyspace {
-        Keyspace(transport)
+        Keyspace { transport, is_over_quota: false }
+    }
+
+    /// The same keyspace for writes that must pass its quota. The caller bounds their size.
+    #[must_use]
+    pub fn over_quota(&self) -> Keyspace {
+        Keyspace { is_over_quota: true, ..self.clone() }
     }
 
     /// The clocks and randomness.
     #[must_use]
     pub fn transport(&self) -> &dyn Transport {
-        &*self.0
+        &*self.transport
     }
 
     async fn ask<T: Message + Default>(&self, work: Coordinate, consistency: Consistency) -> Result<T, Error> {
         let is_read = work.is_read();
-        let answer = self.0.ask(work, consistency).await;
+        let work = match work {
+            work if self.is_over_quota && work.adds() => {
+                Coordinate::As { caller: command::Caller::OverQuota { is_root: false }, work: Box::new(work) }
+            }
+            work => work,
+        };
+        let answer = self.transport.ask(work, consistency).await;
         Ok(T::decode(answer.map_err(|error| if is_read { error.of_read() } else { error })?)?)
     }
 
@@ -132,6 +149,22 @@ impl Keyspace {
         let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
         let work = Coordinate::Events { after, max_bytes: PAGE_BYTES, wait_ms, inline_bytes: Some(0) };
         self.ask(work, Consistency::Eventual).await
+    }
+
+    /// Adds a revision that holds nothing, and returns it. A compaction keeps the changes of the revision at which it ends.
+    pub async fn mark_history(&self) -> Result<i64, Error> {
+        let mut txn = Txn::default();
+        txn.put(HISTORY_MARK, Bytes::new());
+        Ok(self.over_quota().commit(txn).await?.revision)
+    }
+
+    /// Removes the history before a revision, unless it is gone already.
+    pub async fn compact(&self, revision: i64) -> Result<(), Error> {
+        let work = Coordinate::Compact(etcd::etcdserverpb::CompactionRequest { revision, physical: false });
+        match self.ask::<etcd::etcdserverpb::CompactionResponse>(work, Consistency::Linearizable).await {
+            Ok(_) | Err(Error::Refused(etcd::Error::Compacted)) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Creates a lease. It lasts at least `ttl`, which is rounded up to whole seconds.

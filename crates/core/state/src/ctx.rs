@@ -9,6 +9,7 @@ use crate::records::{self, Flags, Head, KeyBuf, Kind, Name, Record, Type};
 use crate::reply::{Outcome, Stop, WRONG_TYPE, fail, fail_with};
 use crate::scripting::{Deadline, Scripts};
 use crate::split;
+use crate::subjects::retention;
 use crate::txn::{Txn, decode_number};
 use crate::wait::Wait;
 use bytes::Bytes;
@@ -324,10 +325,27 @@ impl Ctx<'_> {
             }
         }
         let mut was_due_ms = old.and_then(|r| r.head.due_ms());
-        if let Some(max_age_ms) = txn.matcher()?.max_age_ms(name.user()) {
-            head.expire_ms = Some(head.expire_ms.unwrap_or(u64::MAX).min(now_ms.saturating_add(max_age_ms)));
-            was_due_ms = if old.is_some() { stored_due_ms(txn, name)? } else { None };
+        let max_age_ms = txn.matcher()?.max_age_ms(name.user());
+        if max_age_ms.is_some() || old.is_some_and(|old| old.head.cap.is_some()) {
+            let stored = if old.is_some() { stored_head(txn, name)? } else { None };
+            head = retention::on_write(head, stored, max_age_ms, now_ms);
+            was_due_ms = stored.and_then(|stored| stored.due_ms());
+        } else {
+            head.cap = None;
         }
+        self.store(name, was_due_ms, head, body)
+    }
+
+    /// Writes a key's record as it is given. `was_due_ms` is its time in the expiry index.
+    pub(crate) fn store(
+        &mut self,
+        name: &Name,
+        was_due_ms: Option<u64>,
+        mut head: Head,
+        body: &[&[u8]],
+    ) -> Outcome<()> {
+        head.cap = head.cap.filter(|_| self.env.extended_formats);
+        let txn = self.txn()?;
         index_expiry(txn, name, was_due_ms, head.due_ms());
         // Key and value share one allocation: both live exactly as long as the overlay and the batch need them.
         let key_len = name.record().len();
@@ -396,7 +414,8 @@ impl Ctx<'_> {
         let txn = self.txn()?;
         txn.adjust(name.keyspace(), slot, -1)?;
         let is_retained = txn.matcher()?.max_age_ms(name.user()).is_some();
-        let due_ms = if is_retained { stored_due_ms(txn, name)? } else { record.head.due_ms() };
+        let due_ms =
+            if is_retained { stored_head(txn, name)?.and_then(|head| head.due_ms()) } else { record.head.due_ms() };
         index_expiry(txn, name, due_ms, None);
         if let Some(index_key) = txn.matcher()?.index_key(name.record()) {
             txn.delete(index_key);
@@ -460,9 +479,9 @@ impl Ctx<'_> {
 /// The longest head of a META value: tag, expiry and times of fields, bytes.
 const HEAD_BYTES_MAX: usize = 25;
 
-/// A key's time in the expiry index. A command that writes a key twice does not know that a retention rule has capped it.
-fn stored_due_ms(txn: &Txn<'_>, name: &Name) -> Result<Option<u64>, EngineError> {
-    Ok(txn.get(name.record())?.as_ref().map(Record::decode).transpose()?.and_then(|record| record.head.due_ms()))
+/// A key's stored head. A command that writes a key twice does not know that a retention rule has capped it.
+fn stored_head(txn: &Txn<'_>, name: &Name) -> Result<Option<Head>, EngineError> {
+    Ok(txn.get(name.record())?.as_ref().map(Record::decode).transpose()?.map(|record| record.head))
 }
 
 /// Moves a key's record in the expiry index.

@@ -32,13 +32,18 @@ fn change(ctx: &mut Ctx<'_>, work: impl FnOnce(&mut Users) -> Result<Reply, acce
             }
         },
     };
-    let before = users.version();
+    let before = users.clone();
     let reply = match work(&mut users) {
         Ok(reply) => reply,
         Err(refused) => return fail_with(refused.to_string()),
     };
+    if ctx.env.extended_formats {
+        users.keep_landings(&before);
+    } else if users.are_extended() {
+        return fail("ERR this needs cluster version 25; see `polder cluster upgrade`");
+    }
     let bytes = users.encode();
-    if users.version() > before {
+    if users.version() > before.version() {
         Document::Users.write(ctx.txn()?, bytes.clone())?;
     }
     Ok(Reply::Array(vec![reply, Reply::Bulk(bytes)]))

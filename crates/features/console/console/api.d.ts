@@ -9,6 +9,7 @@ declare namespace Api {
     users: NameChanges;
   }
   interface AddLegalHold {
+    namespace?: string | null;
     reason: string;
     subject: string;
   }
@@ -82,6 +83,7 @@ declare namespace Api {
   interface ApiTokenList {
     tokens: ApiToken[];
   }
+  type Argument = Blob | number;
   interface ArrangeStandby {
     epoch: number;
     kept: KeptShard[];
@@ -371,6 +373,7 @@ declare namespace Api {
     ttl_ms: number;
   }
   interface CreateUser {
+    home?: string | null;
     name: string;
     password?: Secret | null;
     roles?: string[];
@@ -430,12 +433,15 @@ declare namespace Api {
     shared_address: string;
   }
   interface EraseSubjects {
+    namespace?: string | null;
     subjects: string[];
   }
   interface Erasure {
     certificate: ErasureCertificate | null;
     deleted: number;
+    found_in?: string[];
     id: number;
+    namespace?: string | null;
     pseudonym: string;
     requested: string;
     stage: ErasureStage;
@@ -459,6 +465,7 @@ declare namespace Api {
     covered: string[];
     deleted: number;
     erasure: number;
+    namespace?: string | null;
     nodes: number[];
     not_covered: string[];
     origin: string;
@@ -511,6 +518,14 @@ declare namespace Api {
   interface EtcdRevision {
     revision: number;
   }
+  interface EtcdUser {
+    name: string;
+    namespace: string;
+  }
+  interface EtcdUserList {
+    missing: string[];
+    users: EtcdUser[];
+  }
   interface Event {
     fields: { [key: string]: unknown };
     kind: string;
@@ -544,9 +559,11 @@ declare namespace Api {
   }
   interface ExportSubject {
     cursor?: string | null;
+    namespace?: string | null;
     subject: string;
   }
   interface FindErased {
+    namespaces?: string[];
     subjects: string[];
   }
   interface Finding {
@@ -633,6 +650,7 @@ declare namespace Api {
   }
   interface LegalHold {
     id: number;
+    namespace: string | null;
     pseudonym: string;
     reason: string;
   }
@@ -845,6 +863,21 @@ declare namespace Api {
     fair_shares: boolean;
     limits: QuotaLimit[];
   }
+  interface Reach {
+    entries: ReachEntry[];
+    is_partial: boolean;
+    warnings: string[];
+  }
+  interface ReachEntry {
+    keys: number;
+    namespace: string;
+    rule: string;
+    samples: ReachSample[];
+  }
+  interface ReachSample {
+    key: string;
+    subject: string | null;
+  }
   interface ReadUserSession {
     id: Secret;
     namespace?: string | null;
@@ -852,7 +885,7 @@ declare namespace Api {
   }
   type RedisReply = null | number | Blob | RedisReply[] | { status: string } | { error: string };
   interface RedisRequest {
-    commands: (Blob[])[];
+    commands: (Argument[])[];
     db?: number;
     namespace?: string | null;
     transaction?: boolean;
@@ -985,13 +1018,14 @@ declare namespace Api {
   interface RevokedUserSessions {
     revoked: number;
   }
-  type Right = "view" | "operate" | "audit" | "admin";
+  type Right = "view" | "operate" | "audit" | "admin" | "manage";
   interface Role {
     built_in: boolean;
     name: string;
     namespaces: string[];
     rights: Right[];
     rules: string[];
+    unknown_namespaces: string[];
     users: string[];
   }
   interface RoleList {
@@ -1287,6 +1321,7 @@ declare namespace Api {
   interface UpdateUser {
     enabled?: boolean | null;
     grant?: string[];
+    home?: string | null;
     keep_passwords?: boolean | null;
     password?: Secret | null;
     revoke?: string[];
@@ -1319,6 +1354,7 @@ declare namespace Api {
     roles: string[];
     rules: string[];
     tokens: ApiToken[];
+    unknown_namespaces: string[];
   }
   interface UserList {
     users: User[];
@@ -1350,6 +1386,7 @@ declare namespace Api {
   }
   interface WhoAmI {
     expires_ms: number | null;
+    manages: string[];
     method: string;
     name: string;
     rights: Right[];

@@ -16,7 +16,8 @@ use access::{Identity, Proof};
 use audit::{Actor, Event, Method, Outcome, Recorder, Ticket};
 use bytes::Bytes;
 use cluster::{ClusterMap, Feature, Principal};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use privacy::{PseudonymKey, Pseudonymizer};
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use stdx::{NodeId, WallMs};
@@ -51,6 +52,7 @@ pub struct Auditor {
     /// Half of the queue is taken.
     backlogged: AtomicBool,
     recorder: Mutex<Recorder>,
+    names: RwLock<Pseudonymizer>,
 }
 
 /// The actor of a client that has logged in. `source` is its address.
@@ -78,12 +80,32 @@ impl Auditor {
             stalled: AtomicBool::new(false),
             backlogged: AtomicBool::new(false),
             recorder: Mutex::new(Recorder::new(node)),
+            names: RwLock::default(),
         }
     }
 
     /// Follows the policy of a cluster map.
     pub fn adopt_map(&self, map: &ClusterMap) {
         self.enabled.store(self.settings.required || map.audit.enabled, Relaxed);
+        let patterns = map.privacy_patterns();
+        self.names.write().patterns = patterns;
+    }
+
+    /// Supplies the cluster's key of pseudonyms.
+    pub fn set_pseudonym_key(&self, key: PseudonymKey) {
+        self.names.write().key = Some(key);
+    }
+
+    /// A key's name for a record or a label. Under a privacy rule, it has the subject's pseudonym in place of the subject.
+    #[must_use]
+    pub fn key_name(&self, namespace: &str, key: &Bytes) -> Bytes {
+        self.names.read().key_name(namespace, key).map_or_else(|| key.clone(), Bytes::from)
+    }
+
+    /// The same for a prefix of keys, or the bound of a range.
+    #[must_use]
+    pub fn key_prefix(&self, namespace: &str, prefix: &Bytes) -> Bytes {
+        self.names.read().key_prefix(namespace, prefix).map_or_else(|| prefix.clone(), Bytes::from)
     }
 
     /// Whether events are recorded.

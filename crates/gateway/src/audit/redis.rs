@@ -180,7 +180,8 @@ impl ConnectionState {
             Class::Data { reads, writes } => {
                 let rules = cx.table.map.audit.rules_for(namespace, reads || reads_while_writing(command), writes);
                 let is_selected = |key: &&Bytes| rules.clone().any(|rule| rule.matches(key));
-                let keys: SmallVec<[&Bytes; 4]> = command.keys().filter(is_selected).collect();
+                let shown = |key| cx.gateway.audit.key_name(namespace, key);
+                let keys: SmallVec<[Bytes; 4]> = command.keys().filter(is_selected).map(shown).collect();
                 keys.chunks(KEYS_MAX).for_each(|keys| add(summary.encode(keys)));
                 // A scan, or a script without declared keys, may touch any key.
                 if keys.is_empty() && command.first_key().is_none() && rules.clone().next().is_some() {
@@ -228,7 +229,8 @@ impl ConnectionState {
         }
         let event = Event::new(self.actor(cx), Class::of(command).category(command), command.spec.name);
         // Clients that have not logged in put no text of their own into the log.
-        let keys = command.keys().take(if self.is_authenticated() { KEYS_MAX } else { 0 }).cloned().collect();
+        let keys = command.keys().take(if self.is_authenticated() { KEYS_MAX } else { 0 });
+        let keys = keys.map(|key| cx.gateway.audit.key_name(&self.namespace_state.name, key)).collect();
         let event = Event { keys, db: self.profile.db, ..event.in_namespace(&self.namespace_state.name) };
         cx.gateway.audit.record(event.with_outcome(Outcome::Denied), cx.wall);
     }

@@ -7,9 +7,13 @@ use access::User;
 use bytes::Bytes;
 use command::Grants;
 use etcd::authpb::{Permission, permission::Type};
+use std::borrow::Cow;
 
 /// As a key, the first one. As the end of a range, no end.
 const ZERO: &[u8] = b"\0";
+
+/// The etcd namespaces with Polder's own state: prices and usage, and every tenant's stored responses.
+pub const INTERNAL_NAMESPACES: [&str; 2] = ["metering", "idempotency"];
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Keys {
@@ -48,9 +52,21 @@ impl Keys {
     }
 }
 
+/// Only admins, and users whose rules or roles name it, may use an internal namespace.
+fn as_seen_by<'u>(user: &'u User, namespace: &str) -> Cow<'u, User> {
+    if INTERNAL_NAMESPACES.contains(&namespace) { Cow::Owned(user.without_wildcards()) } else { Cow::Borrowed(user) }
+}
+
+/// Whether a user is granted an etcd namespace.
+#[must_use]
+pub fn may_use(user: &User, namespace: &str) -> bool {
+    as_seen_by(user, namespace).may_use(namespace)
+}
+
 /// A user's permissions in an etcd namespace.
 #[must_use]
 pub fn grants(user: &User, namespace: &str) -> Grants {
+    let user = as_seen_by(user, namespace);
     let keys = |command, write| -> Vec<Keys> {
         user.key_patterns(namespace, command, write).iter().filter_map(|pattern| Keys::parse(pattern)).collect()
     };

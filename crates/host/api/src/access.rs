@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An admin right. Rights hold for the whole cluster.
+/// An admin right. All but `manage` hold for the whole cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Right {
@@ -15,6 +15,8 @@ pub enum Right {
     Audit,
     /// Everything, including the other rights and the management of users.
     Admin,
+    /// To administer the role's namespaces as their tenant. It includes all permissions on their data.
+    Manage,
 }
 
 /// Who may call an operation.

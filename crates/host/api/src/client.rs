@@ -128,6 +128,11 @@ impl Client {
         self.call(Operation::GetMetrics, None, "/metrics", None)
     }
 
+    /// The size, keys and load of every shard.
+    pub fn cluster_stats(&self) -> Result<crate::ClusterStats> {
+        decode(&self.clone().with_read_timeout(WRITE_TIMEOUT).call_namespaces(Operation::GetClusterStats, "", None)?)
+    }
+
     /// The busiest shards and keys of the cluster.
     pub fn hot(&self) -> Result<crate::Hot> {
         // The node may wait for others that have stopped answering.

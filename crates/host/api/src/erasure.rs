@@ -15,6 +15,9 @@ pub struct EraseSubjects {
     /// From 1 to 1,000 subjects, as they stand in keys. Each is taken literally.
     #[schemars(length(min = 1, max = 1_000))]
     pub subjects: Vec<String>,
+    /// Erases them in this namespace only. A tenant's admin who manages several namespaces must name one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
 }
 
 /// Selects erasures.

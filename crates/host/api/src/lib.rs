@@ -38,6 +38,7 @@ mod plan;
 mod privacy;
 mod query;
 mod quota;
+mod reach;
 mod recovery;
 mod request;
 mod restore;
@@ -98,6 +99,7 @@ pub use privacy::{
 };
 pub use query::parse_query;
 pub use quota::{QuotaLimit, QuotaList, SetFairShares, UpdateQuota};
+pub use reach::{Reach, ReachEntry, ReachSample};
 pub use recovery::{ForceLeaders, LeaderProbe, ReplicaLog, ReplicaLogs};
 pub use request::{BODY_BYTES_MAX, parse_body};
 pub use restore::{
@@ -124,9 +126,9 @@ pub use stats::{ClusterStats, NodeStats, ReplicaStats, ShardStats};
 pub use status::{CertificateStatus, Evidence, NodeStatus, ShardStatus, Status, TlsStatus};
 pub use token::{CreateToken, JoinToken};
 pub use user::{
-    ALL_NAMESPACES, ApiToken, ApiTokenList, ChangePassword, CreateApiToken, CreateRole, CreateUser, NewApiToken,
-    PASSWORD_CHARS_MAX, PASSWORD_CHARS_MIN, RevokeCertificate, RevokedCertificates, Role, RoleList, Secret, UpdateRole,
-    UpdateUser, User, UserList, WhoAmI,
+    ALL_NAMESPACES, ApiToken, ApiTokenList, ChangePassword, CreateApiToken, CreateRole, CreateUser, EtcdUser,
+    EtcdUserList, NewApiToken, PASSWORD_CHARS_MAX, PASSWORD_CHARS_MIN, RevokeCertificate, RevokedCertificates, Role,
+    RoleList, Secret, UpdateRole, UpdateUser, User, UserList, WhoAmI,
 };
 pub use user_session::{
     ChangedUserSession, CreateUserSession, InspectUserSession, IssuedUserSession, OnSessionLimit, ReadUserSession,

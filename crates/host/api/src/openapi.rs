@@ -50,6 +50,9 @@ fn operation(spec: &Spec, requests: &mut SchemaGenerator, responses: &mut Schema
     if let Some(right) = spec.access.right() {
         described["x-polder-right"] = json!(right);
     }
+    if spec.operation.is_for_tenants() {
+        described["x-polder-tenants"] = json!(true);
+    }
     if spec.path.ends_with(NAME) {
         let schema = json!({ "type": "string", "minLength": 1 });
         described["parameters"] = json!([{ "name": "name", "in": "path", "required": true, "schema": schema }]);

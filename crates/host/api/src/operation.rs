@@ -52,6 +52,8 @@ pub enum Operation {
     UpdateNamespace,
     /// `DELETE /namespaces/{name}`
     DeleteNamespace,
+    /// `GET /reach/{name}`
+    PreviewNamespaceLoss,
     /// `GET /restores`
     ListRestores,
     /// `POST /restores`
@@ -150,6 +152,8 @@ pub enum Operation {
     UpdateUser,
     /// `DELETE /users/{name}`
     DeleteUser,
+    /// `GET /etcd-users`
+    ListEtcdUsers,
     /// `GET /roles`
     ListRoles,
     /// `POST /roles`
@@ -204,10 +208,14 @@ pub enum Operation {
     GetPrivacyReport,
     /// `POST /privacy/rules`
     AddPrivacyRule,
+    /// `POST /privacy/rules/preview`
+    PreviewPrivacyRule,
     /// `DELETE /privacy/rules/{name}`
     RemovePrivacyRule,
     /// `POST /privacy/retention`
     SetRetention,
+    /// `POST /privacy/retention/preview`
+    PreviewRetention,
     /// `DELETE /privacy/retention/{name}`
     RemoveRetention,
     /// `POST /privacy/holds`
@@ -222,6 +230,8 @@ pub enum Operation {
     ExportSubject,
     /// `POST /privacy/erasures`
     EraseSubjects,
+    /// `POST /privacy/erasures/preview`
+    PreviewErasure,
     /// `POST /privacy/erasures/query`
     QueryErasures,
     /// `GET /audit`
@@ -345,6 +355,12 @@ impl Operation {
         self.spec().access
     }
 
+    /// Whether a user with the right `manage` may call it too. Its handler then confines it to that user's namespaces.
+    #[must_use]
+    pub fn is_for_tenants(self) -> bool {
+        self.spec().is_for_tenants
+    }
+
     /// Whether it changes nothing. Every other operation is recorded in the audit log.
     #[must_use]
     pub fn is_read(self) -> bool {
@@ -428,6 +444,7 @@ pub(crate) struct Spec {
     pub errors: &'static [u16],
     /// Whether it changes nothing although its method is not `GET`.
     is_read_only: bool,
+    is_for_tenants: bool,
     audits_itself: bool,
     body_bytes_max: usize,
 }
@@ -446,6 +463,7 @@ impl Spec {
             response: Body::Empty,
             errors: &[],
             is_read_only: false,
+            is_for_tenants: false,
             audits_itself: false,
             body_bytes_max: crate::BODY_BYTES_MAX,
         }
@@ -453,6 +471,10 @@ impl Spec {
 
     const fn read_only(self) -> Spec {
         Spec { is_read_only: true, ..self }
+    }
+
+    const fn for_tenants(self) -> Spec {
+        Spec { is_for_tenants: true, ..self }
     }
 
     const fn audits_itself(self) -> Spec {

@@ -51,6 +51,9 @@ pub struct LegalHold {
     pub pseudonym: String,
     /// Why.
     pub reason: String,
+    /// The namespace in which it holds; null for all.
+    #[serde(default)]
+    pub namespace: Option<String>,
 }
 
 /// Adds a rule that maps keys to subjects.
@@ -59,7 +62,7 @@ pub struct LegalHold {
 pub struct AddPrivacyRule {
     /// The namespace.
     pub namespace: String,
-    /// A key with `{subject}` in it, and optionally `*` at its end.
+    /// A key with `{subject}` or `{subject:SHAPE}` in it. A final `*` matches anything, and another one a single segment.
     pub pattern: String,
 }
 
@@ -83,6 +86,9 @@ pub struct AddLegalHold {
     pub subject: String,
     /// Why, in up to 512 bytes. Viewers can read it, so it should not name the subject.
     pub reason: String,
+    /// Holds the subject in this namespace only. A tenant's admin who manages several namespaces must name one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
 }
 
 /// Assigns a key to a subject, or takes that back.
@@ -116,6 +122,9 @@ pub struct TagResult {
 pub struct ExportSubject {
     /// The subject, taken literally.
     pub subject: String,
+    /// Only its data in this namespace. A tenant's admin who manages several namespaces must name one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
     /// The `next` of the previous page.
     #[serde(default)]
     pub cursor: Option<String>,

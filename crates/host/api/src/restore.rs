@@ -216,6 +216,9 @@ pub struct FindErased {
     /// Up to 1,000 subjects.
     #[schemars(length(max = 1_000))]
     pub subjects: Vec<String>,
+    /// Erasures that were limited to one of these namespaces count too. At most two.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<String>,
 }
 
 /// The times of erasures, in milliseconds since the epoch.

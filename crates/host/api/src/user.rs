@@ -45,6 +45,9 @@ pub struct WhoAmI {
     pub roles: Vec<String>,
     /// The admin rights that it has on this node.
     pub rights: Vec<Right>,
+    /// The namespaces in which it has the right `manage`.
+    #[serde(default)]
+    pub manages: Vec<String>,
 }
 
 /// A stored user.
@@ -64,6 +67,27 @@ pub struct User {
     pub tokens: Vec<ApiToken>,
     /// The permissions that `ACL SETUSER` gave it besides its roles.
     pub rules: Vec<String>,
+    /// The namespaces that its own rules name, and that do not exist.
+    #[serde(default)]
+    pub unknown_namespaces: Vec<String>,
+}
+
+/// The users that were made through etcd's auth API.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct EtcdUserList {
+    /// By namespace and name.
+    pub users: Vec<EtcdUser>,
+    /// The namespaces that did not answer.
+    pub missing: Vec<String>,
+}
+
+/// A user of one etcd namespace. `etcdctl user` manages it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct EtcdUser {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
 }
 
 /// All stored users.
@@ -85,6 +109,9 @@ pub struct CreateUser {
     /// Its roles.
     #[serde(default)]
     pub roles: Vec<String>,
+    /// The namespace of its logins on the Redis ports that name none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
 }
 
 /// A change of a user. What is absent stays.
@@ -101,6 +128,9 @@ pub struct UpdateUser {
     pub grant: Vec<String>,
     /// Roles to remove.
     pub revoke: Vec<String>,
+    /// The namespace of its logins on the Redis ports that name none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
 }
 
 /// The caller's new password.
@@ -126,6 +156,9 @@ pub struct Role {
     pub rules: Vec<String>,
     /// The stored users that hold it.
     pub users: Vec<String>,
+    /// Those of its namespaces that do not exist.
+    #[serde(default)]
+    pub unknown_namespaces: Vec<String>,
 }
 
 /// All roles.

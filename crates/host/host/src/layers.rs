@@ -144,6 +144,24 @@ impl LayerNamespace {
         Keyspace::new(Arc::new(self.clone()))
     }
 
+    fn as_node(&self, work: Coordinate) -> Coordinate {
+        match self.caller.clone() {
+            Some(caller) => Coordinate::As { caller, work: Box::new(work) },
+            None => work,
+        }
+    }
+
+    /// The size at which it refuses writes.
+    pub fn quota_bytes(&self) -> u64 {
+        let own = self.node.shared.table().shards.get(&self.executor.shard_id()).map(|shard| shard.retention());
+        own.and_then(|own| own.quota_bytes).unwrap_or(self.node.config.coordination_quota_bytes)
+    }
+
+    /// The size of its keys and history, if this node has a replica. May block on the disk.
+    pub fn stored_bytes(&self) -> Option<u64> {
+        self.node.shared.table().shards.get(&self.executor.shard_id())?.logical_bytes()
+    }
+
     /// Whether it has not been deleted or replaced by a restore.
     pub fn exists(&self) -> bool {
         !self.node.shared.table().map.is_gone(self.executor.shard_id())
@@ -158,12 +176,16 @@ impl LayerNamespace {
 impl Transport for LayerNamespace {
     fn ask(&self, work: Coordinate, consistency: Consistency) -> BoxFuture<'_, Result<Bytes, Error>> {
         let freshness = if consistency == Consistency::Eventual { Freshness::Any } else { Freshness::Latest };
-        let work = match &self.caller {
-            // Events need no user, and are routed by their outermost form.
-            Some(caller) if !matches!(work, Coordinate::Events { .. }) => {
-                Coordinate::As { caller: caller.clone(), work: Box::new(work) }
+        let work = match work {
+            Coordinate::As { caller: Caller::OverQuota { .. }, work }
+                if self.node.shared.table().map.cluster_version.allows(Feature::Resilience) =>
+            {
+                Coordinate::As { caller: Caller::OverQuota { is_root: self.caller.is_some() }, work }
             }
-            _ => work,
+            Coordinate::As { work, .. } => self.as_node(*work),
+            // Events need no user, and are routed by their outermost form.
+            Coordinate::Events { .. } => work,
+            work => self.as_node(work),
         };
         Box::pin(async move {
             match self.executor.execute(work, freshness).await.map_err(|fault| Error::of_fault(&fault))? {

@@ -74,7 +74,7 @@ async fn authorize_other(
             return Ok((caller, Request::from_parts(head, body)));
         }
         let body = read_in_time(body, BODY_BYTES_MAX).await?;
-        Ok((gate.confirm(caller, access)?, Request::from_parts(head, body.into())))
+        Ok((gate.confirm(caller, access, operation)?, Request::from_parts(head, body.into())))
     };
     match admitted.await {
         Ok((caller, mut request)) => {
@@ -155,7 +155,7 @@ async fn respond(guard: &Guard, backend: &Backend, remote: &Remote, request: Req
     if operation.takes_body() {
         request.body = read_json(request.head.headers(), body, operation.body_bytes_max()).await?;
     }
-    request.caller = backend.gate().confirm(request.caller, access)?;
+    request.caller = backend.gate().confirm(request.caller, access, Some(operation))?;
     let response = match (backend, operation) {
         (_, Operation::Describe) => json(&api::openapi()),
         (_, Operation::Live) => Response::default(),

@@ -144,6 +144,14 @@ pub fn map(client: &Client) -> Result<ClusterMap, Failure> {
     call(client, Client::map)
 }
 
+/// The cluster map, unless the caller may not read it, as a tenant's admin may not.
+pub fn map_if_allowed(client: &Client) -> Result<Option<ClusterMap>, Failure> {
+    match client.map() {
+        Err(api::ClientError::Api(error)) if error.code == api::ErrorCode::PermissionDenied => Ok(None),
+        map => map.map(Some).map_err(|error| Failure::of_call(client, error)),
+    }
+}
+
 /// Commits an admin command.
 pub fn submit(client: &Client, command: &Command) -> Result<(), Failure> {
     call(client, |client| client.run(command))

@@ -6,6 +6,7 @@ mod bench;
 mod calendar;
 mod chaos;
 mod cluster;
+mod confirm;
 mod connection;
 mod container;
 mod cost;
@@ -40,6 +41,7 @@ pub use self::privacy::{ErasureCommand, HoldCommand, PrivacyCommand, PrivacyRule
 pub use self::quota::{HolderKind, QuotaCommand, Switch};
 pub use self::restore::{BackupKeyArgs, DrillArgs, RestoreArgs};
 pub use cluster::{AdmissionMode, ClusterCommand, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs};
+pub use confirm::ConfirmArgs;
 pub use connection::{ConnectionArgs, ConnectionSettings};
 pub use container::{ContainerArgs, ContainerCommand, HealthArgs, VolumeArgs};
 pub use cost::{CostCommand, CostEditArgs, CostFormat, CostListingArgs};

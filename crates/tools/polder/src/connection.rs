@@ -250,6 +250,9 @@ pub fn diagnose(client: &Client, error: &ClientError) -> Option<String> {
             "check the password or token: it may have expired or been revoked"
         }
         401 => "log in with --profile, with the certificate of a user (--cert), with --login or with --token-file",
+        403 if matches!(error, ClientError::Api(error) if error.message.contains("you manage") || error.message.contains("not manage")) => {
+            "`polder user whoami` lists the namespaces that you manage; a role of yours can name only those, and no right but `manage`"
+        }
         403 if matches!(error, ClientError::Api(_)) => {
             "log in as a user with that right, or have an admin grant it: `polder user`"
         }

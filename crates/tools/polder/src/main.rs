@@ -26,6 +26,7 @@ mod check;
 mod cli;
 mod clock;
 mod cluster;
+mod confirm;
 mod connection;
 mod container;
 mod cost;

@@ -3,6 +3,7 @@
 use crate::admin::{self, Failure, Output, call};
 use crate::cli::{HistoryArgs, ListingArgs, NamespaceCommand, SettingsArgs};
 use crate::cluster::names;
+use crate::confirm::Confirmation;
 use crate::shell::quote;
 use crate::table::{align, row, table};
 use api::{Client, Command, CreateNamespace, Layout, Namespace, UpdateNamespace, UpdateQuota};
@@ -63,7 +64,25 @@ pub fn run(args: ListingArgs<NamespaceCommand>) -> Result<Output, Failure> {
             };
             describe(call(client, |client| client.update_namespace(&name, &request))?)?
         }
-        NamespaceCommand::Delete { name, .. } => {
+        NamespaceCommand::Delete { name, accept_data_loss, confirm } => {
+            let confirmation = Confirmation { args: confirm, as_json: args.json }.accepted(accept_data_loss);
+            if !confirmation.args.yes && !confirm.dry_run && !confirmation.asks() {
+                return Err(Failure::usage(
+                    "confirm the deletion with --accept-data-loss; --dry-run shows what it removes",
+                ));
+            }
+            let preview =
+                || confirmation.reach(client, "The deletion removes:", |client| client.preview_namespace_loss(&name));
+            // A tenant's admin gets the preview, but not the deletion.
+            let is_tenant =
+                || client.whoami().is_ok_and(|me| !me.manages.is_empty() && !me.rights.contains(&api::Right::Admin));
+            if (confirm.dry_run || confirmation.asks()) && is_tenant() {
+                return Err(Failure::failed("deleting a namespace needs the right 'admin'"));
+            }
+            let question = format!("Delete namespace {}? Only a backup can bring it back.", stdx::escape(&name));
+            if let Some(dry_run) = confirmation.check(&question, preview)? {
+                return Ok(dry_run);
+            }
             call(client, |client| client.delete_namespace(&name))?;
             Output::done(format!("Namespace {name} is deleted.\n"))
         }
@@ -113,7 +132,8 @@ fn with_history(client: &Client, namespace: &Namespace, mut output: Output) -> R
     let Some(shard) = namespace.shards.first().filter(|_| namespace.layout == Layout::Coordination) else {
         return Ok(output);
     };
-    let retention = admin::map(client)?.shards.get(&shard.id).map(|record| record.retention).unwrap_or_default();
+    let Some(map) = admin::map_if_allowed(client)? else { return Ok(output) };
+    let retention = map.shards.get(&shard.id).map(|record| record.retention).unwrap_or_default();
     let defaults = EtcdLimits::default();
     let history = retention.history_ms.map(Duration::from_millis).or(defaults.keep_history);
     let revisions = retention.revisions.or(defaults.keep_revisions);

@@ -4,6 +4,7 @@
 use crate::admin::{self, Failure, Output};
 use crate::cli::{RecoverArgs, print};
 use crate::cluster::names;
+use crate::confirm::Confirmation;
 use crate::table::{align, row};
 use api::{Client, Command};
 use serde_json::{Value, json};
@@ -41,13 +42,18 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
     };
     // Check the last step before the first, which cannot be undone.
     map.after(&command.clone().into()).map_err(refused)?;
+    let confirmation = Confirmation { args: args.confirm, as_json }.accepted(args.accept_data_loss);
+    let sizes = client.cluster_stats().map(|stats| stats.shards).unwrap_or_default();
+    let sizes: BTreeMap<u32, u64> = sizes.iter().filter_map(|shard| Some((shard.shard, shard.bytes?))).collect();
     if !as_json {
-        print(&explain(&map, &args.nodes, &recovery));
+        print(&explain(&map, &args.nodes, &recovery, &sizes));
     }
-    let output = |text: &str| Output { text: text.to_owned(), json: to_json(&lost, &recovery, args.accept_data_loss) };
-    if !args.accept_data_loss {
+    let is_done = !args.confirm.dry_run && (confirmation.args.yes || confirmation.asks());
+    let output = |text: &str| Output { text: text.to_owned(), json: to_json(&map, &lost, &recovery, is_done) };
+    if !is_done {
         return Ok(output("Nothing was changed. To do it, repeat the command with --accept-data-loss.\n"));
     }
+    confirmation.check("Recover, and accept this loss?", || Ok(output("")))?;
     elect_sources(client, &map, &recovery)?;
     admin::submit(client, &command)?;
     if lost.is_empty() {
@@ -93,8 +99,8 @@ fn ask_survivors(client: &Client, lost: &BTreeSet<u64>) -> Result<(ClusterMap, B
     Ok((map, survivors))
 }
 
-fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery) -> String {
-    let mut rows = vec![row([&"shard", &"namespace", &"slots", &"recovered"])];
+fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery, sizes: &BTreeMap<u32, u64>) -> String {
+    let mut rows = vec![row([&"shard", &"namespace", &"slots", &"recovered", &"size left"])];
     for (shard, record) in &map.shards {
         let outcome = match recovery.recovery_sources.get(shard) {
             Some((node, end)) => format!("from n{node}, whose log ends at entry {} of term {}", end.index, end.term),
@@ -107,6 +113,7 @@ fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery) -> String {
             &namespace,
             &format!("{}-{}", record.slots.start, record.slots.end),
             &outcome,
+            &sizes.get(shard).map_or("-".to_owned(), |bytes| stdx::Size(*bytes).to_string()),
         ]));
     }
     let (lost, table) = (names('n', lost), align(&rows).join("\n"));
@@ -153,10 +160,15 @@ fn elect_sources(client: &Client, map: &ClusterMap, recovery: &Recovery) -> Resu
     Ok(())
 }
 
-fn to_json(lost: &BTreeSet<u64>, recovery: &Recovery, done: bool) -> Value {
+fn to_json(map: &ClusterMap, lost: &BTreeSet<u64>, recovery: &Recovery, done: bool) -> Value {
     let recovered = recovery
         .recovery_sources
         .iter()
         .map(|(shard, (node, end))| json!({ "shard": shard, "node": node, "term": end.term, "index": end.index }));
-    json!({ "lost_nodes": lost, "recovered": recovered.collect::<Value>(), "emptied": recovery.emptied, "done": done })
+    let mut shards_by_namespace = BTreeMap::<_, usize>::new();
+    for shard in recovery.recovery_sources.keys().chain(&recovery.emptied) {
+        let namespace = map.shards.get(shard).and_then(|record| map.namespaces.get(&record.namespace));
+        *shards_by_namespace.entry(namespace.map_or("", |namespace| &namespace.name)).or_default() += 1;
+    }
+    json!({ "lost_nodes": lost, "shards_by_namespace": shards_by_namespace, "recovered": recovered.collect::<Value>(), "emptied": recovery.emptied, "done": done })
 }

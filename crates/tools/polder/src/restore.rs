@@ -1,10 +1,12 @@
 //! `polder backup restore`: runs a restore, shows its progress and its result, and passes Ctrl-C on to it.
 
 pub mod drill;
+mod job;
 mod standby;
 
 use crate::admin::{Failure, Output, call};
-use crate::cli::{BackupKeyArgs, EXIT_INTERRUPTED, RestoreArgs};
+use crate::cli::{BackupKeyArgs, ConfirmArgs, EXIT_INTERRUPTED, RestoreArgs};
+use crate::confirm::{Confirmation, reach_of_namespaces};
 use crate::namespace::layout_name;
 use crate::progress::{DRAW_INTERVAL, LINE_INTERVAL};
 use crate::table::{align, row};
@@ -33,7 +35,8 @@ pub fn run(args: &RestoreArgs) -> Result<ExitCode, Failure> {
     let output = match (&args.from, args.cancel) {
         _ if args.promote => standby::promote(args, &client)?,
         (Some(url), _) if args.follow => standby::follow(args, url, &client)?,
-        (Some(url), _) => restore(args, url, &client)?,
+        (Some(url), _) => confirmed(args, &client, |dry_run| restore(args, url, &client, dry_run))?,
+        _ if args.backup.is_some() => confirmed(args, &client, |dry_run| job::restore(args, &client, dry_run))?,
         (None, Some(id)) => {
             call(&client, |client| client.cancel_restore(id))?;
             Output::done(format!("Restore {id} is cancelled.\n"))
@@ -57,19 +60,46 @@ fn list(client: &Client) -> Result<Output, Failure> {
     Ok(Output { text: text + "\n", json: json!(list) })
 }
 
-fn restore(args: &RestoreArgs, url: &str, client: &Client) -> Result<Output, Failure> {
-    let options = options(args)?;
-    let at = options.at;
+/// Runs `restore`, first as a dry run if that is asked for, or if it may replace data and there is somebody to ask.
+fn confirmed(
+    args: &RestoreArgs,
+    client: &Client,
+    restore: impl Fn(bool) -> Result<Report, Failure>,
+) -> Result<Output, Failure> {
+    let confirmation = Confirmation { args: args.confirm, as_json: args.json }.accepted(!args.replace);
+    let at = args.at.and_then(|at| at.0).map(WallMs);
+    let output = |report: &Report| {
+        let mut json = json!(report);
+        json["time"] = show_time_ms(report.time_ms).into();
+        json["requested_time"] = at.map(|at| show_time_ms(at.0)).into();
+        Output { text: render(report, at), json }
+    };
+    let preview = || {
+        let report = restore(true)?;
+        let (mut output, replaced) = (output(&report), report.namespaces.iter().filter(|namespace| namespace.replaced));
+        if replaced.clone().next().is_some() {
+            // A dry run of a restore does not depend on the count.
+            let lenient = Confirmation { args: ConfirmArgs { dry_run: false, yes: false }, ..confirmation };
+            let count =
+                |client: &Client| reach_of_namespaces(client, replaced.map(|namespace| namespace.name.as_str()));
+            let mut reach = lenient.reach(client, "It replaces what the namespaces hold now:", count)?;
+            output.text += &reach.text;
+            output.json["reach"] = reach.json["reach"].take();
+        }
+        Ok(output)
+    };
+    let dry_run = confirmation.check("Restore, and delete what these namespaces hold now?", preview)?;
+    dry_run.map_or_else(|| restore(false).map(|report| output(&report)), Ok)
+}
+
+fn restore(args: &RestoreArgs, url: &str, client: &Client, dry_run: bool) -> Result<Report, Failure> {
+    let options = Options { dry_run, ..options(args)? };
     let archive = open(url, &args.keys)?;
     warn_if_unencrypted(client, &args.keys);
-    let restored = supervise(client, Screen::new(at, !args.dry_run), move |client, control| {
+    let restored = supervise(client, Screen::new(options.at, !dry_run), move |client, control| {
         ::restore::run(&archive, client, &options, control)
     })?;
-    let report = restored.map_err(|error| failure(client, error, "nothing was restored"))?;
-    let mut json = json!(report);
-    json["time"] = show_time_ms(report.time_ms).into();
-    json["requested_time"] = at.map(|at| show_time_ms(at.0)).into();
-    Ok(Output { text: render(&report, at), json })
+    restored.map_err(|error| failure(client, error, "nothing was restored"))
 }
 
 fn open(url: &str, keys: &BackupKeyArgs) -> Result<Archive, Failure> {
@@ -96,8 +126,8 @@ fn options(args: &RestoreArgs) -> Result<Options, Failure> {
         () if args.users || (namespaces.is_empty() && !args.no_users) => UserMode::Add,
         () => UserMode::Skip,
     };
-    let (at, replace, dry_run) = (args.at.and_then(|at| at.0).map(WallMs), args.replace, args.dry_run);
-    Ok(Options { at, namespaces, replace, users, dry_run, ..base_options(&args.keys, args.timeout)? })
+    let (at, replace) = (args.at.and_then(|at| at.0).map(WallMs), args.replace);
+    Ok(Options { at, namespaces, replace, users, ..base_options(&args.keys, args.timeout)? })
 }
 
 /// The options for all namespaces at the latest time, without users.
@@ -116,6 +146,7 @@ fn base_options(keys: &BackupKeyArgs, timeout: Duration) -> Result<Options, Fail
         at: None,
         namespaces: Vec::new(),
         replace: false,
+        is_confined: false,
         users: UserMode::Skip,
         dry_run: false,
         timeout,

@@ -12,8 +12,10 @@
 //! Invariant: work starts only after its own claim is known to be committed. A claim is removed only by its owner, after work that had
 //! no effect, or by [`sweep`], after [`RETENTION`]. Clocks decide nothing else than that, and which error a repeat gets.
 
+mod owners;
 mod record;
 
+pub use owners::{Usage, drop_responses};
 pub use record::Request;
 
 use crate::{Consistency, Error, Keyspace, Span, Txn};
@@ -76,9 +78,9 @@ pub enum Refusal {
         "the node that served this idempotency key stored no response: the request may have run, and will not run again"
     )]
     OutcomeUnknown,
-    /// An earlier call finished with a response above [`RESPONSE_BYTES_MAX`].
-    #[error("the request with this idempotency key has run, but its response was too large to be stored")]
-    ResponseTooLarge,
+    /// An earlier call finished with a response above [`RESPONSE_BYTES_MAX`], or [`drop_responses`] has removed it.
+    #[error("the request with this idempotency key has run, but its response was too large to store, or was erased")]
+    ResponseNotStored,
     /// The key could not be claimed or read.
     #[error("the idempotency key cannot be recorded, so the request was not run: {0}")]
     Keyspace(#[from] Error),
@@ -112,6 +114,14 @@ pub async fn run_once<E>(
             Progress::Running { .. } => transport.sleep(PAUSE).await,
         }
     }
+}
+
+/// Whether a request's key has a record, so that [`run_once`] would add none.
+///
+/// # Errors
+/// The keyspace is unavailable.
+pub async fn is_recorded(keyspace: &Keyspace, request: &Request) -> Result<bool, Error> {
+    Ok(keyspace.get(request.record_key(), Consistency::Linearizable).await?.0.is_some())
 }
 
 /// Removes some records that are older than [`RETENTION`], oldest first. Returns how many: call it until that is 0.

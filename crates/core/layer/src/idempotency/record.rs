@@ -4,11 +4,12 @@
 //! |---|---|
 //! | `request/ID/record` | [`Stored`] |
 //! | `request/ID/seen` | The time of the latest heartbeat, as 8 bytes. Only work that takes long has one. |
-//! | `claimed/TIME/ID` | Nothing. It orders the records for the sweeper. |
+//! | `claimed/TIME/OWNER/BYTES/ID` | Nothing. It orders the records for the sweeper, and gives the size of the stored response. |
 //!
-//! `ID` is a SHA-256 digest and `TIME` is Unix milliseconds, both in hexadecimal of fixed width.
+//! `ID` is a SHA-256 digest and `TIME` is Unix milliseconds, both in hexadecimal of fixed width. `OWNER` is the number of the request's
+//! namespace. Release 0.1 writes neither it nor `BYTES`.
 //!
-//! Invariant: a record and its `claimed/` key are created together and deleted together.
+//! Invariant: a record has exactly one `claimed/` key. They are created together and deleted together.
 
 use super::{RESPONSE_BYTES_MAX, Refusal};
 use crate::{Error, KeyValue, Span, Txn};
@@ -24,13 +25,19 @@ const CLAIMED: &str = "claimed/";
 pub struct Request {
     id: String,
     fingerprint: [u8; 32],
+    owner: u32,
 }
 
 impl Request {
     /// `key` is the client's key with everything that scopes it, such as its user. Repeats must have the same `content`.
-    pub fn new(key: &[&[u8]], content: impl IntoIterator<Item: AsRef<[u8]>>) -> Request {
+    /// `owner` is the number of the namespace that the record is charged to.
+    pub fn new(owner: u32, key: &[&[u8]], content: impl IntoIterator<Item: AsRef<[u8]>>) -> Request {
         let id = digest(key).map(|byte| format!("{byte:02x}")).concat();
-        Request { id, fingerprint: digest(content) }
+        Request { id, fingerprint: digest(content), owner }
+    }
+
+    pub(super) fn record_key(&self) -> String {
+        record_key(&self.id)
     }
 }
 
@@ -63,13 +70,18 @@ struct Stored {
 /// One call's claim to a key.
 pub(super) struct Claim {
     id: String,
+    namespace: u32,
     stored: Stored,
 }
 
 impl Claim {
     pub fn new(request: &Request, owner: [u8; 32], now: WallMs) -> Claim {
         let (fingerprint, owner) = (request.fingerprint.into(), owner.into());
-        Claim { id: request.id.clone(), stored: Stored { fingerprint, owner, claimed_ms: now.0, ..Stored::default() } }
+        Claim {
+            id: request.id.clone(),
+            namespace: request.owner,
+            stored: Stored { fingerprint, owner, claimed_ms: now.0, ..Stored::default() },
+        }
     }
 
     /// Stores the claim if the key is free, and reads the key's record otherwise.
@@ -89,8 +101,12 @@ impl Claim {
 
     pub fn finish(&self, response: &Bytes) -> Txn {
         let response = (response.len() <= RESPONSE_BYTES_MAX).then(|| response.clone());
-        let finished = Stored { is_finished: true, response, ..self.stored.clone() };
         let mut txn = self.if_held();
+        if let Some(response) = response.as_ref().filter(|response| !response.is_empty()) {
+            let sized = IndexEntry { response_bytes: response.len() as u64, ..self.index_entry() };
+            txn.delete(Span::key(self.index_key())).put(sized.key(), Bytes::new());
+        }
+        let finished = Stored { is_finished: true, response, ..self.stored.clone() };
         txn.put(self.key("record"), finished.encode_to_vec()).delete(Span::key(self.key("seen")));
         txn
     }
@@ -112,9 +128,64 @@ impl Claim {
         format!("request/{}/{name}", self.id)
     }
 
-    fn index_key(&self) -> String {
-        format!("{CLAIMED}{:016x}/{}", self.stored.claimed_ms, self.id)
+    fn index_entry(&self) -> IndexEntry {
+        let (claimed, id) = (WallMs(self.stored.claimed_ms), self.id.clone());
+        IndexEntry { claimed, owner: Some(self.namespace), response_bytes: 0, id }
     }
+
+    fn index_key(&self) -> String {
+        self.index_entry().key()
+    }
+}
+
+/// A `claimed/` key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct IndexEntry {
+    pub claimed: WallMs,
+    /// `None` for a record of release 0.1, whose size is unknown too.
+    pub owner: Option<u32>,
+    pub response_bytes: u64,
+    id: String,
+}
+
+impl IndexEntry {
+    pub fn parse(key: &[u8]) -> Option<IndexEntry> {
+        let parts = Vec::from_iter(str::from_utf8(key).ok()?.strip_prefix(CLAIMED)?.split('/'));
+        let (time, owner, response_bytes, id) = match parts[..] {
+            [time, id] => (time, None, 0, id),
+            [time, owner, bytes, id] => (time, Some(owner.parse().ok()?), bytes.parse().ok()?, id),
+            _ => return None,
+        };
+        Some(IndexEntry { claimed: WallMs(u64::from_str_radix(time, 16).ok()?), owner, response_bytes, id: id.into() })
+    }
+
+    pub fn key(&self) -> String {
+        let usage = self.owner.map(|owner| format!("{owner}/{}/", self.response_bytes)).unwrap_or_default();
+        format!("{CLAIMED}{:016x}/{usage}{}", self.claimed.0, self.id)
+    }
+
+    pub fn record_key(&self) -> String {
+        record_key(&self.id)
+    }
+
+    /// Removes the response from its record, if that is still as it was read. `None` if it has no response.
+    pub fn drop_response(&self, record: &KeyValue) -> Result<Option<Txn>, Error> {
+        let mut stored = Stored::decode(&record.value[..])?;
+        if stored.response.take().is_none() || stored.claimed_ms != self.claimed.0 {
+            return Ok(None);
+        }
+        let mut txn = Txn::default();
+        txn.if_revision(record.key.clone(), record.mod_revision).put(record.key.clone(), stored.encode_to_vec());
+        if self.response_bytes > 0 {
+            let emptied = IndexEntry { response_bytes: 0, ..self.clone() };
+            txn.delete(Span::key(self.key())).put(emptied.key(), Bytes::new());
+        }
+        Ok(Some(txn))
+    }
+}
+
+fn record_key(id: &str) -> String {
+    format!("request/{id}/record")
 }
 
 fn span_of(id: &str) -> Span {
@@ -161,7 +232,7 @@ impl Record {
         match self.stored {
             Stored { fingerprint, .. } if fingerprint != request.fingerprint => Err(Refusal::KeyReused),
             Stored { is_finished: false, .. } => Ok(Progress::Running { seen: self.seen }),
-            Stored { response, .. } => response.map(Progress::Finished).ok_or(Refusal::ResponseTooLarge),
+            Stored { response, .. } => response.map(Progress::Finished).ok_or(Refusal::ResponseNotStored),
         }
     }
 }
@@ -178,13 +249,24 @@ mod tests {
     }
 
     #[test]
+    fn index_keys_of_both_releases_are_read() {
+        for (key, owner, bytes) in
+            [("claimed/00000000000000ff/ab", None, 0), ("claimed/00000000000000ff/7/12/ab", Some(7), 12)]
+        {
+            let entry = IndexEntry::parse(key.as_bytes()).unwrap();
+            assert_eq!((entry.claimed, entry.owner, entry.response_bytes), (WallMs(255), owner, bytes));
+            assert_eq!((entry.key().as_str(), indexed_by(key.as_bytes())), (key, Some(span_of("ab"))));
+        }
+    }
+
+    #[test]
     fn parts_of_a_key_do_not_run_together() {
-        assert_ne!(Request::new(&[b"ab", b"c"], [b""]), Request::new(&[b"a", b"bc"], [b""]));
+        assert_ne!(Request::new(1, &[b"ab", b"c"], [b""]), Request::new(1, &[b"a", b"bc"], [b""]));
     }
 
     #[test]
     fn the_index_finds_a_record_only_after_its_time() {
-        let claim = Claim::new(&Request::new(&[b"key"], [b""]), [0; 32], WallMs(0x100));
+        let claim = Claim::new(&Request::new(1, &[b"key"], [b""]), [0; 32], WallMs(0x100));
         let covers = |span: Span, key: String| (&span.start[..]..&span.end[..]).contains(&key.as_bytes());
         let found = [0xff, 0x100, 0x101, 0x1000].map(|time_ms| covers(claimed_before(time_ms), claim.index_key()));
         assert_eq!(found, [false, false, true, true]);

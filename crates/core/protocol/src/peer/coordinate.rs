@@ -26,6 +26,7 @@ const OUTLINE: u8 = 16;
 const PAGE: u8 = 17;
 const BOUNDED_EVENTS: u8 = 18;
 const GRANTED: u8 = 19;
+const OVER_QUOTA: u8 = 20;
 
 impl Wire for Coordinate {
     fn put(&self, out: &mut Vec<u8>) {
@@ -68,6 +69,11 @@ impl Wire for Coordinate {
                 token.put(out);
                 work.put(out);
             }
+            Coordinate::As { caller: Caller::OverQuota { is_root }, work } => {
+                out.put_u8(OVER_QUOTA);
+                is_root.put(out);
+                work.put(out);
+            }
             Coordinate::As { caller: Caller::Granted(grants), work } => {
                 out.put_u8(GRANTED);
                 grants.is_root.put(out);
@@ -81,6 +87,7 @@ impl Wire for Coordinate {
         let caller = match r.u8()? {
             AS => Caller::Token(r.bytes()?),
             GRANTED => Caller::Granted(Arc::new(Grants { is_root: Wire::read(r)?, permissions: Wire::read(r)? })),
+            OVER_QUOTA => Caller::OverQuota { is_root: Wire::read(r)? },
             kind => return read_outline(kind, r),
         };
         let kind = r.u8()?;

@@ -271,7 +271,7 @@ fn check(ctx: &mut Ctx<'_>, limits: &Limits, caller: Option<&Caller>, work: &Coo
     }
     validate(work, limits).or_else(refuse)?;
     let space = Keyspace::open(ctx.txn()?)?;
-    if work.adds() && space.head.bytes >= limits.quota_bytes {
+    if work.adds() && space.head.bytes >= limits.quota_bytes && !matches!(caller, Some(Caller::OverQuota { .. })) {
         return refuse(Error::NoSpace);
     }
     auth::permit(&space, caller, work)?;

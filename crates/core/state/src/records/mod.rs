@@ -23,7 +23,7 @@ pub use key::{
     system_key, user_key_of_meta,
 };
 pub(crate) use value::damaged;
-pub use value::{FieldTimes, Flags, Head, Home, Record, Type, write_value};
+pub use value::{Cap, FieldTimes, Flags, Head, Home, Record, Type, write_value};
 
 /// The first byte of every record's key. Persisted: a number is never given a second meaning.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

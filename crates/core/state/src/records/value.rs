@@ -1,7 +1,11 @@
 //! The value of a META record: one tag byte, the expiry when there is one, and the body.
 
 use bytes::Bytes;
+use std::num::NonZeroU64;
 use storage::EngineError;
+
+/// Set in a stored expiry that a [`Cap`] follows. No expiry has this bit.
+const CAPPED: u64 = 1 << 63;
 
 /// The type of a key, the low four bits of the tag. Persisted. 0 is never used; 15 is kept for a longer header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,6 +98,17 @@ pub struct Head {
     pub expire_ms: Option<u64>,
     /// The expiry times of its fields, if it is a hash with expiring fields.
     pub fields: Option<FieldTimes>,
+    /// Present if a retention rule has set the expiry. Only `Ctx` maintains it.
+    pub cap: Option<Cap>,
+}
+
+/// What is needed to take back the expiry that a retention rule has given to a key. Needs cluster version 25.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Cap {
+    /// The expiry that the client has asked for; `u64::MAX` for none.
+    pub own_expire_ms: u64,
+    /// The rule's maximum age.
+    pub max_age_ms: NonZeroU64,
 }
 
 /// When fields of a hash expire, milliseconds since the epoch.
@@ -109,7 +124,7 @@ impl Head {
     /// A head without times of fields.
     #[must_use]
     pub fn new(kind: Type, flags: Flags, expire_ms: Option<u64>) -> Head {
-        Head { kind, flags, expire_ms, fields: None }
+        Head { kind, flags, expire_ms, fields: None, cap: None }
     }
 
     /// The time after which the whole key has expired.
@@ -178,14 +193,14 @@ impl Record {
         let kind = Type::of_tag(tag).ok_or_else(|| damaged("a META value of unknown type"))?;
         let flags = Flags(tag & 0xf0);
         let mut body = value.slice(1..);
-        let expire_ms = if flags.has(Flags::EXPIRES) { Some(take_time(&mut body)?) } else { None };
+        let (expire_ms, cap) = if flags.has(Flags::EXPIRES) { take_expiry(&mut body)? } else { (None, None) };
         let fields = if flags.has(Flags::FIELD_TTL) {
             Some(FieldTimes { next_ms: take_time(&mut body)?, last_ms: take_time(&mut body)? })
         } else {
             None
         };
         let flags = flags.without(Flags::EXPIRES).without(Flags::FIELD_TTL);
-        Ok(Record { head: Head { kind, flags, expire_ms, fields }, body })
+        Ok(Record { head: Head { kind, flags, expire_ms, fields, cap }, body })
     }
 
     /// Whether the key is logically gone at `now_ms`.
@@ -201,6 +216,16 @@ impl Record {
     pub fn home(&self) -> Result<Option<Home>, EngineError> {
         if self.head.flags.has(Flags::SPILLED) { Home::decode(&self.body).map(Some) } else { Ok(None) }
     }
+}
+
+fn take_expiry(rest: &mut Bytes) -> Result<(Option<u64>, Option<Cap>), EngineError> {
+    let stored = take_time(rest)?;
+    if stored & CAPPED == 0 {
+        return Ok((Some(stored), None));
+    }
+    let own_expire_ms = take_time(rest)?;
+    let max_age_ms = NonZeroU64::new(take_time(rest)?).ok_or_else(|| damaged("a retention cap without an age"))?;
+    Ok((Some(stored & !CAPPED), Some(Cap { own_expire_ms, max_age_ms })))
 }
 
 /// Takes a time off the front of a META value's rest.
@@ -221,8 +246,14 @@ pub fn write_value(out: &mut Vec<u8>, head: Head, body: &[&[u8]]) {
         flags = flags.with(Flags::FIELD_TTL);
     }
     out.push(head.kind as u8 | flags.0);
-    for at in head.expire_ms.into_iter().chain(head.fields.into_iter().flat_map(|f| [f.next_ms, f.last_ms])) {
-        out.extend_from_slice(&at.to_be_bytes());
+    let mut put = |times: &[u64]| times.iter().for_each(|time| out.extend_from_slice(&time.to_be_bytes()));
+    match (head.expire_ms, head.cap) {
+        (Some(at), Some(cap)) => put(&[at | CAPPED, cap.own_expire_ms, cap.max_age_ms.get()]),
+        (Some(at), None) => put(&[at.min(!CAPPED)]),
+        (None, _) => {}
+    }
+    if let Some(fields) = head.fields {
+        put(&[fields.next_ms, fields.last_ms]);
     }
     for piece in body {
         out.extend_from_slice(piece);

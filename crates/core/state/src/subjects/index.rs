@@ -1,7 +1,7 @@
 //! The index of Redis keys by subject. `Ctx` keeps it as keys are created and deleted. After a change of the rules, a backfill
 //! first visits all Meta records, and then removes the index records that no rule accounts for.
 
-use super::{Matcher, Policy};
+use super::{Matcher, Policy, retention};
 use crate::ctx::Ctx;
 use crate::directory::read_directory;
 use crate::records::privacy::{INDEX_HEADER, indexed_key, subject_key};
@@ -52,7 +52,8 @@ pub(super) fn backfill(ctx: &mut Ctx<'_>, policy: &mut Policy, max: usize) -> Ou
 fn apply_rules(ctx: &mut Ctx<'_>, meta_key: &[u8], value: &Bytes) -> Outcome<()> {
     let matcher = ctx.txn()?.matcher()?;
     let (index_key, max_age_ms) = (matcher.index_key(meta_key), matcher.max_age_ms(user_key_of_meta(meta_key)));
-    if index_key.is_none() && max_age_ms.is_none() {
+    let record = Record::decode(value)?;
+    if index_key.is_none() && max_age_ms.is_none() && record.head.cap.is_none() {
         return Ok(());
     }
     let Some(name) = living(ctx, &meta_key[1..])? else { return Ok(()) };
@@ -61,10 +62,10 @@ fn apply_rules(ctx: &mut Ctx<'_>, meta_key: &[u8], value: &Bytes) -> Outcome<()>
     {
         ctx.txn()?.put(index_key, Bytes::new());
     }
-    let record = Record::decode(value)?;
-    if max_age_ms.is_some_and(|age| record.head.expire_ms.is_none_or(|at| at > ctx.env.now_ms.saturating_add(age))) {
-        // `update` caps the expiry.
-        ctx.update(&name, Some(&record), record.head, &[&record.body])?;
+    let head = retention::on_new_rule(record.head, max_age_ms, ctx.env.now_ms);
+    // A key that has expired stays so, although its record may still be there.
+    if !record.expired(ctx.env.now_ms) && (head.expire_ms != record.head.expire_ms || record.head.cap != head.cap) {
+        ctx.store(&name, record.head.due_ms(), head, &[&record.body])?;
     }
     Ok(())
 }
@@ -77,12 +78,12 @@ fn remove_if_stale(ctx: &mut Ctx<'_>, index_key: Bytes) -> Outcome<()> {
     Ok(())
 }
 
-/// Compares a shard's whole index with its keys, unless a backfill is running. Returns the size of the index, or a
+/// Compares a shard's whole index with its keys, and their expiries at `now_ms` with the retention rules, unless a backfill is running. Returns the size of the index, or a
 /// description of the mismatch.
 ///
 /// # Errors
 /// When the engine cannot read.
-pub fn verify_index(view: &dyn View) -> Result<Result<usize, String>, EngineError> {
+pub fn verify_index(view: &dyn View, now_ms: u64) -> Result<Result<usize, String>, EngineError> {
     let policy = Policy::read(view)?;
     if policy.backfill.is_some() {
         return Ok(Ok(0));
@@ -95,9 +96,14 @@ pub fn verify_index(view: &dyn View) -> Result<Result<usize, String>, EngineErro
     let (mut expected, mut size, mut fault) = (BTreeSet::new(), 0, None);
     view.scan(&[Kind::Meta as u8], &[Kind::Meta as u8 + 1], &mut |key, value| {
         expected.extend(matcher.index_key(key));
-        let is_retained = is_live(key) && matcher.max_age_ms(user_key_of_meta(key)).is_some();
-        if is_retained && Record::decode(value).is_ok_and(|record| record.head.expire_ms.is_none()) {
+        let Some(record) = Record::decode(value).ok().filter(|_| is_live(key)) else {
+            return ControlFlow::Continue(());
+        };
+        let (head, max_age_ms) = (record.head, matcher.max_age_ms(user_key_of_meta(key)));
+        if max_age_ms.is_some() && head.expire_ms.is_none() {
             fault = Some(format!("{} is under a retention rule and never expires", key.escape_ascii()));
+        } else if head.cap.is_some_and(|cap| Some(cap.max_age_ms.get()) != max_age_ms) && !record.expired(now_ms) {
+            fault = Some(format!("{} keeps the expiry of a retention rule that has changed", key.escape_ascii()));
         }
         ControlFlow::Continue(())
     })?;

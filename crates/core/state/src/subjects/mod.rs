@@ -14,7 +14,9 @@
 
 mod index;
 mod policy;
+pub(crate) mod retention;
 mod search;
+mod survey;
 mod tags;
 
 pub use index::verify_index;
@@ -94,7 +96,8 @@ impl ProposalBuilder {
                 return fail("ERR it is being split or merged");
             }
             let policy = Policy::read(ctx.txn()?)?;
-            if policy.rules.subjects != target.patterns || policy.backfill.is_some() {
+            let is_indexed = policy.rules.subjects == target.patterns && policy.backfill.is_none();
+            if !is_indexed && !matches!(request.action, Action::Survey(..)) {
                 return fail("ERR it is applying the privacy rules to its keys");
             }
             let matcher = Matcher::new(&policy.rules)?;
@@ -104,6 +107,8 @@ impl ProposalBuilder {
                     Answer { has_tags: tags::exist(ctx.txn()?)?, has_sessions: sessions.is_some(), ..Answer::default() }
                 }
                 Action::Find(from) => search.find(ctx, from.as_ref())?,
+                Action::Count(from) => search.count(ctx, &target.patterns, from.as_ref())?,
+                Action::Survey(pattern, from) => survey::page(ctx, pattern, target.is_coordination, from.as_ref())?,
                 Action::Delete(from) => search.delete(ctx, from.as_ref())?,
                 Action::Compact(from) => search.compact(ctx, from.as_ref())?,
                 Action::DropTags(from) => search.drop_tags(ctx, from.as_ref())?,

@@ -1,4 +1,5 @@
 //! Pages of one subject's keys. A page reads only that subject's records, whatever else the shard holds.
+//! Where a `*` precedes the subject in a rule for etcd keys, it also reads one record for each text in place of the `*`.
 
 use super::{Matcher, tags};
 use crate::coordination;
@@ -8,7 +9,7 @@ use crate::records::{Kind, Name, Record, keyspace_of_record, successor};
 use crate::reply::Outcome;
 use crate::sweep::{living, weight};
 use bytes::Bytes;
-use privacy::{Answer, Binary, Found};
+use privacy::{Answer, Binary, Found, Survey, bare, spellings};
 use std::ops::ControlFlow;
 
 /// Records of one page: a millisecond or two of the shard's time.
@@ -25,33 +26,48 @@ pub struct SessionKeys {
     pub data: String,
 }
 
-/// A range of records.
-type Range = (Vec<u8>, Vec<u8>);
-
-fn with_prefix(prefix: &[u8]) -> Range {
-    (prefix.to_vec(), successor(prefix).to_vec())
+/// The records of a page, and where the next one begins.
+#[derive(Default)]
+struct Page {
+    records: Vec<Bytes>,
+    /// The records that were read, weighted by their size.
+    visited: usize,
+    next: Option<Binary>,
 }
 
-/// The keys of the first records in disjoint ranges, and an answer that says where the rest begins.
-fn page(ctx: &Ctx<'_>, mut ranges: Vec<Range>, from: Option<&Binary>) -> Outcome<(Vec<Bytes>, Answer)> {
-    let (mut records, mut taken, mut next) = (Vec::new(), 0, None);
-    ranges.sort();
-    for (start, end) in &ranges {
-        let start = from.map_or(&start[..], |from| (&start[..]).max(&from.0[..]));
-        if start >= &end[..] || next.is_some() {
-            continue;
+impl Page {
+    /// Counts a record that was read. Returns `false` if the page is full, and the record begins the next.
+    fn visit(&mut self, record: &[u8]) -> bool {
+        if self.visited >= PAGE_RECORDS {
+            self.next = Some(record.into());
         }
-        ctx.scan(start, end, &mut |key, _| {
-            if taken >= PAGE_RECORDS {
-                next = Some(key.into());
+        self.visited += weight(record.len());
+        self.next.is_none()
+    }
+
+    /// Adds the records with a prefix that are at or after `from`.
+    fn add_prefix(&mut self, ctx: &Ctx<'_>, prefix: &[u8], from: &[u8]) -> Outcome<()> {
+        let (start, end) = (prefix.max(from), successor(prefix));
+        if start >= &end[..] || self.next.is_some() {
+            return Ok(());
+        }
+        ctx.scan(start, &end, &mut |record, _| {
+            if !self.visit(record) {
                 return ControlFlow::Break(());
             }
-            taken += weight(key.len());
-            records.push(Bytes::copy_from_slice(key));
+            self.records.push(Bytes::copy_from_slice(record));
             ControlFlow::Continue(())
         })?;
+        Ok(())
     }
-    Ok((records, Answer { next, ..Answer::default() }))
+
+    fn finish(self) -> (Vec<Bytes>, Answer) {
+        (self.records, Answer { next: self.next, ..Answer::default() })
+    }
+}
+
+fn position(from: Option<&Binary>) -> &[u8] {
+    from.map_or(&[], |from| &from.0)
 }
 
 pub(super) struct Search<'a> {
@@ -63,7 +79,7 @@ pub(super) struct Search<'a> {
 
 impl Search<'_> {
     pub fn find(&self, ctx: &mut Ctx<'_>, from: Option<&Binary>) -> Outcome<Answer> {
-        let (records, mut answer) = page(ctx, self.ranges(Kind::Current), from)?;
+        let (records, mut answer) = self.page(ctx, Kind::Current, from)?;
         let mut bytes = 0;
         for record in records {
             if bytes >= PAGE_BYTES {
@@ -82,8 +98,27 @@ impl Search<'_> {
         Ok(answer)
     }
 
+    /// `patterns` are the texts of the matcher's rules.
+    pub fn count(&self, ctx: &mut Ctx<'_>, patterns: &[String], from: Option<&Binary>) -> Outcome<Answer> {
+        let (records, mut answer) = self.page(ctx, Kind::Current, from)?;
+        for record in records {
+            let found =
+                if self.is_coordination { self.find_etcd(ctx, &record)? } else { self.find_redis(ctx, &record)? };
+            let (source, key) = match found {
+                None => continue,
+                Some(Found::Session(key, ..)) => (Survey::SESSIONS, key.0),
+                Some(Found::Redis { key, .. } | Found::Etcd(key, _)) => {
+                    let rule = self.matcher.subjects.iter().position(|pattern| pattern.locate(&key.0).is_some());
+                    (rule.filter(|_| self.is_matched(&key.0)).map_or(Survey::TAGS, |rule| &patterns[rule]), key.0)
+                }
+            };
+            answer.survey.matched.entry(source.to_owned()).or_default().add(&key, Some(self.subject));
+        }
+        Ok(answer)
+    }
+
     pub fn delete(&self, ctx: &mut Ctx<'_>, from: Option<&Binary>) -> Outcome<Answer> {
-        let (records, mut answer) = page(ctx, self.ranges(Kind::Current), from)?;
+        let (records, mut answer) = self.page(ctx, Kind::Current, from)?;
         let (mut keys, mut session_data) = (Vec::new(), Vec::new());
         for record in records {
             if self.is_coordination {
@@ -105,7 +140,7 @@ impl Search<'_> {
     }
 
     pub fn compact(&self, ctx: &mut Ctx<'_>, from: Option<&Binary>) -> Outcome<Answer> {
-        let (records, answer) = page(ctx, self.ranges(Kind::Deleted), from)?;
+        let (records, answer) = self.page(ctx, Kind::Deleted, from)?;
         let mut last = None;
         for record in records {
             let Some(key) = self.etcd_key(ctx, &record)? else { continue };
@@ -129,7 +164,9 @@ impl Search<'_> {
     }
 
     pub fn drop_tags(&self, ctx: &mut Ctx<'_>, from: Option<&Binary>) -> Outcome<Answer> {
-        let (records, mut answer) = page(ctx, vec![self.index(Kind::Tagged)], from)?;
+        let mut page = Page::default();
+        page.add_prefix(ctx, &index_prefix(Kind::Tagged, self.subject), position(from))?;
+        let (records, mut answer) = page.finish();
         for record in records {
             if self.tag(ctx, &record)?.is_some() {
                 tags::delete(ctx.txn()?, self.subject, &indexed_key(Kind::Tag, &record));
@@ -139,26 +176,53 @@ impl Search<'_> {
         Ok(answer)
     }
 
-    fn index(&self, kind: Kind) -> Range {
-        with_prefix(&index_prefix(kind, self.subject))
+    /// The records that lead to the subject's keys. `etcd_kind` chooses between present and deleted etcd keys.
+    fn page(&self, ctx: &Ctx<'_>, etcd_kind: Kind, from: Option<&Binary>) -> Outcome<(Vec<Bytes>, Answer)> {
+        let by_rules = spellings(self.subject).map(|name| index_prefix(Kind::Subject, &name));
+        let mut prefixes = Vec::from_iter(by_rules.into_iter().filter(|_| !self.is_coordination));
+        prefixes.push(index_prefix(Kind::Tagged, self.subject));
+        prefixes.sort_unstable();
+        let mut page = Page::default();
+        prefixes.iter().try_for_each(|prefix| page.add_prefix(ctx, prefix, position(from)))?;
+        if self.is_coordination {
+            let from = position(from).strip_prefix(&[etcd_kind as u8]).unwrap_or_default();
+            self.add_etcd_records(ctx, etcd_kind, from.to_vec(), &mut page)?;
+        }
+        Ok(page.finish())
     }
 
-    /// The records that lead to the subject's keys. `etcd_kind` chooses between present and deleted etcd keys.
-    fn ranges(&self, etcd_kind: Kind) -> Vec<Range> {
-        if !self.is_coordination {
-            return vec![self.index(Kind::Subject), self.index(Kind::Tagged)];
+    /// Reads the subject's keys from the key `from` on, and seeks again after each key of somebody else.
+    fn add_etcd_records(&self, ctx: &Ctx<'_>, kind: Kind, from: Vec<u8>, page: &mut Page) -> Outcome<()> {
+        let mut from = Some(from).filter(|_| page.next.is_none());
+        while let Some(bound) = from.take().and_then(|from| self.seek(&from)) {
+            ctx.scan(&[&[kind as u8], &bound[..]].concat(), &[kind as u8 + 1], &mut |record, _| {
+                let key = &record[1..];
+                if !page.visit(record) {
+                    return ControlFlow::Break(());
+                }
+                if self.is_matched(key) || self.data_key(key).is_some() {
+                    page.records.push(Bytes::copy_from_slice(record));
+                    return ControlFlow::Continue(());
+                }
+                from = Some([key, &[0]].concat());
+                ControlFlow::Break(())
+            })?;
         }
-        let by_rules = self.matcher.subjects.iter().filter_map(|pattern| pattern.keys_of(self.subject));
-        let sessions = self.sessions.map(|sessions| (sessions.records.clone().into_bytes(), true));
-        let ranges = by_rules.chain(sessions).map(|(key, is_prefix)| {
-            let start = [&[etcd_kind as u8], &key[..]].concat();
-            if is_prefix { with_prefix(&start) } else { (start.clone(), [start, vec![0]].concat()) }
-        });
-        ranges.chain([self.index(Kind::Tagged)]).collect()
+        Ok(())
+    }
+
+    /// The first etcd key at or after `from` that may be the subject's.
+    fn seek(&self, from: &[u8]) -> Option<Vec<u8>> {
+        let names = spellings(self.subject);
+        let rules = self.matcher.subjects.iter();
+        let by_rules = rules.flat_map(|pattern| names.iter().filter_map(move |name| pattern.seek(name, from)));
+        let sessions = self.sessions.map(|sessions| sessions.records.as_bytes());
+        let session = sessions.and_then(|prefix| Some(from.max(prefix)).filter(|bound| bound.starts_with(prefix)));
+        by_rules.chain(session.map(<[u8]>::to_vec)).min()
     }
 
     fn is_matched(&self, key: &[u8]) -> bool {
-        self.matcher.subject_of(key) == Some(self.subject)
+        self.matcher.subject_of(key).is_some_and(|subject| bare(subject) == bare(self.subject))
     }
 
     fn tag(&self, ctx: &Ctx<'_>, tagged: &[u8]) -> Outcome<Option<Tag>> {

@@ -7,7 +7,7 @@ use crate::records::privacy::{Tag, tag_key, tagged_key};
 use crate::reply::Outcome;
 use crate::txn::Txn;
 use bytes::Bytes;
-use privacy::Answer;
+use privacy::{Answer, bare};
 use std::ops::ControlFlow;
 use storage::View;
 
@@ -17,7 +17,7 @@ pub(super) fn read(ctx: &Ctx<'_>, record: &[u8]) -> Outcome<Option<Tag>> {
 
 pub(super) fn add(ctx: &mut Ctx<'_>, matcher: &Matcher, subject: &[u8], db: u16, key: &Bytes) -> Outcome<Answer> {
     let conflict = |why: &str| Ok(Answer { conflict: Some(why.to_owned()), ..Answer::default() });
-    if matcher.subject_of(key).is_some_and(|owner| owner != subject) {
+    if matcher.subject_of(key).is_some_and(|owner| bare(owner) != bare(subject)) {
         return conflict("a privacy rule gives the key to another subject");
     }
     let record = tag_key(ctx.keyspace(db)?, key);

@@ -51,7 +51,7 @@ impl Governed {
         }
         self.shard.settle();
         integrity::check(&self.shard.base, self.shard.env.layout);
-        verify_index(&self.shard.base).unwrap().unwrap()
+        verify_index(&self.shard.base, self.shard.env.now_ms).unwrap().unwrap()
     }
 
     fn run(&mut self, line: &str) -> Reply {
@@ -152,7 +152,7 @@ fn the_index_finds_what_a_scan_finds() {
                 10 => drop((it.shard.collect(3), it.shard.expire(3))),
                 _ => drop(it.run(&random_command(&mut rng))),
             }
-            assert_eq!(verify_index(&it.shard.base).unwrap().err(), None, "seed {seed}");
+            assert_eq!(verify_index(&it.shard.base, it.shard.env.now_ms).unwrap().err(), None, "seed {seed}");
         }
         it.finish();
         let mut keys = Vec::new();
@@ -287,6 +287,30 @@ fn retention_caps_every_ttl() {
     ] {
         it.run(line);
         assert_eq!(it.run(&format!("PTTL {key}")), Reply::Integer(ttl), "{line}");
+    }
+}
+
+#[test]
+fn a_lengthened_or_removed_rule_takes_back_its_ttls() {
+    let mut it = Governed::new(Layout::Colocated);
+    it.run("MSET c:plain v c:moved v");
+    it.run("SET c:own v PX 5000");
+    it.publish(&[], &[("c:*", 1_000)]);
+    it.finish();
+    it.shard.env.now_ms += 100;
+    for line in ["RPUSH c:list a", "RPUSH c:list b", "APPEND c:plain v", "SET c:brief v PX 700", "RENAME c:moved c:new"]
+    {
+        it.run(line);
+    }
+    for (rules, ttls) in [
+        (&[("c:*", 9_000)][..], [8_900, 4_900, 9_000, 700, 8_900]),
+        (&[("c:*", 2_000)][..], [2_000, 2_000, 2_000, 700, 2_000]),
+        (&[][..], [-1, 4_900, -1, 700, -1]),
+    ] {
+        it.publish(&[], rules);
+        it.finish();
+        let found = ["plain", "own", "list", "brief", "new"].map(|key| it.run(&format!("PTTL c:{key}")));
+        assert_eq!(found, ttls.map(Reply::Integer), "{rules:?}");
     }
 }
 

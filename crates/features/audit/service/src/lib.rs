@@ -13,11 +13,11 @@ use telemetry::Registry;
 /// Registers what the feature adds to the admin port.
 pub fn start(node: &Arc<Node>, routes: &mut Routes) {
     let mut add = routes.with(node);
-    add.json(GetAuditPolicy, async |node, _| Ok(routes::policy(&node)));
+    add.json(GetAuditPolicy, async |node, request| Ok(routes::policy_within(&node, &request.scope())));
     add.json(UpdateAuditPolicy, async |node, request| routes::update(&node, request.parse()?).await);
     add.json(AddAuditRule, async |node, request| routes::add_rule(&node, request.parse()?).await);
     add.empty(RemoveAuditRule, async |node, request| routes::remove_rule(&node, &request.name).await);
-    add.json(QueryAudit, async |node, request| routes::query(&node, &request.parse()?).await);
+    add.json(QueryAudit, async |node, request| routes::query(&node, &request.scope(), &request.parse()?).await);
     add.json(GetAuditCheckpoint, async |node, _| routes::checkpoint(&node).await);
     add.json(GetAuditKey, async |node, _| routes::key(&node).await);
     add.metrics(|node, metrics| collect(node, metrics));

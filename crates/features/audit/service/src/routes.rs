@@ -1,15 +1,19 @@
 //! The audit log in the admin API: its policy, queries and checkpoints.
 
+use access::{Tenant, Users};
 use api::{
     AUDIT_PAGE_MAX, AuditKey, AuditPage, AuditPolicy, AuditQuery, AuditRule, CreateAuditRule, Error, ErrorCode,
     UpdateAuditPolicy,
 };
-use audit::{Checkpoint, Cursor, Event, Page, PublicKey, RecordLine, unescape};
+use audit::{Category, Checkpoint, Cursor, Event, Page, PublicKey, RecordLine, unescape};
 use bytes::Bytes;
 use cluster::{AdminCommand, AuditChange, Feature, Refusal};
 use command::glob;
 use host::Node;
+use host::admin::Scope;
 use host::admin::handlers::{commit_policy, invalid};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use stdx::WallMs;
 
 const DEFAULT_LIMIT: u32 = 1_000;
@@ -21,6 +25,12 @@ const FILTER_MAX: usize = 256;
 pub fn policy(node: &Node) -> AuditPolicy {
     let policy = AuditPolicy::from(&node.shared.table().map.audit);
     AuditPolicy { enabled: node.gateway.audit.is_enabled(), ..policy }
+}
+
+pub fn policy_within(node: &Node, scope: &Scope) -> AuditPolicy {
+    let mut policy = policy(node);
+    policy.rules.retain(|rule| rule.namespace.as_ref().is_none_or(|name| scope.has(name)));
+    policy
 }
 
 pub async fn update(node: &Node, request: UpdateAuditPolicy) -> Result<AuditPolicy, Error> {
@@ -72,8 +82,14 @@ async fn read(node: &Node, cursor: Option<Cursor>, sign: bool) -> Result<Page, E
     node.read_audit_log(cursor, sign).await.map_err(|why| Error::new(ErrorCode::Unavailable, why))
 }
 
-pub async fn query(node: &Node, query: &AuditQuery) -> Result<AuditPage, Error> {
-    let (filter, limit) = (Filter::new(query)?, query.limit.unwrap_or(DEFAULT_LIMIT) as usize);
+pub async fn query(node: &Node, scope: &Scope, query: &AuditQuery) -> Result<AuditPage, Error> {
+    if query.checkpoint && !scope.is_cluster() {
+        return Err(Error::new(
+            ErrorCode::PermissionDenied,
+            "a checkpoint covers the whole log, and needs the right 'audit'; `polder audit query --format csv` exports your records",
+        ));
+    }
+    let (filter, limit) = (Filter::new(node, scope, query)?, query.limit.unwrap_or(DEFAULT_LIMIT) as usize);
     let cursor =
         |seq| if query.newest_first { Cursor::Before(seq) } else { Cursor::After { seq, since: filter.since } };
     let start = query.cursor.unwrap_or(if query.newest_first { u64::MAX } else { 0 });
@@ -84,6 +100,7 @@ pub async fn query(node: &Node, query: &AuditQuery) -> Result<AuditPage, Error> 
         if query.newest_first { (start.min(head_seq + 1), base_seq + 1) } else { (start.max(base_seq), head_seq) };
     let remains = |next: u64| if query.newest_first { next > end } else { next < end };
     let checkpoint = page.signed.take().map(|(checkpoint, _)| checkpoint);
+    let bytes = if scope.is_cluster() { bytes } else { 0 };
     let mut result = AuditPage { records: Vec::new(), next, more: true, base_seq, head_seq, bytes, checkpoint };
     for pages in 1.. {
         let has_more = limit == 0 || examine(&page, query.newest_first, &filter, limit, &mut result)?;
@@ -131,11 +148,14 @@ struct Filter<'a> {
     since: WallMs,
     users: Vec<Bytes>,
     actions: Vec<String>,
-    keys: Option<Bytes>,
+    /// The pattern as it was given, and with the pseudonym of the subject that it names under a privacy rule.
+    keys: BTreeSet<Bytes>,
+    /// For a tenant's admin.
+    tenant: Option<(&'a Tenant, Arc<Users>)>,
 }
 
-impl Filter<'_> {
-    fn new(query: &AuditQuery) -> Result<Filter<'_>, Error> {
+impl<'a> Filter<'a> {
+    fn new(node: &Node, scope: &'a Scope, query: &'a AuditQuery) -> Result<Filter<'a>, Error> {
         let AuditQuery { users, actions, namespaces, categories, outcomes, keys, limit, .. } = query;
         let pattern = keys.as_ref().map_or(0, String::len);
         let sizes = [users.len(), actions.len(), namespaces.len(), categories.len(), outcomes.len(), pattern];
@@ -151,8 +171,19 @@ impl Filter<'_> {
             since: WallMs(query.since_ms.unwrap_or(0)),
             users: users.iter().map(|user| unescape(user)).collect(),
             actions: actions.iter().map(|action| action.trim().replace(' ', "|")).collect(),
-            keys: keys.as_deref().map(unescape),
+            keys: keys.as_deref().map(|pattern| spellings(node, unescape(pattern))).unwrap_or_default(),
+            tenant: scope.tenant().map(|tenant| (tenant, node.gateway.users.get())),
         })
+    }
+
+    /// A tenant has the records that name only its namespaces, and the logins of its users.
+    fn is_visible(&self, event: &Event) -> bool {
+        let Some((tenant, users)) = &self.tenant else { return true };
+        if event.namespace.is_empty() {
+            return event.category == Category::Login
+                && users.get(&event.actor.user).is_some_and(|user| tenant.owns_user(user));
+        }
+        event.namespace.split(|byte| *byte == b',').all(|name| str::from_utf8(name).is_ok_and(|name| tenant.has(name)))
     }
 
     fn passes(&self, event: &Event) -> bool {
@@ -171,6 +202,15 @@ impl Filter<'_> {
             })
             && any(&self.query.categories, |category| *category == event.category)
             && any(&self.query.outcomes, |outcome| *outcome == event.outcome)
-            && self.keys.as_ref().is_none_or(|pattern| event.keys.iter().any(|key| glob::matches(pattern, key)))
+            && self.is_visible(event)
+            && (self.keys.is_empty()
+                || self.keys.iter().any(|pattern| event.keys.iter().any(|key| glob::matches(pattern, key))))
     }
+}
+
+fn spellings(node: &Node, pattern: Bytes) -> BTreeSet<Bytes> {
+    let map = node.shared.table().map.clone();
+    let namespaces = map.privacy.rules.values().filter_map(|rule| map.namespaces.get(&rule.namespace));
+    let names = BTreeSet::from_iter(namespaces.map(|namespace| &namespace.name));
+    names.into_iter().map(|name| node.gateway.audit.key_name(name, &pattern)).chain([pattern.clone()]).collect()
 }

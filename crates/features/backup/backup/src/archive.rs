@@ -70,8 +70,8 @@ impl Archive {
             }
         }
         self.store.delete(&[layout::MARKER.to_owned()])?;
-        Err(StoreError::Refused("the store ignores conditional writes (If-None-Match), which backups need".into())
-            .into())
+        let why = "the store ignores conditional writes (If-None-Match); add conditional_writes=false to the URL";
+        Err(StoreError::Refused(why.into()).into())
     }
 
     /// Checks that the destination is marked as a cluster's.

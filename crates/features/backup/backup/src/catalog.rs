@@ -133,6 +133,9 @@ pub struct Summary {
     /// The privacy rules that it is sealed by.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed_rules: Option<SealedRules>,
+    /// The first round whose objects are all sealed with a key for each subject and namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sealed_by_namespace: Option<u64>,
     /// The starts of those `pauses` in which the clock stepped ahead, while the cuts went on.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub clock_steps: BTreeSet<u64>,

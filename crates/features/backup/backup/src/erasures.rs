@@ -1,7 +1,7 @@
 //! What a destination knows about erasures: which privacy rules a timeline is sealed by, and when its cluster last erased a subject.
 
 use crate::{Archive, Error, SealedRules, Summary, Timeline, layout};
-use cluster::ClusterMap;
+use cluster::{ClusterMap, Feature};
 use std::collections::BTreeMap;
 use stdx::WallMs;
 
@@ -24,6 +24,9 @@ impl Summary {
         if self.subject_keys.is_none() {
             return;
         }
+        if map.cluster_version.allows(Feature::Resilience) {
+            self.sealed_by_namespace.get_or_insert(open_round + 1);
+        }
         let last_rule = self.newest_rule(map);
         if self.sealed_rules.is_none_or(|known| !(last_rule..=map.privacy.last_id).contains(&known.last_rule)) {
             // No data is uploaded in round 0.
@@ -42,9 +45,21 @@ impl Archive {
         let Some(sealed) = summary.sealed_rules.filter(|sealed| sealed.last_rule >= summary.newest_rule(map)) else {
             return Ok(true);
         };
+        self.has_round_before(name, sealed.from_round)
+    }
+
+    /// Whether a timeline has objects that an erasure in a single namespace cannot shred.
+    ///
+    /// # Errors
+    /// Those of the store.
+    pub fn predates_namespace_keys(&self, timeline: &Timeline) -> Result<bool, Error> {
+        timeline.summary.sealed_by_namespace.map_or(Ok(true), |round| self.has_round_before(&timeline.name, round))
+    }
+
+    fn has_round_before(&self, name: &str, round: u64) -> Result<bool, Error> {
         for group in self.numbers(&format!("{name}/{}", layout::DATA))? {
             if let Some(oldest) = self.numbers(&layout::group(name, layout::DATA, group))?.first() {
-                return Ok(*oldest < sealed.from_round);
+                return Ok(*oldest < round);
             }
         }
         Ok(false)

@@ -21,7 +21,7 @@ use std::sync::Arc;
 pub fn start(node: &Arc<Node>, routes: &mut Routes) -> Arc<Backups> {
     let backups = Backups::start(node);
     let mut add = routes.with(&backups);
-    add.json(ListBackups, async |backups, _| Ok(routes::list(&backups)));
+    add.json(ListBackups, async |backups, request| Ok(routes::list_within(&backups, &request.scope())));
     add.json(StartBackup, async |backups, request| routes::start(&backups, request.parse()?).await);
     add.empty(PauseBackups, async |backups, _| pause::pause(&backups.node).await);
     add.empty(StopBackup, async |backups, request| routes::stop(&backups.node, &request.name).await);

@@ -28,6 +28,28 @@ pub fn list(backups: &Backups) -> BackupList {
     BackupList { jobs: map.backups.jobs.iter().map(|(id, job)| describe(backups, *id, job)).collect(), paused }
 }
 
+/// A tenant's admin sees the jobs that cover its namespaces, without what concerns the whole cluster.
+pub fn list_within(backups: &Backups, scope: &host::admin::Scope) -> BackupList {
+    let all = list(backups);
+    if scope.is_cluster() {
+        return all;
+    }
+    let confine = |mut job: BackupJob| {
+        let covers_all = job.namespaces.is_empty();
+        job.namespaces.retain(|name| scope.has(name));
+        let problem = job.problem.take().map(|_| "the job has a problem; ask an admin of the cluster".to_owned());
+        (covers_all || !job.namespaces.is_empty()).then_some(BackupJob {
+            copied_bytes: 0,
+            stored_bytes: 0,
+            problem,
+            gap: None,
+            proof: None,
+            ..job
+        })
+    };
+    BackupList { jobs: all.jobs.into_iter().filter_map(confine).collect(), paused: None }
+}
+
 fn describe(backups: &Backups, id: u32, job: &cluster::BackupJob) -> BackupJob {
     let (node, spec) = (&backups.node, &job.spec);
     let report = backups.report(id).filter(|_| job.end.is_none());
@@ -110,6 +132,11 @@ pub async fn start(backups: &Arc<Backups>, request: StartBackup) -> Result<Backu
     let skips_grace =
         request.schedule.is_some_and(|s| s.skip_grace) && before.cluster_version.allows(Feature::Resilience);
     let spec = spec_of(node, request).map_err(invalid)?;
+    let mut places = spec.subject_keys.iter().chain([&spec.destination]).flat_map(|url| Destination::parse(url));
+    if !before.cluster_version.allows(Feature::Resilience) && places.any(|place| place.is_extended()) {
+        let why = "nodes of the previous release cannot use this URL; upgrade all nodes and finalize the upgrade first";
+        return Err(Error::new(ErrorCode::Conflict, why));
+    }
     let command = AdminCommand::Backup { change: BackupChange::Start(spec.clone()) };
     commands::local_refusal(node, &command).map_or(Ok(()), |refusal| Err(Error::from(&refusal)))?;
     identify(node).await?;
@@ -165,7 +192,7 @@ fn spec_of(node: &Node, mut request: StartBackup) -> Result<BackupSpec, String> 
 
 fn place(what: &str, url: &str) -> Result<Destination, String> {
     if !url.contains("://") && !url.trim_start().starts_with('/') {
-        return Err(format!("{what} is an absolute path, or s3://BUCKET/PREFIX"));
+        return Err(format!("{what} is an absolute path, or s3://BUCKET/PREFIX, gs://… or az://…"));
     }
     Destination::parse(url)
 }

@@ -136,7 +136,7 @@ impl KeyStore {
             let marker = Bytes::from(serde_json::to_vec(&marker).expect("a marker has a JSON form"));
             if create(MARKER, marker.clone())? && create(MARKER, marker)? {
                 store.delete(&[MARKER.to_owned()])?;
-                let why = "the store ignores conditional writes (If-None-Match), which subject keys need";
+                let why = "the store ignores conditional writes (If-None-Match); add conditional_writes=false";
                 return Err(StoreError::Refused(why.into()).into());
             }
         }

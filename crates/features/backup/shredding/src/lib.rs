@@ -28,7 +28,7 @@ mod unseal;
 
 pub use follow::{IncompleteCollections, LogOpener};
 pub use key_store::{KeyStore, Random, SubjectKeys};
-pub use replay::{Apply, Erasures, FindErased, LeftOut, replay};
+pub use replay::{Apply, Erasures, FindErased, FindErasedIn, LeftOut, replay};
 pub use seal::SubjectSealer;
 pub use subjects::shred;
 pub use tree::Secret;

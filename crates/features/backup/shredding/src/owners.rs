@@ -3,10 +3,9 @@
 //! A Meta or etcd record has its key's name, which a rule or else a tag gives to a subject. A Sub record names only its collection,
 //! and a session's data only its handle. Tags, Meta records and sessions' records are looked for in the batches, then in the replica.
 
-use crate::key_store::KeyStore;
 use crate::names::{self, Collection, KEYSPACE_BYTES, collection_of, collection_of_meta, collection_of_sub, is};
-use crate::subjects::subjects_of;
-use crate::tree::SubjectId;
+use crate::parcel::Seal;
+use crate::subjects::{Seals, subjects_of};
 use bytes::Bytes;
 use privacy::Pattern;
 use state::records::Kind;
@@ -18,11 +17,11 @@ use storage::{Batch, EngineError, Op, View};
 const KEYSPACE_AND_SLOT_BYTES: usize = KEYSPACE_BYTES + 2;
 
 /// `None` for what belongs to no subject.
-pub type Owner = Option<SubjectId>;
+pub type Owner = Option<Seal>;
 
 /// The owners of the changes in one shard's batches.
 pub struct Owners<'a> {
-    store: &'a KeyStore,
+    seals: Seals<'a>,
     patterns: &'a [Pattern],
     view: &'a dyn View,
     has_tags: bool,
@@ -34,7 +33,7 @@ pub struct Owners<'a> {
 impl<'a> Owners<'a> {
     /// `view` is the shard as of the last of the batches, or later.
     pub fn new(
-        store: &'a KeyStore,
+        seals: Seals<'a>,
         patterns: &'a [Pattern],
         view: &'a dyn View,
         batches: &[Batch],
@@ -42,7 +41,7 @@ impl<'a> Owners<'a> {
         let mut ops = batches.iter().flat_map(|batch| &batch.ops);
         let has_tags = names::has_tags(view)? || ops.any(|op| matches!(op, Op::Put(key, _) if is(key, Kind::Tag)));
         let (tags, collections, sessions) = Default::default();
-        let mut owners = Owners { store, patterns, view, has_tags, tags, collections, sessions };
+        let mut owners = Owners { seals, patterns, view, has_tags, tags, collections, sessions };
         if owners.has_owned_keys() {
             let mut wanted = BTreeSet::new();
             for batch in batches {
@@ -109,8 +108,8 @@ impl<'a> Owners<'a> {
             Op::DeleteRange(..) => return Ok(None),
         };
         if let Some(collection) = collection_of_sub(key) {
-            let unknown = self.has_owned_keys().then_some(SubjectId::UNKNOWN);
-            return Ok(self.collections.get(&collection).copied().unwrap_or(unknown));
+            let unknown = || self.has_owned_keys().then(|| self.seals.of_unknown());
+            return Ok(self.collections.get(&collection).copied().unwrap_or_else(unknown));
         }
         match names::session_of(key) {
             // A handle names nobody, and a revocation must be restored whatever was shredded.
@@ -127,7 +126,7 @@ impl<'a> Owners<'a> {
     }
 
     fn by_rule(&self, record: &[u8]) -> Owner {
-        subjects_of(self.patterns, names::key_of(record)?).next().map(|subject| self.store.id(subject))
+        subjects_of(self.patterns, names::key_of(record)?).next().map(|subject| self.seals.of(subject))
     }
 
     fn of_key(&self, record: &[u8]) -> Result<Owner, EngineError> {
@@ -141,7 +140,7 @@ impl<'a> Owners<'a> {
     }
 
     fn of_tag(&self, value: &Bytes) -> Result<Owner, EngineError> {
-        Ok(Some(self.store.id(&Tag::decode(value)?.subject)))
+        Ok(Some(self.seals.of(&Tag::decode(value)?.subject)))
     }
 
     fn of_session(&self, record: &str) -> Result<Owner, EngineError> {
@@ -149,10 +148,10 @@ impl<'a> Owners<'a> {
             return Ok(*owner);
         }
         let value = names::read_etcd_value(self.view, record.as_bytes())?;
-        Ok(value.map_or(Some(SubjectId::UNKNOWN), |value| self.of_session_record(&value)))
+        Ok(value.map_or(Some(self.seals.of_unknown()), |value| self.of_session_record(&value)))
     }
 
     fn of_session_record(&self, value: &[u8]) -> Owner {
-        sessions::user_of_record(value).map(|user| self.store.id(user.as_bytes()))
+        sessions::user_of_record(value).map(|user| self.seals.of(user.as_bytes()))
     }
 }

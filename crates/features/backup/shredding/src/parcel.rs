@@ -4,6 +4,9 @@
 //!   key    ff
 //!   value  subject u64 │ generation │ salt, 16 bytes │ counter │ contents │ ciphertext │ authentication tag
 //! ```
+//! From cluster version 25 on, a parcel is sealed with two keys together: the subject's, and the subject's in its namespace. An erasure
+//! destroys one of them. The value then begins with eight bytes `ff`, and has both IDs with their generations.
+//!
 //! Numbers without a type are LEB128. All that precedes the ciphertext is authenticated. The plaintext is `00` and a batch, or `01`, a
 //! length and the batch as an LZ4 block.
 
@@ -12,13 +15,16 @@ use crate::names::{COLLECTION_BYTES, Collection};
 use crate::tree::SubjectId;
 use backup::Error;
 use bytes::Bytes;
-use encryption::{Cipher, DataKey, Salt};
+use encryption::{Cipher, DataKey, KeyId, Salt};
+use ring::digest::{SHA256, digest};
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::codec::{DecodeError, Put, Reader};
 use storage::{Batch, Op};
 
 /// No record has this key.
 pub const KEY: &[u8] = &[0xff];
+/// Stands in place of the subject in a parcel with two keys.
+const TWO_KEYS: u64 = u64::MAX;
 const PURPOSE: &str = "subject";
 /// Shorter batches are not worth compressing.
 const COMPRESS_BYTES_MIN: usize = 256;
@@ -64,6 +70,21 @@ impl Contents {
     }
 }
 
+/// The keys that a parcel is sealed with.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Seal {
+    /// Destroyed by an erasure in all namespaces.
+    pub everywhere: SubjectId,
+    /// Destroyed by an erasure in the parcel's namespace.
+    pub in_namespace: Option<SubjectId>,
+}
+
+impl Seal {
+    fn ids(self) -> impl Iterator<Item = SubjectId> {
+        std::iter::once(self.everywhere).chain(self.in_namespace)
+    }
+}
+
 /// Derives subjects' keys, and caches them because each takes 59 hashes.
 struct Derived {
     keys: SubjectKeys,
@@ -76,6 +97,17 @@ impl Derived {
             self.cache.clear();
         }
         self.cache.entry(id).or_insert_with(|| self.keys.key(id))
+    }
+
+    fn generation(&mut self, id: SubjectId) -> u64 {
+        self.key(id).id.0.into()
+    }
+
+    fn cipher(&mut self, seal: Seal, salt: &Salt) -> Cipher {
+        let Some(second) = seal.in_namespace else { return self.key(seal.everywhere).cipher(PURPOSE, salt) };
+        let secrets = [seal.everywhere, second].map(|id| *self.key(id).secret()).concat();
+        let secret = digest(&SHA256, &secrets).as_ref().try_into().expect("a secret is as long as a digest");
+        DataKey::new(KeyId(0), secret).cipher(PURPOSE, salt)
     }
 }
 
@@ -97,11 +129,16 @@ impl Packer {
         &self.derived.keys
     }
 
-    pub fn pack(&mut self, subject: SubjectId, contents: &Contents, batch: &Batch) -> Op {
-        let (key, mut out) = (self.derived.key(subject), Vec::new());
+    pub fn pack(&mut self, seal: Seal, contents: &Contents, batch: &Batch) -> Op {
+        let mut out = Vec::new();
         self.counter += 1;
-        out.put_u64(subject.0);
-        out.put_varint(key.id.0.into());
+        if seal.in_namespace.is_some() {
+            out.put_u64(TWO_KEYS);
+        }
+        for id in seal.ids() {
+            out.put_u64(id.0);
+            out.put_varint(self.derived.generation(id));
+        }
         out.extend(self.salt.0);
         out.put_varint(self.counter);
         contents.write(&mut out);
@@ -115,7 +152,7 @@ impl Packer {
             out.extend(lz4_flex::block::compress(&raw));
         }
         let (context, data) = out.split_at_mut(header);
-        let tag = key.cipher(PURPOSE, &self.salt).seal(self.counter, context, data);
+        let tag = self.derived.cipher(seal, &self.salt).seal(self.counter, context, data);
         out.extend(tag);
         Op::Put(Bytes::from_static(KEY), out.into())
     }
@@ -132,8 +169,9 @@ pub enum Opened {
 pub struct Opener(Derived);
 
 struct Header {
-    subject: SubjectId,
-    generation: u64,
+    seal: Seal,
+    /// One for each ID of the seal.
+    generations: [u64; 2],
     salt: Salt,
     counter: u64,
     contents: Contents,
@@ -141,9 +179,15 @@ struct Header {
 
 impl Header {
     fn read(r: &mut Reader) -> Result<Header, DecodeError> {
-        let (subject, generation) = (SubjectId(r.u64()?), r.varint()?);
+        let (seal, generations) = match r.u64()? {
+            TWO_KEYS => {
+                let (everywhere, first) = (SubjectId(r.u64()?), r.varint()?);
+                (Seal { everywhere, in_namespace: Some(SubjectId(r.u64()?)) }, [first, r.varint()?])
+            }
+            id => (Seal { everywhere: SubjectId(id), in_namespace: None }, [r.varint()?, 0]),
+        };
         let salt = Salt(r.take(size_of::<Salt>())?[..].try_into().expect("as many bytes as a salt has"));
-        Ok(Header { subject, generation, salt, counter: r.varint()?, contents: Contents::read(r)? })
+        Ok(Header { seal, generations, salt, counter: r.varint()?, contents: Contents::read(r)? })
     }
 }
 
@@ -156,14 +200,16 @@ impl Opener {
         let damaged = |why: DecodeError| Error::damaged("with a subject's records", why);
         let mut r = Reader::new(parcel.clone());
         let header = Header::read(&mut r).map_err(damaged)?;
-        let key = self.0.key(header.subject);
-        if header.generation < key.id.0.into() {
+        if header.seal.ids().zip(header.generations).any(|(id, generation)| generation < self.0.generation(id)) {
             return Ok(Opened::Shredded(header.contents));
         }
         let (context, sealed) = parcel.split_at(parcel.len() - r.remaining());
-        let plain = decrypt(&key.cipher(PURPOSE, &header.salt), header.counter, context, sealed).ok_or_else(|| {
-            Error::SubjectKeys("these subject keys do not open the backup: they are others, or an outdated copy".into())
-        })?;
+        let plain =
+            decrypt(&self.0.cipher(header.seal, &header.salt), header.counter, context, sealed).ok_or_else(|| {
+                Error::SubjectKeys(
+                    "these subject keys do not open the backup: they are others, or an outdated copy".into(),
+                )
+            })?;
         decompress(plain).map(Opened::Changes).map_err(damaged)
     }
 }

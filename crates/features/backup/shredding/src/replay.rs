@@ -27,12 +27,15 @@ pub type Apply<'a, E> = &'a mut dyn FnMut(ShardId, Batch, u64) -> Result<(), E>;
 /// Returns those of some subjects that were erased at or after the restored time.
 pub type FindErased<'a, E> = &'a dyn Fn(&BTreeSet<Bytes>) -> Result<BTreeSet<Bytes>, E>;
 
+/// The same for the subjects of a namespace, by its name in the backup.
+pub type FindErasedIn<'a, E> = &'a dyn Fn(&str, &BTreeSet<Bytes>) -> Result<BTreeSet<Bytes>, E>;
+
 /// Where a restore learns of erasures.
 pub struct Erasures<'a, E> {
     /// The subject keys of the cluster that wrote the backup.
     pub keys: Option<&'a KeyStore>,
     /// Asks the cluster that is restored into.
-    pub in_target: FindErased<'a, E>,
+    pub in_target: FindErasedIn<'a, E>,
     /// The patterns of that cluster's rules, by the backup's namespace.
     pub target_patterns: BTreeMap<NamespaceId, Vec<Pattern>>,
 }
@@ -83,7 +86,8 @@ impl Point<'_> {
         scratch.create_replicas(&Vec::from_iter(self.shards.keys().map(|shard| (*shard, Applied::default()))))?;
         let unsealer = |namespace| {
             let used = keys.as_ref().filter(|_| self.is_sealed).map(|keys| keys.rules.since(namespace, self.started));
-            Unsealer::new(self.started, used.unwrap_or_default())
+            let name = self.map.namespaces.get(&namespace).map(|record| record.name.clone());
+            Unsealer::new(name.unwrap_or_default(), self.started, used.unwrap_or_default())
         };
         let mut unsealers: BTreeMap<_, _> = self.shards.iter().map(|(shard, id)| (*shard, unsealer(*id))).collect();
         let mut read_bytes = 0;
@@ -94,15 +98,17 @@ impl Point<'_> {
             apply(shard, Batch::default(), done)
         })?;
 
-        let find_erased = |subjects: &BTreeSet<Bytes>| {
-            let is_shredded = |name: &&Bytes| keys.as_ref().is_some_and(|keys| keys.is_shredded_since(name, self.time));
-            let mut erased = (erasures.in_target)(subjects)?;
-            erased.extend(subjects.iter().filter(is_shredded).cloned());
-            Ok::<_, E>(erased)
-        };
         let mut left_out = LeftOut::default();
         for (shard, unsealer) in unsealers {
-            let namespace = self.shards[&shard];
+            let (namespace, name) = (self.shards[&shard], &unsealer.namespace);
+            let find_erased = |subjects: &BTreeSet<Bytes>| {
+                let is_shredded = |subject: &&Bytes| {
+                    keys.as_ref().is_some_and(|keys| keys.is_shredded_since(name, subject, self.time))
+                };
+                let mut erased = (erasures.in_target)(name, subjects)?;
+                erased.extend(subjects.iter().filter(is_shredded).cloned());
+                Ok::<_, E>(erased)
+            };
             let mut patterns = patterns(self.map, namespace);
             patterns.extend(erasures.target_patterns.get(&namespace).into_iter().flatten().cloned());
             patterns.extend(keys.iter().flat_map(|keys| keys.rules.since(namespace, self.time)));

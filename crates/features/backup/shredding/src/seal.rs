@@ -3,14 +3,12 @@
 use crate::key_store::KeyStore;
 use crate::names::{collection_of_sub, is};
 use crate::owners::Owners;
-use crate::parcel::{Contents, Packer};
+use crate::parcel::{Contents, Packer, Seal};
 use crate::redact::{nameless_len, redact};
-use crate::subjects::patterns;
-use crate::tree::SubjectId;
+use crate::subjects::{Seals, patterns};
 use backup::{Error, Lack, Sealer};
-use cluster::ClusterMap;
+use cluster::{ClusterMap, Feature, NamespaceId};
 use encryption::Salt;
-use privacy::Pattern;
 use state::records::Kind;
 use std::cell::RefCell;
 use stdx::{ShardId, WallMs};
@@ -44,8 +42,12 @@ impl<'a> SubjectSealer<'a> {
         Ok(SubjectSealer { store, map, is_overtaken, packer: RefCell::new(Packer::new(keys, salt, compress)) })
     }
 
-    fn seal_with(&self, patterns: &[Pattern], view: &dyn View, batches: &mut [Batch]) -> Result<(), EngineError> {
-        let mut owners = Owners::new(self.store, patterns, view, batches)?;
+    fn seal_with(&self, namespace: NamespaceId, view: &dyn View, batches: &mut [Batch]) -> Result<(), EngineError> {
+        let record =
+            self.map.namespaces.get(&namespace).filter(|_| self.map.cluster_version.allows(Feature::Resilience));
+        let seals = Seals { store: self.store, namespace: record.map(|record| record.name.as_str()) };
+        let patterns = patterns(self.map, namespace);
+        let mut owners = Owners::new(seals, &patterns, view, batches)?;
         for batch in batches {
             owners.learn(batch)?;
             let (mut owner, mut run) = (None, Batch::default());
@@ -63,7 +65,7 @@ impl<'a> SubjectSealer<'a> {
         Ok(())
     }
 
-    fn pack(&self, owners: &Owners<'_>, owner: SubjectId, changes: &Batch) -> Op {
+    fn pack(&self, owners: &Owners<'_>, owner: Seal, changes: &Batch) -> Op {
         let mut contents = Contents::default();
         for op in &changes.ops {
             let (Op::Put(key, _) | Op::Delete(key)) = op else { continue };
@@ -84,7 +86,7 @@ impl Sealer for SubjectSealer<'_> {
             return Err(Lack::Behind);
         }
         let namespace = self.map.shards.get(&shard.0).ok_or(Lack::Behind)?.namespace;
-        let sealed = self.seal_with(&patterns(self.map, namespace), view, batches);
+        let sealed = self.seal_with(namespace, view, batches);
         sealed.map_err(|error| Lack::Unreadable(error.to_string()))
     }
 

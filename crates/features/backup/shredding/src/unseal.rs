@@ -7,7 +7,7 @@ use crate::names::{self, is};
 use crate::parcel::{self, Opened, Opener};
 use crate::rebuild;
 use crate::redact::redact;
-use crate::subjects::{UsedRules, subjects_of};
+use crate::subjects::{UsedRules, erased_ids, subjects_of};
 use backup::Error;
 use bytes::Bytes;
 use privacy::Pattern;
@@ -31,13 +31,16 @@ impl Keys<'_> {
         Ok(Keys { store, opener: Opener::new(keys.clone()), keys, rules })
     }
 
-    pub fn is_shredded_since(&self, subject: &[u8], time: WallMs) -> bool {
-        self.keys.shredded(self.store.id(subject)) >= Some(time)
+    pub fn is_shredded_since(&self, namespace: &str, subject: &[u8], time: WallMs) -> bool {
+        let mut ids = [None, Some(namespace)].into_iter().flat_map(|scope| erased_ids(self.store, scope, subject));
+        ids.any(|id| self.keys.shredded(id) >= Some(time))
     }
 }
 
 /// See the module.
 pub struct Unsealer {
+    /// The name of the shard's namespace.
+    pub namespace: String,
     /// When the full backup began.
     started: WallMs,
     /// The rules of the erasures since then; none if the backup is not sealed.
@@ -49,8 +52,8 @@ pub struct Unsealer {
 }
 
 impl Unsealer {
-    pub fn new(started: WallMs, patterns: Vec<Pattern>) -> Unsealer {
-        Unsealer { started, patterns, lost: BTreeSet::new(), has_skipped: false }
+    pub fn new(namespace: String, started: WallMs, patterns: Vec<Pattern>) -> Unsealer {
+        Unsealer { namespace, started, patterns, lost: BTreeSet::new(), has_skipped: false }
     }
 
     pub fn unseal<E: From<Error> + From<EngineError>>(
@@ -102,6 +105,6 @@ impl Unsealer {
     /// Whether a record from before its rule belongs to a subject who has been erased since.
     fn is_erased(&self, keys: &Keys<'_>, record: &[u8]) -> bool {
         let mut subjects = names::key_of(record).into_iter().flat_map(|key| subjects_of(&self.patterns, key));
-        subjects.any(|subject| keys.is_shredded_since(subject, self.started))
+        subjects.any(|subject| keys.is_shredded_since(&self.namespace, subject, self.started))
     }
 }

@@ -37,7 +37,7 @@ pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
 
     let mut add = routes.with(node);
     add.json(GetStatus, async |node, _| Ok(status::status(&node)));
-    add.json(GetClusterStats, async |node, _| Ok(stats::gather(&node).await));
+    add.json(GetClusterStats, async |node, request| Ok(stats::gather(&node, &request.scope()).await));
     add.response(GetMap, async |node, _| Ok(encoded_json(node.shared.table().map.to_json())));
     add.json(GetPlan, async |node, _| Ok(placement::current_plan(&node).await));
     add.json(PreviewCommand, async |node, request| preview::preview(&node, request.parse::<Command>()?.into()).await);
@@ -47,9 +47,16 @@ pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
         commands::run(&node, &command).await
     });
 
-    add.json(ListNamespaces, async |node, _| Ok(namespaces::list(&node)));
+    add.json(ListNamespaces, async |node, request| {
+        let (mut list, scope) = (namespaces::list(&node), request.scope());
+        list.namespaces.retain(|namespace| scope.has(&namespace.name));
+        Ok(list)
+    });
     add.json(CreateNamespace, async |node, request| namespaces::create(&node, request.parse()?).await);
-    add.json(GetNamespace, async |node, request| namespaces::get(&node, &request.name));
+    add.json(GetNamespace, async |node, request| {
+        request.scope().require(&request.name)?;
+        namespaces::get(&node, &request.name)
+    });
     add.json(UpdateNamespace, async |node, request| namespaces::update(&node, &request.name, request.parse()?).await);
     add.empty(DeleteNamespace, async |node, request| namespaces::delete(&node, &request.name).await);
 

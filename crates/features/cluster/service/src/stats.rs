@@ -2,6 +2,7 @@
 
 use super::status::status;
 use api::{ClusterStats, NodeStats, ReplicaStats, ShardStats};
+use host::admin::Scope;
 use host::{Gathered, Json, Node, clock};
 use node::ShardHandle;
 use serde::{Deserialize, Serialize};
@@ -52,7 +53,7 @@ fn count_keys(shard: &ShardHandle) -> Option<u64> {
 }
 
 /// Combines the reports of all nodes.
-pub async fn gather(node: &Arc<Node>) -> ClusterStats {
+pub async fn gather(node: &Arc<Node>, scope: &Scope) -> ClusterStats {
     let Gathered { reports, missing } = node.gather(&CALL, &()).await;
     let mut replicas: Vec<_> = reports.values().flat_map(|report| &report.node.replicas).collect();
     replicas.sort_by_key(|replica| replica.applied);
@@ -71,6 +72,7 @@ pub async fn gather(node: &Arc<Node>) -> ClusterStats {
             requests_per_second: (rate * 10.0).round() / 10.0,
         })
     };
-    let shards = table.serving().filter_map(describe).collect();
-    ClusterStats { shards, nodes: reports.into_values().map(|report| report.node).collect(), missing }
+    let shards = table.serving().filter_map(describe).filter(|shard| scope.has(&shard.namespace)).collect();
+    let nodes = reports.into_values().filter(|_| scope.is_cluster()).map(|report| report.node).collect();
+    ClusterStats { shards, nodes, missing }
 }

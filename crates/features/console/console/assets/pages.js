@@ -9,6 +9,7 @@
  * @property {string} group Its section of the menu.
  * @property {string} icon An SVG path in a box of 24 by 24.
  * @property {Api.Right} [right] Users without it do not see the page.
+ * @property {boolean} [forTenants] The right `manage` shows it too. The API then leaves out other namespaces.
  * @property {(view: import("./shell/view.js").View) => Child | Promise<Child>} render
  */
 /** @import { Child } from "./lib/dom.js" */

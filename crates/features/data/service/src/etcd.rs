@@ -102,7 +102,7 @@ fn connect(data: &Data, caller: &Caller, head: &Request<()>, namespace: &str) ->
     let table = node.shared.table();
     let is_etcd = table.map.namespace(namespace).is_some_and(|(_, record)| record.layout == Layout::Coordination);
     // Whether a namespace exists is revealed only to a user who is granted it.
-    if node.config.auth.required && !caller.user.as_ref().is_some_and(|user| user.may_use(namespace)) {
+    if node.config.auth.required && !caller.user.as_ref().is_some_and(|user| gateway::etcd::may_use(user, namespace)) {
         // Any other name is the caller's own text, of any length, and stays out of the audit record.
         if is_etcd {
             admission::enter(head, namespace);

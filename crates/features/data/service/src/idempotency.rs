@@ -1,14 +1,23 @@
-//! The header `Idempotency-Key`, and the task that removes expired records. The protocol is [`layer::idempotency`].
+//! The header `Idempotency-Key`, and the tasks that remove expired records and measure the others. The protocol is [`layer::idempotency`].
 
 use super::invalid;
 use api::{Error, ErrorCode, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_KEY_HEADER};
 use axum::http::HeaderMap;
+use cluster::{NamespaceId, Resource};
 use host::layers::{LayerNamespace, Layers};
-use layer::idempotency::{self, NAMESPACE, Refusal};
+use host::{Json, Node};
+use layer::idempotency::{self, NAMESPACE, Refusal, Usage};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often the leader of the namespace looks for expired records.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// How often it tells all nodes the size of each namespace's records.
+const USAGE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Carries those sizes.
+pub static USAGE: Json<BTreeMap<NamespaceId, u64>, ()> = Json::new("idempotency-usage");
 
 /// The request's key. It may be quoted, as a structured header's string is.
 pub fn key_of(headers: &HeaderMap) -> Result<Option<&[u8]>, Error> {
@@ -26,7 +35,7 @@ pub fn to_error(refusal: Refusal) -> Error {
         Refusal::KeyReused => ErrorCode::IdempotencyKeyReused,
         Refusal::InProgress => ErrorCode::RequestInProgress,
         Refusal::OutcomeUnknown => ErrorCode::OutcomeUnknown,
-        Refusal::ResponseTooLarge => ErrorCode::ResponseNotStored,
+        Refusal::ResponseNotStored => ErrorCode::ResponseNotStored,
         Refusal::Keyspace(layer::Error::Malformed(_)) => ErrorCode::Internal,
         Refusal::Keyspace(layer::Error::DiskFull) => ErrorCode::DiskFull,
         Refusal::Keyspace(_) => ErrorCode::Unavailable,
@@ -43,4 +52,39 @@ pub async fn sweep(layers: Layers) {
         while idempotency::sweep(&keyspace).await.inspect_err(log).is_ok_and(|removed| removed > 0) {}
     };
     layers.while_leader(NAMESPACE, job).await;
+}
+
+/// Reports the size of each namespace's records whenever this node leads their namespace.
+pub async fn report_usage(node: Arc<Node>, layers: Layers) {
+    let job = async |namespace: LayerNamespace| {
+        let (keyspace, mut usage, mut was_empty) = (namespace.keyspace(), Usage::default(), false);
+        loop {
+            match usage.refresh(&keyspace).await {
+                Ok(()) if was_empty && usage.bytes().is_empty() => {}
+                Ok(()) => {
+                    was_empty = node.gather(&USAGE, usage.bytes()).await.missing.is_empty() && usage.bytes().is_empty()
+                }
+                Err(error) => tracing::debug!(%error, "the idempotency records could not be measured"),
+            }
+            tokio::time::sleep(USAGE_INTERVAL).await;
+        }
+    };
+    layers.while_leader(NAMESPACE, job).await;
+}
+
+/// Refuses a further record of a namespace whose records fill its storage quota, or take more than is left for all namespaces.
+pub fn check_room(node: &Node, records: &LayerNamespace, owner: NamespaceId) -> Result<(), Error> {
+    let (own, all) = node.gateway.tenants.record_size(owner);
+    let limit = if node.shared.table().map.namespace_limit(owner, Resource::Storage).is_some_and(|quota| own >= quota) {
+        "its storage quota".to_owned()
+    } else if own > 0 && own >= records.quota_bytes().saturating_sub(all) {
+        format!("its share of the namespace {NAMESPACE:?}")
+    } else {
+        return Ok(());
+    };
+    let why = format!(
+        "the stored responses of this namespace take {}, which is {limit}; nothing was run, and each expires after 24 hours",
+        stdx::Size(own)
+    );
+    Err(Error::new(ErrorCode::Throttled, why))
 }

@@ -9,7 +9,7 @@ use api::{Error, ErrorCode, REPLAYED_HEADER, REPLY_BYTES_MAX, RedisReply, RedisR
 use axum::http::{HeaderValue, Request};
 use axum::response::Response;
 use bytes::Bytes;
-use cluster::{ClusterMap, DEFAULT_NAMESPACE};
+use cluster::{ClusterMap, DEFAULT_NAMESPACE, NamespaceId};
 use command::{Args, Reply};
 use host::admin::access::Caller;
 use host::admin::admission;
@@ -110,10 +110,7 @@ fn take_seat(node: &Node, user: &User, namespace: &str, head: &Request<()>) -> R
 /// The namespace that a login of this user on the standard Redis port leads to.
 fn home(user: &User, map: &ClusterMap) -> String {
     let default = map.namespaces.get(&DEFAULT_NAMESPACE).map_or("default", |record| &record.name);
-    let is_redis = |name: &&str| map.namespace(name).is_some_and(|(_, record)| record.layout.is_redis());
-    let mut named = user.role_namespaces().filter(is_redis);
-    let only = named.next().filter(|first| !user.may_use(default) && named.all(|name| name == *first));
-    user.home().or(only).unwrap_or(default).to_owned()
+    user.landing(default, |name| map.namespace(name).is_some_and(|(_, record)| record.layout.is_redis())).to_owned()
 }
 
 fn respond(outcome: Outcome<Harmless>, permit: OwnedSemaphorePermit) -> Result<Response, Error> {
@@ -134,14 +131,28 @@ impl Job {
         let options = Bytes::from(format!("{} {}", self.db, self.commands.is_transaction));
         let words = |line: &Args| [Bytes::from(line.len().to_string())].into_iter().chain(line.to_vec());
         let content = [options].into_iter().chain(self.commands.lines.iter().flat_map(words));
-        once::Request::new(&[&user.name[..], &user.created.to_be_bytes(), self.namespace.as_bytes(), key], content)
+        once::Request::new(
+            self.namespace_id(),
+            &[&user.name[..], &user.created.to_be_bytes(), self.namespace.as_bytes(), key],
+            content,
+        )
+    }
+
+    /// A request for an unknown namespace is refused before it gets a record.
+    fn namespace_id(&self) -> NamespaceId {
+        self.node.shared.table().map.namespace(&self.namespace).map_or(0, |(id, _)| id)
     }
 
     async fn run_once(&self, layers: &Layers, request: &once::Request) -> Result<Outcome<Harmless>, Error> {
         // Only a caller who may enter the namespace claims a key or gets a stored response.
         run_batch(self.node.clone(), self.batch(Vec::new())).await.map_err(|reply| refusal(&reply))?;
         let records = layers.open(once::NAMESPACE).await.map_err(|error| idempotency::to_error(error.into()))?;
-        once::run_once(&records.keyspace(), request, self.execute()).await.map_err(idempotency::to_error)
+        let keyspace = records.keyspace();
+        if let Err(full) = idempotency::check_room(&self.node, &records, self.namespace_id()) {
+            let is_repeat = once::is_recorded(&keyspace, request).await;
+            is_repeat.map_err(|error| idempotency::to_error(error.into()))?.then_some(()).ok_or(full)?;
+        }
+        once::run_once(&keyspace, request, self.execute()).await.map_err(idempotency::to_error)
     }
 
     fn batch(&self, stages: Vec<Vec<Args>>) -> Batch {

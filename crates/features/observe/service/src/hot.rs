@@ -2,9 +2,8 @@
 
 use access::User;
 use api::{Hot, HotKey, HotShard};
-use axum::http::Request;
 use cluster::{ClusterMap, Layout, NamespaceRecord};
-use host::admin::access::Caller;
+use host::admin::Request;
 use host::admin::audience::is_served;
 use host::{Gathered, Json, Node, clock};
 use serde::{Deserialize, Serialize};
@@ -51,18 +50,20 @@ pub fn report(node: &Node) -> Report {
     }
 }
 
-/// The hot spots of the cluster, as `caller` may see them.
-pub async fn list(node: &Arc<Node>, caller: &Caller, head: &Request<()>) -> Hot {
+/// The hot spots of the cluster, as the caller may see them.
+pub async fn list(node: &Arc<Node>, request: &Request) -> Hot {
+    let (Request { caller, head, .. }, scope) = (request, request.scope());
     let Gathered { reports, missing } = node.gather(&CALL, &()).await;
     let (shards, keys): (Vec<_>, Vec<_>) = reports.into_values().map(|report| (report.shards, report.keys)).unzip();
     let map = node.shared.table().map.clone();
+    let visible = |shard| namespace_of(&map, shard).filter(|namespace| scope.has(&namespace.name));
     let mut hot = Hot { shards: Vec::new(), keys: Vec::new(), keys_hidden: false, missing };
     for (shard, requests_per_second) in highest_sums(shards) {
-        let Some(namespace) = namespace_of(&map, shard) else { continue };
+        let Some(namespace) = visible(shard) else { continue };
         hot.shards.push(HotShard { shard, namespace: namespace.name.clone(), requests_per_second });
     }
     for (key, requests_per_second) in highest_sums(keys) {
-        let Some(namespace) = namespace_of(&map, key.shard) else { continue };
+        let Some(namespace) = visible(key.shard) else { continue };
         let is_readable = caller.user.as_ref().is_some_and(|user| may_read(user, namespace, &key));
         if !is_readable || !is_served(node, caller, head, namespace.layout) {
             hot.keys_hidden = true;

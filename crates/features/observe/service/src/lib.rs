@@ -42,8 +42,8 @@ pub fn start(node: &Arc<Node>, routes: &mut Routes) -> Arc<Observer> {
 
     let mut add = routes.with(node);
     add.json(QueryHistory, async |node, request| history::query(&node, request.parse()?).await);
-    add.json(GetHot, async |node, request| Ok(hot::list(&node, &request.caller, &request.head).await));
-    add.json(ListSlowRequests, async |node, _| Ok(traces::slow_requests(&node).await));
+    add.json(GetHot, async |node, request| Ok(hot::list(&node, &request).await));
+    add.json(ListSlowRequests, async |node, request| Ok(traces::slow_requests(&node, &request.scope()).await));
     add.json(QueryEvents, async |node, request| events::query(&node, &request.parse()?).await);
     add.json(GetLogLevels, async |node, _| events::log_levels(&node, None).await);
     add.json(SetLogLevel, async |node, request| events::log_levels(&node, Some(request.parse()?)).await);

@@ -1,6 +1,7 @@
 //! `GET /slow-requests`.
 
 use api::{SlowRequest, SlowRequests};
+use host::admin::Scope;
 use host::{Json, Node};
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -11,9 +12,10 @@ pub static SLOW: Json<(), Vec<SlowRequest>> = Json::new("slow-requests");
 /// The newest requests of all nodes that one answer holds.
 const REQUESTS_MAX: usize = 1_000;
 
-pub async fn slow_requests(node: &Arc<Node>) -> SlowRequests {
+pub async fn slow_requests(node: &Arc<Node>, scope: &Scope) -> SlowRequests {
     let gathered = node.gather(&SLOW, &()).await;
     let mut requests: Vec<SlowRequest> = gathered.reports.into_values().flatten().collect();
+    requests.retain(|request| scope.has(&request.namespace));
     requests.sort_by_key(|request| Reverse(request.time_ms));
     requests.truncate(REQUESTS_MAX);
     let threshold_seconds = node.config.telemetry.slow_threshold.as_secs_f64();

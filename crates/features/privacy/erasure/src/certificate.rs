@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 /// No erasure covers these.
 pub(crate) const NEVER_COVERED: [&str; 6] = [
-    "Data that no rule, tag or session assigned to the subject, such as copies in other keys and in stored responses of idempotent requests.",
+    "Data that no rule, tag or session assigned to the subject, such as copies in other keys.",
     "Data that was written after the subject's keys were deleted.",
     "Exports, snapshot files, copies of data directories, and whatever clients have read.",
-    "Key names in audit records of data access.",
+    "Key names in audit records, if no rule matched them when they were recorded.",
     "The disks of nodes that are not listed here.",
     "Blocks that a file system has freed and not yet overwritten, and the memory of running processes.",
 ];
@@ -40,6 +40,9 @@ pub struct Statement {
     pub deleted: u64,
     /// The number of the erasure.
     pub erasure: u64,
+    /// The namespace to which the erasure was limited; absent for all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
     /// The nodes that have purged their files: all that store data.
     pub nodes: Vec<u64>,
     /// Where some of the subject's data may be left.
@@ -105,6 +108,7 @@ mod tests {
             covered: vec!["a".into()],
             deleted: 3,
             erasure: 7,
+            namespace: None,
             nodes: vec![1, 2],
             not_covered: vec!["b".into()],
             origin: "c/0".into(),

@@ -3,12 +3,12 @@
 
 use crate::{
     Command, Coverage, Erasure, Message, Pass, PurgeReport, PurgeRequest, Queued, Settling, Stage, Step, Subject,
-    shards,
+    coverage, shards,
 };
 use bytes::Bytes;
 use privacy::{Action, Binary, Target};
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of the system shard.
 const SYSTEM: u32 = 0;
@@ -36,8 +36,14 @@ pub struct Topology {
     pub is_reshaping: bool,
 }
 
+/// The way to the shards' leaders.
+pub trait Leaders {
+    /// Sends an encoded [`Message`] to a shard's leader, and returns the answer.
+    fn ask(&self, shard: u32, message: Bytes) -> impl Future<Output = Result<Bytes, String>>;
+}
+
 /// Everything that the job needs from the world. Errors are phrases for operators, and name no subject.
-pub trait Cluster {
+pub trait Cluster: Leaders {
     /// The cluster map as this node knows it.
     fn topology(&self) -> Topology;
     /// Whether this node hears from another.
@@ -51,11 +57,11 @@ pub trait Cluster {
     /// # Errors
     /// The system has none to give.
     fn random(&self) -> Result<[u8; 32], String>;
-    /// Sends an encoded [`Message`] to a shard's leader, and returns the answer.
-    fn ask(&self, shard: u32, message: Bytes) -> impl Future<Output = Result<Bytes, String>>;
     /// The shards that hold clients' data.
     fn targets(&self) -> Vec<Target>;
-    /// Makes subjects unreadable in all backups.
+    /// Removes the stored responses of idempotent requests in a namespace, or in all, with their history. They may hold any value.
+    fn drop_responses(&self, namespace: Option<&str>) -> impl Future<Output = Result<Coverage, String>>;
+    /// Makes subjects unreadable in all backups. They have the same namespace.
     fn shred(&self, subjects: &[Subject]) -> impl Future<Output = Result<Coverage, String>>;
     /// Sends a request to all nodes, and returns the answers that arrive.
     fn purge(&self, request: &PurgeRequest) -> impl Future<Output = BTreeMap<u64, PurgeReport>>;
@@ -82,8 +88,8 @@ pub struct Worker<'a, C> {
     stage: Stage,
     /// What the ledger says that the stage waits for, if that is known.
     recorded: Option<Blocked>,
-    /// By erasure, the keys that were deleted in rounds that failed.
-    deleted: BTreeMap<u64, u64>,
+    /// By erasure and namespace, the keys that were deleted in rounds that failed.
+    deleted: BTreeMap<u64, BTreeMap<String, u64>>,
 }
 
 impl<'a, C: Cluster> Worker<'a, C> {
@@ -107,12 +113,15 @@ impl<'a, C: Cluster> Worker<'a, C> {
         let mut blocked = Blocked::new();
         for Queued { id, subject } in self.queue().await? {
             let Some(subject) = subject.filter(|subject| !self.cluster.is_held(subject)) else { continue };
-            let (last_restored, targets) = (self.without_restore()?.last_restored, self.cluster.targets());
-            let (count, failures) = shards::apply(self.cluster, &targets, &subject.name, Action::Delete).await;
-            *self.deleted.entry(id).or_default() += count;
+            let last_restored = self.without_restore()?.last_restored;
+            let targets = subject.targets(&self.cluster.targets());
+            let (counts, failures) = shards::apply(self.cluster, &targets, &subject.name, Action::Delete).await;
+            let deleted = self.deleted.entry(id).or_default();
+            counts.into_iter().for_each(|(namespace, count)| *deleted.entry(namespace).or_default() += count);
             if failures.is_empty() {
-                let (count, coverage) = (self.deleted[&id], shards::coverage(&targets));
-                self.ledger::<()>(Command::Deleted { id, count, coverage, last_restored }).await?;
+                let (count, found_in) = (deleted.values().sum(), deleted.keys().cloned().collect());
+                let coverage = coverage::of_deletion(&targets, &subject);
+                self.ledger::<()>(Command::Deleted { id, count, found_in, coverage, last_restored }).await?;
                 self.deleted.remove(&id);
             } else {
                 // The other shards still delete the next subjects.
@@ -137,17 +146,25 @@ impl<'a, C: Cluster> Worker<'a, C> {
         let mut with_history = self.cluster.targets();
         with_history.retain(|target| target.is_coordination);
         self.apply(&with_history, &queue, Action::Compact).await?;
+        let mut responses = BTreeMap::new();
+        for namespace in BTreeSet::from_iter(queue.iter().map(|(_, subject)| subject.namespace.clone())) {
+            let dropped = self.cluster.drop_responses(namespace.as_deref()).await;
+            let coverage = dropped.map_err(|why| blocked(format!("the responses of idempotent requests: {why}")))?;
+            responses.insert(namespace, coverage);
+        }
         self.settle().await?;
         queue.retain(|(_, subject)| !self.cluster.is_held(subject));
         self.apply(&self.cluster.targets(), &queue, Action::DropTags).await?;
-        let (ids, subjects): (Vec<_>, Vec<_>) = queue.into_iter().unzip();
-        for (ids, subjects) in ids.chunks(BATCH_MAX).zip(subjects.chunks(BATCH_MAX)) {
-            let coverage = match self.cluster.shred(subjects).await {
-                Ok(coverage) => coverage,
-                Err(why) => return Err(blocked(format!("the keys of backups: {why}"))),
-            };
-            let last_restored = self.without_restore()?.last_restored;
-            self.ledger::<()>(Command::Shredded { ids: ids.to_vec(), coverage, last_restored }).await?;
+        for (namespace, responses) in responses {
+            let alike = queue.iter().filter(|(_, subject)| subject.namespace == namespace);
+            let (ids, subjects): (Vec<_>, Vec<_>) = alike.cloned().unzip();
+            for (ids, subjects) in ids.chunks(BATCH_MAX).zip(subjects.chunks(BATCH_MAX)) {
+                let shredded = self.cluster.shred(subjects).await;
+                let mut coverage = shredded.map_err(|why| blocked(format!("the keys of backups: {why}")))?;
+                coverage.extend(&responses);
+                let last_restored = self.without_restore()?.last_restored;
+                self.ledger::<()>(Command::Shredded { ids: ids.to_vec(), coverage, last_restored }).await?;
+            }
         }
         Ok(())
     }
@@ -159,7 +176,7 @@ impl<'a, C: Cluster> Worker<'a, C> {
         action: fn(Option<Binary>) -> Action,
     ) -> Result<(), Blocked> {
         for (_, subject) in queue {
-            let (_, failures) = shards::apply(self.cluster, targets, &subject.name, action).await;
+            let (_, failures) = shards::apply(self.cluster, &subject.targets(targets), &subject.name, action).await;
             if !failures.is_empty() {
                 return Err(failures);
             }

@@ -9,6 +9,7 @@
 //!   21                       the pass in progress
 //!   22                       the key of pseudonyms
 //!   23 | pseudonym           when the subject was last erased; without a pseudonym, when any was. Kept for ever, for restores.
+//!   23 | pseudonym / name    the same for erasures that were limited to the namespace of this name
 //! ```
 //!
 //! Numbers in keys are big-endian, and values are JSON.
@@ -18,12 +19,13 @@ mod tests;
 
 use crate::certificate::NEVER_COVERED;
 use crate::message::encode;
-use crate::{Certificate, Command, Coverage, Erasure, Pass, Queued, Stage, Statement, Subject};
+use crate::{Certificate, Command, Coverage, Erasure, Pass, Queued, Stage, Statement, Subject, scoped_pseudonym};
 use audit::log::Store;
 use audit::{Seed, Signer, Time};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use stdx::WallMs;
 use stdx::codec::DecodeError;
@@ -104,8 +106,8 @@ pub fn handle<S: Store>(store: &mut S, command: Command, now: WallMs) -> Result<
             ledger.store.set(&[WAITING, stage as u8], (!reasons.is_empty()).then(|| encode(&reasons)));
             encode(&())
         }
-        Command::Deleted { id, count, coverage, last_restored } => {
-            encode(&ledger.deleted(id, count, coverage, last_restored)?)
+        Command::Deleted { id, count, found_in, coverage, last_restored } => {
+            encode(&ledger.deleted(id, (count, found_in), coverage, last_restored)?)
         }
         Command::Shredded { ids, coverage, last_restored } => {
             encode(&ids.into_iter().try_for_each(|id| ledger.shredded(id, &coverage, last_restored))?)
@@ -173,9 +175,18 @@ impl<S: Store> Ledger<'_, S> {
             (head.last_id, head.open) = (head.last_id + 1, head.open + 1);
             let (id, stage, pseudonym) = (head.last_id, Stage::Deleting, subject.pseudonym.clone());
             self.store.set(&numbered(&subject_prefix(&pseudonym), id), Some(Bytes::new()));
+            let erasure = Erasure {
+                id,
+                pseudonym,
+                namespace: subject.namespace.clone(),
+                requested: self.now,
+                stage,
+                deleted: 0,
+                found_in: BTreeSet::new(),
+                waiting_for: Vec::new(),
+                certificate: None,
+            };
             self.save(&queue_key(stage, id), &Queued { id, subject: Some(subject) });
-            let (requested, waiting_for) = (self.now, Vec::new());
-            let erasure = Erasure { id, pseudonym, requested, stage, deleted: 0, waiting_for, certificate: None };
             erasures.push(erasure.clone());
             let record = Record { erasure, coverage: Coverage::default(), last_restored: None };
             self.save(&numbered(&[RECORD], id), &record);
@@ -192,7 +203,9 @@ impl<S: Store> Ledger<'_, S> {
         if matches!(to, Stage::Shredding | Stage::Purging) {
             let Time(WallMs(now_ms)) = self.now;
             self.save(&erased_key(""), &now_ms);
-            self.save(&erased_key(&record.erasure.pseudonym), &now_ms);
+            let Erasure { pseudonym, namespace, .. } = &record.erasure;
+            let scoped = namespace.as_ref().map(|namespace| scoped_pseudonym(pseudonym, namespace));
+            self.save(&erased_key(scoped.as_ref().unwrap_or(pseudonym)), &now_ms);
         }
         if to != Stage::Certified {
             self.save(&queue_key(to, id), &Queued { id, subject: subject.filter(|_| to < Stage::Purging) });
@@ -201,9 +214,16 @@ impl<S: Store> Ledger<'_, S> {
         Ok(())
     }
 
-    fn deleted(&mut self, id: u64, count: u64, coverage: Coverage, last_restored: Option<u32>) -> Result<(), S::Error> {
+    fn deleted(
+        &mut self,
+        id: u64,
+        (count, found_in): (u64, BTreeSet<String>),
+        coverage: Coverage,
+        last_restored: Option<u32>,
+    ) -> Result<(), S::Error> {
         let Some(mut record) = self.record_in(Stage::Deleting, id)? else { return Ok(()) };
         record.erasure.deleted += count;
+        record.erasure.found_in.extend(found_in);
         (record.coverage, record.last_restored) = (coverage, last_restored);
         self.advance(&mut record, Stage::Shredding)
     }
@@ -213,8 +233,7 @@ impl<S: Store> Ledger<'_, S> {
         if last_restored > record.last_restored {
             return self.advance(&mut record, Stage::Deleting);
         }
-        record.coverage.covered.extend_from_slice(&coverage.covered);
-        record.coverage.not_covered.extend_from_slice(&coverage.not_covered);
+        record.coverage.extend(coverage);
         self.advance(&mut record, Stage::Purging)
     }
 
@@ -256,6 +275,7 @@ impl<S: Store> Ledger<'_, S> {
             covered,
             deleted: erasure.deleted,
             erasure: erasure.id,
+            namespace: erasure.namespace.clone(),
             nodes: nodes.to_vec(),
             not_covered,
             origin: signer.origin.clone(),

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   request ─▶ Deleting ─────────▶ Shredding ───────────────▶ Purging ──────────────────────▶ Certified
-//!              keys, in all        shards settle; the key     shards settle; all nodes catch    signed by the
-//!              namespaces          of backups is destroyed    up, truncate logs, rewrite files  system shard
+//!              keys, in one or     shards settle; the key     shards settle; all nodes catch    signed by the
+//!              all namespaces      of backups is destroyed    up, truncate logs, rewrite files  system shard
 //!                  ▲                   │
 //!                  └─ after a restore ─┘
 //! ```
@@ -16,6 +16,7 @@
 //! Not here: which keys belong to a subject (`privacy`), sealing backups (`backup`), and a node's part in a purge (`node::purge`).
 
 mod certificate;
+pub mod coverage;
 pub mod job;
 pub mod ledger;
 mod message;
@@ -23,5 +24,7 @@ mod record;
 pub mod shards;
 
 pub use certificate::{Certificate, Statement, VerifyError};
-pub use message::{Command, Message, Pass, PurgeReport, PurgeRequest, Queued, Settling, Step, Subject};
+pub use message::{
+    Command, Message, Pass, PurgeReport, PurgeRequest, Queued, Settling, Step, Subject, scoped_pseudonym,
+};
 pub use record::{Coverage, Erasure, Stage};

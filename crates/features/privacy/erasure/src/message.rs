@@ -3,7 +3,7 @@
 use crate::{Coverage, Stage};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A message to the leader of a shard. It has no `Debug`, because it may hold names and a private key.
 #[derive(Serialize, Deserialize)]
@@ -58,6 +58,9 @@ pub enum Command {
         id: u64,
         /// How many they were.
         count: u64,
+        /// The namespaces that had some.
+        #[serde(default)]
+        found_in: BTreeSet<String>,
         /// By which rules they were found.
         coverage: Coverage,
         /// The newest restored shard before the deletion began.
@@ -92,6 +95,26 @@ pub struct Subject {
     pub name: String,
     /// Its keyed pseudonym.
     pub pseudonym: String,
+    /// The namespace to which the erasure is limited. Needs cluster version 25.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+}
+
+impl Subject {
+    /// Those of the targets that its erasure concerns.
+    #[must_use]
+    pub fn targets(&self, all: &[privacy::Target]) -> Vec<privacy::Target> {
+        all.iter()
+            .filter(|target| self.namespace.as_ref().is_none_or(|own| *own == target.namespace))
+            .cloned()
+            .collect()
+    }
+}
+
+/// What [`Command::ErasedAt`] takes for the erasures of a pseudonym that were limited to a namespace.
+#[must_use]
+pub fn scoped_pseudonym(pseudonym: &str, namespace: &str) -> String {
+    format!("{pseudonym}/{namespace}")
 }
 
 /// An erasure that is not certified yet.

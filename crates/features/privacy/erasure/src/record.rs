@@ -4,6 +4,7 @@ use crate::Certificate;
 use audit::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// One erasure of one subject.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -12,12 +13,18 @@ pub struct Erasure {
     pub id: u64,
     /// The subject's keyed pseudonym.
     pub pseudonym: String,
+    /// The namespace to which it is limited; absent for all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
     /// When it was requested.
     pub requested: Time,
     /// How far it has come.
     pub stage: Stage,
     /// The keys and sessions that were deleted. After a failover it may count too few.
     pub deleted: u64,
+    /// The namespaces in which they were.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub found_in: BTreeSet<String>,
     /// What it waits for, in words.
     pub waiting_for: Vec<String>,
     /// Present in the stage `certified`.
@@ -62,4 +69,12 @@ pub struct Coverage {
     pub covered: Vec<String>,
     /// Where some may be left.
     pub not_covered: Vec<String>,
+}
+
+impl Coverage {
+    /// Adds what another step has covered.
+    pub fn extend(&mut self, other: &Coverage) {
+        self.covered.extend_from_slice(&other.covered);
+        self.not_covered.extend_from_slice(&other.not_covered);
+    }
 }

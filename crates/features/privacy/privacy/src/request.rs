@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::BTreeMap;
 
 /// A shard that may hold personal data, as the sender's cluster map describes it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -39,7 +40,12 @@ pub enum Action {
     Status,
     /// Lists a page of the subject's keys.
     Find(Option<Binary>),
-    /// Deletes a page of them.
+    /// Counts a page of the subject's keys by what assigns them to it. Needs cluster version 25.
+    Count(Option<Binary>),
+    /// Counts the keys that match a [`Selector`](crate::Selector) in a page of all keys. It needs no subject and no index, but
+    /// cluster version 25.
+    Survey(String, Option<Binary>),
+    /// Deletes a page of the subject's keys.
     Delete(Option<Binary>),
     /// Compacts etcd history as far as it names a page of the subject's deleted keys.
     Compact(Option<Binary>),
@@ -66,6 +72,77 @@ pub struct Answer {
     pub has_tags: bool,
     /// For `Status`: whether it has ever had a session of a user.
     pub has_sessions: bool,
+    /// For `Count` and `Survey`.
+    #[serde(default, skip_serializing_if = "Survey::is_empty")]
+    pub survey: Survey,
+}
+
+/// Keys that were counted.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Survey {
+    /// By the text of their pattern, [`Survey::TAGS`] or [`Survey::SESSIONS`].
+    pub matched: BTreeMap<String, Tally>,
+    /// Keys that begin as the pattern does, with or without a hash tag's brace, and do not match it.
+    pub similar: Tally,
+}
+
+impl Survey {
+    /// Stands for tagged keys. No subject rule has this text.
+    pub const TAGS: &str = "tags";
+    /// Stands for sessions.
+    pub const SESSIONS: &str = "sessions";
+
+    /// Whether nothing was counted.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.matched.is_empty() && self.similar.keys == 0
+    }
+
+    /// Adds the counts of another page.
+    pub fn merge(&mut self, other: Survey) {
+        other.matched.into_iter().for_each(|(source, tally)| self.matched.entry(source).or_default().merge(tally));
+        self.similar.merge(other.similar);
+    }
+}
+
+/// A number of keys, and the first few of them.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Tally {
+    /// How many.
+    pub keys: u64,
+    /// At most [`Tally::SAMPLES_MAX`].
+    pub samples: Vec<Sample>,
+}
+
+/// A key, cut to [`Tally::NAME_BYTES_MAX`].
+#[derive(Serialize, Deserialize)]
+pub struct Sample {
+    /// Its name.
+    pub key: Binary,
+    /// Its subject, if it has one.
+    pub subject: Option<Binary>,
+}
+
+impl Tally {
+    /// Enough to recognise a wrong pattern.
+    pub const SAMPLES_MAX: usize = 5;
+    /// The length at which a sample's key and subject are cut.
+    pub const NAME_BYTES_MAX: usize = 256;
+
+    /// Counts a key.
+    pub fn add(&mut self, key: &[u8], subject: Option<&[u8]>) {
+        let cut = |name: &[u8]| Binary::from(&name[..name.len().min(Tally::NAME_BYTES_MAX)]);
+        self.keys += 1;
+        if self.samples.len() < Tally::SAMPLES_MAX {
+            self.samples.push(Sample { key: cut(key), subject: subject.map(cut) });
+        }
+    }
+
+    fn merge(&mut self, other: Tally) {
+        self.keys += other.keys;
+        self.samples.extend(other.samples);
+        self.samples.truncate(Tally::SAMPLES_MAX);
+    }
 }
 
 /// Data of a subject.

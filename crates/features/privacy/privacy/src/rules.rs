@@ -1,6 +1,6 @@
 //! The rules of one namespace.
 
-use crate::pattern::{InvalidPattern, PLACEHOLDER, Pattern, split_wildcard};
+use crate::pattern::{InvalidPattern, Pattern, split_wildcard};
 use serde::{Deserialize, Serialize};
 
 /// A namespace's rules as text. Shards store this form.
@@ -39,11 +39,28 @@ impl Selector {
     /// # Errors
     /// The text is not a pattern.
     pub fn parse(text: &str) -> Result<Selector, InvalidPattern> {
-        Ok(match split_wildcard(text)? {
-            _ if text.contains(PLACEHOLDER) => Selector::Subjects(Pattern::parse(text)?),
-            (prefix, true) => Selector::Prefix(prefix.into()),
-            (key, false) => Selector::Key(key.into()),
-        })
+        let (body, is_open) = split_wildcard(text)?;
+        match Pattern::parse(text) {
+            Ok(pattern) => Ok(Selector::Subjects(pattern)),
+            Err(error) if body.contains("{subject}") => Err(error),
+            Err(_) if body.contains('*') => Err(InvalidPattern::InnerWildcard),
+            Err(_) if is_open => Ok(Selector::Prefix(body.into())),
+            Err(_) => Ok(Selector::Key(body.into())),
+        }
+    }
+
+    /// As [`Selector::parse`], but refuses a misspelt shape. In a stored rule of an earlier release, that is literal text.
+    ///
+    /// # Errors
+    /// The text is not a pattern.
+    pub fn parse_new(text: &str) -> Result<Selector, InvalidPattern> {
+        if text.contains("{subject:") { Pattern::parse(text).map(Selector::Subjects) } else { Selector::parse(text) }
+    }
+
+    /// The subject of a key, if the pattern has a placeholder and the key matches.
+    #[must_use]
+    pub fn subject_of<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
+        if let Selector::Subjects(pattern) = self { pattern.subject_of(key) } else { None }
     }
 
     /// Whether it selects a key.

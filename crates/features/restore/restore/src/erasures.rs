@@ -87,7 +87,7 @@ impl SourceErasures {
     ) -> Result<LeftOut, Error> {
         let target = connection.call(None, |client| client.map())?;
         let latest_ms =
-            if target.cluster_version.allows(Feature::Privacy) { ask(connection, &[])?.latest_ms } else { None };
+            if target.cluster_version.allows(Feature::Privacy) { ask(connection, &[], &[])?.latest_ms } else { None };
         // The target's backups can seal records only in the order in which the temporary store gives them.
         if self.keys.is_none() && target.backups.subject_keys.is_none() && latest_ms < Some(plan.started().0) {
             return archive.replay(plan, apply).map(|()| LeftOut::default());
@@ -100,12 +100,14 @@ impl SourceErasures {
             let patterns = namesakes.flat_map(|(id, _)| target.privacy.patterns(id)).map(|(_, pattern)| pattern);
             target_patterns.entry(source).or_default().extend(patterns);
         }
-        let in_target = &|subjects: &BTreeSet<Bytes>| {
+        let in_target = &|source: &str, subjects: &BTreeSet<Bytes>| {
             if latest_ms < Some(plan.time.0) {
-                Ok(BTreeSet::new())
-            } else {
-                erased_since(connection, subjects, plan.time)
+                return Ok(BTreeSet::new());
             }
+            let has_scopes = target.cluster_version.allows(Feature::Resilience);
+            let selected = selections.iter().filter(|selection| has_scopes && selection.source == source);
+            let namespaces = Vec::from_iter(selected.flat_map(|it| [it.source.clone(), it.target.clone()]));
+            erased_since(connection, subjects, &namespaces, plan.time)
         };
         let erasures = Erasures { keys: self.keys.as_ref(), in_target, target_patterns };
         let shredded = self.keys.as_ref().map(KeyStore::read).transpose()?.and_then(|keys| keys.last_shredded());
@@ -132,20 +134,21 @@ fn open_keys(archive: &Archive, plan: &Plan, options: &Options) -> Result<Option
     }
 }
 
-fn ask(connection: &Connection<'_>, subjects: &[String]) -> Result<FoundErased, Error> {
-    let request = FindErased { subjects: subjects.to_vec() };
+fn ask(connection: &Connection<'_>, subjects: &[String], namespaces: &[String]) -> Result<FoundErased, Error> {
+    let request = FindErased { subjects: subjects.to_vec(), namespaces: namespaces.to_vec() };
     connection.call(None, |client| client.find_erased(&request))
 }
 
 fn erased_since(
     connection: &Connection<'_>,
     subjects: &BTreeSet<Bytes>,
+    namespaces: &[String],
     time: WallMs,
 ) -> Result<BTreeSet<Bytes>, Error> {
     let names: Vec<String> = subjects.iter().filter_map(|name| String::from_utf8(name.to_vec()).ok()).collect();
     let mut erased = BTreeSet::new();
     for names in names.chunks(SUBJECTS_PER_REQUEST) {
-        let times = names.iter().zip(ask(connection, names)?.erased_ms);
+        let times = names.iter().zip(ask(connection, names, namespaces)?.erased_ms);
         erased.extend(
             times.filter(|(_, erased_ms)| *erased_ms >= Some(time.0)).map(|(name, _)| Bytes::from(name.clone())),
         );

@@ -50,6 +50,8 @@ pub struct Options {
     pub namespaces: Vec<Selection>,
     /// Whether namespaces that hold data are replaced.
     pub replace: bool,
+    /// Whether it is a tenant's restore: of the cluster's present namespaces, into ones that keep their settings and limits.
+    pub is_confined: bool,
     /// What becomes of the backup's users.
     pub users: UserMode,
     /// The store of the backup's subject keys.
@@ -150,6 +152,9 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
     if target.standby().is_some() && selections.iter().any(|selection| selection.source == selection.target) {
         let why = "this cluster is a standby; promote it with `polder backup restore --promote --from URL`";
         return Err(Error::Usage(why.to_owned()));
+    }
+    if options.is_confined {
+        selections.iter().try_for_each(|selection| request::check_confined(&plan, selection, &target))?;
     }
     let scope = scope::Scope::new(&plan, &selections, &target, options);
     let warnings = erasures.warning(&plan, &target).into_iter().chain(scope.notes.clone());

@@ -35,6 +35,33 @@ pub fn selections(plan: &Plan, options: &Options) -> Result<Vec<Selection>, Erro
     }
 }
 
+/// Refuses a tenant's restore that would create a namespace, or read an earlier namespace of the same name.
+pub fn check_confined(plan: &Plan, Selection { source, target }: &Selection, map: &ClusterMap) -> Result<(), Error> {
+    let (plan, id) = (plan.part_of(source), |map: &ClusterMap| map.namespace(source).map(|(id, _)| id));
+    let why = if !is_own_backup(plan, map) || id(&plan.map) != id(map) {
+        format!("the backup's namespace {} has been deleted since", escape(source))
+    } else if map.namespace(target).is_none() {
+        format!("namespace {} does not exist", escape(target))
+    } else {
+        return Ok(());
+    };
+    Err(Error::Usage(format!("{why}; ask an admin of the cluster")))
+}
+
+/// Gives a restored namespace the settings and limits that it has now.
+fn keep_settings(restored: RestoreNamespace, target: &ClusterMap) -> RestoreNamespace {
+    let Some((id, record)) = target.namespace(&restored.name) else { return restored };
+    let retention = target.shards_of(id).next().map(|(_, shard)| shard.retention).unwrap_or_default();
+    let settings = UpdateNamespace {
+        replicas: Some(record.replication_factor),
+        regions: Some(record.regions.iter().cloned().collect()),
+        consistency: record.consistency.map(|level| level.to_string()),
+        port: record.port,
+    };
+    let (quota_bytes, history_ms, revisions) = (retention.quota_bytes, retention.history_ms, retention.revisions);
+    RestoreNamespace { settings, quota_bytes, history_ms, revisions, ..restored }
+}
+
 /// The record of a selected namespace, and its shards in the order of their slots.
 fn source<'a>(
     plan: &'a Plan,
@@ -47,13 +74,14 @@ fn source<'a>(
 
 pub fn begin(plan: &Plan, selections: &[Selection], target: &ClusterMap, options: &Options) -> BeginRestore {
     let policies = Policies { audit: plan.map.audit.clone(), scaling: plan.map.scaling };
+    let confine = |restored| if options.is_confined { keep_settings(restored, target) } else { restored };
     BeginRestore {
         request_id: options.request_id,
         time_ms: plan.time.0,
         timeout_ms: u64::try_from(options.timeout.as_millis()).unwrap_or(u64::MAX),
         replace: options.replace,
         dry_run: options.dry_run,
-        namespaces: selections.iter().map(|selection| namespace(plan, selection, target)).collect(),
+        namespaces: selections.iter().map(|selection| namespace(plan, selection, target)).map(confine).collect(),
         policies: options.namespaces.is_empty().then_some(policies),
         users: None,
     }

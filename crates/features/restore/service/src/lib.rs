@@ -13,12 +13,13 @@ pub use standby::lag;
 use api::Operation::*;
 use host::Node;
 use host::admin::{Routes, json};
+use host::layers::Layers;
 use jobs::RestoreJobs;
 use std::sync::Arc;
 
 /// Starts the feature, and registers what it adds to the admin port. Needs the runtime's context.
-pub fn start(node: &Arc<Node>, routes: &mut Routes) {
-    standby::start(node);
+pub fn start(node: &Arc<Node>, layers: &Layers, routes: &mut Routes) {
+    standby::start(node, layers);
 
     let mut add = routes.with(node);
     for operation in routes::OPERATIONS {
@@ -36,9 +37,9 @@ pub fn start(node: &Arc<Node>, routes: &mut Routes) {
     add.doctor(async |node| Vec::from_iter(doctor::finding(&node)));
 
     let mut add = routes.with(&RestoreJobs::new(node.clone()));
-    add.json(InspectBackup, async |jobs, request| jobs.inspect(request.parse()?).await);
-    add.json(ListRestoreJobs, async |jobs, _| Ok(jobs.list()));
+    add.json(InspectBackup, async |jobs, request| jobs.inspect(&request.scope(), request.parse()?).await);
+    add.json(ListRestoreJobs, async |jobs, request| Ok(jobs.list(&request.scope())));
     add.json(PreviewRestoreJob, async |jobs, request| jobs.preview(&request.caller, request.parse()?).await);
     add.json(StartRestoreJob, async |jobs, request| jobs.start(&request.caller, request.parse()?).await);
-    add.empty(CancelRestoreJob, async |jobs, request| jobs.cancel(&request.name));
+    add.empty(CancelRestoreJob, async |jobs, request| jobs.cancel(&request.scope(), &request.name));
 }

@@ -6,6 +6,7 @@ use command::Reply;
 use erasure::job::Cluster;
 use erasure::{Pass, PurgeReport, PurgeRequest, Stage, Step};
 use feature_privacy::{LiveCluster, job_shard};
+use host::layers::Layers;
 use host::{Node, clock, tasks};
 use node::purge::has_erasures;
 use state::restore::checkpoint::Header;
@@ -16,9 +17,9 @@ use stdx::ShardId;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) fn start(node: &Arc<Node>) {
-    tasks::spawn_job("standby", node, async |node| {
-        let cluster = LiveCluster(node.clone());
+pub(super) fn start(node: &Arc<Node>, layers: &Layers) {
+    tasks::spawn_job("standby", &(node.clone(), layers.clone()), async |(node, layers)| {
+        let cluster = LiveCluster(node.clone(), layers);
         node.while_leader(job_shard, || tend(&cluster)).await;
     });
 }

@@ -22,6 +22,7 @@ pub fn start(node: &Arc<Node>, routes: &mut Routes) {
 
     let mut add = routes.with(node);
     add.json(WhoAmI, async |_, request| Ok(users::whoami(&request.caller)));
+    add.json(ListEtcdUsers, async |node, request| Ok(users::etcd_users::list(&node, &request.scope()).await));
     for operation in users::OPERATIONS {
         add.response(*operation, async |node, request| {
             let body = users::execute(&node, &request.caller, request.operation, &request.name, &request.body).await?;

@@ -85,7 +85,12 @@ pub struct CostDay {
 impl CostReport {
     /// Keeps one namespace. Its share of a bill stays the same.
     pub fn retain_namespace(&mut self, name: &str) {
-        self.namespaces.retain(|namespace| namespace.namespace == name);
+        self.retain_namespaces(|other| other == name);
+    }
+
+    /// The same for several.
+    pub fn retain_namespaces(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.namespaces.retain(|namespace| is_kept(&namespace.namespace));
         self.add_up();
     }
 

@@ -20,7 +20,7 @@ pub fn start(node: &Arc<Node>, layers: &Layers, routes: &mut Routes) -> Arc<Mete
     node.serve_call(node, &inventory::CALL, |node, _, ()| tasks::blocking(move || inventory::take(&node)));
 
     let mut add = routes.with(node);
-    add.json(ListQuotas, async |node, _| Ok(quotas::list(&node)));
+    add.json(ListQuotas, async |node, request| Ok(quotas::list_within(&node, &request.scope())));
     add.json(UpdateNamespaceQuota, async |node, request| {
         quotas::update_namespace(&node, &request.name, request.parse()?).await
     });

@@ -4,6 +4,7 @@ use access::{OIDC_PREFIX, ROOT_USER};
 use api::{Error, ErrorCode, QuotaLimit, QuotaList, SetFairShares, UpdateQuota};
 use cluster::{AdminCommand, QuotaChange, QuotaHolder};
 use host::Node;
+use host::admin::Scope;
 use host::admin::handlers::commit_policy;
 use telemetry::Registry;
 use tenancy::QuotaStatus;
@@ -19,6 +20,18 @@ pub fn list(node: &Node) -> QuotaList {
     };
     let limits = node.gateway.tenants.quota_statuses().into_iter().map(describe).collect();
     QuotaList { fair_shares: !node.shared.table().map.quotas.fair_shares_off, limits }
+}
+
+/// For a tenant's admin, the quotas of its namespaces and its users.
+pub fn list_within(node: &Node, scope: &Scope) -> QuotaList {
+    let (mut quotas, users) = (list(node), node.gateway.users.get());
+    if let Some(tenant) = scope.tenant() {
+        let owns_user = |name: &str| users.get(name.as_bytes()).is_some_and(|user| tenant.owns_user(user));
+        quotas
+            .limits
+            .retain(|limit| if limit.kind == "user" { owns_user(&limit.name) } else { tenant.has(&limit.name) });
+    }
+    quotas
 }
 
 pub async fn update_namespace(node: &Node, name: &str, request: UpdateQuota) -> Result<QuotaList, Error> {

@@ -19,6 +19,8 @@ use stdx::{Mono, NodeId};
 pub const TICK: Duration = Duration::from_millis(100);
 /// A node's report counts for this long. An idle node sends none.
 const REPORT_LIFE: Duration = Duration::from_secs(1);
+/// The sizes of idempotency records outlast a failover of their namespace, but not its deletion.
+const RECORD_SIZES_LIFE: Duration = Duration::from_secs(60);
 /// The tenants in one report: the delayed ones first, then the heaviest.
 const REPORTED_TENANTS_MAX: usize = 64;
 /// An account without connections is dropped after this long. Metering has taken its usage by then.
@@ -84,6 +86,8 @@ struct State {
     reports: BTreeMap<NodeId, (Mono, Report)>,
     /// The last known size of each shard. It stays while a shard has no leader.
     sizes: BTreeMap<u32, u64>,
+    /// The size of each namespace's idempotency records, and when that was reported.
+    records: (BTreeMap<cluster::NamespaceId, u64>, Mono),
     writers: Writers,
     probations: Probations,
     expected_latency: Duration,
@@ -186,6 +190,24 @@ impl Tenants {
         self.state.lock().sizes.clone()
     }
 
+    /// Notes the size of each namespace's idempotency records. They count as the namespace's storage.
+    pub fn set_record_sizes(&self, sizes: BTreeMap<cluster::NamespaceId, u64>, now: Mono) {
+        self.state.lock().records = (sizes, now);
+    }
+
+    /// The last known size of each namespace's idempotency records.
+    #[must_use]
+    pub fn record_sizes(&self) -> BTreeMap<cluster::NamespaceId, u64> {
+        self.state.lock().records.0.clone()
+    }
+
+    /// The size of one namespace's idempotency records, and that of all.
+    #[must_use]
+    pub fn record_size(&self, namespace: cluster::NamespaceId) -> (u64, u64) {
+        let sizes = &self.state.lock().records.0;
+        (sizes.get(&namespace).copied().unwrap_or(0), sizes.values().sum())
+    }
+
     /// Every limit of every quota.
     #[must_use]
     pub fn quota_statuses(&self) -> Vec<QuotaStatus> {
@@ -236,11 +258,15 @@ impl State {
     fn stored(&self, holder: &QuotaHolder) -> Option<u64> {
         let map = self.map.as_ref()?;
         let (namespace, _) = map.namespace(holder.parts().1)?;
-        Some(map.shards_of(namespace).filter_map(|(shard, _)| self.sizes.get(&shard.0)).sum())
+        let shards = map.shards_of(namespace).filter_map(|(shard, _)| self.sizes.get(&shard.0));
+        Some(shards.chain(self.records.0.get(&namespace)).sum())
     }
 
     fn prune(&mut self, cx: Surroundings<'_>) {
         self.probations.prune(cx.now);
+        if cx.now.since(self.records.1) >= RECORD_SIZES_LIFE {
+            self.records.0.clear();
+        }
         self.reports.retain(|node, (arrived, _)| cx.now.since(*arrived) < REPORT_LIFE && cx.peers.contains(node));
         self.accounts.retain(|_, account| {
             Arc::strong_count(account) > 1 || cx.now.since(account.books.lock().last_used) < ACCOUNT_IDLE_MAX

@@ -3,7 +3,7 @@
 use super::{Client, Result, decode, encode};
 use crate::{
     AddLegalHold, AddPrivacyRule, EraseSubjects, ErasureList, ErasureQuery, ExportSubject, Operation, PrivacyPolicy,
-    PrivacyReport, SetRetention, SubjectPage, TagKey, TagResult,
+    PrivacyReport, Reach, SetRetention, SubjectPage, TagKey, TagResult,
 };
 
 impl Client {
@@ -60,6 +60,27 @@ impl Client {
     /// Begins an erasure of each subject.
     pub fn erase_subjects(&self, request: &EraseSubjects) -> Result<ErasureList> {
         decode(&self.call_namespaces(Operation::EraseSubjects, "", Some(&encode(request)))?)
+    }
+
+    /// What an erasure would delete.
+    pub fn preview_erasure(&self, request: &EraseSubjects) -> Result<Reach> {
+        decode(&self.call_namespaces(Operation::PreviewErasure, "", Some(&encode(request)))?)
+    }
+
+    /// What a privacy rule would match.
+    pub fn preview_privacy_rule(&self, request: &AddPrivacyRule) -> Result<Reach> {
+        decode(&self.call_namespaces(Operation::PreviewPrivacyRule, "", Some(&encode(request)))?)
+    }
+
+    /// What a retention rule would limit.
+    pub fn preview_retention(&self, request: &SetRetention) -> Result<Reach> {
+        decode(&self.call_namespaces(Operation::PreviewRetention, "", Some(&encode(request)))?)
+    }
+
+    /// What deleting or replacing a namespace would remove.
+    pub fn preview_namespace_loss(&self, name: &str) -> Result<Reach> {
+        let patient = self.clone().with_read_timeout(super::WRITE_TIMEOUT + crate::NAMESPACE_TIMEOUT);
+        decode(&patient.call_namespaces(Operation::PreviewNamespaceLoss, name, None)?)
     }
 
     /// A page of erasures.

@@ -14,6 +14,21 @@ const PART_TIMEOUT: Duration = Duration::from_secs(60);
 const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
 
 impl Client {
+    /// What a restore job would create and replace.
+    pub fn preview_restore_job(&self, request: &crate::StartRestoreJob) -> Result<crate::RestoreEffect> {
+        decode(&self.call_namespaces(Operation::PreviewRestoreJob, "", Some(&encode(request)))?)
+    }
+
+    /// Makes the node restore from one of the cluster's own backups.
+    pub fn start_restore_job(&self, request: &crate::StartRestoreJob) -> Result<crate::RestoreJob> {
+        decode(&self.call_namespaces(Operation::StartRestoreJob, "", Some(&encode(request)))?)
+    }
+
+    /// The node's running and recent restore jobs.
+    pub fn restore_jobs(&self) -> Result<crate::RestoreJobList> {
+        decode(&self.call_namespaces(Operation::ListRestoreJobs, "", None)?)
+    }
+
     /// The running restores.
     pub fn restores(&self) -> Result<RestoreList> {
         decode(&self.call_namespaces(Operation::ListRestores, "", None)?)

@@ -7,6 +7,11 @@ use crate::{
 };
 
 impl Client {
+    /// The users that were made through etcd's auth API.
+    pub fn etcd_users(&self) -> Result<crate::EtcdUserList> {
+        decode(&self.call_namespaces(Operation::ListEtcdUsers, "", None)?)
+    }
+
     /// Who the credentials belong to.
     pub fn whoami(&self) -> Result<WhoAmI> {
         decode(&self.call_namespaces(Operation::WhoAmI, "", None)?)

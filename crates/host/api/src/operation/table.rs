@@ -33,14 +33,17 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .request(SchemaGenerator::subschema_for::<crate::HistoryQuery>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::History>)),
     Spec::new(Operation::GetHot, "GET", "/hot", 200)
+        .for_tenants()
         .access(VIEW)
         .summary("The busiest shards and keys of the last seconds.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Hot>)),
     Spec::new(Operation::GetClusterStats, "GET", "/cluster/stats", 200)
+        .for_tenants()
         .access(VIEW)
         .summary("The size, keys and load of every shard, and the replicas of every node.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::ClusterStats>)),
     Spec::new(Operation::ListQuotas, "GET", "/quotas", 200)
+        .for_tenants()
         .access(VIEW)
         .summary("Lists the quotas and their use.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::QuotaList>)),
@@ -63,6 +66,7 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::QuotaList>))
         .errors(&[409]),
     Spec::new(Operation::ListNamespaces, "GET", "/namespaces", 200)
+        .for_tenants()
         .access(VIEW)
         .summary("Lists the namespaces.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::NamespaceList>)),
@@ -73,6 +77,7 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Namespace>))
         .errors(&[409]),
     Spec::new(Operation::GetNamespace, "GET", "/namespaces/{name}", 200)
+        .for_tenants()
         .access(VIEW)
         .summary("Describes a namespace.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Namespace>))
@@ -87,7 +92,13 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .access(ADMIN)
         .summary("Deletes a namespace with its data, and answers when every reachable node has the change.")
         .errors(&[404, 409]),
+    Spec::new(Operation::PreviewNamespaceLoss, "GET", "/reach/{name}", 200)
+        .for_tenants()
+        .summary("The keys that deleting or replacing a namespace would remove.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Reach>))
+        .errors(&[404, 409]),
     Spec::new(Operation::ListRestores, "GET", "/restores", 200)
+        .for_tenants()
         .access(VIEW)
         .summary("Lists the running restores.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::RestoreList>)),
@@ -155,26 +166,31 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::ComparedPage>))
         .errors(&[404, 409, 500]),
     Spec::new(Operation::InspectBackup, "POST", "/backups/inspect", 200)
+        .for_tenants()
         .read_only()
         .summary("The times and namespaces that the destination of a backup job can restore.")
         .request(SchemaGenerator::subschema_for::<crate::InspectBackup>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::BackupContents>))
         .errors(&[404, 409]),
     Spec::new(Operation::ListRestoreJobs, "GET", "/restore-jobs", 200)
+        .for_tenants()
         .summary("The running and recent restore jobs of this node.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::RestoreJobList>)),
     Spec::new(Operation::PreviewRestoreJob, "POST", "/restore-jobs/preview", 200)
+        .for_tenants()
         .read_only()
         .summary("What a restore job would create and replace. Nothing is changed.")
         .request(SchemaGenerator::subschema_for::<crate::StartRestoreJob>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::RestoreEffect>))
         .errors(&[404, 409, 500]),
     Spec::new(Operation::StartRestoreJob, "POST", "/restore-jobs", 202)
+        .for_tenants()
         .summary("Makes this node restore namespaces from one of the cluster's own backups.")
         .request(SchemaGenerator::subschema_for::<crate::StartRestoreJob>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::RestoreJob>))
         .errors(&[404, 409, 500]),
     Spec::new(Operation::CancelRestoreJob, "DELETE", "/restore-jobs/{name}", 202)
+        .for_tenants()
         .summary("Asks this node's restore job with this ID to stop.")
         .errors(&[404]),
     Spec::new(Operation::WhoAmI, "GET", "/whoami", 200)
@@ -338,66 +354,83 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::ChangedInstance>))
         .errors(&[404, 409, 500]),
     Spec::new(Operation::ListUsers, "GET", "/users", 200)
+        .for_tenants()
         .access(USERS)
         .summary("Lists the stored users.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::UserList>)),
     Spec::new(Operation::CreateUser, "POST", "/users", 201)
+        .for_tenants()
         .access(USERS)
         .summary("Creates a user.")
         .request(SchemaGenerator::subschema_for::<crate::CreateUser>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::User>))
         .errors(&[404, 409]),
     Spec::new(Operation::GetUser, "GET", "/users/{name}", 200)
+        .for_tenants()
         .access(USERS)
         .summary("Describes a user.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::User>))
         .errors(&[404]),
     Spec::new(Operation::UpdateUser, "PATCH", "/users/{name}", 200)
+        .for_tenants()
         .access(USERS)
         .summary("Changes a user's roles or password, or enables or disables it.")
         .request(SchemaGenerator::subschema_for::<crate::UpdateUser>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::User>))
         .errors(&[404, 409]),
     Spec::new(Operation::DeleteUser, "DELETE", "/users/{name}", 204)
+        .for_tenants()
         .access(USERS)
         .summary("Deletes a user with its API tokens, and ends its connections.")
         .errors(&[404, 409]),
+    Spec::new(Operation::ListEtcdUsers, "GET", "/etcd-users", 200)
+        .for_tenants()
+        .summary("Lists the users that were made through etcd's auth API.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::EtcdUserList>)),
     Spec::new(Operation::ListRoles, "GET", "/roles", 200)
+        .for_tenants()
         .access(USERS)
         .summary("Lists the roles.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::RoleList>)),
     Spec::new(Operation::CreateRole, "POST", "/roles", 201)
+        .for_tenants()
         .access(USERS)
         .summary("Creates a role.")
         .request(SchemaGenerator::subschema_for::<crate::CreateRole>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Role>))
         .errors(&[409]),
     Spec::new(Operation::GetRole, "GET", "/roles/{name}", 200)
+        .for_tenants()
         .access(USERS)
         .summary("Describes a role.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Role>))
         .errors(&[404]),
     Spec::new(Operation::UpdateRole, "PATCH", "/roles/{name}", 200)
+        .for_tenants()
         .access(USERS)
         .summary("Changes a role. Open connections follow.")
         .request(SchemaGenerator::subschema_for::<crate::UpdateRole>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Role>))
         .errors(&[404, 409]),
     Spec::new(Operation::DeleteRole, "DELETE", "/roles/{name}", 204)
+        .for_tenants()
         .access(USERS)
         .summary("Deletes a role, and takes it from its holders.")
         .errors(&[404, 409]),
     Spec::new(Operation::ListApiTokens, "GET", "/api-tokens", 200)
+        .for_tenants()
         .access(USERS)
         .summary("Lists the API tokens, without their secrets.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::ApiTokenList>)),
     Spec::new(Operation::CreateApiToken, "POST", "/api-tokens", 201)
+        .for_tenants()
         .access(USERS)
         .summary("Creates an API token. Only this response contains it.")
         .request(SchemaGenerator::subschema_for::<crate::CreateApiToken>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::NewApiToken>))
         .errors(&[404, 409, 500]),
     Spec::new(Operation::RevokeApiToken, "DELETE", "/api-tokens/{name}", 204)
+        .for_tenants()
         .access(USERS)
         .summary("Revokes the API token with this identifier, and ends its connections.")
         .errors(&[400, 404, 409]),
@@ -452,6 +485,7 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::NodeCertificate>))
         .errors(&[409, 500]),
     Spec::new(Operation::ListSlowRequests, "GET", "/slow-requests", 200)
+        .for_tenants()
         .access(VIEW)
         .summary("The slow requests of all nodes, with their stages.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::SlowRequests>)),
@@ -478,69 +512,102 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .summary("The progress and result of the latest requested comparison.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Comparison>)),
     Spec::new(Operation::GetPrivacyPolicy, "GET", "/privacy", 200)
+        .for_tenants()
         .access(Access::Guarded(Right::Audit))
         .summary("The privacy rules, retention rules and legal holds.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyPolicy>)),
     Spec::new(Operation::GetPrivacyReport, "GET", "/privacy/report", 200)
+        .for_tenants()
         .access(Access::Guarded(Right::Audit))
         .summary("Which personal data is where, and for how long.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyReport>))
         .errors(&[409]),
     Spec::new(Operation::AddPrivacyRule, "POST", "/privacy/rules", 200)
+        .for_tenants()
         .access(Access::Guarded(Right::Admin))
         .summary("Adds a rule that maps keys to data subjects.")
         .request(SchemaGenerator::subschema_for::<crate::AddPrivacyRule>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyPolicy>))
         .errors(&[404, 409]),
+    Spec::new(Operation::PreviewPrivacyRule, "POST", "/privacy/rules/preview", 200)
+        .for_tenants()
+        .read_only()
+        .summary("The keys and subjects that a privacy rule would match. Nothing is changed.")
+        .request(SchemaGenerator::subschema_for::<crate::AddPrivacyRule>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Reach>))
+        .errors(&[404, 409]),
     Spec::new(Operation::RemovePrivacyRule, "DELETE", "/privacy/rules/{name}", 204)
+        .for_tenants()
         .access(Access::Guarded(Right::Admin))
         .summary("Removes the privacy rule with this ID.")
         .errors(&[404, 409]),
     Spec::new(Operation::SetRetention, "POST", "/privacy/retention", 200)
+        .for_tenants()
         .access(Access::Guarded(Right::Admin))
         .summary("Limits the life of the keys that match a pattern.")
         .request(SchemaGenerator::subschema_for::<crate::SetRetention>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyPolicy>))
         .errors(&[404, 409]),
+    Spec::new(Operation::PreviewRetention, "POST", "/privacy/retention/preview", 200)
+        .for_tenants()
+        .read_only()
+        .summary("The keys whose life a retention rule would limit. Nothing is changed.")
+        .request(SchemaGenerator::subschema_for::<crate::SetRetention>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Reach>))
+        .errors(&[404, 409]),
     Spec::new(Operation::RemoveRetention, "DELETE", "/privacy/retention/{name}", 204)
+        .for_tenants()
         .access(Access::Guarded(Right::Admin))
         .summary("Removes the retention rule with this ID.")
         .errors(&[404, 409]),
     Spec::new(Operation::AddLegalHold, "POST", "/privacy/holds", 200)
+        .for_tenants()
         .access(Access::Guarded(Right::Admin))
         .summary("Blocks the erasure of a data subject.")
         .request(SchemaGenerator::subschema_for::<crate::AddLegalHold>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyPolicy>))
-        .errors(&[409]),
+        .errors(&[404, 409]),
     Spec::new(Operation::RemoveLegalHold, "DELETE", "/privacy/holds/{name}", 204)
+        .for_tenants()
         .access(Access::Guarded(Right::Admin))
         .summary("Removes the legal hold with this ID.")
         .errors(&[404, 409]),
     Spec::new(Operation::TagKey, "POST", "/privacy/tags", 200)
+        .for_tenants()
         .access(Access::Guarded(Right::Admin))
         .summary("Assigns a key to a data subject, or takes that back.")
         .request(SchemaGenerator::subschema_for::<crate::TagKey>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::TagResult>))
         .errors(&[404, 409]),
     Spec::new(Operation::FindSubject, "POST", "/privacy/find", 200)
+        .for_tenants()
         .access(Access::Guarded(Right::Admin))
         .summary("A page of a data subject's keys and sessions without their values, and its legal holds.")
         .request(SchemaGenerator::subschema_for::<crate::ExportSubject>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::SubjectListing>))
-        .errors(&[409]),
+        .errors(&[404, 409]),
     Spec::new(Operation::ExportSubject, "POST", "/privacy/export", 200)
+        .for_tenants()
         .access(Access::Guarded(Right::Admin))
         .summary("A page of a data subject's keys and sessions.")
         .request(SchemaGenerator::subschema_for::<crate::ExportSubject>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::SubjectPage>))
-        .errors(&[409]),
+        .errors(&[404, 409]),
     Spec::new(Operation::EraseSubjects, "POST", "/privacy/erasures", 201)
+        .for_tenants()
         .access(Access::Guarded(Right::Admin))
         .summary("Begins to erase data subjects.")
         .request(SchemaGenerator::subschema_for::<crate::EraseSubjects>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::ErasureList>))
-        .errors(&[409]),
+        .errors(&[404, 409]),
+    Spec::new(Operation::PreviewErasure, "POST", "/privacy/erasures/preview", 200)
+        .for_tenants()
+        .summary("The keys and sessions that an erasure would delete. Only an audit record is written.")
+        .request(SchemaGenerator::subschema_for::<crate::EraseSubjects>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Reach>))
+        .errors(&[404, 409]),
     Spec::new(Operation::QueryErasures, "POST", "/privacy/erasures/query", 200)
+        .for_tenants()
         .read_only()
         .access(Access::Guarded(Right::Audit))
         .summary("Lists erasures, with their progress or their certificates.")
@@ -548,6 +615,7 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::ErasureList>))
         .errors(&[409]),
     Spec::new(Operation::GetAuditPolicy, "GET", "/audit", 200)
+        .for_tenants()
         .access(Access::Guarded(Right::Audit))
         .summary("What the audit log records and keeps.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::AuditPolicy>)),
@@ -568,6 +636,7 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .summary("Removes the audit rule with this ID.")
         .errors(&[404, 409]),
     Spec::new(Operation::QueryAudit, "POST", "/audit/query", 200)
+        .for_tenants()
         .read_only()
         .access(Access::Guarded(Right::Audit))
         .summary("A page of the audit log.")
@@ -580,6 +649,7 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .response(Body::Json(SchemaGenerator::subschema_for::<audit::Checkpoint>))
         .errors(&[409, 500]),
     Spec::new(Operation::GetAuditKey, "GET", "/audit/key", 200)
+        .for_tenants()
         .access(Access::Guarded(Right::Audit))
         .summary("The public key that verifies checkpoints.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::AuditKey>))
@@ -610,6 +680,7 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::AlertTest>))
         .errors(&[409]),
     Spec::new(Operation::GetCostSettings, "GET", "/cost", 200)
+        .for_tenants()
         .access(VIEW)
         .summary("Whether the cluster meters, and its prices, bills and budgets.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::CostSettings>))
@@ -654,6 +725,7 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::CostSettings>))
         .errors(&[409]),
     Spec::new(Operation::QueryCost, "POST", "/cost/report/query", 200)
+        .for_tenants()
         .access(VIEW)
         .read_only()
         .summary("A month's usage and cost by namespace and user.")
@@ -661,6 +733,7 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::CostReport>))
         .errors(&[404, 409]),
     Spec::new(Operation::QueryUsage, "POST", "/cost/usage/query", 200)
+        .for_tenants()
         .access(VIEW)
         .read_only()
         .summary("Hourly usage records.")
@@ -695,6 +768,7 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .summary("This node's version, its settings without secrets, and its latest log lines.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::DebugInfo>)),
     Spec::new(Operation::ListBackups, "GET", "/backups", 200)
+        .for_tenants()
         .access(VIEW)
         .summary("The running and the recently ended backup jobs.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::BackupList>)),

@@ -2,8 +2,9 @@
 //!
 //! Invariant: every request passes [`Gate::admit`] before a handler sees it. An operation of the API needs the access in its
 //! row of the table. Any other path needs that of the operation it stands for, and the right `admin` if it stands for none.
+//! The right `manage` opens the operations that are marked for tenants, within a [`Scope`].
 
-use super::cookies;
+use super::{Scope, cookies};
 use crate::admission::Client;
 use crate::login::{self, Credentials, LoginError, Port};
 use crate::{Node, clock};
@@ -96,6 +97,7 @@ pub fn to_model(right: Right) -> access::Right {
         Right::Operate => access::Right::Operate,
         Right::Audit => access::Right::Audit,
         Right::Admin => access::Right::Admin,
+        Right::Manage => access::Right::Manage,
     }
 }
 
@@ -126,6 +128,18 @@ impl Caller {
         Err(Error::new(ErrorCode::PermissionDenied, why))
     }
 
+    /// As [`Caller::require`], but a tenant's admin passes if the operation is open to tenants.
+    pub fn authorize(&self, access: Access, operation: Option<Operation>) -> Result<(), Error> {
+        let is_tenant = || self.user.as_ref().is_some_and(|user| user.tenant().is_some());
+        if operation.is_some_and(Operation::is_for_tenants) && is_tenant() { Ok(()) } else { self.require(access) }
+    }
+
+    /// The namespaces that the caller may see and change by an operation.
+    pub fn scope(&self, operation: Operation) -> Scope {
+        let tenant = || self.user.as_ref().and_then(|user| user.tenant()).unwrap_or_default();
+        Scope((!self.may(operation.access())).then(tenant))
+    }
+
     /// The same caller under the node's current users. It loses its identity if its password has changed, or its name
     /// is another user's.
     pub fn refreshed(&self, node: &Node) -> Caller {
@@ -150,10 +164,10 @@ impl Caller {
 
 impl Gate {
     /// Checks an admitted caller again. A body can take long to arrive, and must not extend a revoked credential.
-    pub fn confirm(&self, caller: Caller, access: Access) -> Result<Caller, Error> {
+    pub fn confirm(&self, caller: Caller, access: Access, operation: Option<Operation>) -> Result<Caller, Error> {
         let Gate::Running(node) = self else { return Ok(caller) };
         let caller = caller.refreshed(node);
-        caller.require(access).map(|()| caller)
+        caller.authorize(access, operation).map(|()| caller)
     }
 
     /// Identifies the caller, and checks that it has `access`. A refusal of `operation` is recorded in the audit log.
@@ -189,7 +203,7 @@ async fn admit(
     let knows_users = node.knows_users();
     if let Some(caller) = resume_session(node, remote, headers)? {
         return caller
-            .require(access)
+            .authorize(access, operation)
             .inspect_err(|error| log_denial(node, &caller, operation, error))
             .map(|()| caller);
     }
@@ -206,7 +220,10 @@ async fn admit(
         return Err(Error::new(ErrorCode::Unavailable, "this node does not know the cluster's users yet"));
     }
     let caller = identity.map_or(anonymous, |identity| Caller::new(node, Some(identity), remote.client.address));
-    caller.require(access).inspect_err(|error| log_denial(node, &caller, operation, error)).map(|()| caller)
+    caller
+        .authorize(access, operation)
+        .inspect_err(|error| log_denial(node, &caller, operation, error))
+        .map(|()| caller)
 }
 
 /// The caller of a valid browser session. A revoked certificate fails with a session too.

@@ -10,9 +10,11 @@ pub mod handlers;
 mod readiness;
 pub mod recording;
 mod routes;
+mod scope;
 
 pub use readiness::{process_reasons, unready_reasons};
 pub use routes::{Request, Route, Routes, RoutesWith};
+pub use scope::Scope;
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};

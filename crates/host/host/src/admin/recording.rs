@@ -33,7 +33,10 @@ pub async fn recorded<T>(
     if !name.is_empty() {
         event = event.with_key(if access::looks_like_token(name.as_bytes()) { "(redacted)" } else { name });
     }
-    let namespaces = namespaces_of(&node.shared.table().map, operation, name, body).unwrap_or_default();
+    // A tenant's admin reads the records of its namespaces, which so include its own commands.
+    let managed = || Some(Vec::from_iter(caller.scope(operation).tenant()?.namespaces.clone()).join(","));
+    let namespaces = namespaces_of(&node.shared.table().map, operation, name, body);
+    let namespaces = namespaces.or_else(|| operation.is_for_tenants().then(managed)?).unwrap_or_default();
     event = event.in_namespace(&namespaces);
     if matches!(operation, Operation::UpdateNamespaceQuota | Operation::UpdateUserQuota)
         && let Ok(request) = api::parse_body::<api::UpdateQuota>(body)
@@ -74,6 +77,7 @@ fn namespaces_of(map: &ClusterMap, operation: Operation, name: &str, body: &[u8]
         }
         RemovePrivacyRule => name_of(map.privacy.rules.get(&name.parse().ok()?)?.namespace),
         RemoveRetention => name_of(map.privacy.retention.get(&name.parse().ok()?)?.namespace),
+        RemoveLegalHold => map.privacy.holds.get(&name.parse().ok()?)?.namespace.clone(),
         RemoveAuditRule => map.audit.rules.get(&name.parse().ok()?)?.namespace.clone(),
         _ => None,
     }

@@ -30,6 +30,11 @@ pub struct Request {
 }
 
 impl Request {
+    /// The namespaces that it may see and change.
+    pub fn scope(&self) -> super::Scope {
+        self.caller.scope(self.operation)
+    }
+
     /// Decodes the body. The error names the field that is wrong.
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T, Error> {
         parse_body(&self.body)

@@ -39,7 +39,12 @@ impl ClusterUser {
     /// Resolves a user's roles for a namespace.
     pub fn new(identity: Identity, user: &User, namespace: &str) -> ClusterUser {
         let grants = Arc::new(gateway::etcd::grants(user, namespace));
-        ClusterUser { identity, grants, may_view: user.has_right(Right::View), may_use: user.may_use(namespace) }
+        ClusterUser {
+            identity,
+            grants,
+            may_view: user.has_right(Right::View),
+            may_use: gateway::etcd::may_use(user, namespace),
+        }
     }
 
     /// Whether it has the access that an operation needs.

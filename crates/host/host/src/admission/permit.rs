@@ -58,6 +58,14 @@ impl KeyAccess {
         }
         .into()
     }
+
+    /// The same with pseudonyms in place of the subjects of privacy rules.
+    fn pseudonymized(&self, node: &Node, namespace: &str) -> Bytes {
+        let names = &node.gateway.audit;
+        let is_range = self.is_prefix || !self.end.is_empty();
+        let key = if is_range { names.key_prefix(namespace, &self.key) } else { names.key_name(namespace, &self.key) };
+        KeyAccess { key, end: names.key_prefix(namespace, &self.end), ..*self }.shown()
+    }
 }
 
 /// Audit records whose outcome is still open. If they are dropped, it is recorded as unknown.
@@ -104,7 +112,8 @@ impl Admitted {
             None if self.operation.need == Need::Root => Category::Admin,
             writes => category(writes.unwrap_or(self.operation.is_write)),
         };
-        let event = self.event(category, accesses.iter().take(KEYS_MAX).map(KeyAccess::shown).collect());
+        let keys = accesses.iter().take(KEYS_MAX).map(|access| access.pseudonymized(&self.node, &self.namespace.name));
+        let event = self.event(category, keys.collect());
         // A name that is no namespace's may be a misplaced secret.
         let event = if self.namespace.id.is_some() { event } else { event.in_namespace("") };
         self.node.audit(event.with_detail((errors.message)(error)).with_outcome(Outcome::Denied));
@@ -169,7 +178,11 @@ impl Permit {
             let is_selected = |access: &&KeyAccess| {
                 access.is_write == is_write && node.audits_range(self.namespace(), is_write, &access.key, &access.end)
             };
-            let selected: Vec<_> = accesses.iter().filter(is_selected).map(KeyAccess::shown).collect();
+            let selected: Vec<_> = accesses
+                .iter()
+                .filter(is_selected)
+                .map(|access| access.pseudonymized(node, self.namespace()))
+                .collect();
             for keys in selected.chunks(KEYS_MAX) {
                 records.0.push(node.audit_access(self.event(category(is_write), keys.to_vec()))?);
             }

@@ -14,6 +14,7 @@ use cluster::{AdminCommand, AuditChange, Control, Feature, Request, Work};
 use command::{Fault, Reply};
 use gateway::RequestPath;
 use gateway::audit::{AuditUnavailable, Auditor};
+use gateway::etcd::INTERNAL_NAMESPACES;
 use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -114,12 +115,14 @@ impl Node {
         self.gateway.audit.record(event, clock::wall());
     }
 
-    /// Whether a rule selects a read or a write of an etcd key range. An empty `end` means the one key.
+    /// Whether a rule selects a read or a write of an etcd key range. An empty `end` means the one key. Every write of a
+    /// client to Polder's own state is selected.
     #[must_use]
     pub(crate) fn audits_range(&self, namespace: &str, is_write: bool, key: &[u8], end: &[u8]) -> bool {
-        self.gateway.audit.is_enabled()
-            && (self.shared.table().map.audit.rules_for(namespace, !is_write, is_write))
-                .any(|rule| rule.overlaps(key, end))
+        let is_selected = || {
+            self.shared.table().map.audit.rules_for(namespace, !is_write, is_write).any(|rule| rule.overlaps(key, end))
+        };
+        self.gateway.audit.is_enabled() && ((is_write && INTERNAL_NAMESPACES.contains(&namespace)) || is_selected())
     }
 
     /// Begins a read or write that a rule selects.

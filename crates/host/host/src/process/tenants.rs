@@ -56,7 +56,7 @@ fn share_storage(node: &Node, table: &RouteTable) {
     let sizes = node.gateway.tenants.shard_sizes();
     let limited = || table.shards.values().filter(|shard| shard.storage_quota.limit().is_some());
     let size = |shard: u32| sizes.get(&shard).copied().unwrap_or(0);
-    let mut totals: BTreeMap<NamespaceId, u64> = BTreeMap::new();
+    let mut totals: BTreeMap<NamespaceId, u64> = node.gateway.tenants.record_sizes();
     limited().for_each(|shard| *totals.entry(shard.namespace).or_default() += size(shard.id.0));
     for shard in limited() {
         let total = totals.get(&shard.namespace).copied().unwrap_or(0);

@@ -42,7 +42,7 @@ pub fn schedule(map: &ClusterMap, args: &ScheduleArgs, is_resume: bool) -> Resul
 
 /// Adds to the output of `status` why no schedule runs: it is paused, or the cluster is a standby.
 pub fn add_to_status(client: &Client, (mut output, is_well): (Output, bool)) -> Result<(Output, bool), Failure> {
-    let map = admin::map(client)?;
+    let Some(map) = admin::map_if_allowed(client)? else { return Ok((output, is_well)) };
     if map.standby().is_some() {
         let text = "The cluster is a standby, and takes no backups. `polder backup restore --list` shows its lag.\n";
         return Ok((Output { text: text.to_owned(), ..output }, is_well));

@@ -140,9 +140,11 @@ pub struct RecoverArgs {
     /// All nodes that are permanently lost, such as n2 n3; without any, only shards with no intact replica are emptied
     #[arg(value_name = "NODE", value_delimiter = ',', value_parser = node_id)]
     pub nodes: Vec<u64>,
-    /// Recover, although acknowledged writes may be lost; without this flag, only the plan is shown
+    /// Recover, although acknowledged writes may be lost; without this or --yes, the plan is shown, and a terminal asks
     #[arg(long)]
     pub accept_data_loss: bool,
+    #[command(flatten)]
+    pub confirm: super::ConfirmArgs,
 }
 
 #[derive(Subcommand, Debug)]

@@ -48,9 +48,11 @@ pub enum NamespaceCommand {
     Delete {
         /// The namespace
         name: String,
-        /// Confirm that its data is deleted permanently
-        #[arg(long, required = true)]
+        /// Confirm that its data is deleted permanently. Without a terminal, this or --yes is required
+        #[arg(long)]
         accept_data_loss: bool,
+        #[command(flatten)]
+        confirm: super::ConfirmArgs,
     },
 }
 

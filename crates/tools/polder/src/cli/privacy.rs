@@ -1,5 +1,6 @@
 //! The arguments of `polder privacy`.
 
+use super::ConfirmArgs;
 use super::values::{duration, path};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
@@ -20,6 +21,9 @@ pub enum PrivacyCommand {
     Export {
         /// The subject, as it appears in keys
         subject: String,
+        /// Only its data in this namespace [default: all]
+        #[arg(long, value_name = "NAME")]
+        namespace: Option<String>,
     },
     #[command(flatten)]
     Erasure(ErasureCommand),
@@ -41,12 +45,15 @@ pub enum PrivacyCommand {
 pub enum PrivacyRuleCommand {
     /// List the rules (the default)
     List,
-    /// Add a rule; existing keys are indexed in the background
+    /// Add a rule, and show what it matches; existing keys are indexed in the background
     Add {
         /// The namespace
         namespace: String,
-        /// Such as 'user:{subject}:*'; only a final * is a wildcard
+        /// Such as 'user:{subject}:*' or 'tenant:*:cart-{subject:uuid}-*'; the shapes are email, uuid, digits and any
         pattern: String,
+        /// Only show what it would match
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Remove a rule; its keys stay
     Remove {
@@ -79,11 +86,13 @@ pub enum RetentionCommand {
         namespace: String,
         /// Such as 'cart:*' or 'user:{subject}:visits'
         pattern: String,
-        /// Such as 12h or 30d
+        /// Such as 12h or 30d; m means minutes
         #[arg(value_parser = duration, allow_hyphen_values = true)]
         max_age: Duration,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
-    /// Remove a retention rule; Redis keys keep the TTL that it gave them
+    /// Remove a retention rule; Redis keys lose the TTL that it gave them
     Remove {
         /// The rule's ID
         id: u64,
@@ -101,6 +110,9 @@ pub enum HoldCommand {
         /// Why, such as a case number; viewers can read it
         #[arg(long, value_name = "TEXT")]
         reason: String,
+        /// Hold the subject only in this namespace [default: all]
+        #[arg(long, value_name = "NAME")]
+        namespace: Option<String>,
     },
     /// Remove a hold
     Remove {
@@ -119,6 +131,11 @@ pub enum ErasureCommand {
         /// Return once the erasures are recorded; they continue in the cluster
         #[arg(long, alias = "detach")]
         no_wait: bool,
+        /// Erase them only in this namespace and its backups [default: all]
+        #[arg(long, value_name = "NAME")]
+        namespace: Option<String>,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// List erasures and what they wait for, or print a certificate
     Erasures {

@@ -44,9 +44,14 @@ No data is overwritten without --replace, and clients see nothing until the rest
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("action").required(true))]
 pub struct RestoreArgs {
-    /// Where the backups are: the folder or s3://BUCKET/PREFIX that was their --to. This machine must be able to read it
+    /// Where the backups are: the folder or URL that was their --to. This machine must be able to read it
     #[arg(long, value_name = "URL", group = "action")]
     pub from: Option<String>,
+    /// In place of --from: a node restores the --namespace from the destination of this job, as `polder backup status` lists it.
+    /// A tenant's admin restores this way
+    #[arg(long, value_name = "JOB", group = "action", requires = "namespace")]
+    #[arg(conflicts_with_all = ["users", "replace_users", "master_keys", "subject_keys", "follow", "promote"])]
+    pub backup: Option<u32>,
     #[command(flatten)]
     pub keys: BackupKeyArgs,
     /// Restore the data as it was at this time: "10m ago", "2026-03-01 14:05" (local time, or add a zone), RFC 3339, or Unix seconds
@@ -67,9 +72,8 @@ pub struct RestoreArgs {
     /// Like --users, and also overwrite users and roles of the same name, except your own
     #[arg(long, help_heading = USERS)]
     pub replace_users: bool,
-    /// Show what would be restored, and change nothing
-    #[arg(long)]
-    pub dry_run: bool,
+    #[command(flatten)]
+    pub confirm: super::ConfirmArgs,
     /// Give up if the cluster is unreachable for this long. It does not limit how long a restore takes
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = timeout)]
     pub timeout: Duration,

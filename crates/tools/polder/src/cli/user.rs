@@ -15,10 +15,13 @@ pub enum UserCommand {
         /// Give it this role (may be repeated)
         #[arg(long = "role", value_name = "ROLE", value_delimiter = ',')]
         roles: Vec<String>,
+        /// The namespace of its logins on the Redis ports that name none
+        #[arg(long, value_name = "NAMESPACE")]
+        home: Option<String>,
         #[command(flatten)]
         password: PasswordArgs,
     },
-    /// List all users (the default)
+    /// List all users, also those of etcd's auth API (the default)
     List,
     /// Show a user's roles, credentials and own rules
     Show {
@@ -40,6 +43,13 @@ pub enum UserCommand {
         /// The roles
         #[arg(value_name = "ROLE", required = true, value_delimiter = ',')]
         roles: Vec<String>,
+    },
+    /// Choose the namespace of a user's logins on the Redis ports that name none
+    Home {
+        /// The user
+        name: String,
+        /// The namespace
+        namespace: String,
     },
     /// Replace a user's password, or your own; on a terminal, it is asked for
     Password {
@@ -185,7 +195,7 @@ pub struct GrantArgs {
     /// Rules about keys, channels and commands as in ACL SETUSER, applied after --access: '~app:* +@read -keys'
     #[arg(long, value_name = "RULES", allow_hyphen_values = true)]
     pub rules: Vec<String>,
-    /// An admin right: view, operate, audit or admin (may be repeated)
+    /// An admin right: view, operate, audit or admin for the cluster, or manage for the role's namespaces (may be repeated)
     #[arg(long = "right", value_name = "RIGHT", value_delimiter = ',', value_parser = right)]
     pub rights: Vec<Right>,
 }
@@ -199,5 +209,5 @@ pub enum DataAccess {
 }
 
 fn right(text: &str) -> Result<Right, &'static str> {
-    serde_json::from_value(text.trim().to_lowercase().into()).map_err(|_| "write view, operate, audit or admin")
+    serde_json::from_value(text.trim().to_lowercase().into()).map_err(|_| "write view, operate, audit, admin or manage")
 }

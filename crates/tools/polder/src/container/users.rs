@@ -83,7 +83,8 @@ pub fn write_metrics_token(connection: &ConnectionArgs, file: &Path) -> Result<(
     let client = &connection.client()?;
     let stored = read_secret(file).ok().filter(|token| token.bytes().all(|byte| byte.is_ascii_graphic()));
     if !stored.map_or(Ok(false), |token| call(client, |client| is_accepted(client, Credentials::Token(token))))? {
-        let user = CreateUser { name: METRICS_USER.to_owned(), password: None, roles: vec!["viewer".to_owned()] };
+        let user =
+            CreateUser { name: METRICS_USER.to_owned(), password: None, roles: vec!["viewer".to_owned()], home: None };
         call(client, |client| match client.create_user(&user) {
             Err(ClientError::Api(error)) if error.code == ErrorCode::NameTaken => Ok(()),
             created => created.map(drop),

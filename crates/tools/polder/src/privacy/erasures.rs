@@ -2,7 +2,8 @@
 
 use crate::admin::{Failure, Output, call};
 use crate::cli::{ConnectionArgs, ErasureCommand};
-use crate::table::{row, table_or};
+use crate::confirm::Confirmation;
+use crate::table::{counted, or_dash, row, table_or};
 use api::{Client, ClientError, ERASURES_MAX, EraseSubjects, Erasure, ErasureList, ErasureQuery, ErasureStage};
 use erasure::{Certificate, Statement};
 use serde_json::json;
@@ -15,11 +16,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 
 /// Runs the command.
-pub fn run(connection: &ConnectionArgs, command: ErasureCommand) -> Result<Output, Failure> {
+pub fn run(connection: &ConnectionArgs, command: ErasureCommand, as_json: bool) -> Result<Output, Failure> {
     match command {
-        ErasureCommand::Erase { subjects, no_wait } => {
-            let client = connection.client()?;
-            let begun = call(&client, |client| client.erase_subjects(&EraseSubjects { subjects }))?.erasures;
+        ErasureCommand::Erase { subjects, no_wait, namespace, confirm } => {
+            let (client, confirmation) = (connection.client()?, Confirmation { args: confirm, as_json });
+            let question =
+                format!("Erase {}, also from backups? This cannot be undone.", counted(subjects.len(), "subject"));
+            let request = EraseSubjects { subjects, namespace };
+            let preview =
+                || confirmation.reach(&client, "The erasure deletes:", |client| client.preview_erasure(&request));
+            if let Some(dry_run) = confirmation.check(&question, preview)? {
+                return Ok(dry_run);
+            }
+            let begun = call(&client, |client| client.erase_subjects(&request))?.erasures;
             if no_wait { Ok(listing(begun)) } else { wait(&client, &begun).map(certified) }
         }
         ErasureCommand::Erasures { certificate: Some(id), .. } => certificate(&connection.client()?, id),
@@ -89,17 +98,24 @@ fn waiting(erasure: &Erasure, prefix: &str) -> String {
 }
 
 fn listing(erasures: Vec<Erasure>) -> Output {
-    let mut rows = vec![row([&"id", &"pseudonym", &"requested", &"stage", &"deleted", &"waiting for"])];
+    let mut rows = vec![row([&"id", &"pseudonym", &"requested", &"stage", &"deleted", &"limited to", &"waiting for"])];
     rows.extend(erasures.iter().map(|erasure| {
-        let Erasure { id, pseudonym, requested, stage, deleted, .. } = erasure;
-        row([id, pseudonym, requested, &stage.name(), deleted, &waiting(erasure, "")])
+        let Erasure { id, pseudonym, requested, stage, deleted, namespace, .. } = erasure;
+        let scope = or_dash(namespace.as_deref().unwrap_or_default());
+        row([id, pseudonym, requested, &stage.name(), deleted, &scope, &waiting(erasure, "")])
     }));
     Output { text: table_or(&rows, "No erasures."), json: json!(ErasureList { erasures }) }
 }
 
 fn certified(erasures: Vec<Erasure>) -> Output {
     let unknown = erasures.iter().filter(|erasure| erasure.deleted == 0).count();
+    let mut notes = String::new();
+    for Erasure { id, found_in, .. } in erasures.iter().filter(|erasure| erasure.found_in.len() > 1) {
+        let names = Vec::from_iter(found_in.iter().cloned()).join(", ");
+        notes += &format!("The subject of erasure {id} was in several namespaces: {}.\n", stdx::escape(&names));
+    }
     let mut output = listing(erasures);
+    output.text += &notes;
     if unknown > 0 {
         output.text += &format!("Subjects for whom no key was found: {unknown}. Check the spelling and the rules.\n");
     }
@@ -125,7 +141,7 @@ fn verify(file: &Path, key: &str) -> Result<Output, Failure> {
     let verified = Certificate::verify(text.as_bytes(), &key).map_err(|why| {
         Failure::failed(format!("verification failed: {}: {}", file.display(), stdx::escape(&why.to_string())))
     })?;
-    let Statement { completed, covered, deleted, erasure, nodes, not_covered, origin, pseudonym, requested } =
+    let Statement { completed, covered, deleted, erasure, nodes, not_covered, origin, pseudonym, requested, .. } =
         &verified.statement;
     let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
     let mut lines = vec![

@@ -3,7 +3,7 @@
 use crate::admin::Failure;
 use api::{Client, ClientError, ErrorCode, ExportSubject, SubjectItem, SubjectPage};
 use serde_json::json;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 use stdx::Backoff;
@@ -14,12 +14,14 @@ const PAGE_WAIT: Duration = Duration::from_secs(60);
 const RESTARTS_MAX: usize = 100;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
 
-pub fn run(client: &Client, subject: String) -> Result<(), Failure> {
+pub fn run(client: &Client, subject: String, namespace: Option<String>) -> Result<(), Failure> {
     let (name, now) = (json!(subject), jiff::Timestamp::now());
     let mut text = format!("{{\n  \"subject\": {name},\n  \"exported\": \"{now:.0}\",\n  \"items\": [");
-    let (mut pages, mut is_empty) = (Pages::of(subject), true);
+    let (mut pages, mut is_empty) = (Pages::of(subject, namespace), true);
+    let mut found_in = BTreeSet::new();
     while let Some(items) = pages.next(|request| page(client, request)).map_err(|e| Failure::of_call(client, e))? {
         for item in items {
+            found_in.insert(stdx::escape(&item.namespace).to_string());
             text += if std::mem::take(&mut is_empty) { "\n    " } else { ",\n    " };
             text += &serde_json::to_string_pretty(&item).expect("it was JSON").replace('\n', "\n    ");
         }
@@ -28,6 +30,11 @@ pub fn run(client: &Client, subject: String) -> Result<(), Failure> {
     write(if is_empty { "]\n}\n" } else { "\n  ]\n}\n" })?;
     if is_empty {
         eprintln!("No data of this subject was found. Check the spelling and `polder privacy rule list`.");
+    } else if found_in.len() > 1 {
+        let names = Vec::from_iter(found_in).join(", ");
+        eprintln!(
+            "Warning: the subject is in several namespaces: {names}. If these are different people, pass --namespace."
+        );
     }
     Ok(())
 }
@@ -41,8 +48,8 @@ struct Pages {
 }
 
 impl Pages {
-    fn of(subject: String) -> Pages {
-        Pages { request: Some(ExportSubject { subject, cursor: None }), given: HashSet::new(), restarts: 0 }
+    fn of(subject: String, namespace: Option<String>) -> Pages {
+        Pages { request: Some(ExportSubject { subject, namespace, cursor: None }), given: HashSet::new(), restarts: 0 }
     }
 
     fn next(
@@ -122,7 +129,7 @@ mod tests {
             assert_eq!(request.cursor.as_deref(), cursor);
             answer
         };
-        let mut pages = Pages::of("1".to_owned());
+        let mut pages = Pages::of("1".to_owned(), None);
         let items = std::iter::from_fn(|| pages.next(&mut fetch).unwrap()).flatten();
         assert_eq!(json!(Vec::from_iter(items.map(|item| item.key))), json!(["a", "c", "b", "d"]));
     }
@@ -131,7 +138,7 @@ mod tests {
     fn an_export_that_never_gets_past_its_first_page_fails() {
         let fetch =
             |request: &ExportSubject| if request.cursor.is_some() { conflict() } else { page_of(&["a"], Some("x")) };
-        let mut pages = Pages::of("1".to_owned());
+        let mut pages = Pages::of("1".to_owned(), None);
         assert_eq!((0..).position(|_| pages.next(fetch).is_err()), Some(RESTARTS_MAX + 1));
     }
 }

@@ -16,12 +16,14 @@ pub fn run(args: GroupArgs<PrivacyCommand>) -> Result<ExitCode, Failure> {
     let client = || args.connection.client();
     let output = match args.command {
         PrivacyCommand::Rule { command } => policy::rule(&client()?, command)?,
-        PrivacyCommand::Retention { command } => policy::retention(&client()?, command)?,
+        PrivacyCommand::Retention { command } => policy::retention(&client()?, command, args.json)?,
         PrivacyCommand::Hold { command } => policy::hold(&client()?, command)?,
         PrivacyCommand::Tag(key) => tag(&client()?, key, false)?,
         PrivacyCommand::Untag(key) => tag(&client()?, key, true)?,
-        PrivacyCommand::Export { subject } => return export::run(&client()?, subject).map(|()| ExitCode::SUCCESS),
-        PrivacyCommand::Erasure(command) => erasures::run(&args.connection, command)?,
+        PrivacyCommand::Export { subject, namespace } => {
+            return export::run(&client()?, subject, namespace).map(|()| ExitCode::SUCCESS);
+        }
+        PrivacyCommand::Erasure(command) => erasures::run(&args.connection, command, args.json)?,
         PrivacyCommand::Report => report::run(&client()?)?,
     };
     output.print(args.json);

@@ -2,33 +2,63 @@
 
 use crate::admin::{Failure, Output, call};
 use crate::cli::{HoldCommand, PrivacyRuleCommand, RetentionCommand};
+use crate::confirm::{self, Confirmation};
 use crate::table::{row, table_or};
-use api::{AddLegalHold, AddPrivacyRule, Client, SetRetention};
+use api::{AddLegalHold, AddPrivacyRule, Client, PrivacyPolicy, SetRetention};
 use serde_json::json;
 use std::time::Duration;
 use stdx::show_span;
 
 pub fn rule(client: &Client, command: Option<PrivacyRuleCommand>) -> Result<Output, Failure> {
-    let policy = call(client, |client| match command.unwrap_or(PrivacyRuleCommand::List) {
-        PrivacyRuleCommand::List => client.privacy_policy(),
-        PrivacyRuleCommand::Add { namespace, pattern } => {
-            client.add_privacy_rule(&AddPrivacyRule { namespace, pattern })
+    match command.unwrap_or(PrivacyRuleCommand::List) {
+        PrivacyRuleCommand::List => {}
+        PrivacyRuleCommand::Add { namespace, pattern, dry_run } => {
+            return add_rule(client, &AddPrivacyRule { namespace, pattern }, dry_run);
         }
-        PrivacyRuleCommand::Remove { id } => client.remove_privacy_rule(id).and_then(|()| client.privacy_policy()),
-    })?;
-    let mut rows = vec![row([&"id", &"namespace", &"pattern", &"since"])];
-    rows.extend(policy.rules.iter().map(|rule| row([&rule.id, &rule.namespace, &rule.pattern, &rule.since])));
-    Ok(Output { text: table_or(&rows, "There are no privacy rules."), json: json!({ "rules": policy.rules }) })
+        PrivacyRuleCommand::Remove { id } => call(client, |client| client.remove_privacy_rule(id))?,
+    }
+    call(client, Client::privacy_policy).map(|policy| rules(&policy))
 }
 
-pub fn retention(client: &Client, command: Option<RetentionCommand>) -> Result<Output, Failure> {
-    let policy = call(client, |client| match command.unwrap_or(RetentionCommand::List) {
-        RetentionCommand::List => client.privacy_policy(),
-        RetentionCommand::Set { namespace, pattern, max_age } => {
-            client.set_retention(&SetRetention { namespace, pattern, max_age_seconds: max_age.as_secs() })
+fn add_rule(client: &Client, request: &AddPrivacyRule, dry_run: bool) -> Result<Output, Failure> {
+    if dry_run {
+        let reach = call(client, |client| client.preview_privacy_rule(request))?;
+        let text = format!("The rule matches:\n{}This was a dry run; nothing was changed.\n", confirm::render(&reach));
+        return Ok(Output { text, json: json!({ "dry_run": true, "reach": reach }) });
+    }
+    let mut output = rules(&call(client, |client| client.add_privacy_rule(request))?);
+    // The rule is added, whether or not the cluster can say what it matches.
+    if let Ok(reach) = client.preview_privacy_rule(request) {
+        output.text += &format!("\nThe new rule matches:\n{}", confirm::render(&reach));
+        output.json["reach"] = json!(reach);
+    }
+    Ok(output)
+}
+
+fn rules(policy: &PrivacyPolicy) -> Output {
+    let mut rows = vec![row([&"id", &"namespace", &"pattern", &"since"])];
+    rows.extend(policy.rules.iter().map(|rule| row([&rule.id, &rule.namespace, &rule.pattern, &rule.since])));
+    Output { text: table_or(&rows, "There are no privacy rules."), json: json!({ "rules": policy.rules }) }
+}
+
+pub fn retention(client: &Client, command: Option<RetentionCommand>, as_json: bool) -> Result<Output, Failure> {
+    let policy = match command.unwrap_or(RetentionCommand::List) {
+        RetentionCommand::List => call(client, Client::privacy_policy)?,
+        RetentionCommand::Set { namespace, pattern, max_age, confirm } => {
+            let request = SetRetention { namespace, pattern, max_age_seconds: max_age.as_secs() };
+            let confirmation = Confirmation { args: confirm, as_json };
+            let heading =
+                format!("These keys, and later ones, are deleted within {}:", in_words(request.max_age_seconds));
+            let preview = || confirmation.reach(client, &heading, |client| client.preview_retention(&request));
+            if let Some(dry_run) = confirmation.check("Set this rule?", preview)? {
+                return Ok(dry_run);
+            }
+            call(client, |client| client.set_retention(&request))?
         }
-        RetentionCommand::Remove { id } => client.remove_retention(id).and_then(|()| client.privacy_policy()),
-    })?;
+        RetentionCommand::Remove { id } => {
+            call(client, |client| client.remove_retention(id).and_then(|()| client.privacy_policy()))?
+        }
+    };
     let mut rows = vec![row([&"id", &"namespace", &"pattern", &"longest life"])];
     rows.extend(
         policy.retention.iter().map(|rule| row([&rule.id, &rule.namespace, &rule.pattern, &age(rule.max_age_seconds)])),
@@ -42,12 +72,26 @@ pub fn retention(client: &Client, command: Option<RetentionCommand>) -> Result<O
 pub fn hold(client: &Client, command: Option<HoldCommand>) -> Result<Output, Failure> {
     let policy = call(client, |client| match command.unwrap_or(HoldCommand::List) {
         HoldCommand::List => client.privacy_policy(),
-        HoldCommand::Add { subject, reason } => client.add_legal_hold(&AddLegalHold { subject, reason }),
+        HoldCommand::Add { subject, reason, namespace } => {
+            client.add_legal_hold(&AddLegalHold { subject, reason, namespace })
+        }
         HoldCommand::Remove { id } => client.remove_legal_hold(id).and_then(|()| client.privacy_policy()),
     })?;
-    let mut rows = vec![row([&"id", &"pseudonym", &"reason"])];
-    rows.extend(policy.holds.iter().map(|hold| row([&hold.id, &hold.pseudonym, &hold.reason])));
+    let mut rows = vec![row([&"id", &"pseudonym", &"namespace", &"reason"])];
+    rows.extend(
+        policy
+            .holds
+            .iter()
+            .map(|hold| row([&hold.id, &hold.pseudonym, &hold.namespace.as_deref().unwrap_or("*"), &hold.reason])),
+    );
     Ok(Output { text: table_or(&rows, "There are no legal holds."), json: json!({ "holds": policy.holds }) })
+}
+
+/// `6 minutes`, in the largest unit that divides the time, so that nobody takes `6m` for months.
+fn in_words(seconds: u64) -> String {
+    let mut units = [(86_400, "day"), (3_600, "hour"), (60, "minute")].into_iter();
+    let (length, unit) = units.find(|(length, _)| seconds.is_multiple_of(*length)).unwrap_or((1, "second"));
+    crate::table::counted(seconds / length, unit)
 }
 
 /// `30d`, or `1d 12h`.

@@ -8,7 +8,8 @@ use crate::cli::{ListingArgs, PasswordArgs, TokenCommand, UserCertCommand, UserC
 use crate::clock::millis;
 use crate::table::{row, table};
 use api::{
-    ApiToken, ApiTokenList, ChangePassword, Client, CreateApiToken, CreateUser, Right, UpdateUser, User, WhoAmI,
+    ApiToken, ApiTokenList, ChangePassword, Client, CreateApiToken, CreateUser, EtcdUserList, Right, UpdateUser, User,
+    WhoAmI,
 };
 use serde_json::json;
 use std::path::Path;
@@ -20,17 +21,17 @@ pub fn run(args: ListingArgs<UserCommand>) -> Result<Output, Failure> {
     let update =
         |name: &str, request| call(client, |client| client.update_user(name, &request)).map(|user| show(&user));
     Ok(match args.command.unwrap_or(UserCommand::List) {
-        UserCommand::Create { name, roles, password } => {
-            let request = CreateUser { name, password: password::read(&password)?, roles };
+        UserCommand::Create { name, roles, home, password } => {
+            let request = CreateUser { name, password: password::read(&password)?, roles, home };
             show(&call(client, |client| client.create_user(&request))?)
         }
-        UserCommand::List => {
-            let list = call(client, Client::users)?;
-            Output { text: render_list(&list.users), json: json!(list) }
-        }
+        UserCommand::List => list_users(client)?,
         UserCommand::Show { name } => show(&call(client, |client| client.user(&name))?),
         UserCommand::Grant { name, roles } => update(&name, UpdateUser { grant: roles, ..UpdateUser::default() })?,
         UserCommand::Revoke { name, roles } => update(&name, UpdateUser { revoke: roles, ..UpdateUser::default() })?,
+        UserCommand::Home { name, namespace } => {
+            update(&name, UpdateUser { home: Some(namespace), ..UpdateUser::default() })?
+        }
         UserCommand::Password { name, password, add } => set_password(client, name, &password, add)?,
         UserCommand::Disable { name } => update(&name, UpdateUser { enabled: Some(false), ..UpdateUser::default() })?,
         UserCommand::Enable { name } => update(&name, UpdateUser { enabled: Some(true), ..UpdateUser::default() })?,
@@ -42,6 +43,30 @@ pub fn run(args: ListingArgs<UserCommand>) -> Result<Output, Failure> {
         UserCommand::Cert(command) => certificate(client, command)?,
         UserCommand::Whoami => whoami(&call(client, Client::whoami)?),
     })
+}
+
+fn list_users(client: &Client) -> Result<Output, Failure> {
+    let list = call(client, Client::users)?;
+    let mut output = Output { text: render_list(&list.users), json: json!(list) };
+    // A node of an earlier release does not list them.
+    let EtcdUserList { users, missing } = client.etcd_users().unwrap_or_default();
+    if !users.is_empty() {
+        let rows = users.iter().map(|user| row([&user.name, &user.namespace]));
+        let rows = Vec::from_iter([row([&"etcd user", &"namespace"])].into_iter().chain(rows));
+        output.text += &format!("\n{}`etcdctl user` manages these.\n", table(&rows));
+    }
+    if !missing.is_empty() {
+        eprintln!("warning: the etcd users of {} could not be read", escape(&missing.join(", ")));
+    }
+    output.json["etcd_users"] = json!(users);
+    Ok(output)
+}
+
+/// A namespace may be created later, but its name may also be misspelt.
+fn warn_of_unknown(namespaces: &[String]) {
+    namespaces.iter().for_each(|name| {
+        eprintln!("warning: there is no namespace {}; check the spelling, or create it", escape(name))
+    });
 }
 
 fn set_password(client: &Client, name: Option<String>, source: &PasswordArgs, add: bool) -> Result<Output, Failure> {
@@ -131,13 +156,14 @@ fn serial_of(argument: &str) -> Result<String, Failure> {
 }
 
 fn whoami(me: &WhoAmI) -> Output {
-    let rows = [
+    let mut rows = vec![
         row([&"user", &me.name]),
         row([&"login", &me.method]),
         row([&"expires", &expiry(me.expires_ms)]),
         row([&"roles", &list(&me.roles, ",")]),
         row([&"rights", &rights(&me.rights)]),
     ];
+    rows.extend((!me.manages.is_empty()).then(|| row([&"manages", &list(&me.manages, ",")])));
     Output { text: table(&rows), json: json!(me) }
 }
 
@@ -150,6 +176,7 @@ fn render_list(users: &[User]) -> String {
 }
 
 fn show(user: &User) -> Output {
+    warn_of_unknown(&user.unknown_namespaces);
     let mut text = table(&[
         row([&"user", &user.name]),
         row([&"state", &state(user)]),

@@ -102,6 +102,7 @@ fn render_list(roles: &[Role]) -> String {
 }
 
 fn show(role: &Role) -> Output {
+    super::warn_of_unknown(&role.unknown_namespaces);
     let rows = [
         row([&"role", &role.name]),
         row([&"built in", &built_in(role)]),

@@ -2,14 +2,15 @@
 //! runs the job. Subjects live in the coordination namespace, under a rule and a tag, and have no backups.
 //!
 //! - When a certificate is issued, no log file, no engine and no engine's file of any node names its subject, whether the node runs or not.
-//! - Every acknowledged request ends with a certificate, and the other subjects keep their keys.
+//! - Every acknowledged request ends with a certificate, and the other subjects keep their keys. So does a subject whose
+//!   erasure is limited to another namespace.
 
 use super::executor::until;
 use super::{Effect, Executor, Host, Phase, Scenario};
 use bytes::Bytes;
 use cluster::{AdminCommand, Control, ErasureMessage, PrivacyChange};
 use command::Reply;
-use erasure::job::{Cluster, Topology, Worker};
+use erasure::job::{Cluster, Leaders, Topology, Worker};
 use erasure::{Command, Coverage, Erasure, Message, PurgeReport, PurgeRequest, Stage, Step, Subject};
 use layer::{Consistency, Span, Transport, Txn};
 use privacy::Action;
@@ -28,6 +29,9 @@ const REWRITTEN: &str = "node reports its files as rewritten";
 const PREFIX: &str = "@subject-";
 const KEYS: usize = 3;
 const NAMESPACE: &str = "coordination";
+const OTHER_NAMESPACE: &str = "default";
+/// The pseudonym of all subjects that are erased there.
+const NAMESAKE: &str = "namesake";
 const THINK_MS_MAX: u64 = 600;
 const KEPT_ONE_IN: u64 = 4;
 const PAUSE: Duration = Duration::from_millis(100);
@@ -110,11 +114,17 @@ impl ErasureScenario {
                 return;
             }
         }
+        let request = |pseudonym: String, namespace: Option<&str>| {
+            Command::Request(vec![Subject { name: name(subject), pseudonym, namespace: namespace.map(str::to_owned) }])
+        };
         if host.one_in(KEPT_ONE_IN) {
             self.0.borrow_mut().kept.insert(subject);
+            if subject.is_multiple_of(2) {
+                process.ledger(request(NAMESAKE.to_owned(), Some(OTHER_NAMESPACE))).await;
+            }
             return;
         }
-        let request = Command::Request(vec![Subject { name: name(subject), pseudonym: subject.to_string() }]);
+        let request = request(subject.to_string(), subject.is_multiple_of(2).then_some(NAMESPACE));
         if process.ledger(request).await.is_some() {
             host.note(format!("subject {subject} is to be erased"));
             self.0.borrow_mut().requested.insert(subject);
@@ -182,7 +192,17 @@ impl Process {
 }
 
 fn subjects_of(erasures: &[Erasure]) -> Vec<u64> {
-    erasures.iter().map(|erasure| erasure.pseudonym.parse().expect("a pseudonym is a number here")).collect()
+    let own = erasures.iter().filter(|erasure| erasure.pseudonym != NAMESAKE);
+    own.map(|erasure| erasure.pseudonym.parse().expect("a pseudonym is a number here")).collect()
+}
+
+impl Leaders for Process {
+    async fn ask(&self, shard: u32, message: Bytes) -> Result<Bytes, String> {
+        match self.0.control(ShardId(shard), Control::Erasure(ErasureMessage(message))).await {
+            Ok(Reply::Bulk(answer)) => Ok(answer),
+            other => Err(format!("{other:?}")),
+        }
+    }
 }
 
 impl Cluster for Process {
@@ -206,15 +226,12 @@ impl Cluster for Process {
         self.0.random().map_err(|error| error.to_string())
     }
 
-    async fn ask(&self, shard: u32, message: Bytes) -> Result<Bytes, String> {
-        match self.0.control(ShardId(shard), Control::Erasure(ErasureMessage(message))).await {
-            Ok(Reply::Bulk(answer)) => Ok(answer),
-            other => Err(format!("{other:?}")),
-        }
-    }
-
     fn targets(&self) -> Vec<privacy::Target> {
         self.0.surroundings().table.map.privacy_targets()
+    }
+
+    async fn drop_responses(&self, _: Option<&str>) -> Result<Coverage, String> {
+        Ok(Coverage::default())
     }
 
     async fn shred(&self, _: &[Subject]) -> Result<Coverage, String> {

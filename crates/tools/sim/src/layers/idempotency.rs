@@ -76,7 +76,7 @@ impl IdempotencyScenario {
     }
 
     async fn send(&self, host: &Host, key: u64, content: u8) {
-        let request = Request::new(&[&key.to_be_bytes()], [[content]]);
+        let request = Request::new(1, &[&key.to_be_bytes()], [[content]]);
         let began_during_work = self.run_of(key).is_some_and(|run| run.attempt.is_none());
         let answer = run_once(&host.keyspace(), &request, self.work(host, key, content)).await;
         host.note(format!("key {key} with content {content}: {answer:?}"));

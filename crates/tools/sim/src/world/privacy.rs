@@ -1,16 +1,32 @@
 //! An operator keeps adding and removing privacy rules over the workloads' keys, so shards build and clean their subject index
 //! among faults, splits, merges and restores. On every replica that has finished, the index must equal what its keys and rules give.
+//! It also changes and removes a retention rule: each key under it must expire, and none by a rule that has changed.
 
 use super::{Event, World};
 use crate::fault::Kind;
 use crate::random::choose;
-use cluster::{AdminCommand, Feature, PrivacyChange};
+use cluster::{AdminCommand, ClusterMap, Feature, PrivacyChange};
+use privacy::Retention;
 use std::time::Duration;
 use stdx::Rng;
 
 const INTERVAL: Duration = Duration::from_millis(700);
 /// They give the same keys to different subjects.
 const PATTERNS: [&str; 3] = ["{subject}", "{subject}.*", "{subject}0"];
+/// The keys of a workload that reads no TTL.
+const RETAINED: &str = "{subject}:append:*";
+/// No key reaches this age in a run.
+const YEAR_MS: u64 = 365 * 86_400_000;
+
+fn next_retention(map: &ClusterMap, namespace: String, rng: &mut Rng) -> PrivacyChange {
+    match map.privacy.retention.keys().next().filter(|_| rng.one_in(2)) {
+        Some(rule) => PrivacyChange::Remove(*rule),
+        None => {
+            let limit = Retention { pattern: RETAINED.to_owned(), max_age_ms: (1 + rng.below(3)) * YEAR_MS };
+            PrivacyChange::SetRetention { namespace, limit }
+        }
+    }
+}
 
 impl World {
     /// One step of the operator. `dice` seeds it and the next one.
@@ -26,6 +42,7 @@ impl World {
             let namespace = if rng.one_in(2) { "default" } else { "cluster" }.to_owned();
             let pattern = PATTERNS[rng.below(PATTERNS.len() as u64) as usize].to_owned();
             let change = match map.namespace(&namespace).and_then(|(id, _)| map.privacy.patterns(id).next()) {
+                _ if rng.one_in(3) => next_retention(&map, namespace, &mut rng),
                 Some((rule, _)) => PrivacyChange::Remove(rule),
                 None => PrivacyChange::AddRule { namespace, pattern },
             };
@@ -43,7 +60,10 @@ impl World {
                 let Some(view) = shard.local.as_ref().map(|local| local.replica.read()) else { continue };
                 // A replica that lags may still be receiving its half of a split.
                 if matches!(state::split::taken(&view), Ok(None)) && !shard.awaits_slots() {
-                    verdicts.extend(state::subjects::verify_index(&view).map(|verdict| (shard.id, verdict)));
+                    verdicts.extend(
+                        state::subjects::verify_index(&view, view.applied().stamp_ms)
+                            .map(|verdict| (shard.id, verdict)),
+                    );
                 }
             }
         }

@@ -32,12 +32,13 @@ pub(in super::super) fn permit(space: &Keyspace<'_>, caller: Option<&Caller>, wo
     let is_permitted = match caller {
         _ if is_open(work) => true,
         Some(Caller::Granted(grants)) => grants.is_root || is_granted(space, &grants.permissions, work)?,
+        Some(Caller::OverQuota { is_root: true }) => true,
         _ if !space.head.guarded => true,
         Some(Caller::Token(token)) => {
             let rights = Rights::identify(space, token)?;
             rights.is_root() || rights.may(work)?
         }
-        None => return refuse(Error::UserEmpty),
+        None | Some(Caller::OverQuota { .. }) => return refuse(Error::UserEmpty),
     };
     if is_permitted { Ok(()) } else { refuse(Error::PermissionDenied) }
 }

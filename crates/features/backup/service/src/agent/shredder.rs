@@ -11,6 +11,7 @@ use shredding::KeyStore;
 const TIMELINES_NAMED_MAX: usize = 5;
 
 /// Makes subjects unreadable in all backups that are sealed with the cluster's subject keys. It may be repeated.
+/// The subjects have the same namespace.
 ///
 /// Every running job must have archived the deletion of their keys. Whatever it uploads later is sealed with a new key.
 ///
@@ -18,15 +19,16 @@ const TIMELINES_NAMED_MAX: usize = 5;
 /// Why the keys could not be destroyed.
 pub async fn shred_subjects(node: &Node, subjects: &[Subject]) -> Result<Coverage, String> {
     let (map, names) = (node.shared.table().map.clone(), Vec::from_iter(subjects.iter().map(|s| s.name.clone())));
-    let shredded = tasks::on_thread("backup", move || shred(&map, &names)).await;
+    let namespace = subjects.first().and_then(|subject| subject.namespace.clone());
+    let shredded = tasks::on_thread("backup", move || shred(&map, &names, namespace.as_deref())).await;
     shredded.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
-fn shred(map: &ClusterMap, names: &[String]) -> Result<Coverage, Error> {
+fn shred(map: &ClusterMap, names: &[String], namespace: Option<&str>) -> Result<Coverage, Error> {
     let (now, mut coverage, mut fingerprint) = (clock::wall(), Coverage::default(), None);
     if let Some(url) = &map.backups.subject_keys {
         let keys = KeyStore::open(open_store(url)?, map.backups.source)?;
-        shredding::shred(&keys, map, names, now, &mut random)?;
+        shredding::shred(&keys, map, (names, namespace), now, &mut random)?;
         fingerprint = Some(keys.fingerprint());
         coverage.not_covered.extend([
             format!("Copies, snapshots and earlier object versions of the subject keys at {url}."),
@@ -38,7 +40,7 @@ fn shred(map: &ClusterMap, names: &[String]) -> Result<Coverage, Error> {
             let archive = Archive::new(store, Vec::new());
             archive.check_owner(map.backups.source)?;
             archive.note_erasure(fingerprint.as_deref(), now)?;
-            describe(map, url, &archive, &mut coverage)
+            describe(map, (url, &archive), namespace, &mut coverage)
         });
         if let Err(error) = inspected {
             coverage.not_covered.push(format!("Any backups at {url}, which could not be inspected: {error}."));
@@ -50,13 +52,24 @@ fn shred(map: &ClusterMap, names: &[String]) -> Result<Coverage, Error> {
     Ok(coverage)
 }
 
-fn describe(map: &ClusterMap, url: &str, archive: &Archive, coverage: &mut Coverage) -> Result<(), Error> {
+fn describe(
+    map: &ClusterMap,
+    (url, archive): (&str, &Archive),
+    namespace: Option<&str>,
+    coverage: &mut Coverage,
+) -> Result<(), Error> {
     let (mut sealed, mut older, mut unsealed, mut unreadable) = (Vec::new(), Vec::new(), Vec::new(), None);
+    let mut shared = Vec::new();
     for timeline in archive.timelines()? {
         let Ok(timeline) = timeline.map_err(|error| unreadable = Some(error)) else { continue };
-        let keys = &timeline.summary.subject_keys;
+        let (keys, names) = (&timeline.summary.subject_keys, &timeline.summary.namespaces);
+        if namespace.is_some_and(|name| !names.is_empty() && !names.contains(name)) {
+            continue;
+        }
         if keys.is_none() || *keys != map.backups.subject_keys {
             unsealed.push(timeline.name);
+        } else if namespace.is_some() && archive.predates_namespace_keys(&timeline)? {
+            shared.push(timeline.name);
         } else if archive.predates_a_rule(&timeline, map)? {
             older.push(timeline.name);
         } else {
@@ -72,6 +85,12 @@ fn describe(map: &ClusterMap, url: &str, archive: &Archive, coverage: &mut Cover
     coverage.covered.extend(named(&sealed).map(|backups| format!("The {backups}: the subject's key is destroyed.")));
     coverage.not_covered.extend(named(&older).map(|backups| {
         format!("What the {backups} stored before a privacy rule applied to it. The key of the rest is destroyed.")
+    }));
+    coverage.not_covered.extend(named(&shared).map(|backups| {
+        format!(
+            "What the {backups} stored before cluster version 25, with one key for all namespaces, or before a privacy \
+             rule applied to it. Restores leave the subject out."
+        )
     }));
     coverage.not_covered.extend(named(&unsealed).map(|backups| {
         format!(

@@ -1,6 +1,6 @@
 //! The stored formats. The golden bytes were computed from docs/internals/backups.md with another library.
 
-use super::{Fixture, random};
+use super::{Fixture, new_map, random};
 use crate::parcel::{Contents, Opened, Opener, Packer};
 use crate::{KeyStore, shred};
 use backup::{Error, MemStore, Store};
@@ -25,7 +25,12 @@ fn contents() -> Contents {
 }
 
 fn pack(keys: &KeyStore) -> Bytes {
-    let packed = Packer::new(keys.read().unwrap(), Salt([1; 16]), false).pack(keys.id(b"ada"), &contents(), &batch());
+    pack_in(keys, None)
+}
+
+fn pack_in(keys: &KeyStore, namespace: Option<&str>) -> Bytes {
+    let seal = crate::subjects::Seals { store: keys, namespace }.of(b"ada");
+    let packed = Packer::new(keys.read().unwrap(), Salt([1; 16]), false).pack(seal, &contents(), &batch());
     let Op::Put(key, parcel) = packed else { panic!("a parcel is a put") };
     assert_eq!(key, [0xff][..]);
     parcel
@@ -63,19 +68,38 @@ fn a_parcel_opens_only_unaltered_and_with_the_key_of_its_generation() {
 }
 
 #[test]
+fn an_erasure_in_one_namespace_leaves_the_parcels_of_the_others() {
+    let ((_, keys), map) = (key_store(), new_map());
+    let parcels = [Some("acme"), Some("globex"), None].map(|namespace| pack_in(&keys, namespace));
+    assert_eq!(parcels[0][..17], [&[0xff; 8], &parcels[2][..9]].concat());
+    let readable = || {
+        let mut opener = Opener::new(keys.read().unwrap());
+        parcels.clone().map(|parcel| matches!(opener.open(parcel).unwrap(), Opened::Changes(found) if found == batch()))
+    };
+    assert_eq!(readable(), [true; 3]);
+    shred(&keys, &map, (&["ada".into()], Some("acme")), WallMs(1), &mut random(1)).unwrap();
+    assert_eq!(readable(), [false, true, true]);
+    assert_eq!(keys.read().unwrap().last_shredded(), Some(WallMs(1)));
+    shred(&keys, &map, (&["ada".into()], None), WallMs(2), &mut random(2)).unwrap();
+    assert_eq!(readable(), [false; 3]);
+}
+
+#[test]
 fn golden_key_store() {
     let ((store, keys), mut f) = (key_store(), Fixture::new(Layout::Colocated));
     let without_rule = f.map.clone();
     f.add_rule();
     for (map, now) in [(&f.map, 5), (&without_rule, 6)] {
-        shred(&keys, map, &["ada".into()], WallMs(now), &mut random(now)).unwrap();
+        shred(&keys, map, (&["ada".into()], None), WallMs(now), &mut random(now)).unwrap();
     }
     let marker = format!(r#"{{"format":1,"cluster":"0000000000000009","id_key":[{}]}}"#, ["7"; 32].join(","));
     assert_eq!(store.get("polder-subject-keys.json").unwrap(), marker);
     assert_eq!(store.get("rules.json").unwrap(), r#"{"1":{"user:{subject}:*":5}}"#);
     assert_eq!(keys.fingerprint(), "9dac6a74401b46ed");
-    // The buckets of the unknown owner and of the subject have new versions, and no old ones.
-    let name = |bucket| format!("{bucket:02}-{:010}", if [0, 25].contains(&bucket) { 2 } else { 0 });
+    // The buckets of the unknown owners and of the subject's spellings have new versions, and no old ones.
+    let changed = [&b"ada"[..], b"{ada}", b"\0"].map(|name| keys.id(name).0 >> 59);
+    assert_eq!(changed[0], 25);
+    let name = |bucket| format!("{bucket:02}-{:010}", if bucket == 0 || changed.contains(&bucket) { 2 } else { 0 });
     assert_eq!(store.list("keys").unwrap(), (0..32).map(name).collect());
 }
 

@@ -113,7 +113,7 @@ impl Fixture {
         let now = *self.erased_at.insert(self.shard.index()) as u64;
         self.keys
             .iter()
-            .for_each(|keys| shred(keys, &self.map, &[ERASED.into()], WallMs(now), &mut random(now)).unwrap());
+            .for_each(|keys| shred(keys, &self.map, (&[ERASED.into()], None), WallMs(now), &mut random(now)).unwrap());
     }
 
     /// Restores with a map that has no rule. Without subject keys, the target is the cluster that has erased.
@@ -129,7 +129,7 @@ impl Fixture {
         let erased = BTreeSet::from_iter((is_own && self.erased_at >= Some(index)).then(|| Bytes::from(ERASED)));
         let erasures = Erasures::<Box<dyn std::error::Error>> {
             keys: self.keys.as_ref(),
-            in_target: &|subjects| Ok(subjects & &erased),
+            in_target: &|_, subjects| Ok(subjects & &erased),
             target_patterns: BTreeMap::from_iter(
                 is_own.then(|| (namespace, crate::subjects::patterns(&self.map, namespace))),
             ),

@@ -7,6 +7,7 @@ import { size, time } from "../lib/format.js";
 import { ask, confirmation } from "../ui/dialog.js";
 import { checksField, selectField, textField, timeField } from "../ui/fields.js";
 import { facts, notice } from "../ui/parts.js";
+import { lossOf } from "../ui/reach.js";
 import { table } from "../ui/table.js";
 
 /** @type {(request: Api.InspectBackup) => Promise<Api.BackupContents>} */
@@ -156,6 +157,7 @@ async function preview(request) {
   return [
     facts({ "State as of": time(effect.time_ms), "To read": size(effect.bytes) }),
     h("div", "card", namespaces),
+    await Promise.all(effect.namespaces.filter(({ replaced }) => replaced).map(({ name }) => lossOf(name))),
     effect.notes.map((note) => notice("warn", sentence(note))),
     request.replace
       ? notice("bad", "All later writes to these namespaces are lost, including those made while the restore runs.")

@@ -15,6 +15,9 @@ export async function loadSession() {
 /** @param {Api.Right} right */
 export const may = (right) => session.user?.rights.includes(right) ?? false;
 
+/** Whether the user is an admin of the cluster, or of a tenant. */
+export const administers = () => may("admin") || may("manage");
+
 /** @param {object} credentials The body of `POST /session`. */
 export async function logIn(credentials) {
   sessionKey.set((await post("/session", credentials)).key);

@@ -27,6 +27,7 @@ export const page = {
   group: "Security",
   icon: "M12 3 5 6v6c0 4 3 7.5 7 9 4-1.5 7-5 7-9V6l-7-3ZM9 12l2 2 4-4",
   right: "audit",
+  forTenants: true,
   render(view) {
     const filters = filterForm(view.params, () => records.restart());
     /** @type {Pager<Api.AuditRecord, number>} */

@@ -129,7 +129,7 @@ function start(isSchedule, running) {
   const destination = textField("Destination", {
     value: running?.destination,
     required: true,
-    hint: "A folder that all nodes share, or s3://BUCKET/PREFIX.",
+    hint: "A folder that all nodes share, or an s3://, gs:// or az:// URL.",
   });
   const namespaces = listField("Namespaces", { value: running?.namespaces.join(", "), placeholder: "All" });
   const subjectKeys = textField("Subject keys", {

@@ -39,16 +39,17 @@ export const page = {
   group: "Operations",
   icon: "M6 3h12v18l-3-2-3 2-3-2-3 2V3ZM9.5 8h5M9.5 12h5",
   right: "view",
+  forTenants: true,
   async render(view) {
     /** @type {Api.CostSettings} */
     const settings = await get("/cost");
     /** @type {{ namespaces: Api.Namespace[] }} */
     const { namespaces } = await get("/namespaces");
-    if (!namespaces.some(({ name, layout }) => name === "metering" && layout === "coordination")) {
+    if (!settings.enabled && !namespaces.some(({ name, layout }) => name === "metering" && layout === "coordination")) {
       return card("Metering", empty("This cluster does not meter", 'Start with "polder cost enable".'));
     }
     const off = !settings.enabled && notice("warn", 'Metering is off. "polder cost enable" turns it on.');
-    return [off, monthView(view), adviceCard(view)];
+    return [off, monthView(view), may("view") && adviceCard(view)];
   },
 };
 

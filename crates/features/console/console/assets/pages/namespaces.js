@@ -10,6 +10,7 @@ import { may } from "../lib/session.js";
 import { ask, confirmation } from "../ui/dialog.js";
 import { listField, numberField, selectField, textField } from "../ui/fields.js";
 import { ICONS, badge, button, card, iconButton, notice, stacked } from "../ui/parts.js";
+import { lossOf } from "../ui/reach.js";
 import { LiveTable } from "../ui/table.js";
 
 const LAYOUTS = {
@@ -26,6 +27,7 @@ export const page = {
   group: "Data",
   icon: "M12 4 3 8.5l9 4.5 9-4.5L12 4ZM3 12.5l9 4.5 9-4.5M3 16.5 12 21l9-4.5",
   right: "view",
+  forTenants: true,
   render(view) {
     /** @type {Map<string, import("../cluster/stats.js").Usage>} */
     let usage = new Map();
@@ -207,6 +209,7 @@ function remove(name) {
       return [
         notice("bad", `This deletes ${describeData(usage)} on every node. Only a backup can bring the data back.`),
         rate > 0 && notice("warn", `Clients still send it about ${compact(rate)} requests per second.`),
+        await lossOf(name),
         typed.node,
       ];
     },

@@ -21,6 +21,7 @@ export const page = {
   group: "Cluster",
   icon: "M13 3 5 13.5h6L10 21l9-11h-6l0-7Z",
   right: "view",
+  forTenants: true,
   render(view) {
     const [missing, shards, keys, threshold] = [h("div"), h("div"), h("div"), h("span", "detail")];
     view.poll("the hot shards and keys", async () => {

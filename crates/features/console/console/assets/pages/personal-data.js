@@ -4,7 +4,7 @@ import { get, sentence } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { h, update } from "../lib/dom.js";
 import { nodeList, plural } from "../lib/format.js";
-import { may } from "../lib/session.js";
+import { administers } from "../lib/session.js";
 import { erasureList } from "../privacy/erasures.js";
 import { policyCards } from "../privacy/policy.js";
 import { subjectSearch } from "../privacy/subject.js";
@@ -19,7 +19,11 @@ export const page = {
   group: "Security",
   icon: "M5 11h14v9H5zM8 11V8a4 4 0 0 1 8 0v3M12 14.5v2",
   right: "audit",
-  render(view) {
+  forTenants: true,
+  async render(view) {
+    /** @type {Api.Namespace[]} */
+    const namespaces = administers() ? (await get("/namespaces")).namespaces : [];
+    const ofClients = namespaces.filter(({ layout }) => layout !== "system");
     const [warnings, erasures, places] = [h("div", "stack"), erasureList(), placeTable()];
     const refresh = () => Promise.all([refreshReport(), refreshErasures()]);
     const policy = policyCards(refresh);
@@ -37,7 +41,7 @@ export const page = {
     const refreshErasures = view.poll("the erasures", () => erasures.refresh());
     return [
       warnings,
-      may("admin") && card("Find a subject", subjectSearch(refresh)),
+      administers() && card("Find a subject", subjectSearch(ofClients, refresh)),
       card("Erasures", erasures.node),
       policy.node,
       card("Where personal data is", places.node),

@@ -54,6 +54,7 @@ export const page = {
   group: "Operations",
   icon: "M5 19a9 9 0 1 1 14 0M12 14l4-5",
   right: "view",
+  forTenants: true,
   render(view) {
     /** @type {LiveTable<Holder>} */
     const quotas = new LiveTable({

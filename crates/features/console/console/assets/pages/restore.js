@@ -36,6 +36,7 @@ export const page = {
   group: "Operations",
   icon: "M4 12a8 8 0 1 0 2.5-5.8M4 4v4.5h4.5M12 8v4l3 2",
   right: "admin",
+  forTenants: true,
   render(view) {
     /**
      * Reading the catalog takes a while, in which a second click must not open a second dialog.

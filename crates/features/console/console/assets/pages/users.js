@@ -4,6 +4,7 @@ import { call, get, pathOf, post } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { time } from "../lib/format.js";
+import { may } from "../lib/session.js";
 import { ask, askToDelete, inform } from "../ui/dialog.js";
 import { checkField, checksField, durationField, listField, passwordField, textField } from "../ui/fields.js";
 import { ICONS, badge, button, card, iconButton, mono, stacked, tags } from "../ui/parts.js";
@@ -19,6 +20,7 @@ export const page = {
   group: "Security",
   icon: "M12 12a4 4 0 1 0 0-8 4 4 0 0 0 0 8ZM4.5 20a7.5 5.5 0 0 1 15 0",
   right: "admin",
+  forTenants: true,
   render(view) {
     /** @type {string[]} */
     let roleNames = [];
@@ -149,7 +151,13 @@ function roleTable(refresh) {
     columns: [
       { title: "Name", kind: "nowrap", sort: (role) => role.name, cell: (role) => role.name },
       { title: "Admin rights", kind: "nowrap", cell: (role) => role.rights.join(", ") || "–" },
-      { title: "Namespaces", cell: (role) => role.namespaces.join(", ").replace("*", "all") || "–" },
+      {
+        title: "Namespaces",
+        cell: (role) => [
+          role.namespaces.join(", ").replace("*", "all") || "–",
+          role.unknown_namespaces.length > 0 && h("div", "detail", `Not found: ${role.unknown_namespaces.join(", ")}`),
+        ],
+      },
       { title: "Rules", kind: "wide", cell: (role) => mono(visible(role.rules.join(" "))) },
       {
         title: "Actions",
@@ -164,10 +172,11 @@ function roleTable(refresh) {
 /** @param {Api.Role} [role] */
 function editRole(role) {
   const name = textField("Name", { required: true });
-  const rights = checksField("Admin rights", ["view", "operate", "audit", "admin"], role?.rights);
+  const ofCluster = may("admin") ? ["view", "operate", "audit", "admin"] : [];
+  const rights = checksField("Admin rights", [...ofCluster, "manage"], role?.rights);
   const namespaces = listField("Namespaces", {
     value: role?.namespaces.join(", "),
-    hint: "Where the rules hold. * stands for all.",
+    hint: `Where the rules and the right manage hold.${may("admin") ? " * stands for all." : ""}`,
   });
   const rules = textField("Rules", {
     class: "mono",

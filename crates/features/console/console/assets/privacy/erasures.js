@@ -60,6 +60,7 @@ function erasureTable(erasures) {
       { title: "Erasure", cell: ({ id }) => id },
       { title: "Requested", kind: "nowrap", cell: ({ requested }) => time(Date.parse(requested)) },
       { title: "Pseudonym", cell: ({ pseudonym }) => mono(pseudonym) },
+      { title: "Limited to", cell: ({ namespace }) => namespace ?? "–" },
       { title: "Stage", cell: progress },
       { title: "Deleted", kind: "number", cell: ({ deleted }) => count(deleted) },
       { title: "Actions", kind: "buttons", cell: saveButton },

@@ -4,13 +4,13 @@ import { call, pathOf, post } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { duration } from "../lib/format.js";
-import { may } from "../lib/session.js";
+import { administers } from "../lib/session.js";
 import { ask, askToDelete, confirmation } from "../ui/dialog.js";
 import { durationField, selectField, textField } from "../ui/fields.js";
 import { ICONS, button, card, iconButton, mono, notice } from "../ui/parts.js";
+import { amountOf, orUncounted, reachView } from "../ui/reach.js";
 import { LiveTable } from "../ui/table.js";
-import { reachOf } from "./reach.js";
-import { subjectField } from "./subject.js";
+import { scopeField, subjectField } from "./subject.js";
 
 /** @typedef {{ namespace: string, pattern: string }} Rule */
 
@@ -41,7 +41,7 @@ export function policyCards(refresh) {
     path: "/privacy/retention",
     hint: "A retention rule deletes keys when they reach an age.",
     warning: (/** @type {Api.RetentionRule} */ rule) =>
-      `This lifts the limit on the life of ${keysOf(rule)}. Redis keys keep the expiry that they have.`,
+      `This lifts the limit on the life of ${keysOf(rule)}. Redis keys lose the expiry that the rule gave them.`,
     columns: [...RULE_COLUMNS, { title: "Kept for", kind: "number", cell: (rule) => duration(rule.max_age_seconds) }],
     add: () => addRetention(namespaces),
   });
@@ -54,9 +54,10 @@ export function policyCards(refresh) {
     columns: [
       { title: "Hold", cell: ({ id }) => id },
       { title: "Pseudonym", cell: ({ pseudonym }) => mono(pseudonym) },
+      { title: "Namespace", cell: ({ namespace }) => namespace ?? "All" },
       { title: "Reason", kind: "wide", cell: ({ reason }) => visible(reason) },
     ],
-    add: addHold,
+    add: () => addHold(namespaces),
   });
   return {
     node: [h("div", "columns", rules.node, retention.node), holds.node],
@@ -98,10 +99,10 @@ function listCard(refresh, { title, path, hint, columns, add, warning }) {
     label: title,
     pageSize: 10,
     empty: [`No ${noun}s`, hint],
-    columns: [...columns, may("admin") && { title: "Actions", kind: "buttons", cell: deleteButton }],
+    columns: [...columns, administers() && { title: "Actions", kind: "buttons", cell: deleteButton }],
   });
   const addButton = button("Add", () => add().then(refresh), { kind: "small", icon: ICONS.add, name: `Add ${noun}` });
-  return { list, node: card(title, list.node, may("admin") && addButton) };
+  return { list, node: card(title, list.node, administers() && addButton) };
 }
 
 /**
@@ -118,17 +119,28 @@ function ruleFields(namespaces, hint) {
   return {
     node: [namespace.node, pattern.node],
     value: () => ({ namespace: namespace.value(), pattern: pattern.value() }),
-    reach: () => reachOf(namespaces[namespace.input.selectedIndex], pattern.value()),
   };
+}
+
+/**
+ * @param {string} path
+ * @param {object} rule
+ */
+async function matchesOf(path, rule) {
+  const reach = await orUncounted(post(`${path}/preview`, rule));
+  return [h("p", "", `The pattern matches ${amountOf(reach, "key")} now.`), reachView(reach)];
 }
 
 /** @param {Api.NamespacePrivacy[]} namespaces */
 function addRule(namespaces) {
-  const rule = ruleFields(namespaces, "Such as user:{subject}:*. It has {subject} once, and may end in *.");
+  const rule = ruleFields(
+    namespaces,
+    "Such as user:{subject}:*. A shape may follow the subject, as in {subject:email}: email, uuid, digits or any.",
+  );
   return ask({
     title: "Add a subject rule",
     body: rule.node,
-    review: rule.reach,
+    review: () => matchesOf("/privacy/rules", rule.value()),
     action: "Add",
     run: () => post("/privacy/rules", rule.value()),
     done: "The rule is added.",
@@ -139,6 +151,7 @@ function addRule(namespaces) {
 function addRetention(namespaces) {
   const rule = ruleFields(namespaces, "Such as cart:*. Only a * at the end is a wildcard.");
   const age = durationField("Keep for", { required: true });
+  const request = () => ({ ...rule.value(), max_age_seconds: age.value() });
   /** @type {ReturnType<typeof confirmation>} */
   let typed;
   return ask({
@@ -146,31 +159,33 @@ function addRetention(namespaces) {
     body: [rule.node, age.node],
     async review() {
       typed = confirmation(rule.value().namespace);
-      const effect = `Unless they are written again, ${keysOf(rule.value())} are deleted within ${duration(Number(age.value()))}. Deleting the rule does not take the expiry of Redis keys back.`;
-      return [notice("bad", h("span", "", effect)), await rule.reach(), typed.node];
+      const effect = `Unless they are written again, ${keysOf(rule.value())} are deleted within ${duration(Number(age.value()))}.`;
+      return [notice("bad", h("span", "", effect)), await matchesOf("/privacy/retention", request()), typed.node];
     },
     action: "Add",
     danger: true,
     run() {
       typed.check();
-      return post("/privacy/retention", { ...rule.value(), max_age_seconds: age.value() });
+      return post("/privacy/retention", request());
     },
     done: "The rule is added.",
   });
 }
 
-function addHold() {
-  const subject = subjectField();
+/** @param {Api.NamespacePrivacy[]} namespaces */
+function addHold(namespaces) {
+  const [subject, scope] = [subjectField(), scopeField(namespaces)];
   const reason = textField("Reason", { required: true, hint: "Every viewer can read it, so do not name the person." });
   return ask({
     title: "Add a legal hold",
     body: [
       subject.node,
+      scope.node,
       reason.node,
       h("p", "detail", "A hold blocks erasures. It does not stop deletions, expiry or retention rules."),
     ],
     action: "Add",
-    run: () => post("/privacy/holds", { subject: subject.value(), reason: reason.value() }),
+    run: () => post("/privacy/holds", { subject: subject.value(), namespace: scope.value(), reason: reason.value() }),
     done: "The hold is in force.",
   });
 }

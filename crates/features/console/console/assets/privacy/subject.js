@@ -4,15 +4,19 @@ import { get, messageOf, post, postForText, sentence } from "../lib/api.js";
 import { abbreviate, visible } from "../lib/bytes.js";
 import { h, replace } from "../lib/dom.js";
 import { download } from "../lib/download.js";
-import { count, plural, time } from "../lib/format.js";
+import { plural, time } from "../lib/format.js";
+import { may } from "../lib/session.js";
 import { ask, confirmation } from "../ui/dialog.js";
-import { field } from "../ui/fields.js";
+import { field, selectField } from "../ui/fields.js";
 import { ICONS, button, loading, mono, notice } from "../ui/parts.js";
-import { LiveTable, table } from "../ui/table.js";
+import { amountOf as amountReached, orUncounted, reachView } from "../ui/reach.js";
+import { LiveTable } from "../ui/table.js";
 import { toastError } from "../ui/toast.js";
 import { queryErasures } from "./erasures.js";
 
 /** @typedef {{ items: Api.SubjectItem[], holds: Api.LegalHold[], isComplete: boolean }} Found */
+
+/** @typedef {{ subject: string, namespace: string | null }} Who */
 
 /** A listing stops after this many items. */
 const LISTED_MAX = 10_000;
@@ -23,9 +27,23 @@ const EXPORT_CHARS_MAX = 256 << 20;
 export const subjectField = () =>
   field("Subject", { required: true, placeholder: "As in your keys, such as 1042" }, (text) => text.trim());
 
-/** @param {() => unknown} refresh Runs after an erasure has begun. */
-export function subjectSearch(refresh) {
-  const [input, result] = [subjectField(), h("div")];
+/**
+ * The same name may be another person's in another namespace. Only the cluster's admins can choose all.
+ * @param {{ name: string }[]} namespaces
+ */
+export function scopeField(namespaces) {
+  /** @type {[string, string][]} */
+  const all = may("admin") ? [["", "All namespaces"]] : [];
+  const { node, value } = selectField("Limit to", [...all, ...namespaces.map(({ name }) => name)]);
+  return { node, value: () => value() || null };
+}
+
+/**
+ * @param {{ name: string }[]} namespaces
+ * @param {() => unknown} refresh Runs after an erasure has begun.
+ */
+export function subjectSearch(namespaces, refresh) {
+  const [input, scope, result] = [subjectField(), scopeField(namespaces), h("div")];
   const erased = () => {
     replace(result);
     input.input.value = "";
@@ -38,20 +56,26 @@ export function subjectSearch(refresh) {
     const slot = h("div", "subject", loading());
     replace(result, slot);
     const failed = (/** @type {unknown} */ error) => h("div", "padded", notice("bad", messageOf(error)));
-    replace(slot, await describe(input.value(), erased).catch(failed));
+    replace(slot, await describe({ subject: input.value(), namespace: scope.value() }, erased).catch(failed));
   };
   return [
-    h("form", { class: "lookup", onsubmit }, input.node, h("button", { type: "submit", class: "button" }, "Find")),
+    h(
+      "form",
+      { class: "lookup", onsubmit },
+      input.node,
+      scope.node,
+      h("button", { type: "submit", class: "button" }, "Find"),
+    ),
     result,
   ];
 }
 
-/** @param {string} subject */
-async function* pagesOf(subject) {
+/** @param {Who} who */
+async function* pagesOf(who) {
   /** @type {string | null} */
   let cursor = null;
   do {
-    const text = await postForText("/privacy/export", { subject, cursor });
+    const text = await postForText("/privacy/export", { ...who, cursor });
     /** @type {Api.SubjectPage} */
     const page = JSON.parse(text);
     yield { ...page, text };
@@ -60,15 +84,15 @@ async function* pagesOf(subject) {
 }
 
 /**
- * @param {string} subject
+ * @param {Who} who
  * @returns {Promise<Found>}
  */
-async function find(subject) {
+async function find(who) {
   const items = [];
   /** @type {Api.SubjectListing | undefined} */
   let page;
   do {
-    page = /** @type {Api.SubjectListing} */ (await post("/privacy/find", { subject, cursor: page?.next }));
+    page = /** @type {Api.SubjectListing} */ (await post("/privacy/find", { ...who, cursor: page?.next }));
     items.push(...page.items);
   } while (page.next !== null && items.length < LISTED_MAX);
   return { items, holds: page.holds, isComplete: page.next === null };
@@ -81,11 +105,11 @@ const describeHold = ({ id, reason }) => `Legal hold ${id} blocks the erasure of
 const amountOf = ({ items, isComplete }) => `${isComplete ? "" : "at least "}${plural(items.length, "item")}`;
 
 /**
- * @param {string} subject
+ * @param {Who} who
  * @param {() => void} erased
  */
-async function describe(subject, erased) {
-  const [found, erasures] = await Promise.all([find(subject), queryErasures({ subject })]);
+async function describe(who, erased) {
+  const [found, erasures] = await Promise.all([find(who), queryErasures({ subject: who.subject })]);
   /** @type {LiveTable<Api.SubjectItem>} */
   const items = new LiveTable({
     label: "Keys and sessions",
@@ -104,8 +128,8 @@ async function describe(subject, erased) {
   items.set(found.items);
   const earlier = erasures.length > 0 && ` Earlier erasures: ${erasures.map(({ id }) => id).join(", ")}.`;
   const actions = [
-    button("Export", () => exportData(subject).catch(toastError), { kind: "small", icon: ICONS.download }),
-    button("Erase", async () => (await erase(subject)) && erased(), {
+    button("Export", () => exportData(who).catch(toastError), { kind: "small", icon: ICONS.download }),
+    button("Erase", async () => (await erase(who)) && erased(), {
       kind: "small",
       icon: ICONS.remove,
       disabled: found.holds.length > 0,
@@ -115,7 +139,7 @@ async function describe(subject, erased) {
     "p",
     "breakable",
     "Subject ",
-    h("strong", "", visible(subject)),
+    h("strong", "", visible(who.subject)),
     ` has ${amountOf(found)}.`,
     earlier,
   );
@@ -127,57 +151,53 @@ async function describe(subject, erased) {
 
 /**
  * Saves the document of `polder privacy export`. Items are copied as text, because parsing would round large integers.
- * @param {string} subject
+ * @param {Who} who
  */
-async function exportData(subject) {
+async function exportData(who) {
   const parts = [];
   let chars = 0;
-  for await (const { items, text } of pagesOf(subject)) {
+  for await (const { items, text } of pagesOf(who)) {
     chars += text.length;
     if (chars > EXPORT_CHARS_MAX) throw new Error("this is too large for a browser; run `polder privacy export`");
     if (items.length) parts.push(text.slice(text.indexOf("[") + 1, text.lastIndexOf('],"next":')));
   }
-  const [name, exported] = [subject, new Date()].map((value) => JSON.stringify(value));
+  const [name, exported] = [who.subject, new Date()].map((value) => JSON.stringify(value));
   download("personal-data.json", `{"subject":${name},"exported":${exported},"items":[${parts.join(",")}]}`);
 }
 
-/** @param {string} subject */
-function erase(subject) {
-  const typed = confirmation(visible(subject).trim() || "erase");
+/** @param {Who} who */
+const erasureOf = ({ subject, namespace }) => ({ subjects: [subject], namespace });
+
+/** @param {Who} who */
+function erase(who) {
+  const typed = confirmation(visible(who.subject).trim() || "erase");
   return ask({
-    title: `Erase subject ${visible(subject)}`,
-    review: async () => [await reachOf(subject), typed.node],
+    title: `Erase subject ${visible(who.subject)}`,
+    review: async () => [await reachOf(who), typed.node],
     action: "Erase",
     danger: true,
     run() {
       typed.check();
-      return post("/privacy/erasures", { subjects: [subject] });
+      return post("/privacy/erasures", erasureOf(who));
     },
     done: "The erasure has begun.",
   });
 }
 
-/** @param {string} subject */
-async function reachOf(subject) {
-  /** @type {[Found, Api.PrivacyReport]} */
-  const [found, { warnings }] = await Promise.all([find(subject), get("/privacy/report")]);
-  if (found.holds.length > 0) throw new Error(describeHold(found.holds[0]));
-  const itemsIn = (/** @type {string} */ name) => found.items.filter((item) => item.namespace === name);
-  const byNamespace = table(
-    "Reach",
-    [
-      { title: "Namespace", cell: (name) => name },
-      { title: "For example", kind: "wide", cell: (name) => mono(abbreviate(itemsIn(name)[0].key, 80)) },
-      { title: "Items", kind: "number", cell: (name) => count(itemsIn(name).length) },
-    ],
-    [...new Set(found.items.map((item) => item.namespace))],
-  );
+/** @param {Who} who */
+async function reachOf(who) {
+  /** @type {[Api.Reach, Api.PrivacyReport]} */
+  const [reach, report] = await Promise.all([
+    orUncounted(post("/privacy/erasures/preview", erasureOf(who))),
+    get("/privacy/report"),
+  ]);
+  const warnings = report.warnings.filter((warning) => !warning.startsWith("Not covered"));
   return [
     notice(
       "bad",
-      `This removes ${amountOf(found)} from every node and from sealed backups. It cannot be undone or cancelled, and no restore into this cluster brings the data back.`,
+      `This removes ${amountReached(reach, "item")} from every node and from sealed backups. It cannot be undone or cancelled, and no restore into this cluster brings the data back.`,
     ),
-    found.items.length > 0 && h("div", "card", byNamespace),
+    reachView(reach),
     h(
       "p",
       "",

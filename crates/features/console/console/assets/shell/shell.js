@@ -20,7 +20,7 @@ import { View } from "./view.js";
  * @param {Exits} exits
  */
 export function showShell(signal, exits) {
-  const pages = PAGES.filter((page) => !page.right || may(page.right));
+  const pages = PAGES.filter((page) => !page.right || may(page.right) || (page.forTenants && may("manage")));
   const feed = new StatusFeed(may("view"), signal);
   const { indicator, banner } = freshness(feed, signal);
   const [links, name, version] = [h("div", "links"), h("strong", "cluster-name"), h("div", "version")];

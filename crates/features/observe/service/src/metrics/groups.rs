@@ -20,7 +20,9 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
     let mut all: Vec<(&str, Backlog)> = Vec::new();
     for shard in table.serving().filter(|shard| shard.leader() == Some(node.id)) {
         let namespace = table.map.namespaces.get(&shard.namespace).map_or("", |n| n.name.as_str());
-        all.extend(shard.backlogs(wall).into_iter().map(|backlog| (namespace, backlog)));
+        let shown =
+            |backlog: Backlog| Backlog { stream: node.gateway.audit.key_name(namespace, &backlog.stream), ..backlog };
+        all.extend(shard.backlogs(wall).into_iter().map(|backlog| (namespace, shown(backlog))));
     }
     all.sort_by_key(|(_, backlog)| Reverse((backlog.lag, backlog.pending)));
     all.truncate(GROUPS_MAX);

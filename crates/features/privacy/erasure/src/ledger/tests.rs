@@ -39,7 +39,7 @@ impl Records {
     }
 
     fn delete(&mut self, id: u64, last_restored: Option<u32>) {
-        self.run(Command::Deleted { id, count: 2, coverage: Coverage::default(), last_restored })
+        self.run(Command::Deleted { id, count: 2, found_in: [].into(), coverage: Coverage::default(), last_restored })
     }
 
     fn shred(&mut self, id: u64, last_restored: Option<u32>) {
@@ -66,7 +66,7 @@ impl Records {
 }
 
 fn subject(pseudonym: &str) -> Subject {
-    Subject { name: "ada".into(), pseudonym: pseudonym.into() }
+    Subject { name: "ada".into(), pseudonym: pseudonym.into(), namespace: None }
 }
 
 #[test]

@@ -14,11 +14,14 @@ use stdx::ShardId;
 
 const UPGRADE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A hold on a subject, with its ID.
-pub fn find<'a>(map: &'a ClusterMap, users: &Users, subject: &Subject) -> Option<(&'a u64, &'a LegalHold)> {
-    let inherited = users.hold_keys().map(|key| PseudonymKey(key).pseudonym(subject.name.as_bytes()).to_string());
-    let pseudonyms: Vec<String> = inherited.chain([subject.pseudonym.clone()]).collect();
-    map.privacy.holds.iter().find(|(_, hold)| pseudonyms.contains(&hold.pseudonym))
+/// The holds that block a subject's erasure, with their IDs.
+pub fn find<'a>(map: &'a ClusterMap, users: &Users, subject: &Subject) -> Vec<(&'a u64, &'a LegalHold)> {
+    let names = privacy::spellings(subject.name.as_bytes());
+    let keys = users.hold_keys().map(PseudonymKey);
+    let others = keys.flat_map(|key| names.each_ref().map(|name| key.pseudonym(name).to_string()));
+    let pseudonyms: Vec<String> = others.chain([subject.pseudonym.clone()]).collect();
+    let blocks = |hold: &LegalHold| pseudonyms.contains(&hold.pseudonym) && hold.blocks(subject.namespace.as_deref());
+    map.privacy.holds.iter().filter(|(_, hold)| blocks(hold)).collect()
 }
 
 /// Stores this cluster's key with its users. `None` if the system shard has not confirmed that.

@@ -8,27 +8,42 @@ pub use purging::Purging;
 use bytes::Bytes;
 use cluster::{ClusterMap, Control, ErasureMessage, Feature};
 use command::Reply;
-use erasure::job::{Cluster, Topology, Worker};
+use erasure::job::{Cluster, Leaders, Topology, Worker};
 use erasure::{Coverage, Erasure, PurgeReport, PurgeRequest, Stage, Subject};
 use feature_backup::shred_subjects;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
+use host::layers::Layers;
 use host::{Node, system_event, tasks};
+use layer::idempotency;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{NodeId, ShardId};
 
 /// The time between two looks at a stage's queue, and between two questions to a shard or a node that is not done.
-const PAUSE: Duration = Duration::from_millis(200);
+pub const PAUSE: Duration = Duration::from_millis(200);
 
-pub(super) fn start(node: &Arc<Node>) -> Arc<Purging> {
-    tasks::spawn_job("erasures", node, async |node| {
-        let cluster = LiveCluster(node.clone());
+pub(super) fn start(node: &Arc<Node>, layers: &Layers) -> Arc<Purging> {
+    tasks::spawn_job("pseudonyms", node, learn_pseudonym_key);
+    tasks::spawn_job("erasures", &(node.clone(), layers.clone()), async |(node, layers)| {
+        let cluster = LiveCluster(node.clone(), layers);
         node.while_leader(job_shard, || join_all(Stage::OPEN.map(|stage| cluster.work(stage))).map(drop)).await;
     });
     tasks::spawn_job("legal-holds", node, async |node| legal_holds::store_key_after_upgrade(&node).await);
     Purging::start(node)
+}
+
+/// Once the cluster has a privacy rule, fetches the key with which this node replaces subjects in key names.
+async fn learn_pseudonym_key(node: Arc<Node>) {
+    loop {
+        if !node.shared.table().map.privacy.rules.is_empty()
+            && let Ok(key) = crate::pseudonym_key(&node).await
+        {
+            return node.gateway.audit.set_pseudonym_key(key);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 /// The shard whose leader runs erasures, once the cluster version allows them.
@@ -37,7 +52,10 @@ pub fn job_shard(map: &ClusterMap) -> Option<ShardId> {
 }
 
 /// The cluster as one node reaches it.
-pub struct LiveCluster(pub Arc<Node>);
+pub struct LiveCluster(pub Arc<Node>, pub Layers);
+
+/// The leaders of the shards, as one node reaches them.
+pub struct Shards<'a>(pub &'a Node);
 
 impl LiveCluster {
     async fn work(&self, stage: Stage) {
@@ -51,6 +69,23 @@ impl LiveCluster {
     }
 }
 
+impl Leaders for Shards<'_> {
+    async fn ask(&self, shard: u32, message: Bytes) -> Result<Bytes, String> {
+        match self.0.ask_leader(ShardId(shard), Control::Erasure(ErasureMessage(message))).await {
+            Ok(Reply::Bulk(answer)) => Ok(answer),
+            Ok(Reply::Error(why)) => Err(why.trim_start_matches("ERR ").to_owned()),
+            Ok(_) => Err("a malformed answer".to_owned()),
+            Err(fault) => Err(fault.to_string()),
+        }
+    }
+}
+
+impl Leaders for LiveCluster {
+    async fn ask(&self, shard: u32, message: Bytes) -> Result<Bytes, String> {
+        Shards(&self.0).ask(shard, message).await
+    }
+}
+
 impl Cluster for LiveCluster {
     fn topology(&self) -> Topology {
         node::purge::topology(&self.0.shared.table().map)
@@ -61,7 +96,7 @@ impl Cluster for LiveCluster {
     }
 
     fn is_held(&self, subject: &Subject) -> bool {
-        legal_holds::find(&self.0.shared.table().map, &self.0.gateway.users.get(), subject).is_some()
+        !legal_holds::find(&self.0.shared.table().map, &self.0.gateway.users.get(), subject).is_empty()
     }
 
     fn name(&self) -> String {
@@ -72,17 +107,32 @@ impl Cluster for LiveCluster {
         host::keys::random().map_err(|error| format!("random bytes: {error}"))
     }
 
-    async fn ask(&self, shard: u32, message: Bytes) -> Result<Bytes, String> {
-        match self.0.ask_leader(ShardId(shard), Control::Erasure(ErasureMessage(message))).await {
-            Ok(Reply::Bulk(answer)) => Ok(answer),
-            Ok(Reply::Error(why)) => Err(why.trim_start_matches("ERR ").to_owned()),
-            Ok(_) => Err("a malformed answer".to_owned()),
-            Err(fault) => Err(fault.to_string()),
-        }
-    }
-
     fn targets(&self) -> Vec<privacy::Target> {
         self.0.shared.table().map.privacy_targets()
+    }
+
+    async fn drop_responses(&self, namespace: Option<&str>) -> Result<Coverage, String> {
+        let map = self.0.shared.table().map.clone();
+        let is_records = |(_, record): &(_, &cluster::NamespaceRecord)| record.layout == cluster::Layout::Coordination;
+        let Some((id, _)) = map.namespace(idempotency::NAMESPACE).filter(is_records) else {
+            return Ok(Coverage::default());
+        };
+        let records = self.1.find(idempotency::NAMESPACE).ok_or("their namespace is not ready")?;
+        // A namespace that was deleted meanwhile has no number. No other's responses must go for it.
+        let owner = namespace.map(|name| map.namespace(name).map_or(u32::MAX, |(id, _)| id));
+        let what = "The stored responses of idempotent requests";
+        match idempotency::drop_responses(&records.keyspace(), owner).await {
+            Ok(()) => {}
+            Err(error) if error.is_denial() => {
+                let why = format!("{what}: their namespace has etcd users of its own.");
+                return Ok(Coverage { covered: Vec::new(), not_covered: vec![why] });
+            }
+            Err(error) => return Err(error.to_string()),
+        }
+        let is_backed_up = !map.backups.destinations().is_empty();
+        let in_backups =
+            is_backed_up.then(|| format!("{what} in backups of the namespace {}.", map.namespaces[&id].name));
+        Ok(Coverage { covered: vec![format!("{what}.")], not_covered: Vec::from_iter(in_backups) })
     }
 
     async fn shred(&self, subjects: &[Subject]) -> Result<Coverage, String> {
@@ -99,8 +149,9 @@ impl Cluster for LiveCluster {
     }
 
     fn certified(&self, erasures: &[Erasure]) {
-        for Erasure { id, pseudonym, .. } in erasures {
-            self.0.audit(system_event("certify-erasure").with_key(pseudonym).with_detail(format!("erasure {id}")));
+        for Erasure { id, pseudonym, namespace, .. } in erasures {
+            let event = system_event("certify-erasure").in_namespace(namespace.as_deref().unwrap_or_default());
+            self.0.audit(event.with_key(pseudonym).with_detail(format!("erasure {id}")));
             tracing::info!(event = "erasure-certified", erasure = id, "certified an erasure");
         }
     }

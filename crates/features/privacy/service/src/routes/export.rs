@@ -1,11 +1,12 @@
 //! Pages of a subject's data, shard by shard. Each key is read linearizably, but the export is no snapshot.
 
 use super::values::{self, Values};
-use super::{ask_shard, audit_start, current_map, identify, invalid, policy};
+use super::{ask_shard, audit_start, choose_namespace, current_map, identify, invalid, policy, targets_in};
 use api::{Error, ErrorCode, ExportSubject, SubjectListing, SubjectPage};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use host::Node;
+use host::admin::Scope;
 use privacy::{Action, Binary, Target};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -40,21 +41,29 @@ impl Cursor {
     }
 }
 
-pub async fn page(node: &Arc<Node>, request: ExportSubject) -> Result<SubjectPage, Error> {
+pub async fn page(node: &Arc<Node>, scope: &Scope, request: ExportSubject) -> Result<SubjectPage, Error> {
     identify(node, &request.subject).await?;
-    collect(node, request, Values::Included).await
+    collect(node, scope, request, Values::Included).await
 }
 
-pub async fn listing(node: &Arc<Node>, request: ExportSubject) -> Result<SubjectListing, Error> {
-    let pseudonym = identify(node, &request.subject).await?;
-    let SubjectPage { items, next } = collect(node, request, Values::Omitted).await?;
-    let holds = policy::get(node).holds.into_iter().filter(|hold| hold.pseudonym == pseudonym).collect();
+pub async fn listing(node: &Arc<Node>, scope: &Scope, request: ExportSubject) -> Result<SubjectListing, Error> {
+    let (pseudonym, namespace) = (identify(node, &request.subject).await?, request.namespace.clone());
+    let SubjectPage { items, next } = collect(node, scope, request, Values::Omitted).await?;
+    let mut holds = policy::get(node, scope).holds;
+    holds.retain(|hold| {
+        hold.pseudonym == pseudonym && (hold.namespace.is_none() || namespace.is_none() || hold.namespace == namespace)
+    });
     Ok(SubjectListing { items, next, holds })
 }
 
-async fn collect(node: &Arc<Node>, request: ExportSubject, values: Values) -> Result<SubjectPage, Error> {
-    let ExportSubject { subject, cursor } = request;
-    let targets = current_map(node).await?.privacy_targets();
+async fn collect(
+    node: &Arc<Node>,
+    scope: &Scope,
+    request: ExportSubject,
+    values: Values,
+) -> Result<SubjectPage, Error> {
+    let (ExportSubject { subject, namespace, cursor }, map) = (request, current_map(node).await?);
+    let targets = targets_in(&map, choose_namespace(node, &map, scope, namespace)?.as_deref());
     let (mut at, mut from) = cursor.map_or(Ok((0, None)), |text| Cursor::locate(&text, &targets))?;
     audit_start(node).await?;
     let (mut items, mut bytes, deadline) = (Vec::new(), 0, Instant::now() + PAGE_TIME);

@@ -5,17 +5,18 @@
 pub mod erasures;
 pub mod export;
 pub mod policy;
+pub mod reach;
 pub mod report;
 pub mod tags;
 mod values;
 
-use crate::job::LiveCluster;
+use crate::job::{PAUSE, Shards};
 use api::{Error, ErrorCode};
 use cluster::{ClusterMap, Control, ErasureMessage, Feature, Refusal};
 use command::Reply;
-use erasure::job::Cluster as _;
 use erasure::{Command, Message, shards};
 use host::Node;
+use host::admin::Scope;
 use host::admin::handlers::invalid;
 use host::control::{commands, namespaces};
 use host::mailbox::Answer;
@@ -37,6 +38,33 @@ fn check_version(map: &ClusterMap) -> Result<(), Error> {
 async fn current_map(node: &Node) -> Result<Arc<ClusterMap>, Error> {
     let map = namespaces::catch_up_with_leader(node).await?;
     check_version(&map).map(|()| map)
+}
+
+/// Fails unless the cluster version has previews, and erasures and holds in single namespaces.
+fn check_scopes(map: &ClusterMap) -> Result<(), Error> {
+    map.cluster_version.allows(Feature::Resilience).then_some(()).ok_or((&Refusal::NotYet(Feature::Resilience)).into())
+}
+
+/// The namespace to which a request about a subject is limited. It exists, and the request's audit record names it.
+fn choose_namespace(
+    node: &Node,
+    map: &ClusterMap,
+    scope: &Scope,
+    named: Option<String>,
+) -> Result<Option<String>, Error> {
+    let Some(name) = scope.choose(named)? else { return Ok(None) };
+    if map.namespace(&name).is_none_or(|(_, record)| record.layout == cluster::Layout::System) {
+        return Err((&Refusal::NoNamespace(name)).into());
+    }
+    node.describe_change(|event| event.in_namespace(&name));
+    Ok(Some(name))
+}
+
+/// The shards of one namespace, or with `None` of all.
+fn targets_in(map: &ClusterMap, namespace: Option<&str>) -> Vec<Target> {
+    let mut targets = map.privacy_targets();
+    targets.retain(|target| namespace.is_none_or(|name| name == target.namespace));
+    targets
 }
 
 fn to_ledger(command: Command) -> Control {
@@ -77,11 +105,11 @@ async fn audit_start(node: &Node) -> Result<(), Error> {
     node.audit_start().await.map_err(|error| Error::new(ErrorCode::Unavailable, error.to_string()))
 }
 
-async fn ask_shard(node: &Arc<Node>, target: &Target, subject: &str, action: Action) -> Result<privacy::Answer, Error> {
-    let (cluster, deadline) = (LiveCluster(node.clone()), Instant::now() + INDEX_WAIT);
+async fn ask_shard(node: &Node, target: &Target, subject: &str, action: Action) -> Result<privacy::Answer, Error> {
+    let (cluster, deadline) = (Shards(node), Instant::now() + INDEX_WAIT);
     loop {
         match shards::ask(&cluster, target, subject, action.clone()).await {
-            Err(_) if Instant::now() < deadline => cluster.pause().await,
+            Err(_) if Instant::now() < deadline => tokio::time::sleep(PAUSE).await,
             answer => return answer.map_err(|why| Error::new(ErrorCode::Unavailable, why)),
         }
     }

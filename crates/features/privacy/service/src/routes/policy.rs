@@ -1,6 +1,6 @@
 //! Rules and legal holds.
 
-use super::{current_map, erasures, identify};
+use super::{check_scopes, choose_namespace, current_map, erasures, identify};
 use api::{
     AddLegalHold, AddPrivacyRule, Error, ErrorCode, LegalHold, PrivacyPolicy, PrivacyRule, RetentionRule, SetRetention,
 };
@@ -8,15 +8,16 @@ use audit::Time;
 use cluster::{AdminCommand, ClusterMap, PrivacyChange};
 use erasure::Stage;
 use host::Node;
+use host::admin::Scope;
 use host::control::{commands, namespaces};
 use stdx::WallMs;
 use tokio::time::Instant;
 
-pub fn get(node: &Node) -> PrivacyPolicy {
-    describe(&node.shared.table().map)
+pub fn get(node: &Node, scope: &Scope) -> PrivacyPolicy {
+    describe(&node.shared.table().map, scope)
 }
 
-pub(super) fn describe(map: &ClusterMap) -> PrivacyPolicy {
+pub(super) fn describe(map: &ClusterMap, scope: &Scope) -> PrivacyPolicy {
     let name = |namespace| map.namespaces.get(&namespace).map(|record| record.name.clone()).unwrap_or_default();
     let rules = map.privacy.rules.iter().map(|(&id, rule)| PrivacyRule {
         id,
@@ -30,69 +31,88 @@ pub(super) fn describe(map: &ClusterMap) -> PrivacyPolicy {
         pattern: rule.limit.pattern.clone(),
         max_age_seconds: rule.limit.max_age_ms / 1_000,
     });
-    let holds = map.privacy.holds.iter();
-    let holds =
-        holds.map(|(&id, hold)| LegalHold { id, pseudonym: hold.pseudonym.clone(), reason: hold.reason.clone() });
-    PrivacyPolicy { rules: rules.collect(), retention: retention.collect(), holds: holds.collect() }
+    let holds = map.privacy.holds.clone().into_iter();
+    let holds = holds.map(|(id, cluster::LegalHold { pseudonym, reason, namespace })| LegalHold {
+        id,
+        pseudonym,
+        reason,
+        namespace,
+    });
+    PrivacyPolicy {
+        rules: rules.filter(|rule| scope.has(&rule.namespace)).collect(),
+        retention: retention.filter(|rule| scope.has(&rule.namespace)).collect(),
+        holds: holds.filter(|hold| scope.has_all_of(hold.namespace.as_deref())).collect(),
+    }
 }
 
-pub async fn add_rule(
-    node: &Node,
+pub(super) fn rule_change(
+    scope: &Scope,
     AddPrivacyRule { namespace, pattern }: AddPrivacyRule,
-) -> Result<PrivacyPolicy, Error> {
-    commit(node, PrivacyChange::AddRule { namespace, pattern }).await
+) -> Result<PrivacyChange, Error> {
+    scope.require(&namespace).map(|()| PrivacyChange::AddRule { namespace, pattern })
 }
 
-pub async fn set_retention(node: &Node, request: SetRetention) -> Result<PrivacyPolicy, Error> {
+pub(super) fn retention_change(scope: &Scope, request: SetRetention) -> Result<PrivacyChange, Error> {
     let SetRetention { namespace, pattern, max_age_seconds } = request;
     let limit = privacy::Retention { pattern, max_age_ms: max_age_seconds.saturating_mul(1_000) };
-    commit(node, PrivacyChange::SetRetention { namespace, limit }).await
+    scope.require(&namespace).map(|()| PrivacyChange::SetRetention { namespace, limit })
 }
 
-pub async fn add_hold(node: &Node, AddLegalHold { subject, reason }: AddLegalHold) -> Result<PrivacyPolicy, Error> {
-    let pseudonym = identify(node, &subject).await?;
-    if current_map(node).await?.cluster_version.allows(cluster::Feature::Resilience) {
+pub async fn add_rule(node: &Node, scope: &Scope, request: AddPrivacyRule) -> Result<PrivacyPolicy, Error> {
+    commit(node, rule_change(scope, request)?).await.map(|()| get(node, scope))
+}
+
+pub async fn set_retention(node: &Node, scope: &Scope, request: SetRetention) -> Result<PrivacyPolicy, Error> {
+    commit(node, retention_change(scope, request)?).await.map(|()| get(node, scope))
+}
+
+pub async fn add_hold(node: &Node, scope: &Scope, request: AddLegalHold) -> Result<PrivacyPolicy, Error> {
+    let AddLegalHold { subject, reason, namespace } = request;
+    let (pseudonym, map) = (identify(node, &subject).await?, current_map(node).await?);
+    let namespace = choose_namespace(node, &map, scope, namespace)?;
+    if check_scopes(&map).is_ok() {
         let unavailable = || Error::new(ErrorCode::Unavailable, "the system shard did not store the hold's key");
         crate::job::legal_holds::store_key(node).await.ok_or_else(unavailable)?;
     }
-    commit(node, PrivacyChange::AddHold(cluster::LegalHold { pseudonym, reason })).await
+    commit(node, PrivacyChange::AddHold(cluster::LegalHold { pseudonym, reason, namespace })).await?;
+    Ok(get(node, scope))
 }
 
-pub async fn remove_rule(node: &Node, id: &str) -> Result<(), Error> {
-    let id = known_id(id, "privacy rule", &current_map(node).await?.privacy.rules)?;
+pub async fn remove_rule(node: &Node, scope: &Scope, id: &str) -> Result<(), Error> {
+    let rules = describe(&*current_map(node).await?, scope).rules;
+    let rule = find(id, "privacy rule", rules, |rule| rule.id)?;
     // Their certificates name the rule, so their history and backups must still be found by it.
-    if erasures::count(node, &[Stage::Deleting, Stage::Shredding]).await? > 0 {
+    let concerns = |erasure: &api::Erasure| erasure.namespace.as_ref().is_none_or(|name| *name == rule.namespace);
+    if erasures::open(node).await?.iter().any(|erasure| erasure.stage < Stage::Purging && concerns(erasure)) {
         let why = "erasures still need the rule; see `polder privacy erasures`";
         return Err(Error::new(ErrorCode::ChangeInProgress, why));
     }
-    commit(node, PrivacyChange::Remove(id)).await.map(drop)
+    commit(node, PrivacyChange::Remove(rule.id)).await
 }
 
-pub async fn remove_retention(node: &Node, id: &str) -> Result<(), Error> {
-    let id = known_id(id, "retention rule", &current_map(node).await?.privacy.retention)?;
-    commit(node, PrivacyChange::Remove(id)).await.map(drop)
+pub async fn remove_retention(node: &Node, scope: &Scope, id: &str) -> Result<(), Error> {
+    let rules = describe(&*current_map(node).await?, scope).retention;
+    commit(node, PrivacyChange::Remove(find(id, "retention rule", rules, |rule| rule.id)?.id)).await
 }
 
-pub async fn remove_hold(node: &Node, id: &str) -> Result<(), Error> {
-    let map = current_map(node).await?;
-    let id = known_id(id, "legal hold", &map.privacy.holds)?;
-    node.describe_change(|event| event.with_detail(&map.privacy.holds[&id].pseudonym));
-    commit(node, PrivacyChange::Remove(id)).await.map(drop)
+pub async fn remove_hold(node: &Node, scope: &Scope, id: &str) -> Result<(), Error> {
+    let hold = find(id, "legal hold", describe(&*current_map(node).await?, scope).holds, |hold| hold.id)?;
+    node.describe_change(|event| event.with_detail(&hold.pseudonym));
+    commit(node, PrivacyChange::Remove(hold.id)).await
 }
 
-fn known_id<T>(id: &str, kind: &str, entries: &std::collections::BTreeMap<u64, T>) -> Result<u64, Error> {
-    let known = id.parse().ok().filter(|id| entries.contains_key(id));
+fn find<T>(id: &str, kind: &str, entries: Vec<T>, id_of: fn(&T) -> u64) -> Result<T, Error> {
+    let known = entries.into_iter().find(|entry| id.parse() == Ok(id_of(entry)));
     known.ok_or_else(|| Error::new(ErrorCode::PrivacyRuleNotFound, format!("there is no {kind} with the ID {id:?}")))
 }
 
 /// Commits a change, and waits until every reachable node knows it.
-async fn commit(node: &Node, change: PrivacyChange) -> Result<PrivacyPolicy, Error> {
+async fn commit(node: &Node, change: PrivacyChange) -> Result<(), Error> {
     let (before, command) = (current_map(node).await?.privacy.version, AdminCommand::Privacy { change });
     commands::run(node, &command).await?;
     let committed = Instant::now();
     // A concurrent change may undo this one before this node has seen it.
     let is_superseded = |map: &ClusterMap| map.privacy.version > before && committed.elapsed() > commands::MAP_LAG_MAX;
     let is_shown = |map: &ClusterMap| !matches!(map.after(&command), Ok(Some(_)));
-    namespaces::await_map(node, "the privacy policy", &|map| is_superseded(map) || is_shown(map)).await?;
-    Ok(get(node))
+    namespaces::await_map(node, "the privacy policy", &|map| is_superseded(map) || is_shown(map)).await
 }

@@ -1,20 +1,21 @@
 //! The report of where personal data is, and for how long.
 
 use super::{current_map, erasures, policy};
-use crate::job::LiveCluster;
+use crate::job::Shards;
 use api::{BackupPrivacy, Error, NamespacePrivacy, PrivacyReport};
 use cluster::{ClusterMap, NamespaceId};
-use erasure::{Stage, shards};
+use erasure::{coverage, shards};
 use futures_util::future::join_all;
 use host::Node;
-use host::admin::audience;
+use host::admin::{Scope, audience};
 use privacy::{Action, Answer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub async fn report(node: &Arc<Node>) -> Result<PrivacyReport, Error> {
-    let (map, cluster) = (current_map(node).await?, LiveCluster(node.clone()));
-    let (targets, mut answers) = (map.privacy_targets(), BTreeMap::<&str, Vec<_>>::new());
+pub async fn report(node: &Arc<Node>, scope: &Scope) -> Result<PrivacyReport, Error> {
+    let (map, cluster) = (current_map(node).await?, Shards(node));
+    let targets = Vec::from_iter(map.privacy_targets().into_iter().filter(|target| scope.has(&target.namespace)));
+    let mut answers = BTreeMap::<&str, Vec<_>>::new();
     for some in targets.chunks(shards::CONCURRENT_SHARDS) {
         let asked = Vec::from_iter(some.iter().map(|target| shards::ask(&cluster, target, "", Action::Status)));
         for (answer, target) in join_all(asked).await.into_iter().zip(some) {
@@ -36,10 +37,14 @@ pub async fn report(node: &Arc<Node>) -> Result<PrivacyReport, Error> {
                 )
             }));
         }
+        let gaps = map.privacy.rules_of(id).subjects.into_iter().flat_map(|rule| coverage::gaps_of_rule(&rule, name));
+        warnings.extend(gaps.map(|gap| super::reach::missed(&gap)));
         namespaces.push(namespace);
     }
-    let (audited, open_erasures) = (node.gateway.audit.is_enabled(), erasures::count(node, &Stage::OPEN).await?);
-    Ok(PrivacyReport { namespaces, policy: policy::describe(&map), audited, open_erasures, warnings })
+    let open = erasures::open(node).await?;
+    let open_erasures = open.iter().filter(|erasure| scope.has_all_of(erasure.namespace.as_deref())).count() as u64;
+    let audited = node.gateway.audit.is_enabled();
+    Ok(PrivacyReport { namespaces, policy: policy::describe(&map, scope), audited, open_erasures, warnings })
 }
 
 fn describe(node: &Node, map: &ClusterMap, id: NamespaceId, answers: &[Result<Answer, String>]) -> NamespacePrivacy {

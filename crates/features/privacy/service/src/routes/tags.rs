@@ -5,12 +5,13 @@ use api::{Blob, Error, ErrorCode, TagKey, TagResult};
 use base64::Engine as _;
 use cluster::{Layout, Refusal};
 use host::Node;
-use host::admin::audience;
+use host::admin::{Scope, audience};
 use privacy::{Action, Binary};
 use std::sync::Arc;
 
-pub async fn tag(node: &Arc<Node>, request: TagKey) -> Result<TagResult, Error> {
+pub async fn tag(node: &Arc<Node>, scope: &Scope, request: TagKey) -> Result<TagResult, Error> {
     let TagKey { namespace, db, key, subject, remove } = request;
+    scope.require(&namespace)?;
     let key = match key {
         Blob::Text(text) => text.into_bytes(),
         Blob::Binary { base64 } => {

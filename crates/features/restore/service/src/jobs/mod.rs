@@ -5,7 +5,8 @@
 //! ```
 //!
 //! Invariants: a request names a backup job, never a URL, so the node's credentials open only this cluster's backups. Each step
-//! is authorised and audited as the caller's. Jobs are not replicated: if the node stops, the cluster aborts the restore.
+//! is authorised and audited as the caller's. A tenant's admin restores only from and into its own namespaces.
+//! Jobs are not replicated: if the node stops, the cluster aborts the restore.
 
 mod source;
 mod target;
@@ -14,6 +15,7 @@ use api::{
     BackupContents, ClientError, Error, ErrorCode, InspectBackup, RestoreEffect, RestoreJob, RestoreJobList,
     RestoreJobState, StartRestoreJob,
 };
+use host::admin::Scope;
 use host::admin::access::Caller;
 use host::admin::handlers::invalid;
 use host::{Node, tasks};
@@ -53,23 +55,31 @@ impl RestoreJobs {
         RestoreJobs { node, jobs: Arc::default(), readers: Arc::new(Semaphore::new(READERS_MAX)) }
     }
 
-    pub fn list(&self) -> RestoreJobList {
-        RestoreJobList { jobs: self.jobs.lock().iter().map(|job| job.describe()).collect() }
+    pub fn list(&self, scope: &Scope) -> RestoreJobList {
+        RestoreJobList {
+            jobs: self.jobs.lock().iter().filter(|job| job.is_in(scope)).map(|job| job.describe()).collect(),
+        }
     }
 
-    pub async fn inspect(&self, request: InspectBackup) -> Result<BackupContents, Error> {
-        let source = Source::of(&self.node, request.backup)?;
-        self.read(move || Ok(source.contents(request.at_ms)?)).await
+    pub async fn inspect(&self, scope: &Scope, request: InspectBackup) -> Result<BackupContents, Error> {
+        let source = Source::of(&self.node, scope, request.backup)?;
+        let mut contents = self.read(move || Ok(source.contents(request.at_ms)?)).await?;
+        contents.namespaces.retain(|name| scope.has(name));
+        if !scope.is_cluster() {
+            contents.problem = contents.problem.map(|_| "that time cannot be restored".to_owned());
+        }
+        Ok(contents)
     }
 
     pub async fn preview(&self, caller: &Caller, request: StartRestoreJob) -> Result<RestoreEffect, Error> {
         if request.namespaces.is_empty() {
             return Err(invalid("`namespaces`: name at least one"));
         }
-        let (source, id) = (Source::of(&self.node, request.backup)?, random_id()?);
-        let target = LocalTarget::new(&self.node, caller);
+        let target = LocalTarget::new(&self.node, caller, &request)?;
+        let (source, id) = (Source::of(&self.node, &target.scope(), request.backup)?, random_id()?);
         self.read(move || {
-            let options = restore::Options { dry_run: true, ..source.options(id, request)? };
+            let options =
+                restore::Options { dry_run: true, ..source.options(id, request, !target.scope().is_cluster())? };
             restore::run(&source.open()?, &target, &options, &Control::default()).map(effect_of)
         })
         .await
@@ -78,7 +88,8 @@ impl RestoreJobs {
     /// Starts a job, unless its dry run fails.
     pub async fn start(&self, caller: &Caller, request: StartRestoreJob) -> Result<RestoreJob, Error> {
         let planned = self.preview(caller, request.clone()).await?;
-        let (source, target) = (Source::of(&self.node, request.backup)?, LocalTarget::new(&self.node, caller));
+        let target = LocalTarget::new(&self.node, caller, &request)?;
+        let source = Source::of(&self.node, &target.scope(), request.backup)?;
         let job = Arc::new(Job { id: random_id()?, planned, control: Control::default(), result: OnceLock::new() });
         let mut jobs = self.jobs.lock();
         if jobs.iter().any(|job| job.result.get().is_none()) {
@@ -88,7 +99,7 @@ impl RestoreJobs {
         let running = job.clone();
         let run = move || {
             let restore = || {
-                let options = source.options(running.id, request)?;
+                let options = source.options(running.id, request, !target.scope().is_cluster())?;
                 restore::run(&source.open()?, &target, &options, &running.control).map(effect_of)
             };
             let bug = || ClientError::Api(Error::new(ErrorCode::Internal, "the job has failed; see the node's log"));
@@ -104,9 +115,9 @@ impl RestoreJobs {
     }
 
     /// Asks a job to stop. One that is already publishing may still succeed.
-    pub fn cancel(&self, id: &str) -> Result<(), Error> {
+    pub fn cancel(&self, scope: &Scope, id: &str) -> Result<(), Error> {
         let jobs = self.jobs.lock();
-        let job = jobs.iter().find(|job| id.parse() == Ok(job.id) && job.result.get().is_none());
+        let job = jobs.iter().find(|job| id.parse() == Ok(job.id) && job.is_in(scope) && job.result.get().is_none());
         let unknown = || Error::new(ErrorCode::RestoreNotFound, format!("this node runs no restore job {id:?}"));
         let job = job.ok_or_else(unknown)?;
         let names: Vec<_> = job.planned.namespaces.iter().map(|namespace| namespace.name.as_str()).collect();
@@ -135,6 +146,10 @@ impl RestoreJobs {
 }
 
 impl Job {
+    fn is_in(&self, scope: &Scope) -> bool {
+        self.planned.namespaces.iter().all(|namespace| scope.has(&namespace.source) && scope.has(&namespace.name))
+    }
+
     fn describe(&self) -> RestoreJob {
         let (progress, planned) = (self.control.progress(), &self.planned);
         let (state, effect, problem) = match self.result.get() {

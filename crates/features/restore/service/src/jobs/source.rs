@@ -5,6 +5,7 @@ use backup::{Archive, Plan, Store, StoreError};
 use cluster::{BackupKey, BackupSpec, Layout};
 use encryption::MasterKey;
 use host::Node;
+use host::admin::Scope;
 use remote::{Destination, Retries};
 use restore::{Options, Selection, UserMode};
 use std::collections::BTreeSet;
@@ -24,13 +25,16 @@ pub struct Source {
 }
 
 impl Source {
-    pub fn of(node: &Node, job: u32) -> Result<Source, Error> {
+    /// A job that covers none of the scope's namespaces counts as unknown.
+    pub fn of(node: &Node, scope: &Scope, job: u32) -> Result<Source, Error> {
         if node.config.is_gateway() {
             return Err(Error::new(ErrorCode::Conflict, "a gateway has no access to backups; use another node"));
         }
         let map = node.shared.table().map.clone();
         let unknown = || Error::new(ErrorCode::BackupNotFound, format!("there is no backup job {job}"));
-        let mut spec = map.backups.jobs.get(&job).ok_or_else(unknown)?.spec.clone();
+        let is_visible =
+            |spec: &&BackupSpec| spec.namespaces.is_empty() || spec.namespaces.iter().any(|name| scope.has(name));
+        let mut spec = map.backups.jobs.get(&job).map(|job| &job.spec).filter(is_visible).ok_or_else(unknown)?.clone();
         // Once a later job has sealed a backup at the same destination, this job's backups need the subject keys too.
         spec.subject_keys = spec.subject_keys.or_else(|| map.backups.subject_keys.clone());
         Ok(Source { spec, node_keys: node.keys.master_keys(), owner: map.backups.source })
@@ -62,12 +66,18 @@ impl Source {
         })
     }
 
-    pub fn options(&self, request_id: u64, request: StartRestoreJob) -> Result<Options, backup::Error> {
+    pub fn options(
+        &self,
+        request_id: u64,
+        request: StartRestoreJob,
+        is_confined: bool,
+    ) -> Result<Options, backup::Error> {
         let select = |RestoreSelection { source, target }| Selection { source, target };
         Ok(Options {
             at: request.at_ms.map(WallMs),
             namespaces: request.namespaces.into_iter().map(select).collect(),
             replace: request.replace,
+            is_confined,
             users: UserMode::Skip,
             subject_keys: self.spec.subject_keys.as_deref().map(open_store).transpose()?,
             dry_run: false,

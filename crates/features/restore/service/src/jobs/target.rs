@@ -3,7 +3,7 @@
 use crate::routes::{Part, execute, load_part};
 use api::{
     AccessChanges, BeginRestore, BegunRestore, ClientError, Error, ErrorCode, FindErased, FoundErased, LoadedPart,
-    Operation, PublishRestore, Restore,
+    Operation, PublishRestore, Restore, StartRestoreJob,
 };
 use bytes::Bytes;
 use cluster::ClusterMap;
@@ -22,6 +22,8 @@ pub struct LocalTarget {
     /// Weak, so that a job that waits for its store does not keep a stopped node's files open.
     node: Weak<Node>,
     caller: Caller,
+    /// The sources and targets of the restore.
+    namespaces: Vec<String>,
     runtime: Handle,
 }
 
@@ -30,15 +32,25 @@ fn stopped() -> Error {
 }
 
 impl LocalTarget {
-    pub fn new(node: &Arc<Node>, caller: &Caller) -> LocalTarget {
-        LocalTarget { node: Arc::downgrade(node), caller: caller.clone(), runtime: Handle::current() }
+    /// Fails unless the caller may restore these namespaces.
+    pub fn new(node: &Arc<Node>, caller: &Caller, request: &StartRestoreJob) -> Result<LocalTarget, Error> {
+        let namespaces = request.namespaces.iter().flat_map(|it| [it.source.clone(), it.target.clone()]).collect();
+        let target =
+            LocalTarget { node: Arc::downgrade(node), caller: caller.clone(), namespaces, runtime: Handle::current() };
+        target.authorize().map(|_| target)
     }
 
-    /// Fails once the caller has lost the right to `operation`.
-    fn authorize(&self, operation: Operation) -> Result<(Arc<Node>, Caller), Error> {
-        let node = self.node.upgrade().ok_or_else(stopped)?;
+    /// The namespaces that the caller may restore.
+    pub fn scope(&self) -> host::admin::Scope {
+        self.caller.scope(Operation::StartRestoreJob)
+    }
+
+    /// Fails once the caller has lost the right to this restore.
+    fn authorize(&self) -> Result<(Arc<Node>, Caller), Error> {
+        let (node, operation) = (self.node.upgrade().ok_or_else(stopped)?, Operation::StartRestoreJob);
         let caller = self.caller.refreshed(&node);
-        caller.require(operation.access())?;
+        caller.authorize(operation.access(), Some(operation))?;
+        self.namespaces.iter().try_for_each(|name| caller.scope(operation).require(name))?;
         Ok((node, caller))
     }
 
@@ -53,7 +65,7 @@ impl LocalTarget {
     }
 
     fn dispatch(&self, operation: Operation, id: Option<u32>, body: &Value) -> Result<Option<Value>, Error> {
-        let (node, caller) = self.authorize(operation)?;
+        let (node, caller) = self.authorize()?;
         let (name, body) = (id.map(|id| id.to_string()).unwrap_or_default(), body.to_string().into_bytes());
         self.wait_for(async move {
             let work = execute(&node, &caller, operation, &name, &body);
@@ -86,7 +98,7 @@ impl Target for LocalTarget {
     }
 
     fn load_restore_part(&self, shard: u32, body: &[u8]) -> Result<LoadedPart, ClientError> {
-        let ((node, _), body) = (self.authorize(Operation::LoadRestorePart)?, Bytes::copy_from_slice(body));
+        let ((node, _), body) = (self.authorize()?, Bytes::copy_from_slice(body));
         Ok(self.wait_for(async move {
             let part = Part::admit(&node, body).await?;
             load_part(&node, &shard.to_string(), part).await

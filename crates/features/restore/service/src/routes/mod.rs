@@ -62,7 +62,11 @@ pub async fn execute(
     body: &[u8],
 ) -> Result<Option<Value>, Error> {
     Ok(Some(match operation {
-        Operation::ListRestores => json!(standby::with_lag(node, list(node)).await?),
+        Operation::ListRestores => {
+            let (mut list, scope) = (list(node), caller.scope(operation));
+            list.restores.retain(|restore| restore.shards.iter().all(|shard| scope.has(&shard.namespace)));
+            json!(standby::with_lag(node, list).await?)
+        }
         Operation::BeginRestore => json!(begin_as(node, caller, parse_body(body)?, RestoreChange::Begin).await?),
         Operation::BeginDrill => json!(begin_as(node, caller, parse_body(body)?, RestoreChange::Drill).await?),
         Operation::CompareDrill => json!(drill::compare(node, number(name)?, parse_body(body)?).await?),

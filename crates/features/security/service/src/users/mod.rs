@@ -1,12 +1,14 @@
 //! Users, roles, API tokens and revoked certificates in the admin API.
 //!
 //! Passwords and tokens are hashed on this node, so that no secret reaches the log or a peer. A change is answered once it is
-//! committed and has been sent to the reachable nodes.
+//! committed and has been sent to the reachable nodes. The change of a tenant's admin carries its namespaces, and the system shard
+//! confines it to those.
 
+pub mod etcd_users;
 mod rules;
 mod views;
 
-use access::{ApiToken, Change, Proof, ROOT_USER, Refused, Users};
+use access::{ApiToken, Change, Proof, ROOT_USER, Refused, Tenant, Users};
 use api::{
     Access, ChangePassword, CreateApiToken, CreateRole, CreateUser, Error, ErrorCode, NewApiToken, Operation,
     RevokeCertificate, Secret, UpdateRole, parse_body,
@@ -22,6 +24,8 @@ use serde::Serialize;
 use serde_json::Value;
 use std::sync::Arc;
 use stdx::{ShardId, WallMs};
+
+use views::Views;
 
 pub use views::whoami;
 
@@ -59,39 +63,51 @@ pub async fn execute(
 ) -> Result<Option<Value>, Error> {
     // This node may have missed the change that revoked the caller, or gave the default user a password.
     let users = node.refresh_users().await.ok_or_else(|| unavailable(Fault::NoLeader))?;
-    caller.refreshed(node).require(operation.access())?;
-    let change = |change| commit(node, change, name, Vec::new());
+    let caller = caller.refreshed(node);
+    caller.authorize(operation.access(), Some(operation))?;
+    let (scope, map) = (caller.scope(operation), node.shared.table().map.clone());
+    let editor = Editor { node, views: Views { users, map: &map, tenant: scope.tenant() } };
+    let (views, change) = (&editor.views, async |change| editor.commit(change, name, Vec::new()).await.map(|_| None));
     match operation {
-        Operation::ChangePassword => change_password(node, caller, parse_body(body)?).await.map(|()| None),
-        Operation::ListUsers => Ok(json(&views::users(&users))),
-        Operation::GetUser => Ok(json(&views::user(&users, name)?)),
-        Operation::CreateUser => create_user(node, parse_body(body)?).await,
+        Operation::ChangePassword => change_password(node, &caller, parse_body(body)?).await.map(|()| None),
+        Operation::ListUsers => Ok(json(&views.users())),
+        Operation::GetUser => Ok(json(&views.user(name)?)),
+        Operation::CreateUser => Ok(json(&editor.create_user(parse_body(body)?).await?)),
         Operation::UpdateUser => {
-            views::user(&users, name)?;
-            let rules = rules::of_user(node, parse_body(body)?).await?;
-            Ok(json(&views::user(&*commit(node, Change::UpdateUser, name, rules).await?, name)?))
+            views.stored_user(name)?;
+            Ok(json(&editor.set_user(Change::UpdateUser, name, parse_body(body)?).await?))
         }
-        Operation::DeleteUser => change(Change::DeleteUser).await.map(|_| None),
-        Operation::ListRoles => Ok(json(&views::roles(&users))),
-        Operation::GetRole => Ok(json(&views::role(&users, name)?)),
-        Operation::CreateRole => create_role(node, parse_body(body)?).await,
+        Operation::DeleteUser => {
+            views.stored_user(name)?;
+            change(Change::DeleteUser).await
+        }
+        Operation::ListRoles => Ok(json(&views.roles())),
+        Operation::GetRole => Ok(json(&views.role(name)?)),
+        Operation::CreateRole => Ok(json(&editor.create_role(parse_body(body)?).await?)),
         Operation::UpdateRole => {
             let rules = rules::of_role(parse_body(body)?)?;
-            Ok(json(&views::role(&*commit(node, Change::UpdateRole, name, rules).await?, name)?))
+            views.role(name)?;
+            Ok(json(&editor.commit(Change::UpdateRole, name, rules).await?.role(name)?))
         }
-        Operation::DeleteRole => change(Change::DeleteRole).await.map(|_| None),
-        Operation::ListApiTokens => Ok(json(&views::tokens(&users))),
-        Operation::CreateApiToken => Ok(json(&create_token(node, &users, parse_body(body)?).await?)),
+        Operation::DeleteRole => {
+            views.role(name)?;
+            change(Change::DeleteRole).await
+        }
+        Operation::ListApiTokens => Ok(json(&views.tokens())),
+        Operation::CreateApiToken => Ok(json(&editor.create_token(parse_body(body)?).await?)),
         Operation::RevokeApiToken if access::looks_like_token(name.as_bytes()) => {
             Err(invalid("name a token by its identifier, the 16 digits after polder_api_"))
         }
-        Operation::RevokeApiToken => change(Change::RevokeToken).await.map(|_| None),
-        Operation::ListRevokedCertificates => Ok(json(&views::revoked(&users))),
+        Operation::RevokeApiToken => {
+            views.require_token(name)?;
+            change(Change::RevokeToken).await
+        }
+        Operation::ListRevokedCertificates => Ok(json(&views::revoked(&views.users))),
         Operation::RevokeCertificate => {
             let RevokeCertificate { serial } = parse_body(body)?;
-            commit(node, Change::RevokeCertificate, &serial, Vec::new()).await.map(|_| None)
+            editor.commit(Change::RevokeCertificate, &serial, Vec::new()).await.map(|_| None)
         }
-        Operation::RestoreCertificate => change(Change::RestoreCertificate).await.map(|_| None),
+        Operation::RestoreCertificate => change(Change::RestoreCertificate).await,
         _ => Err(Error::new(ErrorCode::Internal, format!("{operation:?} is not about users"))),
     }
 }
@@ -100,12 +116,73 @@ fn json(body: &impl Serialize) -> Option<Value> {
     Some(serde_json::to_value(body).expect("numbers, strings and lists always have a JSON form"))
 }
 
-async fn create_user(node: &Arc<Node>, request: CreateUser) -> Result<Option<Value>, Error> {
-    let CreateUser { name, password, roles } = request;
-    rules::check_new_name(&name)?;
-    let settings = api::UpdateUser { enabled: Some(true), password, grant: roles, ..Default::default() };
-    let users = commit(node, Change::CreateUser, &name, rules::of_user(node, settings).await?).await?;
-    Ok(json(&views::user(&users, &name)?))
+/// Makes changes on behalf of a caller.
+struct Editor<'a> {
+    node: &'a Arc<Node>,
+    /// What the caller sees before them.
+    views: Views<'a>,
+}
+
+impl<'a> Editor<'a> {
+    async fn create_user(&self, request: CreateUser) -> Result<api::User, Error> {
+        let CreateUser { name, password, roles, home } = request;
+        rules::check_new_name(&name)?;
+        let settings = api::UpdateUser { enabled: Some(true), password, grant: roles, home, ..Default::default() };
+        self.set_user(Change::CreateUser, &name, settings).await
+    }
+
+    async fn set_user(&self, change: Change, name: &str, request: api::UpdateUser) -> Result<api::User, Error> {
+        let mut anchor = None;
+        if let Some(tenant) = self.views.tenant {
+            request.grant.iter().chain(&request.revoke).try_for_each(|role| self.views.role(role).map(drop))?;
+            // A user without roles stays the tenant's by a namespace of its own, in which it has no permissions.
+            let stored = self.views.stored_user(name).ok();
+            let has_own = stored.and_then(access::User::own_namespaces).is_some_and(|mut own| own.next().is_some());
+            let kept = stored.into_iter().flat_map(access::User::role_names).map(str::to_owned);
+            let has_role = kept.chain(request.grant.clone()).any(|role| !request.revoke.contains(&role));
+            anchor = tenant.namespaces.first().filter(|_| !has_own && !has_role && request.home.is_none());
+        }
+        let mut rules = rules::of_user(self.node, request).await?;
+        rules.extend(anchor.map(|namespace| format!("namespaces={namespace}")));
+        self.commit(change, name, rules).await?.user(name)
+    }
+
+    async fn create_role(
+        &self,
+        CreateRole { name, rights, namespaces, rules }: CreateRole,
+    ) -> Result<api::Role, Error> {
+        if namespaces.is_empty() && !rules.is_empty() {
+            return Err(invalid("`namespaces`: rules hold only in the role's namespaces; name some, or * for all"));
+        }
+        let rules =
+            rules::of_role(UpdateRole { rights: Some(rights), namespaces: Some(namespaces), rules: Some(rules) })?;
+        self.commit(Change::CreateRole, &name, rules).await?.role(&name)
+    }
+
+    async fn create_token(&self, CreateApiToken { user, label, ttl_ms }: CreateApiToken) -> Result<NewApiToken, Error> {
+        if ttl_ms == Some(0) {
+            return Err(invalid("`ttl_ms`: it is zero; leave it out for a token that does not expire"));
+        }
+        self.views.stored_user(&user)?;
+        let random = host::keys::random().map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
+        let now = clock::wall();
+        let expires = ttl_ms.map(|ttl_ms| WallMs(now.0.saturating_add(ttl_ms)));
+        let (token, text) =
+            ApiToken::issue(&random, &label, now, expires).map_err(|why| invalid(format!("`label`: {why}")))?;
+        self.commit(Change::UpdateUser, &user, vec![token.rule()]).await?;
+        Ok(NewApiToken { token: Secret(text), stored: views::token(&user, &token) })
+    }
+
+    /// Commits a change, and returns what the caller sees after it.
+    async fn commit(&self, change: Change, subject: &str, mut rules: Vec<String>) -> Result<Views<'a>, Error> {
+        let needs_upgrade = rules.iter().any(|rule| rule.starts_with("rights=") && rule.contains("manage"));
+        if needs_upgrade && !self.views.map.cluster_version.allows(Feature::Resilience) {
+            return Err((&Refusal::NotYet(Feature::Resilience)).into());
+        }
+        rules.extend(self.views.tenant.map(Tenant::confining_rule));
+        let users = commit(self.node, change, Bytes::copy_from_slice(subject.as_bytes()), rules).await?;
+        Ok(Views { users, ..self.views })
+    }
 }
 
 /// Only a caller that has just given its password may choose another: a token or certificate must not outlive its revocation that way.
@@ -117,39 +194,11 @@ async fn change_password(node: &Arc<Node>, caller: &Caller, request: ChangePassw
     };
     let rules =
         rules::of_user(node, api::UpdateUser { password: Some(request.password), ..Default::default() }).await?;
-    commit_as(node, Change::UpdateUser, identity.name.clone(), rules).await.map(drop)
-}
-
-async fn create_role(node: &Arc<Node>, request: CreateRole) -> Result<Option<Value>, Error> {
-    let CreateRole { name, rights, namespaces, rules } = request;
-    if namespaces.is_empty() && !rules.is_empty() {
-        return Err(invalid("`namespaces`: rules hold only in the role's namespaces; name some, or * for all"));
-    }
-    let rules = rules::of_role(UpdateRole { rights: Some(rights), namespaces: Some(namespaces), rules: Some(rules) })?;
-    Ok(json(&views::role(&*commit(node, Change::CreateRole, &name, rules).await?, &name)?))
-}
-
-async fn create_token(node: &Arc<Node>, users: &Users, request: CreateApiToken) -> Result<NewApiToken, Error> {
-    let CreateApiToken { user, label, ttl_ms } = request;
-    if ttl_ms == Some(0) {
-        return Err(invalid("`ttl_ms`: it is zero; leave it out for a token that does not expire"));
-    }
-    views::user(users, &user)?;
-    let random = host::keys::random().map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
-    let now = clock::wall();
-    let expires = ttl_ms.map(|ttl_ms| WallMs(now.0.saturating_add(ttl_ms)));
-    let (token, text) =
-        ApiToken::issue(&random, &label, now, expires).map_err(|why| invalid(format!("`label`: {why}")))?;
-    commit(node, Change::UpdateUser, &user, vec![token.rule()]).await?;
-    Ok(NewApiToken { token: Secret(text), stored: views::token(&user, &token) })
-}
-
-async fn commit(node: &Arc<Node>, change: Change, subject: &str, rules: Vec<String>) -> Result<Arc<Users>, Error> {
-    commit_as(node, change, Bytes::copy_from_slice(subject.as_bytes()), rules).await
+    commit(node, Change::UpdateUser, identity.name.clone(), rules).await.map(drop)
 }
 
 /// Commits a change, and returns the users after it.
-async fn commit_as(node: &Arc<Node>, change: Change, subject: Bytes, rules: Vec<String>) -> Result<Arc<Users>, Error> {
+async fn commit(node: &Arc<Node>, change: Change, subject: Bytes, rules: Vec<String>) -> Result<Arc<Users>, Error> {
     if !node.shared.table().map.cluster_version.allows(Feature::Identity) {
         return Err((&Refusal::NotYet(Feature::Identity)).into());
     }
@@ -179,6 +228,8 @@ fn refusal(line: &str) -> Error {
         "NOTOKEN" | "NOTREVOKED" => ErrorCode::CredentialNotFound,
         "EXISTS" => ErrorCode::NameTaken,
         "BUILTIN" => ErrorCode::Conflict,
+        "NOPERM" => ErrorCode::PermissionDenied,
+        _ if line == Refused::TenantFull.to_string() => ErrorCode::LimitExceeded,
         _ if line == Refused::DefaultUser.to_string() => ErrorCode::Conflict,
         _ if line == Refused::TooMany.to_string() => ErrorCode::LimitExceeded,
         _ => ErrorCode::InvalidArgument,

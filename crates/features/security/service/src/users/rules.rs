@@ -21,7 +21,7 @@ pub fn check_new_name(name: &str) -> Result<(), Error> {
 }
 
 pub async fn of_user(node: &Node, request: UpdateUser) -> Result<Vec<String>, Error> {
-    let UpdateUser { enabled, password, keep_passwords, grant, revoke } = request;
+    let UpdateUser { enabled, password, keep_passwords, grant, revoke, home } = request;
     let mut rules = Vec::from_iter(enabled.map(|on| if on { "on" } else { "off" }.to_owned()));
     if !keep_passwords.unwrap_or(password.is_none()) {
         rules.push("resetpass".to_owned());
@@ -29,6 +29,7 @@ pub async fn of_user(node: &Node, request: UpdateUser) -> Result<Vec<String>, Er
     if let Some(password) = password {
         rules.push(hash(node, password).await?);
     }
+    rules.extend(home.map(|namespace| format!("home={namespace}")));
     rules.extend(grant.iter().map(|role| format!("+role={role}")));
     rules.extend(revoke.iter().map(|role| format!("-role={role}")));
     Ok(rules)

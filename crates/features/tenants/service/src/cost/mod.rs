@@ -10,7 +10,7 @@ use api::{
 };
 use cluster::{AdminCommand, Feature, Layout, Refusal, Retention};
 use host::admin::handlers::invalid;
-use host::admin::{Request, RoutesWith};
+use host::admin::{Request, RoutesWith, Scope};
 use host::control::{commands, namespaces};
 use host::layers::Layers;
 use host::{Node, clock};
@@ -30,10 +30,10 @@ pub struct Costs {
 
 pub fn register(mut add: RoutesWith<'_, Costs>) {
     use Operation::{DeleteBill, DeleteBudget, DeletePrices, SetBill, SetBudget};
-    add.json(Operation::GetCostSettings, async |costs, _| costs.settings().await);
+    add.json(Operation::GetCostSettings, async |costs, request| costs.settings(&request.scope()).await);
     add.json(Operation::UpdateMetering, async |costs, request| costs.update_metering(request.parse()?).await);
-    add.json(Operation::QueryCost, async |costs, request| costs.report(request.parse()?).await);
-    add.json(Operation::QueryUsage, async |costs, request| costs.usage(request.parse()?).await);
+    add.json(Operation::QueryCost, async |costs, request| costs.report(&request.scope(), request.parse()?).await);
+    add.json(Operation::QueryUsage, async |costs, request| costs.usage(&request.scope(), request.parse()?).await);
     add.json(Operation::QueryAdvice, async |costs, request| advice::list(&costs, &request, request.parse()?).await);
     for operation in [Operation::SetPrices, DeletePrices, SetBill, DeleteBill, SetBudget, DeleteBudget] {
         add.json(operation, async |costs, request| costs.change(&request).await);
@@ -93,9 +93,13 @@ impl Costs {
         store.settings().await.map_err(failure)?.map(|_| store).ok_or_else(off)
     }
 
-    async fn settings(&self) -> Result<CostSettings, Error> {
+    async fn settings(&self, scope: &Scope) -> Result<CostSettings, Error> {
         let Some(store) = self.find_store().await? else { return Ok(CostSettings::default()) };
-        Ok(store.settings().await.map_err(failure)?.unwrap_or_default())
+        let mut settings = store.settings().await.map_err(failure)?.unwrap_or_default();
+        settings.budgets.retain(|namespace, _| scope.has(namespace));
+        // With its own share, the cluster's bill would tell a tenant what the others use.
+        settings.bills.retain(|_, _| scope.is_cluster());
+        Ok(settings)
     }
 
     async fn update_metering(&self, UpdateMetering { enabled }: UpdateMetering) -> Result<CostSettings, Error> {
@@ -138,9 +142,14 @@ impl Costs {
         Ok(Store::new(namespace.keyspace()))
     }
 
-    async fn report(&self, CostQuery { month, namespace }: CostQuery) -> Result<CostReport, Error> {
+    async fn report(&self, scope: &Scope, CostQuery { month, namespace }: CostQuery) -> Result<CostReport, Error> {
+        namespace.iter().try_for_each(|name| scope.require(name))?;
         let month = month.unwrap_or_else(|| Month::of(clock::wall()));
         let mut report = self.store().await?.report(month).await.map_err(failure)?;
+        if !scope.is_cluster() {
+            report.retain_namespaces(|name| scope.has(name));
+            report.bill = None;
+        }
         if let Some(name) = namespace {
             report.retain_namespace(&name);
             if report.namespaces.is_empty() && self.node.shared.table().map.namespace(&name).is_none() {
@@ -150,7 +159,10 @@ impl Costs {
         Ok(report)
     }
 
-    async fn usage(&self, UsageQuery { from_ms, until_ms, namespace }: UsageQuery) -> Result<UsageList, Error> {
+    async fn usage(&self, scope: &Scope, query: UsageQuery) -> Result<UsageList, Error> {
+        let UsageQuery { from_ms, until_ms, namespace } = query;
+        namespace.iter().try_for_each(|name| scope.require(name))?;
+        let is_wanted = |name: &str| scope.has(name) && namespace.as_ref().is_none_or(|wanted| wanted == name);
         let from_ms = from_ms.unwrap_or_else(|| clock::wall().0.saturating_sub(Period::Day.ms()));
         let times_ms = Period::Hour.start_ms(from_ms)..until_ms.unwrap_or(u64::MAX);
         if times_ms.is_empty() {
@@ -158,7 +170,7 @@ impl Costs {
         }
         let mut sums = BTreeMap::<_, Usage>::new();
         let add = |UsageRecord { start_ms, account, usage }| {
-            if sums.len() <= USAGE_RECORDS_MAX && namespace.as_ref().is_none_or(|name| *name == account.namespace) {
+            if sums.len() <= USAGE_RECORDS_MAX && is_wanted(&account.namespace) {
                 *sums.entry((start_ms, account)).or_default() += usage;
             }
         };

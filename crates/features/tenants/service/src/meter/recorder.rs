@@ -53,8 +53,12 @@ impl Recorder {
         if elapsed < STORAGE_INTERVAL.max(STORAGE_INTERVAL_PER_NAMESPACE * table.map.namespaces.len() as u32) {
             return;
         }
-        let node = node.clone();
-        let sizes = tasks::blocking(move || node.replica_bytes_by_namespace()).await;
+        let (node, records) = (node.clone(), node.gateway.tenants.record_sizes());
+        let mut sizes = tasks::blocking(move || node.replica_bytes_by_namespace()).await;
+        // Each replica of the idempotency records is charged to the namespaces of their requests.
+        if table.map.namespace(layer::idempotency::NAMESPACE).and_then(|(id, _)| sizes.remove(&id)).is_some() {
+            records.into_iter().for_each(|(owner, bytes)| *sizes.entry(owner).or_default() += bytes);
+        }
         self.storage_measured = now;
         for (id, bytes) in sizes {
             // The cluster's own data is overhead, which a divided bill spreads over the tenants.

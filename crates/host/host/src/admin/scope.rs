@@ -1,0 +1,51 @@
+//! The namespaces that a request to the admin API may see and change.
+//!
+//! Invariant: a handler of an operation that is open to tenants' admins passes every name that it takes or shows through its [`Scope`].
+
+use access::Tenant;
+use api::{Error, ErrorCode};
+
+/// The whole cluster, or the namespaces that the caller manages.
+#[derive(Clone, Debug)]
+pub struct Scope(pub(super) Option<Tenant>);
+
+impl Scope {
+    /// The caller's tenant, unless it has the operation's right for the whole cluster.
+    pub fn tenant(&self) -> Option<&Tenant> {
+        self.0.as_ref()
+    }
+
+    /// Whether it is the whole cluster.
+    pub fn is_cluster(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Whether it includes a namespace.
+    pub fn has(&self, namespace: &str) -> bool {
+        self.tenant().is_none_or(|tenant| tenant.has(namespace))
+    }
+
+    /// The same, where `None` stands for all namespaces.
+    pub fn has_all_of(&self, namespace: Option<&str>) -> bool {
+        namespace.map_or(self.is_cluster(), |name| self.has(name))
+    }
+
+    /// Fails unless it includes a namespace. The error is the same whether or not that exists.
+    pub fn require(&self, namespace: &str) -> Result<(), Error> {
+        let why = || format!("you do not manage the namespace {:?}", stdx::escape(namespace).to_string());
+        if self.has(namespace) { Ok(()) } else { Err(Error::new(ErrorCode::PermissionDenied, why())) }
+    }
+
+    /// The namespace of a request that may leave it out to mean all. For a tenant with one namespace, that is the one.
+    pub fn choose(&self, named: Option<String>) -> Result<Option<String>, Error> {
+        match (named, self.tenant()) {
+            (Some(name), _) => self.require(&name).map(|()| Some(name)),
+            (None, None) => Ok(None),
+            (None, Some(tenant)) if tenant.namespaces.len() == 1 => Ok(tenant.namespaces.first().cloned()),
+            (None, Some(tenant)) => {
+                let names = Vec::from_iter(tenant.namespaces.iter().cloned()).join(", ");
+                Err(Error::new(ErrorCode::InvalidArgument, format!("name one of your namespaces: {names}")))
+            }
+        }
+    }
+}
