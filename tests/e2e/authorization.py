@@ -53,6 +53,7 @@ OPERATIONS = {
         SetRetention RemoveRetention AddLegalHold RemoveLegalHold
         RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule StartBackup PauseBackups StopBackup
         UpdateMetering SetPrices DeletePrices SetBill DeleteBill
+        PreviewNamespaceLoss PreviewPrivacyRule PreviewRetention PreviewErasure ListEtcdUsers
         InspectBackup ListRestoreJobs PreviewRestoreJob StartRestoreJob CancelRestoreJob
         TakeOverStandby ArrangeStandby ClaimStandbyShard SaveStandby BeginDrill CompareDrill
         BeginRestore CancelRestore RenewRestore LoadRestorePart PublishRestore""",

@@ -153,7 +153,7 @@ def bad_input(report: Report, system: Nodes) -> None:
         ("overlaps rule 1", "rule", "add", "default", "user:{subject}:cart"),
         ("exactly once", "rule", "add", "default", "user:*"),
         ("delimiter", "rule", "add", "default", "u:{subject}*"),
-        ("only at the end", "rule", "add", "default", "*:{subject}"),
+        ("only at the end", "retention", "set", "default", "*:cart", "1d"),
         ("quote", "rule", "add", "default", "'u:{subject}'"),
         ("nowhere", "rule", "add", "nowhere", USERS),
         ("1 second to 100 years", "retention", "set", "default", "*", "0s"),

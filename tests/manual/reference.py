@@ -71,6 +71,7 @@ def _operations(source: Source) -> str:
         for method, operation in sorted(methods.items()):
             right = operation.get("x-polder-right")
             access = f"`{right}`" if right else "none" if operation.get("security") == [] else "any user"
+            access += " or `manage`" if operation.get("x-polder-tenants") else ""
             request = f"`{method.upper()} {path.removeprefix('/api/v1')}`"
             rows.append((request, min(operation["responses"]), access, escape(operation["summary"])))
     return table(("operation", "success", "right", "meaning"), rows)

@@ -13,6 +13,7 @@ NOT_RESTORED = {
     "the audit log and erasures": "/audit/query /audit/checkpoint /audit/key /privacy/erasures/query",
     "measurements": "/metrics /hot /slow-requests /events/query /history/query /cost/advice/query",
     "usage, which goes on growing": "/cost/usage/query /cost/report/query",
+    "previews": "/reach/{name}",
     "jobs": "/backups /cluster/check",
 }
 # Numbers and dates, the placement, measurements, the new destination and root's new certificate.

@@ -1,0 +1,191 @@
+"""No operation shows or changes anything of another tenant to a tenant's admin. The operations come from the running node."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from e2e.harness import proc
+from e2e.harness.managed import Managed
+
+# Each name and value of a tenant contains its word.
+OWN, OTHER = "shop", "rival"
+ADMIN = f"{OWN}-admin"
+
+
+def furnish(system: Managed, name: str, folder: Path) -> dict[str, Any]:
+    """Gives a tenant one of everything, and returns the identifiers."""
+    admin = system.add_tenant(name)
+    system.polder(f"quota set namespace {name} --rate 5000")
+    system.polder(f"cost budget {name} 100")
+    system.polder(f"audit rule add --writes --namespace {name}")
+    for role in ("apps", "spare"):
+        system.polder(f"role create {name}-{role} --namespace {name} --access write", admin)
+    system.polder(f"user create {name}-app --role {name}-apps --no-password", admin)
+    system.polder(f"quota set user {name}-app --rate 100")
+    system.polder(f"user token create {name}-app --label {name}", admin)
+    system.polder(f"privacy rule add {name} {name}:{{subject}}:*", admin)
+    system.polder(f"privacy retention set {name} {name}-log:* 30d", admin)
+    system.polder(f"privacy hold add held --namespace {name} --reason {name}-case", admin)
+    system.redis(name, *[f"SET {name}:1042:name {name}", f"INCR {name}-hot"] * 50, user=f"{name}-app")
+    system.polder(f"privacy erase nobody --namespace {name}", admin)
+    system.polder(f"backup create --namespace {name} --to {folder / name}")
+    backup = max(job["id"] for job in system.ok("GET", "/backups")["jobs"])
+    system.polder(f"backup restore --backup {backup} --namespace {name} --as {name}-old", admin)
+    assert system.keys(f"{name}-old") == system.keys(name)
+
+    def own_id(path: str, field: str) -> Any:
+        return next(entry["id"] for entry in system.ok("GET", path)[field] if name in json.dumps(entry))
+
+    lists = {"rules": "/privacy", "retention": "/privacy", "holds": "/privacy", "tokens": "/api-tokens"}
+    return {"backup": backup, **{f: own_id(path, f) for f, path in (lists | {"jobs": "/restore-jobs"}).items()}}
+
+
+def requests(name: str, ids: dict[str, Any]) -> dict[str, list[tuple[Any, Any]]]:
+    """For each operation that names something: the last part of its path and its body, aimed at this tenant."""
+    user, role, scope = f"{name}-app", f"{name}-apps", {"namespace": name}
+
+    def restores(source: str, target: str) -> tuple[None, Any]:
+        return None, {"backup": ids["backup"], "namespaces": [{"source": source, "target": target}], "replace": True}
+
+    aimed = {
+        "GetNamespace PreviewNamespaceLoss": [(name, None)],
+        "InspectBackup": [(None, {"backup": ids["backup"]})],
+        "PreviewRestoreJob StartRestoreJob": [restores(name, f"{OWN}-old"), restores(name, f"{name}-old")],
+        "CancelRestoreJob": [(ids["jobs"], None)],
+        "CreateUser": [(None, {"name": "new", "roles": [role]}), (None, {"name": "homed", "home": name})],
+        "GetUser DeleteUser": [(user, None)],
+        "UpdateUser": [(user, {"enabled": False}), (f"{OWN}-app", {"grant": [role]}), (ADMIN, {"home": name})],
+        "CreateRole": [(None, {"name": "new", "namespaces": [OWN, name], "rules": ["+@all", "~*"]})],
+        "GetRole DeleteRole": [(f"{name}-spare", None)],
+        "UpdateRole": [(role, {"namespaces": [OWN]}), (f"{OWN}-apps", {"namespaces": [name]})],
+        "CreateApiToken": [(None, {"user": user})],
+        "RevokeApiToken": [(ids["tokens"], None)],
+        "AddPrivacyRule PreviewPrivacyRule": [(None, scope | {"pattern": "p:{subject}"})],
+        "SetRetention PreviewRetention": [(None, scope | {"pattern": "*", "max_age_seconds": 86_400})],
+        "RemovePrivacyRule": [(ids["rules"], None)],
+        "RemoveRetention": [(ids["retention"], None)],
+        "RemoveLegalHold": [(ids["holds"], None)],
+        "AddLegalHold": [(None, scope | {"subject": "7", "reason": "case"})],
+        "TagKey": [(None, scope | {"key": "invoice", "subject": "7"})],
+        "FindSubject ExportSubject": [(None, scope | {"subject": "1042"})],
+        "EraseSubjects PreviewErasure": [(None, scope | {"subjects": ["1042"]})],
+        "QueryCost QueryUsage": [(None, scope)],
+    }
+    return {operation: cases for operations, cases in aimed.items() for operation in operations.split()}
+
+
+class World:
+    """Two furnished tenants, and the operations by name."""
+
+    def __init__(self, system: Managed, folder: Path) -> None:
+        system.polder("cost enable")
+        self.system, self.folder = system, folder
+        self.ids = {name: furnish(system, name, folder) for name in (OTHER, OWN)}
+        paths = system.ok("GET", "/openapi.json")["paths"].items()
+        self.operations = {
+            op["operationId"]: (method.upper(), path.removeprefix("/api/v1"), op)
+            for path, methods in paths
+            for method, op in methods.items()
+        }
+        self.open = {name for name, (_, _, op) in self.operations.items() if op.get("x-polder-tenants")}
+
+    def ask(self, operation: str, name: Any = "", body: Any = None, user: str = ADMIN) -> tuple[int, str]:
+        method, path, description = self.operations[operation]
+        body = body or ({} if "requestBody" in description else None)
+        status, answer = self.system.call(method, path.replace("{name}", str(name)), body, user)
+        return status, json.dumps(answer)
+
+    def state(self) -> list[Any]:
+        """What a tenant's admin could change."""
+        paths = ("/users", "/roles", "/api-tokens", "/privacy", "/restore-jobs")
+        keys = [self.system.keys(name) for name in (OTHER, f"{OTHER}-old", f"{OWN}-old")]
+        return [*(self.system.ok("GET", path) for path in paths), self.ask("QueryErasures", user="root"), keys]
+
+
+@pytest.fixture(scope="module")
+def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
+    with Managed().start() as system:
+        yield World(system, tmp_path_factory.mktemp("backups"))
+
+
+def test_operations_that_are_not_open_to_tenants_are_refused(world: World) -> None:
+    closed = {name for name, (_, _, op) in world.operations.items() if "x-polder-right" in op} - world.open
+    assert {"UpdateNamespaceQuota", "StartBackup", "BeginRestore", "GetMetrics", "GetMap", "DeleteNamespace"} <= closed
+    assert {name: status for name in closed if (status := world.ask(name, OWN)[0]) != 403} == {}
+
+
+def test_requests_that_name_another_tenant_fail_and_change_nothing(world: World) -> None:
+    before, aimed = world.state(), requests(OTHER, world.ids[OTHER])
+    assert aimed.keys() <= world.open
+    for operation, cases in aimed.items():
+        for name, body in cases:
+            status, answer = world.ask(operation, name, body)
+            assert status in (403, 404), (operation, body, answer)
+            assert OTHER not in answer or OTHER in json.dumps([name, body]), (operation, answer)
+    assert world.state() == before
+
+
+def test_all_other_operations_list_only_its_own(world: World) -> None:
+    proc.wait_for("usage", lambda: OTHER in world.ask("QueryUsage", user="root")[1])
+    listings = world.open - requests(OTHER, world.ids[OTHER]).keys() | {"WhoAmI", "ListDataNamespaces"}
+    shows_other = set()
+    for operation in sorted(listings):
+        status, answer = world.ask(operation)
+        assert status == 200 and OTHER not in answer, (operation, answer)
+        if OTHER in world.ask(operation, user="root")[1]:
+            shows_other.add(operation)
+            assert OWN in answer, (operation, answer)
+    assert len(shows_other) >= 12, shows_other
+    for operation in ("QueryCost", "QueryUsage"):
+        assert OTHER not in world.ask(operation)[1]
+    assert '"records": [{' not in world.ask("QueryAudit", body={"namespaces": [OTHER]})[1]
+
+
+def test_its_commands_need_no_right_for_the_cluster(world: World) -> None:
+    for line in (
+        "backup status",
+        "namespace list",
+        "quota",
+        "cost report",
+        "user list",
+        "audit query",
+        "privacy report",
+    ):
+        said = world.system.polder(line, ADMIN)
+        assert OWN in said and OTHER not in said, line
+    assert f"also in {OWN}-old," in world.system.polder(f"privacy erase 1042 --namespace {OWN} --dry-run", ADMIN)
+    assert "needs the right 'admin'" in world.system.script(f"namespace delete {OWN} --dry-run", ADMIN)[1]
+
+
+def test_it_cannot_grant_more_than_it_has(world: World) -> None:
+    before = world.state()
+    for line in (
+        "role create up --right view",
+        f"role create up --namespace {OWN} --right admin",
+        "role create up --namespace '*' --access read",
+        f"role create up --namespace {OWN},metering --access write",
+        f"role set {OWN}-admins --namespace {OWN},{OTHER}",
+        f"user grant {ADMIN} admin",
+        f"user grant {OWN}-app reader",
+        "user create up --role viewer --no-password",
+        "user token create default",
+        f"backup restore --from {world.folder / OTHER} --namespace {OTHER} --as {OWN}-old --replace",
+    ):
+        assert world.system.script(line, ADMIN)[0] != 0, line
+    with world.system.connect(0, ADMIN) as connection:
+        commands = [["ACL", "SETUSER", ADMIN, "allnamespaces"], ["ACL", "LIST"], ["AUTH", f"{OTHER}/{ADMIN}", ""]]
+        assert [reply.code in ("NOPERM", "WRONGPASS") for reply in connection.pipeline(commands)] == [True] * 3
+    assert world.state() == before
+
+
+def test_the_same_requests_work_on_its_own(world: World) -> None:
+    """This makes sure that the requests above are refused for their tenant alone. It uses up the tenant, so it comes last."""
+    aimed = requests(OWN, world.ids[OWN])
+    for operation in sorted(aimed, key=lambda name: name.startswith("Delete")):
+        for name, body in aimed[operation]:
+            status, answer = world.ask(operation, name, body)
+            has_ended = operation == "CancelRestoreJob" and status == 404
+            assert status < 300 or status == 409 or has_ended, (operation, body, answer)
