@@ -282,9 +282,8 @@ def erasure(report, console, system):
     listed = api(system, "POST", "/privacy/find", {"subject": "1"})["items"]
     report.equal("and returns no values", [item["value"] for item in listed], [None] * 3)
     exported = json.loads(download(console, "Export").read_text())["items"]
-    report.equal(
-        "the export is the command's", exported, json.loads(system.admin(0, "privacy", "export", "1")[1])["items"]
-    )
+    printed = system.admin(0, "privacy", "export", "1")[1].partition("Warning:")[0]
+    report.equal("the export is the command's", exported, json.loads(printed)["items"])
     console.submit("Delete legal hold 3", {}, "Delete")
     console.button("Find").click()
     console.button("Erase").click()
