@@ -131,14 +131,18 @@ def test_requests_that_name_another_tenant_fail_and_change_nothing(world: World)
 def test_all_other_operations_list_only_its_own(world: World) -> None:
     proc.wait_for("usage", lambda: OTHER in world.ask("QueryUsage", user="root")[1])
     listings = world.open - requests(OTHER, world.ids[OTHER]).keys() | {"WhoAmI", "ListDataNamespaces"}
-    shows_other = set()
+    shows_both = set()
     for operation in sorted(listings):
         status, answer = world.ask(operation)
+        if operation == "QueryAudit":
+            # Its own requests have named the other tenant.
+            answer = json.dumps([record for record in json.loads(answer)["records"] if record.get("user") != ADMIN])
         assert status == 200 and OTHER not in answer, (operation, answer)
-        if OTHER in world.ask(operation, user="root")[1]:
-            shows_other.add(operation)
-            assert OWN in answer, (operation, answer)
-    assert len(shows_other) >= 12, shows_other
+        if OWN in answer and OTHER in world.ask(operation, user="root")[1]:
+            shows_both.add(operation)
+    furnished = """ListQuotas ListNamespaces ListUsers ListRoles ListApiTokens GetPrivacyPolicy GetPrivacyReport
+        QueryErasures ListRestoreJobs ListBackups GetCostSettings QueryAudit"""
+    assert set(furnished.split()) <= shows_both
     for operation in ("QueryCost", "QueryUsage"):
         assert OTHER not in world.ask(operation)[1]
     assert '"records": [{' not in world.ask("QueryAudit", body={"namespaces": [OTHER]})[1]
@@ -155,7 +159,9 @@ def test_its_commands_need_no_right_for_the_cluster(world: World) -> None:
         "privacy report",
     ):
         said = world.system.polder(line, ADMIN)
-        assert OWN in said and OTHER not in said, line
+        assert OWN in said, line
+        # The audit log has the names that it has typed itself.
+        assert [row for row in said.splitlines() if OTHER in row and f"user={ADMIN} " not in row] == [], line
     assert f"also in {OWN}-old," in world.system.polder(f"privacy erase 1042 --namespace {OWN} --dry-run", ADMIN)
     assert "needs the right 'admin'" in world.system.script(f"namespace delete {OWN} --dry-run", ADMIN)[1]
 

@@ -241,7 +241,15 @@ def test_records_and_labels_have_only_the_pseudonym(system: Managed) -> None:
     assert [address in text for text in places] == [False] * len(places)
 
 
-def test_irreversible_commands_show_their_reach_and_ask_only_on_a_terminal(system: Managed, tmp_path: Path) -> None:
+@pytest.fixture
+def fresh() -> Iterator[Managed]:
+    """A cluster whose backups have no subject keys."""
+    with Managed().start() as node:
+        yield node
+
+
+def test_irreversible_commands_show_their_reach_and_ask_only_on_a_terminal(fresh: Managed, tmp_path: Path) -> None:
+    system = fresh
     fill(system, "asked", ["user:{subject}:*"], [])
     system.polder(f"backup create --namespace asked --to {tmp_path}")
 

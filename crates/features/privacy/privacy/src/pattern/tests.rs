@@ -56,13 +56,16 @@ fn bad_patterns_are_refused() {
     }
 }
 
-/// All keys of up to seven bytes from a small alphabet, in order, and patterns over it.
+/// All keys of up to seven bytes from a small alphabet, also with hash tags, in order, and patterns over it.
 fn universe() -> (Vec<Vec<u8>>, Vec<Pattern>) {
     let texts = "a:{subject}:* a:{subject} 1:{subject}:* {subject}:a {subject}1* a{subject}1 *:{subject} a*:{subject}:* \
         {subject}:*:a a{subject:any}:* {subject:digits}:* *:{subject:digits}";
     let key = |length: u32, n: usize| (0..length).map(|at| b"a1:"[n / 3_usize.pow(at) % 3]).collect::<Vec<_>>();
     let mut keys: Vec<_> = (1..=7).flat_map(|length| (0..3_usize.pow(length)).map(move |n| key(length, n))).collect();
+    let in_hash_tags = keys.iter().map(|key| String::from_utf8_lossy(key).replace('1', "{1}").into_bytes());
+    keys.extend(Vec::from_iter(in_hash_tags));
     keys.sort();
+    keys.dedup();
     (keys, texts.split_whitespace().map(|text| Pattern::parse(text).unwrap()).collect())
 }
 
