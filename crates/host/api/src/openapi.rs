@@ -1,6 +1,6 @@
 //! The OpenAPI 3.1 description, generated from the table of operations and the types of their bodies.
 
-use crate::operation::{Body, NAME, OPERATIONS, PREFIX, Spec};
+use crate::operation::{Body, NAME, PREFIX, Spec, specs};
 use crate::{Access, ErrorBody};
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
@@ -20,7 +20,7 @@ pub fn openapi() -> Value {
     let mut requests = settings.clone().for_deserialize().into_generator();
     let mut responses = settings.for_serialize().into_generator();
     let mut paths = json!({});
-    for spec in OPERATIONS {
+    for spec in specs() {
         paths[format!("{PREFIX}{}", spec.path)][spec.method.to_lowercase()] =
             operation(spec, &mut requests, &mut responses);
     }
@@ -124,7 +124,7 @@ mod tests {
         let text = description.to_string();
         let references: Vec<_> =
             text.split(r##""$ref":"#"##).skip(1).map(|rest| rest.split('"').next().unwrap()).collect();
-        assert!(references.len() > OPERATIONS.len());
+        assert!(references.len() > specs().count());
         for pointer in references {
             assert!(description.pointer(pointer).is_some(), "{pointer}");
         }
@@ -135,7 +135,7 @@ mod tests {
         let manual =
             std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/http-api.md"))
                 .unwrap();
-        for spec in OPERATIONS {
+        for spec in specs() {
             assert!(
                 manual.contains(&format!("| `{} {}` | {} |", spec.method, spec.path, spec.status)),
                 "{}",

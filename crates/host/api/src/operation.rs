@@ -2,7 +2,7 @@
 
 mod table;
 
-pub(crate) use table::OPERATIONS;
+pub(crate) use table::specs;
 
 use crate::{Access, Error, ErrorCode, Right};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -306,11 +306,11 @@ pub enum Operation {
 
 impl Operation {
     /// The number of operations. `operation as usize` is below it.
-    pub const COUNT: usize = OPERATIONS.len();
+    pub const COUNT: usize = table::COUNT;
 
     /// Every operation.
     pub fn all() -> impl Iterator<Item = Operation> {
-        OPERATIONS.iter().map(|spec| spec.operation)
+        specs().map(|spec| spec.operation)
     }
 
     /// Finds the operation of a request, and the decoded name in its path, which is empty if it takes none.
@@ -339,8 +339,8 @@ impl Operation {
     fn specs_at(path: &str) -> impl Iterator<Item = &'static Spec> {
         let rest = path.strip_prefix(PREFIX);
         let is_literal = move |spec: &Spec| rest == Some(spec.path);
-        let has_literal = OPERATIONS.iter().any(is_literal);
-        OPERATIONS.iter().filter(move |spec| if has_literal { is_literal(spec) } else { spec.name_in(path).is_some() })
+        let has_literal = specs().any(is_literal);
+        specs().filter(move |spec| if has_literal { is_literal(spec) } else { spec.name_in(path).is_some() })
     }
 
     /// Its method, and its path with the placeholder of a name.
@@ -410,7 +410,7 @@ impl Operation {
     }
 
     pub(crate) fn spec(self) -> &'static Spec {
-        OPERATIONS.iter().find(|spec| spec.operation == self).expect("every operation has a row")
+        specs().find(|spec| spec.operation == self).expect("every operation has a row")
     }
 }
 
@@ -530,7 +530,7 @@ mod tests {
 
     #[test]
     fn every_path_that_the_client_builds_is_routed_back() {
-        for spec in OPERATIONS {
+        for spec in specs() {
             assert!((spec.operation as usize) < Operation::COUNT);
             let name = if spec.path.ends_with(NAME) { "a/b ?#%\né" } else { "" };
             assert_eq!(Operation::route(spec.method, &spec.path_with(name)), Ok((spec.operation, name.to_owned())));
