@@ -187,6 +187,41 @@ def test_it_cannot_grant_more_than_it_has(world: World) -> None:
     assert world.state() == before
 
 
+def test_a_new_tenant_inherits_no_history_with_a_name(tmp_path: Path) -> None:
+    queries = {
+        "GET /privacy": f"{OTHER}-case",
+        "GET /restore-jobs": f"{OTHER}-old",
+        "POST /privacy/erasures/query": "pseudonym",
+        "POST /audit/query": f"{OTHER}-app",
+        "POST /cost/usage/query": f"{OTHER}-app",
+        "POST /cost/report/query": f"{OTHER}-app",
+    }
+    with Managed().start() as system:
+
+        def shown(user: str) -> set[str]:
+            answers = {line: system.ok(*line.split(), {} if "POST" in line else None, user) for line in queries}
+            return {line for line, word in queries.items() if word in json.dumps(answers[line])}
+
+        system.polder("cost enable")
+        ids = furnish(system, OTHER, tmp_path)
+        proc.wait_for("the first tenant's history", lambda: shown(f"{OTHER}-admin") == queries.keys())
+        for name in ("app", "admin"):
+            system.polder(f"user delete {OTHER}-{name}")
+        system.polder(f"role delete {OTHER}-admins")
+        for name in (OTHER, f"{OTHER}-old"):
+            system.polder(f"namespace delete {name} --yes")
+
+        admin = system.add_tenant(OTHER)
+        assert (shown(admin), shown("root")) == (set(), set(queries))
+        assert system.script(f"privacy hold remove {ids['holds']}", admin)[0] != 0
+        refusal = system.script(f"privacy erase held --namespace {OTHER}", admin)[1]
+        assert "an earlier namespace" in refusal and f"{OTHER}-case" not in refusal
+        restore = f"backup restore --backup {ids['backup']} --namespace {OTHER} --replace"
+        assert "deleted since" in system.script(restore, admin)[1]
+        system.polder(f"privacy hold add 7 --namespace {OTHER} --reason own", admin)
+        assert [hold["reason"] for hold in system.ok("GET", "/privacy", user=admin)["holds"]] == ["own"]
+
+
 def test_the_same_requests_work_on_its_own(world: World) -> None:
     """This makes sure that the requests above are refused for their tenant alone. It uses up the tenant, so it comes last."""
     aimed = requests(OWN, world.ids[OWN])

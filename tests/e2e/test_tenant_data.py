@@ -128,7 +128,8 @@ def test_what_is_covered_is_gone_and_what_is_gone_was_previewed(system: Managed,
 
 
 def test_a_corrected_retention_rule_takes_back_its_ttls(system: Managed) -> None:
-    fill(system, "kept", [], ["doc:plain"])
+    fill(system, "kept", ["doc:{subject}"], ["doc:plain"])
+    system.polder("privacy hold add plain --namespace kept --reason case")
     system.redis("kept", "SET doc:own v EX 7200")
 
     def hours() -> list[int]:

@@ -449,6 +449,7 @@ impl ClusterMap {
         }
         map.settle_cluster_version();
         map.settle_namespaces(self);
+        map.settle_deletions(self, now);
         map.settle_quotas();
         map.settle_privacy();
         map.settle_paused_schedule();

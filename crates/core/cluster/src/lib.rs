@@ -69,7 +69,9 @@ pub use message::{
     Changes, Clocks, Eligibility, ForwardedReply, Pause, PeerMessage, Publication, ReadMarks, SnapshotChunk,
     SnapshotId, Unblock,
 };
-pub use namespace::{CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Layout, NamespaceId, NamespaceRecord, NamespaceSettings};
+pub use namespace::{
+    CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Deletion, Deletions, Layout, NamespaceId, NamespaceRecord, NamespaceSettings,
+};
 pub use paused_schedule::PausedSchedule;
 pub use privacy::{LegalHold, PrivacyChange, PrivacyPolicy, PrivacyRule, RetentionRule};
 pub use quota::{Quota, QuotaChange, QuotaHolder, Quotas, Resource};

@@ -302,6 +302,9 @@ pub struct ClusterMap {
     /// The running restores. Their numbers are drawn from those of shards.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restores: BTreeMap<u32, RestoreRecord>,
+    /// When the names of namespaces were last deleted.
+    #[serde(default, skip_serializing_if = "crate::Deletions::is_default")]
+    pub deletions: crate::Deletions,
     /// Fields of a later release, which are preserved.
     #[serde(skip)]
     pub(crate) unknown: Unknown,

@@ -3,6 +3,7 @@
 //! Every cluster has `system`, `default`, `cluster` and `coordination`. Any other namespace takes the number of its first shard, so no
 //! number is used twice. An etcd keyspace is a namespace with the coordination layout.
 
+mod deletions;
 mod ports;
 mod spread;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use crate::keyspace::is_name;
 use crate::map::{ClusterMap, SHARDS_DEFAULT, SHARDS_MAX, ShardRecord, even_slots};
 use crate::version::Feature;
 use command::Consistency;
+pub use deletions::{Deletion, Deletions};
 use serde::{Deserialize, Serialize};
 pub(crate) use spread::Spread;
 use std::collections::{BTreeMap, BTreeSet};

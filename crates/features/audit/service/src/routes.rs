@@ -1,13 +1,13 @@
 //! The audit log in the admin API: its policy, queries and checkpoints.
 
-use access::{Tenant, Users};
+use access::Users;
 use api::{
     AUDIT_PAGE_MAX, AuditKey, AuditPage, AuditPolicy, AuditQuery, AuditRule, CreateAuditRule, Error, ErrorCode,
     UpdateAuditPolicy,
 };
 use audit::{Category, Checkpoint, Cursor, Event, Page, PublicKey, RecordLine, unescape};
 use bytes::Bytes;
-use cluster::{AdminCommand, AuditChange, Feature, Refusal};
+use cluster::{AdminCommand, AuditChange, ClusterMap, Feature, Refusal};
 use command::glob;
 use host::Node;
 use host::admin::Scope;
@@ -150,8 +150,9 @@ struct Filter<'a> {
     actions: Vec<String>,
     /// The pattern as it was given, and with the pseudonym of the subject that it names under a privacy rule.
     keys: BTreeSet<Bytes>,
-    /// For a tenant's admin.
-    tenant: Option<(&'a Tenant, Arc<Users>)>,
+    scope: &'a Scope,
+    map: Arc<ClusterMap>,
+    accounts: Arc<Users>,
 }
 
 impl<'a> Filter<'a> {
@@ -172,18 +173,22 @@ impl<'a> Filter<'a> {
             users: users.iter().map(|user| unescape(user)).collect(),
             actions: actions.iter().map(|action| action.trim().replace(' ', "|")).collect(),
             keys: keys.as_deref().map(|pattern| spellings(node, unescape(pattern))).unwrap_or_default(),
-            tenant: scope.tenant().map(|tenant| (tenant, node.gateway.users.get())),
+            scope,
+            map: node.shared.table().map.clone(),
+            accounts: node.gateway.users.get(),
         })
     }
 
     /// A tenant has the records that name only its namespaces, and the logins of its users.
     fn is_visible(&self, event: &Event) -> bool {
-        let Some((tenant, users)) = &self.tenant else { return true };
+        let Some(tenant) = self.scope.tenant() else { return true };
+        let is_own = |name: &str| self.scope.has_record(&self.map, name, event.time);
         if event.namespace.is_empty() {
             return event.category == Category::Login
-                && users.get(&event.actor.user).is_some_and(|user| tenant.owns_user(user));
+                && tenant.namespaces.iter().any(|name| is_own(name))
+                && self.accounts.get(&event.actor.user).is_some_and(|user| tenant.owns_user(user));
         }
-        event.namespace.split(|byte| *byte == b',').all(|name| str::from_utf8(name).is_ok_and(|name| tenant.has(name)))
+        event.namespace.split(|byte| *byte == b',').all(|name| str::from_utf8(name).is_ok_and(is_own))
     }
 
     fn passes(&self, event: &Event) -> bool {

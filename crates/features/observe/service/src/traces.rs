@@ -15,7 +15,8 @@ const REQUESTS_MAX: usize = 1_000;
 pub async fn slow_requests(node: &Arc<Node>, scope: &Scope) -> SlowRequests {
     let gathered = node.gather(&SLOW, &()).await;
     let mut requests: Vec<SlowRequest> = gathered.reports.into_values().flatten().collect();
-    requests.retain(|request| scope.has(&request.namespace));
+    let map = node.shared.table().map.clone();
+    requests.retain(|request| scope.has_record(&map, &request.namespace, stdx::WallMs(request.time_ms)));
     requests.sort_by_key(|request| Reverse(request.time_ms));
     requests.truncate(REQUESTS_MAX);
     let threshold_seconds = node.config.telemetry.slow_threshold.as_secs_f64();

@@ -76,12 +76,26 @@ impl Store {
         self.scan(keys::records(period, &times_ms), revision, visit_record).await.map(drop)
     }
 
-    /// What a month has cost so far.
-    pub async fn report(&self, month: Month) -> Result<CostReport, layer::Error> {
+    /// What a month has cost so far, without the hidden records.
+    pub async fn report(
+        &self,
+        month: Month,
+        is_hidden: impl Fn(&UsageRecord) -> bool,
+    ) -> Result<CostReport, layer::Error> {
         let settings = self.settings().await?.unwrap_or_default();
         let mut ledger = Ledger::default();
-        self.read(Period::Day, month.range_ms(), |record| ledger.add(record)).await?;
-        Ok(ledger.into_report(month, &settings))
+        // Hidden usage keeps its share of a bill, under a name that no namespace can have.
+        const HIDDEN: &str = "(hidden)";
+        let add = |mut record: UsageRecord| {
+            if is_hidden(&record) {
+                record.account.namespace = HIDDEN.to_owned();
+            }
+            ledger.add(record);
+        };
+        self.read(Period::Day, month.range_ms(), add).await?;
+        let mut report = ledger.into_report(month, &settings);
+        report.retain_namespaces(|name| name != HIDDEN);
+        Ok(report)
     }
 
     /// Visits a span page by page, at a revision or, with 0, at the current one. Returns that revision.

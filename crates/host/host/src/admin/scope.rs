@@ -4,6 +4,8 @@
 
 use access::Tenant;
 use api::{Error, ErrorCode};
+use cluster::{ClusterMap, LegalHold};
+use stdx::WallMs;
 
 /// The whole cluster, or the namespaces that the caller manages.
 #[derive(Clone, Debug)]
@@ -25,9 +27,16 @@ impl Scope {
         self.tenant().is_none_or(|tenant| tenant.has(namespace))
     }
 
-    /// The same, where `None` stands for all namespaces.
-    pub fn has_all_of(&self, namespace: Option<&str>) -> bool {
-        namespace.map_or(self.is_cluster(), |name| self.has(name))
+    /// Whether it includes a record that names a namespace and begins at `time`. A tenant has none of an earlier namespace
+    /// with the same name.
+    pub fn has_record(&self, map: &ClusterMap, namespace: &str, time: WallMs) -> bool {
+        self.is_cluster() || (self.has(namespace) && time.0 > map.last_deletion(namespace).time_ms)
+    }
+
+    /// The same for a legal hold. A tenant has none that covers all namespaces.
+    pub fn has_hold(&self, map: &ClusterMap, id: u64, hold: &LegalHold) -> bool {
+        let is_own = |name: &str| self.has(name) && id > map.last_deletion(name).last_hold;
+        self.is_cluster() || hold.namespace.as_deref().is_some_and(is_own)
     }
 
     /// Fails unless it includes a namespace. The error is the same whether or not that exists.

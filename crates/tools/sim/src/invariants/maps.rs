@@ -1,7 +1,8 @@
 //! A version of the cluster map is the same on every node, whether it came from the log, whole from a peer, or as a delta.
+//! A namespace that leaves the map leaves its deletion behind.
 
 use super::Broken;
-use cluster::ClusterMap;
+use cluster::{ClusterMap, Feature};
 use std::collections::BTreeMap;
 use stdx::NodeId;
 
@@ -19,6 +20,17 @@ impl Maps {
         if map.version > BOOTSTRAP_VERSION && known != map {
             return Err(format!("version {} of the cluster map differs between {first} and {node}", map.version));
         }
-        Ok(())
+        self.0.range(..map.version).next_back().map_or(Ok(()), |(_, (_, before))| check_deletions(before, map))
+    }
+}
+
+fn check_deletions(before: &ClusterMap, after: &ClusterMap) -> Result<(), Broken> {
+    if !before.cluster_version.allows(Feature::Resilience) {
+        return Ok(());
+    }
+    let mut names = before.namespaces.values().filter(|record| !record.hidden).map(|record| &record.name);
+    match names.find(|name| after.namespace(name).is_none() && after.last_deletion(name).time_ms == 0) {
+        Some(name) => Err(format!("namespace {name} is gone, and the cluster map has no record of its deletion")),
+        None => Ok(()),
     }
 }

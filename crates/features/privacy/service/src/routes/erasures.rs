@@ -45,19 +45,20 @@ pub(super) fn check_holds(node: &Node, map: &ClusterMap, scope: &Scope, subjects
     let users = node.gateway.users.get();
     for subject in subjects {
         if let Some((id, hold)) = legal_holds::find(map, &users, subject).first() {
-            let why = format!("{:?} is under {}", subject.name, describe_hold(scope, **id, hold));
+            let why = format!("{:?} is under {}", subject.name, describe_hold(map, scope, **id, hold));
             return Err(Error::new(ErrorCode::LegalHold, why));
         }
     }
     Ok(())
 }
 
-/// The reason for a hold in all namespaces may concern another tenant.
-fn describe_hold(scope: &Scope, id: u64, hold: &LegalHold) -> String {
-    if scope.has_all_of(hold.namespace.as_deref()) {
+/// The reason for a hold outside the scope may concern another tenant.
+fn describe_hold(map: &ClusterMap, scope: &Scope, id: u64, hold: &LegalHold) -> String {
+    if scope.has_hold(map, id, hold) {
         format!("legal hold {id}, {:?}", hold.reason)
     } else {
-        format!("legal hold {id}, which covers all namespaces; only the cluster's admins can see or remove it")
+        let reach = if hold.namespace.is_some() { "an earlier namespace of this name" } else { "all namespaces" };
+        format!("legal hold {id}, which covers {reach}; only the cluster's admins can see or remove it")
     }
 }
 
@@ -75,9 +76,9 @@ pub async fn query(node: &Node, scope: &Scope, query: ErasureQuery) -> Result<Er
         return Err(invalid(format!("the limit is from 1 to {ERASURES_MAX}")));
     }
     let pseudonym = if let Some(subject) = query.subject { Some(identify(node, &subject).await?) } else { None };
-    let is_visible = |erasure: &Erasure| scope.has_all_of(erasure.namespace.as_deref());
-    let mut erasures = list(node, pseudonym, query.after, limit, is_visible).await?;
     let map = node.shared.table().map.clone();
+    let is_wanted = |erasure: &Erasure| is_visible(&map, scope, erasure);
+    let mut erasures = list(node, pseudonym, query.after, limit, is_wanted).await?;
     let is_foreign = |reason: &String| {
         let named = reason.split_once(" of namespace ").and_then(|(_, rest)| rest.split(':').next());
         !scope.is_cluster() && (named.is_some_and(|name| !scope.has(name)) || reason.starts_with("the keys of backups"))
@@ -92,9 +93,13 @@ pub async fn query(node: &Node, scope: &Scope, query: ErasureQuery) -> Result<Er
             *stage < Stage::Purging && hold.pseudonym == *pseudonym && hold.blocks(namespace.as_deref())
         };
         let holds = map.privacy.holds.iter().filter(|(_, hold)| blocks(hold));
-        waiting_for.extend(holds.map(|(id, hold)| format!("the end of {}", describe_hold(scope, *id, hold))));
+        waiting_for.extend(holds.map(|(id, hold)| format!("the end of {}", describe_hold(&map, scope, *id, hold))));
     }
     Ok(ErasureList { erasures })
+}
+
+pub(super) fn is_visible(map: &ClusterMap, scope: &Scope, erasure: &Erasure) -> bool {
+    erasure.namespace.as_ref().map_or(scope.is_cluster(), |name| scope.has_record(map, name, erasure.requested.0))
 }
 
 /// The first `limit` wanted erasures after a number.

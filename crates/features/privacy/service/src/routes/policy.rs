@@ -31,7 +31,7 @@ pub(super) fn describe(map: &ClusterMap, scope: &Scope) -> PrivacyPolicy {
         pattern: rule.limit.pattern.clone(),
         max_age_seconds: rule.limit.max_age_ms / 1_000,
     });
-    let holds = map.privacy.holds.clone().into_iter();
+    let holds = map.privacy.holds.clone().into_iter().filter(|(id, hold)| scope.has_hold(map, *id, hold));
     let holds = holds.map(|(id, cluster::LegalHold { pseudonym, reason, namespace })| LegalHold {
         id,
         pseudonym,
@@ -41,7 +41,7 @@ pub(super) fn describe(map: &ClusterMap, scope: &Scope) -> PrivacyPolicy {
     PrivacyPolicy {
         rules: rules.filter(|rule| scope.has(&rule.namespace)).collect(),
         retention: retention.filter(|rule| scope.has(&rule.namespace)).collect(),
-        holds: holds.filter(|hold| scope.has_all_of(hold.namespace.as_deref())).collect(),
+        holds: holds.collect(),
     }
 }
 

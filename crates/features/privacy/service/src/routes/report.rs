@@ -42,7 +42,7 @@ pub async fn report(node: &Arc<Node>, scope: &Scope) -> Result<PrivacyReport, Er
         namespaces.push(namespace);
     }
     let open = erasures::open(node).await?;
-    let open_erasures = open.iter().filter(|erasure| scope.has_all_of(erasure.namespace.as_deref())).count() as u64;
+    let open_erasures = open.iter().filter(|erasure| super::erasures::is_visible(&map, scope, erasure)).count() as u64;
     let audited = node.gateway.audit.is_enabled();
     Ok(PrivacyReport { namespaces, policy: policy::describe(&map, scope), audited, open_erasures, warnings })
 }

@@ -45,6 +45,7 @@ pub struct RestoreJobs {
 
 struct Job {
     id: u64,
+    started: stdx::WallMs,
     planned: RestoreEffect,
     control: Control,
     result: OnceLock<Result<RestoreEffect, restore::Error>>,
@@ -56,8 +57,9 @@ impl RestoreJobs {
     }
 
     pub fn list(&self, scope: &Scope) -> RestoreJobList {
+        let map = self.node.shared.table().map.clone();
         RestoreJobList {
-            jobs: self.jobs.lock().iter().filter(|job| job.is_in(scope)).map(|job| job.describe()).collect(),
+            jobs: self.jobs.lock().iter().filter(|job| job.is_in(&map, scope)).map(|job| job.describe()).collect(),
         }
     }
 
@@ -90,7 +92,13 @@ impl RestoreJobs {
         let planned = self.preview(caller, request.clone()).await?;
         let target = LocalTarget::new(&self.node, caller, &request)?;
         let source = Source::of(&self.node, &target.scope(), request.backup)?;
-        let job = Arc::new(Job { id: random_id()?, planned, control: Control::default(), result: OnceLock::new() });
+        let job = Arc::new(Job {
+            id: random_id()?,
+            started: host::clock::wall(),
+            planned,
+            control: Control::default(),
+            result: OnceLock::new(),
+        });
         let mut jobs = self.jobs.lock();
         if jobs.iter().any(|job| job.result.get().is_none()) {
             let why = "this node is already running a restore; wait for it, or cancel it";
@@ -116,8 +124,10 @@ impl RestoreJobs {
 
     /// Asks a job to stop. One that is already publishing may still succeed.
     pub fn cancel(&self, scope: &Scope, id: &str) -> Result<(), Error> {
+        let map = self.node.shared.table().map.clone();
         let jobs = self.jobs.lock();
-        let job = jobs.iter().find(|job| id.parse() == Ok(job.id) && job.is_in(scope) && job.result.get().is_none());
+        let job =
+            jobs.iter().find(|job| id.parse() == Ok(job.id) && job.is_in(&map, scope) && job.result.get().is_none());
         let unknown = || Error::new(ErrorCode::RestoreNotFound, format!("this node runs no restore job {id:?}"));
         let job = job.ok_or_else(unknown)?;
         let names: Vec<_> = job.planned.namespaces.iter().map(|namespace| namespace.name.as_str()).collect();
@@ -146,8 +156,9 @@ impl RestoreJobs {
 }
 
 impl Job {
-    fn is_in(&self, scope: &Scope) -> bool {
-        self.planned.namespaces.iter().all(|namespace| scope.has(&namespace.source) && scope.has(&namespace.name))
+    fn is_in(&self, map: &cluster::ClusterMap, scope: &Scope) -> bool {
+        let mut names = self.planned.namespaces.iter().flat_map(|namespace| [&namespace.source, &namespace.name]);
+        names.all(|name| scope.has_record(map, name, self.started))
     }
 
     fn describe(&self) -> RestoreJob {

@@ -145,14 +145,17 @@ impl Costs {
     async fn report(&self, scope: &Scope, CostQuery { month, namespace }: CostQuery) -> Result<CostReport, Error> {
         namespace.iter().try_for_each(|name| scope.require(name))?;
         let month = month.unwrap_or_else(|| Month::of(clock::wall()));
-        let mut report = self.store().await?.report(month).await.map_err(failure)?;
+        let map = self.node.shared.table().map.clone();
+        let is_inherited =
+            |record: &UsageRecord| scope.has(&record.account.namespace) && !is_visible(&map, scope, record);
+        let mut report = self.store().await?.report(month, is_inherited).await.map_err(failure)?;
         if !scope.is_cluster() {
             report.retain_namespaces(|name| scope.has(name));
             report.bill = None;
         }
         if let Some(name) = namespace {
             report.retain_namespace(&name);
-            if report.namespaces.is_empty() && self.node.shared.table().map.namespace(&name).is_none() {
+            if report.namespaces.is_empty() && map.namespace(&name).is_none() {
                 return Err((&Refusal::NoNamespace(name)).into());
             }
         }
@@ -162,16 +165,20 @@ impl Costs {
     async fn usage(&self, scope: &Scope, query: UsageQuery) -> Result<UsageList, Error> {
         let UsageQuery { from_ms, until_ms, namespace } = query;
         namespace.iter().try_for_each(|name| scope.require(name))?;
-        let is_wanted = |name: &str| scope.has(name) && namespace.as_ref().is_none_or(|wanted| wanted == name);
+        let map = self.node.shared.table().map.clone();
+        let is_wanted = |name: &str| namespace.as_ref().is_none_or(|wanted| wanted == name);
         let from_ms = from_ms.unwrap_or_else(|| clock::wall().0.saturating_sub(Period::Day.ms()));
         let times_ms = Period::Hour.start_ms(from_ms)..until_ms.unwrap_or(u64::MAX);
         if times_ms.is_empty() {
             return Err(invalid("until_ms must be after from_ms".to_owned()));
         }
         let mut sums = BTreeMap::<_, Usage>::new();
-        let add = |UsageRecord { start_ms, account, usage }| {
-            if sums.len() <= USAGE_RECORDS_MAX && is_wanted(&account.namespace) {
-                *sums.entry((start_ms, account)).or_default() += usage;
+        let add = |record: UsageRecord| {
+            if sums.len() <= USAGE_RECORDS_MAX
+                && is_wanted(&record.account.namespace)
+                && is_visible(&map, scope, &record)
+            {
+                *sums.entry((record.start_ms, record.account)).or_default() += record.usage;
             }
         };
         self.store().await?.read(Period::Hour, times_ms, add).await.map_err(failure)?;
@@ -180,13 +187,17 @@ impl Costs {
                 "more than {USAGE_RECORDS_MAX} records match; ask for fewer hours or one namespace"
             )));
         }
-        let is_unknown = |name: &String| sums.is_empty() && self.node.shared.table().map.namespace(name).is_none();
+        let is_unknown = |name: &String| sums.is_empty() && map.namespace(name).is_none();
         if let Some(name) = namespace.filter(is_unknown) {
             return Err((&Refusal::NoNamespace(name)).into());
         }
         let records = sums.into_iter().map(|((start_ms, account), usage)| UsageRecord { start_ms, account, usage });
         Ok(UsageList { records: records.collect() })
     }
+}
+
+fn is_visible(map: &cluster::ClusterMap, scope: &Scope, record: &UsageRecord) -> bool {
+    scope.has_record(map, &record.account.namespace, stdx::WallMs(record.start_ms))
 }
 
 fn failure(error: impl Into<metering::Error>) -> Error {

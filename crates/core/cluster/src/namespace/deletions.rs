@@ -1,0 +1,143 @@
+//! When each namespace name was last deleted. Audit records, usage, erasures and legal holds name their namespace and outlive it,
+//! so this tells a namespace's own history from that of an earlier tenant with the same name.
+//!
+//! Invariant: [`ClusterMap::last_deletion`] is never earlier than the deletion itself. Where that is forgotten, it is later.
+
+use crate::map::ClusterMap;
+use crate::version::Feature;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use stdx::WallMs;
+
+/// Limit on the remembered names that no namespace has. Beyond it, the oldest is forgotten.
+const UNUSED_NAMES_MAX: usize = 128;
+
+/// The end of a namespace. The default precedes all history.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Deletion {
+    /// Its time, in milliseconds since the epoch.
+    pub time_ms: u64,
+    /// Legal holds up to this ID are older.
+    pub last_hold: u64,
+}
+
+/// The deletions in the cluster map.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Deletions {
+    names: BTreeMap<String, Deletion>,
+    /// An upper bound of the deletions that `names` lacks.
+    forgotten: Option<Deletion>,
+}
+
+impl Deletion {
+    fn or_later(self, other: Option<Deletion>) -> Deletion {
+        let other = other.unwrap_or_default();
+        Deletion { time_ms: self.time_ms.max(other.time_ms), last_hold: self.last_hold.max(other.last_hold) }
+    }
+}
+
+impl Deletions {
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Deletions::default()
+    }
+
+    fn forget_oldest(&mut self, in_use: &BTreeSet<String>) {
+        let mut unused = Vec::from_iter(self.names.clone().into_iter().filter(|(name, _)| !in_use.contains(name)));
+        unused.sort_by_key(|(_, deletion)| deletion.time_ms);
+        for (name, deletion) in unused.into_iter().rev().skip(UNUSED_NAMES_MAX) {
+            self.names.remove(&name);
+            self.forgotten = Some(deletion.or_later(self.forgotten));
+        }
+    }
+}
+
+impl ClusterMap {
+    /// The end of the last earlier namespace that had this name, or may have had it.
+    #[must_use]
+    pub fn last_deletion(&self, name: &str) -> Deletion {
+        let forgotten = || self.deletions.forgotten.filter(|_| self.namespace(name).is_none());
+        self.deletions.names.get(name).copied().or_else(forgotten).unwrap_or_default()
+    }
+
+    /// Records the namespaces that a change of the map `before` has deleted.
+    pub(crate) fn settle_deletions(&mut self, before: &ClusterMap, now: WallMs) {
+        if !self.cluster_version.allows(Feature::Resilience) {
+            return;
+        }
+        let deletion = Deletion { time_ms: now.0, last_hold: self.privacy.last_id };
+        // Earlier cluster versions record no deletions. A cluster that never added a shard has had none.
+        if !before.cluster_version.allows(Feature::Resilience) && before.next_shard != 0 {
+            self.deletions.forgotten = Some(deletion);
+        }
+        if self.namespaces == before.namespaces {
+            return;
+        }
+        let (old, new) = (before.namespace_names(), self.namespace_names());
+        let Deletions { names, forgotten } = &mut self.deletions;
+        for name in old.difference(&new) {
+            names.insert(name.clone(), deletion.or_later(names.get(name).copied()));
+        }
+        if let Some(forgotten) = *forgotten {
+            for name in new.difference(&old) {
+                names.entry(name.clone()).or_insert(forgotten);
+            }
+        }
+        self.deletions.forget_oldest(&new);
+    }
+
+    fn namespace_names(&self) -> BTreeSet<String> {
+        self.namespaces.values().filter(|record| !record.hidden).map(|record| record.name.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::map;
+    use crate::{AdminCommand, ClusterVersion, Layout, NamespaceSettings};
+
+    fn create(map: &mut ClusterMap, name: &str) {
+        let (name, settings) = (name.to_owned(), NamespaceSettings::default());
+        let command = AdminCommand::CreateNamespace { name, layout: Layout::Colocated, shards: None, settings };
+        *map = map.after(&command).unwrap().unwrap();
+    }
+
+    fn create_and_delete(map: &mut ClusterMap, name: &str, time_ms: u64) {
+        create(map, name);
+        *map = map.after_at(&AdminCommand::DeleteNamespace { name: name.into() }, WallMs(time_ms)).unwrap().unwrap();
+    }
+
+    fn times<const N: usize>(map: &ClusterMap, names: [&str; N]) -> [u64; N] {
+        names.map(|name| map.last_deletion(name).time_ms)
+    }
+
+    #[test]
+    fn a_forgotten_deletion_counts_as_later_and_only_for_new_namespaces() {
+        let mut map = map(&[""]);
+        create(&mut map, "kept");
+        create_and_delete(&mut map, "reused", 5);
+        create(&mut map, "reused");
+        assert_eq!(times(&map, ["kept", "reused", "unknown"]), [0, 5, 0]);
+
+        for time_ms in 10..12 + UNUSED_NAMES_MAX as u64 {
+            create_and_delete(&mut map, &format!("t{time_ms}"), time_ms);
+        }
+        assert_eq!(map.deletions.names.len(), UNUSED_NAMES_MAX + 1);
+        create(&mut map, "t10");
+        assert_eq!(times(&map, ["kept", "reused", "t10", "t11", "t12"]), [0, 5, 11, 11, 12]);
+        assert_eq!(ClusterMap::from_json(&map.to_json()), Ok(map));
+    }
+
+    #[test]
+    fn an_upgrade_stands_for_the_deletions_before_it() {
+        let mut old = ClusterMap { cluster_version: ClusterVersion(Feature::Resilience as u32 - 1), ..map(&[""]) };
+        create(&mut old, "kept");
+        create_and_delete(&mut old, "reused", 5);
+        assert!(old.deletions.is_default());
+        let mut new = ClusterMap { cluster_version: ClusterVersion::LATEST, ..old.clone() };
+        new.settle_deletions(&old, WallMs(9));
+        create(&mut new, "reused");
+        assert_eq!(times(&new, ["kept", "reused"]), [0, 9]);
+    }
+}
