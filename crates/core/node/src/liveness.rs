@@ -23,7 +23,7 @@ use crate::time::{ClockState, ClusterClock, Sample};
 use crate::users::KnownUsers;
 use access::Users;
 use cluster::health::RoundTrips;
-use cluster::{ClusterMap, Eligibility, HealthSample, PeerMessage};
+use cluster::{ClusterMap, Eligibility, Feature, HealthSample, PeerMessage};
 use judge::Judge;
 use map_sync::MapSync;
 use meter::Meter;
@@ -239,9 +239,14 @@ impl Liveness {
                 if *full {
                     self.learn_leaders(from, leading, now, out);
                 }
+                let table = self.shared.table();
+                // With claims, a leader finds out by itself whether its map is new enough.
+                if *map_version > table.map.version && !table.map.cluster_version.allows(Feature::Resilience) {
+                    table.shards.values().for_each(|shard| shard.note_newer_map(*map_version, now));
+                }
                 // Without a link the request would be dropped, and no other peer asked until it times out.
                 if self.alive(from) {
-                    let request = self.map_sync.request(from, *map_version, self.shared.table().map.version, now);
+                    let request = self.map_sync.request(from, *map_version, table.map.version, now);
                     out.extend(request.map(|request| LivenessOutput::Send(from, request)));
                 }
                 if *users_version > self.users.version() {

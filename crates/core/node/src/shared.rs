@@ -78,6 +78,8 @@ pub struct ShardHandle {
     awake_until: AtomicU64,
     /// Until when requests that were forwarded to its leader wait beyond their deadline.
     script_until: AtomicU64,
+    /// The last version of the cluster map that a peer announced before this node had it, and when.
+    announced_map: Mutex<(u64, Mono)>,
 }
 
 /// The terms in which this process knew the leader.
@@ -216,6 +218,7 @@ impl ShardHandle {
             archived: Mutex::default(),
             awake_until: AtomicU64::new(0),
             script_until: AtomicU64::new(0),
+            announced_map: Mutex::new((0, Mono(0))),
         }
     }
 
@@ -275,6 +278,17 @@ impl ShardHandle {
     /// The latest cluster map that has the shard.
     pub(crate) fn map(&self) -> Option<Arc<ClusterMap>> {
         self.map.lock().clone()
+    }
+
+    /// Records that a peer has this version of the cluster map, which is newer than this node's.
+    pub(crate) fn note_newer_map(&self, version: u64, now: Mono) {
+        *self.announced_map.lock() = (version, now);
+    }
+
+    /// When a peer last announced a cluster map that is newer than `map`.
+    pub(crate) fn outdated_at(&self, map: &ClusterMap) -> Option<Mono> {
+        let (version, at) = *self.announced_map.lock();
+        (version > map.version).then_some(at)
     }
 
     /// Records that its leader is running a long script, and answers late for that reason.

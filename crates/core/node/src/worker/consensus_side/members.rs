@@ -17,8 +17,7 @@ use storage::Disk;
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 /// How often an unwanted replica asks for its release.
 const LEAVE_INTERVAL: Duration = Duration::from_secs(1);
-/// In a cluster version without claims: how long a leader waits for a newer map before it changes a membership whose
-/// move is complete in its own map.
+/// In a cluster version without claims: how long no peer must announce a newer map before a leader trusts its own.
 const STALE_MAP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A learner at most this many entries behind is promoted: it then delays commits no more than other voters do.
 const CLOSE_ENTRIES: u64 = 1_000;
@@ -132,7 +131,7 @@ impl<D: Disk + Clone> Slot<D> {
     /// shard to record its term, which it recognises in the map that comes back.
     fn claim_move(&self, now: Mono, out: &mut Vec<ConsensusOutput>) -> bool {
         if !self.handle.map().is_some_and(|map| map.cluster_version.allows(Feature::Resilience)) {
-            return self.placement.moving || now.since(self.led_since) >= STALE_MAP_TIMEOUT;
+            return self.seems_current(now);
         }
         let (shard, term) = (self.handle.id.0, self.group.term());
         let is_claimed = self.placement.claimed_term == term;
@@ -140,6 +139,18 @@ impl<D: Disk + Clone> Slot<D> {
             out.push(ConsensusOutput::AdminCommand(AdminCommand::ClaimMove { shard, term }));
         }
         is_claimed
+    }
+
+    /// Whether nothing hints at a newer placement. Earlier releases record no claims, but their heartbeats have map versions.
+    fn seems_current(&self, now: Mono) -> bool {
+        let is_recent = |at: Mono| now.since(at) < STALE_MAP_TIMEOUT;
+        let is_outdated = self.handle.map().is_some_and(|map| {
+            // The handle gets a new map before this thread does.
+            let is_replaced =
+                map.shards.get(&self.handle.id.0).is_some_and(|record| record.epoch > self.placement.epoch);
+            is_replaced || self.handle.outdated_at(&map).is_some_and(is_recent)
+        });
+        !is_outdated && (self.placement.moving || !is_recent(self.led_since))
     }
 
     /// Asks for the release of this unwanted replica. Returns whether it is released.
