@@ -186,7 +186,7 @@ const EDGES: &[(&str, &[&str])] = &[
     // A client of the admin API. It reads the users out of a backup's system shard as a node would.
     ("restore", &["api", "backup", "cluster", "encryption", "platform", "shredding", "state", "storage", "stdx"]),
     // A client of the data ports and of the admin API, like any other.
-    ("chaos", &["api", "client", "workload", "protocol", "command", "etcd", "tls", "stdx"]),
+    ("chaos", &["api", "client", "platform", "workload", "protocol", "command", "etcd", "tls", "stdx"]),
     // A client of the data ports, like any other. It records latencies in telemetry's histogram.
     ("bench", &["protocol", "command", "etcd", "telemetry", "tls", "stdx"]),
     // A client of the admin API and of Kubernetes.

@@ -1,7 +1,9 @@
 //! Formatters and linters, and `cargo xtask fix`.
 
-use crate::setup::{Need, Setup, cache, conda, downloads};
+use crate::portability;
+use crate::setup::{Need, Setup, cache, conda, downloads, target};
 use crate::shell::{Outcome, cargo, command, execute, execute_quoting};
+use std::process::Command;
 
 const PRETTIER: &str =
     "--print-width 120 --log-level warn crates/features/console/console/assets tests/console/eslint.config.js";
@@ -11,10 +13,31 @@ pub fn format() -> Outcome {
     execute(&mut cargo("fmt --all -- --check --files-with-diff"))
 }
 
-/// Clippy has no finding in any target, including those of the fuzzer.
+/// Clippy has no finding in any target, including those of the fuzzer. It checks them for macOS, which no build does.
 pub fn clippy() -> Outcome {
-    let words = "clippy --locked --workspace --all-targets --features polder-fuzz/targets --quiet -- -D warnings";
-    execute_quoting(&mut cargo(words), &["error", "-->"])
+    run_clippy(portability::for_macos(&mut pinned_clippy("--workspace --features polder-fuzz/targets")))
+}
+
+/// The same for this machine, in the only crate whose code depends on the operating system.
+pub fn clippy_of_platform() -> Outcome {
+    run_clippy(&mut pinned_clippy("--package platform"))
+}
+
+fn pinned_clippy(selection: &str) -> Command {
+    let program = |name| conda::CLIPPY.program(name);
+    let words = format!("clippy --locked --all-targets --keep-going --quiet {selection}");
+    let mut clippy = command(&program("cargo-clippy").to_string_lossy(), words.split(' '));
+    clippy
+        .env("CARGO", program("cargo"))
+        .env("RUSTC", program("rustc"))
+        .env("CARGO_TARGET_DIR", target().join("clippy"));
+    // These name the libraries of the toolchain that runs this program.
+    clippy.env_remove("LD_LIBRARY_PATH").env_remove("RUSTUP_TOOLCHAIN");
+    clippy
+}
+
+fn run_clippy(clippy: &mut Command) -> Outcome {
+    execute_quoting(clippy.args(["--", "-D", "warnings"]), &["error", "-->"])
 }
 
 /// Ruff has no finding in the Python files that `ruff.toml` covers.

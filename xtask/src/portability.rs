@@ -11,24 +11,18 @@ const APPLE: &str = "aarch64-apple-darwin";
 /// The newest glibc that the binary may need: that of RHEL 9 and Amazon Linux 2023.
 const GLIBC_MAX: [u32; 2] = [2, 34];
 
-/// All targets type-check for macOS. The compiler is the oldest supported one, which comes with a matching library.
-pub fn macos() -> Outcome {
-    let mut check = check_with_oldest_rust();
+/// Makes a `cargo check` or `cargo clippy` check for macOS.
+pub fn for_macos(check: &mut Command) -> &mut Command {
     // Compiling the dependencies' C would take Apple's SDK. Type checking reads no object file, so none is made.
     // It does require that Lua's archive exists.
-    check.env("TARGET_CC", "true").env("TARGET_AR", root().join("xtask/empty-archive.sh"));
-    execute_quoting(check.args(["--target", APPLE]), &["error", "-->"])
+    check.env("TARGET_CC", "true").env("TARGET_AR", root().join("xtask/empty-archive.sh")).args(["--target", APPLE])
 }
 
 /// All targets type-check for this machine with the oldest supported Rust.
 pub fn oldest_rust() -> Outcome {
-    execute_quoting(&mut check_with_oldest_rust(), &["error", "-->"])
-}
-
-fn check_with_oldest_rust() -> Command {
     let mut check = cargo("check --locked --workspace --all-targets --keep-going --quiet");
     check.env("RUSTC", conda::OLDEST_RUST.program("rustc")).env("CARGO_TARGET_DIR", target().join("oldest-rust"));
-    check
+    execute_quoting(&mut check, &["error", "-->"])
 }
 
 /// [`check_glibc`] of the quick build, which calls the same functions as a release.

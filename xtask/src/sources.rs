@@ -168,10 +168,13 @@ mod tests {
     fn only_platform_names_an_operating_system() {
         let crates = root().join("crates");
         let mut files = rust_files(&crates).unwrap();
-        files.retain(|file| !file.starts_with(crates.join("base/platform")) && !is_test_file(file));
-        // A test harness, which is not shipped.
-        files.retain(|file| !file.starts_with(crates.join("tools/chaos/src/bin/nemesis")));
-        files.retain(|file| fs::read_to_string(file).unwrap().contains("target_os"));
+        files.retain(|file| !file.starts_with(crates.join("base/platform")));
+        // A test may be ignored on a system, but is compiled for all: Clippy checks it for one only.
+        let compiles_everywhere = |line: &str| line.contains("ignore = ") || line.contains("cfg!(");
+        files.retain(|file| {
+            let text = fs::read_to_string(file).unwrap();
+            text.lines().any(|line| line.contains("target_os") && !(is_test_file(file) && compiles_everywhere(line)))
+        });
         assert!(files.is_empty(), "{files:?}");
     }
 

@@ -1,7 +1,7 @@
 //! What the tests build.
 //!
 //! The binary and the Rust tests have the same dependency features (`architecture::check_features`), so `cargo run` and
-//! `cargo test --workspace` share every compiled library.
+//! `cargo test --workspace` share every compiled library but the simulator.
 
 use super::{cache, target};
 use crate::package::at;
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 /// A build of the workspace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Profile {
-    /// Cargo's `dev` profile, with overflow checks and debug assertions.
+    /// Cargo's `test` profile, with overflow checks and debug assertions.
     Quick,
     /// The quick build with an optimised server (`.cargo/gate.toml`).
     Gate,
@@ -36,10 +36,10 @@ impl Profile {
     pub fn build(self, name: &str) -> Outcome {
         let mut build = cargo(&format!("build --locked --workspace --bin {name}"));
         match self {
-            Profile::Quick => execute(&mut build),
+            Profile::Quick => execute(build.args(["--profile", "test"])),
             Profile::Release => execute(build.arg("--release")),
             Profile::Gate => {
-                execute(build.args(["--config", ".cargo/gate.toml"]))?;
+                execute(build.args(["--profile", "test", "--config", ".cargo/gate.toml"]))?;
                 // Cargo gives it the path of the quick build, which the next `cargo build` puts back.
                 let (built, program) = (Profile::Quick.program(name), self.program(name));
                 fs::create_dir_all(program.with_file_name("")).map_err(at(&program))?;

@@ -7,6 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Stdio;
 
+pub const CLIPPY: Package = Package { folder: "rust-clippy", spec: "rust==1.96.0 rust-std-aarch64-apple-darwin" };
 pub const COMPOSE: Package = Package { folder: "compose-2.40", spec: "docker-compose==2.40.1" };
 pub const CONSUL: Package = Package { folder: "consul-1.7", spec: "consul==1.7.3" };
 pub const COREDNS: Package = Package { folder: "coredns-1.8", spec: "coredns==1.8.4" };
@@ -16,10 +17,8 @@ pub const HELM_4: Package = Package { folder: "helm-4.2", spec: "kubernetes-helm
 pub const KUBERNETES: Package = Package { folder: "kubernetes-1.34", spec: "kubernetes-server==1.34.3" };
 pub const MDBOOK: Package = Package { folder: "mdbook", spec: "mdbook==0.5.2" };
 pub const MINIO: Package = Package { folder: "minio-2025", spec: "minio-server==2025.01.20.14.49.07" };
-pub const OLDEST_RUST: Package = Package {
-    folder: "rust-oldest",
-    spec: concat!("rust=", env!("CARGO_PKG_RUST_VERSION"), " rust-std-aarch64-apple-darwin"),
-};
+pub const OLDEST_RUST: Package =
+    Package { folder: "rust-oldest", spec: concat!("rust=", env!("CARGO_PKG_RUST_VERSION")) };
 pub const CARGO_DENY: Package = Package { folder: "cargo-deny-0.19", spec: "cargo-deny==0.19.0" };
 pub const NOMAD: Package = Package { folder: "nomad-1.11", spec: "nomad==1.11.3" };
 pub const OPENTOFU: Package = Package { folder: "opentofu-1.11", spec: "opentofu==1.11.5" };

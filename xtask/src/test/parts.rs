@@ -84,8 +84,14 @@ const fn long(name: &'static str, body: Body, needs: &'static [Need], about: &'s
 }
 
 /// Other names of parts.
-pub const ALIASES: &[(&str, &str)] =
-    &[("build", "unit"), ("sim", "unit"), ("fsync", "unit"), ("unit-debug", "unit-fresh"), ("suites-all", "suites")];
+pub const ALIASES: &[(&str, &str)] = &[
+    ("macos", "clippy"),
+    ("build", "unit"),
+    ("sim", "unit"),
+    ("fsync", "unit"),
+    ("unit-debug", "unit-fresh"),
+    ("suites-all", "suites"),
+];
 
 #[rustfmt::skip]
 pub const PARTS: &[Part] = &[
@@ -97,8 +103,8 @@ pub const PARTS: &[Part] = &[
     gate("console-lint", Check(&[lints::console_types, lints::console_lints, lints::console_format]), &[WebTools],
         "types, lints and format of the console's files"),
     gate("workflows", Check(&[workflows::lint, workflows::commands]), &[Actionlint], "actionlint on the GitHub workflows"),
-    gate("macos", Check(&[portability::macos]), &[OldestRust], "all Rust targets type-check for Apple silicon").in_background(),
-    gate("clippy", Check(&[lints::clippy]), &[], "lints of all Rust targets, including the fuzzer's"),
+    gate("clippy", Check(&[lints::clippy, lints::clippy_of_platform]), &[Clippy],
+        "lints of all Rust targets, which also type-check for Apple silicon").in_background(),
     gate("unit", Check(&[runners::rust_tests]), &[], "cargo test --workspace: all Rust tests, fixed simulator seeds, the main job"),
     gate("glibc", Check(&[portability::glibc]), &[], "the binary runs with the glibc of RHEL 9"),
 

@@ -84,6 +84,8 @@ fn session(parts: &[&Part], jobs: usize, results: &Path, setup: &Setup, options:
     };
     pytest.args(options.keyword.iter().flat_map(|expression| ["-k", expression]));
     pytest.envs(setup.variables()).env("E2E_PLAN", &plan).env("E2E_RESULTS", results);
+    // It is meant for the compiler, but Redis and Valkey use the same allocator.
+    pytest.env_remove("MALLOC_CONF");
     pytest.env("E2E_TARGET", options.against.as_deref().unwrap_or("polder"));
     pytest.env("E2E_JUDGE_TIMES", if options.long { "1" } else { "0" });
     let status = pytest.status().map_err(|e| format!("pytest could not be started: {e}"))?;

@@ -9,6 +9,7 @@
 //! | [`preallocate`] | `fallocate` | nothing |
 //! | [`read_resident`] | `preadv2` with `RWF_NOWAIT` | unknown |
 //! | [`lower_thread_priority`] | `nice` | nothing: `nice` would slow the whole process |
+//! | [`enter_network_namespace`] | `setns` | an error |
 //! | [`process_usage`], [`memory_total`], [`os_release`] | `/proc` | the process's CPU clock, `sysctl` |
 //! | [`memory_limit`], [`cpu_limit`] | the machine, cgroups v1 and v2, the CPU affinity | the machine |
 //! | [`resident_bytes`], [`process_resources`], [`port_owner`] | `/proc` | unknown |
@@ -34,9 +35,9 @@ use linux as os;
 use portable as os;
 
 pub use os::{
-    close_when_stalled, cpu_limit, die_with_parent, limit_unsent, lower_thread_priority, memory_limit, memory_total,
-    os_release, port_owner, preallocate, process_resources, process_usage, read_resident, resident_bytes,
-    set_tcp_user_timeout,
+    close_when_stalled, cpu_limit, die_with_parent, enter_network_namespace, limit_unsent, lower_thread_priority,
+    memory_limit, memory_total, os_release, port_owner, preallocate, process_resources, process_usage, read_resident,
+    resident_bytes, set_tcp_user_timeout,
 };
 pub use threads::{AbortOnPanic, spawn_essential};
 

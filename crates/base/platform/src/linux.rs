@@ -75,6 +75,12 @@ pub fn lower_thread_priority() {
     let _ = rustix::process::nice(BACKGROUND_NICENESS);
 }
 
+/// Moves the calling thread into the network namespace that this file stands for.
+pub fn enter_network_namespace(namespace: &std::fs::File) -> std::io::Result<()> {
+    use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+    Ok(move_into_link_name_space(std::os::fd::AsFd::as_fd(namespace), Some(LinkNameSpaceType::Network))?)
+}
+
 /// Memory and processor time of this process.
 #[must_use]
 pub fn process_usage() -> ProcessUsage {

@@ -70,6 +70,11 @@ pub fn preallocate(_file: &File, _len: u64) -> io::Result<()> {
 /// Does nothing: `nice` applies to the whole process on this system.
 pub fn lower_thread_priority() {}
 
+/// Fails: this system has no network namespaces.
+pub fn enter_network_namespace(_namespace: &std::fs::File) -> std::io::Result<()> {
+    Err(std::io::ErrorKind::Unsupported.into())
+}
+
 /// Processor time of this process. Its memory is unknown.
 #[must_use]
 pub fn process_usage() -> ProcessUsage {

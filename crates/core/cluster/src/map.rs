@@ -477,10 +477,9 @@ mod tests {
         for (n, shards) in [(1, 1), (2, 16), (3, 7), (5, SHARDS_MAX)] {
             let map = bootstrap(nodes(n), shards);
             assert_eq!(map.shards_of(2).count(), usize::from(shards));
-            for slot in 0..SLOT_COUNT {
-                let owners = map.shards_of(2).filter(|(_, s)| s.slots.start <= slot && slot <= s.slots.end).count();
-                assert_eq!(owners, 1, "slot {slot} of {n} nodes");
-            }
+            let mut owned = Vec::from_iter(map.shards_of(2).flat_map(|(_, s)| s.slots.start..=s.slots.end));
+            owned.sort_unstable();
+            assert!(owned.into_iter().eq(0..SLOT_COUNT), "{shards} shards on {n} nodes");
         }
     }
 

@@ -178,7 +178,7 @@ fn a_client_that_says_no_more_hears_the_rest() {
 
 /// Who loses its power or its route says nothing: the system has to ask now and then.
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn a_client_that_vanishes_is_looked_for() {
     let cluster = Cluster::start(1, &[]);
     let c = cluster.client(0);

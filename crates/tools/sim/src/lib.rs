@@ -40,7 +40,7 @@ mod upkeep;
 mod world;
 
 pub use batch::{SEEDS_FOR_ALL_KINDS, Summary};
-pub use costs::{Cost, Costs, CpuClock, MapSpread, Scenario};
+pub use costs::{Cost, Costs, CpuClock, MapSpread, Scenario, VALUE_BYTES};
 pub use engine::{FIRST_TABLE_SEED, TableShape};
 pub use fault::{Counts, Fault, Kind};
 pub use layers::{Cases, Layer};

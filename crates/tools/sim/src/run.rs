@@ -196,33 +196,3 @@ fn wait(world: &mut World, most: Duration, missing: impl Fn(&World) -> Option<St
 fn broken(world: &World) -> Result<(), Failure> {
     world.broken.clone().map_or(Ok(()), |why| Err(Failure::Invariant(why)))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fault::Kind;
-    use crate::upkeep::Upkeep;
-
-    #[test]
-    fn same_seed_same_history() {
-        for seed in [1, 2] {
-            let (a, b) = (run_seed(seed), run_seed(seed));
-            assert_eq!((a.trace, a.answered, a.simulated), (b.trace, b.answered, b.simulated), "seed {seed}");
-        }
-    }
-
-    #[test]
-    fn clusters_with_skewed_clocks_and_slow_disks_hold() {
-        let mut answered = 0;
-        for seed in 100..103 {
-            let mut plan = Plan::draw(seed);
-            plan.faulty = Duration::from_secs(5);
-            plan.faults.retain(|f| matches!(f.kind, Kind::ClockStep | Kind::SlowDisk | Kind::SlowEngine));
-            plan.upkeep = Upkeep::default();
-            let outcome = run(&plan);
-            assert_eq!(outcome.failure, None, "seed {seed}");
-            answered += outcome.answered;
-        }
-        assert!(answered > 100, "the workloads ran: {answered} requests were answered");
-    }
-}

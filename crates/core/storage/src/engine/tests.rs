@@ -154,7 +154,7 @@ fn table_engine_compacts_in_the_background() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn table_engine_keeps_few_files_open() {
     let dir = tempfile::tempdir().unwrap();
     let options = TableOptions { table_bytes: 1, reserve_bytes: 0, low_space_bytes: 0, ..TableOptions::default() };

@@ -14,16 +14,19 @@ use std::process::Command;
 const MARKER: &str = "not yet synced";
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 fn a_single_node_acknowledges_only_what_it_has_synced() {
     check(1, &[0]);
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 fn the_leaders_sync_alone_acknowledges_nothing() {
     check(3, &[1, 2]);
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 fn one_followers_sync_alone_acknowledges_nothing() {
     check(3, &[0, 1]);
 }

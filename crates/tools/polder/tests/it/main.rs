@@ -5,7 +5,6 @@ mod clients;
 mod config;
 mod dev;
 mod first_start;
-#[cfg(target_os = "linux")]
 mod fsync;
 mod lost_files;
 mod main_job;

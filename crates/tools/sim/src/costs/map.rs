@@ -56,3 +56,13 @@ fn add_namespace(map: &mut ClusterMap, shards: u16) {
     }
     map.next_shard = map.shards.len() as u32;
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn shards_beyond_one_namespace_get_another() {
+        let map = super::balanced(3, cluster::SHARDS_MAX + 2).unwrap();
+        let counts: Vec<usize> = map.namespaces.keys().map(|id| map.shards_of(*id).count()).collect();
+        assert_eq!(counts, [1, 1, usize::from(cluster::SHARDS_MAX), 1, 2]);
+    }
+}

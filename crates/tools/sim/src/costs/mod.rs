@@ -7,8 +7,6 @@ mod driver;
 mod map;
 pub(crate) mod meter;
 mod publish;
-#[cfg(test)]
-mod tests;
 
 pub use meter::CpuClock;
 
@@ -21,7 +19,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The size of values and of published messages, as in the benchmarks.
-const VALUE_BYTES: usize = 128;
+pub const VALUE_BYTES: usize = 128;
 /// A key or channel of 16 bytes, as redis-benchmark names them.
 const NAME_BYTES: usize = 16;
 /// Clients of the batched writes, each with one request at a time.

@@ -20,8 +20,6 @@ mod metering;
 mod registry;
 mod rollback;
 mod sessions;
-#[cfg(test)]
-mod tests;
 
 pub(crate) use erasures::subjects_in;
 pub(crate) use executor::Executor;

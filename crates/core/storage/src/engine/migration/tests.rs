@@ -115,7 +115,7 @@ fn a_deletion_that_was_interrupted_is_completed() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn without_space_the_source_stays_and_the_copy_is_deleted() {
     let (dir, keys): (_, Arc<dyn Keys>) = (tempfile::tempdir().unwrap(), Arc::new(NoKeys));
     let path = dir.path().join("engine");

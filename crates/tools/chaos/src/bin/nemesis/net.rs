@@ -174,18 +174,6 @@ fn remove_namespaces() -> Outcome {
 
 /// Moves the calling thread into a namespace.
 fn enter(name: &str) -> Outcome {
-    let entered = File::open(format!("/run/netns/{name}")).and_then(|file| Ok(enter_namespace(&file)?));
+    let entered = File::open(format!("/run/netns/{name}")).and_then(|file| platform::enter_network_namespace(&file));
     entered.map_err(|error| format!("the network namespace {name}: {error}"))
-}
-
-#[cfg(target_os = "linux")]
-fn enter_namespace(namespace: &File) -> rustix::io::Result<()> {
-    use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-    move_into_link_name_space(std::os::fd::AsFd::as_fd(namespace), Some(LinkNameSpaceType::Network))
-}
-
-/// Only Linux has network namespaces. `cargo test --workspace` builds this program everywhere.
-#[cfg(not(target_os = "linux"))]
-fn enter_namespace(_namespace: &File) -> rustix::io::Result<()> {
-    Err(rustix::io::Errno::NOSYS)
 }

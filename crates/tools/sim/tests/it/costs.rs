@@ -1,4 +1,7 @@
-use super::*;
+//! The cost of each operation does not grow with the cluster.
+
+use sim::{Cost, Costs, Scenario, VALUE_BYTES};
+use std::time::Duration;
 
 fn measure(nodes: u64, shards: u16, round_trip_ms: u64) -> Costs {
     Scenario { nodes, shards, round_trip_ms }.measure(|| Duration::ZERO).unwrap()
@@ -71,13 +74,6 @@ fn a_write_takes_one_round_trip_and_a_forwarded_write_two() {
 #[test]
 fn a_measurement_is_deterministic() {
     assert_eq!(measure(3, 1, 1), measure(3, 1, 1));
-}
-
-#[test]
-fn shards_beyond_one_namespace_get_another() {
-    let map = map::balanced(3, cluster::SHARDS_MAX + 2).unwrap();
-    let counts: Vec<usize> = map.namespaces.keys().map(|id| map.shards_of(*id).count()).collect();
-    assert_eq!(counts, [1, 1, usize::from(cluster::SHARDS_MAX), 1, 2]);
 }
 
 #[test]

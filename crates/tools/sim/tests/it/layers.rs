@@ -1,7 +1,6 @@
 //! Each layer under the faults of a few fixed seeds, in which every case of its checker must occur.
 
-use super::Layer;
-use crate::{Summary, run};
+use sim::{Layer, Summary, run};
 use std::ops::RangeInclusive;
 
 const SEEDS: RangeInclusive<u64> = 1..=6;
