@@ -59,7 +59,7 @@ def system(recursor):
         "registry.recursors": f"{LOOPBACK}:{proc.free_base_port([0])},{LOOPBACK}:{recursor.port}",
         "registry.kv.max_value_size": "900KiB",
         "registry.kv.max_txn_size": "1400KiB",
-        "registry.namespaces": "registry,imported,files",
+        "registry.namespaces": "registry,imported,files,moved",
     }
     with Nodes(settings, nodes=1, discovery=True).start() as nodes:
         yield nodes
@@ -277,7 +277,9 @@ def test_the_anonymous_role_gets_filtered_lists(secure):
     for name in ("public", "private"):
         assert ask(secure, "root", "PUT agent/service/register", {"Name": name})[0] == 200
     assert ask(secure, None, "GET catalog/services")[0] == 403
+    assert "anonymous-role-unknown" in secure.admin(0, "doctor", "--json")[1]
     manage(secure, "role create guest --namespace registry --access read --keys services/public")
+    assert "anonymous-role-unknown" not in secure.admin(0, "doctor", "--json")[1]
     assert ask(secure, None, "GET catalog/services") == (200, b'{"public":[]}')
     assert ask(secure, None, "GET health/service/private") == (200, b"[]")
     for line in ("GET kv/a", "PUT kv/a", "PUT agent/service/deregister/public"):
@@ -342,7 +344,7 @@ def test_an_import_from_consul_copies_keys_and_services(system):
         assert target.get("kv/?keys", ns="imported") == []
         for _ in range(2):
             code, said = run_import(system, url, "imported")
-            assert (code, "Imported 45 keys, 3 instances" in said, "1 keys have lost" in said) == (0, True, True), said
+            assert (code, "Imported 45 keys, 3 instances" in said, "their locks: 1" in said) == (0, True, True), said
             assert keys(target, ns="imported") == keys(source)
         source.put("kv/app/0", b"changed")
         code, said = run_import(system, url, "imported")
@@ -355,6 +357,35 @@ def test_an_import_from_consul_copies_keys_and_services(system):
     assert placed(target, "db", ns="imported") == [("ext", "")]
     target.put("agent/service/register", {"Name": "web", "ID": "web-1", "Check": TTL}, ns="imported")
     assert placed(target, "web", ns="imported") == [("consul1", ""), ("ip-127-0-0-1", "")]
+
+
+def test_hosts_take_over_their_imported_instances(system):
+    ns, critical = {"ns": "moved"}, {"TTL": "1h"}
+
+    def register(last, number, query=ns, **fields):
+        host(system, last).put("agent/service/register", {"Name": "web", "ID": f"w{number}", **fields}, **query)
+
+    def passing():
+        return host(system, 1).passing("web", **ns)
+
+    with RealConsul() as real:
+        source = real.client()
+        for number in (21, 22, 23, 24):
+            entry = {"Node": f"h{number}", "Address": f"127.0.0.{number}"}
+            checks = [{"CheckID": "serfHealth", "Name": "serf", "Status": "critical"}] * (number == 24)
+            source.put("catalog/register", entry | {"Service": {"Service": "web", "ID": f"w{number}"}, "Checks": checks})
+        url = f"consul://{LOOPBACK}:{source.port}"
+        assert (run_import(system, url, "moved")[0], passing()) == (0, ["w21", "w22", "w23"])
+        register(21, 21, Check=critical)
+        register(32, 22, Check=critical, Address="127.0.0.22")
+        assert passing() == ["w23"]
+        for flags in ([], ["--replace"]):
+            assert (run_import(system, url, "moved", *flags)[0], passing()) == (0, ["w23"])
+    for enable, expected in (("true", []), ("false", ["w23"])):
+        host(system, 23).put("agent/maintenance", enable=enable, **ns)
+        assert passing() == expected
+    register(24, 24, ns | {"node": "h24"})
+    assert passing() == ["w23", "w24"]
 
 
 def test_an_import_loads_a_folder_of_service_files(system, tmp_path):
@@ -372,8 +403,11 @@ def test_an_import_loads_a_folder_of_service_files(system, tmp_path):
     assert client.get("agent/services", ns="files")["web"]["Meta"] == {"a_b": "c"}
     assert list(client.get("agent/checks", ns="files")) == ["disk", "service:web:1", "service:web:2"]
     (tmp_path / "script.hcl").write_text('service { name = "job" check { args = ["true"] interval = "1s" } }')
-    code, said = run_import(system, tmp_path, "files")
-    assert (code != 0, "job in" in said and "script or Docker checks" in said) == (True, True), said
+    (tmp_path / "typo.hcl").write_text('sevice { name = "lost" }')
+    for flags in (["--dry-run"], []):
+        code, said = run_import(system, tmp_path, "files", *flags)
+        assert (code != 0, "job in" in said and "script or Docker checks" in said) == (True, True), said
+        assert "3 instances" in said and f"or `check` in {tmp_path}/typo.hcl" in said
 
 
 def test_the_data_api_takes_numbers(system):

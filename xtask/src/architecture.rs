@@ -161,7 +161,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     // A client of Polder: it speaks the protocol and reads Redis' encodings, and knows nothing of a node. It replays an
     // append-only file with the evaluator, over a temporary engine.
-    ("import", &["bolt", "client", "encryption", "protocol", "state", "storage", "tls", "command", "etcd", "stdx"]),
+    (
+        "import",
+        &["bolt", "client", "consul", "encryption", "protocol", "state", "storage", "tls", "command", "etcd", "stdx"],
+    ),
     (
         "polder",
         &[

@@ -61,6 +61,9 @@ impl Http {
             (error, Some(proxy)) if is_unreachable(&error) => {
                 ureq::Error::ConnectProxyFailed(format!("{}:{} cannot be reached", proxy.host(), proxy.port()))
             }
+            (ureq::Error::ConnectProxyFailed(why), _) => ureq::Error::ConnectProxyFailed(format!(
+                "{why}; check the login in outbound.proxy, and the proxy's rules"
+            )),
             (ureq::Error::Io(error), _) => ureq::Error::Io(TlsError::within(&error).map_or(error, io::Error::other)),
             (error, _) => error,
         })

@@ -58,6 +58,11 @@ impl Proxy {
             return Ok(None);
         }
         crate::webhook::check_url(url)?;
+        // The user would be taken for the host.
+        let login = url.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
+        if login.is_some_and(|(login, _)| login.contains(['#', '?', '/'])) {
+            return Err("has `#`, `?` or `/` in its user or password");
+        }
         let server = ureq::Proxy::new(url).map_err(|_| "is not the URL of a proxy")?;
         if server.protocol() != ureq::ProxyProtocol::Http {
             return Err("must begin with http://, also for HTTPS services: their TLS runs inside the tunnel");

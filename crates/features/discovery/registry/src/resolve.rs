@@ -10,8 +10,8 @@
 
 use crate::Error;
 use crate::keys::{self, CheckKey, InstanceKey};
-use crate::model::{Node, Probe, ProbeKind};
-use crate::view::{NodeEntry, View};
+use crate::model::{Node, Probe, ProbeKind, Service};
+use crate::view::{InstanceRef, NodeEntry, View};
 use layer::Permissions;
 use std::net::IpAddr;
 
@@ -118,12 +118,30 @@ impl Origin {
     }
 
     /// The caller's instances with an ID on other nodes than its own. A registration of that ID replaces them.
-    pub(crate) fn strays(&self, view: &View, id: &str) -> Vec<InstanceKey> {
-        let own = self.node_name();
+    pub(crate) fn strays(&self, view: &View, service: &Service) -> Vec<InstanceKey> {
+        let (own, id) = (self.node_name(), &service.id);
         let was_named = |node: &Node| node.is_implicit && node.name != node_name(&node.address);
         let is_stray = |entry: &NodeEntry| self.claim_elsewhere(entry, id).is_some() && !was_named(&entry.node);
         let elsewhere = view.instances_with_id(id).filter(|key| key.node != own);
-        elsewhere.filter(|key| view.node(&key.node).is_some_and(is_stray)).collect()
+        let is_copy = |key: &InstanceKey| view.instance(key).is_some_and(|found| self.is_imported_copy(found, service));
+        elsewhere.filter(|key| view.node(&key.node).is_some_and(is_stray) || is_copy(key)).collect()
+    }
+
+    /// Whether the catalog API has registered this service at the same endpoint. Its host may call from another address.
+    fn is_imported_copy(&self, found: InstanceRef<'_>, service: &Service) -> bool {
+        let (known, node) = (found.service(), &found.node.node);
+        self.node.is_none()
+            && !node.is_implicit
+            && node.member == 0
+            && known.registered_from.is_empty()
+            && (&known.name, known.port, found.address())
+                == (&service.name, service.port, self.host_of(&service.address))
+    }
+
+    /// The nodes with the caller's address that an import or the catalog API has registered.
+    pub(crate) fn other_nodes<'v>(&'v self, view: &'v View) -> impl Iterator<Item = &'v NodeEntry> {
+        let own = self.node_name();
+        view.nodes().filter(move |entry| entry.node.name != own && self.claim_elsewhere(entry, "").is_some())
     }
 
     /// Points a remote caller's probe of `localhost` at `host`. Members would otherwise probe themselves.

@@ -9,6 +9,7 @@ mod routes;
 pub use registries::{Evidence, Hosted, OpenError, Registries};
 
 use api::Operation::*;
+use api::{Finding, Severity};
 use host::Node;
 use host::admin::{Request, Routes};
 use host::layers::Layers;
@@ -28,5 +29,15 @@ pub fn start(node: &Arc<Node>, layers: &Layers, drain: &watch::Receiver<bool>, r
             routes::execute(cx, name, body).await
         });
     }
+    add.doctor(async |(node, _)| Vec::from_iter(check_anonymous_role(&node)));
     registries
+}
+
+fn check_anonymous_role(node: &Node) -> Option<Finding> {
+    let role = node.config.registry.anonymous_role.as_ref()?;
+    node.gateway.users.get().role(role).is_none().then(|| {
+        let message = format!("registry.anonymous_role names the role {role:?}, which does not exist");
+        let remedy = "create it with `polder role create`, or correct the setting";
+        Finding::of_node(Severity::Warning, "anonymous-role-unknown", message, remedy)
+    })
 }

@@ -20,6 +20,12 @@ fn text<'v>(record: &'v Value, field: &str) -> &'v str {
     record[field].as_str().unwrap_or_default()
 }
 
+/// The address and the port of an instance.
+fn endpoint<'v>(node: &'v Value, service: &'v Value) -> (&'v str, u64) {
+    let holder = if text(service, "Address").is_empty() { node } else { service };
+    (text(holder, "Address"), service["Port"].as_u64().unwrap_or(0))
+}
+
 /// Without a target it only reads.
 pub fn copy(
     source: &Client<'_>,
@@ -47,6 +53,7 @@ pub fn copy(
         for service in services {
             let id = text(service, "ID");
             let is_there = !known["Services"][id].is_null()
+                || node.is_taken_over(service)?
                 || node.register(&format!("instance {id} on {name}"), Some(service), report)?;
             report.instances += u64::from(is_there);
         }
@@ -56,6 +63,24 @@ pub fn copy(
 }
 
 impl Node<'_> {
+    /// Whether the instance's host has registered it on the target, under another node's name. A copy would stay healthy
+    /// after the instance has failed.
+    fn is_taken_over(&self, service: &Value) -> Result<bool, Error> {
+        let Some(target) = self.target else { return Ok(false) };
+        let filter = segment(&format!("Service.ID == {}", service["ID"]));
+        let answer =
+            target.send(&format!("health/service/{}?filter={filter}", segment(text(service, "Service"))), None)?;
+        // The registration reports a name that the target refuses.
+        let entries: Vec<Value> = if answer.refusal().is_some() { Vec::new() } else { target.json(&answer)? };
+        Ok(entries.iter().any(|entry| {
+            let (node, mut checks) = (&entry["Node"], entry["Checks"].as_array().into_iter().flatten());
+            // Imported nodes have no passing one.
+            let has_agent = checks.any(|check| check["CheckID"] == AGENT_CHECK && check["Status"] == "passing");
+            let is_same_host = node["Address"] == self.record["Address"];
+            has_agent && (is_same_host || endpoint(node, &entry["Service"]) == endpoint(self.record, service))
+        }))
+    }
+
     /// Registers an instance, or else the node, with its checks. Returns whether the target has taken it.
     fn register(&self, what: &str, service: Option<&Value>, report: &mut Report) -> Result<bool, Error> {
         if service.is_some_and(|service| !text(service, "Kind").is_empty()) {

@@ -69,6 +69,15 @@ impl<'a> Client<'a> {
         Error::Server(self.address().to_string(), escape(why).to_string())
     }
 
+    /// Fails if the port, the login or the namespace is wrong.
+    pub fn probe(&self) -> Result<(), Error> {
+        let answer = self.send("catalog/datacenters", None)?;
+        if answer.status == 404 && answer.body.is_empty() {
+            return Err(self.other_port());
+        }
+        self.json::<Vec<String>>(&answer).map(drop)
+    }
+
     /// The JSON of a GET that has to succeed. `path` is below `/v1/`.
     pub fn get<A: DeserializeOwned>(&self, path: &str) -> Result<A, Error> {
         self.json(&self.send(path, None)?)

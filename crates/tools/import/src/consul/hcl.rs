@@ -1,6 +1,6 @@
 //! Reads HCL in version 1, the syntax of Consul's configuration, into JSON. A block that is repeated becomes a list.
 //!
-//! Parsers of version 2 refuse its quoted keys and its commas between fields. Heredocs are not read.
+//! Parsers of version 2 refuse its quoted keys and its commas between fields.
 
 use serde_json::{Map, Value};
 
@@ -50,11 +50,39 @@ impl<'t> Parser<'t> {
         word
     }
 
+    /// Escapes are those of JSON. `${…}` is taken as it stands, with any quotes in it.
     fn string(&mut self) -> Parsed<String> {
-        let mut strings = serde_json::Deserializer::from_str(self.rest).into_iter::<String>();
-        let string = strings.next().and_then(Result::ok).ok_or("a string that ends on its line")?;
-        self.rest = &self.rest[strings.byte_offset()..];
+        const EXPECTED: &str = "a string that ends on its line";
+        let (mut json, mut braces) = (String::from('"'), 0_usize);
+        let mut chars = self.rest[1..].chars();
+        loop {
+            match chars.next().ok_or(EXPECTED)? {
+                '"' if braces == 0 => break,
+                '\n' if braces == 0 => return Err(EXPECTED),
+                '\\' if braces == 0 => json.extend(['\\', chars.next().ok_or(EXPECTED)?]),
+                c @ ('"' | '\\' | '\t' | '\r' | '\n') => json.extend(c.escape_default()),
+                c => {
+                    braces += usize::from(c == '{' && (braces > 0 || json.ends_with('$')));
+                    braces -= usize::from(c == '}' && braces > 0);
+                    json.push(c);
+                }
+            }
+        }
+        let string = serde_json::from_str(&(json + "\"")).map_err(|_| "an escape such as \\\\ or \\n")?;
+        self.rest = chars.as_str();
         Ok(string)
+    }
+
+    /// The lines between `<<END` and `END`. With `<<-END` they lose the indentation of `END`, if all have it.
+    fn heredoc(&mut self) -> Parsed<String> {
+        let (head, body) = self.rest.strip_prefix("<<").and_then(|rest| rest.split_once('\n')).ok_or("a heredoc")?;
+        let marker = head.trim_start_matches('-').trim_end();
+        let before = body.split_inclusive('\n').take_while(|line| line.trim() != marker);
+        let (text, rest) = body.split_at(before.map(str::len).sum());
+        let (indent, rest) = rest.split_once(marker).filter(|_| !marker.is_empty()).ok_or("a heredoc with an end")?;
+        let is_indented = head.starts_with('-') && text.lines().all(|line| line.starts_with(indent));
+        self.rest = rest;
+        Ok(text.lines().flat_map(|line| [if is_indented { &line[indent.len()..] } else { line }, "\n"]).collect())
     }
 
     fn name(&mut self) -> Parsed<String> {
@@ -112,6 +140,7 @@ impl<'t> Parser<'t> {
             return Ok(Value::Array(items));
         }
         match self.rest.chars().next() {
+            Some('<') => self.heredoc().map(Value::String),
             Some('{') => self.block(depth),
             Some('"') => self.string().map(Value::String),
             _ => serde_json::from_str(self.word())
@@ -134,6 +163,18 @@ mod tests {
             "check": [{ "ttl": "1s" }, { "a b": true }], "tagged_addresses": { "lan": { "port": 1 } },
         });
         assert_eq!(parse(text).map(Value::Object), Ok(json!({ "service": service })));
+    }
+
+    #[test]
+    fn heredocs_and_interpolations_are_text() {
+        let text = "a = <<END\n one\nEND\nb = <<-END\n   two \"2\"\n  END\nc = \"${f(\"x\")}\\t\"\n".to_owned();
+        let expected = json!({ "a": " one\n", "b": " two \"2\"\n", "c": "${f(\"x\")}\t" });
+        for text in [text.replace('\n', "\r\n"), text] {
+            assert_eq!(parse(&text).map(Value::Object), Ok(expected.clone()));
+        }
+        for text in ["a = <", "a = <<\n", "a = <<END\nb", "a = \"${\""] {
+            assert!(parse(text).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -42,7 +42,7 @@ pub fn copy(
 ) -> Result<(), Error> {
     let keys: Vec<String> = source.get("kv/?keys")?;
     // A wrong port, login or namespace ends the import here, and not with a refusal of each key.
-    target.map(|target| target.get::<Vec<String>>("catalog/datacenters")).transpose()?;
+    target.map(Client::probe).transpose()?;
     source.control.begin("keys", keys.len() as u64);
     for batch in keys.chunks(BATCH_KEYS) {
         let entries = read(source, batch)?;

@@ -13,7 +13,6 @@ pub use files::holds_definitions;
 use crate::{Address, Control, Error, InvalidAddress};
 use client::Client;
 use serde::Serialize;
-use std::fmt::Write as _;
 use std::path::PathBuf;
 use stdx::escape;
 
@@ -63,6 +62,8 @@ pub struct Report {
     pub omitted: u64,
     /// The first of them, each with the reason.
     pub omissions: Vec<String>,
+    /// The files without a service or a check.
+    pub unused_files: Vec<String>,
 }
 
 /// Reads `consul://[TOKEN@]host[:port]`, or `consuls://` for TLS. `None` for another scheme.
@@ -110,18 +111,18 @@ impl Report {
     #[must_use]
     pub fn render(&self) -> String {
         let verb = if self.dry_run { "Read" } else { "Imported" };
-        let mut text = format!("{verb} {} keys, {} instances and {} checks.\n", self.keys, self.instances, self.checks);
-        let frozen =
-            "checks keep their last status until their hosts register them again; import their service files there";
+        let [keys, instances, checks] = [(self.keys, "key"), (self.instances, "instance"), (self.checks, "check")]
+            .map(|(count, noun)| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }));
+        let mut lines = vec![format!("{verb} {keys}, {instances} and {checks}.")];
+        lines.extend(self.unused_files.iter().map(|file| format!("No `service` or `check` in {}", escape(file))));
         let notes = [
-            (self.frozen_checks, frozen),
-            (self.released_locks, "keys have lost their locks"),
-            (self.omitted, "entries were left out:"),
+            (self.frozen_checks, "Checks that keep their last status until their hosts register them again"),
+            (self.released_locks, "Keys that have lost their locks"),
+            (self.omitted, "Left out"),
         ];
-        for (count, note) in notes.iter().filter(|(count, _)| *count > 0) {
-            writeln!(text, "{count} {note}").expect("a string grows");
-        }
-        self.omissions.iter().fold(text, |text, omission| format!("{text}  {}\n", escape(omission)))
+        lines.extend(notes.iter().filter(|(count, _)| *count > 0).map(|(count, note)| format!("{note}: {count}")));
+        lines.extend(self.omissions.iter().map(|omission| format!("  {}", escape(omission))));
+        lines.join("\n") + "\n"
     }
 
     fn omit(&mut self, what: &str, why: &str) {

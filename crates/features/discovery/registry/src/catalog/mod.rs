@@ -8,7 +8,7 @@ use crate::error::require_write;
 use crate::keys::{self, CheckKey, InstanceKey};
 use crate::model::{Check, Health, Node, Service, Status};
 use crate::resolve::Origin;
-use crate::view::Topic;
+use crate::view::{NodeEntry, Topic};
 use crate::{ATTEMPTS_MAX, Error, Registry, validate};
 use layer::{Consistency, Permissions, Span};
 use plan::{Plan, Steps};
@@ -196,7 +196,8 @@ impl Registry {
                 plan.ensure_node(&node)?;
             }
             plan.put_service(&key, service)?;
-            let strays = origin.strays(plan.view, &key.id);
+            let strays = origin.strays(plan.view, service);
+            plan.revive_node(&key.node);
             let checks = &plan.take_over(&strays, known.is_none(), checks, *replaces_checks)?;
             if *replaces_checks {
                 let others = known.into_iter().flat_map(|known| known.instance.checks.values());
@@ -361,7 +362,10 @@ impl Registry {
                 plan.view.check(key).ok_or_else(|| Error::NotFound(format!("Unknown check ID {:?}", key.id)))?;
             plan.guard_owner(key)?;
             if known.check.ttl_ms == 0 {
-                return Err(Error::Refused(format!("CheckID {:?} does not have associated TTL", key.id)));
+                let is_frozen = known.check.probe.is_none() && !known.check.is_maintenance();
+                let hint =
+                    if is_frozen { "; it is from an import or the catalog API, so register it again" } else { "" };
+                return Err(Error::Refused(format!("CheckID {:?} does not have associated TTL{hint}", key.id)));
             }
             plan.put_check(&key.node, &Check { health: Some(health.clone()), ..known.check.value.clone() })?;
             // The output is bounded, and a failure must be recorded in a full registry.
@@ -385,7 +389,7 @@ impl Registry {
         self.maintain(permissions, key, None, reason).await
     }
 
-    /// The same for the caller's node, which need not have an entry yet.
+    /// The same for the caller's node, which need not have an entry yet, and for the imported nodes that hold its instances.
     ///
     /// # Errors
     /// It is not permitted, or the namespace fails.
@@ -397,8 +401,16 @@ impl Registry {
     ) -> Result<(), Error> {
         let mut node = origin.own_node();
         validate::node(&mut node)?;
-        self.maintain(permissions, &InstanceKey { node: node.name.clone(), id: String::new() }, Some(&node), reason)
-            .await
+        let key_of = |node: &Node| InstanceKey { node: node.name.clone(), id: String::new() };
+        self.sync(Consistency::Linearizable).await?;
+        let is_concerned = |entry: &&NodeEntry| reason.is_none() || !entry.instances.is_empty();
+        let others =
+            Vec::from_iter(origin.other_nodes(&self.view()).filter(is_concerned).map(|entry| key_of(&entry.node)));
+        self.maintain(permissions, &key_of(&node), Some(&node), reason).await?;
+        for key in others {
+            self.maintain(permissions, &key, None, reason).await?;
+        }
+        Ok(())
     }
 
     async fn maintain(

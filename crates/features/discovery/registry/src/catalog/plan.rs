@@ -65,6 +65,17 @@ impl Plan<'_> {
         true
     }
 
+    /// Removes the `serfHealth` that a node was imported with, because its agent is calling.
+    pub fn revive_node(&mut self, node: &str) {
+        let id = crate::LockSession::AGENT_CHECK.to_owned();
+        let key = CheckKey { node: node.to_owned(), service_id: String::new(), id };
+        let stored = self.view.check(&key).map(|entry| &entry.check);
+        if let Some(frozen) = stored.filter(|check| check.ttl_ms == 0 && check.probe.is_none()) {
+            self.steps.txn.if_revision(key.path(), frozen.modify_index);
+            self.delete_check(&key);
+        }
+    }
+
     /// Removes the instances that a registration replaces on other nodes, and returns the checks to register. An instance that
     /// `is_moved` keeps its checks' status, its maintenance, and unless `replaces_checks` its other checks that are run.
     pub fn take_over(

@@ -66,7 +66,8 @@ pub async fn execute(
     let caller = caller.refreshed(node);
     caller.authorize(operation.access(), Some(operation))?;
     let (scope, map) = (caller.scope(operation), node.shared.table().map.clone());
-    let editor = Editor { node, views: Views { users, map: &map, tenant: scope.tenant() } };
+    let registries = &node.config.registry.namespaces;
+    let editor = Editor { node, views: Views { users, map: &map, registries, tenant: scope.tenant() } };
     let (views, change) = (&editor.views, async |change| editor.commit(change, name, Vec::new()).await.map(|_| None));
     match operation {
         Operation::ChangePassword => change_password(node, &caller, parse_body(body)?).await.map(|()| None),

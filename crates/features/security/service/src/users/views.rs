@@ -40,6 +40,8 @@ pub fn whoami(caller: &Caller) -> WhoAmI {
 pub struct Views<'a> {
     pub users: Arc<Users>,
     pub map: &'a ClusterMap,
+    /// The registries' namespaces, which their first use creates.
+    pub registries: &'a [String],
     pub tenant: Option<&'a Tenant>,
 }
 
@@ -57,7 +59,8 @@ impl Views<'_> {
     }
 
     fn unknown<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Vec<String> {
-        names.into_iter().filter(|name| self.map.namespace(name).is_none()).map(str::to_owned).collect()
+        let is_known = |name: &str| self.map.namespace(name).is_some() || self.registries.iter().any(|own| own == name);
+        names.into_iter().filter(|name| !is_known(name)).map(str::to_owned).collect()
     }
 
     pub fn users(&self) -> UserList {
