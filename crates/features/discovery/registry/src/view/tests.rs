@@ -83,7 +83,8 @@ fn a_caller_never_means_the_instance_that_another_host_registered_itself() {
 #[test]
 fn a_registration_replaces_the_callers_instance_on_the_node_of_its_address() {
     let view = view_of(&[("a", "a"), ("b", "a"), ("c", "c"), ("d", "consul-agent@a")]);
-    assert_eq!(Origin { host: "a".to_owned(), ..Origin::default() }.strays(&view, "web"), [web_on("b")]);
+    let service = crate::Service { id: "web".to_owned(), ..Default::default() };
+    assert_eq!(Origin { host: "a".to_owned(), ..Origin::default() }.strays(&view, &service), [web_on("b")]);
 }
 
 #[test]
