@@ -373,7 +373,9 @@ def test_hosts_take_over_their_imported_instances(system):
         for number in (21, 22, 23, 24):
             entry = {"Node": f"h{number}", "Address": f"127.0.0.{number}"}
             checks = [{"CheckID": "serfHealth", "Name": "serf", "Status": "critical"}] * (number == 24)
-            source.put("catalog/register", entry | {"Service": {"Service": "web", "ID": f"w{number}"}, "Checks": checks})
+            source.put(
+                "catalog/register", entry | {"Service": {"Service": "web", "ID": f"w{number}"}, "Checks": checks}
+            )
         url = f"consul://{LOOPBACK}:{source.port}"
         assert (run_import(system, url, "moved")[0], passing()) == (0, ["w21", "w22", "w23"])
         register(21, 21, Check=critical)
