@@ -1,6 +1,7 @@
 """No operation shows or changes anything of another tenant to a tenant's admin. The operations come from the running node."""
 
 import json
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ from e2e.harness.managed import Managed
 # Each name and value of a tenant contains its word.
 OWN, OTHER = "shop", "rival"
 ADMIN = f"{OWN}-admin"
+PERIODS_MS = {"hour": 3_600_000, "day": 86_400_000}
 
 
 def furnish(system: Managed, name: str, folder: Path) -> dict[str, Any]:
@@ -220,6 +222,74 @@ def test_a_new_tenant_inherits_no_history_with_a_name(tmp_path: Path) -> None:
         assert "deleted since" in system.script(restore, admin)[1]
         system.polder(f"privacy hold add 7 --namespace {OTHER} --reason own", admin)
         assert [hold["reason"] for hold in system.ok("GET", "/privacy", user=admin)["holds"]] == ["own"]
+
+
+def usage_of(system: Managed, user: str) -> set[tuple[str, str]]:
+    """The namespaces and users that have usage records."""
+    return {(r["namespace"], r["user"]) for r in system.ok("POST", "/cost/usage/query", {}, user)["records"]}
+
+
+def test_a_rebuilt_cluster_hides_the_history_of_earlier_tenants(tmp_path: Path) -> None:
+    def holds(system: Managed, user: str) -> dict[str, int]:
+        return {hold["reason"]: hold["id"] for hold in system.ok("GET", "/privacy", user=user)["holds"]}
+
+    used = {(name, f"{name}-admin") for name in ("kept", "reused", "gone")}
+    with Managed().start() as lost:
+        lost.polder("cost enable")
+        for name, admin in used:
+            lost.add_tenant(name)
+            lost.redis(name, "SET key value", user=admin)
+            lost.polder(f"privacy hold add 7 --namespace {name} --reason {name}", admin)
+        proc.wait_for("usage", lambda: used <= usage_of(lost, "root"))
+        for name in ("reused", "gone"):
+            lost.polder(f"namespace delete {name} --yes")
+        lost.polder("namespace create reused --layout single")
+        lost.polder("privacy hold add 7 --namespace reused --reason later", "reused-admin")
+        lost.polder(f"backup create --to {tmp_path}")
+
+    with Managed().start() as rebuilt:
+        assert "left out" not in rebuilt.polder(f"backup restore --from {tmp_path}")
+        rebuilt.polder("namespace create gone --layout single")
+        assert used <= usage_of(rebuilt, "root")
+        assert {name for name, admin in used if (name, admin) in usage_of(rebuilt, admin)} == {"kept"}
+        shown = {name: list(holds(rebuilt, admin)) for name, admin in used}
+        assert shown == {"kept": ["kept"], "reused": ["later"], "gone": []}
+        for name in ("reused", "gone"):
+            assert rebuilt.script(f"privacy hold remove {holds(rebuilt, 'root')[name]}", f"{name}-admin")[0] != 0
+        assert "an earlier namespace" in rebuilt.script("privacy erase 7 --namespace gone", "gone-admin")[1]
+
+
+def test_logins_stay_with_the_tenant_that_had_the_user(world: World) -> None:
+    system = world.system
+
+    def logins(admin: str) -> set[str]:
+        records = system.ok("POST", "/audit/query", {"users": ["kim"], "actions": ["login"]}, admin)["records"]
+        return {record["outcome"] for record in records}
+
+    system.polder(f"user create kim --role {OTHER}-apps --no-password", f"{OTHER}-admin")
+    system.redis(OTHER, "PING", user="kim")
+    with system.connect(0, None) as connection:
+        assert connection.pipeline([["AUTH", "kim", "wrong"]])[0].code == "WRONGPASS"
+    proc.wait_for("the logins", lambda: logins(f"{OTHER}-admin") == {"success", "denied"})
+    system.polder("user delete kim")
+    system.polder(f"user create kim --role {OWN}-apps --no-password", ADMIN)
+    assert (logins(ADMIN), logins(f"{OTHER}-admin")) == (set(), {"success", "denied"})
+
+
+def test_a_cost_report_begins_with_the_hour_after_a_deletion(world: World) -> None:
+    system = world.system
+    admin = system.add_tenant("inn")
+    system.polder("namespace delete inn --yes")
+    system.polder("namespace create inn --layout single")
+    deleted_ms = system.ok("GET", "/cluster/map")["deletions"]["names"]["inn"]["time_ms"]
+    later_ms = deleted_ms + PERIODS_MS["hour"]
+    for user, time_ms in (("before", deleted_ms), ("after", later_ms)):
+        for period, length in PERIODS_MS.items():
+            key = f"\0metering/{period}/{time_ms - time_ms % length:020}/inn/{user}"
+            system.ok("POST", "/data/etcd/put", {"namespace": "metering", "key": key, "value": '{"requests": 5}'})
+    month = time.strftime("%Y-%m", time.gmtime(later_ms / 1000))
+    report = json.dumps(system.ok("POST", "/cost/report/query", {"month": month}, admin))
+    assert ('"before"' in report, '"after"' in report) == (False, True)
 
 
 def test_the_same_requests_work_on_its_own(world: World) -> None:

@@ -187,7 +187,10 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     // A client of the admin API. It reads the users out of a backup's system shard as a node would.
-    ("restore", &["api", "backup", "cluster", "encryption", "platform", "shredding", "state", "storage", "stdx"]),
+    (
+        "restore",
+        &["api", "backup", "cluster", "encryption", "metering", "platform", "shredding", "state", "storage", "stdx"],
+    ),
     // A client of the data ports and of the admin API, like any other.
     ("chaos", &["api", "client", "platform", "workload", "protocol", "command", "etcd", "tls", "stdx"]),
     // A client of the data ports, like any other. It records latencies in telemetry's histogram.

@@ -51,7 +51,13 @@ impl Tenant {
     /// The rule that confines a [`Change`](crate::Change) to this tenant, as its last one. Needs cluster version 25.
     #[must_use]
     pub fn confining_rule(&self) -> String {
-        format!("{CONFINED}{}", Vec::from_iter(self.namespaces.iter().cloned()).join(","))
+        format!("{CONFINED}{}", self.list())
+    }
+
+    /// Its namespaces, separated by commas.
+    #[must_use]
+    pub fn list(&self) -> String {
+        Vec::from_iter(self.namespaces.iter().map(String::as_str)).join(",")
     }
 
     pub(crate) fn of_rule(rule: &[u8]) -> Option<Tenant> {
@@ -91,6 +97,14 @@ impl Tenant {
 type Entries = BTreeMap<Bytes, (Bytes, bool)>;
 
 impl User {
+    /// The smallest tenant that owns it; `None` if no tenant can.
+    #[must_use]
+    pub fn owner(&self) -> Option<Tenant> {
+        let of_roles = self.roles.iter().filter_map(|role| role.namespaces()).flatten();
+        let tenant = Tenant { namespaces: self.own_namespaces()?.chain(of_roles).map(str::to_owned).collect() };
+        tenant.owns_user(self).then_some(tenant)
+    }
+
     /// The namespaces in which it has the right `manage`; `None` if there are none.
     #[must_use]
     pub fn tenant(&self) -> Option<Tenant> {
@@ -159,6 +173,14 @@ mod tests {
         ] {
             assert_eq!(confined(action, words), Err(Refused::BeyondTenant), "{action} {words}");
         }
+    }
+
+    #[test]
+    fn only_users_within_named_namespaces_have_an_owner() {
+        let mut users = cluster();
+        run(&mut users, "create user", "both roles=app home=globex").unwrap();
+        let owner = |name: &str| users.get(name.as_bytes()).unwrap().owner().unwrap_or_default().list();
+        assert_eq!(["boss", "both", "ops", "old", "default"].map(owner), ["acme", "acme,globex", "", "", ""]);
     }
 
     #[test]

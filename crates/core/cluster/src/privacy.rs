@@ -64,6 +64,9 @@ pub struct LegalHold {
     /// The name of the namespace in which it holds; `None` for all. It outlives the namespace, as backups do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
+    /// Its namespace was deleted. It also holds in a later one of that name, whose tenant cannot see or remove it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_orphaned: bool,
 }
 
 impl LegalHold {
@@ -106,7 +109,7 @@ impl PrivacyChange {
             | PrivacyChange::SetRetention { limit: Retention { pattern, .. }, .. } => {
                 Pattern::parse(pattern).is_ok_and(|pattern| pattern.is_extended())
             }
-            PrivacyChange::AddHold(hold) => hold.namespace.is_some(),
+            PrivacyChange::AddHold(hold) => hold.namespace.is_some() || hold.is_orphaned,
             PrivacyChange::Remove(_) => false,
         }
     }
@@ -152,6 +155,11 @@ impl PrivacyPolicy {
             let mut new = rules.retention.iter().filter(|limit| own.iter().all(|own| own.pattern != limit.pattern));
             new.try_for_each(|limit| policy.set_retention(namespace, limit))
         })
+    }
+
+    /// Adds a hold of a backup, whose namespace need not exist.
+    pub(crate) fn adopt_hold(&mut self, hold: &LegalHold, now: WallMs) -> Result<(), Refusal> {
+        self.change(now, |policy| policy.add_hold(hold)).map_err(Refusal::PrivacyPolicy)
     }
 
     fn change(&mut self, now: WallMs, change: impl FnOnce(&mut Self) -> Result<(), String>) -> Result<(), String> {
@@ -208,8 +216,9 @@ impl PrivacyPolicy {
             return Err(format!("the reason for a hold has 1 to {REASON_BYTES_MAX} bytes"));
         }
         if !self.holds.values().any(|known| known == hold) {
-            if hold.namespace.is_some() {
-                check_rule_limit(self.holds.values().filter(|known| known.namespace == hold.namespace).count())?;
+            if hold.namespace.is_some() && !hold.is_orphaned {
+                let is_sibling = |known: &&LegalHold| known.namespace == hold.namespace && !known.is_orphaned;
+                check_rule_limit(self.holds.values().filter(is_sibling).count())?;
             }
             let id = self.next_id()?;
             self.holds.insert(id, hold.clone());
@@ -292,10 +301,15 @@ impl ClusterMap {
         Ok(namespace)
     }
 
-    /// Removes the rules of deleted namespaces.
+    /// Removes the rules of deleted namespaces, and marks their holds.
     pub(crate) fn settle_privacy(&mut self) {
         self.privacy.rules.retain(|_, rule| self.namespaces.contains_key(&rule.namespace));
         self.privacy.retention.retain(|_, rule| self.namespaces.contains_key(&rule.namespace));
+        let mut holds = std::mem::take(&mut self.privacy.holds);
+        for hold in holds.values_mut() {
+            hold.is_orphaned |= hold.namespace.as_ref().is_some_and(|name| self.namespace(name).is_none());
+        }
+        self.privacy.holds = holds;
     }
 }
 
@@ -323,7 +337,12 @@ mod tests {
     #[test]
     fn a_hold_names_a_pseudonym_until_it_is_removed() {
         let hold = |pseudonym| AdminCommand::Privacy {
-            change: PrivacyChange::AddHold(LegalHold { pseudonym, reason: "litigation".into(), namespace: None }),
+            change: PrivacyChange::AddHold(LegalHold {
+                pseudonym,
+                reason: "litigation".into(),
+                namespace: None,
+                is_orphaned: false,
+            }),
         };
         assert!(map(&[""]).after(&hold("ada".to_owned())).is_err());
         let held = after(&map(&[""]), hold(Pseudonym(1).to_string()));

@@ -1,4 +1,4 @@
-//! When each namespace name was last deleted. Audit records, usage, erasures and legal holds name their namespace and outlive it,
+//! When each namespace name was last deleted. Audit records, usage and erasures name their namespace and outlive it,
 //! so this tells a namespace's own history from that of an earlier tenant with the same name.
 //!
 //! Invariant: [`ClusterMap::last_deletion`] is never earlier than the deletion itself. Where that is forgotten, it is later.
@@ -13,12 +13,10 @@ use stdx::WallMs;
 const UNUSED_NAMES_MAX: usize = 128;
 
 /// The end of a namespace. The default precedes all history.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct Deletion {
     /// Its time, in milliseconds since the epoch.
     pub time_ms: u64,
-    /// Legal holds up to this ID are older.
-    pub last_hold: u64,
 }
 
 /// The deletions in the cluster map.
@@ -30,16 +28,27 @@ pub struct Deletions {
     forgotten: Option<Deletion>,
 }
 
-impl Deletion {
-    fn or_later(self, other: Option<Deletion>) -> Deletion {
-        let other = other.unwrap_or_default();
-        Deletion { time_ms: self.time_ms.max(other.time_ms), last_hold: self.last_hold.max(other.last_hold) }
-    }
-}
-
 impl Deletions {
     pub(crate) fn is_default(&self) -> bool {
         *self == Deletions::default()
+    }
+
+    /// The deletions behind a backup's state at `time`. With a bound, they list the namespaces that are exempt from it.
+    pub(crate) fn of_backup(backup: &ClusterMap, time: WallMs) -> Deletions {
+        let mut deletions = backup.deletions.clone();
+        if backup.has_unrecorded_deletions() {
+            deletions.forgotten = Some(Deletion { time_ms: time.0 });
+        }
+        if deletions.forgotten.is_some() {
+            for name in backup.namespace_names() {
+                deletions.names.entry(name).or_default();
+            }
+        }
+        deletions
+    }
+
+    fn bound(&self, name: &str) -> Option<Deletion> {
+        self.names.get(name).copied().or(self.forgotten)
     }
 
     fn forget_oldest(&mut self, in_use: &BTreeSet<String>) {
@@ -47,7 +56,7 @@ impl Deletions {
         unused.sort_by_key(|(_, deletion)| deletion.time_ms);
         for (name, deletion) in unused.into_iter().rev().skip(UNUSED_NAMES_MAX) {
             self.names.remove(&name);
-            self.forgotten = Some(deletion.or_later(self.forgotten));
+            self.forgotten = self.forgotten.max(Some(deletion));
         }
     }
 }
@@ -65,9 +74,8 @@ impl ClusterMap {
         if !self.cluster_version.allows(Feature::Resilience) {
             return;
         }
-        let deletion = Deletion { time_ms: now.0, last_hold: self.privacy.last_id };
-        // Earlier cluster versions record no deletions. A cluster that never added a shard has had none.
-        if !before.cluster_version.allows(Feature::Resilience) && before.next_shard != 0 {
+        let deletion = Deletion { time_ms: now.0 };
+        if before.has_unrecorded_deletions() {
             self.deletions.forgotten = Some(deletion);
         }
         if self.namespaces == before.namespaces {
@@ -76,7 +84,8 @@ impl ClusterMap {
         let (old, new) = (before.namespace_names(), self.namespace_names());
         let Deletions { names, forgotten } = &mut self.deletions;
         for name in old.difference(&new) {
-            names.insert(name.clone(), deletion.or_later(names.get(name).copied()));
+            let last = names.entry(name.clone()).or_default();
+            *last = deletion.max(*last);
         }
         if let Some(forgotten) = *forgotten {
             for name in new.difference(&old) {
@@ -84,6 +93,26 @@ impl ClusterMap {
             }
         }
         self.deletions.forget_oldest(&new);
+    }
+
+    /// Adds the deletions of another cluster, whose records this one has restored.
+    pub(crate) fn inherit_deletions(&mut self, from: &Deletions) {
+        let in_use = self.namespace_names();
+        let own = &mut self.deletions;
+        let names = BTreeSet::from_iter(in_use.iter().chain(from.names.keys()).chain(own.names.keys()).cloned());
+        for name in names {
+            if let Some(inherited) = from.bound(&name) {
+                let later = inherited.max(own.bound(&name).unwrap_or_default());
+                own.names.insert(name, later);
+            }
+        }
+        own.forgotten = own.forgotten.max(from.forgotten);
+        own.forget_oldest(&in_use);
+    }
+
+    /// Earlier cluster versions record no deletions. A cluster that never added a shard has had none.
+    fn has_unrecorded_deletions(&self) -> bool {
+        !self.cluster_version.allows(Feature::Resilience) && self.next_shard != 0
     }
 
     fn namespace_names(&self) -> BTreeSet<String> {
@@ -127,6 +156,24 @@ mod tests {
         create(&mut map, "t10");
         assert_eq!(times(&map, ["kept", "reused", "t10", "t11", "t12"]), [0, 5, 11, 11, 12]);
         assert_eq!(ClusterMap::from_json(&map.to_json()), Ok(map));
+    }
+
+    #[test]
+    fn a_restore_brings_the_deletions_of_its_backup() {
+        let earlier = ClusterVersion(Feature::Resilience as u32 - 1);
+        for (cluster_version, expected) in [(ClusterVersion::LATEST, [0, 5, 7]), (earlier, [0, 9, 9])] {
+            let (mut backup, mut before) = (ClusterMap { cluster_version, ..map(&[""]) }, map(&[""]));
+            create(&mut backup, "kept");
+            create_and_delete(&mut backup, "reused", 5);
+            create_and_delete(&mut backup, "both", 6);
+            create_and_delete(&mut before, "both", 7);
+            let mut rebuilt = before.clone();
+            create(&mut rebuilt, "kept");
+            rebuilt.inherit_deletions(&Deletions::of_backup(&backup, WallMs(9)));
+            rebuilt.settle_deletions(&before, WallMs(10));
+            create(&mut rebuilt, "reused");
+            assert_eq!(times(&rebuilt, ["kept", "reused", "both"]), expected);
+        }
     }
 
     #[test]

@@ -4,8 +4,8 @@
 
 use crate::admin_command::Refusal;
 use crate::map::ClusterMap;
-use crate::namespace::{Layout, NamespaceRecord};
-use crate::{AlertChange, AlertPolicy, Invitation, LegalHold, PausedSchedule, PrivacyChange, QuotaChange, Quotas};
+use crate::namespace::{Deletions, Layout, NamespaceRecord};
+use crate::{AlertChange, AlertPolicy, Invitation, LegalHold, PausedSchedule, QuotaChange, Quotas};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use stdx::WallMs;
@@ -20,6 +20,7 @@ pub struct Inheritance {
     quotas: Quotas,
     alerts: AlertPolicy,
     holds: Vec<LegalHold>,
+    deletions: Deletions,
     joins_by_token: bool,
     /// Gateways show it at every start. Other join tokens name node numbers of the old cluster.
     gateway_token: Option<Invitation>,
@@ -43,6 +44,12 @@ impl Inheritance {
             schedule: spec.map(|spec| PausedSchedule { spec: spec.clone(), inherited: true }),
             ..Inheritance::default()
         }
+    }
+
+    /// Adds the deletions of namespaces up to `time`, which tell whose the restored usage records are.
+    #[must_use]
+    pub fn with_deletions(self, backup: &ClusterMap, time: WallMs) -> Inheritance {
+        Inheritance { deletions: Deletions::of_backup(backup, time), ..self }
     }
 
     /// Adds what depends on the backup's users being restored too, as of `time`.
@@ -98,8 +105,9 @@ impl ClusterMap {
             refusals.extend(self.change_alerts(&AlertChange::Silence(silence.clone()), now).err());
         }
         for hold in &from.holds {
-            refusals.extend(self.change_privacy(&PrivacyChange::AddHold(hold.clone()), now).err());
+            refusals.extend(self.privacy.adopt_hold(hold, now).err());
         }
+        self.inherit_deletions(&from.deletions);
         self.admission.by_token |= from.joins_by_token;
         self.admission.gateways = self.admission.gateways.take().or_else(|| from.gateway_token.clone());
         self.paused_schedule = self.paused_schedule.take().or_else(|| from.schedule.clone());

@@ -205,7 +205,9 @@ impl Recorder {
 
 fn shortened(mut refusal: Event) -> Event {
     refusal.keys.truncate(REFUSAL_KEYS_MAX);
-    let names = refusal.keys.iter_mut().chain([&mut refusal.action, &mut refusal.namespace]);
+    // A login's namespaces are not the client's text, and decide which tenant sees the record.
+    let namespace = (refusal.category != Category::Login).then_some(&mut refusal.namespace);
+    let names = refusal.keys.iter_mut().chain([&mut refusal.action]).chain(namespace);
     names.for_each(|name| name.truncate(REFUSAL_NAME_BYTES_MAX));
     refusal.detail.truncate(2 * REFUSAL_NAME_BYTES_MAX);
     refusal

@@ -1,11 +1,10 @@
 //! The audit log in the admin API: its policy, queries and checkpoints.
 
-use access::Users;
 use api::{
     AUDIT_PAGE_MAX, AuditKey, AuditPage, AuditPolicy, AuditQuery, AuditRule, CreateAuditRule, Error, ErrorCode,
     UpdateAuditPolicy,
 };
-use audit::{Category, Checkpoint, Cursor, Event, Page, PublicKey, RecordLine, unescape};
+use audit::{Checkpoint, Cursor, Event, Page, PublicKey, RecordLine, unescape};
 use bytes::Bytes;
 use cluster::{AdminCommand, AuditChange, ClusterMap, Feature, Refusal};
 use command::glob;
@@ -152,7 +151,6 @@ struct Filter<'a> {
     keys: BTreeSet<Bytes>,
     scope: &'a Scope,
     map: Arc<ClusterMap>,
-    accounts: Arc<Users>,
 }
 
 impl<'a> Filter<'a> {
@@ -175,20 +173,14 @@ impl<'a> Filter<'a> {
             keys: keys.as_deref().map(|pattern| spellings(node, unescape(pattern))).unwrap_or_default(),
             scope,
             map: node.shared.table().map.clone(),
-            accounts: node.gateway.users.get(),
         })
     }
 
-    /// A tenant has the records that name only its namespaces, and the logins of its users.
+    /// A tenant has the records that name only its namespaces.
     fn is_visible(&self, event: &Event) -> bool {
-        let Some(tenant) = self.scope.tenant() else { return true };
         let is_own = |name: &str| self.scope.has_record(&self.map, name, event.time);
-        if event.namespace.is_empty() {
-            return event.category == Category::Login
-                && tenant.namespaces.iter().any(|name| is_own(name))
-                && self.accounts.get(&event.actor.user).is_some_and(|user| tenant.owns_user(user));
-        }
-        event.namespace.split(|byte| *byte == b',').all(|name| str::from_utf8(name).is_ok_and(is_own))
+        self.scope.is_cluster()
+            || event.namespace.split(|byte| *byte == b',').all(|name| str::from_utf8(name).is_ok_and(is_own))
     }
 
     fn passes(&self, event: &Event) -> bool {

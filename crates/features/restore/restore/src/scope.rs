@@ -87,6 +87,10 @@ impl Scope {
         } else if is_whole {
             self.note("quotas, alert rules, join admission and the schedule need a higher cluster version");
         }
+        let has_usage = selections.iter().any(|selection| selection.target == metering::NAMESPACE);
+        if (is_whole || has_usage) && target.cluster_version.allows(Feature::Resilience) {
+            self.inheritance = Some(self.inheritance.take().unwrap_or_default().with_deletions(&plan.map, plan.time));
+        }
         let holds = plan.map.privacy.holds.len();
         if holds > 0 && !self.inheritance.as_ref().is_some_and(Inheritance::has_holds) {
             self.note(format!("legal holds are not restored, so place them again; the backup has {holds}"));

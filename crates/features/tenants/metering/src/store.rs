@@ -1,12 +1,15 @@
 //! Reads the records, and reads and changes the settings.
 
 use crate::report::Ledger;
-use crate::{Change, CostReport, CostSettings, Error, Month, Period, UsageRecord, keys};
+use crate::{Change, CostReport, CostSettings, Error, Month, Period, Usage, UsageRecord, keys};
 use layer::{Consistency, KeyValue, Keyspace, Span, Txn};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Attempts of a change of the settings that meets concurrent ones.
 const CHANGE_ATTEMPTS_MAX: usize = 8;
+/// Hidden usage keeps its share of a bill, under a name that no namespace can have.
+const HIDDEN: &str = "(hidden)";
 
 /// The metering namespace.
 #[derive(Clone)]
@@ -60,8 +63,19 @@ impl Store {
         &self,
         period: Period,
         times_ms: Range<u64>,
-        mut visit: impl FnMut(UsageRecord),
+        visit: impl FnMut(UsageRecord),
     ) -> Result<(), layer::Error> {
+        self.read_at(0, period, times_ms, visit).await.map(drop)
+    }
+
+    /// The same at a revision or, with 0, at the current one. Returns that revision.
+    async fn read_at(
+        &self,
+        revision: i64,
+        period: Period,
+        times_ms: Range<u64>,
+        mut visit: impl FnMut(UsageRecord),
+    ) -> Result<i64, layer::Error> {
         let visit_batch = |batch: &KeyValue| {
             for record in keys::decode::<Vec<UsageRecord>>(batch)? {
                 let start_ms = period.start_ms(record.start_ms);
@@ -71,28 +85,42 @@ impl Store {
             }
             Ok(())
         };
-        let revision = self.scan(Span::prefix(keys::JOURNAL), 0, visit_batch).await?;
+        let revision = self.scan(Span::prefix(keys::JOURNAL), revision, visit_batch).await?;
         let visit_record = |entry: &KeyValue| keys::decode_record(entry).map(&mut visit);
-        self.scan(keys::records(period, &times_ms), revision, visit_record).await.map(drop)
+        self.scan(keys::records(period, &times_ms), revision, visit_record).await
     }
 
-    /// What a month has cost so far, without the hidden records.
+    /// What a month has cost so far. The listed namespaces show only the hours that begin after their time in `hidden_until_ms`.
     pub async fn report(
         &self,
         month: Month,
-        is_hidden: impl Fn(&UsageRecord) -> bool,
+        hidden_until_ms: &BTreeMap<String, u64>,
     ) -> Result<CostReport, layer::Error> {
         let settings = self.settings().await?.unwrap_or_default();
+        let limit_ms = |record: &UsageRecord| hidden_until_ms.get(&record.account.namespace).copied();
+        let is_on_divided_day = |record: &UsageRecord| {
+            limit_ms(record).is_some_and(|ms| Period::Day.start_ms(ms) == Period::Day.start_ms(record.start_ms))
+        };
         let mut ledger = Ledger::default();
-        // Hidden usage keeps its share of a bill, under a name that no namespace can have.
-        const HIDDEN: &str = "(hidden)";
-        let add = |mut record: UsageRecord| {
-            if is_hidden(&record) {
+        let mut add = |mut record: UsageRecord| {
+            if limit_ms(&record).is_some_and(|ms| record.start_ms <= ms) {
                 record.account.namespace = HIDDEN.to_owned();
             }
-            ledger.add(record);
+            ledger.add(UsageRecord { start_ms: Period::Day.start_ms(record.start_ms), ..record });
         };
-        self.read(Period::Day, month.range_ms(), add).await?;
+        let mut divided = BTreeMap::<u64, Vec<UsageRecord>>::new();
+        let add_day = |day: UsageRecord| {
+            if is_on_divided_day(&day) { divided.entry(day.start_ms).or_default().push(day) } else { add(day) }
+        };
+        let revision = self.read_at(0, Period::Day, month.range_ms(), add_day).await?;
+        for (start_ms, day) in divided {
+            let mut hours = Vec::new();
+            let add_hour = |hour: UsageRecord| hours.extend(is_on_divided_day(&hour).then_some(hour));
+            self.read_at(revision, Period::Hour, start_ms..start_ms + Period::Day.ms(), add_hour).await?;
+            // Hourly records expire first.
+            let records = if total(&hours) == total(&day) { hours } else { day };
+            records.into_iter().for_each(&mut add);
+        }
         let mut report = ledger.into_report(month, &settings);
         report.retain_namespaces(|name| name != HIDDEN);
         Ok(report)
@@ -115,4 +143,12 @@ impl Store {
         }
         Ok(revision)
     }
+}
+
+fn total(records: &[UsageRecord]) -> Usage {
+    let mut total = Usage::default();
+    for record in records {
+        total += record.usage;
+    }
+    total
 }

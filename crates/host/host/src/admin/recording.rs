@@ -34,7 +34,7 @@ pub async fn recorded<T>(
         event = event.with_key(if access::looks_like_token(name.as_bytes()) { "(redacted)" } else { name });
     }
     // A tenant's admin reads the records of its namespaces, which so include its own commands.
-    let managed = || Some(Vec::from_iter(caller.scope(operation).tenant()?.namespaces.clone()).join(","));
+    let managed = || Some(caller.scope(operation).tenant()?.list());
     let namespaces = namespaces_of(&node.shared.table().map, operation, name, body);
     let namespaces = namespaces.or_else(|| operation.is_for_tenants().then(managed)?).unwrap_or_default();
     event = event.in_namespace(&namespaces);

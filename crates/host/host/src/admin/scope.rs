@@ -34,9 +34,8 @@ impl Scope {
     }
 
     /// The same for a legal hold. A tenant has none that covers all namespaces.
-    pub fn has_hold(&self, map: &ClusterMap, id: u64, hold: &LegalHold) -> bool {
-        let is_own = |name: &str| self.has(name) && id > map.last_deletion(name).last_hold;
-        self.is_cluster() || hold.namespace.as_deref().is_some_and(is_own)
+    pub fn has_hold(&self, hold: &LegalHold) -> bool {
+        self.is_cluster() || (!hold.is_orphaned && hold.namespace.as_ref().is_some_and(|name| self.has(name)))
     }
 
     /// Fails unless it includes a namespace. The error is the same whether or not that exists.

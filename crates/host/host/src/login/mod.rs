@@ -17,7 +17,7 @@ pub use audit::Port;
 
 use crate::{Node, clock};
 use access::{
-    ApiToken, ClientCertificate, Digest, Identity, Proof, ROOT_USER, Rejection, SlowHash, Users, looks_like_jwt,
+    ApiToken, ClientCertificate, Digest, Identity, Proof, ROOT_USER, Rejection, SlowHash, User, Users, looks_like_jwt,
 };
 use audit::{Actor, Event, Method, Outcome};
 use bytes::Bytes;
@@ -113,7 +113,9 @@ pub async fn authenticate(
     match checked {
         Ok(identity) => {
             if node.gateway.audit.is_enabled() {
-                node.audit(Event::login(gateway::audit::actor(&identity, &source, port), Outcome::Success));
+                let user = node.gateway.users.get().resolve(&identity, clock::wall());
+                let actor = gateway::audit::actor(&identity, &source, port);
+                node.audit(login_event(actor, user.as_ref(), Outcome::Success));
             }
             Ok(identity)
         }
@@ -239,8 +241,14 @@ fn audit_failure(node: &Node, credentials: &Credentials, source: SocketAddr, por
         Credentials::Password { .. } | Credentials::Bearer(_) => Bytes::new(),
     };
     let outcome = if matches!(error, LoginError::Unavailable(_)) { Outcome::Failure } else { Outcome::Denied };
+    let claimed = node.gateway.users.get().get(&user).cloned();
     let actor = Actor { user, method, credential, ..Actor::anonymous(&source, port) };
-    node.audit(Event::login(actor, outcome).with_detail(error.to_string()));
+    node.audit(login_event(actor, claimed.as_ref(), outcome).with_detail(error.to_string()));
+}
+
+/// The record names the namespaces of the user's tenant, because the user's name may pass to another tenant later.
+fn login_event(actor: Actor, user: Option<&Arc<User>>, outcome: Outcome) -> Event {
+    Event::login(actor, outcome).in_namespace(&user.and_then(|user| user.owner()).unwrap_or_default().list())
 }
 
 fn log_failure(node: &Node, credentials: &Credentials, source: SocketAddr, port: Port, error: &LoginError) {

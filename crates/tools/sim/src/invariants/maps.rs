@@ -1,5 +1,5 @@
 //! A version of the cluster map is the same on every node, whether it came from the log, whole from a peer, or as a delta.
-//! A namespace that leaves the map leaves its deletion behind.
+//! A namespace that leaves the map leaves its deletion behind and its legal holds orphaned, also in a backup that is restored.
 
 use super::Broken;
 use cluster::{ClusterMap, Feature};
@@ -20,6 +20,7 @@ impl Maps {
         if map.version > BOOTSTRAP_VERSION && known != map {
             return Err(format!("version {} of the cluster map differs between {first} and {node}", map.version));
         }
+        check_holds(map)?;
         self.0.range(..map.version).next_back().map_or(Ok(()), |(_, (_, before))| check_deletions(before, map))
     }
 }
@@ -33,4 +34,17 @@ fn check_deletions(before: &ClusterMap, after: &ClusterMap) -> Result<(), Broken
         Some(name) => Err(format!("namespace {name} is gone, and the cluster map has no record of its deletion")),
         None => Ok(()),
     }
+}
+
+fn check_holds(map: &ClusterMap) -> Result<(), Broken> {
+    for (id, hold) in &map.privacy.holds {
+        let Some(name) = &hold.namespace else { continue };
+        if !hold.is_orphaned && map.namespace(name).is_none() {
+            return Err(format!("namespace {name} is gone, and its legal hold {id} is not orphaned"));
+        }
+        if hold.is_orphaned && map.last_deletion(name).time_ms == 0 {
+            return Err(format!("legal hold {id} is orphaned, and the cluster map has no deletion of {name:?}"));
+        }
+    }
+    Ok(())
 }

@@ -14,13 +14,13 @@ use crate::invariants::backups::apply;
 use crate::node::Waiter;
 use bytes::Bytes;
 use cluster::{
-    AdminCommand, ClusterMap, Control, Feature, Layout, NamespacePlan, NamespaceSettings, RestoreChange,
-    RestoreMessage, RestorePlan, RestorePublication, RestoreStep, Retention, Work,
+    AdminCommand, ClusterMap, Control, Feature, Inheritance, Layout, LegalHold, NamespacePlan, NamespaceSettings,
+    RestoreChange, RestoreMessage, RestorePlan, RestorePublication, RestoreStep, Retention, Work,
 };
 use command::{Command, Fault, Reply};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use stdx::{Mono, Rng, ShardId};
+use stdx::{Mono, Rng, ShardId, WallMs};
 use storage::{Batch, Op};
 
 const INTERVAL: Duration = Duration::from_millis(10);
@@ -205,7 +205,9 @@ impl Round {
             (Stage::Publish, Some((restore, shard))) => {
                 let (finished, sealed) =
                     (vec![(shard.0, self.finished_at)], self.replaced.iter().map(|old| old.0).collect());
-                let publication = RestorePublication { restore, finished, sealed, inheritance: None };
+                let inheritance =
+                    (self.claims && self.number > 1).then(|| inheritance(map, &name)).flatten().map(Box::new);
+                let publication = RestorePublication { restore, finished, sealed, inheritance };
                 step(ShardId::SYSTEM, RestoreStep::Publish { publication, users: None })
             }
             (Stage::Read, _) => Some((self.serving(map)?, command("GET written"))),
@@ -246,6 +248,23 @@ impl Round {
         }
         Ok(())
     }
+}
+
+/// That of a backup with legal holds in the restored namespace and in a deleted one.
+fn inheritance(map: &ClusterMap, restored: &str) -> Option<Inheritance> {
+    let (deleted, time, settings) = ("deleted", WallMs(1), NamespaceSettings::default());
+    let create =
+        AdminCommand::CreateNamespace { name: deleted.into(), layout: Layout::Colocated, shards: None, settings };
+    let delete = AdminCommand::DeleteNamespace { name: deleted.into() };
+    let mut backup = map.after(&create).ok()??.after_at(&delete, time).ok()??;
+    let hold = |name: &str| LegalHold {
+        pseudonym: privacy::Pseudonym(1).to_string(),
+        reason: "litigation".to_owned(),
+        namespace: Some(name.to_owned()),
+        is_orphaned: name == deleted,
+    };
+    backup.privacy.holds = BTreeMap::from([(1, hold(deleted)), (2, hold(restored))]);
+    Some(Inheritance::default().with_users(&backup, time).with_deletions(&backup, time))
 }
 
 impl World {

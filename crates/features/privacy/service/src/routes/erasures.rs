@@ -45,7 +45,7 @@ pub(super) fn check_holds(node: &Node, map: &ClusterMap, scope: &Scope, subjects
     let users = node.gateway.users.get();
     for subject in subjects {
         if let Some((id, hold)) = legal_holds::find(map, &users, subject).first() {
-            let why = format!("{:?} is under {}", subject.name, describe_hold(map, scope, **id, hold));
+            let why = format!("{:?} is under {}", subject.name, describe_hold(scope, **id, hold));
             return Err(Error::new(ErrorCode::LegalHold, why));
         }
     }
@@ -53,8 +53,8 @@ pub(super) fn check_holds(node: &Node, map: &ClusterMap, scope: &Scope, subjects
 }
 
 /// The reason for a hold outside the scope may concern another tenant.
-fn describe_hold(map: &ClusterMap, scope: &Scope, id: u64, hold: &LegalHold) -> String {
-    if scope.has_hold(map, id, hold) {
+fn describe_hold(scope: &Scope, id: u64, hold: &LegalHold) -> String {
+    if scope.has_hold(hold) {
         format!("legal hold {id}, {:?}", hold.reason)
     } else {
         let reach = if hold.namespace.is_some() { "an earlier namespace of this name" } else { "all namespaces" };

@@ -31,8 +31,8 @@ pub(super) fn describe(map: &ClusterMap, scope: &Scope) -> PrivacyPolicy {
         pattern: rule.limit.pattern.clone(),
         max_age_seconds: rule.limit.max_age_ms / 1_000,
     });
-    let holds = map.privacy.holds.clone().into_iter().filter(|(id, hold)| scope.has_hold(map, *id, hold));
-    let holds = holds.map(|(id, cluster::LegalHold { pseudonym, reason, namespace })| LegalHold {
+    let holds = map.privacy.holds.clone().into_iter().filter(|(_, hold)| scope.has_hold(hold));
+    let holds = holds.map(|(id, cluster::LegalHold { pseudonym, reason, namespace, .. })| LegalHold {
         id,
         pseudonym,
         reason,
@@ -74,7 +74,8 @@ pub async fn add_hold(node: &Node, scope: &Scope, request: AddLegalHold) -> Resu
         let unavailable = || Error::new(ErrorCode::Unavailable, "the system shard did not store the hold's key");
         crate::job::legal_holds::store_key(node).await.ok_or_else(unavailable)?;
     }
-    commit(node, PrivacyChange::AddHold(cluster::LegalHold { pseudonym, reason, namespace })).await?;
+    let hold = cluster::LegalHold { pseudonym, reason, namespace, is_orphaned: false };
+    commit(node, PrivacyChange::AddHold(hold)).await?;
     Ok(get(node, scope))
 }
 

@@ -175,11 +175,8 @@ pub async fn of_namespace(node: &Node, scope: &Scope, name: &str) -> Result<Reac
     scope.require(name)?;
     let map = current_map(node).await?;
     let (id, _) = map.namespace(name).ok_or_else(|| Error::from(&Refusal::NoNamespace(name.to_owned())))?;
-    let is_held = map
-        .privacy
-        .holds
-        .iter()
-        .any(|(id, hold)| hold.namespace.as_deref() == Some(name) && scope.has_hold(&map, *id, hold));
+    let is_held =
+        map.privacy.holds.values().any(|hold| hold.namespace.as_deref() == Some(name) && scope.has_hold(hold));
     let is_backed_up = map.backups.jobs.values().any(|job| job.spec.covers(&map, id));
     let warnings =
         [(is_held, "Subjects in it are under legal holds."), (!is_backed_up, "No recent backup job covers it.")];

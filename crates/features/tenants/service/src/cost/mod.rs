@@ -146,9 +146,9 @@ impl Costs {
         namespace.iter().try_for_each(|name| scope.require(name))?;
         let month = month.unwrap_or_else(|| Month::of(clock::wall()));
         let map = self.node.shared.table().map.clone();
-        let is_inherited =
-            |record: &UsageRecord| scope.has(&record.account.namespace) && !is_visible(&map, scope, record);
-        let mut report = self.store().await?.report(month, is_inherited).await.map_err(failure)?;
+        let managed = scope.tenant().into_iter().flat_map(|tenant| &tenant.namespaces);
+        let deletions = BTreeMap::from_iter(managed.map(|name| (name.clone(), map.last_deletion(name).time_ms)));
+        let mut report = self.store().await?.report(month, &deletions).await.map_err(failure)?;
         if !scope.is_cluster() {
             report.retain_namespaces(|name| scope.has(name));
             report.bill = None;
@@ -176,7 +176,7 @@ impl Costs {
         let add = |record: UsageRecord| {
             if sums.len() <= USAGE_RECORDS_MAX
                 && is_wanted(&record.account.namespace)
-                && is_visible(&map, scope, &record)
+                && scope.has_record(&map, &record.account.namespace, stdx::WallMs(record.start_ms))
             {
                 *sums.entry((record.start_ms, record.account)).or_default() += record.usage;
             }
@@ -194,10 +194,6 @@ impl Costs {
         let records = sums.into_iter().map(|((start_ms, account), usage)| UsageRecord { start_ms, account, usage });
         Ok(UsageList { records: records.collect() })
     }
-}
-
-fn is_visible(map: &cluster::ClusterMap, scope: &Scope, record: &UsageRecord) -> bool {
-    scope.has_record(map, &record.account.namespace, stdx::WallMs(record.start_ms))
 }
 
 fn failure(error: impl Into<metering::Error>) -> Error {

@@ -50,7 +50,7 @@ async fn budget_shares(store: &Store) -> Result<BTreeMap<String, f64>, layer::Er
     if store.settings().await?.is_none_or(|settings| settings.budgets.is_empty()) {
         return Ok(BTreeMap::new());
     }
-    Ok(store.report(Month::of(clock::wall()), |_| false).await?.budget_shares())
+    Ok(store.report(Month::of(clock::wall()), &BTreeMap::new()).await?.budget_shares())
 }
 
 async fn compact(node: &Node, store: &Store, round: u64) -> Result<(), layer::Error> {
