@@ -1,4 +1,4 @@
-"""The clients of the speed table: valkey-benchmark, the project's load generator, and a pipelining client for bulk work."""
+"""The clients of the speed table: valkey-benchmark, the project's load generators, and a pipelining client for bulk work."""
 
 import json
 import os
@@ -7,6 +7,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
+from e2e.harness.cluster import BINARY
 from e2e.harness.resp import Connection, Lost, ReplyError, encode
 
 from ..coordination import CONNECTIONS
@@ -23,6 +24,9 @@ FILL_CLIENTS = 4
 # The values of one pipeline.
 FILL_BATCH_BYTES = 48 << 10
 SET = b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n$%d\r\n%s\r\n"
+# After a count: so many SETs, then a wait until the primary and one replica have synced them.
+CONFIRMED_SETS = ("SET", "key:__rand_int__", "__data__", ";", "WAITAOF", "1", "1", "0")
+READ_PERCENT = 90
 PING, PONG = encode("PING"), b"+PONG\r\n"
 SUMMARY = re.compile(
     r"(\d+) requests completed in .*throughput summary: ([\d.]+) .*max\s+\S+\s+\S+\s+(\S+)\s+\S+\s+(\S+)\s+(\S+)",
@@ -34,8 +38,10 @@ def benchmark(
     endpoint: Endpoint, test: str, *options: str, clients: int = CLIENTS, pipeline: int = 1, keys: int = KEYS
 ) -> Load:
     """One run of valkey-benchmark; `options` say how long. An error reply ends it."""
-    words = [valkey_program("benchmark"), *endpoint.flags, "-t", test, "-c", str(clients), "-P", str(pipeline)]
+    words = [valkey_program("benchmark"), *endpoint.flags, "-c", str(clients)]
     words += ["-d", str(VALUE_BYTES), "-r", str(keys), *options]
+    confirms = test == "set" and endpoint.needs_waitaof
+    words += ["--", str(pipeline), *CONFIRMED_SETS] if confirms else ["-t", test, "-P", str(pipeline)]
     done = subprocess.run(words, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
     summary = SUMMARY.search(done.stdout)
     if done.returncode != 0 or summary is None:
@@ -43,7 +49,8 @@ def benchmark(
     requests, rate, p50_ms, p99_ms, max_ms = map(float, summary.groups())
     if not rate:
         raise RuntimeError(f"{endpoint.name} answered no request of valkey-benchmark in time")
-    return Load(requests, requests / rate, p50_ms, p99_ms, max_ms)
+    operations = requests * pipeline / (pipeline + 1) if confirms else requests
+    return Load(operations, requests / rate, p50_ms, p99_ms, max_ms)
 
 
 def benchmark_for(seconds: int, endpoint: Endpoint, test: str, *options: str, **load: int) -> Load:
@@ -59,6 +66,22 @@ def benchmark_for(seconds: int, endpoint: Endpoint, test: str, *options: str, **
 def warm_caches(endpoint: Endpoint, keys: int) -> None:
     """Reads the first `keys` keys once: caches fill with what is read."""
     benchmark(endpoint, "get", "--sequential", "-n", str(keys), pipeline=PIPELINE, keys=keys)
+
+
+def mostly_reads(endpoint: Endpoint, seconds: int, keys: int) -> Load:
+    """One run of `polder bench`, which loads keys of its own and deletes them again."""
+    words = [str(BINARY), "bench", "--json", "--to", f"127.0.0.1:{endpoint.port}", "--reads", str(READ_PERCENT)]
+    words += ["--keys", str(keys), "--value-size", str(VALUE_BYTES), "--clients", str(CLIENTS), "--threads", "1"]
+    words += [
+        "--duration",
+        f"{seconds}s",
+        "--warmup",
+        "1s",
+        *(endpoint.credentials.flags if endpoint.credentials else []),
+    ]
+    result = json.loads(subprocess.run(words, stdout=subprocess.PIPE, timeout=TIMEOUT_SECONDS, check=True).stdout)
+    latencies = (result["total"]["latency_ms"][name] for name in ("p50", "p99", "max"))
+    return Load(result["total"]["requests"], result["seconds"], *latencies)
 
 
 def etcd_puts(endpoint: Endpoint, seconds: int, keys: int) -> Load:

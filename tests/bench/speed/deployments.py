@@ -58,6 +58,8 @@ class Endpoint:
     # Returns when the system's background work is over.
     settle: Callable[[], None]
     credentials: Credentials | None = None
+    # A write is on a majority of disks only once WAITAOF has returned.
+    needs_waitaof: bool = False
 
     @property
     def tls(self) -> ssl.SSLContext | None:
@@ -157,14 +159,14 @@ class Polder(systems.Polder):
 
 
 class Valkey:
-    """One server with `appendfsync always`, or a cluster of three primaries and three replicas with `everysec`.
+    """One server and its replicas with `appendfsync always`, or a cluster of three primaries and three replicas with `everysec`.
 
     With TLS it demands client certificates, and also encrypts replication and the cluster bus.
     """
 
-    def __init__(self, is_secure: bool, is_cluster: bool = False) -> None:
-        self.is_secure, self.is_cluster = is_secure, is_cluster
-        self.count = 6 if is_cluster else 1
+    def __init__(self, is_secure: bool, is_cluster: bool = False, replicas: int = 0) -> None:
+        self.is_secure, self.is_cluster, self.replicas = is_secure, is_cluster, replicas
+        self.count = 6 if is_cluster else 1 + replicas
         # The ports of the cluster bus follow those of the clients.
         self.base = proc.free_base_port(range(2 * self.count))
         self.credentials: Credentials | None = None
@@ -181,6 +183,8 @@ class Valkey:
                 proc.wait_for("valkey-server", lambda index=index: proc.listening_inodes(self.base + index))
             if self.is_cluster:
                 self._form_cluster()
+            elif self.replicas:
+                self._attach_replicas()
             self.cleanup = stack.pop_all()
         return self
 
@@ -202,9 +206,15 @@ class Valkey:
         words += ["--appendfsync", "everysec" if self.is_cluster else "always"]
         if self.is_cluster:
             words += ["--cluster-enabled", "yes", "--cluster-port", str(self.base + self.count + index)]
-            # By default the first synchronisation waits five seconds for further replicas.
-            words += ["--repl-diskless-sync-delay", "0"]
+        # By default the first synchronisation waits five seconds for further replicas.
+        words += ["--repl-diskless-sync-delay", "0"]
         self.processes.append(subprocess.Popen([valkey_program("server"), *words], stdout=subprocess.DEVNULL))
+
+    def _attach_replicas(self) -> None:
+        for index in range(1, self.count):
+            self.endpoint(index).call("REPLICAOF", "127.0.0.1", self.base)
+        primary = self.endpoint()
+        proc.wait_for("Valkey's replicas", lambda: primary.call("INFO").count(b"state=online") == self.replicas)
 
     def _form_cluster(self) -> None:
         servers = [self.endpoint(index) for index in range(self.count)]
@@ -242,7 +252,7 @@ class Valkey:
     def endpoint(self, index: int = 0) -> Endpoint:
         """One server's port."""
         name = "Valkey Cluster" if self.is_cluster else "Valkey"
-        return Endpoint(name, self.base + index, self.pids(), self.settle, self.credentials)
+        return Endpoint(name, self.base + index, self.pids(), self.settle, self.credentials, self.replicas > 0)
 
 
 def etcd_endpoint(etcd: systems.Etcd) -> Endpoint:

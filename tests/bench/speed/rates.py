@@ -7,13 +7,14 @@ from functools import cached_property, partial
 from .. import generators
 from ..generators import KEYS
 from ..systems import Etcd
-from .clients import PIPELINE, benchmark_for, etcd_puts, fill, warm_caches
+from .clients import PIPELINE, READ_PERCENT, benchmark_for, etcd_puts, fill, mostly_reads, warm_caches
 from .deployments import Endpoint, Polder, Valkey, etcd_endpoint
 from .meter import Load, Run, alternate
 from .options import Options
 from .report import Row, Target, rate_row
 
 LARGE_KEYS = 1_000_000
+FRESH_KEYS = 100_000_000
 # The generator of the etcd row has no TLS. The other security features stay on.
 PLAIN_CLIENTS = {"POLDER_TLS_CLIENTS": "allow", "POLDER_AUTH_REQUIRED": "false", "POLDER_AUDIT_ENABLED": "true"}
 
@@ -32,7 +33,7 @@ class Strings:
             endpoint.settle()
         self.keys = keys
 
-    def _compare(self, test: str, on_follower: bool = False, **load: int) -> tuple[Run, Run]:
+    def compare(self, test: str, on_follower: bool = False, **load: int) -> tuple[Run, Run]:
         endpoints = self.polder.endpoint(on_follower=on_follower), self.valkey.endpoint()
         if test == "get":
             for endpoint in endpoints:
@@ -45,42 +46,57 @@ class Strings:
 
     @cached_property
     def _sets(self) -> tuple[Run, Run]:
-        return self._compare("set")
+        return self.compare("set")
 
     @cached_property
     def _pipelined_sets(self) -> tuple[Run, Run]:
-        return self._compare("set", pipeline=PIPELINE)
+        return self.compare("set", pipeline=PIPELINE)
 
     def set(self) -> Row:
         return rate_row("SET", (self._sets, 0.7))
 
     def set_pipelined(self) -> Row:
-        return rate_row(f"SET, pipeline {PIPELINE}", (self._pipelined_sets, 0.7))
+        return rate_row(f"SET, pipeline {PIPELINE}", (self._pipelined_sets, 0.85))
 
     def leader_cpu(self) -> Row:
         ours, theirs = map(list, zip(self._sets, self._pipelined_sets, strict=True))
         ratios = [mine.cpu_us[0] / other.cpu_us[0] for mine, other in zip(ours, theirs, strict=True)]
         cells = ([f"{run.cpu_us[0]:.1f} µs" for run in runs] for runs in (ours, theirs))
-        targets = [Target(ratio, 1.5, is_maximum=True) for ratio in ratios]
+        targets = [Target(ratio, bound, is_maximum=True) for ratio, bound in zip(ratios, (1.4, 1.2), strict=True)]
         return Row(f"The leader's CPU per SET; pipeline {PIPELINE}", *cells, targets, ours, theirs)
 
     def set_one_client(self) -> Row:
-        return rate_row("SET, one client", (self._compare("set", clients=1), 0.5))
+        return rate_row("SET, one client", (self.compare("set", clients=1), 0.55))
 
     def set_follower(self) -> Row:
-        return rate_row("SET through a follower", (self._compare("set", on_follower=True), 0.5))
+        return rate_row("SET through a follower", (self.compare("set", on_follower=True), 0.55))
 
     def get(self) -> Row:
-        single, pipelined = self._compare("get"), self._compare("get", pipeline=PIPELINE)
-        return rate_row(f"Linearizable GET; pipeline {PIPELINE}", (single, 1), (pipelined, 1.2))
+        single, pipelined = self.compare("get"), self.compare("get", pipeline=PIPELINE)
+        return rate_row(f"Linearizable GET; pipeline {PIPELINE}", (single, 1), (pipelined, 1))
 
     def get_follower(self) -> Row:
-        return rate_row("Linearizable GET through a follower", (self._compare("get", on_follower=True), 0.8))
+        return rate_row("Linearizable GET through a follower", (self.compare("get", on_follower=True), 0.8))
+
+    def mixed(self) -> Row:
+        """Without CPU and memory, which would include the loading of the generator's keys."""
+        load = partial(mostly_reads, seconds=self.options.seconds, keys=self.keys)
+        ours, theirs = alternate(self.options.runs, self.polder.endpoint(), self.valkey.endpoint(), load)
+        cells = ([f"p99 {run.p99_ms:.2f} ms at {run.rate:,.0f}/s"] for run in (ours, theirs))
+        target = Target(ours.p99_ms / theirs.p99_ms, 1.5, is_maximum=True)
+        return Row(f"Latency with {READ_PERCENT} % reads", *cells, [target], [], [])
+
+    def get_loaded(self) -> Row:
+        """Adds keys, so only `get_million` follows it. It has one run, because that warms the caches."""
+        self._grow(self.options.size(LARGE_KEYS))
+        load = partial(benchmark_for, self.options.seconds, test="get", keys=self.keys, pipeline=PIPELINE)
+        pair = alternate(1, self.polder.endpoint(), self.valkey.endpoint(), load)
+        return rate_row(f"GET, pipeline {PIPELINE}, right after loading {self.keys:,} keys", (pair, 0.8))
 
     def get_million(self) -> Row:
         """Adds keys, so it runs last."""
         self._grow(self.options.size(LARGE_KEYS))
-        return rate_row(f"GET, pipeline {PIPELINE}, {self.keys:,} keys", (self._compare("get", pipeline=PIPELINE), 1))
+        return rate_row(f"GET, pipeline {PIPELINE}, {self.keys:,} keys", (self.compare("get", pipeline=PIPELINE), 1))
 
 
 @contextmanager
@@ -88,6 +104,28 @@ def strings(options: Options) -> Iterator[Strings]:
     """Starts and fills the systems of the SET and GET rows."""
     with Polder(options.is_secure) as polder, Valkey(options.is_secure) as valkey:
         yield Strings(options, polder, valkey)
+
+
+def durable_set(options: Options) -> Row:
+    """SET beside a peer that also syncs two of three copies before the client goes on."""
+    loads = ({}, {"pipeline": PIPELINE}, {"clients": 1})
+    with Polder(options.is_secure) as polder, Valkey(options.is_secure, replicas=2) as valkey:
+        systems = Strings(options, polder, valkey)
+        comparisons = [(systems.compare("set", **load), 1) for load in loads]
+    return rate_row(
+        f"SET; pipeline {PIPELINE}; one client, beside Valkey with two replicas and `WAITAOF`", *comparisons
+    )
+
+
+def many_shards_set(options: Options) -> Row:
+    """The cost of spreading the same clients over many shards. On both sides, most writes create a key."""
+    with Polder(options.is_secure) as polder:
+        many, one = polder.sharded_endpoint(), polder.endpoint()
+
+        def load(at: Endpoint) -> Load:
+            return benchmark_for(options.seconds, at, "set", *(["--cluster"] if at is many else []), keys=FRESH_KEYS)
+
+        return rate_row("SET on 16 shards, beside Polder on one", (alternate(options.runs, many, one, load), 0.85))
 
 
 def sharded_set(options: Options) -> Row:

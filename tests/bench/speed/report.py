@@ -55,7 +55,8 @@ class Row:
         """Its line in each of the tables of `HEADINGS`."""
         ratios = [f"{target.value:.2f} ×" for target in self.targets if target.unit == "×"]
         cells = ["; ".join(map(str, items)) for items in (self.ours, self.theirs, ratios, self.targets)]
-        return [[[self.work, *cells, verdict(self.targets)]], [[*_usage(self.our_runs), *_usage(self.their_runs)]]]
+        usage = [[*_usage(self.our_runs), *_usage(self.their_runs)]] if self.our_runs else []
+        return [[[self.work, *cells, verdict(self.targets)]], usage]
 
 
 def _usage(runs: list[Run]) -> list[str]:

@@ -8,7 +8,7 @@ from functools import partial
 from e2e.harness.cluster import BINARY
 
 from .. import chart, page, sections
-from . import growth, move, queues, rates
+from . import failover, growth, move, queues, rates
 from .deployments import valkey_program
 from .options import Options
 from .rates import Strings
@@ -23,12 +23,17 @@ SHARED: dict[str, Callable[[Strings], Row]] = {
     "set-follower": Strings.set_follower,
     "get": Strings.get,
     "get-follower": Strings.get_follower,
+    "mixed": Strings.mixed,
+    "get-loaded": Strings.get_loaded,
     "get-million": Strings.get_million,
 }
 # These start their own systems.
 SEPARATE: dict[str, Callable[[Options], Row]] = {
+    "set-durable": rates.durable_set,
     "set-sharded": rates.sharded_set,
+    "set-many-shards": rates.many_shards_set,
     "etcd-put": rates.etcd_put,
+    "failover": failover.row,
     "queue": queues.row,
     "move": move.row,
     "growth": growth.row,
