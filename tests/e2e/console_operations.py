@@ -233,6 +233,30 @@ def single_backup(report, console, system):
     expect(console.main).to_contain_text("153 keys")
 
 
+def tenant_restore(report, console, system):
+    proc.wait_for("the backup", lambda: api(system, "GET", "/backups")["jobs"][-1]["restorable_until_ms"])
+    job = api(system, "GET", "/backups")["jobs"][-1]["id"]
+    api(system, "POST", "/namespaces", {"name": "spare", "layout": "single"})
+    api(system, "POST", "/roles", {"name": "owner", "rights": ["manage"], "namespaces": ["shop", "spare"]})
+    api(system, "POST", "/users", {"name": "tim", "password": PASSWORD, "roles": ["owner"]})
+    redis(system, "spare", "SET", "stale", "1")
+    with Console(console.context.browser, system) as tenant:
+        tenant.log_in("tim", PASSWORD)
+        tenant.open("restore")
+        tenant.button(f"Restore from job {job}").click()
+        tenant.fill({"Replace the data of": "spare"})
+        tenant.dialog.get_by_label("shop", exact=True).check()
+        tenant.button("Review", tenant.dialog).click()
+        expect(tenant.dialog).to_contain_text("stale")
+        tenant.fill({"Type spare to confirm": "spare"})
+        tenant.button("Restore", tenant.dialog).click()
+        expect(cells(tenant.main, "State")).to_have_text(["done", "done"])
+        report.equal("a tenant's browser has no complaint", tenant.take_errors(), [])
+    found = redis(system, "spare", "MGET", "user:1:name", "stale")
+    report.equal("a tenant restores over its spare namespace", found, ["Ann", None])
+    api(system, "DELETE", "/namespaces/spare")
+
+
 def download(console, button):
     with console.page.expect_download() as started:
         console.button(button).click()
@@ -429,6 +453,7 @@ CASES = (
     quotas,
     restore,
     single_backup,
+    tenant_restore,
     privacy_rules,
     erasure,
     events_and_audit,

@@ -160,6 +160,13 @@ def test_more_rights_never_move_a_login(system: Managed) -> None:
             assert landing(f"grown{number}") == b"of-first", role
     system.polder("user create homed --role reader --home second --no-password")
     assert landing("homed") == b"of-second"
+    system.polder("user create moved --role in-first --no-password")
+    assert "no role or rule" in system.polder("user home moved second")
+    assert "not a Redis namespace" in system.polder("user home moved coordination")
+    assert "warning" not in system.polder("user home moved first")
+    assert "there is no namespace" in system.polder("user home moved none")
+    assert "warning" not in system.polder("user home moved --remove")
+    assert landing("moved") == b"of-first"
     assert "frist" in system.polder("role create mistyped --namespace frist --access read").partition("arning")[2]
 
 
@@ -219,6 +226,18 @@ def test_stored_responses_belong_to_their_tenant(system: Managed) -> None:
     system.redis("greedy", f"SET large {os.urandom(50_000).hex()}")
     keys = map(str, range(1_000))
     proc.wait_for("the quota", lambda: once("greedy", next(keys), "GETEX large PERSIST")[0] == 429)
+    assert once("modest", "second", "INCR visits") == (200, {"replies": [1]})
+    assert "are stored responses" in system.polder("quota")
+
+    # Keys and responses share the quota.
+    system.redis("modest", f"SET large {os.urandom(150_000).hex()}")
+    system.polder("quota set namespace modest --storage 200KiB")
+
+    def is_full() -> bool:
+        return any(q["name"] == "modest" and q["used"] >= q["limit"] for q in system.ok("GET", "/quotas")["limits"])
+
+    proc.wait_for("the measured size", is_full)
+    assert once("modest", "third", "GETEX large PERSIST")[0] == 429
     assert once("modest", "second", "INCR visits") == (200, {"replies": [1]})
 
 

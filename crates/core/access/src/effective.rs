@@ -86,6 +86,12 @@ impl User {
         Arc::new(User { selectors, unrestricted, ..User::new(self.name.clone(), self.created) })
     }
 
+    /// Whether its own rules or a role allow any command in a namespace.
+    #[must_use]
+    pub fn has_commands_in(&self, namespace: &str) -> bool {
+        self.selectors_in(namespace).any(|selector| !selector.commands.is_empty())
+    }
+
     fn selectors_in(&self, namespace: &str) -> impl Iterator<Item = &Selector> {
         let own = self.own_rules_cover(namespace).then(|| self.all_selectors()).into_iter().flatten();
         own.chain(self.roles.iter().filter(move |role| role.covers(namespace)).flat_map(|role| role.all_selectors()))

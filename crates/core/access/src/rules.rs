@@ -135,6 +135,7 @@ impl User {
                 b"skip-sanitize-payload" => self.sanitize = false,
                 b"nopass" => self.clear_passwords(true),
                 b"resetpass" => self.clear_passwords(false),
+                b"resethome" => self.reset_home(),
                 b"clearselectors" => self.selectors.clear(),
                 b"reset" => *self = User::new(self.name.clone(), self.created),
                 _ if self.scope.apply(rule)? => {}

@@ -7,6 +7,7 @@
 //! | `home=a` | the namespace of a login that names none, which it also grants |
 //! | `landing=a,b` | written by Polder: where logins landed before more roles were granted (`landing.rs`) |
 //! | `resetnamespaces` | removes the four above |
+//! | `resethome` | removes the home; if that alone confined the user, it stays granted |
 //! | `consistency=LEVEL` | the default level of reads; `consistency=default` removes it |
 //!
 //! Without a namespace rule, the user `default` has every namespace and other users have `default` and `cluster`.
@@ -125,6 +126,16 @@ impl User {
         self.scope.home.as_deref()
     }
 
+    /// Removes the home. It never opens the shared ports' namespaces to a user that the home had confined.
+    pub(crate) fn reset_home(&mut self) {
+        if let Some(home) = self.scope.home.take()
+            && self.scope.grant == Grant::Unset
+            && self.own_rules_span_namespaces()
+        {
+            self.scope.grant = Grant::These(BTreeSet::from([home]));
+        }
+    }
+
     /// The default level of its reads.
     #[must_use]
     pub fn consistency(&self) -> Option<Consistency> {
@@ -174,6 +185,8 @@ mod tests {
             ("u", "home=a namespaces=b", "a b", true),
             ("u", "home=a allnamespaces", "default cluster a b", false),
             ("u", "home=a namespaces=b resetnamespaces", "default cluster", false),
+            ("u", "home=a resethome", "a", true),
+            ("u", "home=a namespaces=b resethome", "b", true),
             ("u", "home=a reset", "default cluster", false),
         ] {
             let user = user(name, rules).unwrap();

@@ -28,6 +28,9 @@ pub struct QuotaLimit {
     pub limit: u64,
     /// The use on all nodes; a rate is the mean of the last seconds. Null for `burst`, `cache` and `weight`.
     pub used: Option<u64>,
+    /// For `storage`, the part of `used` that is stored responses of idempotent requests. Otherwise 0.
+    #[serde(default)]
+    pub stored_responses: u64,
 }
 
 /// Changes of a quota. An absent field keeps its value, and null removes the limit.

@@ -70,6 +70,9 @@ pub struct User {
     /// The namespaces that its own rules name, and that do not exist.
     #[serde(default)]
     pub unknown_namespaces: Vec<String>,
+    /// Why it cannot work in its home, if so.
+    #[serde(default)]
+    pub home_problem: Option<String>,
 }
 
 /// The users that were made through etcd's auth API.
@@ -131,6 +134,9 @@ pub struct UpdateUser {
     /// The namespace of its logins on the Redis ports that name none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,
+    /// Removes its home, so that its roles decide where such logins land.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub remove_home: bool,
 }
 
 /// The caller's new password.

@@ -54,7 +54,7 @@ fn keyspace_limits(client: &Client) -> Vec<QuotaLimit> {
         let (name, limit) =
             (map.namespaces.get(&map.namespace_of(shard)?)?.name.clone(), record.retention.quota_bytes?);
         let [kind, resource, unit] = ["namespace", KEYSPACE_LIMIT, "bytes"].map(str::to_owned);
-        Some(QuotaLimit { kind, name, resource, unit, limit, used: None })
+        Some(QuotaLimit { kind, name, resource, unit, limit, used: None, stored_responses: 0 })
     });
     limits.collect()
 }
@@ -80,6 +80,12 @@ pub fn render(limits: &[QuotaLimit]) -> Option<String> {
     let mut lines = align(&rows);
     if limits.iter().any(|limit| limit.resource == "storage") {
         lines.push("Storage is the logical size of one copy of the data, before compression.".to_owned());
+    }
+    for limit in limits.iter().filter(|limit| limit.stored_responses > 0) {
+        let (size, name) = (Size(limit.stored_responses), escape(&limit.name));
+        lines.push(format!(
+            "In {name}, {size} are stored responses of idempotent requests; each expires after 24 hours."
+        ));
     }
     (!limits.is_empty()).then(|| lines.join("\n") + "\n")
 }

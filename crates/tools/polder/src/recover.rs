@@ -68,7 +68,9 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
 fn ask_survivors(client: &Client, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap<u64, Logs>), Failure> {
     let mut map = admin::map(client)?;
     if let Some(unknown) = lost.iter().find(|node| !map.nodes.contains_key(node)) {
-        return Err(Failure::usage(format!("there is no node {unknown}")));
+        return Err(Failure::usage(format!(
+            "there is no node {unknown}; a finished recovery has removed its lost nodes"
+        )));
     }
     let runs = |node: u64| {
         Failure::usage(format!("n{node} runs, and nothing was changed: name only nodes that are permanently lost"))

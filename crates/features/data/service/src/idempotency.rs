@@ -72,10 +72,11 @@ pub async fn report_usage(node: Arc<Node>, layers: Layers) {
     layers.while_leader(NAMESPACE, job).await;
 }
 
-/// Refuses a further record of a namespace whose records fill its storage quota, or take more than is left for all namespaces.
+/// Refuses a further record of a namespace that is at its storage quota, or whose records take more than is left for all namespaces.
 pub fn check_room(node: &Node, records: &LayerNamespace, owner: NamespaceId) -> Result<(), Error> {
     let (own, all) = node.gateway.tenants.record_size(owner);
-    let limit = if node.shared.table().map.namespace_limit(owner, Resource::Storage).is_some_and(|quota| own >= quota) {
+    let quota = node.shared.table().map.namespace_limit(owner, Resource::Storage);
+    let limit = if quota.is_some_and(|quota| node.gateway.tenants.stored_bytes(owner) >= quota) {
         "its storage quota".to_owned()
     } else if own > 0 && own >= records.quota_bytes().saturating_sub(all) {
         format!("its share of the namespace {NAMESPACE:?}")
@@ -83,7 +84,8 @@ pub fn check_room(node: &Node, records: &LayerNamespace, owner: NamespaceId) -> 
         return Ok(());
     };
     let why = format!(
-        "the stored responses of this namespace take {}, which is {limit}; nothing was run, and each expires after 24 hours",
+        "nothing was run, because this namespace has reached {limit}; its stored responses take {}, and each expires \
+         after 24 hours; requests without an idempotency key can still read and delete",
         stdx::Size(own)
     );
     Err(Error::new(ErrorCode::Throttled, why))

@@ -13,13 +13,16 @@ use tenancy::QuotaStatus;
 const LIMIT_SERIES_MAX: usize = 200;
 
 pub fn list(node: &Node) -> QuotaList {
+    let (map, records) = (node.shared.table().map.clone(), node.gateway.tenants.record_sizes());
     let describe = |QuotaStatus { holder, resource, limit, used }| {
         let (kind, name) = holder.parts();
+        let namespace = map.namespace(name).filter(|_| resource == cluster::Resource::Storage);
+        let stored_responses = namespace.and_then(|(id, _)| records.get(&id).copied()).unwrap_or(0);
         let (resource, unit) = (resource.name().to_owned(), resource.unit().to_owned());
-        QuotaLimit { kind: kind.to_owned(), name: name.to_owned(), resource, unit, limit, used }
+        QuotaLimit { kind: kind.to_owned(), name: name.to_owned(), resource, unit, limit, used, stored_responses }
     };
     let limits = node.gateway.tenants.quota_statuses().into_iter().map(describe).collect();
-    QuotaList { fair_shares: !node.shared.table().map.quotas.fair_shares_off, limits }
+    QuotaList { fair_shares: !map.quotas.fair_shares_off, limits }
 }
 
 /// For a tenant's admin, the quotas of its namespaces and its users.

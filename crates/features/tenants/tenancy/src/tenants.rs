@@ -208,6 +208,12 @@ impl Tenants {
         (sizes.get(&namespace).copied().unwrap_or(0), sizes.values().sum())
     }
 
+    /// The last known size of a namespace that has a storage quota, with its idempotency records.
+    #[must_use]
+    pub fn stored_bytes(&self, namespace: cluster::NamespaceId) -> u64 {
+        self.state.lock().stored_in(namespace)
+    }
+
     /// Every limit of every quota.
     #[must_use]
     pub fn quota_statuses(&self) -> Vec<QuotaStatus> {
@@ -256,10 +262,12 @@ impl State {
     }
 
     fn stored(&self, holder: &QuotaHolder) -> Option<u64> {
-        let map = self.map.as_ref()?;
-        let (namespace, _) = map.namespace(holder.parts().1)?;
-        let shards = map.shards_of(namespace).filter_map(|(shard, _)| self.sizes.get(&shard.0));
-        Some(shards.chain(self.records.0.get(&namespace)).sum())
+        self.map.as_ref()?.namespace(holder.parts().1).map(|(namespace, _)| self.stored_in(namespace))
+    }
+
+    fn stored_in(&self, namespace: cluster::NamespaceId) -> u64 {
+        let shards = self.map.iter().flat_map(|map| map.shards_of(namespace));
+        shards.filter_map(|(shard, _)| self.sizes.get(&shard.0)).chain(self.records.0.get(&namespace)).sum()
     }
 
     fn prune(&mut self, cx: Surroundings<'_>) {

@@ -49,7 +49,11 @@ pub enum UserCommand {
         /// The user
         name: String,
         /// The namespace
-        namespace: String,
+        #[arg(required_unless_present = "remove")]
+        namespace: Option<String>,
+        /// Remove the home, so that the user's roles decide
+        #[arg(long, conflicts_with = "namespace")]
+        remove: bool,
     },
     /// Replace a user's password, or your own; on a terminal, it is asked for
     Password {

@@ -29,8 +29,8 @@ pub fn run(args: ListingArgs<UserCommand>) -> Result<Output, Failure> {
         UserCommand::Show { name } => show(&call(client, |client| client.user(&name))?),
         UserCommand::Grant { name, roles } => update(&name, UpdateUser { grant: roles, ..UpdateUser::default() })?,
         UserCommand::Revoke { name, roles } => update(&name, UpdateUser { revoke: roles, ..UpdateUser::default() })?,
-        UserCommand::Home { name, namespace } => {
-            update(&name, UpdateUser { home: Some(namespace), ..UpdateUser::default() })?
+        UserCommand::Home { name, namespace, remove } => {
+            update(&name, UpdateUser { home: namespace, remove_home: remove, ..UpdateUser::default() })?
         }
         UserCommand::Password { name, password, add } => set_password(client, name, &password, add)?,
         UserCommand::Disable { name } => update(&name, UpdateUser { enabled: Some(false), ..UpdateUser::default() })?,
@@ -53,7 +53,10 @@ fn list_users(client: &Client) -> Result<Output, Failure> {
     if !users.is_empty() {
         let rows = users.iter().map(|user| row([&user.name, &user.namespace]));
         let rows = Vec::from_iter([row([&"etcd user", &"namespace"])].into_iter().chain(rows));
-        output.text += &format!("\n{}`etcdctl user` manages these.\n", table(&rows));
+        output.text += &format!(
+            "\n{}The namespace's etcd root or the cluster's admin manages these with `etcdctl user`.\n",
+            table(&rows)
+        );
     }
     if !missing.is_empty() {
         eprintln!("warning: the etcd users of {} could not be read", escape(&missing.join(", ")));
@@ -177,6 +180,9 @@ fn render_list(users: &[User]) -> String {
 
 fn show(user: &User) -> Output {
     warn_of_unknown(&user.unknown_namespaces);
+    if let Some(problem) = &user.home_problem {
+        eprintln!("warning: {}; change or remove the home with `polder user home`", escape(problem));
+    }
     let mut text = table(&[
         row([&"user", &user.name]),
         row([&"state", &state(user)]),

@@ -1,9 +1,10 @@
 // Asks what to restore, shows what that would create and delete, and starts the job.
 
 import { byNamespace, describeData, loadStats } from "../cluster/stats.js";
-import { ApiError, messageOf, post, sentence } from "../lib/api.js";
+import { ApiError, get, messageOf, post, sentence } from "../lib/api.js";
 import { h, replace } from "../lib/dom.js";
 import { size, time } from "../lib/format.js";
+import { may } from "../lib/session.js";
 import { ask, confirmation } from "../ui/dialog.js";
 import { checksField, selectField, textField, timeField } from "../ui/fields.js";
 import { facts, notice } from "../ui/parts.js";
@@ -19,17 +20,13 @@ const inspect = (request) => post("/backups/inspect", request);
  */
 export async function askToRestore(job, signal) {
   const contents = await inspect({ backup: job.id, at_ms: job.restorable_until_ms });
+  /** @type {Api.NamespaceList | undefined} A tenant creates no namespace, so it chooses among its own. */
+  const own = may("admin") ? undefined : await get("/namespaces");
   if (signal.aborted) return false;
   if (contents.windows.length === 0) throw new Error(contents.problem ?? "this destination has no complete backup yet");
   const namespaces = namespaceChoice(job.id, contents);
   const point = restorePoint(contents.windows, job.restorable_until_ms, namespaces.load);
-  const mode = selectField("Restore as", [
-    ["copy", "A copy beside the live data"],
-    ["replace", "A replacement of the live data"],
-  ]);
-  const suffix = textField("Suffix of the copy's name", { value: "-restored", required: true });
-  const replaces = () => mode.value() === "replace";
-  mode.input.onchange = () => (suffix.node.hidden = suffix.input.disabled = replaces());
+  const destination = own ? ownNamespace(own.namespaces.map(({ name }) => name)) : copyOrReplacement();
   /** @type {() => Promise<unknown>} Starts exactly what was reviewed last. */
   let start;
   const review = async () => {
@@ -39,11 +36,11 @@ export async function askToRestore(job, signal) {
     const request = {
       backup: job.id,
       at_ms: point.value(),
-      namespaces: sources.map((source) => ({ source, target: replaces() ? source : source + suffix.value() })),
-      replace: replaces(),
+      namespaces: sources.map((source) => ({ source, target: destination.target(source) })),
+      replace: destination.replaces(),
     };
     const typed = request.replace
-      ? confirmation(sources.length === 1 ? sources[0] : `${sources.length} namespaces`)
+      ? confirmation(sources.length === 1 ? destination.target(sources[0]) : `${sources.length} namespaces`)
       : undefined;
     start = () => {
       typed?.check();
@@ -53,13 +50,42 @@ export async function askToRestore(job, signal) {
   };
   return ask({
     title: `Restore from job ${job.id}`,
-    body: [point.node, namespaces.node, mode.node, suffix.node],
+    body: [point.node, namespaces.node, destination.node],
     review,
     action: "Restore",
-    danger: replaces,
+    danger: destination.replaces,
     run: () => start(),
     done: "The restore has started.",
   });
+}
+
+/** @typedef {{ node: import("../lib/dom.js").Child, replaces: () => boolean, target: (source: string) => string }} Destination */
+
+/** @returns {Destination} */
+function copyOrReplacement() {
+  const mode = selectField("Restore as", [
+    ["copy", "A copy beside the live data"],
+    ["replace", "A replacement of the live data"],
+  ]);
+  const suffix = textField("Suffix of the copy's name", { value: "-restored", required: true });
+  const replaces = () => mode.value() === "replace";
+  mode.input.onchange = () => (suffix.node.hidden = suffix.input.disabled = replaces());
+  return {
+    node: [mode.node, suffix.node],
+    replaces,
+    target: (source) => (replaces() ? source : source + suffix.value()),
+  };
+}
+
+/**
+ * @param {string[]} names
+ * @returns {Destination}
+ */
+function ownNamespace(names) {
+  /** @type {[string, string][]} */
+  const choices = names.map((name) => [name, name]);
+  const choice = selectField("Replace the data of", [["", "Each restored namespace itself"], ...choices]);
+  return { node: choice.node, replaces: () => true, target: (source) => choice.value() || source };
 }
 
 /**

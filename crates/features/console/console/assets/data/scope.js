@@ -31,7 +31,7 @@ export async function chooseScope(view, isSupported, render, preferred, source =
   if (namespaces.length === 0) {
     const why = all.refusal
       ? sentence(all.refusal)
-      : "Your roles allow no keys. An admin can grant you a role such as reader.";
+      : "Your roles cover no namespace for this page. An admin can grant you a role for one.";
     return h("div", "card", empty("No access to data", why));
   }
   const named = view.params.get("namespace");

@@ -48,7 +48,10 @@ export const page = {
           title: "Shards",
           kind: "number",
           sort: ({ shards }) => shards.length,
-          cell: ({ name, shards }) => h("a", { href: href("shards", { filter: name }) }, count(shards.length)),
+          cell: ({ name, shards }) =>
+            may("view")
+              ? h("a", { href: href("shards", { filter: name }) }, count(shards.length))
+              : count(shards.length),
         },
         {
           title: "Replicas",

@@ -117,7 +117,7 @@ function holdersOf(limits) {
 }
 
 /** @param {Api.QuotaLimit} limit */
-function gauge({ resource, used, limit }) {
+function gauge({ resource, used, limit, stored_responses }) {
   const { title, format } = RESOURCES[resource];
   if (used === null) return h("div", "", h("div", "detail", title), format(limit));
   const [tone] = stateOf(used / limit);
@@ -127,6 +127,7 @@ function gauge({ resource, used, limit }) {
     h("div", "detail", title),
     `${format(used)} of ${format(limit)}`,
     bar(Math.min(used / limit, 1)),
+    stored_responses > 0 && h("div", "detail", `${size(stored_responses)} in stored responses`),
   );
 }
 

@@ -6,6 +6,7 @@ import { visible } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { duration, size, time } from "../lib/format.js";
 import { href } from "../lib/route.js";
+import { may } from "../lib/session.js";
 import { askToDelete } from "../ui/dialog.js";
 import { badge, bar, button, card, mono, prose, stacked } from "../ui/parts.js";
 import { LiveTable } from "../ui/table.js";
@@ -104,7 +105,7 @@ export const page = {
     return [
       card("Backups of this cluster", backups.node),
       card("Restores", restores.node),
-      h("p", "detail", prose(ELSEWHERE)),
+      may("admin") && h("p", "detail", prose(ELSEWHERE)),
     ];
   },
 };

@@ -17,7 +17,7 @@ export function amountOf({ entries, is_partial }, noun) {
 }
 
 /** @param {Api.ReachSample} sample */
-const sampleLine = ({ key, subject }) => h("div", "", mono(key), subject !== null && ` of ${subject}`);
+const sampleLine = ({ key, subject }) => h("div", "", mono(key), subject !== null && ` (subject ${subject})`);
 
 /** @param {Api.Reach} reach */
 export function reachView({ entries, warnings }) {

@@ -93,7 +93,7 @@ pub async fn query(node: &Node, scope: &Scope, query: ErasureQuery) -> Result<Er
             *stage < Stage::Purging && hold.pseudonym == *pseudonym && hold.blocks(namespace.as_deref())
         };
         let holds = map.privacy.holds.iter().filter(|(_, hold)| blocks(hold));
-        waiting_for.extend(holds.map(|(id, hold)| format!("the end of {}", describe_hold(&map, scope, *id, hold))));
+        waiting_for.extend(holds.map(|(id, hold)| format!("the end of {}", describe_hold(scope, *id, hold))));
     }
     Ok(ErasureList { erasures })
 }

@@ -176,8 +176,9 @@ impl<'a> Editor<'a> {
 
     /// Commits a change, and returns what the caller sees after it.
     async fn commit(&self, change: Change, subject: &str, mut rules: Vec<String>) -> Result<Views<'a>, Error> {
-        let needs_upgrade = rules.iter().any(|rule| rule.starts_with("rights=") && rule.contains("manage"));
-        if needs_upgrade && !self.views.map.cluster_version.allows(Feature::Resilience) {
+        let needs_upgrade =
+            |rule: &String| rule == "resethome" || (rule.starts_with("rights=") && rule.contains("manage"));
+        if rules.iter().any(needs_upgrade) && !self.views.map.cluster_version.allows(Feature::Resilience) {
             return Err((&Refusal::NotYet(Feature::Resilience)).into());
         }
         rules.extend(self.views.tenant.map(Tenant::confining_rule));

@@ -21,7 +21,10 @@ pub fn check_new_name(name: &str) -> Result<(), Error> {
 }
 
 pub async fn of_user(node: &Node, request: UpdateUser) -> Result<Vec<String>, Error> {
-    let UpdateUser { enabled, password, keep_passwords, grant, revoke, home } = request;
+    let UpdateUser { enabled, password, keep_passwords, grant, revoke, home, remove_home } = request;
+    if remove_home && home.is_some() {
+        return Err(invalid("give `home` or `remove_home`, not both"));
+    }
     let mut rules = Vec::from_iter(enabled.map(|on| if on { "on" } else { "off" }.to_owned()));
     if !keep_passwords.unwrap_or(password.is_none()) {
         rules.push("resetpass".to_owned());
@@ -32,6 +35,8 @@ pub async fn of_user(node: &Node, request: UpdateUser) -> Result<Vec<String>, Er
     rules.extend(home.map(|namespace| format!("home={namespace}")));
     rules.extend(grant.iter().map(|role| format!("+role={role}")));
     rules.extend(revoke.iter().map(|role| format!("-role={role}")));
+    // Last, because its effect depends on the roles.
+    rules.extend(remove_home.then(|| "resethome".to_owned()));
     Ok(rules)
 }
 

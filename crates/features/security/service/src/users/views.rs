@@ -4,7 +4,7 @@ use super::refusal;
 use access::{Identity, Refused, Tenant, Users};
 use api::{ALL_NAMESPACES, Access, ApiToken, ApiTokenList, Error, RevokedCertificates, Right};
 use api::{Role, RoleList, User, UserList, WhoAmI};
-use cluster::ClusterMap;
+use cluster::{ClusterMap, Layout};
 use host::admin::access::{Caller, to_model};
 use std::sync::Arc;
 
@@ -93,7 +93,17 @@ impl Views<'_> {
             tokens: user.tokens().map(|stored| token(&name, stored)).collect(),
             rules: user.permission_rules().iter().map(|rule| text(rule)).filter(is_informative).collect(),
             unknown_namespaces: self.unknown(user.own_namespaces().into_iter().flatten()),
+            home_problem: self.home_problem(user),
             name,
+        }
+    }
+
+    fn home_problem(&self, user: &access::User) -> Option<String> {
+        let home = user.home()?;
+        match self.map.namespace(home)?.1.layout {
+            Layout::Coordination | Layout::System => Some(format!("the home {home} is not a Redis namespace")),
+            _ if user.has_commands_in(home) => None,
+            _ => Some(format!("no role or rule of the user allows a command in its home {home}")),
         }
     }
 
