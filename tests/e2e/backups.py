@@ -112,7 +112,14 @@ def resumed(report, system):
     code, text = message(polder(system.nodes[0], "backup", "create", "--to", folder))
     report.check("a second backup waits for the first", code == 2 and "still running" in text, text)
     proc.wait_for("a round with chunks", lambda: any(folder.glob("*/rounds/*/000000001")), ARCHIVE_SECONDS)
-    before = job(system)
+
+    def reported():
+        """A node knows no progress until the current coordinator has opened the destination and reported."""
+        found = job(system)
+        assert found["state"] == "running", found
+        return found["copied_bytes"] and found
+
+    before = proc.wait_for("the report of those chunks", reported, ARCHIVE_SECONDS)
     report.check("the rate limit holds it back, and it shows progress", 0 < before["progress"] < 1, before)
     victim = before["node"] - 1
     system.kill_node(victim)
