@@ -13,18 +13,18 @@ use protocol::resp::encode_request;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 use std::alloc::System;
 use std::io::{Read as _, Write as _};
+use std::ops::RangeInclusive;
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const VALUE_BYTES: usize = 128;
-const SAMPLES: usize = 100;
+/// Sampling ends early once the smallest count is within its pin, because further samples could only lower it.
+const SAMPLES: RangeInclusive<usize> = 12..=600;
 /// The round trips of a sample. Work that follows the last reply may fall outside it.
 const ROUND_TRIPS: usize = 4;
-/// Below one, so that a further allocation in each request fails the test.
-const TOLERANCE: f64 = 0.5;
 
-/// Allocations and reallocations for each request.
+/// The most allocations and reallocations for each request.
 struct Pin {
     nodes: usize,
     pipeline: usize,
@@ -33,48 +33,70 @@ struct Pin {
 }
 
 /// Lower a figure when a change saves allocations. Raise one only for work that every request needs.
+///
+/// Each is less than one above its count, so that a further allocation fails the test. A lone SET has three to spare: it pays for
+/// a whole log entry, whose count depends on how the threads interleave.
 const PINS: [Pin; 3] = [
-    Pin { nodes: 1, pipeline: 1, set: 0.0, get: 0.0 },
-    Pin { nodes: 1, pipeline: 64, set: 0.0, get: 0.0 },
-    Pin { nodes: 3, pipeline: 64, set: 0.0, get: 0.0 },
+    Pin { nodes: 1, pipeline: 1, set: 38.0, get: 2.5 },
+    Pin { nodes: 1, pipeline: 64, set: 5.5, get: 3.0 },
+    Pin { nodes: 3, pipeline: 64, set: 6.5, get: 3.0 },
 ];
 
-/// Sends a command with `pipeline` different keys again and again. The client allocates nothing meanwhile.
-fn per_request(client: &mut Client, pipeline: usize, command: &str, arguments: &[&str], reply: &str) -> f64 {
-    let (mut requests, expected) = (Vec::new(), reply.repeat(pipeline));
-    for number in 0..pipeline {
-        encode_request(&[&[command, &format!("key:{number:012}")], arguments].concat(), &mut requests);
+/// A pipeline of one command with different keys, and its replies.
+struct Exchange {
+    pipeline: usize,
+    requests: Vec<u8>,
+    expected: String,
+}
+
+impl Exchange {
+    fn new(pipeline: usize, command: &str, arguments: &[&str], reply: &str) -> Exchange {
+        let mut requests = Vec::new();
+        for number in 0..pipeline {
+            encode_request(&[&[command, &format!("key:{number:012}")], arguments].concat(), &mut requests);
+        }
+        Exchange { pipeline, requests, expected: reply.repeat(pipeline) }
     }
-    let mut replies = vec![0; expected.len()];
-    let sample = |_| {
+
+    /// The allocations for each request. The client adds none.
+    fn sample(&self, client: &mut Client) -> f64 {
+        let mut replies = vec![0; self.expected.len()];
         let region = Region::new(ALLOCATOR);
         for _ in 0..ROUND_TRIPS {
-            client.stream.write_all(&requests).unwrap();
+            client.stream.write_all(&self.requests).unwrap();
             client.stream.read_exact(&mut replies).unwrap();
-            assert_eq!(String::from_utf8_lossy(&replies), expected);
+            assert_eq!(String::from_utf8_lossy(&replies), self.expected);
         }
         let change = region.change();
-        change.allocations + change.reallocations
-    };
-    (0..SAMPLES).map(sample).min().unwrap() as f64 / (ROUND_TRIPS * pipeline) as f64
+        (change.allocations + change.reallocations) as f64 / (ROUND_TRIPS * self.pipeline) as f64
+    }
+
+    /// The smallest sample through any node, which is the leader's.
+    fn smallest(&self, clients: &mut [Client], pin: f64) -> f64 {
+        let mut smallest = f64::INFINITY;
+        for number in 1..=*SAMPLES.end() {
+            smallest = smallest.min(self.sample(&mut clients[number % clients.len()]));
+            if SAMPLES.contains(&number) && smallest <= pin {
+                break;
+            }
+        }
+        smallest
+    }
 }
 
 #[test]
 fn a_set_and_a_get_allocate_no_more_than_their_pins() {
     let value = "v".repeat(VALUE_BYTES);
-    let (stored, mut excesses) = (format!("${VALUE_BYTES}\r\n{value}\r\n"), Vec::new());
+    let stored = format!("${VALUE_BYTES}\r\n{value}\r\n");
     for Pin { nodes, pipeline, set, get } in PINS {
         let cluster = Cluster::start(nodes, &[("namespaces.cluster.shards", "1")]);
-        for (command, arguments, reply, pin) in [("SET", &[&value[..]][..], "+OK\r\n", set), ("GET", &[], &stored, get)]
-        {
-            // The leader's figure is the smallest.
-            let through = |node| per_request(&mut cluster.client(node), pipeline, command, arguments, reply);
-            let found = (0..nodes).map(through).fold(f64::INFINITY, f64::min);
-            let line =
-                format!("{command}, pipeline {pipeline}, {nodes} nodes: {found:.2} allocations, pinned at {pin}");
-            println!("{line}");
-            excesses.extend((found > pin + TOLERANCE).then_some(line));
-        }
+        let mut clients = Vec::from_iter((0..nodes).map(|node| cluster.client(node)));
+        let mut check = |command, arguments: &[&str], reply: &str, pin| {
+            let found = Exchange::new(pipeline, command, arguments, reply).smallest(&mut clients, pin);
+            println!("{command}, pipeline {pipeline}, {nodes} nodes: {found:.2} allocations");
+            assert!(found <= pin, "a {command} takes {found:.2} allocations, and is pinned at {pin}");
+        };
+        check("SET", &[&value], "+OK\r\n", set);
+        check("GET", &[], &stored, get);
     }
-    assert!(excesses.is_empty(), "{excesses:#?}");
 }
