@@ -856,6 +856,7 @@ declare namespace Api {
     limit: number;
     name: string;
     resource: string;
+    stored_responses: number;
     unit: string;
     used: number | null;
   }
@@ -1324,6 +1325,7 @@ declare namespace Api {
     home?: string | null;
     keep_passwords?: boolean | null;
     password?: Secret | null;
+    remove_home?: boolean;
     revoke?: string[];
   }
   interface UpdateUserSession {
@@ -1348,6 +1350,7 @@ declare namespace Api {
   }
   interface User {
     enabled: boolean;
+    home_problem: string | null;
     name: string;
     passwords: string[];
     rights: Right[];
