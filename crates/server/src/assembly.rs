@@ -192,6 +192,7 @@ pub(super) fn new_node(
     let (store, transport) = (store.clone(), transport.clone());
     let node = Arc::new(Node::new(config, shared, gateway, inboxes, store, directory_status, memory, transport, keys));
     node.admission.knows_users.send_replace(knows_users);
+    node.start_saver()?;
     node.connect_gateway();
     audit_refused_certificates(&node);
     node.audit(host::system_event("start").with_detail(env!("CARGO_PKG_VERSION")));

@@ -234,6 +234,7 @@ impl Server {
         }
         self.stop_peers.send_replace(true);
         self.runtime.shutdown_timeout(CLOSE_LIMIT);
+        self.node.finish_saving();
         if let Err(error) = self.node.store.engine().close() {
             tracing::warn!(%error, "the engine's background work had failed");
         }

@@ -8,7 +8,8 @@ use api::{
     UpdateNamespace,
 };
 use cluster::{
-    AdminCommand, ClusterMap, Consistency, Layout, NamespaceId, NamespaceRecord, NamespaceSettings, Refusal,
+    AdminCommand, ClusterMap, Consistency, Eligibility, Layout, NamespaceId, NamespaceRecord, NamespaceSettings,
+    Refusal,
 };
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
@@ -111,10 +112,11 @@ pub async fn catch_up_with_leader(node: &Node) -> Result<Arc<ClusterMap>, Error>
     }
 }
 
-/// The map versions that the reachable peers last reported.
+/// The map versions that the reachable peers last reported. A peer with a stalled disk adopts no map, and is left out.
 fn peer_versions(node: &Node) -> Vec<u64> {
     let health = node.others().into_iter().map(|id| node.health(id, clock::now()));
-    health.filter(|health| health.silent.is_none()).filter_map(|health| health.map_version).collect()
+    let following = health.filter(|health| health.silent.is_none() && health.eligibility.0 != Eligibility::Stalled);
+    following.filter_map(|health| health.map_version).collect()
 }
 
 async fn await_everywhere(

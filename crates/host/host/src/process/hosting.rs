@@ -27,8 +27,8 @@ pub fn admin_outcome(answer: Answer) -> AdminOutcome {
 }
 
 impl Node {
-    /// Adopts a newer cluster map, and hosts the replicas that it places on this node.
-    pub fn adopt_map(&self, map: &Arc<ClusterMap>) {
+    /// The work of [`Node::adopt_map`]. Blocks on the disk.
+    pub(super) fn install_map(&self, map: &Arc<ClusterMap>) {
         let _one_at_a_time = self.membership.adopting.lock();
         let table = self.shared.table();
         let same_shards = map.founded().eq(table.map.founded());

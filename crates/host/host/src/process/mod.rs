@@ -19,6 +19,7 @@ mod replicas;
 mod replies;
 mod requests;
 mod return_paths;
+mod saver;
 mod tenants;
 mod time;
 mod traces;
@@ -47,7 +48,6 @@ use config::Config;
 use gateway::Gateway;
 use namespaces::Namespaces;
 use node::{ConsensusInput, Shared, StateInput, worker_of};
-use parking_lot::Mutex;
 use protocol::peer::DirectoryStatus;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -92,6 +92,7 @@ pub struct Node {
     /// Traces and slow requests.
     pub tracer: Tracer,
     lifecycle: lifecycle::Lifecycle,
+    saver: saver::Saver,
 }
 
 /// The state of logins, quotas and the audit log that is not part of the deterministic gateway.
@@ -102,8 +103,6 @@ pub struct Admission {
     pub login_limits: LoginLimits,
     /// Set once this node has a user list of the cluster. The Redis ports accept no client before that.
     pub knows_users: watch::Sender<bool>,
-    /// Held while users are saved.
-    saving_users: Mutex<()>,
     audit_writer: audit::AuditWriter,
     unsent_executions: tenants::Unsent,
 }
@@ -126,7 +125,6 @@ impl Node {
             namespaces: Namespaces::new(&gateway),
             login_limits: LoginLimits::default(),
             knows_users: watch::Sender::new(false),
-            saving_users: Mutex::default(),
             audit_writer: audit::AuditWriter::default(),
             unsent_executions: tenants::Unsent::default(),
         };
@@ -138,6 +136,7 @@ impl Node {
             peers: Peers::new(config.limits.peer_queue_bytes, memory.budget.clone()),
             calls: queries::Queries::new(first_request()),
             meters: meters::Meters::default(),
+            saver: saver::Saver::default(),
             tracer: Tracer::new(&config.telemetry, workers.len()),
             lifecycle: lifecycle::Lifecycle::default(),
             config,

@@ -90,10 +90,8 @@ impl Node {
         change_users(self, Change::AddHoldKey.words(Digest::from(key).to_string().into(), Vec::new())).await.map(drop)
     }
 
-    /// Saves the current user list, so that the next start can enforce it before the system shard is available. The
-    /// list is read under the lock, so the last save always writes the newest one.
-    pub(crate) fn save_users(&self) {
-        let _keeping = self.admission.saving_users.lock();
+    /// The work of [`Node::save_users`]. Blocks on the disk.
+    pub(super) fn write_users(&self) {
         let users = self.gateway.users.get();
         tracing::info!(version = users.version(), "adopted a new list of users");
         if let Err(error) = crate::datadir::save_users(&self.store, &users) {

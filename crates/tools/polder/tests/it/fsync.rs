@@ -8,7 +8,9 @@ use crate::clients::{etcd_put, redis};
 use crate::nodes::{Node, wait_for};
 use redis::Commands as _;
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
+use tempfile::TempDir;
 
 /// The value whose sync is blocked.
 const MARKER: &str = "not yet synced";
@@ -31,24 +33,56 @@ fn one_followers_sync_alone_acknowledges_nothing() {
     check(3, &[0, 1]);
 }
 
-/// Writes through the leader of `count` nodes, while those at the distances `held` from it cannot sync.
-fn check(count: usize, held: &[usize]) {
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+fn a_stalled_follower_serves_clients_while_the_map_and_the_users_change() {
+    let (folder, nodes) = start(3);
+    let leaders = ["default", "system"].map(|namespace| nodes[0].leader(namespace));
+    let index = (0..3).find(|index| !leaders.contains(index)).unwrap();
+    let (healthy, stalled) = (&nodes[leaders[0]], &nodes[index]);
+    let knows_quota = |node: &Node| node.get("/api/v1/quotas").expect("the node answers").contains("connections");
+
+    fs::write(hold_file(&folder, index), "").unwrap();
+    redis(healthy).set::<_, _, ()>("key", MARKER).unwrap();
+    wait_for("the stall", || stalled.log().contains("disk-stalled").then_some(()));
+    healthy.admin_succeeds(&["quota", "set", "namespace", "default", "--connections", "500"]);
+    healthy.admin_succeeds(&["user", "create", "ann", "--no-password"]);
+    wait_for("the new user", || stalled.get("/api/v1/users/ann"));
+    wait_for("a forwarded SET", || redis(stalled).set::<_, _, ()>("key", "forwarded").ok());
+    assert_eq!([healthy, stalled].map(knows_quota), [true, false], "only a saved map is used");
+
+    fs::remove_file(hold_file(&folder, index)).unwrap();
+    wait_for("the new map", || knows_quota(stalled).then_some(()));
+}
+
+/// While it exists, a node that has written the marker cannot sync.
+fn hold_file(folder: &TempDir, index: usize) -> PathBuf {
+    folder.path().join(format!("hold-{index}"))
+}
+
+fn start(count: usize) -> (TempDir, Vec<Node>) {
     // Not in /tmp, which may be mounted `noexec`.
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let library = folder.path().join("hold_syncs.so");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/hold_syncs.c");
     assert!(Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status().unwrap().success());
-    let hold_file = |index: usize| folder.path().join(format!("hold-{}", index % count));
 
     let mut nodes = Node::cluster(count, "when_unavailable = \"error\"");
     for (index, node) in nodes.iter_mut().enumerate() {
         // By name, because LD_PRELOAD cannot hold a path with a space.
         node.set_variable("LD_LIBRARY_PATH", folder.path());
         node.set_variable("LD_PRELOAD", library.file_name().unwrap());
-        node.set_variable("SYNC_HOLD_FILE", hold_file(index));
+        node.set_variable("SYNC_HOLD_FILE", hold_file(&folder, index));
         node.set_variable("SYNC_HOLD_MARKER", MARKER);
     }
     Node::start_all(&mut nodes);
+    (folder, nodes)
+}
+
+/// Writes through the leader of `count` nodes, while those at the distances `held` from it cannot sync.
+fn check(count: usize, held: &[usize]) {
+    let (folder, nodes) = start(count);
+    let hold_file = |index: usize| hold_file(&folder, index % count);
     let leader = nodes[0].leader("default");
     let set = |value: &str| redis(&nodes[leader]).set::<_, _, ()>("key", value);
     let put = |value: &str| etcd_put(&nodes[leader], "key", value);
