@@ -55,7 +55,8 @@ impl Node {
     pub fn start_saver(self: &Arc<Self>) -> io::Result<()> {
         let (node, (wake, woken)) = (Arc::downgrade(self), mpsc::sync_channel(1));
         assert!(self.saver.wake.set(wake).is_ok(), "a node has one saver");
-        crate::worker::spawn("saver".to_owned(), move || run(&node, &woken)).map(drop)
+        let thread = std::thread::Builder::new().name("saver".to_owned());
+        platform::spawn_essential(thread, move || run(&node, &woken)).map(drop)
     }
 
     /// Adopts a newer cluster map, and hosts the replicas that it places on this node.
