@@ -96,6 +96,9 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
     if member && why.is_none() && theirs.applies.is_some() {
         encode_into(&mut out, &PeerMessage::Map { json: map.to_json() })?;
     }
+    // Before the answer: the peer's next connection must not be registered first, and then be replaced by this one.
+    let is_link = member && why.is_none() && !theirs.asks_only;
+    let is_replaced = is_link.then(|| register(node, latest, &theirs));
     stream.write_all(&out).await?;
     stream.flush().await?;
     hello.agree(&theirs)?;
@@ -110,19 +113,9 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
     if theirs.asks_only || (!member && theirs.map_version > map.version) {
         return Ok(());
     }
-    if !member {
-        return Err(LinkError::OtherNode(theirs.node));
-    }
+    let is_replaced = is_replaced.ok_or(LinkError::OtherNode(theirs.node))?;
     warn_on_clock_skew(&theirs);
     let boot = theirs.boot;
-    let is_new_incarnation = latest.of(theirs.node).is_none_or(|(last, _)| last.boot != boot);
-    let (is_replaced, was_connected) = latest.replace(theirs.node, theirs.incarnation_number());
-    if was_connected {
-        node.return_path_down(theirs.node, None);
-    }
-    if is_new_incarnation {
-        node.peers.notify(theirs.node, PeerEvent::Started { boot });
-    }
     // Invalidations were lost while there was no connection.
     node.invalidate_client_caches();
     let source = stream.remote_addr();
@@ -139,6 +132,20 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
         LinkError::Io(_) | LinkError::Closed => Ok(()),
         other => Err(other),
     }
+}
+
+/// Makes a connection its peer's latest. The result completes when another one replaces it.
+fn register(node: &Arc<Node>, latest: &Latest, theirs: &Hello) -> oneshot::Receiver<()> {
+    let boot = theirs.boot;
+    let is_new_incarnation = latest.of(theirs.node).is_none_or(|(last, _)| last.boot != boot);
+    let (is_replaced, was_connected) = latest.replace(theirs.node, theirs.incarnation_number());
+    if was_connected {
+        node.return_path_down(theirs.node, None);
+    }
+    if is_new_incarnation {
+        node.peers.notify(theirs.node, PeerEvent::Started { boot });
+    }
+    is_replaced
 }
 
 async fn receive(node: &Arc<Node>, mut stream: Stream, from: NodeId, mut buffer: BytesMut) -> LinkError {
