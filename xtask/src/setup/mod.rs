@@ -172,10 +172,17 @@ impl Setup {
         Setup { profile, given, tried: BTreeMap::new() }
     }
 
+    /// Fails if `E2E_BIN` names something other than a program.
+    pub fn check_given(&self) -> Outcome {
+        let Some(given) = &self.given else { return Ok(()) };
+        let is_program = given.is_file() && rustix::fs::access(given, rustix::fs::Access::EXEC_OK).is_ok();
+        require(is_program, &format!("E2E_BIN names {}, which is not an executable file", given.display()))
+    }
+
     /// Makes a prerequisite available, or says why it is not.
     pub fn provide(&mut self, need: Need) -> Outcome {
-        if let (Need::Binary, Some(given)) = (need, &self.given) {
-            return require(given.is_file(), &format!("E2E_BIN names {}, which is not a file", given.display()));
+        if need == Need::Binary && self.given.is_some() {
+            return self.check_given();
         }
         let attempt = || check_packages(&[need]).and_then(|()| provide(need, self.profile));
         self.tried.entry(need).or_insert_with(attempt).clone()

@@ -4,6 +4,7 @@
 //! Invariants: a run passes only if every selected part ran and passed; no part is run a second time.
 
 mod background;
+mod interrupt;
 pub mod nightly;
 mod parts;
 mod pytest;
@@ -37,7 +38,7 @@ pub struct Options {
     /// Run only the end-to-end cases whose names match this expression of pytest's
     #[arg(short, value_name = "EXPRESSION")]
     keyword: Option<String>,
-    /// End-to-end parts to run at a time; 1 shows their output as it comes [default: twice the cores]
+    /// End-to-end parts to run at a time; 0 or 1 runs them in turn and shows their output as it comes [default: twice the cores]
     #[arg(short, long)]
     jobs: Option<usize>,
     /// Run the parts with real clients against redis-server, to show that they expect what Redis does
@@ -58,22 +59,30 @@ pub fn run(options: &Options) -> Outcome {
     let mut parts = select(&options.parts, options.long)?;
     parts.retain(|part| options.keyword.is_none() || part.is_end_to_end());
     if parts.is_empty() {
-        return Err("no part is selected; -k applies to end-to-end parts, and `lints` has no long ones".to_owned());
+        let reason =
+            if options.keyword.is_some() { "-k applies only to end-to-end parts" } else { "`lints` has no long ones" };
+        return Err(format!("no part is selected: {reason}"));
+    }
+    let setup = Setup::for_tests(profile(&parts, options));
+    if needs_of(&parts, options).contains(&Need::Binary) {
+        setup.check_given()?;
+    }
+    if !options.long && parts.iter().any(|part| part.tier == Tier::Long) {
+        println!("note: without --long, the time bounds of long parts are not judged");
     }
     if !options.long {
         // Before the build, so that one message names everything that is missing. In a long run only the part fails.
         crate::setup::check_packages(&needs_of(&parts, options))?;
     }
     let mut rows = Vec::new();
-    if let Err(why) = run_parts(&parts, options, &mut rows) {
+    if let Err(why) = run_parts(&parts, options, setup, &mut rows) {
         rows.push(Row::failed("(stopped)", why));
     }
     if summary::print(&rows, began.elapsed()) { Ok(()) } else { Err("some parts failed".to_owned()) }
 }
 
 /// Adds a row for each part. A failed build stops the run, and so does a failed check or download of the gate.
-fn run_parts(parts: &[&Part], options: &Options, rows: &mut Vec<Row>) -> Outcome {
-    let mut setup = Setup::for_tests(profile(parts, options));
+fn run_parts(parts: &[&Part], options: &Options, mut setup: Setup, rows: &mut Vec<Row>) -> Outcome {
     let mut background = Background::default();
     let outcome = run_checks(parts, options, &mut setup, &mut background, rows).and_then(|end_to_end| {
         if needs_of(&end_to_end, options).contains(&Need::Binary) {
@@ -179,7 +188,10 @@ fn select(names: &[String], long: bool) -> Outcome<Vec<&'static Part>> {
     let names: Vec<&str> = names.iter().map(String::as_str).map(resolve).collect();
     let is_known = |name: &str| PARTS.iter().any(|part| part.name == name || part.group() == Some(name));
     if let Some(unknown) = names.iter().find(|name| !is_known(name)) {
-        return Err(format!("there is no part {unknown:?}; `cargo xtask test --list` names them"));
+        let closest = PARTS.iter().map(|part| (strsim::damerau_levenshtein(unknown, part.name), part.name)).min();
+        let hint = closest.filter(|(edits, _)| *edits <= 2).map(|(_, name)| format!(" (did you mean {name}?)"));
+        let hint = hint.unwrap_or_default();
+        return Err(format!("there is no part {unknown:?}{hint}; `cargo xtask test --list` names them"));
     }
     let tier = if long { Tier::Long } else { Tier::Gate };
     let is_selected = |part: &&Part| {
@@ -219,7 +231,14 @@ mod tests {
         assert_eq!(selected(&["nemesis", "kills"], false), ["kills", "nemesis"]);
         let group = selected(&["e2e"], false);
         assert!(group.contains(&"kills") && !group.contains(&"unit") && !group.contains(&"patroni"), "{group:?}");
-        assert!(select(&["kils".to_owned()], false).is_err());
+    }
+
+    #[test]
+    fn a_misspelt_part_gets_a_suggestion() {
+        let error = |name: &str| select(&[name.to_owned()], false).err().expect("no such part");
+        assert!(error("kils").contains("did you mean kills?"));
+        assert!(error("command_line").contains("did you mean command-line?"));
+        assert!(!error("everything").contains("did you mean"));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! ```
 
 use super::Options;
+use super::interrupt::Interrupt;
 use super::parts::{Body, Part, Tier};
 use super::summary::Row;
 use crate::package::at;
@@ -22,19 +23,22 @@ const JOBS_PER_CORE: usize = 2;
 const JOBS_MAX: usize = 16;
 /// Pytest's exit code when it found no case. `-k` may match cases of only one session.
 const EXIT_NO_CASES: i32 = 5;
+const NO_MATCH: &str =
+    "no case matches -k, which selects functions of tests/e2e/test_*.py; other parts run only as a whole";
 
 /// The pytest sessions of one run. The needs of their parts must be provided.
 pub struct Sessions<'a> {
     setup: &'a Setup,
     options: &'a Options,
     folder: TempDir,
+    interrupt: Interrupt,
     exit: Outcome,
 }
 
 impl<'a> Sessions<'a> {
     pub fn new(setup: &'a Setup, options: &'a Options) -> Outcome<Sessions<'a>> {
         let folder = tempfile::tempdir().map_err(|e| format!("a temporary folder: {e}"))?;
-        Ok(Sessions { setup, options, folder, exit: Ok(()) })
+        Ok(Sessions { setup, options, folder, interrupt: Interrupt::install()?, exit: Ok(()) })
     }
 
     /// Runs several parts at a time.
@@ -55,12 +59,19 @@ impl<'a> Sessions<'a> {
         }
         let names: Vec<&str> = parts.iter().map(|part| part.name).collect();
         let results = fs::read_to_string(self.results()).unwrap_or_default();
-        rows(&names, &results, self.exit, self.options.keyword.is_some())
+        let rows = rows(&names, &results, self.exit, self.options.keyword.is_some())?;
+        for name in self.options.parts.iter().filter(|name| names.contains(&name.as_str())) {
+            if !rows.iter().any(|row| row.part == *name) {
+                println!("note: -k matches no case of {name}, which did not run");
+            }
+        }
+        Ok(rows)
     }
 
     fn run(&mut self, parts: &[&Part], jobs: usize) {
         if !parts.is_empty() {
-            let exit = session(parts, jobs, &self.results(), self.setup, self.options);
+            let run = || session(parts, jobs, &self.results(), self.setup, self.options);
+            let exit = self.interrupt.defer(run, || drop(fs::remove_dir_all(&self.folder)));
             self.exit = self.exit.clone().and(exit);
         }
     }
@@ -137,7 +148,7 @@ fn rows(parts: &[&str], results: &str, exit: Outcome, is_filtered: bool) -> Outc
         rows.extend(exit.err().map(|why| Row::failed("pytest", why)));
     }
     if rows.is_empty() {
-        rows.push(Row::failed("pytest", "no case matches -k".to_owned()));
+        rows.push(Row::failed("pytest", NO_MATCH.to_owned()));
     }
     Ok(rows)
 }
