@@ -15,6 +15,7 @@ mod installed;
 mod later_version;
 mod misses;
 mod order;
+mod polling;
 mod proof;
 mod scripts;
 mod split;

@@ -77,14 +77,15 @@ impl<R: Clone> StateSide<R> {
         }
         shard.sweep_at = now + self.config.sweep_interval;
         self.touched.insert(id);
+        let cx = &mut Context { now, wall, rng: &mut self.rng, out };
         let swept = if shard.handle.layout == Layout::System {
-            let led = self.system.lead(shard, &mut self.presence, &mut Context { now, wall, rng: &mut self.rng, out });
+            let led = shard.polling(|shard| self.system.lead(shard, &mut self.presence, cx));
             led.map(|has_more| shard.sweep_at = if has_more { now } else { shard.sweep_at })
         } else if shard.defers_background() {
             shard.deferred.sweep = true;
             Ok(())
         } else {
-            shard.noting_waits(now, |shard| shard.sweep_data(&mut Context { now, wall, rng: &mut self.rng, out }))
+            shard.noting_waits(now, |shard| shard.polling(|shard| shard.sweep_data(cx)))
         };
         if let Err(error) = swept {
             self.failed |= fence(shard, &error, now, out);

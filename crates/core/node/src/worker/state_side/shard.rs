@@ -21,6 +21,7 @@ mod leadership;
 mod long_read;
 mod misses;
 mod notifications;
+mod polling;
 mod propose;
 mod queue;
 mod rationing;
@@ -119,6 +120,8 @@ pub struct Shard<R> {
     /// It runs on an offload thread, where it delays no other shard.
     is_offloaded: bool,
     coldness: Coldness,
+    /// Whether entries are built on a [`polling::PollingView`].
+    is_polling: bool,
     pub deferred: Deferred,
     /// The shard's configured budget.
     budget: Option<Budget>,
@@ -211,6 +214,7 @@ impl<R: Clone> Shard<R> {
             databases: config.databases,
             is_offloaded: false,
             coldness: Coldness::default(),
+            is_polling: false,
             deferred: Deferred::default(),
             budget,
             builder: None,

@@ -1,5 +1,6 @@
 //! Evaluates one task on a leader, against applied state or into the entry under construction.
 
+use super::polling::PollingView;
 use super::{Shard, Step, notifications};
 use crate::io::{StateOutput, Task};
 use crate::milestone::Milestone;
@@ -265,7 +266,13 @@ impl<R: Clone> Shard<R> {
         let (builder, _) =
             self.builder.get_or_insert_with(|| (notifications::begin(&self.handle, self.next_sequence), Vec::new()));
         // While a long task holds the lock, a flush would wait for it, and readers for the flush.
-        let base: &dyn View = if self.is_offloaded { &self.replica.long_read_view() } else { &self.replica.read() };
+        let base: &dyn View = if self.is_offloaded {
+            &self.replica.long_read_view()
+        } else if self.is_polling {
+            &PollingView::new(self.replica.read())
+        } else {
+            &self.replica.read()
+        };
         let on = &mut LeaderContext {
             base,
             overlay: &mut self.overlay,
