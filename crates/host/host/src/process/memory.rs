@@ -171,10 +171,14 @@ pub fn large_write_bytes(config: &config::Memory) -> usize {
     (config.total_bytes / 4).min(256 << 20)
 }
 
+/// What the process, its tables and the block cache leave of the budget.
+pub(crate) fn spare_bytes(config: &config::Memory) -> usize {
+    config.total_bytes.saturating_sub(BASE_BYTES + TABLES * config.active_table_bytes + config.block_cache_bytes)
+}
+
 /// The capacity of the caches while requests and replies hold `demand` bytes.
 pub fn cache_bytes(config: &config::Memory, demand: usize) -> usize {
-    let fixed = BASE_BYTES + TABLES * config.active_table_bytes + config.block_cache_bytes;
-    let free = config.total_bytes.saturating_sub(fixed).saturating_sub(demand);
+    let free = spare_bytes(config).saturating_sub(demand);
     config.cache_bytes.unwrap_or(free.min(config.total_bytes / 2).max(CACHE_BYTES_MIN))
 }
 

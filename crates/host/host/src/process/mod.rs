@@ -33,6 +33,7 @@ pub use health::{Evidence, LogSampler, NodeState};
 pub use hosting::{AdminOutcome, admin_outcome};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
 pub use lifecycle::End;
+pub(crate) use memory::spare_bytes;
 pub use memory::{Memory, cache_bytes, large_write_bytes};
 pub use meters::{DiskUse, ReplicationLag};
 pub use users::users_in;

@@ -5,6 +5,7 @@
 use super::offload::run_offload;
 use super::spawn;
 use crate::mailbox::Waiter;
+use crate::process::spare_bytes;
 use crate::trace::Recorder;
 use crate::{Node, clock};
 use node::{Fetch, Offload, StateInput};
@@ -17,6 +18,10 @@ use stdx::ShardId;
 
 /// Reads in flight. An SSD or a cloud volume reaches its full rate with about so many.
 const THREADS_MAX: usize = 64;
+/// The pool's limit under the smallest memory budget.
+const THREADS_MIN: usize = 4;
+/// The pool has one thread for this much of the spare memory budget. Its stack and allocator pages take about 2 MiB.
+const BUDGET_BYTES_PER_THREAD: usize = 8 << 20;
 /// A thread ends after so long without work.
 const IDLE: Duration = Duration::from_secs(10);
 
@@ -32,6 +37,7 @@ pub struct DiskPool {
 struct Shared {
     state: Mutex<State>,
     has_jobs: Condvar,
+    threads_max: usize,
 }
 
 #[derive(Default)]
@@ -63,7 +69,8 @@ impl Drop for Running {
 impl DiskPool {
     /// A pool without threads.
     pub fn new(node: Arc<Node>) -> DiskPool {
-        DiskPool { node, shared: Arc::default() }
+        let threads_max = threads_max(&node.config.limits.memory);
+        DiskPool { node, shared: Arc::new(Shared { threads_max, ..Shared::default() }) }
     }
 
     /// Queues all misses of a fetch.
@@ -88,13 +95,17 @@ impl DiskPool {
     }
 }
 
+fn threads_max(memory: &config::Memory) -> usize {
+    (spare_bytes(memory) / BUDGET_BYTES_PER_THREAD).clamp(THREADS_MIN, THREADS_MAX)
+}
+
 impl Shared {
     /// Wakes or starts one thread, which calls the next if jobs are left. So a worker pays for one wake-up, however large the fetch.
     ///
     /// # Errors
     /// When no thread is there, and none can be started.
     fn call_thread(self: &Arc<Self>, mut state: MutexGuard<'_, State>, is_worker: bool) -> std::io::Result<()> {
-        if self.has_jobs.notify_one() || state.threads == THREADS_MAX {
+        if self.has_jobs.notify_one() || state.threads == self.threads_max {
             return Ok(());
         }
         state.threads += 1;
@@ -178,6 +189,16 @@ impl<T> RoundRobin<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_pool_follows_the_memory_budget() {
+        let in_container = |mib: usize| {
+            let total_bytes = (mib << 20) / 10 * 7;
+            let (active_table_bytes, block_cache_bytes) = (16 << 20, total_bytes / 16);
+            threads_max(&config::Memory { total_bytes, active_table_bytes, cache_bytes: None, block_cache_bytes })
+        };
+        assert_eq!([128, 256, 512, 4096].map(in_container), [4, 4, 23, 64]);
+    }
 
     #[test]
     fn shards_take_turns() {
