@@ -46,17 +46,23 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// One follower needs a snapshot, which is on its way.
-    fn new() -> Nodes {
+    /// One follower is cut off. Each shard may keep `kept_bytes` of the log.
+    fn partitioned(kept_bytes: u64) -> Nodes {
         let mut rng = Rng::new(7);
         let now = Mono(1_000_000_000);
-        let all = (1..=3).map(|id| process(NodeId(id), &mut rng, now)).collect();
+        let all = (1..=3).map(|id| process(NodeId(id), kept_bytes, &mut rng, now)).collect();
         let mut nodes = Nodes { all, now, leader: 0, behind: 0, cut: false, sequence: 0, announced: Vec::new() };
         nodes.run(Duration::from_secs(5));
         let leads = |process: &Process| process.side.leading().any(|shard| shard == SHARD);
         nodes.leader = nodes.all.iter().position(leads).unwrap();
         nodes.behind = (nodes.leader + 1) % 3;
         nodes.cut = true;
+        nodes
+    }
+
+    /// One follower needs a snapshot, which is on its way.
+    fn new() -> Nodes {
+        let mut nodes = Nodes::partitioned(KEPT_BYTES);
         nodes.write(40);
         nodes.run(Duration::from_secs(3));
         assert!(nodes.start() > nodes.all[nodes.behind].log.last(SHARD).index, "the log is kept up to a limit");
@@ -179,7 +185,7 @@ fn replica(shard: ShardId, restored: Restored, now: Mono) -> ReplicaBoot {
     }
 }
 
-fn process(id: NodeId, rng: &mut Rng, now: Mono) -> Process {
+fn process(id: NodeId, kept_bytes: u64, rng: &mut Rng, now: Mono) -> Process {
     let options = LogOptions { identity: id.0, segment_bytes: 64 << 10, max_recycled: 2, reserve_bytes: 0 };
     let (mut writer, log, _) = Log::open(MemDisk::new(), options).unwrap();
     let state = HardState { term: 1, vote: 0, commit: 1 };
@@ -192,7 +198,7 @@ fn process(id: NodeId, rng: &mut Rng, now: Mono) -> Process {
     let config = ConsensusConfig {
         raft: Config::new(id),
         hibernate_after: Duration::from_secs(3600),
-        log_bytes_kept: KEPT_BYTES * u64::from(SHARDS),
+        log_bytes_kept: kept_bytes * u64::from(SHARDS),
         balance_interval: Duration::ZERO,
     };
     let side = ConsensusSide::new(id, config, log.clone(), replicas, rng, now).unwrap();
@@ -266,4 +272,33 @@ fn a_full_disk_keeps_no_entries_that_nobody_needs() {
     }
     nodes.tell(follower, ConsensusInput::DiskFull(true));
     assert_eq!(nodes.all[follower].log.start(SHARD).index, nodes.all[follower].applied.0);
+}
+
+/// The lagging follower is the only intact replica, and no other replica can send it a snapshot.
+fn with_two_quarantined_replicas() -> Nodes {
+    let mut nodes = Nodes::partitioned(100 * KEPT_BYTES);
+    nodes.write(300);
+    for damaged in [3 - nodes.leader - nodes.behind, nodes.leader] {
+        nodes.tell(damaged, ConsensusInput::Quarantine(SHARD));
+    }
+    nodes.run(Duration::from_secs(10));
+    nodes
+}
+
+#[test]
+fn a_quarantined_former_leader_keeps_the_entries_that_the_intact_replica_lacks() {
+    let mut nodes = with_two_quarantined_replicas();
+    nodes.cut = false;
+    nodes.run(Duration::from_secs(20));
+    let intact = &nodes.all[nodes.behind];
+    assert!(intact.applied.0 > 300 && intact.side.leading().any(|shard| shard == SHARD));
+}
+
+#[test]
+fn a_quarantined_replica_frees_its_log_on_a_full_disk() {
+    let mut nodes = with_two_quarantined_replicas();
+    assert!(nodes.start() < 300);
+    nodes.tell(nodes.leader, ConsensusInput::DiskFull(true));
+    nodes.run(Duration::from_secs(5));
+    assert!(nodes.start() > 300);
 }

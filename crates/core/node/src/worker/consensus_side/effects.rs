@@ -138,7 +138,8 @@ impl<D: Disk + Clone> Slot<D> {
     /// Frees flushed log entries that every follower has, or that exceed `bytes_kept`. While the log has at most
     /// `bytes_catch_up`, the entries that followers need after a snapshot stay. Entries that a backup has not archived
     /// stay until the worker's whole log exceeds `bytes_max`, and on a full disk only until the archive has made no
-    /// progress for `archive_timeout`.
+    /// progress for `archive_timeout`. A quarantined replica cannot send a snapshot, so it keeps its entries for a
+    /// lagging intact peer, up to the same `bytes_max` or a full disk.
     pub(super) fn compact(
         &mut self,
         log: &LogReader<D>,
@@ -158,6 +159,10 @@ impl<D: Disk + Clone> Slot<D> {
         if flushed < self.start + entries_min {
             return;
         }
+        let has_room = !over || log.live_bytes() <= bytes_max;
+        if self.group.is_quarantined() && has_room && !disk_full {
+            return;
+        }
         let needed = if !over {
             self.group.lowest_matched()
         } else if bytes <= bytes_catch_up {
@@ -168,7 +173,7 @@ impl<D: Disk + Clone> Slot<D> {
         let unarchived = self.handle.needed_by_backups().filter(|archived| *archived < flushed);
         self.archive_lag.observe(unarchived, now);
         let may_wait = !disk_full || !self.archive_lag.exceeds(archive_timeout, now);
-        let unarchived = unarchived.filter(|_| may_wait && (!over || log.live_bytes() <= bytes_max));
+        let unarchived = unarchived.filter(|_| may_wait && has_room);
         let target = [needed, unarchived].into_iter().flatten().fold(flushed, u64::min);
         if target < self.start + entries_min {
             return;
