@@ -161,7 +161,10 @@ fn replay(seed: u64, args: &SimArgs) -> ExitCode {
     if outcome.failure.is_none() {
         match outcome.undecided {
             0 => say!(args, "no violation"),
-            n => say!(args, "no violation found; {n} histories are UNDECIDED: a search was given up"),
+            n => say!(
+                args,
+                "no violation found; {n} histories are UNDECIDED: a search was given up, or the faults were beyond repair"
+            ),
         }
         return ExitCode::SUCCESS;
     }
