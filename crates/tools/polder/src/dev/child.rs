@@ -12,7 +12,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 use stdx::Backoff;
 
-/// Wait before the first restart; each further one waits twice as long.
+/// Wait before the first restart; each further one waits longer.
 const RESTART_DELAY_MIN: Duration = Duration::from_millis(250);
 /// Longest wait before a restart.
 const RESTART_DELAY_MAX: Duration = Duration::from_secs(10);
@@ -29,6 +29,16 @@ const PER_NODE_VARIABLES: [&str; 7] = [
     "POLDER_LISTEN_",
     "POLDER_PEERS_",
 ];
+
+/// Those of them that are set. Nodes do not inherit them.
+pub fn ignored_variables() -> impl Iterator<Item = String> {
+    let is_per_node = |name: &String| {
+        PER_NODE_VARIABLES
+            .iter()
+            .any(|known| if known.ends_with('_') { name.starts_with(known) } else { name == known })
+    };
+    std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter(is_per_node)
+}
 
 /// The delay before a restart, given the uptime of the process that has exited.
 fn restart_delay(backoff: &mut Backoff, uptime: Duration) -> Duration {
@@ -104,12 +114,8 @@ impl Node {
         let mut command = Command::new(&self.executable);
         command.arg("start").arg("--config").arg(self.plan.config());
         command.arg("--die-with-parent").arg(std::process::id().to_string());
-        for (name, _) in std::env::vars_os() {
-            let per_node =
-                |n: &str| PER_NODE_VARIABLES.iter().any(|p| if p.ends_with('_') { n.starts_with(p) } else { n == *p });
-            if name.to_str().is_some_and(per_node) {
-                command.env_remove(name);
-            }
+        for name in ignored_variables() {
+            command.env_remove(name);
         }
         if self.plan.is_gateway() {
             // The environment would override the file.

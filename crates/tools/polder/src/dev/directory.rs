@@ -15,6 +15,7 @@
 use super::certs;
 use super::marker::{MARKER, read_marker};
 use crate::admin::Failure;
+use crate::shell::program;
 use serde::Serialize;
 use std::fs::{self, File, TryLockError};
 use std::path::Path;
@@ -23,19 +24,24 @@ const LOCK: &str = "dev.lock";
 pub const ENDPOINTS: &str = "dev.json";
 pub const MASTER_KEY: &str = "master.key";
 
+/// The remedy for a directory that cannot be used.
+pub fn other_directory() -> String {
+    format!("choose another directory: {} dev --data-dir DIR", program())
+}
+
 /// Accepts only a directory that is missing, is empty, or has the marker.
 pub fn refuse_foreign_dir(dir: &Path, shown: &str) -> Result<(), Failure> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Err(error) => {
-            return Err(Failure::usage(format!("{shown}: {error}\n    choose another directory with --data-dir")));
+            return Err(Failure::usage(format!("{shown}: {error}\n    {}", other_directory())));
         }
     };
     let foreign = entries.flatten().any(|entry| entry.file_name() != LOCK);
     if foreign && !dir.join(MARKER).is_file() {
         let what = format!("{shown} is not empty and was not made by polder dev, so nothing in it is touched");
-        return Err(Failure::usage(format!("{what}\n    choose another directory with --data-dir")));
+        return Err(Failure::usage(format!("{what}\n    {}", other_directory())));
     }
     Ok(())
 }
@@ -54,7 +60,8 @@ pub fn lock(dir: &Path, shown: &str) -> Result<File, Failure> {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
             let what = format!("a polder dev runs in {shown} already");
-            Err(Failure::usage(format!("{what}\n    stop it, or start another one with --data-dir and --base-port")))
+            let other = format!("{} dev --data-dir DIR --base-port PORT", program());
+            Err(Failure::usage(format!("{what}\n    stop it, or start another one: {other}")))
         }
         Err(TryLockError::Error(e)) => Err(Failure::failed(format!("{}: cannot be locked: {e}", path.display()))),
     }

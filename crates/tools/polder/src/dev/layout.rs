@@ -1,7 +1,7 @@
 //! The plan of a development cluster, and the configuration files that follow from it.
 
 use super::certs;
-use super::directory::{ENDPOINTS, MASTER_KEY, empty, lock, refuse_foreign_dir, write_json};
+use super::directory::{ENDPOINTS, MASTER_KEY, empty, lock, other_directory, refuse_foreign_dir, write_json};
 use super::marker::{MARKER, Marker, read_marker};
 use super::node_plan::{NodePlan, endpoints, local};
 use crate::admin::Failure;
@@ -35,7 +35,8 @@ impl Layout {
         let shown = args.data.display().to_string();
         let failed = |what: &str, error: &dyn std::fmt::Display| Failure::failed(format!("{shown}: {what}: {error}"));
         refuse_foreign_dir(&args.data, &shown)?;
-        server::create_private_dir(&args.data).map_err(|e| failed("cannot be created", &e))?;
+        server::create_private_dir(&args.data)
+            .map_err(|e| failed("cannot be created", &format!("{e}\n    {}", other_directory())))?;
         let dir = args.data.canonicalize().map_err(|e| failed("cannot be opened", &e))?;
         let lock = lock(&dir, &shown)?;
         // Another process may have filled the directory before it was locked.

@@ -49,6 +49,10 @@ pub fn run(args: &DevArgs) -> ExitCode {
 
 fn try_run(args: &DevArgs) -> Result<u8, Failure> {
     let policy = args.scale.as_deref().map(crate::scale::read_policy).transpose()?;
+    for name in child::ignored_variables() {
+        let (name, program) = (name.escape_debug(), crate::shell::program());
+        eprintln!("warning: {name} is ignored, since it configures a single node; see `{program} dev --help`");
+    }
     let mut layout = Layout::open(args)?;
     let taken = ports::taken_after_wait(&layout.nodes);
     if !taken.is_empty() {

@@ -3,6 +3,7 @@
 use super::layout::Layout;
 use super::node_plan::NodePlan;
 use crate::cli::DEV_DATA;
+use crate::shell::{program, quote};
 use std::net::{Ipv4Addr, TcpListener};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -58,14 +59,15 @@ pub fn explain(layout: &Layout, taken: &[Taken]) -> String {
         let owner = t.owner.as_deref().unwrap_or("an unknown process");
         text.push_str(&format!("\n      {:<5} ({}) by {owner}", t.port, t.purpose));
     }
+    let dev = |base: u16| format!("{} dev --base-port {base}", program());
     let remedy = match free_base(layout) {
         // The nodes of a cluster that has data know each other by their ports.
         Some(base) if layout.has_data => {
-            format!("start another cluster: polder dev --base-port {base} --data-dir {}-{base}", layout.shown)
+            format!("start another cluster: {} --data-dir {}-{base}", dev(base), quote(&layout.shown))
         }
-        Some(base) if layout.shown == DEV_DATA => format!("use other ports: polder dev --base-port {base}"),
-        Some(base) => format!("use other ports: polder dev --base-port {base} --data-dir {}", layout.shown),
-        None => "use other ports with --base-port".to_owned(),
+        Some(base) if layout.shown == DEV_DATA => format!("use other ports: {}", dev(base)),
+        Some(base) => format!("use other ports: {} --data-dir {}", dev(base), quote(&layout.shown)),
+        None => "use other ports with `dev --base-port`".to_owned(),
     };
     text.push_str(&format!("\n    stop those processes, or {remedy}"));
     text

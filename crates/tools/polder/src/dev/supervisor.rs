@@ -11,6 +11,7 @@ use crate::cli::{EXIT_FAILED, EXIT_INTERRUPTED, EXIT_USAGE};
 use crate::scale::ScalerEvent;
 use rustix::process::Signal;
 use server::scaling::Policy;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
@@ -30,6 +31,8 @@ const KILL_LIMIT: Duration = Duration::from_millis(500);
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// A cluster is called ready without known leaders after this, so that a status it does not understand hides nothing.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A cluster that was never ready is given up once every node has failed this often.
+const FAILURES_MAX: u32 = 4;
 
 /// Signals that end the cluster.
 struct Signals {
@@ -74,6 +77,8 @@ pub struct Supervisor {
     /// The cluster was announced as ready.
     announced: bool,
     hinted: bool,
+    /// How often each node has exited by itself, by its index.
+    failures: BTreeMap<usize, u32>,
 }
 
 impl Supervisor {
@@ -110,6 +115,7 @@ impl Supervisor {
             drawn: None,
             announced: false,
             hinted: false,
+            failures: BTreeMap::new(),
         };
         supervisor.write_endpoints()?;
         Ok(supervisor)
@@ -126,6 +132,10 @@ impl Supervisor {
             }
             if self.check_nodes() {
                 return self.stop(EXIT_USAGE).await;
+            }
+            if !self.announced && (0..self.nodes.len()).all(|i| self.failures.get(&i) >= Some(&FAILURES_MAX)) {
+                self.screen.say(&format!("The cluster cannot start: every node has failed {FAILURES_MAX} times."));
+                return self.stop(EXIT_FAILED).await;
             }
             self.poll_scaler();
             self.announce();
@@ -144,6 +154,7 @@ impl Supervisor {
             let node = &mut self.nodes[i];
             if let Some(exit) = node.reap(true) {
                 changed = true;
+                *self.failures.entry(i).or_default() += u32::from(exit.code.is_some());
                 refused |= exit.code == Some(EXIT_USAGE.into());
                 self.report(i, &exit);
             }
@@ -292,7 +303,8 @@ impl Supervisor {
         self.screen.draw(&[]);
         let running = self.nodes.iter().filter(|n| n.pid().is_some()).count();
         if running > 0 {
-            self.screen.say(&format!("Stopping {running} nodes; Ctrl-C again kills them."));
+            let (nodes, them) = if running == 1 { ("node", "it") } else { ("nodes", "them") };
+            self.screen.say(&format!("Stopping {running} {nodes}; Ctrl-C again kills {them}."));
         }
         for node in &mut self.nodes {
             node.stay_down();

@@ -238,12 +238,34 @@ fn dev_and_bench_say_when_the_build_is_the_quick_one() {
 
 #[test]
 fn a_taken_port_is_named_with_its_owner() {
-    let (dir, base_port) = place("taken");
+    let (dir, base_port) = place("port taken");
     let _listener = TcpListener::bind(("127.0.0.1", base_port + 1)).unwrap();
     let message = refused(&dir, &["--base-port", &base_port.to_string()]);
     assert!(message.contains(&format!("{} (redis of n2)", base_port + 1)), "{message}");
     let names_owner = message.contains(&format!("(pid {})", std::process::id()));
     assert_eq!(names_owner, cfg!(target_os = "linux"), "{message}");
-    assert!(message.contains("polder dev --base-port "), "{message}");
+    let remedy = message.lines().last().unwrap();
+    assert!(remedy.contains(env!("CARGO_BIN_EXE_polder")) && remedy.contains(" dev --base-port "), "{message}");
+    assert!(remedy.ends_with(&format!("--data-dir '{}'", dir.display())), "{message}");
     std::fs::remove_dir_all(&dir).unwrap();
+}
+
+#[test]
+fn an_ignored_variable_is_named() {
+    let output = polder(Path::new("/dev/null/data")).env("POLDER_DATA_DIR", "elsewhere").output().unwrap();
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert!(message.contains("warning: POLDER_DATA_DIR is ignored"), "{message}");
+    assert!(message.contains(" dev --data-dir DIR"), "{message}");
+}
+
+#[test]
+fn a_cluster_that_cannot_start_is_given_up() {
+    let (dir, base_port) = place("failing");
+    Dev::start_with(&dir, base_port, &["--nodes", "1"]).stop(Signal::TERM);
+    std::fs::remove_dir_all(dir.join("n1/data/engine")).unwrap();
+    std::fs::write(dir.join("n1/data/engine"), "").unwrap();
+    let mut dev = Dev { process: polder(&dir).stdout(Stdio::null()).spawn().unwrap(), dir, base_port };
+    eventually("the supervisor exits", || dev.process.try_wait().unwrap().is_some());
+    assert_eq!(dev.process.wait().unwrap().code(), Some(1));
+    std::fs::remove_dir_all(&dev.dir).unwrap();
 }
