@@ -161,10 +161,7 @@ fn replay(seed: u64, args: &SimArgs) -> ExitCode {
     if outcome.failure.is_none() {
         match outcome.undecided {
             0 => say!(args, "no violation"),
-            n => say!(
-                args,
-                "no violation found; {n} histories are UNDECIDED: a search was given up, or the faults were beyond repair"
-            ),
+            n => say!(args, "no violation found; {n} histories are UNDECIDED: a search was given up"),
         }
         return ExitCode::SUCCESS;
     }

@@ -107,7 +107,7 @@ impl fmt::Display for Summary {
             "{} seeds, {hours:.2} simulated hours, {} requests answered, {} of unknown outcome",
             self.seeds, self.answered, self.unknown
         )?;
-        writeln!(f, "{} seeds undecided: a search was given up, or the faults were beyond repair", self.undecided)?;
+        writeln!(f, "{} seeds undecided: a search was given up", self.undecided)?;
         writeln!(f, "healed clusters settled within {:.1} s", self.settled_max.as_secs_f64())?;
         for (name, n) in &self.requests {
             writeln!(f, "  requests of {name:<20}{n:>12}")?;

@@ -86,7 +86,7 @@ pub struct Outcome {
     pub given_up: u64,
     /// Requests by workload.
     pub requests: BTreeMap<&'static str, u64>,
-    /// Histories that no search decided, or whose faults were beyond repair: no failure, and no proof either.
+    /// Histories of a workload that no search decided: no failure, and no proof either.
     pub undecided: u64,
     /// The first violation.
     pub failure: Option<Failure>,
@@ -115,9 +115,7 @@ pub fn run(plan: &Plan) -> Outcome {
         Ok(ran) => ran.err(),
         Err(payload) => Some(Failure::Panic(words_of(payload.as_ref()))),
     };
-    let excused = failure.take_if(|failure| matches!(failure, Failure::NotLive(_)) && world.is_beyond_repair());
     let mut outcome = Outcome {
-        undecided: u64::from(excused.is_some()),
         trace: world.trace,
         answered: world.operations().0,
         unknown: world.operations().1,

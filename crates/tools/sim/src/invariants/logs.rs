@@ -162,11 +162,6 @@ impl Logs {
         self.logs.get(&(shard, node)).map_or(0, ReplicaLog::last)
     }
 
-    /// The index after which a node's log begins.
-    pub fn start(&self, node: NodeId, shard: ShardId) -> u64 {
-        self.logs.get(&(shard, node)).map_or(0, |log| log.start)
-    }
-
     /// Whether the log of `node` holds the entry, or begins after it, or did so when it was lost.
     pub fn holds(&self, node: NodeId, shard: ShardId, entry: &Print) -> bool {
         let replica = (shard, node);

@@ -237,9 +237,4 @@ impl Invariants {
     pub fn last(&self, node: NodeId, shard: ShardId) -> u64 {
         self.logs.last(node, shard)
     }
-
-    /// The index after which that log begins.
-    pub fn log_start(&self, node: NodeId, shard: ShardId) -> u64 {
-        self.logs.start(node, shard)
-    }
 }

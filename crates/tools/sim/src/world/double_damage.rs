@@ -5,35 +5,10 @@
 
 use super::World;
 use crate::engine::EngineDisk;
-use crate::fault::Kind;
 use cluster::Feature;
 use stdx::{NodeId, Rng, ShardId};
 
 impl World {
-    /// Called when a replica is quarantined. Damage can stay unnoticed while the intact replica falls behind the logs of both
-    /// damaged ones. Some committed writes are then in damaged engines only, which is more than Polder promises to survive.
-    pub(super) fn check_repairable(&mut self, shard: ShardId) {
-        let map = self.map();
-        let replicas = map.shards.get(&shard.0).into_iter().flat_map(|record| &record.replicas).map(|id| NodeId(*id));
-        let process = |id: &NodeId| self.nodes.get(id)?.process.as_ref();
-        let (damaged, intact): (Vec<_>, Vec<_>) =
-            replicas.partition(|id| process(id).is_some_and(|process| process.is_quarantined(shard)));
-        let (&[one, other], &[intact]) = (&damaged[..], &intact[..]) else { return };
-        let start = self.invariants.log_start(one, shard).min(self.invariants.log_start(other, shard));
-        let last = self.invariants.last(intact, shard);
-        self.note(format!(
-            "the log of {shard} ends at {last} on {intact}, and its damaged peers have those after {start}"
-        ));
-        if last < start && self.plan.has(Kind::DoubleDamage) {
-            self.unrepairable.push((intact, shard, start));
-        }
-    }
-
-    /// Whether an intact replica still lacks entries that its damaged peers had truncated before their quarantine.
-    pub fn is_beyond_repair(&self) -> bool {
-        self.unrepairable.iter().any(|(intact, shard, start)| self.invariants.last(*intact, *shard) < *start)
-    }
-
     /// Returns whether the atlas has allowed it. With `dice` 0, engines in memory have no space for a second copy.
     pub(super) fn damage_two_replicas(&mut self, dice: u64) -> bool {
         let (map, rng) = (self.map(), &mut Rng::new(dice));

@@ -203,7 +203,6 @@ impl World {
             NodeEffect::Fatal(why) => self.fatal(id, &why),
             NodeEffect::Quarantined(shard, why) => {
                 self.note(format!("{id} rebuilds {shard}: {why}"));
-                self.check_repairable(shard);
                 if let Some(slot) = self.nodes.get_mut(&id)
                     && let Some(doom) = slot.doom_in_rebuild.take()
                 {

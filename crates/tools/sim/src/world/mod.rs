@@ -165,8 +165,6 @@ pub struct World {
     held_replies: BTreeMap<u64, Vec<Reply>>,
     /// Snapshots installed, replicas rebuilt.
     pub transfers: (u64, u64),
-    /// Intact replicas that were behind the logs of their two damaged peers, with the index after which those began.
-    unrepairable: Vec<(NodeId, ShardId, u64)>,
     /// The nodes' events, for the story.
     pub notes: Vec<Note>,
     /// When the healed cluster was intact and all clients were answered, from the start.
@@ -221,7 +219,6 @@ impl World {
             spare: Vec::new(),
             held_replies: BTreeMap::new(),
             transfers: (0, 0),
-            unrepairable: Vec::new(),
             notes: Vec::new(),
             settled: Duration::ZERO,
             healed: false,
