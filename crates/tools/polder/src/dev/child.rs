@@ -12,7 +12,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 use stdx::Backoff;
 
-/// Wait before the first restart; each further one waits longer.
+/// Wait before the first restart; each further one waits twice as long.
 const RESTART_DELAY_MIN: Duration = Duration::from_millis(250);
 /// Longest wait before a restart.
 const RESTART_DELAY_MAX: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ const PER_NODE_VARIABLES: [&str; 7] = [
     "POLDER_PEERS_",
 ];
 
-/// Those of them that are set. Nodes do not inherit them.
+/// The variables of `PER_NODE_VARIABLES` that are set. Nodes do not inherit them.
 pub fn ignored_variables() -> impl Iterator<Item = String> {
     let is_per_node = |name: &String| {
         PER_NODE_VARIABLES
@@ -157,8 +157,9 @@ impl Node {
             State::Waiting { until } if until <= Instant::now() => {
                 self.restarts += 1;
                 // A failed start backs off like an exit.
-                self.state = State::Waiting { until: Instant::now() + self.backoff.next_pause() };
-                self.start().map(|()| true)
+                self.start().map(|()| true).inspect_err(|_| {
+                    self.state = State::Waiting { until: Instant::now() + self.backoff.next_pause() };
+                })
             }
             _ => Ok(false),
         }
@@ -259,6 +260,7 @@ mod tests {
         }
         assert!(looked.elapsed() >= RESTART_DELAY_MIN, "it did not wait");
         assert_eq!(node.restarts, 1);
+        assert_eq!(node.backoff.next_pause(), 2 * RESTART_DELAY_MIN, "one exit doubles the delay once");
         fs::remove_dir_all(&node.plan.dir).unwrap();
     }
 

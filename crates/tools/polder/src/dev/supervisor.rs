@@ -32,7 +32,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// A cluster is called ready without known leaders after this, so that a status it does not understand hides nothing.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A cluster that was never ready is given up once every node has failed this often.
-const FAILURES_MAX: u32 = 4;
+const FAILURES_MAX: u32 = 5;
 
 /// Signals that end the cluster.
 struct Signals {
