@@ -149,7 +149,7 @@ pub struct Message {
     pub term: u64,
     /// Term of the entry at `index`.
     pub log_term: u64,
-    /// The log index that the message refers to.
+    /// The log index that the message refers to. In a `Heartbeat`: the first index that some member lacks, or 0 if not reported.
     pub index: u64,
     /// The sender's commit index.
     pub commit: u64,

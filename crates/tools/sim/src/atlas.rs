@@ -13,10 +13,14 @@
 //!
 //! Damage may go unnoticed, and an admin command may be delayed for long. So no command asks for fewer than three
 //! replicas in a history with destructive faults.
+//!
+//! Two damaged replicas can be repaired only while their logs hold the entries that the third lacks. A history with
+//! that fault therefore has logs of a realistic size, instead of a few kilobytes.
 
 use crate::fault::Kind;
 use crate::invariants::Invariants;
 use crate::plan::Plan;
+use crate::upkeep::{REPLICAS, Work};
 use cluster::ClusterMap;
 use std::ops::RangeInclusive;
 use stdx::{NodeId, ShardId};
@@ -25,6 +29,8 @@ use stdx::{NodeId, ShardId};
 const REPLICAS_MIN: usize = 3;
 /// The highest replication factor that a command asks for.
 const REPLICAS_MAX: usize = 5;
+/// More log than any shard writes in a history.
+const AMPLE_LOG_BYTES: u64 = 64 << 20;
 
 /// A node as the atlas sees it.
 pub struct NodeView {
@@ -69,4 +75,19 @@ pub fn factors(plan: &Plan) -> RangeInclusive<usize> {
     let least = if destroys { REPLICAS_MIN } else { 1 };
     let most = if plan.upkeep.chores.is_empty() { REPLICAS_MAX } else { plan.bootstrap_factor() };
     least..=most
+}
+
+/// The least log that a shard must be allowed to retain, for the plan's faults to be survivable.
+pub fn log_bytes_min(plan: &Plan) -> u64 {
+    if plan.has(Kind::DoubleDamage) { AMPLE_LOG_BYTES } else { 0 }
+}
+
+/// Whether members are fixed and nothing forces a truncation: no size limit, full disk or purge.
+pub fn logs_have_room(plan: &Plan) -> bool {
+    let others = [Kind::FullDisk, Kind::FullCluster, Kind::Replicate, Kind::RegionConstraint];
+    plan.shape.log_bytes_kept >= AMPLE_LOG_BYTES
+        && plan.shape.nodes <= REPLICAS
+        && plan.layer.is_none()
+        && !others.into_iter().any(|kind| plan.has(kind))
+        && !plan.upkeep.chores.iter().any(|chore| matches!(chore.work, Work::Join(_) | Work::Leave(_)))
 }

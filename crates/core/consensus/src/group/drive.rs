@@ -134,11 +134,13 @@ impl<L: OlderEntries> Group<L> {
             MessageKind::Append | MessageKind::Heartbeat | MessageKind::Snapshot => self.leave = Leave::Stays,
             _ => {}
         }
-        if self.ignores(&message) {
-            return Ok(());
-        }
-        let (kind, from, term) = (message.kind, message.from, message.term);
-        let (sent_at, pair, asked) = (message.sent_at, message.pair, guard_asked(&message));
+        if self.ignores(&message) { Ok(()) } else { self.step_raft(message) }
+    }
+
+    /// Passes a checked message to raft-rs, and processes the fields that this crate adds to it.
+    fn step_raft(&mut self, mut message: Message) -> Result<(), StepError> {
+        let Message { kind, from, term, index, sent_at, pair, .. } = message;
+        let asked = guard_asked(&message);
         let awaits_commit =
             kind == MessageKind::AppendResponse && message.priority > 0 && message.commit < message.index;
         if kind == MessageKind::RequestPreVoteResponse && message.reject && term < self.term() {
@@ -162,6 +164,9 @@ impl<L: OlderEntries> Group<L> {
                 self.recover_at = None;
                 self.echo(mark, from, sent_at);
                 self.after_leader_message(from, pair, mark);
+                if kind == MessageKind::Heartbeat {
+                    self.learn_replicated(index);
+                }
             }
             MessageKind::AppendResponse | MessageKind::HeartbeatResponse if of_this_term && self.is_leader() => {
                 self.lease.echoed(from, sent_at, self.clock.now);
@@ -315,6 +320,9 @@ impl<L: OlderEntries> Group<L> {
             if is_leaders && message.sent_at == 0 {
                 (message.sent_at, message.priority) = (self.clock.now.0, guard);
             }
+            if message.kind == MessageKind::Heartbeat {
+                self.report_replicated(message);
+            }
         }
         self.assert_indexes();
         Some(ready)
@@ -373,6 +381,8 @@ impl<L: OlderEntries> Group<L> {
     /// detector.
     pub fn hibernate(&mut self) {
         self.hibernating = true;
+        // A group hibernates only when all its logs are equal, and no further heartbeat will report that.
+        self.replicated = Some(self.last_index());
     }
 
     /// Restarts the timers from `now`. A leader sends a heartbeat at its next tick.

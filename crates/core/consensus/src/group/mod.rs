@@ -15,6 +15,7 @@ mod leave;
 mod quarantine;
 mod recover;
 mod rejoin;
+mod replicated;
 mod settle;
 
 use crate::barrier::{Barrier, Barriers};
@@ -101,6 +102,8 @@ pub struct Group<L: OlderEntries> {
     broadcast: u64,
     /// The commit index last sent to followers.
     commit_sent: u64,
+    /// The replicated index in the last heartbeat sent or received.
+    replicated: Option<u64>,
     /// As follower: whether local requests wait for the commit index (`set_eager`).
     is_eager: bool,
     /// As leader: eager followers whose commit index is behind their log.
@@ -157,6 +160,7 @@ impl<L: OlderEntries> Group<L> {
             own_first: u64::MAX,
             broadcast: restored.last.0,
             commit_sent: restored.hard_state.commit,
+            replicated: Some(0),
             is_eager: false,
             eager: BTreeSet::new(),
             snapshots_asked: BTreeSet::new(),
@@ -295,12 +299,6 @@ impl<L: OlderEntries> Group<L> {
             })
         };
         self.peers().into_iter().filter_map(peer).collect()
-    }
-
-    /// The index that every other member has durably; `None` when this replica does not lead or is alone.
-    #[must_use]
-    pub fn lowest_matched(&self) -> Option<u64> {
-        self.progress().iter().map(|p| p.matched).min()
     }
 
     /// Whether `id` could take over without a noticeable pause: it is a responsive, eligible voter with all committed entries.

@@ -20,6 +20,7 @@ mod proposals;
 mod rebuild;
 mod repair;
 mod reserve;
+mod retention;
 mod ticks;
 
 pub use lag::FollowerLag;
@@ -293,15 +294,13 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         let mut set = WriteSet { records: removed.chain(begun).collect() };
         let mut numbers = Vec::new();
         let mut faults = Vec::new();
-        let bytes_kept = self.log_bytes_kept() / self.slots.len().max(1) as u64;
-        let limits = (bytes_kept, self.log_bytes_catch_up, self.config.log_bytes_kept);
-        let archive_timeout = self.archive_timeout();
+        let retention = self.retention();
         for shard in std::mem::take(&mut self.touched) {
             let Some(slot) = self.slots.get_mut(&shard) else { continue };
             while let Some(ready) = slot.group.ready(now) {
                 slot.take(self.node, ready, &mut set, &mut numbers, now, out);
             }
-            slot.compact(&self.log, limits, self.disk_full, archive_timeout, now, &mut set);
+            set.records.extend(slot.truncate_log(&self.log, &retention, now));
             slot.publish(now, out);
             let damage = slot.damage.take().or_else(|| slot.group.fault().map(|fault| fault.to_string()));
             faults.extend(damage.map(|why| (shard, why)));

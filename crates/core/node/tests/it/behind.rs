@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
 use cluster::{Layout, PeerMessage};
-use consensus::{Config, Membership, Message, Restored, SnapshotMeta};
+use consensus::{Config, Membership, Message, MessageKind, Restored, SnapshotMeta};
 use node::{
     ConsensusConfig, ConsensusInput, ConsensusOutput, ConsensusSide, Placement, ReplicaBoot, ShardHandle, StateEvent,
 };
@@ -301,4 +301,54 @@ fn a_quarantined_replica_frees_its_log_on_a_full_disk() {
     nodes.tell(nodes.leader, ConsensusInput::DiskFull(true));
     nodes.run(Duration::from_secs(5));
     assert!(nodes.start() > 300);
+}
+
+/// One follower lacks 300 entries, for which every log has room. Also returns the other follower.
+fn with_an_absent_member() -> (Nodes, usize) {
+    let mut nodes = Nodes::partitioned(100 * KEPT_BYTES);
+    nodes.write(300);
+    nodes.run(Duration::from_secs(1));
+    let follower = 3 - nodes.leader - nodes.behind;
+    (nodes, follower)
+}
+
+#[test]
+fn an_absent_member_needs_no_snapshot_after_a_change_of_leader() {
+    let (mut nodes, follower) = with_an_absent_member();
+    nodes.tell(nodes.leader, ConsensusInput::Transfer(SHARD, NodeId(follower as u64 + 1)));
+    nodes.run(Duration::from_secs(3));
+    assert!(nodes.all[follower].side.leading().any(|shard| shard == SHARD));
+    assert_eq!(nodes.start(), 1, "the former leader retains its log too");
+
+    nodes.cut = false;
+    nodes.run(Duration::from_secs(3));
+    assert!(nodes.announced.is_empty() && nodes.all[nodes.behind].applied.0 > 300);
+    assert!(nodes.all.iter().all(|process| process.log.start(SHARD).index > 256), "no member needs the entries now");
+}
+
+#[test]
+fn a_full_disk_and_a_purge_end_the_retention_on_a_follower() {
+    for input in [ConsensusInput::DiskFull(true), ConsensusInput::Truncate(SHARD, 300)] {
+        let (mut nodes, follower) = with_an_absent_member();
+        assert_eq!(nodes.all[follower].log.start(SHARD).index, 1);
+        nodes.tell(follower, input);
+        assert!(nodes.all[follower].log.start(SHARD).index >= 300);
+    }
+}
+
+#[test]
+fn a_follower_retains_at_most_its_share() {
+    let (mut nodes, follower) = with_an_absent_member();
+    nodes.write(1_000);
+    assert!(nodes.all[follower].log.bytes(SHARD) <= 100 * KEPT_BYTES);
+}
+
+/// Leaders of cluster version 24 and below send such heartbeats.
+#[test]
+fn a_heartbeat_without_a_replicated_index_retains_nothing() {
+    let (mut nodes, follower) = with_an_absent_member();
+    let [from, to] = [nodes.leader, follower].map(|at| NodeId(at as u64 + 1));
+    let heartbeat = Message::new(MessageKind::Heartbeat, from, to, nodes.all[follower].handle.term());
+    nodes.tell(follower, ConsensusInput::Raft(SHARD, heartbeat));
+    assert!(nodes.all[follower].log.start(SHARD).index > 300);
 }

@@ -157,6 +157,11 @@ impl Logs {
         }
     }
 
+    /// The term of an entry in a node's log.
+    pub fn term(&self, node: NodeId, shard: ShardId, index: u64) -> Option<u64> {
+        Some(self.logs.get(&(shard, node))?.get(index)?.0)
+    }
+
     /// The last index that a node's log holds.
     pub fn last(&self, node: NodeId, shard: ShardId) -> u64 {
         self.logs.get(&(shard, node)).map_or(0, ReplicaLog::last)

@@ -3,6 +3,7 @@
 //! ```text
 //!   Durable, Recovery ──▶ logs      what each replica's log holds durably; log matching; a damaged one is quarantined
 //!   Durable, Recovery ──▶ votes     a restart keeps a replica's term and vote
+//!   Durable, Recovery ──▶ retention a log with room keeps the entries that a member lacks
 //!   Committed ──────────▶ ledger    one history for all; committed only on a quorum; handed out one by one
 //!   Durable, cluster map▶ levels    no process meets a cluster version that it does not support
 //!   cluster map ────────▶ maps      a version is the same on every node
@@ -31,6 +32,7 @@ mod logs;
 mod maps;
 mod members;
 mod replicas;
+mod retention;
 mod retries;
 mod standby;
 mod votes;
@@ -43,6 +45,8 @@ pub use retries::Retries;
 pub use standby::StandbyModel;
 pub use waits::Waits;
 
+use crate::atlas;
+use crate::plan::Plan;
 use bounds::Bounds;
 use cluster::{ClusterMap, ClusterVersion};
 use consensus::{Entry, Membership, Role};
@@ -54,6 +58,7 @@ use maps::Maps;
 use members::Members;
 use node::StateEvent;
 use replicas::Replicas;
+use retention::Retention;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{Mono, NodeId, ShardId, crc};
 use storage::log::WriteSet;
@@ -127,6 +132,8 @@ pub type Broken = String;
 pub struct Invariants {
     logs: Logs,
     votes: Votes,
+    /// `None` in plans that give replicas other reasons to truncate.
+    retention: Option<Retention>,
     ledger: Ledger,
     leaders: Leaders,
     replicas: Replicas,
@@ -148,8 +155,13 @@ pub struct LeaseView {
 
 impl Invariants {
     /// Rules for a cluster with these members of each shard.
-    pub fn new(members: BTreeMap<ShardId, Vec<NodeId>>, flush_bytes: u64) -> Invariants {
-        Invariants { members: Members::new(members), bounds: Bounds::new(flush_bytes), ..Invariants::default() }
+    pub fn new(members: BTreeMap<ShardId, Vec<NodeId>>, plan: &Plan) -> Invariants {
+        Invariants {
+            members: Members::new(members),
+            bounds: Bounds::new(plan.shape.flush_bytes),
+            retention: atlas::logs_have_room(plan).then(Retention::default),
+            ..Invariants::default()
+        }
     }
 
     /// A process started with these logs.
@@ -159,6 +171,9 @@ impl Invariants {
     pub fn started(&mut self, node: NodeId, recovered: &Recoveries) -> Result<(), Broken> {
         recovered.replicas.iter().for_each(|replica| self.ledger.starts(node, replica.shard, replica.applied));
         self.logs.recovered(node, recovered)?;
+        if let Some(retention) = &mut self.retention {
+            recovered.replicas.iter().for_each(|replica| retention.observe(node, replica.shard, &self.logs));
+        }
         self.votes.recovered(node, recovered)
     }
 
@@ -168,11 +183,7 @@ impl Invariants {
     /// The rule that was broken.
     pub fn saw(&mut self, node: NodeId, seen: Seen, leases: impl Fn(ShardId) -> Vec<LeaseView>) -> Result<(), Broken> {
         match seen {
-            Seen::Durable(set) => {
-                self.logs.durable(node, &set);
-                self.votes.durable(node, &set);
-                self.versions.durable(node, &set)
-            }
+            Seen::Durable(set) => self.durable(node, &set),
             Seen::Committed(shard, entries) => {
                 for entry in &entries {
                     if self.ledger.committed(node, shard, entry)? {
@@ -196,6 +207,16 @@ impl Invariants {
                 Ok(())
             }
         }
+    }
+
+    fn durable(&mut self, node: NodeId, set: &WriteSet) -> Result<(), Broken> {
+        self.retention.iter().try_for_each(|retention| retention.check(node, set, &self.logs))?;
+        self.logs.durable(node, set);
+        if let Some(retention) = &mut self.retention {
+            set.records.iter().for_each(|record| retention.observe(node, record.shard(), &self.logs));
+        }
+        self.votes.durable(node, set);
+        self.versions.durable(node, set)
     }
 
     /// A process that supports cluster versions up to `program` adopted this cluster map.

@@ -202,7 +202,7 @@ impl World {
             clients: Clients::new(&plan, rng.fork()),
             operators: Operators::new(&plan),
             auditor: None,
-            invariants: Invariants::new(members, plan.shape.flush_bytes),
+            invariants: Invariants::new(members, &plan),
             restorer: None,
             filler: None,
             latest: Arc::new(map.clone()),

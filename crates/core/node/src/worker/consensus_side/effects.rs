@@ -6,13 +6,9 @@ use crate::worker::log_view::entry_to_log;
 use cluster::PeerMessage;
 use cluster::recovery::LogEnd;
 use consensus::{EntryKind, HardState, MembershipError, MessageKind, Persist, Ready, Role};
-use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
 use storage::Disk;
-use storage::log::{LogReader, Record, WriteSet};
-
-/// Truncating the log costs a record, so it waits until this many entries can be removed, unless the disk is full.
-const COMPACT_ENTRIES_MIN: u64 = 256;
+use storage::log::{Record, WriteSet};
 
 impl<D: Disk + Clone> Slot<D> {
     pub(super) fn take(
@@ -133,55 +129,6 @@ impl<D: Disk + Clone> Slot<D> {
         if let Some(number) = last {
             self.group.persisted(number, now);
         }
-    }
-
-    /// Frees flushed log entries that every follower has, or that exceed `bytes_kept`. While the log has at most
-    /// `bytes_catch_up`, the entries that followers need after a snapshot stay. Entries that a backup has not archived
-    /// stay until the worker's whole log exceeds `bytes_max`, and on a full disk only until the archive has made no
-    /// progress for `archive_timeout`. A quarantined replica cannot send a snapshot, so it keeps its entries for a
-    /// lagging intact peer, up to the same `bytes_max` or a full disk.
-    pub(super) fn compact(
-        &mut self,
-        log: &LogReader<D>,
-        (bytes_kept, bytes_catch_up, bytes_max): (u64, u64, u64),
-        disk_full: bool,
-        archive_timeout: Duration,
-        now: Mono,
-        set: &mut WriteSet,
-    ) {
-        let flushed = self.flushed.0.min(self.applied);
-        if flushed <= self.start {
-            return;
-        }
-        let bytes = log.bytes(self.handle.id);
-        let over = bytes > bytes_kept;
-        let entries_min = if over || disk_full || self.start < self.purge_mark { 1 } else { COMPACT_ENTRIES_MIN };
-        if flushed < self.start + entries_min {
-            return;
-        }
-        let has_room = !over || log.live_bytes() <= bytes_max;
-        if self.group.is_quarantined() && has_room && !disk_full {
-            return;
-        }
-        let needed = if !over {
-            self.group.lowest_matched()
-        } else if bytes <= bytes_catch_up {
-            self.needed_to_catch_up()
-        } else {
-            None
-        };
-        let unarchived = self.handle.needed_by_backups().filter(|archived| *archived < flushed);
-        self.archive_lag.observe(unarchived, now);
-        let may_wait = !disk_full || !self.archive_lag.exceeds(archive_timeout, now);
-        let unarchived = unarchived.filter(|_| may_wait && has_room);
-        let target = [needed, unarchived].into_iter().flatten().fold(flushed, u64::min);
-        if target < self.start + entries_min {
-            return;
-        }
-        let Some(term) = self.group.term_of(target) else { return };
-        self.group.compact(target, term);
-        self.start = target;
-        set.records.push(Record::Start { shard: self.handle.id, index: target, term });
     }
 
     /// Makes role, lease and progress visible to connections and to the state side.

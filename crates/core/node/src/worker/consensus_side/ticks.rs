@@ -62,6 +62,8 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             {
                 slot.hibernating = true;
                 slot.group.hibernate();
+                // Entries that were retained for a lagging member can be truncated now.
+                self.touched.insert(*shard);
             }
         }
     }
