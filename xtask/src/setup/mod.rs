@@ -181,7 +181,7 @@ impl Setup {
 
     /// Makes a prerequisite available, or says why it is not.
     pub fn provide(&mut self, need: Need) -> Outcome {
-        if need == Need::Binary && self.given.is_some() {
+        if matches!(need, Need::Binary | Need::Shipped) && self.given.is_some() {
             return self.check_given();
         }
         let attempt = || check_packages(&[need]).and_then(|()| provide(need, self.profile));

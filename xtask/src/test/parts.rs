@@ -293,7 +293,7 @@ pub const PARTS: &[Part] = &[
     long("joining", Py("joining"), &[Binary], "join tokens; cloned and foreign nodes are refused"),
     long("splits-long", Py("splits"), &[PythonClients, Binary], "more splits and merges, under full load"),
     long("install", Py("install"), &[Redis, UnicodeData, Packages], "the tarball, the .deb and cargo install"),
-    long("docker", Py("docker"), &[Root, Docker, PythonClients, Redis, Etcd, Curl, PrometheusServer, Binary],
+    long("docker", Py("docker"), &[Root, Docker, PythonClients, Redis, Etcd, Curl, PrometheusServer, Shipped],
         "the image and Compose under a real engine: faults, monitoring, 256 MiB and half a core"),
     long("pgo", Check(&[pgo::check]), &[LlvmTools, Python], "the profile-guided build of releases, and the simulator on it"),
     long("release-artifacts", Py("release_artifacts"), &[Root, Docker, Helm, ReleaseTools, Curl, Binary],

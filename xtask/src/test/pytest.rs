@@ -119,6 +119,9 @@ fn plan_entry(part: &Part, options: &Options) -> Value {
     for need in part.needs {
         match need {
             Need::LaterEtcd => variables["PATH"] = setup::path_with_later_etcd().to_string_lossy().into(),
+            Need::Shipped if std::env::var_os("E2E_BIN").is_none() => {
+                variables["E2E_BIN"] = setup::target().join("dist/polder").to_string_lossy().into();
+            }
             Need::Released(commit) => variables["E2E_OLD_BIN"] = builds::released(commit).to_string_lossy().into(),
             _ => {}
         }
