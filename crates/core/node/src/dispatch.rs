@@ -169,6 +169,14 @@ impl<R> Dispatcher<R> {
         }
     }
 
+    /// Routes requests that one client has sent together, and leaves `tasks` empty.
+    pub fn submit_pipeline(&mut self, tasks: &mut Vec<Task<R>>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+        let last_write = tasks.iter().rposition(|task| !task.request.work.is_read()).unwrap_or(0);
+        for (position, task) in tasks.drain(..).enumerate() {
+            self.submit(Task { precedes_write: position < last_write, ..task }, now, out);
+        }
+    }
+
     /// Routes a request from a client of this node.
     pub fn submit(&mut self, task: Task<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         if let Some(worker) = self.served_here(&task) {

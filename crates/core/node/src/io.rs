@@ -31,6 +31,8 @@ pub struct Task<R> {
     pub blocking: Option<Blocking>,
     /// Later requests of its session may reach a leader without passing the worker that holds it.
     pub may_be_overtaken: bool,
+    /// A write follows it in its pipeline. If it is a read, a second attempt could see that write.
+    pub(crate) precedes_write: bool,
     /// Its evaluations that have stopped at a miss.
     pub(crate) misses: u8,
     /// Whether its keys were fetched while it was parked behind another task.
@@ -56,6 +58,7 @@ impl<R> Task<R> {
             to,
             blocking,
             may_be_overtaken: false,
+            precedes_write: false,
             misses: 0,
             is_fetched_ahead: false,
             seed: 0,

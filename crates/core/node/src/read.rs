@@ -49,8 +49,8 @@ pub enum Read {
 /// `now` must have been read after the request arrived: a lease that holds then covers every write acknowledged before.
 #[must_use]
 pub fn read(handle: &ShardHandle, request: &Request, memory: &MemoryBudget, now: Mono, wall: WallMs) -> Read {
-    // A resend may have a stored reply, which only the worker finds.
-    let is_readable = is_read_only(&request.work) && !request.is_resend();
+    // Only the worker stores and replays the replies of numbered requests.
+    let is_readable = is_read_only(&request.work) && request.forwarding.is_none();
     let Some(local) = handle.local.as_ref().filter(|_| is_readable) else { return Read::Pass };
     if !handle.is_fresh(request.freshness, now)
         || is_ahead_of_replica(handle, request)

@@ -94,7 +94,8 @@ impl<R> Dispatcher<R> {
         let (state, is_write) = (self.streams.entry(flight.stream()).or_insert(empty), !request.work.is_read());
         debug_assert_eq!(state.node, to, "a stream is never in flight to two nodes");
         // A read needs its number only for its order among writes.
-        if let Some(sequence) = flight.sequence.filter(|_| is_write || state.writes > 0 || flight.is_resend) {
+        let is_among_writes = is_write || state.writes > 0 || flight.task.precedes_write;
+        if let Some(sequence) = flight.sequence.filter(|_| is_among_writes || flight.is_resend) {
             let forwarding = self.sequences.forwarding(request.shard, sequence, flight.is_resend, state.count > 0);
             request.forwarding = Some(Box::new(forwarding));
         }

@@ -483,3 +483,18 @@ fn a_forwarded_write_waits_for_as_long_as_its_leader_announces_a_script() {
     bench.wait(4_000);
     assert_eq!(bench.seen(), "b:UNKNOWNOUTCOME");
 }
+
+#[test]
+fn pipelined_reads_are_numbered_only_if_a_write_follows() {
+    for (last, expected) in [("get", false), ("incr", true)] {
+        let mut bench = Bench::at(ClusterVersion::LATEST);
+        let request = |(name, key)| task_of(Work::Single(command(&[name, key])), key, 1, BEGIN);
+        let mut pipeline = [("get", "a"), ("get", "b"), (last, "c")].map(request).to_vec();
+        bench.dispatcher.submit_pipeline(&mut pipeline, BEGIN, &mut bench.out);
+        let numbered = bench.out.iter().map(|output| match output {
+            DispatchOutput::Send(_, PeerMessage::Forward { request, .. }) => request.forwarding.is_some(),
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(Vec::from_iter(numbered), [expected; 3]);
+    }
+}

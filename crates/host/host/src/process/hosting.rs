@@ -172,7 +172,7 @@ impl Node {
     /// Sends a control message to the leader of a shard, and drops the answer.
     pub(crate) fn send_to_leader(&self, shard: ShardId, control: Control, wakes: &mut Wakes) {
         let task = Task::new(self.gateway.control(shard, control), clock::now(), Waiter::only(Arc::default(), shard));
-        self.submit_elsewhere([task], wakes);
+        self.submit_elsewhere(&mut vec![task], wakes);
     }
 
     /// Sends an admin command and waits for its outcome.

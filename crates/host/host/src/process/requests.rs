@@ -68,7 +68,7 @@ impl Node {
         let task = Task::new(request, clock::now(), to);
         match path {
             RequestPath::Local(worker) => self.submit_local(worker, vec![task], &mut wakes),
-            RequestPath::Dispatched => self.submit_elsewhere([task], &mut wakes),
+            RequestPath::Dispatched => self.submit_elsewhere(&mut vec![task], &mut wakes),
         }
         wakes.finish(&self.peers);
         mailbox.answer().await
@@ -92,12 +92,12 @@ impl Node {
         inbox.state.send(StateInput::Tasks(tasks));
     }
 
-    /// Hands tasks to the dispatcher, which finds their leader or replica.
-    pub fn submit_elsewhere(&self, tasks: impl IntoIterator<Item = Task<Waiter>>, wakes: &mut Wakes) {
+    /// Hands one client's tasks to the dispatcher, which finds their leader or replica.
+    pub fn submit_elsewhere(&self, tasks: &mut Vec<Task<Waiter>>, wakes: &mut Wakes) {
         self.dispatch(wakes, |dispatcher, out| {
             let now = clock::now();
             dispatcher.set_slow_readers(self.memory.has_slow_readers());
-            tasks.into_iter().for_each(|task| dispatcher.submit(task, now, out));
+            dispatcher.submit_pipeline(tasks, now, out);
         });
     }
 

@@ -104,7 +104,7 @@ impl Connection {
             }
         }
         if !self.outbox.dispatched.is_empty() {
-            self.node.submit_elsewhere(self.outbox.dispatched.drain(..), &mut wakes);
+            self.node.submit_elsewhere(&mut self.outbox.dispatched, &mut wakes);
         }
         wakes.finish(&self.node.peers);
     }

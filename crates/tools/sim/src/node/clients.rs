@@ -42,12 +42,14 @@ impl SimNode {
             out.push(NodeEffect::Replies(connection, replies));
         }
         self.connections.insert(connection, opened);
+        let mut dispatched = Vec::new();
         for (path, task) in tasks {
             match path {
                 RequestPath::Local(worker) => self.state_input(worker, StateInput::Tasks(vec![task]), out),
-                RequestPath::Dispatched => self.dispatch(out, |d, o| d.submit(task, now, o)),
+                RequestPath::Dispatched => dispatched.push(task),
             }
         }
+        self.dispatch(out, |d, o| d.submit_pipeline(&mut dispatched, now, o));
     }
 
     /// A client's connection ended.
