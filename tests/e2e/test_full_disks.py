@@ -256,6 +256,9 @@ def test_an_etcd_namespace_is_emptied_and_compacted(system):
 
 def test_a_node_joins_and_another_is_drained(system):
     model, _ = filled(system)
+    # Writes stop when a majority is full, which can leave the third disk within the 32 MiB of hysteresis.
+    for mount in system.disks[:3]:
+        occupy(mount / "more", 32 * MIB)
     system.join_node()
     proc.wait_for("the new node", lambda: system.ready(3))
     proc.wait_for("the end of balancing", lambda: not re.search("next:|moves to", run(system, "cluster", "plan")))
