@@ -6,9 +6,13 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use state::rdb::{decode, encode, seal};
+use state::rdb::{Value, decode, encode, seal};
 
 fuzz_target!(|body: &[u8]| {
-    let Ok(value) = decode(&seal(body.to_vec()).into()) else { return };
+    let Ok(mut value) = decode(&seal(body.to_vec()).into()) else { return };
+    if let Value::Stream(stream) = &mut value {
+        // This flag describes the input for the importer, and is not stored.
+        stream.had_producers = false;
+    }
     assert_eq!(decode(&Bytes::from(encode(&value))), Ok(value), "values round trip");
 });
