@@ -89,6 +89,13 @@ impl ConnectionState {
         }
     }
 
+    /// See `Account::window`.
+    #[inline]
+    #[must_use]
+    pub fn tenant_window(&self) -> usize {
+        self.tenancy.account.as_ref().map_or(usize::MAX, |account| account.window())
+    }
+
     /// See `Account::shares_namespace`.
     pub(crate) fn shares_namespace(&self) -> bool {
         self.tenancy.account.as_ref().is_some_and(|account| account.shares_namespace())

@@ -8,7 +8,7 @@ use crate::report::Spent;
 use crate::usage::{Tally, Tenant, Usage, Waits};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use stdx::Mono;
 
@@ -88,6 +88,7 @@ pub struct Account {
     has_credit: AtomicBool,
     shares_namespace: AtomicBool,
     tolerance_ns: AtomicU64,
+    window: AtomicUsize,
     counters: Arc<Counters>,
 }
 
@@ -104,7 +105,8 @@ impl Drop for Seat {
 impl Account {
     pub(crate) fn new(tenant: Tenant, limiters: [Arc<Mutex<Limiter>>; 2], counters: Arc<Counters>) -> Account {
         let (books, is_restricted, has_credit, shares_namespace, tolerance_ns) = Default::default();
-        Account { tenant, limiters, books, is_restricted, has_credit, shares_namespace, tolerance_ns, counters }
+        let window = AtomicUsize::new(usize::MAX);
+        Account { tenant, limiters, books, is_restricted, has_credit, shares_namespace, tolerance_ns, window, counters }
     }
 
     /// Whose it is.
@@ -132,6 +134,13 @@ impl Account {
     #[must_use]
     pub fn has_credit(&self) -> bool {
         self.has_credit.load(Relaxed)
+    }
+
+    /// How many requests each of its connections may have in flight.
+    #[inline]
+    #[must_use]
+    pub fn window(&self) -> usize {
+        self.window.load(Relaxed)
     }
 
     /// Whether fair shares are on and another user writes to its namespace. Shards then need to know whose scripts they run.
@@ -163,6 +172,7 @@ impl Account {
         let has_credit = !is_pacing && credit.iter().zip(CREDIT_MIN).all(|(credit, least)| *credit >= least);
         books.credit = if has_credit || !has_quota { credit } else { [0; 2] };
         self.has_credit.store(has_credit, Relaxed);
+        self.window.store(books.pacer.window.requests().unwrap_or(usize::MAX), Relaxed);
         self.is_restricted.store(has_quota || is_pacing, Relaxed);
         self.shares_namespace.store(shares_namespace, Relaxed);
         let tolerance = books.pacer.detector.tolerance(expected_latency);

@@ -22,6 +22,8 @@ pub(crate) struct Contention {
     pub load: Load,
     /// Its share in cores, if another tenant may be waiting for it.
     pub allowed_cores: Option<f64>,
+    /// The same without the mild delays of light tenants, which are left to a window.
+    pub allowed_cores_with_window: Option<f64>,
     /// The pace of its long scripts on one node, if another user writes to its namespace.
     pub script_pace: Option<f64>,
     /// Whether its long scripts exceed `STALL_MAX`.
@@ -40,12 +42,20 @@ impl Writers {
     }
 }
 
+/// A kind of delayed tenant.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Delayed {
+    delay: Delay,
+    severe_delay: Delay,
+    is_busy: bool,
+}
+
 /// The loads of all active tenants, summed over the nodes.
 pub(crate) struct Loads<'a> {
     map: &'a ClusterMap,
     totals: BTreeMap<(NamespaceId, &'a str), Load>,
-    /// The lowest cores per weight among delayed tenants, by their delay and by whether they are busy.
-    lightest: BTreeMap<(Delay, bool), f64>,
+    /// The lowest cores per weight among the delayed tenants of each kind.
+    lightest: BTreeMap<Delayed, f64>,
     /// Whether pacing could lower any tenant's load.
     pub can_yield: bool,
     pub writers: Writers,
@@ -62,7 +72,8 @@ impl<'a> Loads<'a> {
             let (weight, is_busy) = (weight(map, *namespace, user), load.cores >= BUSY_CORES);
             // A tenant that pacing has made light must not pull the others down to its level.
             if load.delay != Delay::None && (is_busy || !load.is_paced) {
-                let share = lightest.entry((load.delay, is_busy)).or_insert(f64::INFINITY);
+                let kind = Delayed { delay: load.delay, severe_delay: load.severe_delay, is_busy };
+                let share = lightest.entry(kind).or_insert(f64::INFINITY);
                 *share = share.min(load.cores / weight);
             }
             if load.is_writer && load.script_lines == 0 && load.stall < STALL_PACE {
@@ -78,15 +89,25 @@ impl<'a> Loads<'a> {
         let load = *self.totals.get(&(tenant.namespace, &*tenant.user)).filter(|_| self.totals.len() > 1)?;
         let weight = weight(self.map, tenant.namespace, &tenant.user);
         // A busy tenant may be waiting for itself. It does not wait for a tenant whose own requests meet no queue.
-        let waiting = self.lightest.iter().filter(|((delay, is_busy), _)| {
-            (load.is_paced || *delay == Delay::Persistent) && (load.may_queue || !is_busy)
-        });
-        let allowed_cores = waiting.map(|(_, share)| MARGIN * share * weight).reduce(f64::min);
+        let waiting = self.lightest.iter().filter(|(kind, _)| load.may_queue || !kind.is_busy);
+        let least = if load.is_paced { Delay::Brief } else { Delay::Persistent };
+        let allowed = |delay: fn(&Delayed) -> Delay| {
+            let shares = waiting.clone().filter(|(kind, _)| delay(kind) >= least);
+            shares.map(|(_, share)| MARGIN * share * weight).reduce(f64::min)
+        };
+        let allowed_cores = allowed(|kind| kind.delay);
+        let allowed_cores_with_window = allowed(|kind| if kind.is_busy { kind.delay } else { kind.severe_delay });
         let has_long_scripts = load.stall > 0.0 || load.script_lines > 0;
         let shards = if has_long_scripts { self.map.shards_of(tenant.namespace).count().max(1) as f64 } else { 1.0 };
         let per_node = STALL_PACE * shards / f64::from(load.script_lines.max(1));
         let script_pace = self.writers.beside(tenant).map(|other| per_node * weight / other);
-        Some(Contention { load, allowed_cores, script_pace, is_stalling: load.stall > STALL_MAX * shards })
+        Some(Contention {
+            load,
+            allowed_cores,
+            allowed_cores_with_window,
+            script_pace,
+            is_stalling: load.stall > STALL_MAX * shards,
+        })
     }
 }
 

@@ -8,6 +8,8 @@ use stdx::Mono;
 
 /// A tick is late when its samples exceed the tolerated latency by this part (1/n) of it on average.
 const EXCESS_PART: u32 = 50;
+/// The same for a severe delay.
+const SEVERE_EXCESS_PART: u32 = 4;
 /// A delay is persistent when so many of the last eight ticks with requests were late. A failover makes one or two late.
 const PERSISTENT_TICKS: u32 = 3;
 /// A late tick counts for this long if no request follows, since a client that waits sends few.
@@ -41,6 +43,7 @@ pub(crate) enum Delay {
 pub(crate) struct DelayDetector {
     /// One bit for each recent tick with requests, set if it was late. The lowest is the latest.
     history: u8,
+    severe_history: u8,
     judged: Mono,
     /// The mean latency in the latest tick with samples.
     mean: Duration,
@@ -71,9 +74,11 @@ impl DelayDetector {
             (self.sampled, self.sampled_ticks) = (now, ticks);
         }
         let tolerance = self.tolerance(expected);
-        let is_late =
-            Duration::from_nanos(waits.excess_ns) > tolerance / EXCESS_PART * waits.samples || lateness > tolerance;
-        self.history = (self.history << 1) | u8::from(is_late && now >= self.self_delayed_until);
+        for (history, part) in [(&mut self.history, EXCESS_PART), (&mut self.severe_history, SEVERE_EXCESS_PART)] {
+            let is_late =
+                Duration::from_nanos(waits.excess_ns) > tolerance / part * waits.samples || lateness > tolerance;
+            *history = (*history << 1) | u8::from(is_late && now >= self.self_delayed_until);
+        }
         self.judged = now;
     }
 
@@ -90,9 +95,17 @@ impl DelayDetector {
     }
 
     pub fn delay(&self, now: Mono) -> Delay {
-        if self.history & 1 == 0 || now.since(self.judged) >= EVIDENCE_LIFE {
+        self.delay_in(self.history, now)
+    }
+
+    pub fn severe_delay(&self, now: Mono) -> Delay {
+        self.delay_in(self.severe_history, now)
+    }
+
+    fn delay_in(&self, history: u8, now: Mono) -> Delay {
+        if history & 1 == 0 || now.since(self.judged) >= EVIDENCE_LIFE {
             Delay::None
-        } else if self.history.count_ones() < PERSISTENT_TICKS {
+        } else if history.count_ones() < PERSISTENT_TICKS {
             Delay::Brief
         } else {
             Delay::Persistent

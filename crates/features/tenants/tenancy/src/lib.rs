@@ -29,6 +29,7 @@ mod tenants;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod window;
 
 pub use account::{Account, Admission, Class, Seat, Ticket};
 pub use probation::PROBATION_SCRIPT_TIME;

@@ -3,6 +3,8 @@
 //! The cluster's capacity is unknown, so the pace follows feedback as in TCP: it falls quickly while a tenant that uses less
 //! for its weight waits behind other work, and rises slowly otherwise. Long scripts are too few for feedback, and their harm is
 //! known beforehand, so they get a line of their own with a fixed pace.
+//!
+//! A tenant with deep pipelines first gets a `Window`, and a pace only if that is not enough.
 
 use crate::account::Class;
 use crate::contention::{BUSY_CORES, Contention};
@@ -12,6 +14,7 @@ use crate::line::{Line, Place};
 use crate::report::{Load, Spent};
 use crate::tenants::Surroundings;
 use crate::usage::{Tally, Waits, shard_cost_ns};
+use crate::window::Window;
 use std::time::Duration;
 use stdx::Mono;
 
@@ -61,6 +64,7 @@ struct Activity {
 pub(crate) struct Pacer {
     requests: Line,
     scripts: Line,
+    pub window: Window,
     pub detector: DelayDetector,
     activity: Activity,
     /// See `Load`.
@@ -89,6 +93,11 @@ impl Pacer {
         self.requests.pace().is_some() || self.scripts.pace().is_some()
     }
 
+    /// Whether it has a pace or a window.
+    pub fn is_limiting(&self) -> bool {
+        self.is_pacing() || self.window.requests().is_some()
+    }
+
     pub fn line(&mut self, lane: Lane) -> &mut Line {
         match lane {
             Lane::Requests => &mut self.requests,
@@ -113,6 +122,7 @@ impl Pacer {
         self.activity.cost_ns += tally.usage.cpu_ns;
         self.activity.shard_ns += tally.shard_ns;
         self.activity.waits += tally.waits;
+        self.window.record(tally.pipeline_depth);
         self.requests.charge(seconds(tally.usage.cpu_ns), now);
     }
 
@@ -146,6 +156,7 @@ impl Pacer {
             cores: rounded(self.cores, 1e5),
             stall: rounded(self.stall, 1e2),
             delay,
+            severe_delay: self.detector.severe_delay(cx.now),
             may_queue: delay != Delay::None || shard_ns > u64::from(waits.samples) * SAMPLE_COVERS_NS,
             is_writer: self.detector.is_writer(cx.now),
             is_paced: pace.is_some(),
@@ -166,8 +177,13 @@ impl Pacer {
         }
     }
 
-    fn adjust_requests(&mut self, Contention { load, allowed_cores, .. }: Contention, now: Mono) {
+    fn adjust_requests(&mut self, contention: Contention, now: Mono) {
+        let Contention { load, mut allowed_cores, .. } = contention;
         let may_begin = (load.cores >= BUSY_CORES || load.is_paced) && self.cores > NODE_FLOOR_CORES;
+        self.window.adjust(may_begin && allowed_cores.is_some_and(|allowed| load.cores > allowed), now);
+        if self.window.is_effective(now) {
+            allowed_cores = contention.allowed_cores_with_window.filter(|_| !self.window.is_settling(now));
+        }
         let pace = match (self.requests.pace(), allowed_cores.filter(|allowed| load.cores > *allowed)) {
             (pace, Some(allowed)) if pace.is_some() || may_begin => {
                 let part_here = (self.cores / load.cores).min(1.0);
@@ -186,6 +202,7 @@ impl Pacer {
     }
 
     pub fn release(&mut self) {
+        self.window = Window::default();
         self.requests.release();
         self.scripts.release();
     }

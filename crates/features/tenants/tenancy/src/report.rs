@@ -70,6 +70,8 @@ pub(crate) struct Load {
     /// Seconds per second in long scripts.
     pub stall: f64,
     pub delay: Delay,
+    /// The same, by a higher threshold.
+    pub severe_delay: Delay,
     /// False if its samples show that its work meets no queue.
     pub may_queue: bool,
     /// See `DelayDetector::is_writer`.
@@ -85,6 +87,7 @@ impl AddAssign for Load {
         self.cores += other.cores;
         self.stall += other.stall;
         self.delay = self.delay.max(other.delay);
+        self.severe_delay = self.severe_delay.max(other.severe_delay);
         self.may_queue |= other.may_queue;
         self.is_writer |= other.is_writer;
         self.is_paced |= other.is_paced;

@@ -233,7 +233,7 @@ impl Tenants {
     #[must_use]
     pub fn throttling(&self) -> Throttling {
         let state = self.state.lock();
-        let paced = state.accounts.iter().filter(|(_, account)| account.books.lock().pacer.is_pacing());
+        let paced = state.accounts.iter().filter(|(_, account)| account.books.lock().pacer.is_limiting());
         Throttling {
             delayed_by_quota: self.counters.delayed_by_quota.load(Relaxed),
             delayed_by_fair_share: self.counters.delayed_by_fair_share.load(Relaxed),

@@ -20,6 +20,8 @@ struct Client {
     queued: Option<Mono>,
     /// It shares no queue with other clients.
     has_own_cpu: bool,
+    /// It stands for this place in a connection's pipeline.
+    depth: usize,
     latencies: Vec<Duration>,
     refused: u64,
 }
@@ -75,6 +77,7 @@ impl World {
                 ticket: None,
                 queued: None,
                 has_own_cpu: false,
+                depth: 1,
                 latencies: Vec::new(),
                 refused: 0,
             });
@@ -113,7 +116,7 @@ impl World {
             return;
         }
         if let Some(queued) = client.queued.take() {
-            let mut tally = Tally::default();
+            let mut tally = Tally { pipeline_depth: client.depth, ..Tally::default() };
             client.account.sample_latency(&mut tally, queued, now);
             client.account.record(&tally, now);
             client
@@ -124,6 +127,9 @@ impl World {
             return;
         }
         let account = &client.account;
+        if client.depth > account.window() {
+            return;
+        }
         match client
             .ticket
             .take()
@@ -240,6 +246,34 @@ fn a_quiet_tenant_keeps_its_latency_beside_a_heavy_one_on_another_node() {
     assert!(latency < EXPECTED && heavy_cores > 0.5, "{latency:?}, {heavy_cores}");
     let (latency, _) = run(true, 100_000);
     assert!(latency < EXPECTED, "{latency:?}");
+}
+
+/// A quiet tenant beside one connection with a pipeline of 256.
+fn beside_a_pipeline(cost_us: u64) -> World {
+    let mut world = World::new(15);
+    world.connect(1, "heavy", 256, 0, cost_us);
+    world.clients.iter_mut().zip(1..).for_each(|(client, depth)| client.depth = depth);
+    world.connect(0, "quiet", 2, 5_000, 20);
+    world.run(5);
+    world.run(5);
+    world
+}
+
+#[test]
+fn a_window_shortens_a_deep_pipeline_and_keeps_the_cpu_busy() {
+    let mut world = beside_a_pipeline(60);
+    assert!(world.percentile("quiet", 99) < EXPECTED * 3 / 2, "{:?}", world.percentile("quiet", 99));
+    assert_near(world.served("heavy") * 60.0 / 5e6, 1.0, 0.02);
+    assert!(!world.has_paced());
+    world.clients.truncate(256);
+    world.run(6);
+    assert_eq!(world.clients[0].account.window(), usize::MAX, "the tenant is alone");
+}
+
+#[test]
+fn a_pace_follows_when_the_smallest_window_is_too_large() {
+    let world = beside_a_pipeline(1_000);
+    assert!(world.has_paced() && world.percentile("quiet", 75) < EXPECTED, "{:?}", world.percentile("quiet", 75));
 }
 
 #[test]

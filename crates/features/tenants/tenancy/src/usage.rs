@@ -72,6 +72,8 @@ pub struct Tally {
     pub usage: Usage,
     /// The requests that ran without `Account::admit`, because of `Account::has_credit`.
     pub requests_on_credit: u64,
+    /// The most requests that it had in flight.
+    pub pipeline_depth: usize,
     /// The part of the CPU time that is spent on shards.
     pub(crate) shard_ns: u64,
     pub(crate) waits: Waits,

@@ -71,7 +71,7 @@ impl Connection {
             && self.gathering.is_none()
             && (self.pipeline.is_empty() || !self.state.is_state_change_pending())
             && self.pipeline.blocked().is_none()
-            && self.pipeline.len() < self.node.config.limits.connection_queue
+            && self.pipeline.len() < self.node.config.limits.connection_queue.min(self.state.tenant_window())
             && self.pipeline.reads() < if self.outbox.had_large_reply { 1 } else { READS_IN_FLIGHT_MAX }
             && !self.pipeline.has_long_read()
             && (self.outbox.in_flight_bytes < LARGE_BYTES || !self.memory.budget().is_exhausted())
@@ -124,6 +124,8 @@ impl Connection {
             // The rest shares its allocation with a large request, and would keep that in memory.
             self.input = BytesMut::from(&self.input[..]);
         }
+        let tally = self.state.tally();
+        tally.pipeline_depth = tally.pipeline_depth.max(self.pipeline.len());
         self.end_batch(wall);
         self.submit();
         any
