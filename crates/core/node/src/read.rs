@@ -119,6 +119,9 @@ pub(crate) fn attempt(handle: &ShardHandle, local: &Local, request: &Request, wa
         return Attempt::Pass;
     }
     handle.uses().note(seed, || request.work.scope());
+    if matches!(&request.work, Work::Single(command) if command.spec.has_keys()) {
+        local.replica.note_client_read();
+    }
     if handle.known_long.contains(&request.work) {
         return Attempt::TooLong;
     }

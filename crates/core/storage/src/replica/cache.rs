@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use quick_cache::{Equivalent, Weighter};
 use smallvec::SmallVec;
 use std::hash::{BuildHasher, Hash, Hasher};
+use std::ops::RangeInclusive;
 
 /// Keys up to this length are stored in their slot, which saves a hit one miss of the processor's cache.
 const INLINE_KEY_BYTES: usize = 32;
@@ -27,6 +28,12 @@ const EXPECTED_ENTRY_BYTES: u64 = 1024;
 
 /// A value larger than this part (1/n) of the cache is not worth the evictions.
 const LARGEST_PART: u64 = 64;
+
+/// Unread values leave this part (1/n) of the cache free, so that they evict nothing.
+const RESERVED_PART: u64 = 4;
+
+/// The sizes of values that are cached unread. Empty ones are index entries, and large ones save little time for their memory.
+const UNREAD_VALUE_BYTES: RangeInclusive<usize> = 1..=512;
 
 /// Tags may take this part (1/n) of the capacity. Values get all that tags do not use.
 const TAGS_PART: u64 = 2;
@@ -185,19 +192,38 @@ impl Cache {
         }
     }
 
-    /// Takes over an entry of a flushed table if it was read there or its key is cached. That does not count as a use.
-    pub(crate) fn update(&self, owner: Owner, slot: Slot<'_>) {
+    /// The space for values that have not been read yet.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        let capacity = self.map.capacity();
+        (capacity - capacity / RESERVED_PART).saturating_sub(self.map.weight())
+    }
+
+    /// Takes over an entry of a flushed table if it was read there, its key is cached, or it is small and fits into `spare_bytes`.
+    /// That does not count as a use.
+    pub(crate) fn update(&self, owner: Owner, slot: Slot<'_>, spare_bytes: &mut u64) {
         if self.tags.update(owner, slot) {
             self.fit_values(&self.capacity.lock());
         }
         let lookup = Lookup::new(owner, slot.probe());
         if !slot.is_hot() && !self.map.contains(&lookup) {
-            return;
+            return self.fill_spare(&lookup, slot, spare_bytes);
         }
         match slot.to_bytes().filter(|value| self.admits(slot.probe(), value)).map(detached) {
             Some(value) if slot.is_hot() => self.map.insert(lookup.to_key(), value),
             Some(value) => self.map.replace(lookup.to_key(), value),
             None => self.map.remove(&lookup),
+        }
+    }
+
+    fn fill_spare(&self, lookup: &Lookup<'_>, slot: Slot<'_>, spare_bytes: &mut u64) {
+        if *spare_bytes > 0
+            && let Some(value) = slot.to_bytes()
+            && UNREAD_VALUE_BYTES.contains(&value.len())
+            && self.admits(slot.probe(), &value)
+        {
+            let key = lookup.to_key();
+            *spare_bytes = spare_bytes.saturating_sub(ByBytes.weight(&key, &value));
+            self.map.insert(key, detached(value));
         }
     }
 

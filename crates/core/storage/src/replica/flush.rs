@@ -14,6 +14,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// A flush that removes keys may use the engine's reserve if its values have at most this many bytes.
 const REMOVAL_VALUE_BYTES_MAX: usize = 1 << 20;
+/// After a client's read, so many flushes of the replica cache what they write.
+const CACHING_FLUSHES: u8 = 32;
 
 /// The result of a flush.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -38,6 +40,16 @@ struct Portion {
     // Oldest first.
     tables: Vec<Arc<Frozen>>,
     applied: Applied,
+}
+
+impl Replica {
+    /// Notes that clients read keys here, so that they will probably read what is written next, too.
+    #[inline]
+    pub fn note_client_read(&self) {
+        if self.caching_flushes.load(Relaxed) != CACHING_FLUSHES {
+            self.caching_flushes.store(CACHING_FLUSHES, Relaxed);
+        }
+    }
 }
 
 impl Store {
@@ -116,14 +128,16 @@ impl Portion {
         std::iter::once(Change::put(&self.record.0, &self.record.1)).chain(prefetched(data))
     }
 
-    /// Updates the caches to the engine's new contents. A value is cached only if it was read in its memtable, or if its key was
-    /// cached (a command that changes a key reads it first). The memtables still hide these keys, so no reader can put an older
+    /// Updates the caches to the engine's new contents. A value is cached if it was read in its memtable, if its key was cached, or if
+    /// clients read this replica and the cache has spare space. The memtables still hide these keys, so no reader can put an older
     /// value back.
     fn update_cache(&self) {
         let shared = &self.replica.shared;
+        let is_read = self.replica.caching_flushes.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
+        let mut spare_bytes = if is_read { self.cache.spare_bytes() } else { 0 };
         // Oldest memtable first, so that newer entries win.
         for slot in self.tables.iter().flat_map(|frozen| frozen.table.slots()) {
-            self.cache.update(self.owner, slot);
+            self.cache.update(self.owner, slot, &mut spare_bytes);
         }
         self.ranges.absorb(&shared.ranges, |span| self.layers(span));
     }

@@ -70,6 +70,7 @@ use merge::Part;
 use parking_lot::RwLock;
 use ranges::Ranges;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU8;
 use stdx::ShardId;
 use store::Shared;
 use table::Table;
@@ -83,6 +84,8 @@ pub struct Replica {
     shard: ShardId,
     state: RwLock<State>,
     shared: Arc<Shared>,
+    /// How many more flushes cache what they write.
+    caching_flushes: AtomicU8,
 }
 
 /// A replica's mutable state.

@@ -336,7 +336,7 @@ impl Replica {
         if record.is_discarded {
             state.integrity = Integrity::Discarded;
         }
-        Arc::new(Replica { shard, state: RwLock::new(state), shared })
+        Arc::new(Replica { shard, state: RwLock::new(state), shared, caching_flushes: 0.into() })
     }
 
     /// Whether the tables of all replicas, those on their way to the engine included, take twice the flush limit of

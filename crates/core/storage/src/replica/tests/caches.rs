@@ -110,3 +110,23 @@ fn tags_spare_most_reads_of_values_that_exceed_the_cache() {
     assert!(store.cache_lookups().misses < KEYS as u64 / 20, "{:?}", store.cache_lookups());
     assert_eq!(replica.read().get_abridged(key(1).as_bytes(), &b'x').unwrap().unwrap().len(), 1000);
 }
+
+#[test]
+fn flushed_values_take_spare_cache_space_only_where_clients_read() {
+    const BUDGET: u64 = 400_000;
+    let (store, replica) = replica();
+    store.set_cache_bytes(BUDGET);
+    let write = |index, keys: std::ops::Range<usize>| {
+        apply(&replica, index, keys.map(|n| put(&key(n), &format!("value {index}"))).collect());
+        store.flush().unwrap();
+    };
+    let is_cached = |n| replica.read().possible_miss(key(n).as_bytes(), None).is_none();
+    write(1, 0..100);
+    assert!(!(0..100).any(is_cached));
+    replica.note_client_read();
+    write(2, 0..100);
+    write(3, 100..KEYS);
+    assert!((0..100).all(is_cached) && !(100..KEYS).all(is_cached), "unread values evict nothing");
+    write(4, 0..1);
+    assert_eq!(replica.read().get(key(0).as_bytes()).unwrap(), Some(b("value 4")));
+}
