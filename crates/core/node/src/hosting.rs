@@ -113,6 +113,19 @@ pub fn without(table: &RouteTable, shard: ShardId, now: Mono) -> RouteTable {
     RouteTable::new(table.map.clone(), handles)
 }
 
+/// Removes the replicas that a failed adoption or release has left in the store. The caller excludes adoptions and releases meanwhile.
+///
+/// # Errors
+/// When the engine cannot remove one. It is still there for the next call.
+pub fn remove_orphans(node: NodeId, table: &RouteTable, store: &Store) -> Result<(), EngineError> {
+    let is_orphan = |shard: &ShardId| match table.shards.get(shard) {
+        Some(handle) => handle.local.is_none() && !table.map.hosts(node, *shard),
+        None => table.map.is_gone(*shard),
+    };
+    let replicas = store.replicas();
+    replicas.iter().map(|replica| replica.shard()).filter(is_orphan).try_for_each(|shard| store.remove_replica(shard))
+}
+
 /// A new handle for the same shard, which keeps the leader and the shared state of `old`.
 fn replacement_handle(old: &ShardHandle, local: Option<Local>, now: Mono) -> Arc<ShardHandle> {
     let fresh = ShardHandle::new(old.id, old.namespace, old.layout, old.worker, local, now).in_place_of(old);
@@ -136,6 +149,26 @@ mod tests {
 
     fn after(map: &ClusterMap, command: &AdminCommand) -> Arc<ClusterMap> {
         Arc::new(map.after(command).unwrap().unwrap())
+    }
+
+    #[test]
+    fn a_replica_is_an_orphan_only_after_its_release() {
+        let first = Arc::new(bootstrap([(1, NodeRecord::at("n1", [1, 2, 3, 4, 5]))].into(), 1));
+        let forming = after(&first, &AdminCommand::Split { shard: 2, at: Some(500) });
+        let abandoned = after(&forming, &AdminCommand::Abandon { shard: 4 });
+        let store = Store::open(Arc::new(MemEngine::new()), StoreOptions::default()).unwrap();
+        let host = Host { node: NodeId(1), engine: 0, workers: 1 };
+        let mut tables = vec![RouteTable::new(Arc::default(), BTreeMap::new())];
+        for map in [first, forming, abandoned] {
+            tables.push(adopt(host, tables.last().unwrap(), map, &store, Mono(1)).unwrap().table);
+        }
+        tables.push(without(&tables[3], ShardId(4), Mono(1)));
+        let all = store.replicas().len();
+        for (table, removed) in tables[1..].iter().zip([0, 0, 0, 1]) {
+            remove_orphans(host.node, table, &store).unwrap();
+            assert_eq!(store.replicas().len(), all - removed);
+        }
+        assert!(store.replica(ShardId(4)).is_none());
     }
 
     #[test]

@@ -8,7 +8,7 @@ use gateway::RequestPath;
 
 use cluster::{AdminCommand, ClusterMap, Control, IdentityError, PeerMessage, Refused};
 use command::{Fault, Reply};
-use node::hosting::{Adoption, Host, adopt, without};
+use node::hosting::{Adoption, Host, adopt, remove_orphans, without};
 use node::{ConsensusInput, StateInput, Task, worker_of};
 
 use std::sync::Arc;
@@ -155,12 +155,20 @@ impl Node {
         self.shared.replace(table);
         match self.store.remove_replica(shard) {
             Ok(()) => tracing::info!(event = "replica-removed", %shard, "removed this node's replica"),
-            // The next start finds the replica and checks it again.
+            // `remove_orphans` tries again.
             Err(error) => tracing::warn!(%shard, %error, "a replica that is not needed could not be removed"),
         }
         if map.hosts(self.id, shard) {
             // The map has meanwhile placed the shard here again.
             self.host(map);
+        }
+    }
+
+    /// Deletes the replicas that a failed adoption or release has left behind.
+    pub(crate) fn remove_orphans(&self) {
+        let Some(_one_at_a_time) = self.membership.adopting.try_lock() else { return };
+        if let Err(error) = remove_orphans(self.id, &self.shared.table(), &self.store) {
+            tracing::warn!(%error, "a replica that is not needed could not be removed");
         }
     }
 

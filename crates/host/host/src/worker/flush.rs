@@ -20,6 +20,8 @@ const FLUSH_AGE_PRESSED: Duration = Duration::from_secs(1);
 const FULL_DISK_AFTERMATH: Duration = Duration::from_secs(60);
 /// Pause after a failed flush.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+/// Intervals between two searches for orphaned replicas.
+const ORPHAN_ROUNDS: u64 = 100;
 /// Keys removed in one step of garbage collection.
 const GARBAGE_KEYS: usize = 4_096;
 
@@ -40,7 +42,7 @@ impl<D: Disk> FlushThread<D> {
         platform::lower_thread_priority();
         let mut flushed = Instant::now();
         let mut full_at: Option<Instant> = None;
-        loop {
+        for round in 1_u64.. {
             let stop = !matches!(self.stop.recv_timeout(INTERVAL), Err(RecvTimeoutError::Timeout));
             let bytes = self.node.store.memory_bytes();
             if self.node.workers.iter().any(|worker| worker.full.load(Relaxed)) {
@@ -58,6 +60,9 @@ impl<D: Disk> FlushThread<D> {
             }
             self.node.confine_damage();
             self.prepare();
+            if round.is_multiple_of(ORPHAN_ROUNDS) {
+                self.node.remove_orphans();
+            }
             if let Err(error) = self.node.store.collect_garbage(GARBAGE_KEYS) {
                 tracing::warn!(%error, "garbage could not be removed");
             }

@@ -375,6 +375,7 @@ impl SimNode {
                 let _ = worker.preparer.prepare();
             }
             // A later step retries what cannot be removed.
+            let _ = node::hosting::remove_orphans(self.id, &self.table(), &self.store);
             let _ = self.store.collect_garbage(GARBAGE_KEYS);
         }
     }
