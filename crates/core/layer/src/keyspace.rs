@@ -18,6 +18,9 @@ use stdx::{Mono, WallMs};
 const PAGE_BYTES: u32 = 1 << 20;
 /// The key that [`Keyspace::mark_history`] writes.
 const HISTORY_MARK: &str = "compaction";
+/// How often, and how many times, [`Keyspace::time`] checks whether clocks have been compared.
+const CLOCK_POLL: Duration = Duration::from_millis(20);
+const CLOCK_POLLS_MAX: u32 = 100;
 
 /// A future that a trait object returns.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -39,8 +42,10 @@ pub trait Transport: Send + Sync {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
     /// The monotonic clock.
     fn now(&self) -> Mono;
-    /// The wall clock. It differs between nodes.
+    /// This node's estimate of the cluster time. Deadlines use [`Keyspace::time`].
     fn wall(&self) -> WallMs;
+    /// False while `wall` is only the machine's clock, as after a start.
+    fn is_clock_compared(&self) -> bool;
     /// Bytes that nobody can predict.
     ///
     /// # Errors
@@ -87,6 +92,17 @@ impl Keyspace {
     #[must_use]
     pub fn transport(&self) -> &dyn Transport {
         &*self.transport
+    }
+
+    /// The cluster time. A node that has just started waits until it has compared its clock with others.
+    pub async fn time(&self) -> Result<WallMs, Error> {
+        for _ in 0..CLOCK_POLLS_MAX {
+            if self.transport.is_clock_compared() {
+                return Ok(self.transport.wall());
+            }
+            self.transport.sleep(CLOCK_POLL).await;
+        }
+        Err(Error::Unavailable("this node has not compared its clock with another node's yet".to_owned()))
     }
 
     async fn ask<T: Message + Default>(&self, work: Coordinate, consistency: Consistency) -> Result<T, Error> {

@@ -29,7 +29,7 @@ pub fn wall() -> WallMs {
 }
 
 /// Whether `wall` rests on more than this machine's clock, or the cluster has no other.
-pub fn is_compared() -> bool {
+pub(crate) fn is_compared() -> bool {
     CLUSTER_TIME.load(Acquire) != UNKNOWN
 }
 

@@ -208,6 +208,11 @@ impl Transport for LayerNamespace {
         clock::wall()
     }
 
+    fn is_clock_compared(&self) -> bool {
+        // A shard's only replica needs no other node.
+        clock::is_compared() || self.leader() == Some(self.node.id)
+    }
+
     fn random(&self) -> Result<[u8; 32], Error> {
         crate::keys::random().map_err(|error| Error::Unavailable(format!("no random bytes: {error}")))
     }

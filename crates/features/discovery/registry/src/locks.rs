@@ -154,7 +154,7 @@ impl Registry {
             if !delay.is_zero() {
                 // The lease only removes the record: it counts whole seconds, and restarts at a failover.
                 let lease = self.keyspace.grant(LOCK_DELAY_MAX).await?;
-                let until = self.keyspace.transport().wall().0 + delay.as_millis() as u64;
+                let until = self.keyspace.time().await?.0 + delay.as_millis() as u64;
                 txn.put_leased(keys::lock_delay(key), until.to_string(), lease);
             }
             if self.keyspace.commit(txn).await?.succeeded {

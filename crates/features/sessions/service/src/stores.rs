@@ -75,10 +75,6 @@ impl Stores {
     }
 
     fn ready(&self, name: &str) -> Option<Sessions> {
-        // Deadlines must not come from the clock of a node that has just started.
-        if !host::clock::is_compared() && self.layers.find(name)?.leader() != Some(self.node.id) {
-            return None;
-        }
         if let Some((_, store)) = self.open.read().get(name).filter(|(namespace, _)| namespace.exists()) {
             return Some(store.clone());
         }

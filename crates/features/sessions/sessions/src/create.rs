@@ -94,7 +94,7 @@ impl Sessions {
             Record { user: user.unwrap_or_default(), label, version: 1, idle_timeout_ms, ..Record::default() };
         caller.authorize(Scope::User(&template.user), Access::Write)?;
         for attempt in 0..ATTEMPTS_MAX {
-            let created_ms = self.now().0;
+            let created_ms = self.keyspace.time().await?.0;
             let record =
                 Record { created_ms, absolute_deadline_ms: created_ms + absolute_timeout_ms, ..template.clone() };
             if let Some(issued) = self.insert(Insertion { record, data: data.clone(), cap, replaces: None }).await? {
@@ -145,7 +145,7 @@ impl Sessions {
         };
         let id = SessionId::new(handle, &self.random()?);
         record.id_digest = id.digest().to_vec().into();
-        record.touch(self.now());
+        record.touch(self.keyspace.time().await?);
         txn.if_revision(keys::record(handle), 0)
             .put(keys::record(handle), record.encode_to_vec())
             .put(keys::data(handle), data)
@@ -171,7 +171,7 @@ impl Sessions {
         }
         let mut others = page.entries.into_iter().map(Stored::decode).collect::<Result<Vec<_>, _>>()?;
         others.retain(|other| Some(other.handle) != replaced);
-        let now = self.now();
+        let now = self.keyspace.time().await?;
         let (mut kept, mut removed): (Vec<_>, Vec<_>) = others.into_iter().partition(|other| other.record.is_live(now));
         let evicted = (kept.len() + 1).saturating_sub(cap.max as usize);
         if evicted > 0 && cap.overflow == Overflow::Refuse {

@@ -43,7 +43,8 @@ impl Sessions {
             return Ok(Listing::default());
         }
         let page = self.keyspace.page(span.request(), limit * RECORD_BYTES, Consistency::Linearizable).await?;
-        let (mut entries, mut sessions, mut last, now) = (page.entries.into_iter(), Vec::new(), None, self.now());
+        let (mut entries, mut sessions, mut last, now) =
+            (page.entries.into_iter(), Vec::new(), None, self.keyspace.time().await?);
         while sessions.len() < limit as usize
             && let Some(entry) = entries.next()
         {

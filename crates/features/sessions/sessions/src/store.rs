@@ -9,7 +9,6 @@ use layer::{Consistency, Keyspace, Span, Txn};
 use prost::Message as _;
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::WallMs;
 
 /// How often a read-modify-write is tried before it fails as contended.
 pub(crate) const ATTEMPTS_MAX: u32 = 32;
@@ -46,7 +45,7 @@ impl Sessions {
     /// A session and its data. The session then lasts for its idle timeout at least, or until its absolute deadline.
     pub async fn touch(&self, caller: &dyn Authorizer, id: &SessionId) -> Result<(Session, Bytes), Error> {
         // The promise counts from the start of the request, so any write that is stamped later fulfils it.
-        let began = self.now();
+        let began = self.keyspace.time().await?;
         for _ in 0..ATTEMPTS_MAX {
             let (mut stored, data) = self.authenticate(caller, id, &[Access::Read, Access::Write]).await?;
             if !stored.record.needs_touch(began) {
@@ -106,7 +105,7 @@ impl Sessions {
 
     /// Touches a record and writes it together with `txn`, unless it has changed or gone since it was read.
     async fn replace(&self, stored: &mut Stored, mut txn: Txn) -> Result<bool, layer::Error> {
-        stored.record.touch(self.now());
+        stored.record.touch(self.keyspace.time().await?);
         let key = keys::record(stored.handle);
         txn.if_revision(key.clone(), stored.mod_revision).put(key, stored.record.encode_to_vec());
         Ok(self.keyspace.commit(txn).await?.succeeded)
@@ -135,7 +134,7 @@ impl Sessions {
         let mut entries = self.keyspace.commit(txn).await?.reads.into_iter().flatten();
         let (Some(record), Some(data)) = (entries.next(), entries.next()) else { return Err(Error::NotFound) };
         let stored = Stored::decode(record)?;
-        let now = self.now();
+        let now = self.keyspace.time().await?;
         if stored.record.is_live(now) {
             return Ok((stored, data.value));
         }
@@ -161,10 +160,6 @@ impl Sessions {
         let pause = Duration::from_millis(u64::from(self.random()?[0]) % bound_ms);
         self.keyspace.transport().sleep(pause).await;
         Ok(())
-    }
-
-    pub(crate) fn now(&self) -> WallMs {
-        self.keyspace.transport().wall()
     }
 
     pub(crate) fn random(&self) -> Result<[u8; 32], layer::Error> {

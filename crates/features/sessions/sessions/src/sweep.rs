@@ -25,7 +25,7 @@ pub(crate) fn horizon(now: WallMs) -> WallMs {
 impl Sessions {
     /// Handles one batch of due index entries, and returns whether more are due. Any node may call it at any time.
     pub async fn sweep(&self) -> Result<bool, Error> {
-        let horizon = horizon(self.now());
+        let horizon = horizon(self.keyspace.time().await?);
         // A stale entry is harmless: each write below depends on a record that is read afterwards.
         let request = keys::deadlines_before(horizon).request();
         let mut page = self.keyspace.page(request, BATCH_BYTES, Consistency::Eventual).await?;

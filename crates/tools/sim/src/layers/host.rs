@@ -59,6 +59,8 @@ pub struct Clocks {
     pub mono: Mono,
     /// The node's wall clock.
     pub wall: WallMs,
+    /// Whether it has yet to be compared with another node's.
+    pub is_unchecked: bool,
     /// The stage of the history.
     pub phase: Phase,
 }
@@ -246,6 +248,10 @@ impl Transport for Host {
 
     fn wall(&self) -> WallMs {
         lock(&self.state).clocks.wall
+    }
+
+    fn is_clock_compared(&self) -> bool {
+        !lock(&self.state).clocks.is_unchecked
     }
 
     fn random(&self) -> Result<[u8; 32], Error> {

@@ -93,7 +93,14 @@ impl Layers {
 impl World {
     fn layer_clocks(&self, id: NodeId) -> Option<Clocks> {
         let (slot, phase) = (self.nodes.get(&id)?, self.layers.as_ref()?.phase);
-        Some(Clocks { virtual_time: self.now, mono: slot.mono(self.now), wall: slot.wall(self.now), phase })
+        let is_unchecked = slot.process.as_ref().is_none_or(|node| node.clock().state == node::ClockState::Unchecked);
+        Some(Clocks {
+            virtual_time: self.now,
+            mono: slot.mono(self.now),
+            wall: slot.wall(self.now),
+            is_unchecked,
+            phase,
+        })
     }
 
     fn runs(&self, id: NodeId, incarnation: u64) -> bool {

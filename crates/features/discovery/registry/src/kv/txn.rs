@@ -325,7 +325,7 @@ impl Registry {
         reads.group(GROUP_OPERATIONS);
         for _ in 0..ATTEMPTS_MAX {
             let read = if reads.is_empty() { Default::default() } else { self.keyspace.commit(reads.clone()).await? };
-            let (mut snapshot, wall) = (snapshot_of(read.reads), self.keyspace.transport().wall());
+            let (mut snapshot, wall) = (snapshot_of(read.reads), self.keyspace.time().await?);
             let planned = Evaluation::run(operations, &snapshot, wall);
             if !planned.errors.is_empty() || (planned.written.is_empty() && planned.deleted_trees.is_empty()) {
                 return Ok(planned.outcome(permissions, operations, read.revision));
