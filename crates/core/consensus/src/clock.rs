@@ -108,10 +108,10 @@ impl Clock {
         Duration::from_nanos(self.rng.below(u64::try_from(below.as_nanos()).unwrap_or(u64::MAX)))
     }
 
-    /// Extends the vote guard on a leader's message, by at least `asked`. A suspicion ends only if it is a heartbeat interval
+    /// Extends the vote guard on a leader's message, by what it has `asked` for. A suspicion ends only if it is a heartbeat interval
     /// old: an earlier message may have been in flight when the leader crashed.
     pub fn heard_leader(&mut self, asked: Duration) {
-        self.guard_for(self.guard.max(asked));
+        self.guard_for(if asked.is_zero() { self.guard } else { asked });
         let (now, guard_until, heartbeat) = (self.now, self.guard_until, self.heartbeat);
         self.suspicion = self.suspicion.take().filter(|s| now < s.since + heartbeat);
         if let Some(s) = &mut self.suspicion {

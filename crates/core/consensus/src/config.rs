@@ -16,11 +16,13 @@ pub struct Config {
     /// A follower campaigns after one to two times this without a message from the leader. After this time a leader without a
     /// quorum steps down, and a leadership transfer is aborted.
     pub election_timeout: Duration,
-    /// How long a replica withholds votes and campaigns after a message from the leader. The leader's value applies if it is
-    /// longer.
+    /// How long a replica withholds votes and campaigns after its start, and the most that it asks of its followers as
+    /// leader.
     pub vote_guard: Duration,
-    /// How long a leader may serve reads locally, from the send time of the latest message that a quorum answered.
+    /// The longest that a leader may serve reads locally, from the send time of the latest message that a quorum answered.
     pub lease: Duration,
+    /// Whether a leader shortens its lease and vote guard while its quorum answers quickly.
+    pub shortens_lease: bool,
     /// Limit on unacknowledged append messages to one peer. A lagging follower gets this many at once: if a queue drops some, it
     /// rejects the rest and makes little progress.
     pub max_inflight: usize,
@@ -53,6 +55,7 @@ impl Config {
             election_timeout: Duration::from_secs(1),
             vote_guard: Duration::from_millis(400),
             lease: Duration::from_millis(300),
+            shortens_lease: true,
             max_inflight: 8,
             max_message_bytes: 1 << 20,
             max_uncommitted_bytes: 248 << 20,

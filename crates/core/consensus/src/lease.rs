@@ -4,8 +4,11 @@
 //! term echoes the stamp in its answer. The lease begins at the latest time that a quorum has echoed (the leader itself
 //! counts as now), in both halves of a joint membership.
 //!
+//! A crash costs the vote guard, so a leader whose quorum answers quickly uses a shorter guard and lease than the configured ones.
+//! Both follow from a message's stamp, so an echo never counts for longer than its message asked to be guarded.
+//!
 //! Safety: a follower that echoed stamp `s` received it after `s`, and from then on withholds votes, pre-votes and campaigns for
-//! `vote_guard`, its own or the leader's, whichever is longer. A restart loses the guard, so it withholds them for `vote_guard`
+//! the message's `vote_guard`. A restart loses the guard, so it withholds them for the configured, longer one
 //! from its start. Any quorum that could elect another leader contains one of those followers, also across one membership change,
 //! and at most one is ever unapplied. So no other leader is elected before `s + vote_guard`, and the lease ends at `s + lease`,
 //! earlier by more than clocks drift. Only a leadership transfer bypasses the guard: its start revokes the lease for the rest of
@@ -14,22 +17,69 @@
 //! The stamp is compared with readings of the same clock in the same process only: an answer of the same term can
 //! only go to the process that led that term.
 
+use crate::config::Config;
 use crate::membership::majority;
 use crate::message::Membership;
+use std::ops::Range;
+use std::time::Duration;
 use stdx::{Mono, NodeId};
 
-#[derive(Debug, Default)]
+/// How long the configured timing applies after a late answer of the quorum.
+const LONG_FOR: Duration = Duration::from_secs(10);
+
+/// A lease, and the vote guard that protects it.
+#[derive(Clone, Copy, Debug)]
+struct Timing {
+    lease: Duration,
+    vote_guard: Duration,
+}
+
+/// What one peer has answered.
+#[derive(Clone, Copy, Debug)]
+struct Echo {
+    peer: NodeId,
+    /// The latest stamp.
+    stamp: Mono,
+    /// The latest end of a lease among its stamps.
+    until: Mono,
+}
+
+#[derive(Debug)]
 pub(crate) struct Lease {
-    /// The latest stamp of each peer that echoed one: a handful.
-    stamps: Vec<(NodeId, Mono)>,
+    leader: NodeId,
+    long: Timing,
+    short: Timing,
+    /// With a longer round trip, the short lease would soon lapse between two heartbeats.
+    round_trip_max: Duration,
+    /// Every message with a stamp in this range has the long timing.
+    long_stamps: Range<Mono>,
+    echoes: Vec<Echo>,
     since: Mono,
     revoked: bool,
 }
 
 impl Lease {
+    pub fn new(config: &Config) -> Lease {
+        let long = Timing { lease: config.lease, vote_guard: config.vote_guard };
+        // An eighth of the guard is left for clock drift.
+        let short = Timing { lease: long.lease.min(long.vote_guard / 2), vote_guard: long.vote_guard * 4 / 7 };
+        let slack = short.lease.saturating_sub(config.heartbeat);
+        Lease {
+            leader: config.id,
+            long,
+            short: if config.shortens_lease && slack > config.tick { short } else { long },
+            round_trip_max: slack * 2 / 3,
+            long_stamps: Range::default(),
+            echoes: Vec::new(),
+            since: Mono::default(),
+            revoked: false,
+        }
+    }
+
     /// Leadership of a new term begins.
     pub fn begin(&mut self, now: Mono) {
-        *self = Lease { stamps: Vec::new(), since: now, revoked: false };
+        self.echoes.clear();
+        (self.since, self.revoked) = (now, false);
     }
 
     /// When leadership began.
@@ -37,25 +87,51 @@ impl Lease {
         self.since
     }
 
+    fn timing(&self, stamp: Mono) -> Timing {
+        if self.long_stamps.contains(&stamp) { self.long } else { self.short }
+    }
+
+    /// The guard that a message with this stamp asks for.
+    pub fn vote_guard(&self, stamp: Mono) -> Duration {
+        self.timing(stamp).vote_guard
+    }
+
     /// Records that `from` answered a message sent at `sent_at`. A stamp from the future cannot be ours, and is ignored.
-    pub fn echoed(&mut self, from: NodeId, sent_at: u64, now: Mono) {
-        if sent_at == 0 || sent_at > now.0 {
+    pub fn echoed(&mut self, from: NodeId, sent_at: u64, membership: &Membership, now: Mono) {
+        let stamp = Mono(sent_at);
+        if sent_at == 0 || stamp > now {
             return;
         }
-        match self.stamps.iter_mut().find(|(peer, _)| *peer == from) {
-            Some((_, stamp)) => *stamp = (*stamp).max(Mono(sent_at)),
-            None => self.stamps.push((from, Mono(sent_at))),
+        // A distant peer that the quorum does not need changes nothing.
+        if now.since(stamp) > self.round_trip_max && self.start(membership, now) < Some(stamp) {
+            self.lengthen(now);
         }
+        let until = stamp + self.timing(stamp).lease;
+        match self.echoes.iter_mut().find(|echo| echo.peer == from) {
+            Some(echo) => (echo.stamp, echo.until) = (echo.stamp.max(stamp), echo.until.max(until)),
+            None => self.echoes.push(Echo { peer: from, stamp, until }),
+        }
+    }
+
+    fn lengthen(&mut self, now: Mono) {
+        let before = self.vote_guard(now);
+        let first = if now < self.long_stamps.end { self.long_stamps.start } else { Mono(now.0 + 1) };
+        self.long_stamps = first..now + LONG_FOR;
+        assert_eq!(self.vote_guard(now), before, "a message that may have been sent keeps its timing");
     }
 
     /// Drops the stamp of a peer that lost its state, and with it its vote guard.
     pub fn remove(&mut self, peer: NodeId) {
-        self.stamps.retain(|(known, _)| *known != peer);
+        self.echoes.retain(|echo| echo.peer != peer);
+    }
+
+    fn echo(&self, peer: NodeId) -> Option<&Echo> {
+        self.echoes.iter().find(|echo| echo.peer == peer)
     }
 
     /// The latest stamp `peer` echoed.
     pub fn last_echo(&self, peer: NodeId) -> Option<Mono> {
-        self.stamps.iter().find(|(known, _)| *known == peer).map(|(_, stamp)| *stamp)
+        self.echo(peer).map(|echo| echo.stamp)
     }
 
     /// No lease for the rest of this term.
@@ -68,27 +144,33 @@ impl Lease {
     }
 
     /// The latest moment by which a quorum had heard from the leader. `None` when a quorum never answered.
-    pub fn start(&self, membership: &Membership, leader: NodeId, now: Mono) -> Option<Mono> {
-        let heard = |half: &[NodeId]| {
-            let stamp = |id: &NodeId| {
-                if *id == leader { Some(now) } else { self.last_echo(*id) }
-            };
-            let enough = |s: &Mono| half.iter().filter_map(stamp).filter(|other| other >= s).count() >= majority(half);
-            half.iter().filter_map(stamp).filter(enough).max()
+    pub fn start(&self, membership: &Membership, now: Mono) -> Option<Mono> {
+        self.of_quorum(membership, now, |echo| echo.stamp)
+    }
+
+    /// When the lease expires, unless it is revoked.
+    pub fn end(&self, membership: &Membership, now: Mono) -> Option<Mono> {
+        self.of_quorum(membership, now + self.long.lease, |echo| echo.until)
+    }
+
+    /// The latest time that a quorum has reached. `own` is the leader's.
+    fn of_quorum(&self, membership: &Membership, own: Mono, of_peer: impl Fn(&Echo) -> Mono) -> Option<Mono> {
+        let reached = |half: &[NodeId]| {
+            let time = |id: &NodeId| if *id == self.leader { Some(own) } else { self.echo(*id).map(&of_peer) };
+            let enough = |s: &Mono| half.iter().filter_map(time).filter(|other| other >= s).count() >= majority(half);
+            half.iter().filter_map(time).filter(enough).max()
         };
-        let incoming = heard(&membership.voters)?;
+        let incoming = reached(&membership.voters)?;
         if membership.voters_outgoing.is_empty() {
             return Some(incoming);
         }
-        Some(incoming.min(heard(&membership.voters_outgoing)?))
+        Some(incoming.min(reached(&membership.voters_outgoing)?))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Lease;
-    use crate::message::Membership;
-    use stdx::{Mono, NodeId};
+    use super::*;
 
     fn ids(list: &[u64]) -> Vec<NodeId> {
         list.iter().map(|i| NodeId(*i)).collect()
@@ -96,23 +178,42 @@ mod tests {
 
     #[test]
     fn starts_at_the_stamp_of_a_quorum_in_both_halves() {
-        let mut lease = Lease::default();
+        let mut lease = Lease::new(&Config::new(NodeId(1)));
         lease.begin(Mono(5));
         let mut members = Membership { voters: ids(&[1, 2, 3]), learners: ids(&[9]), ..Membership::default() };
         let now = Mono(1000);
-        assert_eq!(lease.start(&members, NodeId(1), now), None);
-        lease.echoed(NodeId(9), 900, now);
-        assert_eq!(lease.start(&members, NodeId(1), now), None, "a learner protects nothing");
-        lease.echoed(NodeId(2), 100, now);
-        lease.echoed(NodeId(3), 300, now);
-        lease.echoed(NodeId(3), 200, now);
-        lease.echoed(NodeId(2), 2000, now);
-        assert_eq!(lease.start(&members, NodeId(1), now), Some(Mono(300)));
+        assert_eq!(lease.start(&members, now), None);
+        lease.echoed(NodeId(9), 900, &members, now);
+        assert_eq!(lease.start(&members, now), None, "a learner protects nothing");
+        lease.echoed(NodeId(2), 100, &members, now);
+        lease.echoed(NodeId(3), 300, &members, now);
+        lease.echoed(NodeId(3), 200, &members, now);
+        lease.echoed(NodeId(2), 2000, &members, now);
+        assert_eq!(lease.start(&members, now), Some(Mono(300)));
         members.voters_outgoing = ids(&[2, 4, 5]);
-        assert_eq!(lease.start(&members, NodeId(1), now), None);
-        lease.echoed(NodeId(4), 50, now);
-        assert_eq!(lease.start(&members, NodeId(1), now), Some(Mono(50)));
+        assert_eq!(lease.start(&members, now), None);
+        lease.echoed(NodeId(4), 50, &members, now);
+        assert_eq!(lease.start(&members, now), Some(Mono(50)));
         let alone = Membership { voters: ids(&[1]), ..Membership::default() };
-        assert_eq!(lease.start(&alone, NodeId(1), now), Some(now));
+        assert_eq!(lease.start(&alone, now), Some(now));
+    }
+
+    #[test]
+    fn a_late_quorum_lengthens_only_the_leases_of_later_messages() {
+        let ms = |ms: u64| Mono(ms * 1_000_000);
+        let (mut lease, members) = (Lease::new(&Config::new(NodeId(1))), Membership::of_voters(ids(&[1, 2, 3])));
+        // The guard that the message asked for, and the end of the lease after its answer.
+        let mut exchange = |peer, sent, answered| {
+            let guard = lease.vote_guard(ms(sent)).as_millis();
+            lease.echoed(NodeId(peer), ms(sent).0, &members, ms(answered));
+            (guard, lease.end(&members, ms(answered)).unwrap().0 / 1_000_000)
+        };
+        assert_eq!(exchange(2, 100, 101), (228, 300));
+        assert_eq!(exchange(3, 100, 190), (228, 300));
+        assert_eq!(exchange(2, 200, 290), (228, 400), "the quorum did not need the late answer before");
+        assert_eq!(exchange(2, 290, 295), (228, 490));
+        assert_eq!(exchange(2, 300, 301), (400, 600));
+        assert_eq!(exchange(2, 10_280, 10_281), (400, 10_580));
+        assert_eq!(exchange(2, 10_300, 10_301), (228, 10_580), "a lease that was granted stays");
     }
 }

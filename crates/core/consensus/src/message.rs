@@ -165,8 +165,8 @@ pub struct Message {
     pub reject_hint: u64,
     /// A request ID that the answer repeats (read barriers, transfer, leaving), or the incarnation of a joining replica.
     pub context: Bytes,
-    /// From a candidate: its priority. From a leader: its vote guard in milliseconds, which applies if it is longer than the
-    /// receiver's. From a follower: 1 if it is eager for the commit index.
+    /// From a candidate: its priority. From a leader: the vote guard that it asks for, in
+    /// milliseconds. From a follower: 1 if it is eager for the commit index.
     pub priority: i64,
     /// The leader's monotonic clock at sending, echoed unchanged by the answer. Leases are measured from it. 0 = none.
     pub sent_at: u64,

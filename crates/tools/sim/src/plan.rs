@@ -154,6 +154,8 @@ impl Plan {
             plan.shape.zones = plan.shape.zones.max(1);
         }
         plan.shape.proxies = Rng::new(seed ^ PROXIES_STREAM).one_in(2);
+        // Leaders of earlier releases, and those of distant replicas, always have the long lease.
+        plan.shape.shortens_lease = !seed.is_multiple_of(3);
         plan.faults.sort_by_key(|fault| fault.at);
         plan
     }

@@ -169,7 +169,7 @@ impl<L: OlderEntries> Group<L> {
                 }
             }
             MessageKind::AppendResponse | MessageKind::HeartbeatResponse if of_this_term && self.is_leader() => {
-                self.lease.echoed(from, sent_at, self.clock.now);
+                self.lease.echoed(from, sent_at, &self.membership, self.clock.now);
                 self.eager.extend(awaits_commit.then_some(from));
             }
             _ => {}
@@ -208,7 +208,7 @@ impl<L: OlderEntries> Group<L> {
         if !self.is_leader() {
             return false;
         }
-        let confirmed = self.lease.start(&self.membership, self.config.id, self.clock.now).unwrap_or_default();
+        let confirmed = self.lease.start(&self.membership, self.clock.now).unwrap_or_default();
         self.clock.now < confirmed.max(self.lease.since()) + self.config.vote_guard
     }
 
@@ -313,7 +313,7 @@ impl<L: OlderEntries> Group<L> {
         (ready.barriers, ready.barriers_lost) = self.barriers.take_results();
         self.answer_leaving(&mut ready.barriers, &mut ready.barriers_lost);
         ready.messages = self.outbox.take();
-        let guard = whole_millis(self.config.vote_guard);
+        let guard = whole_millis(self.lease.vote_guard(self.clock.now));
         for message in &mut ready.messages {
             let is_leaders =
                 matches!(message.kind, MessageKind::Append | MessageKind::Heartbeat | MessageKind::Snapshot);

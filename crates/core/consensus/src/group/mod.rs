@@ -148,7 +148,7 @@ impl<L: OlderEntries> Group<L> {
             config: config.clone(),
             raw,
             clock: Clock::new(config, rng, now),
-            lease: Lease::default(),
+            lease: Lease::new(config),
             outbox: Outbox::default(),
             barriers: Barriers::default(),
             membership: restored.membership,
@@ -348,7 +348,7 @@ impl<L: OlderEntries> Group<L> {
         if self.lease.is_revoked() {
             return None;
         }
-        Some(self.lease.start(&self.membership, self.config.id, self.clock.now)? + self.config.lease)
+        self.lease.end(&self.membership, self.clock.now)
     }
 
     /// Sets the preferred leader, which campaigns before the others at startup and after a leader crash.

@@ -80,6 +80,7 @@ fn configuration_problems_come_all_at_once() {
         max_inflight: 0,
         max_message_bytes: 2,
         max_uncommitted_bytes: 1,
+        shortens_lease: true,
         ..Config::new(ID)
     };
     assert_eq!(bad.validate().unwrap_err().problems.len(), 6);
@@ -282,7 +283,7 @@ fn a_crash_that_is_noticed_costs_little_more_than_the_vote_guard() {
     }
     times.sort_unstable();
     println!("median {} ms, worst {} ms", times[30], times[59]);
-    assert!(times[30] <= 430 && times[59] <= 500, "{times:?}");
+    assert!(times[30] <= 260 && times[59] <= 330, "{times:?}");
 }
 
 /// Nodes are restarted one by one with longer times: the lease of the first one outlasts what the others guard by

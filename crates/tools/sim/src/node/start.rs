@@ -252,7 +252,7 @@ impl SimNode {
         let table = without(&self.shared.table(), shard, now);
         let map = table.map.clone();
         self.shared.replace(table);
-        // A replica that cannot be removed is checked again after the next start.
+        // `remove_orphans` tries again.
         let _ = self.store.remove_replica(shard);
         if map.hosts(self.id, shard) {
             self.host(map, now, out);
@@ -262,7 +262,11 @@ impl SimNode {
 
 fn consensus_config(id: NodeId, shape: &Shape, shards: u64) -> ConsensusConfig {
     ConsensusConfig {
-        raft: consensus::Config { max_message_bytes: shape.append_bytes, ..consensus::Config::new(id) },
+        raft: consensus::Config {
+            max_message_bytes: shape.append_bytes,
+            shortens_lease: shape.shortens_lease,
+            ..consensus::Config::new(id)
+        },
         hibernate_after: HIBERNATE_AFTER,
         log_bytes_kept: shape.log_bytes_kept * shards,
         balance_interval: BALANCE_INTERVAL,

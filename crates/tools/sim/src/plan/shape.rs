@@ -44,6 +44,8 @@ pub struct Shape {
     pub merge_bytes: usize,
     /// Whether the cluster merges cold shards by itself.
     pub merge_cold: bool,
+    /// See `consensus::Config`.
+    pub shortens_lease: bool,
     /// Zones in which the nodes are; 0: they have none.
     pub zones: u64,
     /// Whether nodes forward single commands of cluster clients instead of redirecting them. A real node does so only around elections and
@@ -94,6 +96,7 @@ impl Shape {
             split_patience: Duration::from_secs(8),
             merge_bytes: 1 << 20,
             merge_cold: false,
+            shortens_lease: true,
             zones: 0,
             proxies: false,
             key_rounds: 0,
@@ -122,6 +125,7 @@ impl Shape {
             split_patience: Duration::from_secs(pick(rng, &[2, 8])),
             merge_bytes: pick(rng, &[2_000, 1 << 20, 1 << 20]),
             merge_cold: false,
+            shortens_lease: true,
             zones: 0,
             proxies: false,
             key_rounds: pick(rng, &[0, 0, 0, 0, 50, 400]),
