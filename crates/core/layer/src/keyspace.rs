@@ -42,10 +42,8 @@ pub trait Transport: Send + Sync {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
     /// The monotonic clock.
     fn now(&self) -> Mono;
-    /// This node's estimate of the cluster time. Deadlines use [`Keyspace::time`].
-    fn wall(&self) -> WallMs;
-    /// False while `wall` is only the machine's clock, as after a start.
-    fn is_clock_compared(&self) -> bool;
+    /// The cluster time; `None` while this node has only its machine's clock. [`Keyspace::time`] waits for it.
+    fn cluster_time(&self) -> Option<WallMs>;
     /// Bytes that nobody can predict.
     ///
     /// # Errors
@@ -97,8 +95,8 @@ impl Keyspace {
     /// The cluster time. A node that has just started waits until it has compared its clock with others.
     pub async fn time(&self) -> Result<WallMs, Error> {
         for _ in 0..CLOCK_POLLS_MAX {
-            if self.transport.is_clock_compared() {
-                return Ok(self.transport.wall());
+            if let Some(time) = self.transport.cluster_time() {
+                return Ok(time);
             }
             self.transport.sleep(CLOCK_POLL).await;
         }

@@ -204,13 +204,9 @@ impl Transport for LayerNamespace {
         clock::now()
     }
 
-    fn wall(&self) -> WallMs {
-        clock::wall()
-    }
-
-    fn is_clock_compared(&self) -> bool {
+    fn cluster_time(&self) -> Option<WallMs> {
         // A shard's only replica needs no other node.
-        clock::is_compared() || self.leader() == Some(self.node.id)
+        (clock::is_compared() || self.leader() == Some(self.node.id)).then(clock::wall)
     }
 
     fn random(&self) -> Result<[u8; 32], Error> {

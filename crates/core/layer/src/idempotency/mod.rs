@@ -101,13 +101,14 @@ pub async fn run_once<E>(
     let began = transport.now();
     loop {
         // A new claim each time, so that a delayed copy of an earlier one is never taken for it.
-        let claim = Claim::new(request, transport.random()?, transport.wall());
+        let claim = Claim::new(request, transport.random()?, keyspace.time().await?);
         let Some(record) = acquire(keyspace, &claim).await? else {
             return Ok(Outcome::Fresh(run_claimed(keyspace, &claim, work).await));
         };
+        let now = keyspace.time().await?;
         match record.progress(request)? {
             Progress::Finished(response) => return Ok(Outcome::Replayed(response)),
-            Progress::Running { seen } if transport.wall().0.saturating_sub(seen.0) > millis(ABANDONED_AFTER) => {
+            Progress::Running { seen } if now.0.saturating_sub(seen.0) > millis(ABANDONED_AFTER) => {
                 return Err(Refusal::OutcomeUnknown);
             }
             Progress::Running { .. } if transport.now().since(began) >= REPEAT_WAIT => return Err(Refusal::InProgress),
@@ -131,7 +132,7 @@ pub async fn is_recorded(keyspace: &Keyspace, request: &Request) -> Result<bool,
 /// # Errors
 /// The keyspace is unavailable.
 pub async fn sweep(keyspace: &Keyspace) -> Result<usize, Error> {
-    let before = keyspace.transport().wall().0.saturating_sub(millis(RETENTION));
+    let before = keyspace.time().await?.0.saturating_sub(millis(RETENTION));
     let request =
         etcd::etcdserverpb::RangeRequest { limit: SWEEP_RECORDS as i64, ..record::claimed_before(before).request() };
     let expired = keyspace.page(request, 0, Consistency::Linearizable).await?.entries;
@@ -182,7 +183,9 @@ async fn send_heartbeats(keyspace: &Keyspace, claim: &Claim) -> std::convert::In
     loop {
         keyspace.transport().sleep(HEARTBEAT_INTERVAL).await;
         // The next one makes up for a failure.
-        let _ = keyspace.commit(claim.heartbeat(keyspace.transport().wall())).await;
+        if let Ok(now) = keyspace.time().await {
+            let _ = keyspace.commit(claim.heartbeat(now)).await;
+        }
     }
 }
 

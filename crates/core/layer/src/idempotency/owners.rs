@@ -84,7 +84,7 @@ async fn index_page(keyspace: &Keyspace, span: Span, revision: i64) -> Result<Pa
 /// The keyspace is unavailable.
 pub async fn drop_responses(keyspace: &Keyspace, owner: Option<u32>) -> Result<(), Error> {
     let (transport, keyspace) = (keyspace.transport(), keyspace.over_quota());
-    let mut rest = Some(claimed_before(transport.wall().0.saturating_add(super::millis(REPEAT_WINDOW))));
+    let mut rest = Some(claimed_before(keyspace.time().await?.0.saturating_add(super::millis(REPEAT_WINDOW))));
     let began = transport.now();
     while let Some(span) = rest {
         let page = index_page(&keyspace, span, 0).await?;
@@ -94,7 +94,7 @@ pub async fn drop_responses(keyspace: &Keyspace, owner: Option<u32>) -> Result<(
         };
         for some in Vec::from_iter(entries.filter(is_due)).chunks(DROPPED_RECORDS) {
             let WallMs(newest_ms) = some[some.len() - 1].claimed;
-            let age = Duration::from_millis(transport.wall().0.saturating_sub(newest_ms));
+            let age = Duration::from_millis(keyspace.time().await?.0.saturating_sub(newest_ms));
             transport.sleep(REPEAT_WINDOW.saturating_sub(age.max(transport.now().since(began)))).await;
             drop_some(&keyspace, some).await?;
         }

@@ -86,7 +86,7 @@ impl Writer {
         let random = keyspace.transport().random()?;
         let id = u128::from_le_bytes(std::array::from_fn(|at| random[at]));
         let mut txn = Txn::default();
-        txn.put(keys::writer(id), cursor(keyspace, 0));
+        txn.put(keys::writer(id), cursor(keyspace, 0).await?);
         self.position = Some(Position { id, sequence: 0, revision: keyspace.commit(txn).await?.revision });
         Ok(Flushed::Written)
     }
@@ -100,7 +100,8 @@ impl Writer {
         let (mut txn, mut otherwise) = (Txn::default(), Txn::default());
         otherwise.read(Span::key(keys::writer(id)));
         txn.if_revision(keys::writer(id), position.revision).if_present(keys::ENABLED).or_else(otherwise);
-        txn.put(keys::batch(id, sequence), keys::encode(&self.batch)).put(keys::writer(id), cursor(keyspace, sequence));
+        txn.put(keys::batch(id, sequence), keys::encode(&self.batch))
+            .put(keys::writer(id), cursor(keyspace, sequence).await?);
 
         let was_in_doubt = std::mem::replace(&mut self.is_in_doubt, true);
         let committed = keyspace.commit(txn).await?;
@@ -118,8 +119,8 @@ impl Writer {
     }
 }
 
-fn cursor(keyspace: &Keyspace, sequence: u64) -> Vec<u8> {
-    keys::encode(&Cursor { sequence, written_ms: keyspace.transport().wall().0 })
+async fn cursor(keyspace: &Keyspace, sequence: u64) -> Result<Vec<u8>, layer::Error> {
+    Ok(keys::encode(&Cursor { sequence, written_ms: keyspace.time().await?.0 }))
 }
 
 #[cfg(test)]

@@ -202,6 +202,11 @@ impl Host {
         }
     }
 
+    /// The node's estimate of the cluster time, for checkers.
+    pub fn wall(&self) -> WallMs {
+        lock(&self.state).clocks.wall
+    }
+
     /// Adds a line to the story.
     pub fn note(&self, text: String) {
         lock(&self.state).effects.push(Effect::Note(text));
@@ -246,12 +251,9 @@ impl Transport for Host {
         lock(&self.state).clocks.mono
     }
 
-    fn wall(&self) -> WallMs {
-        lock(&self.state).clocks.wall
-    }
-
-    fn is_clock_compared(&self) -> bool {
-        !lock(&self.state).clocks.is_unchecked
+    fn cluster_time(&self) -> Option<WallMs> {
+        let Clocks { wall, is_unchecked, .. } = lock(&self.state).clocks;
+        (!is_unchecked).then_some(wall)
     }
 
     fn random(&self) -> Result<[u8; 32], Error> {

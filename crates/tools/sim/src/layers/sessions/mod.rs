@@ -172,7 +172,8 @@ impl Client {
         let (host, number) = (&self.host, expected.number);
         host.note(format!("{what} id {number}: {:?}", answer.as_ref().map(|(session, data)| (session.version, data))));
         let may_have_ended = self.checker(|checker| checker.may_have_ended(number));
-        let may_be_missing = may_have_ended || host.wall().0 + self.shared.skew_ms >= expected.expires.0;
+        let may_have_expired = host.cluster_time().is_none_or(|now| now.0 + self.shared.skew_ms >= expected.expires.0);
+        let may_be_missing = may_have_ended || may_have_expired;
         let verdict = match answer {
             Ok((session, data)) => self.checker(|checker| checker.found(expected, session, data)),
             Err(Error::VersionMismatch { .. } | Error::LimitReached { .. }) => expected.require_not_ended(),
