@@ -54,9 +54,15 @@ impl Failure {
     pub fn resembles(&self, other: &Failure) -> bool {
         match (self, other) {
             (Failure::Workload(a), Failure::Workload(b)) => a.workload == b.workload,
+            (Failure::Invariant(a), Failure::Invariant(b)) => first_words(a).eq(first_words(b)),
             (a, b) => std::mem::discriminant(a) == std::mem::discriminant(b),
         }
     }
+}
+
+/// The beginning of a message without its numbers and IDs, which tells one invariant from another.
+fn first_words(message: &str) -> impl Iterator<Item = &str> {
+    message.split(' ').filter(|word| !word.bytes().any(|byte| byte.is_ascii_digit())).take(3)
 }
 
 /// The result of one plan.

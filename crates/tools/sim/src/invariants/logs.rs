@@ -130,6 +130,10 @@ impl Logs {
             if !replica.quarantined && found.damage[replica.worker].iter().any(concerns) {
                 return Err(format!("{node} goes on with the log of {}, which is damaged", replica.shard));
             }
+            // Booting discards such a log, in a write that `durable` does not see.
+            if replica.quarantined && log.last() == 0 {
+                self.begun_anew.insert(key);
+            }
             self.logs.insert(key, log);
         }
         Ok(())

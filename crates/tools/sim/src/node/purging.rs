@@ -1,6 +1,6 @@
 //! A node's part in a purge, as crates/features/privacy/service/src/job/purging.rs carries it out.
 
-use super::{NodeEffect, SimNode};
+use super::{GARBAGE_KEYS, NodeEffect, SimNode};
 use erasure::{PurgeReport, PurgeRequest};
 use node::purge::Shell;
 use node::{ConsensusInput, StateInput};
@@ -10,6 +10,8 @@ impl SimNode {
     /// Works towards a step of a purge.
     pub fn purge(&mut self, request: &PurgeRequest, out: &mut Vec<NodeEffect>) -> PurgeReport {
         let (mut purger, table, store) = (std::mem::take(&mut self.purger), self.table(), self.store.clone());
+        // The server's flush thread removes garbage hundreds of times as fast as the simulated one. A failed step is repeated.
+        let _ = store.collect_garbage(GARBAGE_KEYS);
         let report = purger.advance(request, &table.map, &store, &mut SimShell { node: self, out });
         self.purger = purger;
         report

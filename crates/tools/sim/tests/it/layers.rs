@@ -66,3 +66,15 @@ fn a_gateway_that_dies_behind_a_partition_is_removed() {
     summary.add(SEED, &run(&Layer::Sessions.plan(SEED)));
     assert_eq!(summary.failures, []);
 }
+
+#[test]
+fn regression_seeds_pass() {
+    for (layer, seed, property) in [
+        (Layer::Sessions, 1943101645538090, "a node that starts with a wrong clock sweeps no live session"),
+        (Layer::Idempotency, 1943105006385210, "a node that starts with a wrong clock misdates no record"),
+        (Layer::Erasure, 16212, "a purge ends although the removal of a replica has failed"),
+        (Layer::Registry, 1943104577728209, "a log that was discarded at a start is spared by earlier damage"),
+    ] {
+        assert_eq!(run(&layer.plan(seed)).failure, None, "{property}");
+    }
+}
