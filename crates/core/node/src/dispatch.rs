@@ -22,6 +22,7 @@
 //! - The open sequence numbers are exactly the numbers of the parked and forwarded requests, except blocking commands.
 
 mod forwarded;
+mod parked;
 mod postponed;
 mod replica_reads;
 mod sequences;
@@ -84,6 +85,9 @@ struct Flight<R> {
     may_have_run_since: Option<Mono>,
     /// It is a read whose reply did not fit into a link's queue.
     was_dropped: bool,
+    /// It has left a queue in which later requests of its stream stay. Only a forwarded request holds those back, so it is forwarded
+    /// even if this node leads.
+    has_parked_successors: bool,
     /// Set on a read that was postponed.
     repeat: Option<Box<Repeat>>,
 }
@@ -223,6 +227,7 @@ impl<R> Dispatcher<R> {
             may_have_run: false,
             may_have_run_since: None,
             was_dropped: false,
+            has_parked_successors: false,
             repeat: None,
         }
     }
@@ -381,8 +386,9 @@ impl<R> Dispatcher<R> {
         let pinned_to = self.streams.get(&flight.stream()).map(|state| state.node);
         let is_free = |leader| pinned_to.is_none_or(|node| node == leader);
         let gives_up = !flight.is_resend && now.since(since) >= RETRY_DELAY;
+        let stays_tracked = pinned_to.is_some() || flight.is_resend || flight.has_parked_successors;
         match handle.leader() {
-            Some(leader) if leader == self.shared.node && pinned_to.is_none() && !flight.is_resend => {
+            Some(leader) if leader == self.shared.node && !stays_tracked => {
                 self.close(&flight);
                 let task = Task { may_be_overtaken: true, ..flight.task };
                 out.push(DispatchOutput::Local { worker: handle.worker, task })
@@ -397,94 +403,5 @@ impl<R> Dispatcher<R> {
 
     fn reaches(&self, node: NodeId) -> bool {
         node == self.shared.node || self.links.contains(&node)
-    }
-
-    /// Parks a request, in order of arrival.
-    fn park(&mut self, mut parked: Parked<R>, out: &mut Vec<DispatchOutput<R>>) {
-        let flight = &mut parked.flight;
-        if let Some(how) = flight.task.ended() {
-            return self.end_wait(parked.flight, how, out);
-        }
-        let former = flight.stream();
-        if let Err(fault) = self.shared.table().follow_slots(&mut flight.task.request) {
-            return self.fail(parked.flight, fault, out);
-        }
-        if flight.task.request.shard != former.0
-            && (self.has_related_in_flight(former, flight) || self.is_preceded(former, flight))
-        {
-            // It stays at the former shard until the outcome of those requests is known. The next `unpark` checks again.
-            flight.task.request.shard = former.0;
-            self.map_version = 0;
-        }
-        // Requests that were forwarded before are bounded by `FORWARDED_MAX`.
-        if self.parked_count >= PARKED_MAX + flight.sequence.map_or(0, |_| FORWARDED_MAX) {
-            return self.fail(parked.flight, Fault::Overloaded, out);
-        }
-        self.parked_count += 1;
-        let queue = self.parked.entry(flight.task.request.shard).or_default();
-        let at = queue.iter().rposition(|p| p.flight.order < flight.order).map_or(0, |at| at + 1);
-        queue.insert(at, parked);
-    }
-
-    /// Whether `stream` has forwarded requests that must stay in order with `flight`, whichever shard has its slot.
-    fn has_related_in_flight(&self, stream: Stream, flight: &Flight<R>) -> bool {
-        let matters = |f: &Forwarded<R>| f.flight.stream() == stream && !differ_in_slot(&f.flight, flight);
-        self.streams.contains_key(&stream) && self.forwarded.values().any(matters)
-    }
-
-    /// Whether an earlier request of `stream` is parked and has yet to follow the current map. By the time that it does, a merge may keep
-    /// it at its shard, so `later` must not leave first.
-    fn is_preceded(&self, stream: Stream, later: &Flight<R>) -> bool {
-        let precedes = |p: &Parked<R>| p.flight.precedes(later, stream) && !differ_in_slot(&p.flight, later);
-        self.map_version != self.shared.table().map.version
-            && self.parked.get(&stream.0).is_some_and(|queue| queue.iter().any(precedes))
-    }
-
-    /// The order of each stream's latest forwarded request.
-    fn latest_forwarded(&self) -> BTreeMap<Stream, u64> {
-        let mut latest = BTreeMap::new();
-        for f in self.forwarded.values() {
-            let order: &mut u64 = latest.entry(f.flight.stream()).or_default();
-            *order = f.flight.order.max(*order);
-        }
-        latest
-    }
-
-    /// Routes the parked requests whose leader is reachable, in order, and fails requests that have waited too long.
-    fn unpark(&mut self, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
-        if self.parked_count == 0 {
-            return;
-        }
-        let table = self.shared.table();
-        if std::mem::replace(&mut self.map_version, table.map.version) != table.map.version && table.map.next_shard > 0
-        {
-            self.parked_count = 0;
-            for parked in std::mem::take(&mut self.parked).into_values().flatten() {
-                self.park(parked, out);
-            }
-        }
-        let latest = self.latest_forwarded();
-        for (shard, mut queue) in std::mem::take(&mut self.parked) {
-            let reachable = table.shards.get(&shard).and_then(|h| h.leader()).is_some_and(|l| self.reaches(l));
-            let mut held_up = !reachable;
-            while let Some(parked) = queue.pop_front() {
-                self.parked_count -= 1;
-                let flight = &parked.flight;
-                // A resend waits until its deadline, because giving up leaves an outcome unknown.
-                let waited =
-                    now >= flight.task.deadline || (!flight.is_resend && now.since(parked.since) >= self.leader_wait);
-                // A request blocks its queue until its retry delay has passed and its successors have returned.
-                let followed = latest.get(&flight.stream()).is_some_and(|order| *order > flight.order);
-                held_up |= now < parked.not_before || followed;
-                if !held_up {
-                    self.route(parked, now, out);
-                } else if waited {
-                    self.fail(parked.flight, Fault::NoLeader, out);
-                } else {
-                    self.parked_count += 1;
-                    self.parked.entry(shard).or_default().push_back(parked);
-                }
-            }
-        }
     }
 }

@@ -498,3 +498,26 @@ fn pipelined_reads_are_numbered_only_if_a_write_follows() {
         assert_eq!(Vec::from_iter(numbered), [expected; 3]);
     }
 }
+
+#[test]
+fn a_retry_at_this_node_holds_back_its_parked_successors_through_a_split() {
+    let mut b = Bench::at(ClusterVersion(cluster::Feature::ExactlyOnce as u32));
+    b.shared.table().shards[&OLD].set_leader(Some(NodeId(2)), 1, b.now);
+    for name in ["a", "{a}"] {
+        b.submit_in_slot(name);
+    }
+    assert_eq!(b.seen(), "a>2 {a}>2");
+    b.shared.table().shards[&OLD].set_leader(Some(NodeId(1)), 2, b.now);
+    for name in ["a", "{a}"] {
+        b.replied(name, ForwardedReply::Failed(MOVED));
+        b.wait(10);
+    }
+    assert_eq!(b.seen(), "a>1", "only the first retry delay has passed");
+    b.split();
+    b.wait(5);
+    b.replied("a", ForwardedReply::Failed(MOVED));
+    b.wait(10);
+    assert_eq!(b.seen(), "");
+    b.wait(10);
+    assert_eq!(b.seen(), "a>3 {a}>3");
+}
