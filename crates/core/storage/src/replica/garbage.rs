@@ -92,6 +92,17 @@ impl Store {
     /// # Errors
     /// Engine errors; the step may be repeated.
     pub fn collect_garbage(&self, max_keys: usize) -> Result<GarbageReport, EngineError> {
+        // Every failed installation leaves an incarnation, and most of those are empty.
+        for _ in 1..max_keys {
+            let report = self.collect_first_incarnation(max_keys)?;
+            if report.removed > 0 || !report.more {
+                return Ok(report);
+            }
+        }
+        self.collect_first_incarnation(max_keys)
+    }
+
+    fn collect_first_incarnation(&self, max_keys: usize) -> Result<GarbageReport, EngineError> {
         let shared = &self.inner.shared;
         let _exclusive = shared.maintenance.lock();
         let Some((prefix, from)) = shared.garbage.lock().from.first_key_value().map(|(p, f)| (*p, f.clone())) else {

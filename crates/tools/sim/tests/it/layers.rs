@@ -72,9 +72,16 @@ fn regression_seeds_pass() {
     for (layer, seed, property) in [
         (Layer::Sessions, 1943101645538090, "a node that starts with a wrong clock sweeps no live session"),
         (Layer::Idempotency, 1943105006385210, "a node that starts with a wrong clock misdates no record"),
-        (Layer::Erasure, 16212, "a purge ends although the removal of a replica has failed"),
+        (Layer::Erasure, 16212, "many failed installations of a snapshot do not hold up a purge"),
         (Layer::Registry, 1943104577728209, "a log that was discarded at a start is spared by earlier damage"),
     ] {
         assert_eq!(run(&layer.plan(seed)).failure, None, "{property}");
     }
+}
+
+#[test]
+fn a_purge_ends_although_the_first_removal_of_a_replica_fails() {
+    let mut plan = Layer::Erasure.plan(1943101480510537);
+    plan.shape.shortens_lease = false;
+    assert_eq!(run(&plan).failure, None);
 }
