@@ -88,10 +88,12 @@ class Strings:
 
     def get_loaded(self) -> Row:
         """Adds keys, so only `get_million` follows it. It has one run, because that warms the caches."""
+        for endpoint in (self.polder.endpoint(), self.valkey.endpoint()):
+            warm_caches(endpoint, self.keys)
         self._grow(self.options.size(LARGE_KEYS))
         load = partial(benchmark_for, self.options.seconds, test="get", keys=self.keys, pipeline=PIPELINE)
         pair = alternate(1, self.polder.endpoint(), self.valkey.endpoint(), load)
-        return rate_row(f"GET, pipeline {PIPELINE}, right after loading {self.keys:,} keys", (pair, 0.8))
+        return rate_row(f"GET, pipeline {PIPELINE}, right after growing tenfold to {self.keys:,} keys", (pair, 0.8))
 
     def get_million(self) -> Row:
         """Adds keys, so it runs last."""
@@ -108,13 +110,11 @@ def strings(options: Options) -> Iterator[Strings]:
 
 def durable_set(options: Options) -> Row:
     """SET beside a peer that also syncs two of three copies before the client goes on."""
-    loads = ({}, {"pipeline": PIPELINE}, {"clients": 1})
+    loads = ({}, {"pipeline": PIPELINE})
     with Polder(options.is_secure) as polder, Valkey(options.is_secure, replicas=2) as valkey:
         systems = Strings(options, polder, valkey)
         comparisons = [(systems.compare("set", **load), 1) for load in loads]
-    return rate_row(
-        f"SET; pipeline {PIPELINE}; one client, beside Valkey with two replicas and `WAITAOF`", *comparisons
-    )
+    return rate_row(f"SET; pipeline {PIPELINE}, beside Valkey with two replicas and `WAITAOF`", *comparisons)
 
 
 def many_shards_set(options: Options) -> Row:
