@@ -242,12 +242,12 @@ fn a_lease_ends_measured_from_sending() {
     let now = lead(&mut group);
     let answered = Message { sent_at: now.0, ..message(MessageKind::HeartbeatResponse, 2) };
     group.step(answered.clone(), now + Duration::from_millis(250)).unwrap();
-    assert_eq!(group.lease_until(), Some(now + Duration::from_millis(300)));
+    assert_eq!(group.lease_until(), Some(now + Duration::from_millis(200)));
     let from_the_future = Message { sent_at: now.0 + 1_000_000_000, ..answered.clone() };
     group.step(from_the_future, now + Duration::from_millis(250)).unwrap();
     let of_another_term = Message { sent_at: now.0 + 200_000_000, ..message(MessageKind::HeartbeatResponse, 1) };
     group.step(of_another_term, now + Duration::from_millis(250)).unwrap();
-    assert_eq!(group.lease_until(), Some(now + Duration::from_millis(300)));
+    assert_eq!(group.lease_until(), Some(now + Duration::from_millis(200)));
 }
 
 #[test]
