@@ -3,6 +3,8 @@
 //! Once the cluster map has recorded the end of a move, no other node joins the shard.
 
 use super::{Broken, Print};
+use crate::fault::Kind;
+use crate::plan::Plan;
 use cluster::{ClusterMap, Feature, Role};
 use consensus::Membership;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,14 +21,18 @@ pub struct Members {
     gone: BTreeSet<ShardId>,
     /// The replicas of the shards that are not moving in that map.
     placed: BTreeMap<ShardId, Vec<u64>>,
+    /// Whether every running node gets all heartbeats, and so knows when its map is outdated.
+    has_reliable_heartbeats: bool,
 }
 
 impl Members {
     /// The shards at bootstrap.
-    pub fn new(initial_members: BTreeMap<ShardId, Vec<NodeId>>) -> Members {
+    pub fn new(initial_members: BTreeMap<ShardId, Vec<NodeId>>, plan: &Plan) -> Members {
         let first = |voters| BTreeMap::from([(0, Membership::of_voters(voters))]);
         let shards = initial_members.into_iter().map(|(shard, voters)| (shard, first(voters))).collect();
-        Members { shards, ..Members::default() }
+        let is_harmless = |kind| matches!(kind, Kind::EngineError | Kind::Kill | Kind::RollingRestart | Kind::Split);
+        let has_reliable_heartbeats = plan.rates.lose_one_in == 0 && plan.faults.iter().all(|f| is_harmless(f.kind));
+        Members { shards, has_reliable_heartbeats, ..Members::default() }
     }
 
     /// A node adopted this cluster map.
@@ -43,8 +49,8 @@ impl Members {
         }
         self.cluster = (map.version, map.nodes.keys().filter(|id| !is_gateway(id)).map(|id| NodeId(*id)).collect());
         self.gone = (0..map.next_shard).map(ShardId).filter(|shard| map.is_gone(*shard)).collect();
-        let has_claims = map.cluster_version.allows(Feature::Resilience);
-        let placed = map.shards.iter().filter(|(_, record)| has_claims && !record.moving);
+        let are_moves_final = map.cluster_version.allows(Feature::Resilience) || self.has_reliable_heartbeats;
+        let placed = map.shards.iter().filter(|(_, record)| are_moves_final && !record.moving);
         self.placed = placed.map(|(shard, record)| (ShardId(*shard), record.replicas.clone())).collect();
         self.shards.keys().try_for_each(|shard| self.check_voters_are_members(*shard))
     }
@@ -138,7 +144,7 @@ mod tests {
 
     #[test]
     fn an_entry_needs_a_majority_of_the_members_of_its_time() {
-        let mut members = Members::new(BTreeMap::from([(SHARD, ids(&[1, 2, 3]))]));
+        let mut members = Members::new(BTreeMap::from([(SHARD, ids(&[1, 2, 3]))]), &Plan::draw(1));
         assert!(!committed(&members, 5, &[1]) && committed(&members, 5, &[1, 3]));
         let joint = Membership { voters_outgoing: ids(&[1, 2, 3]), ..Membership::of_voters(ids(&[3, 4, 5])) };
         assert_eq!(members.changed(SHARD, 6, joint.clone()), Ok(()));
@@ -152,7 +158,7 @@ mod tests {
     #[test]
     fn a_barrier_needs_a_majority_with_its_leader() {
         let passes = |voters: &[u64], others: &[u64]| {
-            let members = Members::new(BTreeMap::from([(SHARD, ids(voters))]));
+            let members = Members::new(BTreeMap::from([(SHARD, ids(voters))]), &Plan::draw(1));
             members.confirm(SHARD, NodeId(1), &ids(others).into_iter().collect()).is_ok()
         };
         assert!(passes(&[1], &[]) && passes(&[1, 2, 3], &[3]) && passes(&[1, 2, 3, 4, 5], &[2, 5]));
@@ -161,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_finished_move_is_not_undone() {
-        let mut members = Members::new(BTreeMap::from([(SHARD, ids(&[1, 2, 3]))]));
+        let mut members = Members::new(BTreeMap::from([(SHARD, ids(&[1, 2, 3]))]), &Plan::draw(1));
         let mut map = cluster::bootstrap(crate::node::records(4, 0), 1);
         map.cluster_version = cluster::ClusterVersion::LATEST;
         map.shards.get_mut(&SHARD.0).unwrap().replicas = vec![1, 2, 3];
@@ -176,7 +182,7 @@ mod tests {
 
     #[test]
     fn nobody_votes_whom_the_cluster_has_forgotten() {
-        let mut members = Members::new(BTreeMap::from([(SHARD, ids(&[1, 2, 3]))]));
+        let mut members = Members::new(BTreeMap::from([(SHARD, ids(&[1, 2, 3]))]), &Plan::draw(1));
         let map = |version, nodes: &[u64]| {
             let mut map = cluster::bootstrap(crate::node::records(4, 0), 1);
             map.nodes.retain(|id, _| nodes.contains(id));

@@ -157,7 +157,7 @@ impl Invariants {
     /// Rules for a cluster with these members of each shard.
     pub fn new(members: BTreeMap<ShardId, Vec<NodeId>>, plan: &Plan) -> Invariants {
         Invariants {
-            members: Members::new(members),
+            members: Members::new(members, plan),
             bounds: Bounds::new(plan.shape.flush_bytes),
             retention: atlas::logs_have_room(plan).then(Retention::default),
             ..Invariants::default()
