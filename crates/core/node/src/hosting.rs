@@ -153,11 +153,12 @@ mod tests {
 
     #[test]
     fn a_replica_is_an_orphan_only_after_its_release() {
-        let first = Arc::new(bootstrap([(1, NodeRecord::at("n1", [1, 2, 3, 4, 5]))].into(), 1));
+        let record = NodeRecord { engine: 71, ..NodeRecord::at("n1", [1, 2, 3, 4, 5]) };
+        let first = Arc::new(bootstrap([(1, record)].into(), 1));
         let forming = after(&first, &AdminCommand::Split { shard: 2, at: Some(500) });
         let abandoned = after(&forming, &AdminCommand::Abandon { shard: 4 });
         let store = Store::open(Arc::new(MemEngine::new()), StoreOptions::default()).unwrap();
-        let host = Host { node: NodeId(1), engine: 0, workers: 1 };
+        let host = Host { node: NodeId(1), engine: 71, workers: 1 };
         let mut tables = vec![RouteTable::new(Arc::default(), BTreeMap::new())];
         for map in [first, forming, abandoned] {
             tables.push(adopt(host, tables.last().unwrap(), map, &store, Mono(1)).unwrap().table);

@@ -266,7 +266,8 @@ fn a_window_shortens_a_deep_pipeline_and_keeps_the_cpu_busy() {
     assert_near(world.served("heavy") * 60.0 / 5e6, 1.0, 0.02);
     assert!(!world.has_paced());
     world.clients.truncate(256);
-    world.run(6);
+    // The quiet tenant counts as a writer for ten more seconds.
+    world.run(11);
     assert_eq!(world.clients[0].account.window(), usize::MAX, "the tenant is alone");
 }
 

@@ -14,7 +14,9 @@ fn a_seed_gives_the_same_history_twice() {
 
 #[test]
 fn a_batch_with_every_kind_of_fault_passes() {
-    check(sim::SEEDS_FOR_ALL_KINDS, &format!("--first 1001 --seeds {}", sim::SEEDS_FOR_ALL_KINDS));
+    // The first kill during a rebuild is in seed 1217.
+    let seeds = sim::SEEDS_FOR_ALL_KINDS.max(217);
+    check(seeds, &format!("--first 1001 --seeds {seeds}"));
 }
 
 /// The outcome does not depend on the number of threads: each seed is simulated by one.

@@ -83,7 +83,7 @@ fn full_and_failing_disks_with_long_keys_give_one_history() {
 fn requests_that_wait_for_the_disk_give_one_history_while_leaders_change() {
     let weak = [Protocol::Redis, Protocol::Etcd].map(LoadKind::WeakReads);
     let plan = |seed| {
-        let mut plan = cluster(seed, 8, &[LoadKind::Linearizable, weak[0], weak[1]]);
+        let mut plan = cluster(seed, 20, &[LoadKind::Linearizable, weak[0], weak[1]]);
         repeat(&mut plan, Kind::Pause, 2_500, Rng::next_u64);
         plan
     };
