@@ -7,7 +7,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import audit, backups, cold, coordination, discovery, encryption, generators, hot, large, patterns, privacy, reads, sessions, structures, telemetry, tenant_cost, tenants, tls
+from . import audit, backups, cold, coordination, discovery, encryption, generators, grown, hot, large, patterns, privacy, reads, sessions, structures, telemetry, tenant_cost, tenants, tls
 from .generators import redis_benchmark
 from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
@@ -198,6 +198,9 @@ ROWS = {
     "idle": idle,
     "reopen": reopen,
     "hot": hot.rows,
+    "grown": grown.requests,
+    "grown-nodes": grown.scaling,
+    "resize": grown.growing,
     "plan": plan,
     "coordination": coordination.rows,
     "registry-writes": discovery.writes,

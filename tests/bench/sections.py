@@ -18,6 +18,7 @@ SECTIONS = [
         "discovery", ("registry-writes", "registry-reads", "registry-blocking", "registry-checks", "sessions"), HEADINGS
     ),
     page.Section("backups", ("backups", "standby"), HEADINGS),
+    page.Section("grown", ("grown", "grown-nodes", "resize"), HEADINGS),
     page.Section("patterns", ("patterns",), HEADINGS),
     page.Section("large", ("cold", "large-values", "reclaim"), HEADINGS),
     page.Section("data", ("memory", "idle", "reopen", "structures", "depth", "delete", "coordination"), HEADINGS),
@@ -26,7 +27,7 @@ SECTIONS = [
 SUPERSEDED = {"coordination": ("put, 64 clients",), "backups": ("SET ", "GET ", "the restorable time")}
 # These rows ignore the number of runs.
 MEASURED_ONCE = ("memory", "idle", "reopen", "delete", "backups", "standby", "registry-checks")
-MEASURED_ONCE += ("patterns", "cold", "reclaim")
+MEASURED_ONCE += ("patterns", "cold", "reclaim", "resize")
 # The programs that each row compares with.
 PEERS = {
     "redis-server": ("memory", "reopen", "structures", "depth", "delete"),

@@ -1,4 +1,4 @@
-"""Job queues with default settings on a node that stays up: Celery while the leader is killed, and Sidekiq with a large job."""
+"""Job queues with default settings on a node that stays up: Celery and Sidekiq while leaders are killed, and a large job."""
 
 import contextlib
 import hashlib
@@ -36,11 +36,11 @@ def running(command, environment, log, stdin=None, stdout=None):
         process.wait(proc.DEADLINE_SECONDS)
 
 
-def kill_leaders(system):
-    """Kills and restarts the leader of the default namespace."""
-    for _ in range(KILLS):
-        time.sleep(KILL_EVERY_SECONDS)
-        victim = leader_of(system, "default")
+def kill_leaders(system, every=KILL_EVERY_SECONDS):
+    """Kills and restarts the leaders of the default namespace's shards in turn."""
+    for kill in range(KILLS):
+        time.sleep(every)
+        victim = system.wait_leader("default", kill % len(system.shards("default")))
         system.kill_node(victim)
         leader_of(system, "default")
         restart(system, victim)
@@ -71,7 +71,7 @@ def celery(report, system):
 
 
 def sidekiq(report, system):
-    """A job of 1 MB fails once, and is retried whole."""
+    """A job of 1 MB fails once, and is retried whole. Small jobs run once each through leader kills."""
     port = system.nodes[GATEWAY].redis
     environment = {**os.environ, "REDIS_URL": f"redis://127.0.0.1:{port}/0"}
     with running(["sidekiq", "--require", "./sidekiq_app.rb"], environment, system.folder(GATEWAY) / "sidekiq.txt"):
@@ -80,6 +80,12 @@ def sidekiq(report, system):
         wanted = hashlib.sha256(b"x" * JOB_BYTES).hexdigest().encode()
         report.becomes("Sidekiq retries a job of 1 MB", lambda: ask(port, "GET", "checksum"), wanted, RETRY_SECONDS)
         report.equal("once", (ask(port, "GET", "attempts"), ask(port, "ZCARD", "retry")), (b"2", 0))
+        drive, log = [*push[:-1], "Tally.drive"], system.folder(GATEWAY) / "sidekiq.txt"
+        with running(drive, environment, log, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as client:
+            kill_leaders(system, every=2)
+            pushed = int(client.communicate(timeout=proc.DEADLINE_SECONDS)[0])
+        name = f"{pushed} Sidekiq jobs run once through {KILLS} leader kills"
+        report.becomes(name, lambda: ask(port, "HVALS", "tally"), [b"1"] * pushed, RETRY_SECONDS)
 
 
 def body(report):

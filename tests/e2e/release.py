@@ -5,8 +5,11 @@ from release.clients import admin
 from release.fixture import ENGINE, LOG, Release
 from release.probes import PROBES
 
+from .harness import proc
 from .harness.cluster import BINARY
 from .harness.report import main
+from .harness.resp import Connection
+from .harness.transfers import Transfers
 
 # The batch that the current program adds.
 NEW = "new"
@@ -21,7 +24,7 @@ def compare(report, directory, reads, when):
 
 
 def data_directory(report, directory):
-    """Opens a release's data directory, adds to it, restarts in both ways, and finalizes the upgrade."""
+    """Opens a release's data directory, adds to it, restarts in both ways, finalizes the upgrade, and grows it."""
     contents, batches = directory.contents, [ENGINE, LOG, NEW]
     with directory.cluster(BINARY) as system:
         directory.unpack(system)
@@ -45,6 +48,21 @@ def data_directory(report, directory):
             report.equal(f"{directory.name}: stops cleanly at the new cluster version", system.stop(), 0)
             system.start()
             compare(report, directory, contents.read(system, batches), "at the new cluster version")
+        grow(system)
+        compare(report, directory, contents.read(system, batches), "on 8 shards")
+
+
+def grow(system):
+    """Grows the namespace `default` under load, with kill -9 after each of its first splits."""
+    resize = ("namespace", "set", "default", "--shards", "8")
+    with Transfers(lambda: Connection(system.nodes[0].redis), may_fail=True) as load:
+        admin(system, *resize, "--no-wait")
+        for count in (2, 4):
+            load.wait_for_progress()
+            proc.wait_for("a split", lambda count=count: len(system.shards("default")) >= count)
+            system.kill_everything()
+            system.start()
+        admin(system, *resize)
 
 
 def backup(report, directory):

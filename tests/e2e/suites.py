@@ -5,6 +5,7 @@ ports. What is left out stands in tests/suites with its reason.
 
     python3 -m e2e.suites               the runs of every day
     python3 -m e2e.suites all           all runs without faults
+    python3 -m e2e.suites standalone    those of the plain Redis port
     python3 -m e2e.suites kills         those of frameworks, while a leader is killed every 20 s
     python3 -m e2e.suites RUN...        those named
 """
@@ -268,6 +269,7 @@ def body(report, names=()):
     """The part."""
     runs = [run for run in RUNS if run.name in names or "all" in names or (not names and run.daily)]
     runs += WITH_KILLS if "kills" in names else ()
+    runs += [run for run in RUNS if "standalone" in names and not run.etcd and "cluster" not in run.name]
     runs = [run for run in runs if not (run.etcd and cluster.against_redis())]
     end = time.monotonic() + proc.seconds_left(PART_SECONDS * (2 if names else 1), SPARE_SECONDS)
     with tempfile.TemporaryDirectory(prefix="polder-suites-") as scratch, ThreadPoolExecutor(RUNS_AT_ONCE) as pool:

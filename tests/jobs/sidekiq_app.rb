@@ -14,3 +14,19 @@ class Checksum
     Sidekiq.redis { |redis| redis.set("checksum", Digest::SHA256.hexdigest(text)) }
   end
 end
+
+# A job that counts its runs.
+class Tally
+  include Sidekiq::Worker
+
+  # Pushes jobs until standard input ends, and prints their number.
+  def self.drive
+    pushed = 0
+    perform_async(pushed += 1) until IO.select([$stdin], nil, nil, 0.02)
+    puts pushed
+  end
+
+  def perform(number)
+    Sidekiq.redis { |redis| redis.hincrby("tally", number, 1) }
+  end
+end

@@ -46,7 +46,7 @@ enum Profile {
 const NEEDS: &[Need] = &[Need::Python, Need::Redis, Need::Valkey91, Need::Etcd, Need::Curl, Need::Load];
 /// What only some rows need, with the beginnings of their names.
 const ROW_NEEDS: &[(Need, &[&str])] =
-    &[(Need::Consul, &["all", "registry-"]), (Need::Valgrind, &["all", "telemetry", "tenant-cost", "privacy"])];
+    &[(Need::Consul, &["all", "registry-"]), (Need::BullMq, &["all", "grown"]), (Need::Valgrind, &["all", "telemetry", "tenant-cost", "privacy"])];
 
 /// `cargo xtask bench`.
 pub fn run(options: &Options) -> Outcome {

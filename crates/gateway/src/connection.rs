@@ -72,6 +72,8 @@ pub struct ConnectionState {
     pub(super) is_over_http: bool,
     pub(super) namespace: NamespaceId,
     pub(super) layout: Layout,
+    /// Whether its namespace is a `single` one of several shards.
+    pub(super) is_grown: bool,
     pub(super) namespace_state: Arc<NamespaceState>,
     /// The version of the cluster map that `layout`, `is_deleted` and `reads` follow.
     pub(super) seen_map: Option<u64>,
@@ -135,6 +137,7 @@ impl ConnectionState {
             namespace_state: Arc::default(),
             seen_map: None,
             is_deleted: false,
+            is_grown: false,
             reads: Reads::default(),
             profile: Profile { resp: 2, ..Profile::default() },
             profile_changed: true,
@@ -205,6 +208,10 @@ impl ConnectionState {
         self.in_flight_by_shard.iter().find(|(s, _)| *s == shard).map_or(0, |(_, n)| *n)
     }
 
+    pub(super) fn shards_in_flight(&self) -> impl Iterator<Item = ShardId> {
+        self.in_flight_by_shard.iter().map(|(shard, _)| *shard)
+    }
+
     /// The shards to notify when the connection closes: those that were sent a `WATCH`, and those that took over their
     /// slots.
     #[must_use]
@@ -270,7 +277,7 @@ impl ConnectionState {
 
     fn run(&mut self, command: Command, cx: Context<'_>) -> Action {
         let spec = command.spec;
-        if self.must_wait(&command) {
+        if self.must_wait(&command) || (self.is_grown && self.needs_other_shard(&command, cx.table)) {
             return Action::AwaitInFlight(command.args);
         }
         let admitted = self.admit(&command, cx).and_then(|()| self.check_mode(spec));

@@ -82,11 +82,6 @@ pub(crate) fn render(sections: Sections, me: &ConnectionState, reports: &[(NodeI
     Reply::Verbatim(*b"txt", out.into())
 }
 
-/// The data of the replica that has applied the most. The leader applies a write before it acknowledges it.
-fn newest_data(reports: &[(NodeId, Report)]) -> Option<&DataReport> {
-    reports.iter().filter_map(|(_, report)| report.data.as_ref()).max_by_key(|data| data.applied)
-}
-
 impl ConnectionState {
     /// The port that the client connected to.
     pub(crate) fn tcp_port(&self, cx: Context<'_>) -> u16 {
@@ -102,7 +97,7 @@ fn section(name: &str, me: &ConnectionState, reports: &[(NodeId, Report)], cx: C
     match name {
         "server" => server(me, cx, out),
         "clients" => clients(reports, cx, out),
-        "memory" => memory(newest_data(reports), cx, out),
+        "memory" => memory(DataReport::newest(reports).as_ref(), cx, out),
         "persistence" => persistence(cx, out),
         "stats" => stats(me, reports, cx, out),
         "replication" => replication::section(me, reports, cx, out),
@@ -111,7 +106,7 @@ fn section(name: &str, me: &ConnectionState, reports: &[(NodeId, Report)], cx: C
         "errorstats" => error_stats(cx, out),
         "latencystats" => latency_stats(cx, out),
         "cluster" => title("Cluster", &[("cluster_enabled", &u8::from(me.layout == Layout::Sharded))], out),
-        _ => keyspace(newest_data(reports), out),
+        _ => keyspace(DataReport::newest(reports).as_ref(), out),
     }
 }
 
@@ -231,7 +226,7 @@ fn persistence(cx: Context<'_>, out: &mut String) {
 }
 
 fn stats(me: &ConnectionState, reports: &[(NodeId, Report)], cx: Context<'_>, out: &mut String) {
-    let evicted = newest_data(reports).map_or(0, |data| data.evicted);
+    let evicted = DataReport::newest(reports).map_or(0, |data| data.evicted);
     let [hits, misses, expired] = me.namespace_state.key_totals.update(reports);
     let [commands, input, output] = cx.gateway.stats.rates();
     let kbps = |bytes: f64| format!("{:.2}", bytes / 1024.0);

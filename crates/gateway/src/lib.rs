@@ -27,6 +27,7 @@ mod context;
 mod deferred;
 pub mod etcd;
 mod gather;
+mod grown;
 mod info;
 mod namespaces;
 mod observe;

@@ -182,6 +182,7 @@ impl ConnectionState {
         if let Some(record) = record {
             (self.layout, self.reads.of_namespace) = (record.layout, record.consistency);
             self.reads.position.follow(record.generation);
+            self.is_grown = record.layout == Layout::Colocated && table.shards_of(self.namespace).nth(1).is_some();
         }
     }
 }

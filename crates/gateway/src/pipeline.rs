@@ -57,6 +57,8 @@ struct SentRequest {
     is_read: bool,
     /// It goes to any replica that qualifies, and is not ordered with other requests.
     at_replica: bool,
+    /// A transaction may answer it, so its index says nothing about the other shards.
+    may_span_shards: bool,
 }
 
 /// A command whose last answer has arrived.
@@ -116,7 +118,15 @@ impl Blocked {
             (Some(namespace), Scope::Slot(slot)) => table.shard(namespace, slot).map(|holder| holder.id),
             _ => None,
         };
-        std::iter::once(self.shard).chain(holder.filter(|holder| *holder != self.shard))
+        // In a `single` namespace, the requests of a retired shard follow its first slot.
+        let successor = table
+            .map
+            .retired
+            .get(&self.shard.0)
+            .and_then(|retired| table.shard(retired.namespace, cluster::Slot(retired.first_slot)));
+        std::iter::once(self.shard)
+            .chain(holder.filter(|holder| *holder != self.shard))
+            .chain(successor.map(|shard| shard.id).filter(|id| Some(*id) != holder))
     }
 }
 
@@ -241,7 +251,7 @@ impl<M> Pipeline<M> {
         table: &RouteTable,
     ) -> (RequestPath, u64) {
         let path = self.path(request, table, request.session.node);
-        (path, self.send_along(path, request, finish, options, connection))
+        (path, self.send_along(path, request, finish, options, connection, table))
     }
 
     /// Registers the read of an `Action::Fetch`. Returns its path and its slot.
@@ -253,7 +263,7 @@ impl<M> Pipeline<M> {
         table: &RouteTable,
     ) -> (RequestPath, u64) {
         let path = RequestPath::Local(table.shards[&request.shard].worker);
-        (path, self.send_along(path, request, Finish::Plain, options, connection))
+        (path, self.send_along(path, request, Finish::Plain, options, connection, table))
     }
 
     fn send_along(
@@ -263,8 +273,9 @@ impl<M> Pipeline<M> {
         finish: Finish,
         options: M,
         connection: &mut ConnectionState,
+        table: &RouteTable,
     ) -> u64 {
-        let sent = self.send(path, request, connection);
+        let sent = self.send(path, request, connection, table);
         self.reads += usize::from(sent.is_read);
         self.push(State::Single { sent, finish }, options, sent.is_read)
     }
@@ -317,7 +328,7 @@ impl<M> Pipeline<M> {
     ) -> (Vec<RequestPath>, u64) {
         let send = |request: &Request| {
             let path = self.path(request, table, request.session.node);
-            (path, self.send(path, request, connection))
+            (path, self.send(path, request, connection, table))
         };
         let (paths, parts): (Vec<RequestPath>, Vec<SentRequest>) = requests.iter().map(send).unzip();
         let (answers, missing) = (parts.iter().map(|_| None).collect(), parts.len());
@@ -325,7 +336,13 @@ impl<M> Pipeline<M> {
         (paths, self.push(State::FannedOut { parts, answers, missing, finish }, options, true))
     }
 
-    fn send(&mut self, path: RequestPath, request: &Request, connection: &mut ConnectionState) -> SentRequest {
+    fn send(
+        &mut self,
+        path: RequestPath,
+        request: &Request,
+        connection: &mut ConnectionState,
+        table: &RouteTable,
+    ) -> SentRequest {
         let at_replica = path == RequestPath::Dispatched && request.is_replica_read();
         if at_replica {
             assert_eq!(connection.in_flight(request.shard), 0, "a read at a replica overtakes no request");
@@ -335,7 +352,12 @@ impl<M> Pipeline<M> {
             self.sent(request.shard, path);
         }
         let ticket = connection.reads.position.ticket(request.shard, request.freshness);
-        SentRequest { ticket, is_read: request.work.is_read(), at_replica }
+        SentRequest {
+            ticket,
+            is_read: request.work.is_read(),
+            at_replica,
+            may_span_shards: connection.may_span_shards(request, table),
+        }
     }
 
     fn sent(&mut self, shard: ShardId, path: RequestPath) {
@@ -461,7 +483,11 @@ fn complete(
         // Changes to users are not part of a namespace's history.
         Ok(reply) if shard == ShardId::SYSTEM => Ok(reply),
         Ok(reply) => {
-            Ok(connection.reads.observe(sent.ticket, index, sent.is_read).map_or_else(|refusal| refusal, |()| reply))
+            let observed = connection.reads.observe(sent.ticket, index, sent.is_read);
+            if sent.may_span_shards {
+                connection.reads.position.void();
+            }
+            Ok(observed.map_or_else(|refusal| refusal, |()| reply))
         }
         // A write of unknown outcome may have been read before the deletion.
         Err(fault) if connection.is_deleted && fault.retry() != Retry::Unknown => Ok(DELETED),

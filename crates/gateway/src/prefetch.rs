@@ -8,7 +8,7 @@ impl ConnectionState {
     /// A hint that these commands, each given by its name and first argument, run next. It covers the reads that they begin with, if this
     /// node's replica is likely to answer them. The keys of a sharded namespace are spread too thinly over its shards.
     pub fn prefetch<'a>(&self, commands: impl Iterator<Item = (&'a [u8], &'a [u8])>, cx: Context<'_>) {
-        if self.layout != Layout::Colocated || self.queue.is_some() {
+        if self.layout != Layout::Colocated || self.is_grown || self.queue.is_some() {
             return;
         }
         let Some(shard) = cx.table.shard(self.namespace, Slot(0)) else { return };

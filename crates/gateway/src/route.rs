@@ -49,7 +49,7 @@ impl ConnectionState {
     /// leader or none.
     pub(super) fn route<'a>(&self, command: &Command, cx: Context<'a>) -> Result<Routed<'a>, Reply> {
         if self.layout != Layout::Sharded {
-            let shard = cx.table.shard(self.namespace, Slot(0)).ok_or_else(not_served)?;
+            let shard = self.shard_for(command, cx.table).ok_or_else(not_served)?;
             return Ok(Routed { shard, slot: None });
         }
         let mut keys = command.keys();

@@ -278,7 +278,8 @@ impl ConnectionState {
                 (None, b) => slot = b,
                 _ => {}
             }
-            shard = Some(routed.shard.id);
+            // In a grown namespace, the shard with the watches or else the first key coordinates.
+            shard = shard.filter(|_| self.is_grown).or(Some(routed.shard.id));
         }
         Ok(shard)
     }

@@ -162,11 +162,19 @@ class DevCluster(_Owned):
         try:
             if ready:
                 self.wait_ready()
+                self.grow_if_asked()
         except BaseException:
             self.show_log()
             self.destroy()
             raise
         return self
+
+    def grow_if_asked(self):
+        """Gives the namespace `default` the number of shards in `E2E_SHARDS`."""
+        if shards := os.environ.get("E2E_SHARDS"):
+            code, said = self.admin(0, "namespace", "set", "default", "--shards", shards)
+            if code != 0:
+                raise RuntimeError(said)
 
     def stop(self, how=signal.SIGINT):
         """Ctrl-C, which a terminal sends to all processes, or another signal to the supervisor alone; returns the exit code."""

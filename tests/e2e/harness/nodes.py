@@ -51,6 +51,7 @@ class Nodes(DevCluster):
                 self.start_node(index)
             if ready:
                 self.wait_ready()
+                self.grow_if_asked()
         except BaseException:
             self.show_log()
             self.destroy()

@@ -208,7 +208,7 @@ pub enum AdminCommand {
         name: String,
         /// Its layout.
         layout: Layout,
-        /// The number of shards, for the sharded layout.
+        /// The number of shards, for a Redis layout.
         #[serde(default)]
         shards: Option<u16>,
         /// Its policy.
@@ -221,6 +221,20 @@ pub enum AdminCommand {
         name: String,
         /// What changes.
         settings: NamespaceSettings,
+    },
+    /// Changes the number of a Redis namespace's shards, in the background.
+    Resize {
+        /// The namespace.
+        name: String,
+        /// The wanted number.
+        shards: u16,
+    },
+    /// From a shard's leader: the resize of its namespace cannot go on.
+    FailResize {
+        /// The shard.
+        shard: u32,
+        /// For the operator. It names no key.
+        reason: String,
     },
     /// Deletes a namespace with all its data.
     DeleteNamespace {
@@ -301,6 +315,7 @@ impl AdminCommand {
                 | AdminCommand::Formed { .. }
                 | AdminCommand::Abandon { .. }
                 | AdminCommand::EndMerge { .. }
+                | AdminCommand::FailResize { .. }
         )
     }
 
@@ -419,6 +434,8 @@ impl ClusterMap {
                 map.create_namespace(name, *layout, *shards, settings)?
             }
             AdminCommand::SetNamespace { name, settings } => map.set_namespace(name, settings)?,
+            AdminCommand::Resize { name, shards } => map.resize(name, *shards)?,
+            AdminCommand::FailResize { shard, reason } => map.fail_resize(*shard, reason),
             AdminCommand::DeleteNamespace { name } => map.delete_namespace(name)?,
             AdminCommand::ConstrainRegions { namespace, regions } => map.constrain_regions(namespace, regions)?,
             AdminCommand::Lose { nodes, inherited, emptied } => map.lose(nodes, inherited, emptied)?,

@@ -37,6 +37,18 @@ pub enum Control {
     Audit(AuditMessage),
     /// A step of erasing data subjects.
     Erasure(ErasureMessage),
+    /// From another shard of a `single` namespace. Needs `Feature::Resilience`.
+    Transactions(TransactionMessages),
+}
+
+/// Encoded messages of transactions across shards. They hold keys and values, so `Debug` shows only their size.
+#[derive(Clone, PartialEq, Eq)]
+pub struct TransactionMessages(pub Bytes);
+
+impl std::fmt::Debug for TransactionMessages {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "TransactionMessages({} bytes)", self.0.len())
+    }
 }
 
 /// An encoded `erasure::Message`. It may hold names of people and a private key, so `Debug` shows only its size.
@@ -146,6 +158,7 @@ mod tag {
     pub const AUDIT: u8 = 32;
     pub const ERASURE: u8 = 47;
     pub const RESTORE: u8 = 56;
+    pub const TRANSACTIONS: u8 = 64;
     pub const JSON: u8 = b'{';
 }
 
@@ -176,6 +189,7 @@ impl Control {
             }
             Control::Audit(message) => message.0.len(),
             Control::Erasure(message) => message.0.len(),
+            Control::Transactions(messages) => messages.0.len(),
             _ => 0,
         }
     }
@@ -193,6 +207,10 @@ impl Control {
             Control::Erasure(message) => {
                 out.put_u8(tag::ERASURE);
                 out.extend_from_slice(&message.0);
+            }
+            Control::Transactions(messages) => {
+                out.put_u8(tag::TRANSACTIONS);
+                out.extend_from_slice(&messages.0);
             }
             Control::Ping => out.extend_from_slice(PING),
             Control::Check(check) => check.put(&mut out),
@@ -232,6 +250,7 @@ impl Control {
             tag::CLUSTER_VIEW if bytes == CLUSTER_VIEW => return Ok(Control::ClusterView),
             tag::AUDIT => return Ok(Control::Audit(AuditMessage(bytes.slice(1..)))),
             tag::ERASURE => return Ok(Control::Erasure(ErasureMessage(bytes.slice(1..)))),
+            tag::TRANSACTIONS => return Ok(Control::Transactions(TransactionMessages(bytes.slice(1..)))),
             tag::CUT => return serde_json::from_slice(&bytes[1..]).map(Control::Cut).map_err(malformed),
             tag::LOAD => {
                 let (shard, load) = serde_json::from_slice(&bytes[1..]).map_err(malformed)?;

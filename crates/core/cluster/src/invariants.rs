@@ -2,7 +2,7 @@
 //!
 //! - a shard's replicas are one or more distinct nodes of the map, and none is a gateway;
 //! - a shard's namespace exists, and so does the restore of a hidden shard;
-//! - the serving shards of a sharded namespace partition the slots, and a shard of any other layout has all slots;
+//! - the serving shards of a Redis namespace partition the slots, and a shard of any other layout has all slots;
 //! - a split takes the upper slots of its parent, and a merge goes into the shard with the preceding slots;
 //! - no shard is both present and retired, and shards and restores have numbers `< next_shard`, unless that is 0;
 //! - draining nodes are in the map;
@@ -10,7 +10,7 @@
 //! - at most one backup schedule, one single backup and one standby run.
 
 use crate::map::{ClusterMap, ShardRecord};
-use crate::namespace::{Layout, NamespaceId};
+use crate::namespace::NamespaceId;
 use crate::{SLOT_COUNT, SlotRange};
 use std::collections::BTreeMap;
 
@@ -76,7 +76,7 @@ impl ClusterMap {
     fn check_slots(&self) {
         let mut serving: BTreeMap<NamespaceId, Vec<SlotRange>> = BTreeMap::new();
         for (id, shard) in &self.shards {
-            if !self.has_layout(shard, Layout::Sharded) {
+            if !self.namespaces[&shard.namespace].layout.is_redis() {
                 assert!(shard.slots == SlotRange::ALL, "shard {id} lacks slots, though its namespace is not sharded");
             } else if shard.parent().is_none() && !shard.is_hidden() {
                 serving.entry(shard.namespace).or_default().push(shard.slots);

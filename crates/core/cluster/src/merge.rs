@@ -36,10 +36,12 @@ impl ClusterMap {
     pub(crate) fn end_merge(&mut self, shard: u32, number: u32, merged: bool) {
         let Some(record) = self.shards.get_mut(&shard) else { return };
         let Some(merging) = record.merging.take_if(|merging| merging.number == number) else { return };
-        let end = record.slots.end;
+        let slots = record.slots;
         if merged && let Some(neighbour) = self.shards.get_mut(&merging.into) {
-            (neighbour.slots.end, neighbour.grown) = (end, true);
+            (neighbour.slots.end, neighbour.grown) = (slots.end, true);
             self.retire(shard);
+        } else {
+            self.note_oversized(shard, slots);
         }
     }
 }

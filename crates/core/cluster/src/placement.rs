@@ -91,6 +91,9 @@ impl Default for Rules {
 pub fn plan<'a>(map: &'a ClusterMap, seen: impl Into<Seen<'a>>, rules: &'a Rules) -> Vec<Step> {
     let seen = seen.into();
     let mut steps = if map.placement_paused { Vec::new() } else { plan_replicas(map, seen, rules) };
+    if steps.is_empty() && !map.placement_paused {
+        steps.extend(split::resize(map));
+    }
     steps.extend(roles::remove_dead_gateways(map, seen, rules));
     steps
 }

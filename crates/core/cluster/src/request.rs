@@ -164,20 +164,25 @@ pub enum Work {
 }
 
 impl Work {
-    /// Whether it holds a scripting command.
+    /// Its Redis commands.
     #[must_use]
-    pub fn has_script(&self) -> bool {
-        let is_script = |command: &Command| command.spec.group == Group::Scripting;
+    pub fn commands(&self) -> &[Command] {
         match self {
-            Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
-                is_script(command)
+            Work::Single(command) | Work::Everywhere { command, .. } | Work::Blocking { command, .. } => {
+                std::slice::from_ref(command)
             }
-            Work::Transaction { commands, .. } => commands.iter().any(is_script),
-            _ => false,
+            Work::Transaction { commands, .. } => commands,
+            Work::Coordinate(_) | Work::Watch { .. } | Work::Unwatch | Work::Control(_) => &[],
         }
     }
 
-    /// The slots that it touches. Keys of different slots never come together.
+    /// Whether it holds a scripting command.
+    #[must_use]
+    pub fn has_script(&self) -> bool {
+        self.commands().iter().any(|command| command.spec.group == Group::Scripting)
+    }
+
+    /// The slots that it touches in a sharded namespace, where keys of different slots never come together.
     #[must_use]
     pub fn scope(&self) -> Scope {
         match self {

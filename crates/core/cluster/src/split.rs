@@ -26,13 +26,16 @@ impl ClusterMap {
         let mut record = ShardRecord::new(old.namespace, SlotRange { start, ..old.slots }, old.replicas.clone());
         // The new shard gets another preferred leader.
         record.replicas.rotate_left(1);
+        self.note_split(shard);
         self.form(record, Some(shard))
     }
 
     /// The record of a shard that can be split or merged now.
     pub(crate) fn reshardable(&self, shard: u32) -> Result<&ShardRecord, Refusal> {
         let record = self.shards.get(&shard).ok_or(Refusal::NoShard(shard))?;
-        if !self.has_layout(record, Layout::Sharded) {
+        // Only a resize begins to divide a `single` namespace.
+        let is_resizing = self.namespaces.get(&record.namespace).is_some_and(|namespace| namespace.resize.is_some());
+        if !self.has_layout(record, Layout::Sharded) && record.slots == SlotRange::ALL && !is_resizing {
             return Err(Refusal::NotSharded(shard));
         }
         if record.forming.is_some() || record.is_hidden() || self.is_resharding(shard) {

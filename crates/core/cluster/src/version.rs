@@ -177,7 +177,11 @@ impl ClusterMap {
             AdminCommand::Invite { .. } | AdminCommand::Join { .. } | AdminCommand::Admission { by_token: true } => {
                 Feature::Tokens
             }
-            AdminCommand::ClaimMove { .. } => Feature::Resilience,
+            AdminCommand::ClaimMove { .. }
+            | AdminCommand::Resize { .. }
+            | AdminCommand::CreateNamespace { layout: crate::Layout::Colocated, shards: Some(2..), .. } => {
+                Feature::Resilience
+            }
             AdminCommand::Privacy { change } if change.is_extended() => Feature::Resilience,
             AdminCommand::Split { .. } => Feature::Splits,
             AdminCommand::CreateKeyspace { .. } | AdminCommand::LimitKeyspace { .. } => Feature::Keyspaces,

@@ -12,8 +12,8 @@ use stdx::ShardId;
 use storage::log::{LogError, LogReader};
 use storage::{Batch, Disk, Op, Replica, ReplicaSnapshot, View};
 
-/// The kinds of records that backups leave out, in order. Neither means anything in another cluster.
-const LEFT_OUT: [u8; 2] = [Kind::Replies as u8, Kind::Audit as u8];
+/// The kinds of records that backups leave out, in order. None means anything in another cluster.
+const LEFT_OUT: [u8; 3] = [Kind::Replies as u8, Kind::Transaction as u8, Kind::Audit as u8];
 /// No key begins with this byte.
 const END: u8 = u8::MAX;
 

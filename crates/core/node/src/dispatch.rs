@@ -31,7 +31,7 @@ pub use postponed::Postponed;
 
 use crate::io::Task;
 use crate::routes::Shared;
-use cluster::{Feature, Layout, PeerMessage, Unblock, Work};
+use cluster::{Feature, PeerMessage, Unblock, Work};
 use command::{Coordinate, Fault, Reply, Scope, SessionId};
 use forwarded::{Forwarded, StreamState};
 use postponed::{Held, Repeat};
@@ -294,9 +294,7 @@ impl<R> Dispatcher<R> {
         if !self.parked.contains_key(&shard) {
             return;
         }
-        let table = self.shared.table();
-        let namespace = table.map.namespace_of(shard).and_then(|id| table.map.namespaces.get(&id));
-        let is_sharded = namespace.is_some_and(|namespace| namespace.layout == Layout::Sharded);
+        let is_sharded = self.shared.table().is_sharded(shard);
         // Order is not kept across slots, which a split may separate at any time.
         let is_earlier = |f: &Flight<R>| f.precedes(later, stream) && !(is_sharded && differ_in_slot(f, later));
         for flight in self.take_parked(shard, is_earlier) {

@@ -21,6 +21,7 @@ mod boot;
 mod dispatch;
 
 mod blocking;
+mod extent;
 pub mod hosting;
 pub mod io;
 mod known_long;
@@ -40,6 +41,7 @@ mod shared;
 mod space;
 mod storage_quota;
 mod time;
+mod transaction_stats;
 mod users;
 mod uses;
 pub mod watch;
@@ -49,6 +51,7 @@ pub use backup_source::{LocalReplicas, is_backed_up};
 pub use blocking::{Blocking, Ended};
 pub use boot::{Boot, Origin, WorkerBoot, boot, worker_of};
 pub use dispatch::{DispatchOutput, Dispatcher, Postponed};
+pub use extent::Extent;
 pub use io::{ConsensusInput, ConsensusOutput, StateEvent, StateInput, StateOutput, Task};
 pub use liveness::{Health, Liveness, LivenessOutput, LogTimes};
 pub use memory::{LARGE_BYTES, MemoryBudget, Reservation, WRITE_COPIES};
@@ -57,12 +60,13 @@ pub use prefetch::{prefetch_keys, prefetch_tasks};
 pub use read::{Read, SnapshotRead, read};
 pub use requested_check::{CheckResult, RequestedCheck};
 pub use routes::{RouteTable, Shared};
-pub use shared::{Extent, Local, ShardHandle};
+pub use shared::{Local, ShardHandle};
 pub use space::{Claim, Space};
 pub use state::coordination::Limits as CoordinationLimits;
 pub use state::{Backlog, Budget, Policy, ScriptLimits, ScriptServer};
 pub use storage_quota::StorageQuota;
 pub use time::{ClockState, ClockStatus, REWIND_ABOVE_MS, ShardTime};
+pub use transaction_stats::{CONTENDED_KEY_BYTES, RecentTransactions, TransactionReport, TransactionStats};
 pub use users::KnownUsers;
 
 pub use worker::{

@@ -15,7 +15,8 @@ use crate::memory::{LARGE_BYTES, MemoryBudget};
 use crate::shared::{Local, ShardHandle};
 use bytes::Bytes;
 use cluster::{Freshness, Layout, NamespaceId, Request, Work};
-use command::{Coordinate, Fault, Reply, Scope};
+use command::{Coordinate, Fault, Reply, Scope, SlotRange};
+use state::transaction::is_confined;
 use state::{Directory, Env};
 use std::cell::Cell;
 use std::fmt;
@@ -115,7 +116,7 @@ pub(crate) enum Attempt {
 pub(crate) fn attempt(handle: &ShardHandle, local: &Local, request: &Request, wall: WallMs, seed: u64) -> Attempt {
     let view = local.replica.read();
     // Asked under the lock: slots that were given away may be deleted in part.
-    if !holds(handle, &local.directory, &request.work) {
+    if !holds(handle, &local.directory, request) {
         return Attempt::Pass;
     }
     handle.uses().note(seed, || request.work.scope());
@@ -142,10 +143,19 @@ pub(crate) fn attempt(handle: &ShardHandle, local: &Local, request: &Request, wa
     }
 }
 
-/// Whether the state that `directory` belongs to has all the slots that the work needs.
-fn holds(handle: &ShardHandle, directory: &Directory, work: &Work) -> bool {
-    let Some(held) = directory.held() else { return !handle.inherits() };
-    match work.scope() {
+/// Whether the state that `directory` belongs to has all the slots that the request needs, and no prepared transaction on its keys.
+fn holds(handle: &ShardHandle, directory: &Directory, request: &Request) -> bool {
+    let (held, slots) = (directory.held(), handle.slots_if_holding(directory.held()));
+    if held.is_none() && handle.inherits() {
+        return false;
+    }
+    if handle.layout == Layout::Colocated {
+        let is_here = |command| slots == SlotRange::ALL || is_confined(command, slots);
+        let is_free = |command| request.freshness == Freshness::Any || !directory.prepared().blocks(command);
+        return request.work.commands().iter().all(|command| is_here(command) && is_free(command));
+    }
+    let Some(held) = held else { return true };
+    match request.work.scope() {
         Scope::Slot(slot) => held.contains(slot),
         Scope::Slots(slots) => held == slots,
         // Its sender does not know that the shard was split.
@@ -208,12 +218,12 @@ impl SnapshotRead {
         if handle.layout.is_redis() {
             directory.load(&snapshot)?;
         }
-        if handle.is_quarantined() || !holds(handle, &directory, &request.work) {
+        if handle.is_quarantined() || !holds(handle, &directory, request) {
             return Ok(None);
         }
         let env = env(handle, request, wall, snapshot.applied().stamp_ms);
         // A snapshot cannot log an expiry, so it is read at the time that it proves.
-        let env = Env { now_ms: env.proven_ms, ..env };
+        let env = Env { now_ms: env.proven_ms, slots: handle.slots_if_holding(directory.held()), ..env };
         let (namespace, index) = (handle.namespace, handle.reply_index(request.freshness, snapshot.applied().index));
         Ok(Some(Box::new(SnapshotRead {
             shard: handle.id,

@@ -2,7 +2,8 @@
 //!
 //! Invariant: the slot ranges of a Redis namespace's serving shards do not overlap.
 
-use crate::shared::{Absorbed, Extent, ShardHandle};
+use crate::extent::{Absorbed, Extent};
+use crate::shared::ShardHandle;
 use cluster::{ClusterMap, Feature, Freshness, Layout, Merging, NamespaceId, Request, Slot, SlotRange, Work};
 use command::{Command, Fault, Scope};
 use parking_lot::RwLock;
@@ -131,6 +132,8 @@ impl RouteTable {
         }
         let Some(record) = self.map.shards.get(&request.shard.0) else { return self.follow_retired(request) };
         match request.work.scope() {
+            // Any shard of a `single` namespace can serve any request.
+            _ if self.map.has_layout(record, Layout::Colocated) => Ok(()),
             Scope::Slot(slot) if !record.slots.contains(slot) => {
                 // A request that was sent to a merge's target ahead of the map stays there, as do later requests.
                 let is_left =
@@ -146,10 +149,21 @@ impl RouteTable {
         }
     }
 
+    /// Whether a present or retired shard belongs to a sharded namespace, in which only requests for the same slot are ordered.
+    pub(crate) fn is_sharded(&self, shard: ShardId) -> bool {
+        let namespace = self.map.namespace_of(shard).and_then(|id| self.map.namespaces.get(&id));
+        namespace.is_some_and(|namespace| namespace.layout == Layout::Sharded)
+    }
+
     /// The same for a shard that the map does not have.
     fn follow_retired(&self, request: &mut Request) -> Result<(), Fault> {
         let Some(retired) = self.map.retired.get(&request.shard.0) else { return Ok(()) };
         let slot = match (request.work.scope(), &request.work) {
+            (_, Work::Control(_)) => None,
+            // The shard with its stored replies.
+            _ if !self.is_sharded(request.shard) && !matches!(request.work, Work::Coordinate(_)) => {
+                Some(Slot(retired.first_slot))
+            }
             (Scope::Slot(slot), _) => Some(slot),
             (Scope::Nothing, Work::Transaction { .. } | Work::Unwatch) => Some(Slot(retired.first_slot)),
             _ => None,

@@ -1,22 +1,24 @@
 //! The state of a shard that connections and workers share: its leader, and how fresh the local replica is.
 
 use crate::backlog::Streams;
+use crate::extent::Extent;
 use crate::known_long::KnownLong;
 use crate::requested_check::RequestedCheck;
 use crate::safe_time::SafeTime;
 use crate::script_delay::ANNOUNCEMENT_LIFETIME;
 use crate::storage_quota::StorageQuota;
 use crate::time::ShardTime;
+use crate::transaction_stats::TransactionStats;
 use crate::uses::Uses;
 use cluster::recovery::LogEnd;
-use cluster::{ClusterMap, Feature, Freshness, Layout, Merging, NamespaceId, Resource, Retention, SlotRange};
+use cluster::{ClusterMap, Feature, Freshness, Layout, NamespaceId, Resource, SlotRange};
 use parking_lot::Mutex;
 use state::{Directory, Env};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{
-    AtomicBool, AtomicU64,
+    AtomicBool, AtomicU32, AtomicU64,
     Ordering::{Acquire, Release},
 };
 use std::time::Duration;
@@ -56,6 +58,10 @@ pub struct ShardHandle {
     log_end: Mutex<LogEnd>,
     extent: Mutex<Extent>,
     map: Mutex<Option<Arc<ClusterMap>>>,
+    /// In a `single` namespace, its first and last slot in the cluster map.
+    mapped_slots: AtomicU32,
+    /// Its part in transactions across shards.
+    pub transactions: TransactionStats,
     /// Some of its slots come from another shard.
     inherits: AtomicBool,
     /// The cluster version allows `Feature::LargeValues`.
@@ -87,62 +93,6 @@ pub struct ShardHandle {
 struct LeaderHistory {
     latest: AtomicU64,
     count: AtomicU64,
-}
-
-/// A shard's entry in the cluster map. Its own log decides which slots it actually holds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Extent {
-    /// The slots that are routed to it, or will be once it is formed.
-    pub slots: SlotRange,
-    /// Whether it does not serve yet.
-    pub forming: bool,
-    /// The shard that is being split off from this one, with its slots.
-    pub child: Option<(ShardId, SlotRange)>,
-    /// Whether the cluster version allows splits.
-    pub may_split: bool,
-    /// The merge that moves all its slots to another shard.
-    pub merging: Option<Merging>,
-    /// The shard that is being merged into this one.
-    pub absorbs: Option<Absorbed>,
-    /// The number of its latest recovery from a single survivor.
-    pub recovered: Option<u32>,
-    /// Its retention limits as an etcd namespace.
-    pub retention: Retention,
-}
-
-/// A shard that is being merged into another one.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Absorbed {
-    /// The shard.
-    pub shard: ShardId,
-    /// Its slots.
-    pub slots: SlotRange,
-    /// The number of the merge.
-    pub number: u32,
-}
-
-impl Extent {
-    /// Whether the shard is on either side of a split or a merge.
-    #[must_use]
-    pub fn trades_slots(&self) -> bool {
-        self.forming || self.child.is_some() || self.merging.is_some() || self.absorbs.is_some()
-    }
-}
-
-impl Default for Extent {
-    fn default() -> Extent {
-        let (slots, retention) = (SlotRange::ALL, Retention::default());
-        Extent {
-            slots,
-            forming: false,
-            child: None,
-            may_split: false,
-            merging: None,
-            absorbs: None,
-            recovered: None,
-            retention,
-        }
-    }
 }
 
 /// The local replica of a shard.
@@ -205,6 +155,8 @@ impl ShardHandle {
             log_end: Mutex::default(),
             extent: Mutex::default(),
             map: Mutex::default(),
+            mapped_slots: AtomicU32::new(SlotRange::ALL.end.into()),
+            transactions: TransactionStats::default(),
             inherits: AtomicBool::new(false),
             large_values: AtomicBool::new(false),
             extended_formats: AtomicBool::new(false),
@@ -231,6 +183,7 @@ impl ShardHandle {
     /// Updates the handle from a new map.
     pub(crate) fn describe(&self, extent: Extent, inherits: bool, map: &Arc<ClusterMap>) {
         self.inherits.store(inherits, Release);
+        self.mapped_slots.store(u32::from(extent.slots.start) << 16 | u32::from(extent.slots.end), Release);
         self.large_values.store(map.cluster_version.allows(Feature::LargeValues), Release);
         self.extended_formats.store(map.cluster_version.allows(Feature::Resilience), Release);
         self.storage_quota.set(map.namespace_limit(self.namespace, Resource::Storage));
@@ -324,6 +277,27 @@ impl ShardHandle {
     #[must_use]
     pub fn held(&self) -> Option<SlotRange> {
         self.local.as_ref().and_then(|local| local.directory.held())
+    }
+
+    /// Its part of a `single` namespace. In other layouts: all slots.
+    #[must_use]
+    pub fn slots(&self) -> SlotRange {
+        self.slots_if_holding(self.held())
+    }
+
+    pub(crate) fn slots_if_holding(&self, held: Option<SlotRange>) -> SlotRange {
+        let mapped = self.mapped_slots.load(Acquire);
+        if self.layout == Layout::Colocated {
+            held.unwrap_or(SlotRange { start: (mapped >> 16) as u16, end: mapped as u16 })
+        } else {
+            SlotRange::ALL
+        }
+    }
+
+    /// Whether it is, or has been, one of several shards of a `single` namespace.
+    #[must_use]
+    pub fn has_transactions(&self) -> bool {
+        self.layout == Layout::Colocated && (self.held().is_some() || self.slots_if_holding(None) != SlotRange::ALL)
     }
 
     /// Whether the shard takes over slots from another shard, and the local replica does not hold them yet.
@@ -468,6 +442,7 @@ impl ShardHandle {
             now_ms,
             proven_ms,
             layout,
+            slots: self.slots(),
             resp3: resp >= 3,
             large_values: self.large_values.load(Acquire),
             extended_formats: self.extended_formats.load(Acquire),

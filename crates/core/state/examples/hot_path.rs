@@ -53,6 +53,7 @@ fn main() -> Result<(), EngineError> {
         large_values: true,
         extended_formats: true,
         databases: state::DATABASES,
+        slots: command::SlotRange::ALL,
         storage_limit: None,
     };
     let (mut base, mut overlay, mut watches) = (Base::default(), Overlay::new(), Watches::new());

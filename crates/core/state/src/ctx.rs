@@ -5,18 +5,19 @@ use crate::directory::Directory;
 use crate::env::{Env, Layout};
 use crate::eviction::{self, Accesses};
 use crate::notifications::Event;
-use crate::records::{self, Flags, Head, KeyBuf, Kind, Name, Record, Type};
-use crate::reply::{Outcome, Stop, WRONG_TYPE, fail, fail_with};
+use crate::records::{self, Flags, Head, KeyBuf, Name, Record, Type};
+use crate::reply::{Outcome, WRONG_TYPE, fail, fail_with};
 use crate::scripting::{Deadline, Scripts};
 use crate::split;
 use crate::subjects::retention;
-use crate::txn::{Txn, decode_number};
+use crate::transaction::{self, Speculation};
+use crate::txn::Txn;
 use crate::wait::Wait;
 use bytes::Bytes;
-use command::{Slot, SlotRange};
+use command::SlotRange;
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
+use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::Rng;
 use storage::{EngineError, View, Visit};
@@ -50,6 +51,8 @@ pub(crate) struct Ctx<'a> {
     pub(crate) touches: bool,
     /// The shard is over its memory limit or quota and eviction cannot help: `denyoom` commands fail in scripts, too.
     pub(crate) full: bool,
+    /// Set in a run over the fetched records of a transaction.
+    pub(crate) speculation: Option<Rc<Speculation>>,
 }
 
 pub(crate) enum Access<'a> {
@@ -62,7 +65,18 @@ pub(crate) enum Access<'a> {
 impl<'a> Ctx<'a> {
     pub(crate) fn new(env: Env, rng: &'a mut Rng, access: Access<'a>, scripts: Option<&'a mut Scripts>) -> Ctx<'a> {
         let unproven = Cell::new(false);
-        Ctx { env, rng, access, scripts, deadline: None, unproven, wait: None, touches: false, full: false }
+        Ctx {
+            env,
+            rng,
+            access,
+            scripts,
+            deadline: None,
+            unproven,
+            wait: None,
+            touches: false,
+            full: false,
+            speculation: None,
+        }
     }
 }
 
@@ -191,15 +205,22 @@ impl Ctx<'_> {
 
     /// Locates a key of any database.
     pub(crate) fn name_in(&mut self, db: u16, user: &[u8]) -> Outcome<Name> {
-        Ok(Name::new(db, self.keyspace(db)?, user))
+        let name = Name::new(db, self.keyspace(db)?, user);
+        transaction::check_key(self, &name)?;
+        Ok(name)
+    }
+
+    /// Whether a transaction has locked the key, so that background work must leave it alone.
+    pub(crate) fn is_locked(&self, name: &Name) -> bool {
+        matches!(&self.access, Access::Write(txn) if txn.overlay.locks.blocks(name, true))
     }
 
     /// The slots that the shard owns; `None` means every slot in which it has records. Slots that a split gave away may
     /// still have records that await deletion.
     pub(crate) fn held(&self) -> Outcome<Option<SlotRange>> {
         match (&self.access, self.env.layout) {
-            (_, Layout::Colocated) => Ok(None),
-            (Access::Read { directory, .. }, Layout::Sharded) => Ok(directory.held()),
+            (Access::Read { directory, .. }, _) => Ok(directory.held()),
+            (Access::Write(_), Layout::Colocated) => Ok(self.env.is_partial().then_some(self.env.slots)),
             (Access::Write(txn), Layout::Sharded) => Ok(split::held(txn)?),
         }
     }
@@ -297,10 +318,6 @@ impl Ctx<'_> {
         }
     }
 
-    fn counted_slot(&self, name: &Name) -> Option<u16> {
-        (self.env.layout == Layout::Sharded).then(|| name.slot())
-    }
-
     /// Overwrites a key. The sub-records of the old value become garbage.
     pub(crate) fn replace(&mut self, name: &Name, old: Option<&Record>, head: Head, body: &[&[u8]]) -> Outcome<()> {
         if let Some(old) = old {
@@ -311,14 +328,14 @@ impl Ctx<'_> {
 
     /// Writes a key and keeps its sub-records, if any.
     pub(crate) fn update(&mut self, name: &Name, old: Option<&Record>, mut head: Head, body: &[&[u8]]) -> Outcome<()> {
-        let (slot, now_ms) = (self.counted_slot(name), self.env.now_ms);
+        let now_ms = self.env.now_ms;
         if old.is_none() {
             self.note_use(name);
+            self.txn()?.register_database(name.db())?;
+            self.count_change(name, 1)?;
         }
         let txn = self.txn()?;
         if old.is_none() {
-            txn.register_database(name.db())?;
-            txn.adjust(name.keyspace(), slot, 1)?;
             txn.notify(Event::NEW, name.db(), name.user())?;
             if let Some(index_key) = txn.matcher()?.index_key(name.record()) {
                 txn.put(index_key, Bytes::new());
@@ -410,9 +427,8 @@ impl Ctx<'_> {
     }
 
     fn erase(&mut self, name: &Name, record: &Record) -> Outcome<()> {
-        let slot = self.counted_slot(name);
+        self.count_change(name, -1)?;
         let txn = self.txn()?;
-        txn.adjust(name.keyspace(), slot, -1)?;
         let is_retained = txn.matcher()?.max_age_ms(name.user()).is_some();
         let due_ms =
             if is_retained { stored_head(txn, name)?.and_then(|head| head.due_ms()) } else { record.head.due_ms() };
@@ -431,48 +447,6 @@ impl Ctx<'_> {
             self.txn()?.put_garbage(records::garbage_collection(&prefix));
         }
         Ok(())
-    }
-
-    /// How many keys a database holds, expired ones that were not removed yet included.
-    pub(crate) fn count_keys(&mut self, db: u16) -> Outcome<u64> {
-        let keyspace = self.keyspace(db)?;
-        if self.env.layout == Layout::Colocated {
-            return self.count(keyspace, None);
-        }
-        let held = self.held()?.unwrap_or(SlotRange::ALL);
-        let (start, end) = records::slots_range(Kind::Count, keyspace, held);
-        let mut slots = BTreeMap::new();
-        let mut bad = None;
-        self.scan(&start, &end, &mut |key, value| {
-            match decode_number(value) {
-                Ok(n) => drop(slots.insert(key.get(5..7).map_or(0, |s| u16::from_be_bytes([s[0], s[1]])), n)),
-                Err(e) => bad = Some(e),
-            }
-            ControlFlow::Continue(())
-        })?;
-        if let Some(e) = bad {
-            return Err(Stop::Engine(e));
-        }
-        if let Access::Write(txn) = &self.access {
-            slots.extend(txn.known_counts(keyspace).filter(|(slot, _)| held.contains(Slot(*slot))));
-        }
-        Ok(slots.values().sum())
-    }
-
-    /// A database's key count if one record holds it. A sharded namespace counts by slot, and returns 1.
-    pub(crate) fn size_hint(&mut self, db: u16) -> Outcome<u64> {
-        if self.env.layout == Layout::Colocated { self.count_keys(db) } else { Ok(1) }
-    }
-
-    /// How many keys a keyspace, or one slot of it, holds.
-    pub(crate) fn count(&mut self, keyspace: u32, slot: Option<u16>) -> Outcome<u64> {
-        match &mut self.access {
-            Access::Write(txn) => Ok(txn.count(keyspace, slot)?),
-            Access::Read { view, .. } => match view.get(&records::count_key(keyspace, slot))? {
-                Some(v) => Ok(decode_number(&v)?),
-                None => Ok(0),
-            },
-        }
     }
 }
 

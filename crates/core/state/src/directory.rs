@@ -1,14 +1,16 @@
 //! An in-memory copy of the database-to-keyspace mapping and the shard's slots, which saves every read a second lookup.
 
+use crate::conversion;
 use crate::eviction::Accesses;
-use crate::records::{FIRST_FLUSH_KEYSPACE, directory_key, directory_range};
+use crate::records::{FIRST_FLUSH_KEYSPACE, Kind, directory_key, directory_range};
 use crate::restore::Progress;
 use crate::split;
+use crate::transaction::PreparedLocks;
 use bytes::Bytes;
 use command::{Command, SlotRange};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
 use storage::{Batch, EngineError, Op, View};
 
 /// Databases that every co-located namespace has, as Redis does by default. Earlier releases know no others.
@@ -29,6 +31,8 @@ pub struct Directory {
     held: AtomicU32,
     /// The latest restore that has sealed the shard, or 0.
     sealed_by: AtomicU32,
+    counts_by_slot: AtomicBool,
+    prepared: PreparedLocks,
     accesses: Arc<Accesses>,
     /// Counts the reads with a random reply.
     draws: AtomicU64,
@@ -48,6 +52,8 @@ impl Default for Directory {
             databases: AtomicU16::new(DATABASES),
             held: AtomicU32::new(UNSPLIT),
             sealed_by: AtomicU32::new(0),
+            counts_by_slot: AtomicBool::new(false),
+            prepared: PreparedLocks::default(),
             accesses: Arc::default(),
             draws: AtomicU64::new(0),
         }
@@ -108,7 +114,10 @@ impl Directory {
     pub fn prepare<'a>(&'a self, view: &dyn View) -> Result<impl FnOnce() + use<'a>, EngineError> {
         let (keyspaces, held) = (read_directory(view)?, pack(split::held(view)?));
         let sealed_by = Progress::read(view)?.sealed_by.unwrap_or(0);
+        let (counts_by_slot, prepared) = (conversion::counts_by_slot(view)?, PreparedLocks::read(view)?);
         Ok(move || {
+            self.counts_by_slot.store(counts_by_slot, Ordering::Release);
+            self.prepared.change(|locks| *locks = prepared);
             self.sealed_by.store(sealed_by, Ordering::Release);
             for (cell, db) in self.keyspaces.iter().zip(0..) {
                 cell.store(keyspaces.get(db), Ordering::Release);
@@ -121,7 +130,17 @@ impl Directory {
     /// Updates the mapping from a batch that is being applied.
     pub fn observe(&self, batch: &Batch) {
         for op in &batch.ops {
+            if let Op::Delete(key) = op {
+                self.prepared.observe(key, None);
+            }
             let Op::Put(key, value) = op else { continue };
+            if key.first() >= Some(&(Kind::Meta as u8)) {
+                continue;
+            }
+            self.prepared.observe(key, Some(value));
+            if key[..] == conversion::BY_SLOT_KEY {
+                self.counts_by_slot.store(true, Ordering::Release);
+            }
             if let Some((db, keyspace)) = decode(key, value)
                 && let Some(cell) = self.keyspaces.get(usize::from(db))
             {
@@ -148,6 +167,16 @@ impl Directory {
     #[must_use]
     pub fn sealed_by(&self) -> Option<u32> {
         Some(self.sealed_by.load(Ordering::Acquire)).filter(|restore| *restore != 0)
+    }
+
+    /// The locks of prepared transactions.
+    #[must_use]
+    pub fn prepared(&self) -> &PreparedLocks {
+        &self.prepared
+    }
+
+    pub(crate) fn counts_by_slot(&self) -> bool {
+        self.counts_by_slot.load(Ordering::Acquire)
     }
 
     /// The table in which readers record key accesses, for `Overlay::sharing`.
@@ -194,7 +223,12 @@ pub(crate) fn read_directory(view: &dyn View) -> Result<Keyspaces, EngineError> 
     if bad { Err(EngineError::Damaged("a directory record does not decode".to_owned())) } else { Ok(out) }
 }
 
-fn decode(key: &[u8], value: &Bytes) -> Option<(u16, u32)> {
+/// The change that maps a database to a keyspace.
+pub(crate) fn record(db: u16, keyspace: u32) -> Op {
+    Op::Put(Bytes::copy_from_slice(&directory_key(db)), Bytes::copy_from_slice(&keyspace.to_be_bytes()))
+}
+
+pub(crate) fn decode(key: &[u8], value: &Bytes) -> Option<(u16, u32)> {
     let db = u16::from_be_bytes(key.get(1..)?.try_into().ok()?);
     (key == directory_key(db)).then_some(())?;
     Some((db, u32::from_be_bytes(value.as_ref().try_into().ok()?)))

@@ -4,7 +4,9 @@ use crate::ctx::{Ctx, EFFECTS_LIMIT_BYTES};
 use crate::directory::DATABASES_MAX;
 use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter};
 use crate::reply::{BAD_DB, Outcome, Stop, fail, fail_with};
-use crate::{bits, geo, hashes, hyperloglog, keys, lists, scripting, sets, streams, strings, users, zsets};
+use crate::{
+    bits, geo, hashes, hyperloglog, keys, lists, scripting, sets, streams, strings, transaction, users, zsets,
+};
 use command::{COMMAND_COUNT, Command, Reply, SHORT_NAME_BYTES, specs};
 use std::sync::LazyLock;
 
@@ -85,15 +87,23 @@ pub(crate) fn run(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     match find(cmd) {
         Some(row) => {
             ctx.touches = !row.quiet;
-            let outcome =
-                if cmd.size_bytes() > SHORT_NAME_BYTES { run_large(ctx, row, cmd) } else { (row.run)(ctx, cmd) };
-            if row.writes && outcome.is_ok() && std::mem::take(&mut ctx.txn()?.draft.wrote_sub) {
-                crate::subjects::log_owners(ctx, cmd)?;
+            if ctx.env.is_partial() || ctx.speculation.is_some() {
+                transaction::run_command(ctx, row, cmd)
+            } else {
+                run_row(ctx, row, cmd)
             }
-            outcome
         }
         None => fail_with(format!("ERR Polder does not serve '{}' on a shard", cmd.name())),
     }
+}
+
+#[inline]
+pub(crate) fn run_row(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcome {
+    let outcome = if cmd.size_bytes() > SHORT_NAME_BYTES { run_large(ctx, row, cmd) } else { (row.run)(ctx, cmd) };
+    if row.writes && outcome.is_ok() && std::mem::take(&mut ctx.txn()?.draft.wrote_sub) {
+        crate::subjects::log_owners(ctx, cmd)?;
+    }
+    outcome
 }
 
 /// Commands with fewer bytes of arguments cannot fill a log entry with copies of them.

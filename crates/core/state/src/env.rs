@@ -1,11 +1,13 @@
 //! A command's environment: the connection's database and protocol, the shard's layout, and the frozen time.
 
-/// How a namespace spreads its keys.
+use command::SlotRange;
+
+/// What the clients of a namespace see.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Layout {
-    /// One shard holds every key; several databases; keys are counted per database.
+    /// One server with several databases.
     Colocated,
-    /// Slots over many shards; database 0 only; keys are counted per slot.
+    /// A Redis Cluster, with database 0 only.
     Sharded,
 }
 
@@ -21,6 +23,8 @@ pub struct Env {
     pub proven_ms: u64,
     /// The namespace's layout.
     pub layout: Layout,
+    /// The shard's part of a co-located namespace. In a sharded one requests are confined by routing, and this is `SlotRange::ALL`.
+    pub slots: SlotRange,
     /// Whether the connection speaks RESP3: a few replies nest differently.
     pub resp3: bool,
     /// Whether every node reads long keys and chunked strings (cluster version 15), so that they may be written.
@@ -34,6 +38,11 @@ pub struct Env {
 }
 
 impl Env {
+    /// Whether the shard is one of several in a co-located namespace.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.slots != SlotRange::ALL
+    }
+
     /// The environment of work without a connection: database 0, RESP2, every format, no quota, and a time that the log proves.
     pub(crate) const fn at(now_ms: u64, layout: Layout) -> Env {
         Env {
@@ -41,6 +50,7 @@ impl Env {
             now_ms,
             proven_ms: now_ms,
             layout,
+            slots: SlotRange::ALL,
             resp3: false,
             large_values: true,
             extended_formats: true,

@@ -19,6 +19,7 @@
 //! Not here: ACL checks, connection state and MULTI's queue (crate `node`), the command table (crate `command`), and
 //! when an entry is committed. The bytes of every record are drawn in docs/internals/keyspace-layout.md.
 
+pub mod conversion;
 pub mod coordination;
 pub mod export;
 pub mod merge;
@@ -27,6 +28,7 @@ pub mod records;
 pub mod restore;
 pub mod split;
 pub mod subjects;
+pub mod transaction;
 
 mod awaited;
 mod directory;
@@ -35,6 +37,7 @@ mod overlay;
 mod touched;
 mod watches;
 
+mod counts;
 mod ctx;
 mod env;
 mod proposal;
@@ -84,4 +87,4 @@ pub use streams::{Backlog, backlogs, stream_written};
 pub use sweep::{Collected, Deadline, Expired};
 pub use touched::ChangedKeys;
 pub use wait::Wait;
-pub use watches::{Outcome as WatchOutcome, TooManyWatched, Watches};
+pub use watches::{ForeignWatches, Outcome as WatchOutcome, TooManyWatched, Watches};

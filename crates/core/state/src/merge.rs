@@ -6,7 +6,7 @@
 //!     merge payload: its slots' records ───────▶ absorb: the records in its own keyspace, and the joint slot range
 //! ```
 //!
-//! Scripts and functions do not move: every shard already has the loaded ones.
+//! Scripts and functions do not move: the remaining shards have the loaded ones.
 //!
 //! Invariants:
 //! - The source owns no slot before its payload is absorbed, so no slot has two owners.
@@ -15,7 +15,7 @@
 //!
 //! Not here: the sequencing of these steps (crate `node`).
 
-use crate::directory::read_directory;
+use crate::directory::{self, read_directory};
 use crate::eviction::{BUDGET_KEY, Budget};
 use crate::records::privacy::POLICY_KEY;
 use crate::records::{self, Garbage, Kind, System, in_keyspace, keyspace_of_record, replies, slot_of_record};
@@ -24,6 +24,7 @@ use crate::subjects::Policy;
 use crate::txn::decode_number;
 use bytes::Bytes;
 use command::SlotRange;
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use stdx::ShardId;
 use storage::{Batch, EngineError, Op, View};
@@ -33,14 +34,15 @@ use storage::{Batch, EngineError, Op, View};
 /// # Errors
 /// When the engine cannot read, as everywhere here.
 pub fn merge_payload(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Result<Option<Batch>, EngineError> {
-    // A sharded namespace has one database.
-    let keyspace = read_directory(view)?.get(0);
-    let (mut ops, mut bytes) = (Vec::new(), 0);
+    let databases = split::used_databases(view)?;
+    // The payload begins with the keyspaces of the databases other than 0.
+    let directory = databases[1..].iter().map(|(db, keyspace)| directory::record(*db, *keyspace));
+    let (mut ops, mut bytes) = (Vec::from_iter(directory), 0);
     view.scan(&[], &records::REDIS_END, &mut |key, value| {
         let moves = match slot_of_record(key) {
             Some(slot) => {
                 bytes += key.len() + value.len();
-                slots.contains(slot) && keyspace_of_record(key) == Some(keyspace)
+                slots.contains(slot) && databases.iter().any(|(_, keyspace)| keyspace_of_record(key) == Some(*keyspace))
             }
             None if replies::is_key(key) => {
                 bytes += key.len() + value.len();
@@ -94,13 +96,16 @@ pub fn can_absorb(view: &dyn View) -> Result<bool, EngineError> {
 /// # Errors
 /// As `merge_payload`.
 pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> Result<Batch, EngineError> {
-    let keyspace = read_directory(view)?.get(0);
+    let (own_keyspaces, mut databases) = (read_directory(view)?, BTreeMap::new());
     let mut budget = Budget::read(view)?;
     let mut ops = [vec![split::hold(held)], close(number).ops, split::clear_given().ops].concat();
     let mut policy = None;
     for op in payload.ops {
         let Op::Put(key, value) = op else { continue };
-        if *key == BUDGET_KEY {
+        if let Some((db, keyspace)) = directory::decode(&key, &value) {
+            databases.insert(Some(keyspace), db);
+            ops.push(directory::record(db, own_keyspaces.get(db)));
+        } else if *key == BUDGET_KEY {
             budget.add_share(Budget::decode(value)?.shards);
         } else if *key == records::system_key(System::NextVersion) {
             // New collections must not reuse the version of an absorbed one.
@@ -111,6 +116,7 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> 
         } else if replies::is_key(&key) {
             ops.push(Op::Put(replies::merged_key(&key, number), value));
         } else {
+            let keyspace = own_keyspaces.get(databases.get(&keyspace_of_record(&key)).copied().unwrap_or(0));
             let is_span =
                 key.starts_with(&[Kind::Garbage as u8]) && matches!(Garbage::of_key(&key), Some(Garbage::Span(_)));
             // The value of a garbage span is its end key.
@@ -121,6 +127,9 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> 
     ops.extend(Policy::merged(view, policy.as_deref())?);
     if budget.is_counting() {
         budget.count_anew();
+        if held == SlotRange::ALL {
+            budget.share_by(held);
+        }
         ops.push(Op::Put(Bytes::from_static(&BUDGET_KEY), budget.encode()));
     }
     Ok(Batch { ops })
@@ -135,7 +144,7 @@ pub fn reconcile(view: &dyn View, number: u32, slots: SlotRange) -> Result<Batch
     let mut ops = [vec![split::hold(slots)], close(number).ops, split::clear_given().ops].concat();
     if slots.end < SlotRange::ALL.end {
         let behind = SlotRange { start: slots.end + 1, ..SlotRange::ALL };
-        ops.push(Op::Put(records::garbage_slots(read_directory(view)?.get(0), behind), Bytes::new()));
+        ops.extend(split::discard_slots(view, behind)?);
     }
     Ok(Batch { ops })
 }

@@ -237,14 +237,7 @@ impl ProposalBuilder {
     /// As `finish`, and also puts or deletes these records, which no command sees.
     #[must_use]
     pub fn finish_with(mut self, on: &mut LeaderContext<'_>, records: Vec<(Bytes, Option<Bytes>)>) -> Batch {
-        let mut txn = Txn {
-            base: on.base,
-            overlay: on.overlay,
-            watches: on.watches,
-            awaited: on.awaited,
-            draft: &mut self.draft,
-            observed: Cell::new(None),
-        };
+        let mut txn = self.txn(on);
         for (key, value) in records {
             match value {
                 Some(value) => txn.put(key, value),
@@ -253,6 +246,17 @@ impl ProposalBuilder {
         }
         txn.seal();
         txn.take_batch()
+    }
+
+    pub(crate) fn txn<'a>(&'a mut self, on: &'a mut LeaderContext<'_>) -> Txn<'a> {
+        Txn {
+            base: on.base,
+            overlay: on.overlay,
+            watches: on.watches,
+            awaited: on.awaited,
+            draft: &mut self.draft,
+            observed: Cell::new(None),
+        }
     }
 
     pub(crate) fn run(
@@ -272,7 +276,10 @@ impl ProposalBuilder {
             observed: Cell::new(None),
         };
         // Load the budget, so that size accounting covers the first change.
-        txn.budget()?;
+        let budget = txn.budget()?;
+        if env.is_partial() {
+            budget.share_by(env.slots);
+        }
         let mut ctx = Ctx::new(env, on.rng, Access::Write(txn), Some(on.scripts));
         let reply = match work(&mut ctx) {
             Ok(reply) | Err(Stop::Reply(reply)) => reply,

@@ -165,7 +165,7 @@ const REGISTRY_MEMBERS: &[u8] = b"catalog/polder-node-";
 /// As [`Progress::read`].
 pub fn holds_data(view: &dyn View) -> Result<bool, EngineError> {
     let mut found = false;
-    for kind in [Kind::Library, Kind::Current, Kind::User, Kind::Role] {
+    for kind in [Kind::Library, Kind::Transaction, Kind::Current, Kind::User, Kind::Role] {
         view.scan(&[kind as u8], &[kind as u8 + 1], &mut |key, _| {
             found |= !matches!(kind, Kind::Current) || !key[1..].starts_with(REGISTRY_MEMBERS);
             if found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

@@ -20,7 +20,7 @@ use crate::records::{self, KeyBuf, Kind, Name, damaged, slot_of_record, slots_ra
 use bytes::Bytes;
 pub use command::Mark;
 use command::{Slot, SlotRange, put_slots, read_slots};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 use stdx::ShardId;
 use stdx::codec::{DecodeError, Put, Reader};
@@ -265,10 +265,8 @@ pub fn give(view: &dyn View, left: SlotRange, given: &Given) -> Result<Batch, En
     record.put_varint(u64::from(given.to.0));
     given.last.put(&mut record);
     put_slots(given.slots, &mut record);
-    // A sharded namespace has one database.
-    let keyspace = read_directory(view)?.get(0);
-    let mut ops =
-        vec![hold(left), put(&GIVEN_KEY, record), Op::Put(records::garbage_slots(keyspace, given.slots), Bytes::new())];
+    let mut ops = vec![hold(left), put(&GIVEN_KEY, record)];
+    ops.extend(discard_slots(view, given.slots)?);
     let mut budget = Budget::read(view)?;
     if budget.is_counting() {
         let (mut part, mut total) = (0, 0);
@@ -355,23 +353,49 @@ fn put(key: &'static [u8], value: Vec<u8>) -> Op {
 /// # Errors
 /// As `held`.
 pub fn keys_by_slot(view: &dyn View) -> Result<Vec<(Slot, u64)>, EngineError> {
-    let (start, end) = records::count_range(read_directory(view)?.get(0));
-    let mut all = Vec::new();
-    view.scan(&start, &end, &mut |key, value| {
-        let keys = value.as_ref().try_into().map_or(0, u64::from_be_bytes);
-        all.extend(slot_of_record(key).map(|slot| (slot, keys)));
-        ControlFlow::Continue(())
-    })?;
-    Ok(all)
+    let mut all = BTreeMap::new();
+    for (_, keyspace) in used_databases(view)? {
+        let (start, end) = records::count_range(keyspace);
+        view.scan(&start, &end, &mut |key, value| {
+            if let Some(slot) = slot_of_record(key) {
+                *all.entry(slot).or_default() += value.as_ref().try_into().map_or(0, u64::from_be_bytes);
+            }
+            ControlFlow::Continue(())
+        })?;
+    }
+    Ok(all.into_iter().collect())
+}
+
+/// Database 0 and every other one that has records, with their keyspaces.
+pub(crate) fn used_databases(view: &dyn View) -> Result<Vec<(u16, u32)>, EngineError> {
+    let keyspaces = read_directory(view)?;
+    let mut stored = BTreeSet::from([keyspaces.get(0)]);
+    for kind in [Kind::Count, Kind::Tag] {
+        let mut from = Some(KeyBuf::from_slice(&[kind as u8]));
+        while let Some(start) = from.take() {
+            view.scan(&start, &[kind as u8 + 1], &mut |key, _| {
+                stored.extend(records::keyspace_of_record(key));
+                from = key.get(..5).map(successor);
+                ControlFlow::Break(())
+            })?;
+        }
+    }
+    Ok((0..).zip(keyspaces.iter()).filter(|(_, keyspace)| stored.contains(keyspace)).collect())
+}
+
+/// The Garbage records for slots that another shard owns.
+pub(crate) fn discard_slots(view: &dyn View, slots: SlotRange) -> Result<Vec<Op>, EngineError> {
+    let discard = |(_, keyspace)| Op::Put(records::garbage_slots(keyspace, slots), Bytes::new());
+    Ok(used_databases(view)?.into_iter().map(discard).collect())
 }
 
 /// The ranges of the Meta and Sub records in some slots.
 ///
 /// # Errors
 /// As `held`.
-pub fn ranges(view: &dyn View, slots: SlotRange) -> Result<[(KeyBuf, KeyBuf); 2], EngineError> {
-    let keyspace = read_directory(view)?.get(0);
-    Ok([Kind::Meta, Kind::Sub].map(|kind| slots_range(kind, keyspace, slots)))
+pub fn ranges(view: &dyn View, slots: SlotRange) -> Result<Vec<(KeyBuf, KeyBuf)>, EngineError> {
+    let of_database = |(_, keyspace)| [Kind::Meta, Kind::Sub].map(|kind| slots_range(kind, keyspace, slots));
+    Ok(used_databases(view)?.into_iter().flat_map(of_database).collect())
 }
 
 /// Whether a key's slot is among `held`.

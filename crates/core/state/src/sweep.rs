@@ -168,6 +168,9 @@ fn expire_one(ctx: &mut Ctx<'_>, index: &Bytes, max: usize) -> Outcome<usize> {
         && let Some(name) = living(ctx, locator)?
         && let Some(value) = ctx.get(name.record())?
     {
+        if ctx.is_locked(&name) {
+            return Ok(0);
+        }
         let record = Record::decode(&value)?;
         if record.head.due_ms() == Some(at) {
             if !record.expired(ctx.env.now_ms) {

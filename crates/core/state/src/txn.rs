@@ -33,7 +33,8 @@ pub(crate) struct Draft {
     pub(crate) script_adds: bool,
     /// Changes before this index precede a range delete or a savepoint, and may not be replaced in place.
     sealed: usize,
-    counts: BTreeSet<(u32, Option<u16>)>,
+    /// The counts to log.
+    pub(crate) counts: BTreeSet<(u32, Option<u16>)>,
     version: bool,
     keyspace: bool,
     /// Messages to publish when the entry is applied.
@@ -271,6 +272,18 @@ impl Txn<'_> {
         }
     }
 
+    /// The number of open savepoints.
+    pub(crate) fn savepoints(&self) -> usize {
+        self.draft.saved.len()
+    }
+
+    /// Rolls back until only `open` savepoints are left. An engine error leaves those of its command open.
+    pub(crate) fn undo_to(&mut self, open: usize) {
+        while self.savepoints() > open {
+            self.undo();
+        }
+    }
+
     pub(crate) fn put(&mut self, key: Bytes, value: Bytes) {
         self.write(key.clone(), Some(value.clone()), Op::Put(key, value));
     }
@@ -382,49 +395,30 @@ impl Txn<'_> {
     /// A version that no collection of this shard has or had. Collections that a merge brings may share theirs with a
     /// collection in another slot.
     pub(crate) fn allocate_version(&mut self) -> Result<u64, EngineError> {
+        let version = self.next_version()?;
+        self.raise_next_version(version + 1)?;
+        Ok(version)
+    }
+
+    /// The version that `allocate_version` returns next.
+    pub(crate) fn next_version(&mut self) -> Result<u64, EngineError> {
         let version = match self.overlay.numbers.next_version {
-            Some(v) => v,
+            Some(known) => known,
             None => self.number(System::NextVersion)?.unwrap_or(1),
         };
+        Ok(*self.overlay.numbers.next_version.insert(version))
+    }
+
+    /// Rules out the versions below `next` for later allocations.
+    pub(crate) fn raise_next_version(&mut self, next: u64) -> Result<(), EngineError> {
+        let next = next.max(self.next_version()?);
         allow_waiting();
-        self.overlay.numbers.next_version = Some(version + 1);
-        self.draft.version = true;
-        Ok(version)
+        (self.overlay.numbers.next_version, self.draft.version) = (Some(next), true);
+        Ok(())
     }
 
     fn number(&self, which: System) -> Result<Option<u64>, EngineError> {
         self.get(&records::system_key(which))?.map(|v| decode_number(&v)).transpose()
-    }
-
-    /// How many keys a keyspace, or one slot of it, holds.
-    pub(crate) fn count(&mut self, keyspace: u32, slot: Option<u16>) -> Result<u64, EngineError> {
-        self.observe_all();
-        if let Some(n) = self.overlay.numbers.counts.get(&(keyspace, slot)) {
-            return Ok(*n);
-        }
-        let stored = self.get(&records::count_key(keyspace, slot))?.map(|v| decode_number(&v)).transpose()?;
-        let n = stored.unwrap_or(0);
-        self.overlay.numbers.counts.insert((keyspace, slot), n);
-        Ok(n)
-    }
-
-    /// The key counts of the slots that were read or changed in this term.
-    pub(crate) fn known_counts(&self, keyspace: u32) -> impl Iterator<Item = (u16, u64)> {
-        let counts = self.overlay.numbers.counts.range((keyspace, None)..=(keyspace, Some(u16::MAX)));
-        counts.filter_map(|((_, slot), n)| Some(((*slot)?, *n)))
-    }
-
-    /// Adds `by` to a key count. `seal` logs it once per entry.
-    pub(crate) fn adjust(&mut self, keyspace: u32, slot: Option<u16>, by: i64) -> Result<(), EngineError> {
-        let n = match self.overlay.numbers.counts.get(&(keyspace, slot)) {
-            Some(n) => *n,
-            None => self.count(keyspace, slot)?,
-        };
-        let n = n.checked_add_signed(by).ok_or_else(|| records::damaged("fewer keys are counted than exist"))?;
-        allow_waiting();
-        self.overlay.set_count((keyspace, slot), n);
-        self.draft.counts.insert((keyspace, slot));
-        Ok(())
     }
 
     /// Writes the changed counters and the budget, as absolute values.

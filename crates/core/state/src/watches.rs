@@ -3,10 +3,11 @@
 //! Invariants: `keys` and `sessions` hold the same `total` watches; `total` ≤ `SHARD_LIMIT`; one session has at most
 //! `SESSION_LIMIT` watches.
 
+use crate::transaction::Key;
 use bytes::Bytes;
 use command::SessionId;
-use std::collections::BTreeMap;
-use stdx::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use stdx::{NodeId, ShardId};
 
 /// Keys that one session may watch in one shard, so that one client cannot fill the table.
 const SESSION_LIMIT: usize = 16_384;
@@ -20,12 +21,28 @@ pub struct Watches {
     keys: BTreeMap<u16, BTreeMap<Bytes, Vec<SessionId>>>,
     sessions: BTreeMap<SessionId, Session>,
     total: usize,
+    /// Watches on other shards whose sessions have dropped them.
+    ended: Vec<ForeignWatches>,
+}
+
+/// A session's watches on the other shards of its namespace.
+#[derive(Clone, Debug, Default)]
+pub struct ForeignWatches {
+    /// Stands for the session there. It is random, so that late messages cannot affect the session's later watches.
+    pub watcher: u64,
+    /// The shards that were asked to watch.
+    pub shards: BTreeSet<ShardId>,
+    /// The keys that they have confirmed.
+    pub keys: BTreeSet<Key>,
+    /// Whether a `WATCH` has begun and not succeeded.
+    pub is_incomplete: bool,
 }
 
 #[derive(Debug, Default)]
 struct Session {
     dirty: bool,
     keys: BTreeMap<(u16, Bytes), Watched>,
+    foreign: Option<Box<ForeignWatches>>,
 }
 
 /// A watched key as it was when WATCH ran.
@@ -64,7 +81,9 @@ impl Watches {
 
     /// Drops all watches: the next EXEC of every session that watched is `Unknown` and aborts.
     pub fn clear(&mut self) {
-        *self = Watches::default();
+        let Watches { sessions, ended, .. } = std::mem::take(self);
+        self.ended =
+            ended.into_iter().chain(sessions.into_values().filter_map(|session| Some(*session.foreign?))).collect();
     }
 
     /// Marks every watch dirty, because it may have started from effects that will never be applied.
@@ -81,6 +100,7 @@ impl Watches {
     /// Drops a session's watches: UNWATCH, DISCARD, or the connection closed.
     pub fn unwatch(&mut self, session: SessionId) {
         let Some(gone) = self.sessions.remove(&session) else { return };
+        self.ended.extend(gone.foreign.map(|foreign| *foreign));
         for (db, key) in gone.keys.into_keys() {
             self.total -= 1;
             let Some(keys) = self.keys.get_mut(&db) else { continue };
@@ -105,11 +125,44 @@ impl Watches {
 
     /// Drops a session's watches and returns whether a key changed. An expiry in the meantime counts as a change.
     pub fn take(&mut self, session: SessionId, now_ms: u64) -> Outcome {
-        let Some(s) = self.sessions.get(&session) else { return Outcome::Unknown };
-        let expired = s.keys.values().any(|w| matches!(w, Watched::Expires(at) if now_ms > *at));
-        let outcome = if s.dirty || expired { Outcome::Dirty } else { Outcome::Clean };
+        let outcome = self.outcome(session, now_ms);
         self.unwatch(session);
         outcome
+    }
+
+    /// Like `take`, but keeps the watches.
+    #[must_use]
+    pub fn outcome(&self, session: SessionId, now_ms: u64) -> Outcome {
+        let Some(s) = self.sessions.get(&session) else { return Outcome::Unknown };
+        let expired = s.keys.values().any(|w| matches!(w, Watched::Expires(at) if now_ms > *at));
+        let is_incomplete = s.foreign.as_ref().is_some_and(|foreign| foreign.is_incomplete);
+        if s.dirty || expired || is_incomplete { Outcome::Dirty } else { Outcome::Clean }
+    }
+
+    /// The keys that a session watches, here and on other shards.
+    #[must_use]
+    pub fn keys_of(&self, session: SessionId) -> BTreeSet<Key> {
+        let Some(s) = self.sessions.get(&session) else { return BTreeSet::new() };
+        let foreign = s.foreign.iter().flat_map(|foreign| &foreign.keys).cloned();
+        s.keys.keys().map(|(db, key)| Key::new(*db, key)).chain(foreign).collect()
+    }
+
+    /// Begins a `WATCH` that involves other shards. `watcher` is used if it is the session's first.
+    pub fn begin_foreign(&mut self, session: SessionId, watcher: u64) {
+        let s = self.sessions.entry(session).or_default();
+        let foreign =
+            s.foreign.get_or_insert_with(|| Box::new(ForeignWatches { watcher, ..ForeignWatches::default() }));
+        s.dirty |= std::mem::replace(&mut foreign.is_incomplete, true) || foreign.keys.len() >= SESSION_LIMIT;
+    }
+
+    /// A session's watches on other shards.
+    pub fn foreign(&mut self, session: SessionId) -> Option<&mut ForeignWatches> {
+        self.sessions.get_mut(&session)?.foreign.as_deref_mut()
+    }
+
+    /// Takes the watches that other shards should drop.
+    pub fn take_ended(&mut self) -> Vec<ForeignWatches> {
+        std::mem::take(&mut self.ended)
     }
 
     /// Registers a watch on `key`. `expire_ms` is the key's expiry if it exists.

@@ -30,7 +30,7 @@ impl ConnectionState {
         }
         let is_shared = |name: &Reply| SHARED.iter().any(|shared| *name == Reply::bulk(shared.as_bytes()));
         let asked = own.iter().any(|(name, _)| is_shared(name));
-        match cx.table.shards_of(self.namespace).next().filter(|_| asked) {
+        match self.shard_for(command, cx.table).filter(|_| asked) {
             Some(shard) => {
                 let request = self.request(shard.id, Work::Single(command.clone()), cx);
                 Action::Dispatch(request, Finish::Settings(own))
@@ -57,6 +57,7 @@ impl ConnectionState {
         let words = ["CONFIG".to_owned(), "SET".to_owned()].into_iter().chain(shared);
         let words: Args = words.chain(["shards".to_owned(), shards.len().to_string()]).map(Bytes::from).collect();
         match Command::parse(words) {
+            Ok(command) if self.is_grown => self.data(command, cx),
             Ok(command) => {
                 let request = |shard| self.request(shard, cx.table.on_all_keys(shard, command.clone()), cx);
                 Action::FanOut(shards.into_iter().map(request).collect(), Finish::Succeeded(Reply::OK))

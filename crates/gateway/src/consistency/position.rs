@@ -5,7 +5,7 @@
 //! leader once. The leader's reply reflects all history, so its index becomes the entry.
 
 use super::level_of;
-use cluster::{Consistency, Freshness, Layout};
+use cluster::{Consistency, Freshness};
 use node::ShardHandle;
 use smallvec::SmallVec;
 use stdx::ShardId;
@@ -75,9 +75,7 @@ impl Position {
             Consistency::Linearizable => Freshness::Latest,
             Consistency::Bounded(ms) => Freshness::Age(ms),
             Consistency::Eventual => Freshness::Any,
-            Consistency::Session if shard.layout == Layout::Sharded && shard.extent().trades_slots() => {
-                Freshness::Ordered
-            }
+            Consistency::Session if shard.layout.is_redis() && shard.extent().trades_slots() => Freshness::Ordered,
             Consistency::Session => match self.find(shard.id) {
                 Ok(at) => Freshness::Index(self.floors[at].1),
                 Err(_) if self.incomplete => Freshness::Ordered,
@@ -113,12 +111,17 @@ impl Position {
         let is_unknown = index == 0 || ticket.epoch != self.epoch || is_behind;
         match self.find(ticket.shard) {
             // The request may have followed its slot to any other shard.
-            _ if is_unknown => (self.incomplete, self.floors) = (true, SmallVec::new()),
+            _ if is_unknown => self.void(),
             Ok(at) => self.floors[at].1 = self.floors[at].1.max(index),
             Err(at) if is_from_leader || !self.incomplete => self.floors.insert(at, (ticket.shard, index)),
             Err(_) => {}
         }
         if is_behind { Err(FutureToken) } else { Ok(()) }
+    }
+
+    /// Notes that the session has seen unknown history of any shard.
+    pub(crate) fn void(&mut self) {
+        (self.incomplete, self.floors) = (true, SmallVec::new());
     }
 
     /// Merges the position of another session in the same namespace.
@@ -127,7 +130,7 @@ impl Position {
             return;
         }
         if other.generation != self.generation {
-            (self.incomplete, self.floors) = (true, SmallVec::new());
+            self.void();
             self.epoch += 1;
             return;
         }
@@ -155,8 +158,10 @@ mod tests {
     use stdx::Mono;
 
     fn needs(position: &Position, shard: u32) -> Freshness {
-        position
-            .freshness(Consistency::Session, &ShardHandle::new(ShardId(shard), 2, Layout::Sharded, 0, None, Mono(0)))
+        position.freshness(
+            Consistency::Session,
+            &ShardHandle::new(ShardId(shard), 2, cluster::Layout::Sharded, 0, None, Mono(0)),
+        )
     }
 
     fn saw(position: &mut Position, shard: u32, freshness: Freshness, index: u64) -> Result<(), FutureToken> {

@@ -22,6 +22,8 @@ pub(crate) struct Report {
     key_counts: Vec<(u64, KeyCounts)>,
     /// `None` without a readable replica.
     pub data: Option<DataReport>,
+    /// In a `single` namespace of several shards: each local replica by its shard. `data` is then that of slot 0.
+    shards: Vec<(u32, DataReport)>,
 }
 
 /// The data in one node's replicas.
@@ -43,22 +45,51 @@ impl DataReport {
         DataReport { applied, maxmemory, policy, bytes: budget.size(), evicted, databases }
     }
 
-    /// Adds another shard of a sharded namespace, which has only database 0.
+    /// Adds another shard of the namespace.
     fn add(mut self, other: DataReport) -> DataReport {
         self.bytes += other.bytes;
         self.evicted += other.evicted;
-        match (self.databases.first_mut(), other.databases.first()) {
-            (Some(sum), Some(more)) => {
-                let total_ttl = |db: &DatabaseStats| u128::from(db.avg_ttl_ms) * u128::from(db.expires);
-                let mean = (total_ttl(sum) + total_ttl(more)) / u128::from((sum.expires + more.expires).max(1));
-                sum.avg_ttl_ms = u64::try_from(mean).unwrap_or(u64::MAX);
-                sum.keys += more.keys;
-                sum.expires += more.expires;
-            }
-            (None, _) => self.databases = other.databases,
-            (Some(_), None) => {}
+        for more in other.databases {
+            let Some(sum) = self.databases.iter_mut().find(|sum| sum.db == more.db) else {
+                self.databases.push(more);
+                continue;
+            };
+            let total_ttl = |db: &DatabaseStats| u128::from(db.avg_ttl_ms) * u128::from(db.expires);
+            let mean = (total_ttl(sum) + total_ttl(&more)) / u128::from((sum.expires + more.expires).max(1));
+            sum.avg_ttl_ms = u64::try_from(mean).unwrap_or(u64::MAX);
+            sum.keys += more.keys;
+            sum.expires += more.expires;
         }
+        self.databases.sort_by_key(|stats| stats.db);
         self
+    }
+
+    fn encode(&self) -> Reply {
+        let databases = self.databases.iter().map(|d| numbers(&[d.db.into(), d.keys, d.expires, d.avg_ttl_ms]));
+        Reply::Array(vec![
+            numbers(&[self.applied, self.maxmemory, self.bytes, self.evicted]),
+            Reply::bulk(self.policy.name().as_bytes()),
+            Reply::Array(databases.collect()),
+        ])
+    }
+
+    fn decode(data: &Reply) -> Option<DataReport> {
+        let [sizes, Reply::Bulk(policy), databases, ..] = items(data) else { return None };
+        let [applied, maxmemory, bytes, evicted] = read_numbers(sizes)?;
+        let database =
+            |[db, keys, expires, avg_ttl_ms]: [u64; 4]| DatabaseStats { db: db as u16, keys, expires, avg_ttl_ms };
+        let databases = items(databases).iter().filter_map(read_numbers).map(database).collect();
+        Some(DataReport { applied, maxmemory, policy: Policy::named(policy)?, bytes, evicted, databases })
+    }
+
+    /// The namespace's data, from the replica of each shard that has applied the most. The leader applies a write before it acknowledges it.
+    pub(crate) fn newest(reports: &[(NodeId, Report)]) -> Option<DataReport> {
+        let mut replicas = Vec::from_iter(reports.iter().flat_map(|(_, report)| &report.shards));
+        replicas.sort_by_key(|(shard, data)| (*shard, std::cmp::Reverse(data.applied)));
+        replicas.dedup_by_key(|(shard, _)| *shard);
+        let of_one_shard =
+            || reports.iter().filter_map(|(_, report)| report.data.clone()).max_by_key(|data| data.applied);
+        replicas.into_iter().map(|(_, data)| data.clone()).reduce(DataReport::add).or_else(of_one_shard)
     }
 }
 
@@ -83,6 +114,12 @@ impl Report {
             let stats = DataStats::read(&view, &local.directory, env, expiring.as_deref()).ok()?;
             Some(DataReport::new(index, stats))
         };
+        if let Some(first) = cx.table.shards_of(namespace).next().filter(|first| first.has_transactions()) {
+            let shards =
+                Vec::from_iter(cx.table.shards_of(namespace).filter_map(|shard| Some((shard.id.0, read(shard)?))));
+            let data = shards.first().filter(|(shard, _)| *shard == first.id.0).map(|(_, data)| data.clone());
+            return Report { data, shards, ..Report::without_data(namespace, cx) };
+        }
         let data = cx.table.shards_of(namespace).filter_map(|shard| read(shard)).reduce(DataReport::add);
         Report { data, ..Report::without_data(namespace, cx) }
     }
@@ -102,38 +139,43 @@ impl Report {
             let series = counters.series.compare_exchange(0, fresh, Relaxed, Relaxed).map_or_else(|old| old, |_| fresh);
             Some((series, [&counters.hits, &counters.misses, &counters.expired].map(|counter| counter.load(Relaxed))))
         });
-        Report { clients: clients as u64, blocked_clients: blocked as u64, key_counts: counts.collect(), data: None }
+        Report {
+            clients: clients as u64,
+            blocked_clients: blocked as u64,
+            key_counts: counts.collect(),
+            data: None,
+            shards: Vec::new(),
+        }
     }
 
-    /// The answer to `Query::Info`: `[[clients, blocked], [[series, hits, misses, expired]…], data]`. `data` is null or
+    /// The answer to `Query::Info`: `[[clients, blocked], [[series, hits, misses, expired]…], data, [[[shard], data]…]]`. `data` is null or
     /// `[[applied, maxmemory, bytes, evicted], policy, [[db, keys, expires, avg_ttl]…]]`. Decoding ignores further
     /// elements, so that a later release can append some.
     pub(crate) fn encode(&self) -> Reply {
         let counts = self.key_counts.iter().map(|(series, [a, b, c])| numbers(&[*series, *a, *b, *c]));
-        let data = self.data.as_ref().map_or(Reply::Null, |data| {
-            let databases = data.databases.iter().map(|d| numbers(&[d.db.into(), d.keys, d.expires, d.avg_ttl_ms]));
-            Reply::Array(vec![
-                numbers(&[data.applied, data.maxmemory, data.bytes, data.evicted]),
-                Reply::bulk(data.policy.name().as_bytes()),
-                Reply::Array(databases.collect()),
-            ])
-        });
-        Reply::Array(vec![numbers(&[self.clients, self.blocked_clients]), Reply::Array(counts.collect()), data])
+        let data = self.data.as_ref().map_or(Reply::Null, DataReport::encode);
+        let own = [numbers(&[self.clients, self.blocked_clients]), Reply::Array(counts.collect()), data];
+        let shards =
+            self.shards.iter().map(|(shard, data)| Reply::Array(vec![numbers(&[(*shard).into()]), data.encode()]));
+        Reply::Array(own.into_iter().chain([Reply::Array(shards.collect())]).collect())
     }
 
     fn decode(answer: &Reply) -> Option<Report> {
-        let [clients, counts, data, ..] = items(answer) else { return None };
+        let [clients, counts, data, rest @ ..] = items(answer) else { return None };
         let [clients, blocked_clients] = read_numbers(clients)?;
         let key_counts = items(counts).iter().filter_map(read_numbers).map(|[series, a, b, c]| (series, [a, b, c]));
-        let data = || {
-            let [sizes, Reply::Bulk(policy), databases, ..] = items(data) else { return None };
-            let [applied, maxmemory, bytes, evicted] = read_numbers(sizes)?;
-            let database =
-                |[db, keys, expires, avg_ttl_ms]: [u64; 4]| DatabaseStats { db: db as u16, keys, expires, avg_ttl_ms };
-            let databases = items(databases).iter().filter_map(read_numbers).map(database).collect();
-            Some(DataReport { applied, maxmemory, policy: Policy::named(policy)?, bytes, evicted, databases })
+        let shard = |entry: &Reply| {
+            let [number, data] = items(entry) else { return None };
+            Some((read_numbers::<1>(number)?[0] as u32, DataReport::decode(data)?))
         };
-        Some(Report { clients, blocked_clients, key_counts: key_counts.collect(), data: data() })
+        let shards = rest.iter().take(1).flat_map(items).filter_map(shard).collect();
+        Some(Report {
+            clients,
+            blocked_clients,
+            key_counts: key_counts.collect(),
+            data: DataReport::decode(data),
+            shards,
+        })
     }
 
     /// The reports among the answers to `Query::Info`.

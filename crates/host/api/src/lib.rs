@@ -83,11 +83,12 @@ pub use events::{
     DebugInfo, EVENTS_MAX, Event, EventPage, EventQuery, EventSeverity, LogLevel, LogLevels, NodeLogLevel, SetLogLevel,
 };
 pub use history::{HISTORY_POINTS_MAX, HISTORY_SECONDS_MAX, History, HistoryQuery, NodeHistory};
-pub use hot::{Hot, HotKey, HotShard};
+pub use hot::{ContendedKey, CrossShardRate, Hot, HotKey, HotShard};
 pub use join::{CaBundle, CertificateRequest, NodeCertificate};
 pub use metering::{CostBasis, CostReport, CostSettings, Money, Month, Resource, Usage as MeteredUsage};
 pub use namespace::{
-    CreateNamespace, Endpoint, Layout, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceShard, UpdateNamespace,
+    CreateNamespace, Endpoint, Layout, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceResize, NamespaceShard,
+    UpdateNamespace,
 };
 pub use openapi::openapi;
 pub use operation::{Operation, PREFIX};

@@ -13,7 +13,7 @@ pub const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Layout {
-    /// One shard, for Redis clients. Transactions and scripts may use any keys.
+    /// One Redis server on one or more shards. Transactions and scripts may use any keys.
     Single,
     /// 16,384 slots over several shards, for Redis Cluster clients.
     Sharded,
@@ -77,7 +77,7 @@ pub struct CreateNamespace {
     pub name: String,
     /// Its layout.
     pub layout: Layout,
-    /// The number of shards, for the sharded layout. The default is 16.
+    /// The number of shards. The default is 16 for the sharded layout, and 1 for the others.
     #[serde(default)]
     #[schemars(range(min = 1, max = cluster::SHARDS_MAX))]
     pub shards: Option<u16>,
@@ -100,6 +100,10 @@ pub struct CreateNamespace {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UpdateNamespace {
+    /// The number of shards of a Redis namespace. It grows or shrinks in the background: see its `resize`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = cluster::SHARDS_MAX))]
+    pub shards: Option<u16>,
     /// Replicas of each shard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = cluster::REPLICAS_MAX))]
@@ -144,6 +148,22 @@ pub struct Namespace {
     pub shards: Vec<NamespaceShard>,
     /// Where clients reach it.
     pub endpoints: Vec<Endpoint>,
+    /// A change of its number of shards that has not completed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resize: Option<NamespaceResize>,
+}
+
+/// A change of a namespace's number of shards.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NamespaceResize {
+    /// The wanted number.
+    pub shards: u32,
+    /// The splits and merges that remain. A large shard is merged in pieces, which raises this number.
+    pub steps_left: u32,
+    /// Whether it waits for `polder cluster resume`.
+    pub paused: bool,
+    /// Why it has stopped. The namespace serves on the shards that it has.
+    pub failure: Option<String>,
 }
 
 /// A shard of a namespace.

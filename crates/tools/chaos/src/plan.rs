@@ -10,10 +10,11 @@ use stdx::{Mono, Rng};
 use workload::Workload;
 
 const COORDINATION: &str = "coordination";
+const TRANSACTIONS: &str = "transactions";
 
 /// The workloads, in the order of a report. The last uses etcd's API, and the others Redis'.
-pub const WORKLOADS: [&str; 9] =
-    ["register", "counter", "set", "append", "queue", "bank", "lock", expiry::NAME, COORDINATION];
+pub const WORKLOADS: [&str; 10] =
+    ["register", "counter", "set", "append", "queue", "bank", "lock", expiry::NAME, TRANSACTIONS, COORDINATION];
 
 /// Clients run without a fault for this long before the first one and after each recovery.
 pub(crate) const QUIET: Duration = Duration::from_secs(2);
@@ -101,7 +102,12 @@ impl Plan {
     /// The options name a fault or a workload that is not available.
     pub fn draw(options: &Options, target: &dyn Target, driver: String, kinds: &[FaultKind]) -> Result<Plan, String> {
         let shards = target.shards();
-        let is_served = |name: &&str| shards.iter().any(|shard| shard.namespace().is_none() == (*name == COORDINATION));
+        let is_served = |name: &&str| {
+            shards.iter().any(|shard| match *name {
+                TRANSACTIONS => shard.layout == api::Layout::Single,
+                name => shard.namespace().is_none() == (name == COORDINATION),
+            })
+        };
         let served: Vec<&str> = WORKLOADS.into_iter().filter(is_served).collect();
         let workloads = select("workload", &options.workloads, &served, |name| name)?;
         let kinds = select("fault", &options.faults, kinds, |kind| &kind.name)?;

@@ -1,5 +1,7 @@
 //! `polder namespace`: the tenants of a cluster.
 
+mod resize;
+
 use crate::admin::{self, Failure, Output, call};
 use crate::cli::{HistoryArgs, ListingArgs, NamespaceCommand, SettingsArgs};
 use crate::cluster::names;
@@ -40,29 +42,15 @@ pub fn run(args: ListingArgs<NamespaceCommand>) -> Result<Output, Failure> {
             Output { text: render_list(&list.namespaces), json: json!(list) }
         }
         NamespaceCommand::Show { name } => describe(call(client, |client| client.namespace(&name))?)?,
-        NamespaceCommand::Set { name, settings, anywhere, limits } => {
-            let quota = limits.request();
-            if settings == SettingsArgs::default() && !anywhere && quota == UpdateQuota::default() {
-                let flags = "--replicas, --region, --consistency, --port, --history or --revisions";
-                return Err(Failure::usage(format!("name a change: {flags}\n    `polder quota set` changes limits")));
+        NamespaceCommand::Set { name, resize, settings, anywhere, limits } => {
+            if let Some(shards) = resize.shards.filter(|_| resize.dry_run) {
+                return resize::preview(client, &name, shards);
             }
-            let regions = Some(settings.regions).filter(|regions| anywhere || !regions.is_empty());
-            let regions = regions.map(constraint).transpose()?;
-            if settings.history.is_given() {
-                let namespace = call(client, |client| client.namespace(&name))?;
-                check_history(namespace.layout, settings.history)?;
-                set_history(client, &namespace, settings.history)?;
-            }
-            if quota != UpdateQuota::default() {
-                call(client, |client| client.update_namespace_quota(&name, &quota))?;
-            }
-            let request = UpdateNamespace {
-                replicas: settings.replicas,
-                regions,
-                consistency: settings.consistency,
-                port: settings.port,
-            };
-            describe(call(client, |client| client.update_namespace(&name, &request))?)?
+            let changed = set(client, &name, resize.shards, settings, anywhere, &limits.request())?;
+            describe(match resize.shards.filter(|_| !resize.no_wait) {
+                Some(shards) => resize::follow(client, changed, shards)?,
+                None => changed,
+            })?
         }
         NamespaceCommand::Delete { name, accept_data_loss, confirm } => {
             let confirmation = Confirmation { args: confirm, as_json: args.json }.accepted(accept_data_loss);
@@ -87,6 +75,33 @@ pub fn run(args: ListingArgs<NamespaceCommand>) -> Result<Output, Failure> {
             Output::done(format!("Namespace {name} is deleted.\n"))
         }
     })
+}
+
+fn set(
+    client: &Client,
+    name: &str,
+    shards: Option<u16>,
+    settings: SettingsArgs,
+    anywhere: bool,
+    quota: &UpdateQuota,
+) -> Result<Namespace, Failure> {
+    let has_quota = *quota != UpdateQuota::default();
+    if settings == SettingsArgs::default() && shards.is_none() && !anywhere && !has_quota {
+        let flags = "--shards, --replicas, --region, --consistency, --port, --history or --revisions";
+        return Err(Failure::usage(format!("name a change: {flags}\n    `polder quota set` changes limits")));
+    }
+    let SettingsArgs { replicas, regions, consistency, port, history } = settings;
+    let regions = Some(regions).filter(|regions| anywhere || !regions.is_empty()).map(constraint).transpose()?;
+    if history.is_given() {
+        let namespace = call(client, |client| client.namespace(name))?;
+        check_history(namespace.layout, history)?;
+        set_history(client, &namespace, history)?;
+    }
+    if has_quota {
+        call(client, |client| client.update_namespace_quota(name, quota))?;
+    }
+    let request = UpdateNamespace { shards, replicas, regions, consistency, port };
+    call(client, |client| client.update_namespace(name, &request))
 }
 
 /// Refuses a `--namespace` that cannot be part of a login's `NAMESPACE/USER`.
@@ -200,6 +215,7 @@ fn show(namespace: &Namespace, tls: Option<&str>) -> Output {
         ]));
     }
     let mut sections = vec![align(&settings), align(&shards)];
+    sections.extend(resize::obstacle(namespace).map(|obstacle| vec![format!("Warning: {obstacle}")]));
     if !namespace.endpoints.is_empty() {
         let mut nodes = vec![row([&"node", &"shared port", &"own port"])];
         for endpoint in &namespace.endpoints {
@@ -215,8 +231,13 @@ fn show(namespace: &Namespace, tls: Option<&str>) -> Output {
     Output { text: sections.join("\n"), json: json!(namespace) }
 }
 
-fn state(namespace: &Namespace) -> &'static str {
-    if namespace.ready { "ready" } else { "starting" }
+fn state(namespace: &Namespace) -> String {
+    match &namespace.resize {
+        Some(resize) if resize.failure.is_some() => "resize failed".to_owned(),
+        Some(resize) => format!("resizing to {}", resize::shards(resize.shards as usize)),
+        None if namespace.ready => "ready".to_owned(),
+        None => "starting".to_owned(),
+    }
 }
 
 fn regions(namespace: &Namespace) -> String {

@@ -54,7 +54,7 @@ const ACCIDENTS_STREAM: u64 = 0x6469_736b;
 /// One seed in this many has each of the two.
 const ACCIDENTS_ONE_IN: u64 = 10;
 /// Most seeds with backups keep this many times as much log.
-const ARCHIVED_LOG_FACTOR: u64 = 30;
+pub(crate) const ARCHIVED_LOG_FACTOR: u64 = 30;
 /// The longest time between two faults of a series, in milliseconds.
 const SERIES_PAUSE_MS_MAX: u64 = 2_500;
 
@@ -106,6 +106,8 @@ pub enum LoadKind {
     Namespaces,
     /// A register whose key is too long for the engine's tables.
     LongKeys,
+    /// Appends and reads over any keys.
+    Transactions,
 }
 
 impl Plan {
@@ -242,6 +244,11 @@ impl Plan {
     /// Whether a fault of this kind is planned.
     pub(crate) fn has(&self, kind: Kind) -> bool {
         self.faults.iter().any(|fault| fault.kind == kind)
+    }
+
+    /// Whether the namespace `default` has several shards.
+    pub(crate) fn has_transactions(&self) -> bool {
+        self.layer == Some(Layer::Transactions)
     }
 
     /// Disk faults that hit a majority.

@@ -129,7 +129,7 @@ pub fn run(plan: &Plan) -> Outcome {
         simulated: world.elapsed(),
         settled: world.settled.saturating_sub(plan.faulty),
         counts: world.counts(),
-        cases: world.cases(),
+        cases: world.cases().into_iter().chain(world.transaction_cases()).collect(),
         snapshots: world.transfers.0,
         rebuilt: world.transfers.1,
         given_up: world.given_up(),
@@ -176,6 +176,7 @@ fn phases(world: &mut World) -> Result<(), Failure> {
     wait(world, CONCLUDE_MAX, open)?;
     wait(world, PLACE_MAX, |w| w.misplaced())?;
     wait(world, CATCH_UP_MAX, World::untimely)?;
+    wait(world, CATCH_UP_MAX, World::unresolved)?;
     world.conclude_backups();
     wait(world, UPKEEP_MAX, |w| w.unarchived())?;
     wait(world, CATCH_UP_MAX, |w| w.lagging().or_else(|| w.lagging_watchers()))?;

@@ -34,6 +34,7 @@ mod stream;
 #[cfg(test)]
 mod testing;
 mod timeline;
+mod transactions;
 
 pub use append::Append;
 pub use bank::Bank;
@@ -51,6 +52,7 @@ pub use resolution::{Resolution, is_settled, resolution};
 pub use scan::Scan;
 pub use set::Set;
 pub use stream::Stream;
+pub use transactions::Transactions;
 
 use std::time::Duration;
 use stdx::{Mono, Rng};
@@ -153,6 +155,7 @@ pub fn by_name(name: &str, options: &Options, seed: u64) -> Option<Box<dyn Workl
         "expiry" => Box::new(Expiry::new(options, seed)),
         "scan" => Box::new(Scan::new(options, seed)),
         "queue" => Box::new(Queue::new(options, seed)),
+        "transactions" => Box::new(Transactions::new(options, seed)),
         "stream" => Box::new(Stream::new(options, seed)),
         _ => Box::new(Commands::named(name, options, seed)?),
     })

@@ -25,7 +25,7 @@ pub struct Options {
     /// Where the keys live, in turns; none counts as the co-located one.
     pub namespaces: Vec<Namespace>,
     /// How the names of all keys begin. Workloads with prefixes of which none begins another run beside each other in
-    /// one cluster, and each checker picks its own out of a common history. May not contain braces.
+    /// one cluster, and each checker picks its own out of a common history. Its only braces may be `{}`, which turn hash tags off.
     pub prefix: String,
     /// Mean pause of a client between two requests; zero for none.
     pub think: Duration,

@@ -1,6 +1,7 @@
 //! The reasons for refusing an admin command, worded for the operator.
 
 use super::{NODES_MAX, REPLICAS_MAX};
+use crate::SINGLE_SHARDS_MAX;
 use crate::SlotRange;
 use crate::keyspace::{KEYSPACES_MAX, NAME_BYTES_MAX};
 use crate::map::SHARDS_MAX;
@@ -103,7 +104,9 @@ pub enum Refusal {
     #[error("the system layout is the cluster's own: it cannot be created, nor given a port or a consistency level")]
     SystemLayout,
     /// The number does not suit the layout.
-    #[error("{0} shards are not possible: the sharded layout has 1 to {SHARDS_MAX}, and the others have one")]
+    #[error(
+        "{0} shards are not possible: the sharded layout has 1 to {SHARDS_MAX}, single has 1 to {SINGLE_SHARDS_MAX}, and the others have one"
+    )]
     ShardCount(u16),
     /// The cluster map would grow too large.
     #[error("a cluster has at most {NAMESPACES_MAX} namespaces, with {CLUSTER_SHARDS_MAX} shards together")]

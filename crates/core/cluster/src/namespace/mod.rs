@@ -5,6 +5,7 @@
 
 mod deletions;
 mod ports;
+mod resize;
 mod spread;
 #[cfg(test)]
 mod tests;
@@ -12,10 +13,11 @@ mod tests;
 use crate::admin_command::{REPLICAS_MAX, Refusal};
 use crate::admission::is_zero;
 use crate::keyspace::is_name;
-use crate::map::{ClusterMap, SHARDS_DEFAULT, SHARDS_MAX, ShardRecord, even_slots};
+use crate::map::{ClusterMap, SHARDS_DEFAULT, ShardRecord, even_slots};
 use crate::version::Feature;
 use command::Consistency;
 pub use deletions::{Deletion, Deletions};
+pub use resize::{Resize, SINGLE_SHARDS_MAX};
 use serde::{Deserialize, Serialize};
 pub(crate) use spread::Spread;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +42,7 @@ pub(crate) const CLUSTER_SHARDS_MAX: usize = 8_192;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Layout {
-    /// One shard: SELECT, MULTI and multi-key commands work over any keys. Users know it as `single`.
+    /// One Redis server: SELECT, MULTI and multi-key commands work over any keys. Users know it as `single`.
     #[serde(alias = "single")]
     Colocated,
     /// 16,384 slots over many shards, the Redis Cluster model.
@@ -88,7 +90,7 @@ pub struct NamespaceRecord {
     /// Its own port, before a node's offset is added ([`ClusterMap::namespace_port`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
-    /// The shards that it was created with, below which placement does not merge. 0 for built-in namespaces.
+    /// The shards that it was created with or resized to, below which placement does not merge. At first 0 for built-in namespaces.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub initial_shards: u16,
     /// Rises when a split, merge or recovery begins or ends. Log indexes of different generations cannot be compared.
@@ -97,6 +99,9 @@ pub struct NamespaceRecord {
     /// A restore is creating it. Until that is published, it cannot be found by name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hidden: bool,
+    /// The number of its shards is changing. Needs `Feature::Resilience`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resize: Option<Resize>,
 }
 
 impl NamespaceRecord {
@@ -111,6 +116,7 @@ impl NamespaceRecord {
             initial_shards: 0,
             generation: 0,
             hidden: false,
+            resize: None,
         }
     }
 
@@ -158,9 +164,9 @@ impl ClusterMap {
 
     /// The group within which placement evens out replicas and leaders. Namespaces of one shard are balanced together, by layout.
     pub(crate) fn pool(&self, namespace: NamespaceId) -> NamespaceId {
-        match self.namespaces.get(&namespace).map(|record| record.layout) {
-            Some(Layout::Colocated) => DEFAULT_NAMESPACE,
-            Some(Layout::Coordination) => COORDINATION_NAMESPACE,
+        match self.namespaces.get(&namespace).map(|record| (record.layout, record.initial_shards)) {
+            Some((Layout::Colocated, 0 | 1)) => DEFAULT_NAMESPACE,
+            Some((Layout::Coordination, _)) => COORDINATION_NAMESPACE,
             _ => namespace,
         }
     }
@@ -210,8 +216,8 @@ impl ClusterMap {
         let count = match (layout, shards) {
             (Layout::System, _) => return Err(Refusal::SystemLayout),
             (Layout::Sharded, None) => SHARDS_DEFAULT,
-            (Layout::Sharded, Some(count @ 1..=SHARDS_MAX)) => count,
-            (Layout::Colocated | Layout::Coordination, None | Some(1)) => 1,
+            (_, None) => 1,
+            (_, Some(count)) if (1..=layout.shards_max()).contains(&count) => count,
             (_, Some(count)) => return Err(Refusal::ShardCount(count)),
         };
         if self.namespaces.len() >= NAMESPACES_MAX || self.shards.len() + usize::from(count) > CLUSTER_SHARDS_MAX {
@@ -267,6 +273,7 @@ impl ClusterMap {
             return;
         }
         self.promote_keyspaces();
+        self.settle_resizes();
         let (old, new) = (before.shapes(), self.shapes());
         let restoring: BTreeSet<_> = self.restores.values().flat_map(|restore| restore.namespaces.keys()).collect();
         self.namespaces.retain(|id, record| record.is_built_in() || new.contains_key(id) || restoring.contains(id));

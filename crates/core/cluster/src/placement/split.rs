@@ -5,7 +5,7 @@
 
 use super::{Planner, Rules, Step};
 use crate::admin_command::AdminCommand;
-use crate::map::ShardRecord;
+use crate::map::{ClusterMap, ShardRecord};
 use crate::version::Feature;
 use crate::{SlotRange, map::SlotRangeForm};
 use serde::{Deserialize, Serialize};
@@ -56,6 +56,14 @@ impl Load {
         });
         size.into_iter().chain(rate).max_by_key(|(above, ..)| *above)
     }
+}
+
+/// The next step of each namespace whose number of shards an operator has changed.
+pub(super) fn resize(map: &ClusterMap) -> impl Iterator<Item = Step> {
+    map.namespaces.iter().filter_map(|(id, namespace)| {
+        let (order, wanted) = (map.resize_step(*id)?, namespace.initial_shards);
+        Some(Step { order, reason: format!("namespace {} is resized to {wanted} shards", namespace.name) })
+    })
 }
 
 impl Planner<'_> {

@@ -18,10 +18,11 @@ mod tests;
 pub use message::{CheckpointStep, RestoreMessage, RestoreStep, UserImport};
 pub use standby::{Arrangement, Follower, RestorePurpose, Standby, StandbyChange};
 
+use crate::Feature;
 use crate::admin_command::{AdminCommand, Refusal};
 use crate::audit::AuditPolicy;
 use crate::keyspace::{Retention, is_name};
-use crate::map::{ClusterMap, SHARDS_MAX, ShardRecord};
+use crate::map::{ClusterMap, ShardRecord};
 use crate::namespace::{
     CLUSTER_SHARDS_MAX, Layout, NAMESPACES_MAX, NamespaceId, NamespaceRecord, NamespaceSettings, Spread,
 };
@@ -144,7 +145,7 @@ impl From<RestoreChange> for AdminCommand {
 
 impl NamespacePlan {
     fn slot_ranges(&self) -> Result<Vec<SlotRange>, Refusal> {
-        let most = if self.layout == Layout::Sharded { usize::from(SHARDS_MAX) } else { 1 };
+        let most = usize::from(self.layout.shards_max());
         let starts = &self.first_slots;
         let is_ascending = starts.is_sorted_by(|a, b| a < b) && starts.last().is_some_and(|last| *last < SLOT_COUNT);
         if starts.first() != Some(&0) || starts.len() > most || !is_ascending {
@@ -251,6 +252,9 @@ impl ClusterMap {
         notes: &mut Vec<String>,
     ) -> Result<(NamespaceId, NamespaceSettings), Refusal> {
         let ranges = wanted.slot_ranges()?;
+        if wanted.layout == Layout::Colocated && ranges.len() > 1 && !self.cluster_version.allows(Feature::Resilience) {
+            return Err(Refusal::NotYet(Feature::Resilience));
+        }
         if self.shards.len() + ranges.len() > CLUSTER_SHARDS_MAX {
             return Err(Refusal::TooManyNamespaces);
         }

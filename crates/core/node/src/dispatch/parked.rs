@@ -37,16 +37,20 @@ impl<R> Dispatcher<R> {
 
     /// Whether `stream` has forwarded requests that must stay in order with `flight`, whichever shard has its slot.
     fn has_related_in_flight(&self, stream: Stream, flight: &Flight<R>) -> bool {
-        let matters = |f: &Forwarded<R>| f.flight.stream() == stream && !differ_in_slot(&f.flight, flight);
+        let matters = |f: &Forwarded<R>| f.flight.stream() == stream && !self.is_unordered(stream, &f.flight, flight);
         self.streams.contains_key(&stream) && self.forwarded.values().any(matters)
     }
 
     /// Whether an earlier request of `stream` is parked and has yet to follow the current map. By the time that it does, a merge may keep
     /// it at its shard, so `later` must not leave first.
     fn is_preceded(&self, stream: Stream, later: &Flight<R>) -> bool {
-        let precedes = |p: &Parked<R>| p.flight.precedes(later, stream) && !differ_in_slot(&p.flight, later);
+        let precedes = |p: &Parked<R>| p.flight.precedes(later, stream) && !self.is_unordered(stream, &p.flight, later);
         self.map_version != self.shared.table().map.version
             && self.parked.get(&stream.0).is_some_and(|queue| queue.iter().any(precedes))
+    }
+
+    fn is_unordered(&self, (shard, _): Stream, one: &Flight<R>, other: &Flight<R>) -> bool {
+        differ_in_slot(one, other) && self.shared.table().is_sharded(shard)
     }
 
     /// The order of each stream's latest forwarded request.

@@ -11,6 +11,7 @@ use super::policy::Policy;
 use crate::records::{Kind, damaged};
 use crate::sweep::{POSITION_BYTES, weight};
 use bytes::Bytes;
+use command::{SLOT_COUNT, SlotRange};
 use std::ops::ControlFlow;
 use stdx::codec::{Put, Reader};
 use storage::{EngineError, View};
@@ -166,6 +167,12 @@ impl Budget {
             ControlFlow::Continue(())
         })?;
         Ok((self.bytes, bytes as u64))
+    }
+
+    /// Sets the shard's share by its slots. Shares are unit fractions, so most are rounded up.
+    pub(crate) fn share_by(&mut self, slots: SlotRange) {
+        let width = slots.end.saturating_sub(slots.start) + 1;
+        self.shards = (SLOT_COUNT + width / 8) / width;
     }
 
     /// Halves the shard's share, after a split.

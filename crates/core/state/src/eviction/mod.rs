@@ -67,7 +67,10 @@ const OVERDRAFT_BYTES: u64 = 1 << 20;
 
 impl Ctx<'_> {
     /// The bytes by which the shard exceeds its part of a storage quota, if it does.
-    fn over_quota(&self) -> Option<u64> {
+    pub(crate) fn over_quota(&self) -> Option<u64> {
+        if let Some(speculation) = &self.speculation {
+            return speculation.fullness.over_quota;
+        }
         let Access::Write(txn) = &self.access else { return None };
         let limit = self.env.storage_limit?;
         txn.overlay.numbers.budget.as_ref()?.size().checked_sub(limit)
@@ -193,9 +196,9 @@ pub(crate) fn admit_all(ctx: &mut Ctx<'_>, commands: &[Command]) -> Outcome<()> 
     Ok(())
 }
 
-fn is_full_after_eviction(ctx: &mut Ctx<'_>) -> Outcome<bool> {
+pub(crate) fn is_full_after_eviction(ctx: &mut Ctx<'_>) -> Outcome<bool> {
     ctx.full = ctx.txn()?.budget()?.is_exceeded() && !evict(ctx, EVICTED_MAX)?;
-    ctx.full |= ctx.over_quota().is_some();
+    ctx.full |= ctx.speculation.as_ref().map_or_else(|| ctx.over_quota().is_some(), |run| run.fullness.is_full);
     Ok(ctx.full)
 }
 
@@ -211,6 +214,9 @@ fn evict(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
         let Some((name, record)) = victims::choose(ctx, &budget, &mut left)? else {
             return Ok(left == 0 && evicted > 0);
         };
+        if ctx.is_locked(&name) {
+            continue;
+        }
         ctx.vacate(&name, &record)?;
         ctx.notify(Event::EVICTED, &name)?;
         ctx.txn()?.change_budget()?.evicted += 1;

@@ -27,13 +27,23 @@ fn rename_key(ctx: &mut Ctx<'_>, cmd: &Command, only_if_free: bool) -> Outcome<b
     if only_if_free && target.is_some() {
         return Ok(false);
     }
-    // Sub-records are found by the home in the body, not by the key's name, so they stay where they are.
-    ctx.detach(&from, &record)?;
-    ctx.replace(&to, target.as_ref(), record.head, &[&record.body])?;
+    if record.home()?.is_some_and(|home| home.slot != to.slot()) && may_be_split(ctx)? {
+        duplicate(ctx, &from, &record, &to, target.as_ref())?;
+        ctx.vacate(&from, &record)?;
+    } else {
+        // Sub-records are found by the home in the body, not by the key's name, so they stay where they are.
+        ctx.detach(&from, &record)?;
+        ctx.replace(&to, target.as_ref(), record.head, &[&record.body])?;
+    }
     replaced(ctx, &to, target.as_ref())?;
     ctx.notify(Event::generic("rename_from"), &from)?;
     ctx.notify(Event::generic("rename_to"), &to)?;
     Ok(true)
+}
+
+/// Whether a key's Sub records must lie in its own slot.
+fn may_be_split(ctx: &mut Ctx<'_>) -> Outcome<bool> {
+    Ok(ctx.env.is_partial() || ctx.speculation.is_some() || ctx.txn()?.overlay.numbers.conversion.is_some())
 }
 
 pub(super) fn rename(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
@@ -105,7 +115,13 @@ fn replaced(ctx: &mut Ctx<'_>, to: &Name, target: Option<&Record>) -> Outcome<()
 
 /// Writes a copy of `record` with its expiry under `to`. Sub-records are copied one by one: they belong to a keyspace
 /// and to one version.
-fn duplicate(ctx: &mut Ctx<'_>, from: &Name, record: &Record, to: &Name, target: Option<&Record>) -> Outcome<()> {
+pub(crate) fn duplicate(
+    ctx: &mut Ctx<'_>,
+    from: &Name,
+    record: &Record,
+    to: &Name,
+    target: Option<&Record>,
+) -> Outcome<()> {
     let Head { flags, .. } = record.head;
     debug_assert!(!flags.has(records::Flags::EXPIRES), "decoding moves the expiry out of the flags");
     let Some(home) = record.home()? else {

@@ -17,8 +17,10 @@ use crate::dispatch::{Row, asks, led, reads, writes};
 use crate::reply::Outcome;
 use command::{Command, Reply};
 
+pub(crate) use copy::duplicate;
 pub(crate) use expire::Condition;
 pub(crate) use object::parts_bytes;
+pub(crate) use random::random_key;
 pub(crate) use scan::{ScanOptions, Step, parse_cursor, scan_reply};
 
 pub(crate) const ROWS: &[Row] = &[

@@ -18,13 +18,17 @@ const LARGE_CANDIDATES: u64 = 4;
 const EXAMINED_MAX: usize = 4096;
 
 pub(super) fn randomkey(ctx: &mut Ctx<'_>, _: &Command) -> Outcome {
-    let (keyspace, size) = (ctx.keyspace(ctx.env.db)?, ctx.size_hint(ctx.env.db)?);
+    random_key(ctx, ctx.env.db)
+}
+
+pub(crate) fn random_key(ctx: &mut Ctx<'_>, db: u16) -> Outcome {
+    let (keyspace, size) = (ctx.keyspace(db)?, ctx.size_hint(db)?);
     let (mut rng, mut sampler_rng) = (Rng::new(ctx.rng.next_u64()), Rng::new(ctx.rng.next_u64()));
     let anywhere = records::meta_range(keyspace, rng.below(u64::from(SLOT_COUNT) << 32)).0;
     let population = Population { range: ctx.keys_from(keyspace, 0)?, size, includes: &|_| true };
     let (mut live, mut examined, mut chosen, mut bad) = (0, 0, None, None);
     let mut samplers = ctx.accesses().samplers();
-    let cursor = samplers.entry(ctx.env.db).or_default().draw(ctx, &population, &mut sampler_rng)?;
+    let cursor = samplers.entry(db).or_default().draw(ctx, &population, &mut sampler_rng)?;
     let cursor = cursor.filter(|cursor| cursor.is_even);
     let candidates = if cursor.is_some() && size > LARGE_KEYS { LARGE_CANDIDATES } else { CANDIDATES };
     let visit = |key: &[u8], value: &Bytes| {

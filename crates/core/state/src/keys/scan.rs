@@ -8,7 +8,7 @@ use crate::parse::{ReplyMeter, int_arg, is};
 use crate::records::{self, Record};
 use crate::reply::{Outcome, REPLY_TOO_LARGE, SYNTAX, fail, fail_with};
 use bytes::Bytes;
-use command::{Command, Reply, glob};
+use command::{Command, Reply, SLOT_COUNT, glob};
 use std::ops::ControlFlow;
 
 /// Elements examined when COUNT is not given.
@@ -125,8 +125,15 @@ pub(super) fn scan(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let cursor = parse_cursor(&cmd.args[1])?;
     let options = ScanOptions::parse(&cmd.args[2..], cmd.name())?;
     let keyspace = ctx.keyspace(ctx.env.db)?;
+    let slots = ctx.env.slots;
+    let is_own = (u64::from(slots.start)..=u64::from(slots.end)).contains(&(cursor >> 32));
+    if !is_own && cursor >> 32 < SLOT_COUNT.into() {
+        // The sender's cluster map is outdated. The client repeats the cursor.
+        return Ok(scan_reply(cursor, Vec::new()));
+    }
     let mut step = Step::new(&options);
-    let mut next = 0;
+    // At its end, a shard refers to the next one.
+    let mut next = if is_own { u64::from((slots.end + 1) % SLOT_COUNT) << 32 } else { 0 };
     let mut found = Vec::new();
     visit_keys(ctx, keyspace, cursor, |key, record| {
         let position = records::meta_position(key);

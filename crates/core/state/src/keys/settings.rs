@@ -32,6 +32,9 @@ pub(super) fn set(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         }
     }
     budget.set_limit(limit, shards);
+    if ctx.env.is_partial() {
+        budget.share_by(ctx.env.slots);
+    }
     if budget != before {
         eviction::set_budget(ctx, budget)?;
     }

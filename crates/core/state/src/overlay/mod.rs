@@ -15,6 +15,7 @@ use crate::directory::Keyspaces;
 use crate::eviction::{Accesses, Budget};
 use crate::notifications::NotifyFlags;
 use crate::scripting::ScriptIndex;
+use crate::transaction::Locks;
 use crate::zsets::Outlines;
 use bytes::Bytes;
 use effects::{Effect, Effects, KEPT};
@@ -42,6 +43,8 @@ pub struct Overlay {
     pub(crate) accesses: Arc<Accesses>,
     /// The command being evaluated was tried on applied state before, which counted its hits and misses.
     pub repeats_read: bool,
+    /// The locks of transactions. `clear` keeps them.
+    pub locks: Locks,
     /// Open savepoints, innermost last.
     savepoints: Vec<Savepoint>,
 }
@@ -63,6 +66,10 @@ pub(crate) struct Numbers {
     pub(crate) next_keyspace: Option<u32>,
     /// Keys per keyspace, or per slot of it.
     pub(crate) counts: BTreeMap<(u32, Option<u16>), u64>,
+    /// Whether the shard has the record `System::CountsBySlot`.
+    pub(crate) counts_by_slot: Option<bool>,
+    /// The next Meta record of a conversion.
+    pub(crate) conversion: Option<Bytes>,
     /// No record of the expiry index is below this key, so that scans skip the tombstones at its head.
     pub(crate) expiry_head: Bytes,
     /// Candidates for eviction.
@@ -137,7 +144,8 @@ impl Overlay {
 
     /// Drops all effects and cached metadata.
     pub fn clear(&mut self) {
-        *self = Overlay::with_hash_seed(self.effects.seed()).sharing(Arc::clone(&self.accesses));
+        let locks = std::mem::take(&mut self.locks);
+        *self = Overlay { locks, ..Overlay::with_hash_seed(self.effects.seed()).sharing(Arc::clone(&self.accesses)) };
     }
 
     /// Whether no effect is outstanding.

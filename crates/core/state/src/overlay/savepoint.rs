@@ -95,7 +95,7 @@ impl Overlay {
         self.numbers.budget = saved.budget;
         self.numbers.notified = saved.notified;
         // These are rebuilt from the records on demand.
-        (self.numbers.scripts, self.numbers.outlines) = Default::default();
+        (self.numbers.scripts, self.numbers.outlines, self.numbers.counts_by_slot) = Default::default();
         self.order.truncate(saved.order);
         self.tombstones.truncate(saved.tombstones);
         self.newest = saved.newest;

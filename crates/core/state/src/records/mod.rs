@@ -55,6 +55,8 @@ pub enum Kind {
     Privacy = 0x0d,
     /// Assigns the name of a key to a data subject. It sorts before the key, so a split copies it first.
     Tag = 0x0e,
+    /// A prepare or commit record of a transaction across shards; see `crate::transaction`.
+    Transaction = 0x0f,
     /// A user key: its type, its expiry, and its value or where the value is.
     Meta = 0x10,
     /// A part of a collection or of a fragmented string.
@@ -104,6 +106,8 @@ pub enum System {
     NextKeyspace = 0x02,
     /// The bits of `notify-keyspace-events`; 0 or absent: no events.
     Notifications = 0x03,
+    /// Present if a shard of a co-located namespace counts its keys by slot. Needs cluster version 25.
+    CountsBySlot = 0x04,
 }
 
 /// Keyspaces below this are the databases' own; a flush allocates from here.

@@ -4,6 +4,7 @@
 //!
 //! Invariant: derived records depend only on the other records, so applying entries again does no harm.
 
+use crate::conversion;
 use crate::records::coordination::{Current, HEAD_KEY, Head, attached_key, current_key, former_key, user_key};
 use crate::records::privacy::{Tag, tagged_key};
 use crate::records::{self, Kind, Record};
@@ -42,8 +43,26 @@ pub fn with_derived_records(view: &dyn View, entries: Batch, is_sharded: bool) -
         }
     }
     changes.drop_history()?;
-    changes.write(is_sharded, &mut ops)?;
+    let was_by_slot = is_sharded || conversion::counts_by_slot(view)?;
+    let converts = !was_by_slot && ops.contains(&conversion::count_by_slot());
+    let counts = if converts { moved_to_slots(view)? } else { CountChanges::new() };
+    changes.write(was_by_slot || converts, counts, &mut ops)?;
     Ok(Batch { ops })
+}
+
+/// By the key of a Count record.
+type CountChanges = BTreeMap<[u8; 7], i64>;
+
+/// What a conversion does to the counts of the keys in `view`.
+fn moved_to_slots(view: &dyn View) -> Result<CountChanges, EngineError> {
+    let mut counts = CountChanges::new();
+    view.scan(&[Kind::Meta as u8], &[Kind::Meta as u8 + 1], &mut |key, _| {
+        let name = records::meta_of_locator(0, &key[1..]);
+        *counts.entry(records::count_key(name.keyspace(), None)).or_default() -= 1;
+        *counts.entry(records::count_key(name.keyspace(), Some(name.slot()))).or_default() += 1;
+        ControlFlow::Continue(())
+    })?;
+    Ok(counts)
 }
 
 /// The final value of each tracked record that the entries change.
@@ -79,10 +98,10 @@ impl Changes<'_> {
         Ok(())
     }
 
-    fn write(self, is_sharded: bool, ops: &mut Vec<Op>) -> Result<(), EngineError> {
+    fn write(self, is_by_slot: bool, mut counts: CountChanges, ops: &mut Vec<Op>) -> Result<(), EngineError> {
         let head = |value: Option<Bytes>| value.and_then(|value| Head::decode(&value).ok());
         let (old_head, new_head) = (head(self.view.get(&HEAD_KEY)?), head(self.get(&HEAD_KEY)?));
-        let (mut counts, mut etcd_bytes) = (BTreeMap::<[u8; 7], i64>::new(), 0);
+        let mut etcd_bytes = 0;
         for (key, new) in self.records {
             let old = self.view.get(&key)?;
             if is(&key, &ETCD_COUNTED) {
@@ -90,7 +109,7 @@ impl Changes<'_> {
                 etcd_bytes += size(&new) - size(&old);
             } else if is(&key, &[Kind::Meta]) && key.len() >= META_KEY_BYTES_MIN && old.is_some() != new.is_some() {
                 let name = records::meta_of_locator(0, &key[1..]);
-                let count = records::count_key(name.keyspace(), is_sharded.then(|| name.slot()));
+                let count = records::count_key(name.keyspace(), is_by_slot.then(|| name.slot()));
                 *counts.entry(count).or_default() += if new.is_some() { 1 } else { -1 };
             }
             let [old_index, new_index] = [&old, &new].map(|value| index_key(&key, value.as_ref()?));

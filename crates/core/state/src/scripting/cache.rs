@@ -6,6 +6,7 @@
 use crate::ctx::Ctx;
 use crate::records;
 use crate::reply::{Outcome, Stop};
+use crate::transaction;
 use bytes::Bytes;
 use script::Sha;
 use std::collections::BTreeMap;
@@ -93,7 +94,7 @@ fn decode(value: &Bytes) -> Outcome<(Origin, u64, Bytes)> {
 pub(super) fn find(ctx: &Ctx<'_>, sha: Sha) -> Outcome<Option<Bytes>> {
     match ctx.get(&records::script_key(sha.0))? {
         Some(value) => decode(&value).map(|(_, _, body)| Some(body)),
-        None => Ok(None),
+        None => Ok(transaction::script_not_found(ctx).map(|()| None)?),
     }
 }
 
@@ -129,6 +130,17 @@ pub(super) fn keep(ctx: &mut Ctx<'_>, sha: Sha, body: &[u8], loaded: bool) -> Ou
     Ok(())
 }
 
+/// Caches the script in a record from a transaction.
+pub(crate) fn adopt(ctx: &mut Ctx<'_>, key: &[u8], value: &Bytes) -> Outcome<()> {
+    let (origin, _, body) = decode(value)?;
+    keep(ctx, sha_of_key(key)?, &body, origin == Origin::Load)
+}
+
+fn sha_of_key(key: &[u8]) -> Outcome<Sha> {
+    let digest = key.get(1..).and_then(|digest| digest.try_into().ok());
+    Ok(Sha(digest.ok_or_else(|| records::damaged("a script's key has another length"))?))
+}
+
 /// Deletes every script.
 pub(super) fn flush(ctx: &mut Ctx<'_>) -> Outcome<()> {
     let index = take_index(ctx)?;
@@ -149,9 +161,7 @@ fn take_index(ctx: &mut Ctx<'_>) -> Outcome<ScriptIndex> {
     let mut index = ScriptIndex::default();
     ctx.try_scan(&start, &end, false, |key, value| {
         let (origin, number, body) = decode(value)?;
-        let sha = key.get(1..).and_then(|sha| sha.try_into().ok());
-        let sha = sha.ok_or_else(|| records::damaged("a script's key has another length"))?;
-        index.insert(number, Kept { sha: Sha(sha), origin, bytes: body.len() });
+        index.insert(number, Kept { sha: sha_of_key(key)?, origin, bytes: body.len() });
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(index)

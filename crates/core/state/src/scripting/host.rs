@@ -8,6 +8,7 @@ use crate::notifications::{Notice, Origin};
 use crate::parse::is;
 use crate::reply::{Outcome, Stop};
 use crate::stats::{DataStats, ExpiryCount};
+use crate::transaction;
 use access::User;
 use command::{Args, Command, Flag, Reply, Slot, introspect, named, slot_of};
 use script::{Halt, Host};
@@ -188,6 +189,9 @@ fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
 
 /// The size of the shard's data, with the script's own writes.
 fn data_stats(ctx: &mut Ctx<'_>, counts_keys: bool) -> Outcome<DataStats> {
+    if counts_keys {
+        transaction::require_all_shards(ctx)?;
+    }
     let (mut expiring, held, now_ms) = (ExpiryCount::default(), ctx.held()?, ctx.env.now_ms);
     while counts_keys && expiring.entries() < EXPIRY_ENTRIES_MAX && !expiring.step(&*ctx.txn()?, held, now_ms)? {}
     DataStats::of(ctx, counts_keys.then_some(&expiring))

@@ -14,7 +14,7 @@ mod server;
 pub use script::Limits as ScriptLimits;
 pub use server::ScriptServer;
 
-pub(crate) use cache::ScriptIndex;
+pub(crate) use cache::{ScriptIndex, adopt as adopt_script};
 pub(crate) use deadline::Deadline;
 pub(crate) use library::codes as library_codes;
 

@@ -5,7 +5,7 @@ use super::{Matcher, Policy, retention};
 use crate::ctx::Ctx;
 use crate::directory::read_directory;
 use crate::records::privacy::{INDEX_HEADER, indexed_key, subject_key};
-use crate::records::{Kind, Record, keyspace_of_record, slot_of_record, user_key_of_meta};
+use crate::records::{Kind, Record, keyspace_of_record, meta_of_locator, slot_of_record, user_key_of_meta};
 use crate::reply::Outcome;
 use crate::split;
 use crate::sweep::{living, weight};
@@ -40,7 +40,11 @@ pub(super) fn backfill(ctx: &mut Ctx<'_>, policy: &mut Policy, max: usize) -> Ou
         records.push((Bytes::copy_from_slice(key), value.clone()));
         ControlFlow::Continue(())
     })?;
-    if is_adding {
+    let is_locked = |(key, _): &(Bytes, Bytes)| ctx.is_locked(&meta_of_locator(0, &key[1..]));
+    if is_adding && records.iter().any(is_locked) {
+        ctx.txn()?.overlay.locks.has_stopped_backfill = true;
+        policy.backfill = Some(from);
+    } else if is_adding {
         records.iter().try_for_each(|(key, value)| apply_rules(ctx, key, value))?;
         policy.backfill.get_or_insert_with(|| vec![Kind::Subject as u8]);
     } else {

@@ -12,7 +12,7 @@
 use super::order::{BLOCKS, ENTRIES, ENTRIES_MAX, Order, SECTIONS, fence};
 use super::span::Span;
 use crate::ctx::{Ctx, owned};
-use crate::records::{KeyBuf, damaged};
+use crate::records::{Home, KeyBuf, Name, damaged};
 use crate::reply::Outcome;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -57,6 +57,11 @@ impl Run {
 }
 
 impl Outlines {
+    /// Drops the outline of a collection whose records were changed from outside.
+    pub(crate) fn forget(&mut self, name: &Name, home: Home) {
+        self.take(&Order::new(name, home));
+    }
+
     fn take(&mut self, set: &Order) -> Option<Outline> {
         let outline = self.by_set.remove(set)?;
         self.bytes -= outline.bytes;

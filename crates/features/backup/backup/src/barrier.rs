@@ -1,4 +1,5 @@
 //! Holds the leaders of one region at the same instant. It runs on a node of that region, so no leader waits for another region.
+//! The exception is a `single` namespace of several shards, which is held as a whole.
 //!
 //! ```text
 //!   mark ─▶ every leader stops applying, and names its applied index
@@ -99,7 +100,9 @@ impl Barrier {
         self.round_trips.retain(|shard, _| shards.contains_key(shard));
         let round_trip = |shard: &u32| self.round_trips.get(shard).copied().unwrap_or_default();
         let is_prompt = |shard: &u32| {
-            let is_near = cx.live_leader(*shard).is_some_and(|leader| cx.region(leader) == cx.region(cx.node));
+            let is_grown = || cx.map.namespace_of(ShardId(*shard)).is_some_and(|namespace| cx.map.is_grown(namespace));
+            let is_near =
+                cx.live_leader(*shard).is_some_and(|leader| cx.region(leader) == cx.region(cx.node) || is_grown());
             is_near && round_trip(shard) <= SLOW && cx.map.shards.get(shard).is_some_and(|record| !record.is_hidden())
         };
         let awaited: BTreeSet<u32> = shards.keys().copied().filter(is_prompt).collect();

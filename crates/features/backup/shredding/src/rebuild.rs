@@ -66,7 +66,7 @@ pub fn write(scratch: &Store, shard: ShardId, batch: Batch) -> Result<(), Engine
 pub struct Rebuild<'a> {
     scratch: &'a Store,
     shard: ShardId,
-    is_sharded: bool,
+    counts_by_slot: bool,
     patterns: Vec<Pattern>,
     /// The tagged keys whose latest change is shredded, by the keys of their Tag records.
     lost: BTreeSet<Bytes>,
@@ -102,7 +102,7 @@ impl<'a> Rebuild<'a> {
         Ok(Rebuild {
             scratch,
             shard,
-            is_sharded,
+            counts_by_slot: is_sharded || state::conversion::counts_by_slot(&view)?,
             patterns,
             lost,
             has_tags,
@@ -248,7 +248,10 @@ impl<'a> Rebuild<'a> {
             marks.push(Op::Put(live_key(&collection), Bytes::new()));
         }
         let name = records::meta_of_locator(0, &key[1..]);
-        *self.counts.entry(records::count_key(name.keyspace(), self.is_sharded.then(|| name.slot()))).or_default() += 1;
+        *self
+            .counts
+            .entry(records::count_key(name.keyspace(), self.counts_by_slot.then(|| name.slot())))
+            .or_default() += 1;
         let due_ms = Record::decode(&value)?.head.due_ms();
         ops.push(Op::Put(key, value));
         ops.extend(due_ms.map(|due_ms| Op::Put(Bytes::copy_from_slice(&name.expiry_key(due_ms)), Bytes::new())));

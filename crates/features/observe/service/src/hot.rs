@@ -1,7 +1,7 @@
 //! `GET /hot`: adds up the hot spots of all nodes, and leaves out the keys that the caller may not read.
 
 use access::User;
-use api::{Hot, HotKey, HotShard};
+use api::{ContendedKey, CrossShardRate, Hot, HotKey, HotShard};
 use cluster::{ClusterMap, Layout, NamespaceRecord};
 use host::admin::Request;
 use host::admin::audience::is_served;
@@ -22,6 +22,11 @@ pub static CALL: Json<(), Report> = Json::new("hot");
 pub struct Report {
     shards: Vec<(u32, f64)>,
     keys: Vec<(Key, f64)>,
+    /// Of the shards that it leads: the requests in transactions, and the mean waiters of each key.
+    #[serde(default)]
+    cross_shard: Vec<(u32, f64)>,
+    #[serde(default)]
+    contended: Vec<(Key, f64)>,
 }
 
 /// See [`gateway::SampledKey`].
@@ -44,7 +49,20 @@ pub fn report(node: &Node) -> Report {
         is_cut,
         is_private,
     };
+    let (mut cross_shard, mut contended) = (Vec::new(), Vec::new());
+    for handle in node.shared.table().serving().filter(|handle| handle.has_transactions()) {
+        let (shard, recent) = (handle.id.0, handle.transactions.recent(clock::now()));
+        cross_shard.push((shard, recent.requests_per_second));
+        contended.extend(recent.contended_keys.into_iter().map(|(name, waiting)| {
+            let is_cut = name.len() == node::CONTENDED_KEY_BYTES;
+            (Key { shard, db: 0, name: name.into(), is_cut, is_private: false }, waiting)
+        }));
+    }
+    contended.sort_by(|a, b| b.1.total_cmp(&a.1));
+    contended.truncate(LISTED_MAX);
     Report {
+        cross_shard,
+        contended,
         shards: rates.shards.into_iter().map(|(shard, rate)| (shard.0, rate)).collect(),
         keys: rates.keys.into_iter().map(|(sampled, rate)| (key(sampled), rate)).collect(),
     }
@@ -54,28 +72,53 @@ pub fn report(node: &Node) -> Report {
 pub async fn list(node: &Arc<Node>, request: &Request) -> Hot {
     let (Request { caller, head, .. }, scope) = (request, request.scope());
     let Gathered { reports, missing } = node.gather(&CALL, &()).await;
-    let (shards, keys): (Vec<_>, Vec<_>) = reports.into_values().map(|report| (report.shards, report.keys)).unzip();
+    let (shards, keys, cross_shard, contended): (Vec<_>, Vec<_>, Vec<_>, Vec<_>) = reports
+        .into_values()
+        .map(|report| (report.shards, report.keys, report.cross_shard, report.contended))
+        .collect();
     let map = node.shared.table().map.clone();
     let visible = |shard| namespace_of(&map, shard).filter(|namespace| scope.has(&namespace.name));
-    let mut hot = Hot { shards: Vec::new(), keys: Vec::new(), keys_hidden: false, missing };
-    for (shard, requests_per_second) in highest_sums(shards) {
-        let Some(namespace) = visible(shard) else { continue };
-        hot.shards.push(HotShard { shard, namespace: namespace.name.clone(), requests_per_second });
-    }
-    for (key, requests_per_second) in highest_sums(keys) {
-        let Some(namespace) = visible(key.shard) else { continue };
-        let is_readable = caller.user.as_ref().is_some_and(|user| may_read(user, namespace, &key));
-        if !is_readable || !is_served(node, caller, head, namespace.layout) {
-            hot.keys_hidden = true;
-            continue;
-        }
+    let mut keys_hidden = false;
+    let mut names = |key: &Key| {
+        let namespace = visible(key.shard)?;
+        let is_shown = caller.user.as_ref().is_some_and(|user| may_read(user, namespace, key))
+            && is_served(node, caller, head, namespace.layout);
+        keys_hidden |= !is_shown;
         let name = format!("{}{}", stdx::escape(&key.name), if key.is_cut { "…" } else { "" });
-        let namespace = namespace.name.clone();
-        hot.keys.push(HotKey { namespace, db: key.db, shard: key.shard, key: name, requests_per_second });
-    }
-    hot.shards.truncate(LISTED_MAX);
-    hot.keys.truncate(LISTED_MAX);
-    hot
+        is_shown.then(|| (namespace.name.clone(), name))
+    };
+    let keys = highest_sums(keys).into_iter().filter_map(|(key, requests_per_second)| {
+        names(&key).map(|(namespace, name)| HotKey {
+            namespace,
+            db: key.db,
+            shard: key.shard,
+            key: name,
+            requests_per_second,
+        })
+    });
+    let keys = keys.take(LISTED_MAX).collect();
+    let contended =
+        highest_sums(contended).into_iter().filter(|(_, waiting)| *waiting > 0.0).filter_map(|(key, waiting)| {
+            names(&key).map(|(namespace, name)| ContendedKey { namespace, shard: key.shard, key: name, waiting })
+        });
+    let contended_keys = contended.take(LISTED_MAX).collect();
+    let mut shards = Vec::from_iter(highest_sums(shards).into_iter().filter_map(|(shard, requests_per_second)| {
+        Some(HotShard { shard, namespace: visible(shard)?.name.clone(), requests_per_second })
+    }));
+    let by_namespace =
+        cross_shard.into_iter().flatten().filter_map(|(shard, rate)| Some((&visible(shard)?.name, rate)));
+    let cross_shard = highest_sums(vec![by_namespace.collect()]).into_iter().filter_map(|(name, rate)| {
+        let all: f64 =
+            shards.iter().filter(|shard| shard.namespace == *name).map(|shard| shard.requests_per_second).sum();
+        (all > 0.0).then(|| CrossShardRate {
+            namespace: name.clone(),
+            requests_per_second: rate,
+            share: (rate / all).min(1.0),
+        })
+    });
+    let cross_shard = cross_shard.collect();
+    shards.truncate(LISTED_MAX);
+    Hot { shards, keys, keys_hidden, missing, cross_shard, contended_keys }
 }
 
 fn namespace_of(map: &ClusterMap, shard: u32) -> Option<&NamespaceRecord> {

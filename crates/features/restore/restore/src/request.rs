@@ -53,6 +53,7 @@ fn keep_settings(restored: RestoreNamespace, target: &ClusterMap) -> RestoreName
     let Some((id, record)) = target.namespace(&restored.name) else { return restored };
     let retention = target.shards_of(id).next().map(|(_, shard)| shard.retention).unwrap_or_default();
     let settings = UpdateNamespace {
+        shards: None,
         replicas: Some(record.replication_factor),
         regions: Some(record.regions.iter().cloned().collect()),
         consistency: record.consistency.map(|level| level.to_string()),
@@ -101,6 +102,7 @@ fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> Restore
     // A factor that only reflects the size of the source gives way to the target's default.
     let system = plan.map.namespace("system").map(|(_, system)| system.replication_factor.min(USUAL_REPLICAS));
     let settings = UpdateNamespace {
+        shards: None,
         replicas: Some(record.replication_factor).filter(|factor| Some(*factor) != system),
         regions: Some(record.regions.iter().cloned().collect()),
         consistency: record.consistency.map(|level| level.to_string()),

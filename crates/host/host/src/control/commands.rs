@@ -33,8 +33,9 @@ pub async fn run(node: &Node, command: &AdminCommand) -> Result<(), Error> {
 
 /// A shard can be added only once every node has registered its engine in the cluster map. A new cluster is ready a moment earlier.
 pub async fn await_registration(node: &Node, command: &AdminCommand) {
-    use AdminCommand::{CreateKeyspace, CreateNamespace, Restore, Split};
-    if matches!(command, CreateNamespace { .. } | CreateKeyspace { .. } | Split { .. } | Restore { .. }) {
+    use AdminCommand::{CreateKeyspace, CreateNamespace, Resize, Restore, Split};
+    if matches!(command, CreateNamespace { .. } | CreateKeyspace { .. } | Split { .. } | Resize { .. } | Restore { .. })
+    {
         let are_registered = || {
             let map = node.shared.table().map.clone();
             map.stateful_nodes().all(|id| map.nodes[&id].engine != 0 || !node.alive(NodeId(id))).then_some(())

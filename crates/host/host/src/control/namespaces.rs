@@ -4,8 +4,8 @@
 use super::commands::{self, MAP_LAG_MAX, poll};
 use crate::{Node, clock};
 use api::{
-    CreateNamespace, Endpoint, Error, ErrorCode, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceShard,
-    UpdateNamespace,
+    CreateNamespace, Endpoint, Error, ErrorCode, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceResize,
+    NamespaceShard, UpdateNamespace,
 };
 use cluster::{
     AdminCommand, ClusterMap, Consistency, Eligibility, Layout, NamespaceId, NamespaceRecord, NamespaceSettings,
@@ -37,7 +37,7 @@ pub fn get(node: &Node, name: &str) -> Result<Namespace, Error> {
 /// Creates a namespace.
 pub async fn create(node: &Node, request: CreateNamespace) -> Result<Namespace, Error> {
     let CreateNamespace { name, layout, shards, replicas, regions, consistency, port } = request;
-    let settings = settings(UpdateNamespace { replicas, regions: Some(regions), consistency, port })?;
+    let settings = settings(UpdateNamespace { shards: None, replicas, regions: Some(regions), consistency, port })?;
     let has_port = settings.port.is_some();
     let command = AdminCommand::CreateNamespace { name: name.clone(), layout: layout.into(), shards, settings };
     let before = commit(node, &name, &command, has_port).await?;
@@ -48,17 +48,28 @@ pub async fn create(node: &Node, request: CreateNamespace) -> Result<Namespace, 
     get(node, &name)
 }
 
-/// Changes a namespace's settings.
-pub async fn update(node: &Node, name: &str, request: UpdateNamespace) -> Result<Namespace, Error> {
+/// Changes a namespace's settings, and begins its resize.
+pub async fn update(node: &Node, name: &str, mut request: UpdateNamespace) -> Result<Namespace, Error> {
+    let resize = request.shards.take().map(|shards| AdminCommand::Resize { name: name.to_owned(), shards });
     let settings = settings(request)?;
+    if let Some(resize) = &resize {
+        // A request that is refused changes no setting either.
+        catch_up(node).await.after(resize).map_err(|refusal| Error::from(&refusal))?;
+    }
     let has_port = settings.port.is_some();
-    let command = AdminCommand::SetNamespace { name: name.to_owned(), settings };
+    change(node, name, AdminCommand::SetNamespace { name: name.to_owned(), settings }, has_port).await?;
+    if let Some(resize) = resize {
+        change(node, name, resize, false).await?;
+    }
+    get(node, name)
+}
+
+async fn change(node: &Node, name: &str, command: AdminCommand, has_port: bool) -> Result<(), Error> {
     let before = commit(node, name, &command, has_port).await?;
     let committed = Instant::now();
     // A concurrent change may replace this one before this node has seen it.
     let is_superseded = |map: &ClusterMap| map.version > before.version && committed.elapsed() > MAP_LAG_MAX;
-    await_everywhere(node, name, &|map| is_superseded(map) || map.after(&command) == Ok(None)).await?;
-    get(node, name)
+    await_everywhere(node, name, &|map| is_superseded(map) || map.after(&command) == Ok(None)).await
 }
 
 /// Deletes a namespace and its data.
@@ -75,7 +86,9 @@ fn current_map(node: &Node) -> Arc<ClusterMap> {
 
 /// Checks the settings of a request, and converts them for the cluster map.
 pub fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
-    let UpdateNamespace { replicas, regions, consistency, port } = request;
+    let UpdateNamespace { shards: None, replicas, regions, consistency, port } = request else {
+        return Err(Error::new(ErrorCode::InvalidArgument, "`shards` applies only to a namespace that exists"));
+    };
     let consistency = consistency.map(|text| text.parse::<Consistency>()).transpose();
     let consistency = consistency.map_err(|why| Error::new(ErrorCode::InvalidArgument, why.to_string()))?;
     if regions.iter().flatten().any(String::is_empty) {
@@ -205,6 +218,13 @@ fn describe(node: &Node, map: &ClusterMap, id: NamespaceId, record: &NamespaceRe
         let own_address = map.namespace_port(id, *member).map(|(host, port)| format!("{host}:{port}"));
         Some(Endpoint { node: *member, shared_address: shared.clone(), own_address })
     });
+    let first_slots = shards.iter().map(|shard| shard.slots[0]).collect();
+    let resize = record.resize.as_ref().map(|resize| NamespaceResize {
+        shards: resize.first_slots.len() as u32,
+        steps_left: resize.first_slots.symmetric_difference(&first_slots).count() as u32,
+        paused: map.placement_paused,
+        failure: resize.failure.clone(),
+    });
     Namespace {
         name: record.name.clone(),
         layout: record.layout.into(),
@@ -216,5 +236,6 @@ fn describe(node: &Node, map: &ClusterMap, id: NamespaceId, record: &NamespaceRe
         port: record.port,
         shards,
         endpoints: endpoints.collect(),
+        resize,
     }
 }

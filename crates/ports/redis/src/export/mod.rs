@@ -9,6 +9,7 @@
 //! write that was acknowledged before the export began. The footer is written only after every session has ended.
 
 mod coordinator;
+mod cut;
 mod encoder;
 mod piece;
 mod placement;

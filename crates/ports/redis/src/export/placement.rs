@@ -1,6 +1,7 @@
 //! Chooses the replicas that an export reads, and opens a session on each of their nodes.
 
 use super::ExportError::{self, Failed, Unavailable};
+use super::cut::Cut;
 use super::piece::{Answer, SessionStep};
 use super::session::LEASE;
 use bytes::Bytes;
@@ -77,9 +78,32 @@ async fn attempt(
 ) -> Result<Vec<SessionHandle>, ExportError> {
     let table = node.shared.table();
     let mut by_holder: BTreeMap<NodeId, Vec<ExportedShard>> = BTreeMap::new();
-    for shard in read_barriers(node, &table, shards_of(&table, request)?).await? {
-        by_holder.entry(choose_replica(node, &table, shard.shard, failures)?).or_default().push(shard);
+    let shards = shards_of(&table, request)?;
+    if !table.map.is_grown(request.namespace) {
+        for shard in read_barriers(node, &table, shards).await? {
+            by_holder.entry(choose_replica(node, &table, shard.shard, failures)?).or_default().push(shard);
+        }
+        return open_at(node, request, by_holder, failures).await;
     }
+    let cut = Cut::mark(node, &shards).await;
+    let opened = match cut.by_leader(&table, shards.len()) {
+        Some(by_leader) => open_at(node, request, by_leader, failures).await,
+        None => Err(Unavailable("a shard of the namespace has no leader, or is busy".to_owned())),
+    };
+    let has_held = cut.release(node).await;
+    opened.and_then(|sessions| {
+        has_held
+            .then_some(sessions)
+            .ok_or_else(|| Unavailable("the shards could not be held at one instant".to_owned()))
+    })
+}
+
+async fn open_at(
+    node: &Arc<Node>,
+    request: ExportRequest,
+    by_holder: BTreeMap<NodeId, Vec<ExportedShard>>,
+    failures: &mut BTreeMap<NodeId, u32>,
+) -> Result<Vec<SessionHandle>, ExportError> {
     let mut opening = JoinSet::new();
     for (position, (holder, shards)) in by_holder.into_iter().enumerate() {
         // Every shard has the functions, and Redis refuses a file that holds a library twice.

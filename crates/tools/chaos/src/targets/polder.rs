@@ -14,6 +14,18 @@ const LAYOUTS: [Layout; 3] = [Layout::Single, Layout::Sharded, Layout::Coordinat
 /// Shards of the sharded namespace: enough for several leaders, and few enough to probe each.
 const SHARDS: u16 = 3;
 const SLOTS: u16 = 16_384;
+/// From this cluster version on, a `single` namespace can have several shards.
+const GROWTH_VERSION: u32 = 25;
+
+/// The shards of a scratch namespace.
+fn parts(layout: Layout, prefix: &str) -> Vec<Shard> {
+    let part = |index| {
+        // The middle of an even share is in the shard however the bounds are rounded.
+        let middle = SLOTS / SHARDS * index + SLOTS / SHARDS / 2;
+        Some(Shard { layout, ..Shard::of_slots(format!("{layout}/{}", index + 1), &(middle..=middle + 100), prefix)? })
+    };
+    (0..SHARDS).filter_map(part).collect()
+}
 
 /// See the module.
 #[derive(Debug)]
@@ -46,12 +58,12 @@ impl Polder {
         }
         (endpoints.transport, endpoints.cleartext) = (admin.transport().clone(), cleartext);
         endpoints.scratch = Some(format!("{SCRATCH_PREFIX}{run}"));
-        let mut shards = vec![Shard::whole("single", Layout::Single, &prefix)];
-        for index in 0..SHARDS {
-            // The middle of an even share is in the shard however the bounds are rounded.
-            let middle = SLOTS / SHARDS * index + SLOTS / SHARDS / 2;
-            shards.extend(Shard::of_slots(format!("sharded/{}", index + 1), &(middle..=middle + 100), &prefix));
-        }
+        let mut shards = if status.level >= GROWTH_VERSION {
+            parts(Layout::Single, &prefix)
+        } else {
+            vec![Shard::whole("single", Layout::Single, &prefix)]
+        };
+        shards.extend(parts(Layout::Sharded, &prefix));
         shards.push(Shard::whole("coordination", Layout::Coordination, &prefix));
         let (cluster, version) = (status.cluster.clone(), status.version.clone());
         Ok(Polder { admin, cluster, version, endpoints: Arc::new(endpoints), shards, created: Vec::new() })
@@ -127,7 +139,7 @@ impl Target for Polder {
             let request = CreateNamespace {
                 name: self.endpoints.namespace(layout).unwrap_or_default(),
                 layout,
-                shards: (layout == Layout::Sharded).then_some(SHARDS),
+                shards: (self.shards.iter().filter(|shard| shard.layout == layout).count() > 1).then_some(SHARDS),
                 replicas: None,
                 regions: Vec::new(),
                 consistency: None,
@@ -172,7 +184,8 @@ impl Target for Polder {
 
     fn leader(&self, shard: &Shard) -> Option<usize> {
         let (nodes, namespace) = (&self.endpoints.nodes, self.endpoints.namespace(shard.layout)?);
-        let holds = |[first, last]: [u16; 2]| shard.layout != Layout::Sharded || (first..=last).contains(&shard.slot());
+        let holds =
+            |[first, last]: [u16; 2]| shard.layout == Layout::Coordination || (first..=last).contains(&shard.slot());
         let id = (0..nodes.len()).find_map(|node| {
             let shards = self.status(node, soon()).ok()?.shards;
             shards.iter().find(|one| one.namespace == namespace && holds(one.slots))?.leader()

@@ -171,6 +171,7 @@ impl Store {
             large_values: true,
             extended_formats: true,
             databases: state::DATABASES_MAX,
+            slots: command::SlotRange::ALL,
             storage_limit: None,
         };
         let reply = builder.evaluate(&mut on, env, command)?.reply;

@@ -92,6 +92,7 @@ impl Shard {
             large_values: true,
             extended_formats: true,
             databases: state::DATABASES,
+            slots: command::SlotRange::ALL,
             storage_limit: None,
         };
         let done = work(&mut builder, &mut on, env).unwrap();

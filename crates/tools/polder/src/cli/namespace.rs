@@ -16,10 +16,10 @@ pub enum NamespaceCommand {
     Create {
         /// Lower-case letters, digits, - and _
         name: String,
-        /// The protocol and sharding; this cannot be changed later
+        /// The protocol of its clients; this cannot be changed later
         #[arg(long, value_parser = layout(), ignore_case = true)]
         layout: Layout,
-        /// Number of shards, for the sharded layout [default: 16]
+        /// Number of shards of a Redis namespace [default: 1 for single, 16 for sharded]
         #[arg(long, value_name = "N")]
         shards: Option<u16>,
         #[command(flatten)]
@@ -36,6 +36,8 @@ pub enum NamespaceCommand {
     Set {
         /// The namespace
         name: String,
+        #[command(flatten)]
+        resize: ResizeArgs,
         #[command(flatten)]
         settings: SettingsArgs,
         /// The same as `--region any`
@@ -54,6 +56,19 @@ pub enum NamespaceCommand {
         #[command(flatten)]
         confirm: super::ConfirmArgs,
     },
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub struct ResizeArgs {
+    /// Grow or shrink a Redis namespace to this many shards, while it serves
+    #[arg(long, value_name = "N")]
+    pub shards: Option<u16>,
+    /// Show what --shards would do and what would get slower, and change nothing
+    #[arg(long, requires = "shards")]
+    pub dry_run: bool,
+    /// Return when the resize has begun; `polder namespace show` follows it
+    #[arg(long, requires = "shards")]
+    pub no_wait: bool,
 }
 
 #[derive(Args, Debug, Default, PartialEq)]
@@ -103,7 +118,7 @@ pub fn hide_quota_flags(set: clap::Command) -> clap::Command {
 
 fn layout() -> impl TypedValueParser<Value = Layout> {
     let layouts = [
-        PossibleValue::new("single").help("One shard, for Redis clients"),
+        PossibleValue::new("single").help("One Redis server, on one or more shards"),
         PossibleValue::new("sharded").help("Several shards, for Redis Cluster clients"),
         PossibleValue::new("etcd").alias("coordination").help("One shard, for etcd clients"),
     ];

@@ -48,6 +48,8 @@ pub enum Access {
     Read,
     /// `SET`.
     Write,
+    /// `MSET` of one key in each of the first shards of `default`.
+    WriteShards(usize),
 }
 
 /// A cluster with a meter, and its clients.
@@ -90,6 +92,19 @@ impl Driver {
         driver.count_for(WARM_UP.saturating_sub(driver.world.elapsed()))?;
         driver.wait_until_idle()?;
         Ok(driver)
+    }
+
+    /// Grows the namespace `default`, and waits until its replicas and leaders are balanced.
+    pub fn grow(&mut self, shards: u16) -> Result<(), String> {
+        self.world.submit_at(NodeId(1), &AdminCommand::Resize { name: "default".into(), shards });
+        let deadline = self.world.now + TIMEOUT;
+        while self.map().shards_of(DEFAULT_NAMESPACE).count() < shards.into() || self.world.misplaced().is_some() {
+            if self.world.now > deadline {
+                return Err("the namespace `default` does not grow".into());
+            }
+            self.count_for(PERIOD)?;
+        }
+        self.wait_until_idle()
     }
 
     /// The newest cluster map.
@@ -150,9 +165,17 @@ impl Driver {
         let (first, stop_at) = (self.next_connection, self.world.now + REQUESTS_TIME_MAX);
         self.next_connection += clients;
         let value = self.value.clone();
+        let map = self.map();
+        let key_in = |slots: SlotRange| {
+            (0..).map(|n| Bytes::from(format!("{n:0NAME_BYTES$}"))).find(|key| slots.contains(cluster::slot_of(key)))
+        };
+        let pairs = Vec::from_iter(
+            map.shards_of(DEFAULT_NAMESPACE).filter_map(|(_, shard)| Some([key_in(shard.slots)?, value.clone()])),
+        );
         let command = |connection: u64| {
             let key = Bytes::from(format!("{:0NAME_BYTES$}", connection - first));
             match access {
+                Access::WriteShards(count) => [vec![Bytes::from_static(b"MSET")], pairs[..count].concat()].concat(),
                 Access::Read => vec![Bytes::from_static(b"GET"), key],
                 Access::Write => vec![Bytes::from_static(b"SET"), key, value.clone()],
             }

@@ -125,6 +125,18 @@ impl Scenario {
         within(self.round_trip_ms, Scenario::ROUND_TRIP_MS, "ms of round trip")
     }
 
+    /// The costs of an `MSET` over 1 to `shards` shards of a `single` namespace, at its coordinator, from one client.
+    ///
+    /// # Errors
+    /// As `measure`.
+    pub fn measure_transactions(&self, shards: u16, clock: CpuClock) -> Result<Vec<Cost>, String> {
+        self.check()?;
+        let mut driver = Driver::start(self, clock)?;
+        driver.grow(shards)?;
+        let (leader, ..) = driver.entry_nodes()?;
+        (1..=shards.into()).map(|touched| driver.requests(Access::WriteShards(touched), leader, 1)).collect()
+    }
+
     /// Starts the cluster, waits until it is idle, and measures each operation.
     ///
     /// # Errors

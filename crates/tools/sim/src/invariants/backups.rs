@@ -5,6 +5,7 @@ use super::Broken;
 use backup::{Archive, Plan, ShardPlan};
 use bytes::Bytes;
 use consensus::{Entry, EntryKind};
+use state::records::Kind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::codec::Reader;
@@ -72,6 +73,7 @@ impl History {
             Ok::<(), backup::Error>(())
         });
         replayed.map_err(|error| format!("a restore at {} fails: {error}", plan.time.0))?;
+        self.check_transactions(plan)?;
         // By shard: the commit of the last write in the restore, and the acknowledgement of the first one outside it.
         let (mut last_held, mut first_missed) = (Vec::new(), Vec::new());
         for shard in &plan.shards {
@@ -117,6 +119,31 @@ impl History {
             return Err(format!("the cut at {} gives up the order of shards in a cluster of one region", plan.time.0));
         }
         Ok(())
+    }
+
+    /// A restore holds a transaction's decision if and only if it holds the installation on every participant.
+    fn check_transactions(&self, plan: &Plan) -> Result<(), Broken> {
+        const PREPARE: [u8; 2] = [Kind::Transaction as u8, 1];
+        const COMMIT: [u8; 2] = [Kind::Transaction as u8, 2];
+        let (mut decided, mut resolved) = (BTreeMap::new(), BTreeMap::new());
+        for shard in &plan.shards {
+            for (is_held, op) in self
+                .writes(shard.id)
+                .flat_map(|(index, write)| write.batch.ops.iter().map(move |op| (index <= shard.index, op)))
+            {
+                match op {
+                    Op::Put(key, _) if key.starts_with(&COMMIT) => decided.insert(&key[2..], is_held),
+                    Op::Put(key, _) if key.starts_with(&PREPARE) => resolved.insert((&key[2..], shard.id), false),
+                    Op::Delete(key) if key.starts_with(&PREPARE) => resolved.insert((&key[2..], shard.id), is_held),
+                    _ => None,
+                };
+            }
+        }
+        let torn =
+            resolved.iter().find(|((id, _), is_held)| decided.get(id).is_some_and(|is_decided| is_decided != *is_held));
+        torn.map_or(Ok(()), |((_, shard), _)| {
+            Err(format!("the cut at {} divides a transaction on {shard}", plan.time.0))
+        })
     }
 
     /// The writes of a shard that a restore must hold, and the first that it must not.

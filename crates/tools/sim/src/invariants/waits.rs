@@ -100,6 +100,10 @@ impl<R: Clone> Wait<R> {
             return None;
         }
         let (lists, timeout) = Queue::wait(&command.args)?;
+        // Without a hash tag the lists lie on several shards, between which there is no order.
+        if lists.iter().any(|list| list.windows(2).any(|pair| pair == b"{}")) {
+            return None;
+        }
         let since = task.blocking.as_ref()?.since;
         let (shard, session) = (task.request.shard, task.request.session);
         Some(Wait { to: task.to.clone(), shard, session, lists: lists.to_vec(), since, timeout })

@@ -20,6 +20,7 @@ mod metering;
 mod registry;
 mod rollback;
 mod sessions;
+pub(crate) mod transactions;
 
 pub(crate) use erasures::subjects_in;
 pub(crate) use executor::Executor;
@@ -46,7 +47,7 @@ const LAG_KINDS: [Kind; 3] = [Kind::Partition, Kind::StuckState, Kind::Pause];
 /// How often each case that a checker depends on has occurred.
 pub type Cases = BTreeMap<&'static str, u64>;
 
-/// A feature that is built on a coordination namespace.
+/// A feature that has plans of its own. Most are built on a coordination namespace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, IntoStaticStr)]
 #[strum(serialize_all = "lowercase")]
 pub enum Layer {
@@ -62,6 +63,8 @@ pub enum Layer {
     Erasure,
     /// Revocations in a rollback.
     Rollback,
+    /// Transactions across the shards of a `single` namespace.
+    Transactions,
 }
 
 /// A layer's clients and their checker.
@@ -78,8 +81,15 @@ pub(crate) trait Scenario {
 
 impl Layer {
     /// All of them.
-    pub const ALL: [Layer; 6] =
-        [Layer::Sessions, Layer::Registry, Layer::Idempotency, Layer::Metering, Layer::Erasure, Layer::Rollback];
+    pub const ALL: [Layer; 7] = [
+        Layer::Sessions,
+        Layer::Registry,
+        Layer::Idempotency,
+        Layer::Metering,
+        Layer::Erasure,
+        Layer::Rollback,
+        Layer::Transactions,
+    ];
 
     /// Its name in reports and on the command line.
     #[must_use]
@@ -96,14 +106,14 @@ impl Layer {
             plan = Plan::draw_in_memory(rng.next_u64());
         }
         plan.layer = Some(self);
-        plan.workloads.clear();
+
         // Layers use no sharded namespace, need the current cluster version, and read pages that exceed the small frames.
         (plan.shape.shards, plan.shape.frame_bytes_max, plan.shape.merge_cold) = (1, 0, false);
-        plan.faults
-            .retain(|fault| !matches!(fault.kind, Kind::Split | Kind::Merge | Kind::Namespace | Kind::AllClocksLeap));
-        // The filler is a workload of its own, and some checkers read the engines.
-        plan.faults.retain(|fault| !matches!(fault.kind, Kind::FullCluster | Kind::DoubleDamage));
-        plan.upkeep.chores.retain(|chore| matches!(chore.work, Work::Join(_) | Work::Leave(_) | Work::Gateway));
+        if self == Layer::Transactions {
+            transactions::adapt(&mut plan, &mut rng)
+        } else {
+            leave_to_scenario(&mut plan)
+        }
         plan.draw_engine(seed);
         if self == Layer::Erasure {
             // Its checker searches the files.
@@ -118,16 +128,26 @@ impl Layer {
         plan
     }
 
-    pub(crate) fn scenario(self, plan: &Plan, rng: &mut Rng) -> Box<dyn Scenario> {
-        match self {
+    pub(crate) fn scenario(self, plan: &Plan, rng: &mut Rng) -> Option<Box<dyn Scenario>> {
+        Some(match self {
             Layer::Sessions => Box::new(sessions::SessionsScenario::new(plan, rng)),
             Layer::Registry => Box::new(registry::RegistryScenario::new(plan, rng)),
             Layer::Idempotency => Box::new(idempotency::IdempotencyScenario::default()),
             Layer::Metering => Box::new(metering::MeteringScenario::default()),
             Layer::Erasure => Box::new(erasures::ErasureScenario::default()),
             Layer::Rollback => Box::new(rollback::RollbackScenario),
-        }
+            Layer::Transactions => return None,
+        })
     }
+}
+
+fn leave_to_scenario(plan: &mut Plan) {
+    plan.workloads.clear();
+    plan.faults
+        .retain(|fault| !matches!(fault.kind, Kind::Split | Kind::Merge | Kind::Namespace | Kind::AllClocksLeap));
+    // The filler is a workload of its own, and some checkers read the engines.
+    plan.faults.retain(|fault| !matches!(fault.kind, Kind::FullCluster | Kind::DoubleDamage));
+    plan.upkeep.chores.retain(|chore| matches!(chore.work, Work::Join(_) | Work::Leave(_) | Work::Gateway));
 }
 
 fn lag_fault(plan: &Plan, rng: &mut Rng) -> Fault {

@@ -165,7 +165,8 @@ impl Connection {
             Action::Export(_) => unreachable!("simulated clients export nothing"),
             Action::Delayed(..) => unreachable!("simulated tenants have only storage quotas"),
             Action::Paused(_) => unreachable!("simulated clients pause nobody"),
-            Action::Dispatch(request, finish) => {
+            Action::Dispatch(mut request, finish) => {
+                request.shard = self.wrong_shard(&request, cx.table).unwrap_or(request.shard);
                 let (path, slot) = self.pipeline.send_one(&request, finish, mute, &mut self.state, cx.table);
                 let task = self.task(request, slot, 0, cx.now);
                 self.pipeline.may_block(slot, &task);
@@ -182,6 +183,15 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// Another shard of a grown namespace, as an outdated cluster map would name. So commands on one key become transactions too.
+    fn wrong_shard(&self, request: &Request, table: &RouteTable) -> Option<ShardId> {
+        let is_plain = matches!(&request.work, Work::Single(command) if command.spec.has_keys())
+            && request.freshness == Freshness::Latest;
+        let strays = self.proxies && self.number.is_multiple_of(2) && is_plain && self.state.has_nothing_in_flight();
+        let own = table.shards.get(&request.shard).filter(|shard| strays && shard.has_transactions())?;
+        table.shards_of(own.namespace).nth(self.number as usize / 2 % 3).map(|shard| shard.id)
     }
 
     /// A request to the leader in place of a redirect.

@@ -401,8 +401,12 @@ impl World {
 fn draw(Load { kind, seed, .. }: Load, group: usize, plan: &Plan) -> Box<dyn Workload> {
     let mut rng = Rng::new(seed);
     let (name, drawn) = workload::draw(&mut rng);
-    let options = Options { prefix: format!("{group}:"), clock_error: plan.clock_error(), ..drawn };
+    let mut options = Options { prefix: format!("{group}:"), clock_error: plan.clock_error(), ..drawn };
+    if plan.has_transactions() {
+        (options.prefix, options.namespaces) = (format!("{group}{{}}:"), vec![Namespace::Plain]);
+    }
     match kind {
+        LoadKind::Transactions => Box::new(workload::Transactions::new(&options, rng.next_u64())),
         LoadKind::WeakReads(protocol) => {
             Box::new(workload::WeakReads::new(&options, protocol, plan.shape.drift_ppm_max))
         }

@@ -32,6 +32,8 @@ pub struct Filler {
     step: Step,
     /// The number of the latest request.
     number: u64,
+    /// What its keys begin with.
+    tag: &'static str,
 }
 
 impl fmt::Display for Filler {
@@ -42,10 +44,11 @@ impl fmt::Display for Filler {
 
 impl Filler {
     fn command(&self) -> Command {
+        let key = |number| format!("{}{}", self.tag, ballast_key(number));
         let line = match self.step {
-            Step::Fill => format!("SET {} value", ballast_key(self.number)),
-            Step::Read => format!("GET {}", ballast_key(0)),
-            Step::Delete => format!("DEL {}", Vec::from_iter((0..BALLAST_KEYS).map(ballast_key)).join(" ")),
+            Step::Fill => format!("SET {} value", key(self.number)),
+            Step::Read => format!("GET {}", key(0)),
+            Step::Delete => format!("DEL {}", Vec::from_iter((0..BALLAST_KEYS).map(key)).join(" ")),
             Step::Write => "SET filler done PX 1".to_owned(),
         };
         let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
@@ -55,7 +58,9 @@ impl Filler {
 
 impl World {
     pub(super) fn employ_filler(&mut self, dice: u64) {
-        self.filler = Some(Filler { rng: Rng::new(dice), step: Step::Fill, number: 0 });
+        // Slot 0 never leaves the ballast's shard.
+        let tag = if self.plan.has_transactions() { "{06S}" } else { "" };
+        self.filler = Some(Filler { rng: Rng::new(dice), step: Step::Fill, number: 0, tag });
         self.after(PAUSE, Event::Fill(0));
     }
 

@@ -61,7 +61,7 @@ impl Layers {
     /// The layer of a plan, if it has one.
     pub fn new(plan: &Plan) -> Option<Layers> {
         let (layer, mut rng) = (plan.layer?, Rng::new(plan.seed ^ STREAM));
-        let scenario = layer.scenario(plan, &mut rng);
+        let scenario = layer.scenario(plan, &mut rng)?;
         let cases = scenario.cases().iter().map(|case| (*case, 0)).collect();
         Some(Layers { layer, scenario, processes: BTreeMap::new(), phase: Phase::Faulty, rng, cases })
     }

@@ -23,6 +23,7 @@ mod restorer;
 mod slot;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
 pub use clients::Group;
 

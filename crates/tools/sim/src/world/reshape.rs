@@ -27,6 +27,7 @@ pub fn command(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<AdminComma
     let has_slots = |record: &ShardRecord| map.has_layout(record, Layout::Sharded) && record.forming.is_none();
     match fault.kind {
         Kind::Move => pick(&|_| true).map(|(shard, record)| moved(map, shard, record, dice)),
+        Kind::Split if plan.has_transactions() => Some(crate::layers::transactions::resize(dice)),
         Kind::Split => pick(&has_slots).map(|(shard, record)| {
             let SlotRange { start, end } = record.slots;
             AdminCommand::Split { shard, at: Some(start + 1 + (dice >> 32) as u16 % (end - start).max(1)) }
@@ -123,7 +124,10 @@ pub fn count_changes(before: &ClusterMap, after: &ClusterMap, counts: &mut Count
 /// Counts the splits, merges and etcd namespaces that a map shows as completed. Returns how many were abandoned or deleted.
 pub fn count(map: &ClusterMap, plan: &Plan, counts: &mut Counts) -> u64 {
     let present = |fits: fn(&ShardRecord) -> bool| map.shards.values().filter(|record| fits(record)).count() as u64;
-    let ended = || map.retired.values().filter(|s| map.namespaces[&s.namespace].layout == Layout::Sharded);
+    let is_grown = |namespace| plan.has_transactions() && namespace == cluster::DEFAULT_NAMESPACE;
+    let ended = || {
+        map.retired.values().filter(|s| map.namespaces[&s.namespace].layout == Layout::Sharded || is_grown(s.namespace))
+    };
     let (merged, split_and_merged) = (ended().count() as u64, ended().filter(|s| !s.founded).count() as u64);
     counts.add(Kind::Split, present(|s| s.split_off && s.forming.is_none()) + split_and_merged);
     // If the cluster merges cold shards by itself, the plan has no merge commands.

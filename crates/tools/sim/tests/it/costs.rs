@@ -83,3 +83,21 @@ fn sizes_out_of_range_are_refused() {
     assert_eq!(refusal(3, 0, 1), "costs are measured with 1 to 10000 shards, not 0");
     assert_eq!(refusal(3, 16, 151), "costs are measured with 1 to 150 ms of round trip, not 151");
 }
+
+/// Run with `--nocapture` for the figures, and with `POLDER_NODES=81` for a larger cluster.
+#[test]
+fn a_transaction_costs_by_its_shards_and_not_by_the_cluster() {
+    let larger = std::env::var("POLDER_NODES").map_or(9, |nodes| nodes.parse().unwrap());
+    let [small, large] = [3, larger].map(|nodes| {
+        Scenario { nodes, shards: 1, round_trip_ms: 1 }.measure_transactions(3, || Duration::ZERO).unwrap()
+    });
+    for (touched, (small, large)) in (1..).zip(small.iter().zip(&large)) {
+        println!("{touched} shards: {small:?} on 3 nodes, {large:?} on {larger}");
+        assert_close(&format!("messages for {touched} shards"), small.messages, large.messages);
+    }
+    assert_close(
+        "messages for each further shard",
+        large[1].messages - large[0].messages,
+        large[2].messages - large[1].messages,
+    );
+}

@@ -43,6 +43,11 @@ fn revocations_outlive_a_rollback() {
 }
 
 #[test]
+fn transactions_across_shards_are_strictly_serializable() {
+    check(Layer::Transactions);
+}
+
+#[test]
 fn a_seed_has_one_history() {
     for layer in Layer::ALL {
         let [first, second] = [(); 2].map(|()| run(&layer.plan(*SEEDS.start())));
@@ -72,6 +77,7 @@ fn regression_seeds_pass() {
     for (layer, seed, property) in [
         (Layer::Sessions, 1943101645538090, "a node that starts with a wrong clock sweeps no live session"),
         (Layer::Idempotency, 1943105006385210, "a node that starts with a wrong clock misdates no record"),
+        (Layer::Sessions, 1943109299421287, "a touch is judged by the cluster time"),
         (Layer::Erasure, 16212, "many failed installations of a snapshot do not hold up a purge"),
         (Layer::Registry, 1943104577728209, "a log that was discarded at a start is spared by earlier damage"),
     ] {

@@ -66,6 +66,9 @@ impl<R: Clone> StateSide<R> {
         if shard.wake_due(wall) || shard.is_settling() || shard.has_slot_work(now) {
             self.touched.insert(id);
         }
+        if shard.tick_transactions(&mut Context { now, wall, rng: &mut self.rng, out }) {
+            self.touched.insert(id);
+        }
         shard.report_formed(now, out);
         match shard.expire_replies(now, &mut self.rng) {
             Ok(is_due) => self.touched.extend(is_due.then_some(id)),

@@ -2,12 +2,15 @@
 //!
 //! Its events wait in order, as if this thread were slow. Requests are still evaluated and proposed, and reads are served.
 //!
+//! A shard is marked only while it has no prepare record. All shards are held at one instant, so no cut divides a transaction.
+//!
 //! Invariant: a held shard has a mark, whose expiry ends the hold.
 
 use super::context::Context;
 use super::{StateSide, fence};
 use crate::io::{StateEvent, StateInput, StateOutput, Task};
 use cluster::CutStep;
+use command::Fault;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::{Mono, ShardId, WallMs};
@@ -67,9 +70,13 @@ impl<R: Clone> StateSide<R> {
         let Some(shard) = self.shards.get_mut(&id) else { return };
         match step {
             CutStep::Mark { cut, hold_ms, measure } => {
+                let hold = Duration::from_millis(hold_ms.into()).min(HOLD_MAX);
+                if hold_ms > 0 && shard.leads() && !shard.quiesce(hold, now) {
+                    return self.waiting_marks.push((now + hold, task));
+                }
                 if let Some(marked) = shard.mark(measure) {
                     if hold_ms > 0 && !self.draining {
-                        let until = now + Duration::from_millis(hold_ms.into()).min(HOLD_MAX);
+                        let until = now + hold;
                         let marks = &mut self.holds.entry(id).or_default().marks;
                         marks.entry(cut).or_insert(((marked.term, marked.index), until));
                     }
@@ -82,6 +89,7 @@ impl<R: Clone> StateSide<R> {
                 if let Some(((term, _), _)) = mark.filter(|((_, marked), _)| *marked == index) {
                     shard.note_held(cut, term);
                 }
+                shard.end_quiet();
                 self.end_hold(id, now, wall, out);
             }
         }
@@ -89,6 +97,19 @@ impl<R: Clone> StateSide<R> {
         self.touched.insert(id);
         if let Err(error) = shard.task(task, &mut Context { now, wall, rng: &mut self.rng, out }) {
             self.failed |= fence(shard, &error, now, out);
+        }
+    }
+
+    /// Takes up the marks whose shards have resolved their transactions, and refuses those that have waited too long.
+    pub(super) fn retry_marks(&mut self, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
+        for (until, task) in std::mem::take(&mut self.waiting_marks) {
+            if now >= until {
+                out.push(StateOutput::Reply(task.to, Err(Fault::Overloaded)));
+            } else if self.shards.get_mut(&task.request.shard).is_some_and(|shard| shard.quiesce(Duration::ZERO, now)) {
+                self.task(task, now, wall, out);
+            } else {
+                self.waiting_marks.push((until, task));
+            }
         }
     }
 

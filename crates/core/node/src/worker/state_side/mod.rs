@@ -97,6 +97,8 @@ pub struct StateSide<R> {
     /// The events of shards that are installing a snapshot, in order. Their tasks wait in the shard's queue.
     held: BTreeMap<ShardId, Vec<StateEvent>>,
     holds: cuts::Holds,
+    /// Marks that wait for their shard's transactions, each until a time.
+    waiting_marks: Vec<(Mono, Task<R>)>,
     system: SystemShard,
     presence: Presence,
     node: NodeId,
@@ -133,6 +135,7 @@ impl<R: Clone> StateSide<R> {
             touched: BTreeSet::new(),
             held: BTreeMap::new(),
             holds: cuts::Holds::default(),
+            waiting_marks: Vec::new(),
             rng,
             draining: false,
             span_at: Mono(0),
@@ -219,6 +222,9 @@ impl<R: Clone> StateSide<R> {
             if shard.wants_offload() {
                 self.offload(id, now, out);
             }
+        }
+        if !self.waiting_marks.is_empty() {
+            self.retry_marks(now, wall, out);
         }
     }
 

@@ -32,7 +32,9 @@ mod rewind;
 mod split;
 mod subjects;
 mod sweep;
+mod system;
 mod time_slice;
+mod transactions;
 mod waits;
 
 pub use check::CheckConfig;
@@ -66,9 +68,10 @@ use state::{Budget, Env, Overlay, ProposalBuilder, Scripts, Watches};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::{Mono, NodeId, Rng, WallMs};
+use stdx::{Mono, NodeId, WallMs};
 use storage::{Applied, EngineError, Replica};
 use time_slice::Deferred;
+use transactions::{Progress, Transactions};
 
 /// The number of a shard's entries in flight at which the builder stays open, so that a busy shard makes larger entries
 /// instead of more.
@@ -170,6 +173,7 @@ pub struct Shard<R> {
     /// The progress of restores, including this leader's proposals, once this term has needed it.
     restore: Option<state::restore::Progress>,
     rewind: Rewind,
+    transactions: Box<Transactions<R>>,
     pub sweep_at: Mono,
     /// The applied index at which a sweep left nothing to do, and the next expiry in that state, in ms.
     swept: Option<(u64, Option<u64>)>,
@@ -245,6 +249,7 @@ impl<R: Clone> Shard<R> {
             split,
             restore: None,
             rewind: Rewind::default(),
+            transactions: Box::new(Transactions::new(config.memory.clone())),
             sweep_at: Mono(0),
             swept: None,
             swept_with: (false, 0),
@@ -287,6 +292,7 @@ impl<R: Clone> Shard<R> {
             && !self.quarantined
             && self.handle.time.is_checked()
             && !self.split.pauses()
+            && !self.lacks_transactions()
             && self.held_read.is_none()
             && !self.pending.has_lost()
             && self.overlay.bytes() < OVERLAY_BYTES_MAX
@@ -300,6 +306,7 @@ impl<R: Clone> Shard<R> {
         self.pending.len()
             + usize::from(self.pending.has_lost())
             + self.waiting.len()
+            + self.transactions.tasks().count()
             + held
             + self.barrier_wanted.len()
             + building
@@ -317,6 +324,7 @@ impl<R: Clone> Shard<R> {
         if matches!(task.request.work, Work::Coordinate(Coordinate::Events { .. })) {
             return self.tail(task, cx.now, cx.wall, cx.out);
         }
+        let Some(task) = self.receive_messages(task, cx.out) else { return Ok(()) };
         if self.handle_part_ack(&task, cx.now) {
             cx.out.push(StateOutput::Reply(task.to, Ok(Reply::OK)));
             return Ok(());
@@ -359,13 +367,19 @@ impl<R: Clone> Shard<R> {
             leader_state.settling = None;
         }
         self.requeue_lost();
+        self.load_transactions(cx.now)?;
         self.release_read(cx)?;
         if self.wants_rewind(cx.now, cx.wall) {
             self.rewind(cx)?;
         }
-        while self.evaluates() && !self.has_task_to_offload() {
-            let Some(task) = self.waiting.pop_front() else { break };
-            self.evaluate(task, cx)?;
+        loop {
+            while self.evaluates() && !self.has_task_to_offload() {
+                let Some(task) = self.waiting.pop_front() else { break };
+                self.evaluate(task, cx)?;
+            }
+            if matches!(self.step_transactions(false, cx)?, Progress::Idle) {
+                break;
+            }
         }
         self.bounce_waiting(cx.out);
         Ok(())
@@ -400,34 +414,8 @@ impl<R: Clone> Shard<R> {
             self.barriers.insert(token, std::mem::take(&mut self.barrier_wanted));
             cx.out.push(StateOutput::Consensus(ConsensusInput::Barrier { shard: self.handle.id, token }));
         }
+        self.flush_messages(cx.out);
         self.pursue_split(cx)
-    }
-
-    /// Changes the cluster map on the leader's own initiative.
-    pub fn amend_map(
-        &mut self,
-        wall: WallMs,
-        rng: &mut Rng,
-        change: impl FnOnce(Option<&[u8]>) -> Result<Option<Bytes>, String>,
-    ) -> Step {
-        if !self.evaluates() {
-            return Ok(());
-        }
-        let env = self.env(0, 2, wall);
-        self.build(rng, |builder, on| builder.amend_map(on, env, change))?;
-        self.drop_empty_builder();
-        Ok(())
-    }
-
-    /// Converts the system shard's records to the etcd data model, unless that is done.
-    pub fn open_system_keyspace(&mut self, wall: WallMs, rng: &mut Rng) -> Step {
-        if !self.evaluates() {
-            return Ok(());
-        }
-        let env = self.env(0, 2, wall);
-        self.build(rng, |builder, on| builder.open_system_keyspace(on, env))?;
-        self.drop_empty_builder();
-        Ok(())
     }
 
     /// Fails the tasks whose deadline has passed.
@@ -502,6 +490,7 @@ impl<R: Clone> Shard<R> {
         }
         self.pending.check_invariants(self.next_sequence, self.epoch);
         self.waiting.check_invariants();
+        self.check_transactions();
         self.wait_queue.check_invariants();
         self.stored.iter().for_each(StoredReplies::check_invariants);
     }

@@ -103,6 +103,11 @@ impl<R> WaitQueue<R> {
         later.find(|(_, wanted)| wanted.matches(found)).map(|(ticket, _)| *ticket)
     }
 
+    /// Like `next`, for a key of another shard.
+    pub fn next_of_any_type(&self, db: u16, key: &Bytes, after: u64) -> Option<u64> {
+        self.by_key.get(&(db, key.clone()))?.range(after + 1..).next().map(|(ticket, _)| *ticket)
+    }
+
     /// Takes out a wait for evaluation, and leaves it in the indexes. `put_back` or `leave` must follow.
     pub fn lift(&mut self, ticket: u64) -> Option<Waiting<R>> {
         self.waits.remove(&ticket)

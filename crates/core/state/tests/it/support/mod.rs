@@ -151,6 +151,7 @@ impl Shard {
                 large_values: true,
                 extended_formats: true,
                 databases: state::DATABASES,
+                slots: command::SlotRange::ALL,
                 storage_limit: None,
             },
             pace,

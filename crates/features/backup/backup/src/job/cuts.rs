@@ -8,7 +8,7 @@ use crate::agent::{Output, Surroundings};
 use crate::barrier::{self, Held, Hold};
 use crate::catalog::{CutShard, Regional};
 use crate::task::{Content, Message};
-use cluster::{BackupSpec, ClusterMap, Marked, NamespaceId, SlotRange};
+use cluster::{BackupSpec, ClusterMap, Layout, Marked, NamespaceId, SlotRange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,8 +110,13 @@ impl Cutter {
         // This node acts for its own region, and the leader of its first shard for each other one.
         let mut delegates = BTreeMap::from([(cx.region(cx.node), cx.node)]);
         let mut awaited = BTreeMap::from([(cx.node, Hold { cut, shards: BTreeMap::new() })]);
-        for (shard, _) in cx.map.shards.iter().filter(|(_, record)| spec.covers(cx.map, record.namespace)) {
-            let leader = cx.live_leader(*shard).unwrap_or(cx.node);
+        let mut first_leaders = BTreeMap::new();
+        for (shard, record) in cx.map.shards.iter().filter(|(_, record)| spec.covers(cx.map, record.namespace)) {
+            let mut leader = cx.live_leader(*shard).unwrap_or(cx.node);
+            // Transactions stay whole only within a group.
+            if cx.map.has_layout(record, Layout::Colocated) && !record.is_hidden() {
+                leader = *first_leaders.entry(record.namespace).or_insert(leader);
+            }
             let delegate = *delegates.entry(cx.region(leader)).or_insert(leader);
             awaited
                 .entry(delegate)

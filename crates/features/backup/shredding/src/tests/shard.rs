@@ -97,6 +97,7 @@ impl Shard {
             large_values: true,
             extended_formats: true,
             databases: state::DATABASES,
+            slots: command::SlotRange::ALL,
             storage_limit: None,
         };
         let (mut state, mut builder) = (self.state().clone(), ProposalBuilder::new(1));

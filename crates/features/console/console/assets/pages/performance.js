@@ -1,4 +1,4 @@
-// Hot shards, hot keys, and slow requests with their stages.
+// Hot shards, hot keys, transactions across shards, and slow requests with their stages.
 
 import { get } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
@@ -24,10 +24,12 @@ export const page = {
   forTenants: true,
   render(view) {
     const [missing, shards, keys, threshold] = [h("div"), h("div"), h("div"), h("span", "detail")];
+    const transactions = h("div");
     view.poll("the hot shards and keys", async () => {
       /** @type {Api.Hot} */
       const hot = await get("/hot");
       update(missing, missingNotice(hot.missing));
+      update(transactions, hot.cross_shard.length > 0 && transactionCards(hot));
       update(
         shards,
         hot.shards.length ? ranking("Shard", hot.shards, ({ shard }) => `Shard ${shard}`) : empty("No shard is busy"),
@@ -74,9 +76,35 @@ export const page = {
     };
     view.poll("the slow requests", loadSlow, 5000);
     const hot = h("div", "columns", card("Hot shards", shards), card("Hot keys", keys));
-    return [missing, hot, card("Slow requests", slow.node, [threshold, slow.filter])];
+    return [missing, hot, transactions, card("Slow requests", slow.node, [threshold, slow.filter])];
   },
 };
+
+/** @param {Api.Hot} hot */
+function transactionCards({ cross_shard, contended_keys }) {
+  /** @param {Api.CrossShardRate} row */
+  const meter = ({ share }) => h("div", "meter", bar(share), h("span", "", `${Math.round(share * 100)} %`));
+  const shares = table(
+    "Requests across shards",
+    [
+      { title: "Namespace", cell: (row) => row.namespace },
+      { title: "Per second", kind: "number", cell: (row) => compact(row.requests_per_second) },
+      { title: "Share of its requests", kind: "number", cell: meter },
+    ],
+    cross_shard.slice(0, HOT_SHOWN_MAX),
+  );
+  const keys = table(
+    "Contended keys",
+    [
+      { title: "Key", cell: (row) => mono(visible(row.key)) },
+      { title: "Namespace", cell: (row) => row.namespace },
+      { title: "Waiting requests", kind: "number", cell: (row) => row.waiting.toFixed(1) },
+    ],
+    contended_keys.slice(0, HOT_SHOWN_MAX),
+  );
+  const contended = contended_keys.length ? keys : empty("No request waits for a lock");
+  return h("div", "columns", card("Requests across shards", shares), card("Contended keys", contended));
+}
 
 /**
  * A name that was cut leads to no key.

@@ -9,6 +9,7 @@ mod replication;
 mod requests;
 mod storage;
 mod tls;
+mod transactions;
 
 use crate::Observer;
 use crate::history::History;
@@ -28,6 +29,7 @@ const COLLECTORS: &[fn(&Node, &mut Registry)] = &[
     health::collect,
     groups::collect,
     tls::collect,
+    transactions::collect,
     |node, metrics| node.tracer.collect(metrics),
     |node, metrics| node.meters.probes.collect(metrics),
 ];

@@ -28,8 +28,7 @@ pub async fn tag(node: &Arc<Node>, scope: &Scope, request: TagKey) -> Result<Tag
     }
     let slot = command::slot_of(&key).0;
     let mut own = map.privacy_targets().into_iter().filter(|target| target.namespace == namespace);
-    let target =
-        own.find(|target| record.layout != Layout::Sharded || (target.slots.0..=target.slots.1).contains(&slot));
+    let target = own.find(|target| !record.layout.is_redis() || (target.slots.0..=target.slots.1).contains(&slot));
     let target = target.ok_or_else(|| invalid(format!("namespace {namespace:?} holds no data of clients")))?;
 
     identify(node, &subject).await?;

@@ -199,7 +199,7 @@ impl Client {
     }
 
     async fn touch(&self, expected: Expectation) {
-        let began = self.host.wall();
+        let Ok(began) = self.host.keyspace().time().await else { return };
         let answer = self.store.touch(CALLER, &expected.id).await;
         self.judge("touch", &expected, answer.as_ref().map(|(session, data)| (session, Some(data.clone()))));
         self.host

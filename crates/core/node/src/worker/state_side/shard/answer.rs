@@ -27,11 +27,15 @@ impl<R: Clone> Shard<R> {
         };
         // Earlier requests of its session may yet run again, so it shares their outcome.
         if follows {
-            let is_building = self.builder.as_ref().is_some_and(|(builder, _)| !builder.is_empty());
-            let newest = if is_building { self.next_sequence } else { self.next_sequence - 1 };
-            evaluated.observed = (is_building || !self.pending.is_empty()).then_some(newest);
+            evaluated.observed = self.newest_proposal();
         }
         self.release(order, task, evaluated, now, out);
+    }
+
+    /// The sequence of the entry under construction, or else of the last proposal that is not applied.
+    pub(super) fn newest_proposal(&self) -> Option<u64> {
+        let is_building = self.builder.as_ref().is_some_and(|(builder, _)| !builder.is_empty());
+        if is_building { Some(self.next_sequence) } else { (!self.pending.is_empty()).then(|| self.next_sequence - 1) }
     }
 
     pub(super) fn note_reply(&mut self, task: &Task<R>, reply: &Reply, has_effects: bool, now: Mono) {

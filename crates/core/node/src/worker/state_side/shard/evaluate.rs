@@ -10,6 +10,7 @@ use crate::space::Claim;
 use crate::worker::state_side::context::Context;
 use cluster::{Control, Freshness, Layout, Principal, RestoreStep, Work};
 use command::{Fault, Reply};
+use state::transaction::names_undeclared_keys;
 use state::{Env, Evaluated, LeaderContext, ProposalBuilder, Transaction, WatchOutcome, evaluate_read};
 use stdx::{Rng, WallMs};
 use storage::{EngineError, View, counting_waits, without_waiting};
@@ -20,6 +21,8 @@ pub(super) enum Outcome {
     Read(Reply),
     /// A reply and effects.
     Evaluated(Evaluated),
+    /// It names a key that is locked or belongs to another shard, and has changed nothing.
+    Conflict,
 }
 
 impl<R: Clone> Shard<R> {
@@ -51,9 +54,7 @@ impl<R: Clone> Shard<R> {
             return Ok(());
         }
         (self.pending.stamper)(&mut task.to, Milestone::Evaluating(cx.now));
-        let Some(task) = self.admit_by_slots(task, cx.out) else { return Ok(()) };
-        let Some(task) = self.admit_during_restore(task, cx)? else { return Ok(()) };
-        let Some(task) = self.admit_once(task, cx)? else { return Ok(()) };
+        let Some(task) = self.admit(task, cx)? else { return Ok(()) };
         if let Work::Control(Control::Check(step)) = &task.request.work {
             self.log_step_for(&step.clone(), task, cx);
             return Ok(());
@@ -89,6 +90,10 @@ impl<R: Clone> Shard<R> {
                 self.drop_empty_builder();
                 self.hold_read(task, cx)
             }
+            Ok((_, Outcome::Conflict)) => {
+                self.begin_transaction(task, None, cx);
+                Ok(())
+            }
             Ok((order, Outcome::Read(reply))) => {
                 self.note_reply(&task, &reply, false, cx.now);
                 self.reply_as_leader(order, task, reply, cx.now, cx.out);
@@ -101,6 +106,17 @@ impl<R: Clone> Shard<R> {
                 self.serve(cx)
             }
         }
+    }
+
+    /// Returns a task that may be evaluated here and now. Any other is answered, bounced or held.
+    #[inline]
+    fn admit(&mut self, task: Task<R>, cx: &mut Context<'_, R>) -> Result<Option<Task<R>>, EngineError> {
+        let has_locks = self.transactions.is_active();
+        let task = if has_locks { self.admit_in_order(task, cx)? } else { Some(task) };
+        let Some(task) = task.and_then(|task| self.admit_by_slots(task, cx.out)) else { return Ok(None) };
+        let Some(task) = self.admit_during_restore(task, cx)? else { return Ok(None) };
+        let task = self.admit_once(task, cx)?;
+        Ok(if has_locks { task.and_then(|task| self.admit_by_locks(task, cx)) } else { task })
     }
 
     /// The outcome of a task, and the number of its evaluation. `brief` is the reply from applied state, if a probe has read it.
@@ -136,6 +152,7 @@ impl<R: Clone> Shard<R> {
         }
         if let Work::Single(command) | Work::Everywhere { command, .. } = &task.request.work
             && command.spec.is_readonly()
+            && !self.needs_guard(&task.request.work)
             && self.pending.is_empty()
             && self.builder.is_none()
             && let Some(Local { directory, .. }) = &self.handle.local
@@ -164,7 +181,7 @@ impl<R: Clone> Shard<R> {
         self.overlay.repeats_read = was_probed;
         let evaluated = self.run(task, env, cx.rng);
         self.overlay.repeats_read = false;
-        Ok((order, Outcome::Evaluated(evaluated?)))
+        Ok((order, evaluated?.map_or(Outcome::Conflict, Outcome::Evaluated)))
     }
 
     /// Whether the task's client may have read or watched, on a follower, proposals that this leader has not applied yet.
@@ -183,7 +200,23 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    pub(super) fn run(&mut self, task: &Task<R>, env: Env, rng: &mut Rng) -> Result<Evaluated, EngineError> {
+    /// Whether work may name keys that `admit_by_locks` has not checked.
+    fn needs_guard(&self, work: &Work) -> bool {
+        self.transactions.is_active()
+            && (matches!(work, Work::Blocking { .. }) || work.commands().iter().any(names_undeclared_keys))
+    }
+
+    /// Evaluates a task into the entry under construction. `None` if it needs a transaction.
+    pub(super) fn run(&mut self, task: &Task<R>, env: Env, rng: &mut Rng) -> Result<Option<Evaluated>, EngineError> {
+        if !self.needs_guard(&task.request.work) {
+            return self.run_work(task, env, rng).map(Some);
+        }
+        self.build(rng, |builder, on| builder.begin_guard(on, !task.request.work.is_read()));
+        let evaluated = self.run_work(task, env, rng);
+        self.build(rng, |builder, on| builder.end_guard(on, evaluated))
+    }
+
+    fn run_work(&mut self, task: &Task<R>, env: Env, rng: &mut Rng) -> Result<Evaluated, EngineError> {
         let session = task.request.session;
         if let Work::Transaction { watched: true, .. } = &task.request.work
             && self.watches.take(session, env.now_ms) != WatchOutcome::Clean

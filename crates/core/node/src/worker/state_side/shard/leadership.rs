@@ -35,6 +35,7 @@ impl<R: Clone> Shard<R> {
         self.overlay.clear();
         self.stored = None;
         self.unhold_read();
+        self.reset_transactions();
         self.restore = None;
         let mut back = self.builder.take().map(|(_, waiters)| waiters).unwrap_or_default();
         back.extend(more);

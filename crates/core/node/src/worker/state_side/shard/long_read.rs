@@ -57,6 +57,7 @@ impl<R: Clone> Shard<R> {
     pub(super) fn admits_reply(&mut self, task: &Task<R>, outcome: &Outcome) -> bool {
         let (reply, is_repeatable) = match outcome {
             Outcome::Read(reply) => (reply, true),
+            Outcome::Conflict => return true,
             Outcome::Evaluated(evaluated) => (&evaluated.reply, !evaluated.effects && evaluated.wait.is_none()),
         };
         let bytes = reply.size_bytes();

@@ -16,7 +16,7 @@ use crate::read::{Read, SnapshotRead, read};
 use crate::worker::state_side::context::Context;
 use crate::worker::state_side::fetch::{Fetch, Fetched};
 use cluster::{Control, Layout, Work};
-use command::{Command, Coordinate, SessionId};
+use command::{Coordinate, SessionId};
 use std::time::Duration;
 use stdx::{Mono, Rng};
 use storage::{Miss, counting_waits};
@@ -99,17 +99,7 @@ fn is_small(work: &Work) -> bool {
     match work {
         Work::Control(control) => !matches!(control, Control::Restore(_) | Control::Erasure(_)),
         Work::Watch { keys, .. } => keys.len() <= SMALL_WORDS_MAX,
-        _ => commands(work).iter().map(|command| command.args.len()).sum::<usize>() <= SMALL_WORDS_MAX,
-    }
-}
-
-fn commands(work: &Work) -> &[Command] {
-    match work {
-        Work::Single(command) | Work::Everywhere { command, .. } | Work::Blocking { command, .. } => {
-            std::slice::from_ref(command)
-        }
-        Work::Transaction { commands, .. } => commands,
-        Work::Coordinate(_) | Work::Watch { .. } | Work::Unwatch | Work::Control(_) => &[],
+        _ => work.commands().iter().map(|command| command.args.len()).sum::<usize>() <= SMALL_WORDS_MAX,
     }
 }
 
@@ -176,7 +166,7 @@ impl<R: Clone> Shard<R> {
             return self.waiting.push_front(task);
         }
         task.misses += 1;
-        let has_more_keys = commands(&task.request.work).iter().any(|command| command.keys().nth(1).is_some());
+        let has_more_keys = task.request.work.commands().iter().any(|command| command.keys().nth(1).is_some());
         let mut misses = if has_more_keys { self.misses_of_keys(&task) } else { Vec::new() };
         if !misses.contains(&miss) {
             misses.push(miss);
@@ -189,7 +179,7 @@ impl<R: Clone> Shard<R> {
         let Some(local) = &self.handle.local else { return Vec::new() };
         let view = self.replica.read();
         let misses = |command| state::possible_misses(command, task.request.db, &view, &local.directory);
-        commands(&task.request.work).iter().flat_map(misses).take(KEYS_AHEAD_MAX).collect()
+        task.request.work.commands().iter().flat_map(misses).take(KEYS_AHEAD_MAX).collect()
     }
 
     fn park_with(&mut self, task: Task<R>, misses: Vec<Miss>, out: &mut Vec<StateOutput<R>>) {

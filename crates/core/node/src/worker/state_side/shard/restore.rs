@@ -73,7 +73,7 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    fn is_sealed(&mut self) -> Result<bool, EngineError> {
+    pub(super) fn is_sealed(&mut self) -> Result<bool, EngineError> {
         let progress = self.restore_progress()?;
         let Some(restore) = progress.sealed_by else { return Ok(false) };
         // The handle keeps the last map that has the shard, so a restore that has ended there was aborted.
@@ -180,6 +180,7 @@ impl<R: Clone> Shard<R> {
         let batch = match self.handle.layout {
             Layout::Sharded => restore::finish_sharded(self.handle.extent().slots),
             Layout::Coordination => restore::finish_coordination(&view, clock, secret)?,
+            Layout::Colocated if self.handle.has_transactions() => restore::finish_sharded(self.handle.extent().slots),
             Layout::Colocated | Layout::System => Batch::default(),
         };
         Ok(Answer::With(Reply::Integer(0), batch, Progress { is_finished: true, ..progress }))

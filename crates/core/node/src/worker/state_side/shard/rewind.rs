@@ -4,6 +4,7 @@
 //! the remaining keys live longer by the size of the step, as in Redis. That would block short locks for days. So the
 //! leader remembers the keys that were about to expire, and deletes them when they would have.
 
+use super::transactions::QUIET;
 use super::{Shard, Step};
 use crate::worker::entry::Stamp;
 use crate::worker::state_side::context::Context;
@@ -62,7 +63,11 @@ impl<R: Clone> Shard<R> {
 
     /// Takes the next step, if any.
     pub(super) fn rewind(&mut self, cx: &mut Context<'_, R>) -> Step {
-        let is_ahead = self.is_ahead(cx.now, cx.wall);
+        // Locked keys cannot be swept.
+        let is_ahead = self.is_ahead(cx.now, cx.wall) && self.quiesce(QUIET, cx.now);
+        if is_ahead {
+            self.drop_grants(None);
+        }
         // A pending entry may carry the later time, which would expire the writes behind it.
         let is_idle = self.pending.is_empty() && self.builder.is_none();
         self.rewind.is_running = is_ahead || (self.rewind.is_running && !is_idle);

@@ -17,25 +17,28 @@
 //! - The old shard's log also decides that a split is abandoned, so the cluster map never drops a shard that owns
 //!   slots.
 
+mod conversion;
+mod handoff;
 mod merge;
 mod size;
 
 use crate::worker::state_side::context::Context;
-use merge::{DecodedPayload, Merge};
+use merge::Merge;
 use size::Rate;
 
+use super::transactions::QUIET;
 use super::{LeaderState, Shard, Step};
+use crate::extent::Extent;
 use crate::io::{StateOutput, Task};
-use crate::shared::Extent;
 use bytes::Bytes;
 use cluster::placement::{MERGE_BYTES_MAX, Rules};
 use cluster::{AdminCommand, Control, Handoff, Layout, Work};
-use command::{Fault, Reply, Scope, SlotRange};
-use state::split::{self, Copying, Given, Mark, Taken};
+use command::{Fault, Scope, SlotRange};
+use state::split::{self, Copying, Given, Mark};
 use std::time::Duration;
-use stdx::codec::Reader;
+
 use stdx::{Mono, ShardId};
-use storage::{Batch, EngineError};
+use storage::Batch;
 
 /// How shards are split and merged.
 #[derive(Clone, Copy, Debug)]
@@ -81,17 +84,10 @@ const PAUSES_APART: u32 = 20;
 /// The split is abandoned after this many failed attempts: the old shard changes faster than the new one can follow.
 const TRIES_MAX: u32 = 8;
 
-const MALFORMED: Reply = Reply::error("ERR the records of a split or merge do not decode");
-
 fn encode_records(batch: &Batch) -> Bytes {
     let mut out = Vec::with_capacity(batch.size() + batch.ops.len() * 8);
     batch.encode(&mut out);
     out.into()
-}
-
-fn decode_records(records: Bytes) -> Option<Batch> {
-    let mut r = Reader::new(records);
-    Batch::decode(&mut r).ok().filter(|_| r.finish().is_ok())
 }
 
 /// A leader's state of splits and merges, and the slots that its shard owns.
@@ -111,6 +107,8 @@ pub struct Split {
     copies: u64,
     /// A message for another shard, to send when the proposal with this sequence is applied.
     owed: Option<(u64, ShardId, Handoff)>,
+    /// The sequence of the conversion's latest entry, until it is applied.
+    conversion_step: Option<u64>,
     remind_at: Mono,
     measure_at: Mono,
 }
@@ -158,6 +156,7 @@ impl Split {
             merge: Merge::default(),
             copies: 0,
             owed: None,
+            conversion_step: None,
             remind_at,
             measure_at,
         }
@@ -196,6 +195,7 @@ impl Split {
 
     /// A proposal of this leader was applied. Returns the message that waited for it.
     pub fn applied(&mut self, sequence: u64) -> Option<(ShardId, Control)> {
+        self.conversion_step.take_if(|step| *step <= sequence);
         self.owed.take_if(|(owed, ..)| *owed == sequence).map(|(_, to, message)| (to, message.into()))
     }
 
@@ -248,6 +248,13 @@ impl<R: Clone> Shard<R> {
             return Some(task);
         }
         match task.request.work.scope() {
+            // Any shard of a `single` namespace can serve any request, while it owns slots.
+            _ if self.handle.layout == Layout::Colocated => {
+                if held.is_some_and(|held| held != SlotRange::NONE) || matches!(task.request.work, Work::Control(_)) {
+                    return Some(task);
+                }
+                out.push(StateOutput::Bounce(task, self.leader));
+            }
             Scope::Slot(slot) if !held.is_some_and(|held| held.contains(slot)) => {
                 out.push(StateOutput::Bounce(task, self.leader));
             }
@@ -283,14 +290,19 @@ impl<R: Clone> Shard<R> {
     /// Whether a tick may give this replica work on a split, a merge or a load report.
     pub fn has_slot_work(&self, now: Mono) -> bool {
         let trades = |extent: Extent| {
-            extent.child.is_some() || extent.merging.is_some() || extent.absorbs.is_some() || extent.recovered.is_some()
+            extent.child.is_some()
+                || extent.merging.is_some()
+                || extent.absorbs.is_some()
+                || (extent.recovered.is_some()
+                    && (self.handle.layout == Layout::Sharded || extent.slots != SlotRange::ALL))
         };
-        self.handle.layout == Layout::Sharded
+        let is_sharded = self.handle.layout == Layout::Sharded;
+        self.handle.layout.is_redis()
             && self.leads()
             && !self.handle.is_restoring()
             && (self.split.held.is_some()
                 || self.split.pauses()
-                || now >= self.split.measure_at
+                || (is_sharded && now >= self.split.measure_at)
                 || trades(self.handle.extent()))
     }
 
@@ -330,7 +342,8 @@ impl<R: Clone> Shard<R> {
             self.split.remind_at = cx.now + REMIND;
             self.remind(cx)?;
         }
-        if cx.now >= self.split.measure_at {
+        // A `single` namespace is never split or merged by its load.
+        if cx.now >= self.split.measure_at && self.handle.layout == Layout::Sharded {
             self.split.measure_at = cx.now + MEASURE;
             self.measure(cx.now, cx.out)?;
         }
@@ -342,7 +355,11 @@ impl<R: Clone> Shard<R> {
         let Some(LeaderState { term, .. }) = self.leader_state else { return Ok(()) };
         let before = self.split.giving.take().filter(|giving| giving.to == to);
         if split::is_withheld(&self.replica.read(), to)? {
+            self.overlay.end_conversion();
             return Ok(());
+        }
+        if self.needs_conversion() && before.as_ref().is_none_or(|giving| giving.pace != Pace::Given) {
+            return self.convert(to, cx);
         }
         let mut giving = match before {
             Some(giving) if giving.copying.changed_bytes() <= CHANGED_BYTES_MAX => giving,
@@ -356,6 +373,7 @@ impl<R: Clone> Shard<R> {
         match giving.pace {
             Pace::Given => {}
             Pace::Paused { until } | Pace::Complete { until } if cx.now >= until => giving.go_on(cx.now),
+            Pace::Complete { .. } if self.has_prepare_records() => giving.go_on(cx.now),
             Pace::Complete { .. } => {
                 assert!(is_idle && giving.copying.changed_bytes() == 0, "nothing changed since the last part left");
                 let held = self.split.held.unwrap_or(self.handle.extent().slots);
@@ -395,7 +413,7 @@ impl<R: Clone> Shard<R> {
         if let Pace::Used { pause_from } = giving.pace
             && is_nearly_complete
         {
-            if now >= pause_from && !self.draining {
+            if now >= pause_from && !self.draining && self.quiesce(QUIET, now) {
                 giving.pace = Pace::Paused { until: now + giving.pause() };
                 // Evaluated writes must be applied first.
                 return Ok(());
@@ -421,75 +439,6 @@ impl<R: Clone> Shard<R> {
         });
         out.push(StateOutput::SendControl(giving.to, part.clone()));
         giving.sent = Some((part, now + RESEND));
-        Ok(())
-    }
-
-    /// As leader, handles a message about a split or a merge. Returns `None` for any other task.
-    ///
-    /// # Errors
-    /// As `pursue_split`.
-    pub(super) fn handle_handoff(
-        &mut self,
-        task: &Task<R>,
-        cx: &mut Context<'_, R>,
-    ) -> Result<Option<Reply>, EngineError> {
-        let Work::Control(Control::Handoff(handoff)) = &task.request.work else { return Ok(None) };
-        match handoff.clone() {
-            Handoff::Middle => {
-                let middle = self.middle()?.map(|slot| Reply::Integer(slot.into()));
-                return Ok(Some(middle.unwrap_or_else(|| Reply::error("ERR the shard holds a single slot"))));
-            }
-            Handoff::Ready { number } => self.handle_merge_ready(number, cx.now, cx.out)?,
-            Handoff::Merge(payload) => {
-                let Some(records) = decode_records(payload.records) else { return Ok(Some(MALFORMED)) };
-                self.handle_merge_payload(DecodedPayload {
-                    number: payload.number,
-                    stamp_ms: payload.stamp_ms,
-                    records,
-                })?;
-            }
-            // The outcome of pending proposals is unknown, so ignore the message: its sender repeats it.
-            _ if !self.pending.is_empty() || !self.handle.awaits_slots() => {}
-            Handoff::Part { from, mark, is_last, records } => {
-                let Some(batch) = decode_records(records) else { return Ok(Some(MALFORMED)) };
-                self.take(from, Taken { mark, is_last }, batch, cx)?;
-            }
-            Handoff::Open { last, slots, stamp_ms } => {
-                let taken = split::taken(&self.replica.read())?;
-                // The copy must be complete, unless it was lost with a majority and an operator has accepted the loss.
-                if taken != Some(Taken { mark: last, is_last: true }) && self.handle.extent().recovered.is_none() {
-                    return Ok(Some(Reply::OK));
-                }
-                let batch = split::open(&self.replica.read(), slots)?;
-                // Keys that expired in the old shard stay expired.
-                self.handle.time.advance_ms(cx.wall, stamp_ms);
-                self.log_alone(batch, Vec::new(), cx);
-            }
-            Handoff::Ack(_) => {}
-        }
-        Ok(Some(Reply::OK))
-    }
-
-    /// Takes a part of a copy, if it is the next one.
-    fn take(&mut self, from: ShardId, taken: Taken, part: Batch, cx: &mut Context<'_, R>) -> Step {
-        let mark = taken.mark;
-        let before = split::taken(&self.replica.read())?.map(|taken| taken.mark);
-        let (batch, mark) = match before {
-            Some(before) if before == mark => {
-                cx.out.push(StateOutput::SendControl(from, Handoff::Ack(mark).into()));
-                return Ok(());
-            }
-            Some(before) if before.is_of(mark) && before.part + 1 == mark.part => (split::take(part, taken), mark),
-            Some(before) if before > mark => return Ok(()),
-            _ if mark.part != 1 => return Ok(()),
-            // A new copy: delete the records of the previous one first.
-            _ => match split::clear(&self.replica.read())? {
-                Some(step) => (step, Mark { part: 0, ..mark }),
-                None => (split::take(part, taken), mark),
-            },
-        };
-        let sequence = self.log_alone(batch, Vec::new(), cx);
-        self.split.owed = sequence.map(|sequence| (sequence, from, Handoff::Ack(mark)));
         Ok(())
     }
 

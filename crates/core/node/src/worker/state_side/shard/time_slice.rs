@@ -1,7 +1,7 @@
 //! Work that may take long or wait for the disk runs only while its shard is offloaded (`state_side::offload`). Until
 //! then it stays queued, and so do the tasks after it.
 
-use super::{CheckConfig, Shard, Step};
+use super::{CheckConfig, Progress, Shard, Step};
 use crate::io::{StateOutput, Task};
 use crate::worker::state_side::Execution;
 use crate::worker::state_side::context::Context;
@@ -22,11 +22,13 @@ pub struct Deferred {
     pub checksum: Option<CheckConfig>,
     /// The next part of a split.
     pub(super) split: bool,
+    /// The next step of transactions.
+    pub(super) transactions: bool,
 }
 
 impl Deferred {
     fn is_empty(&self) -> bool {
-        self.entries.is_empty() && !self.sweep && self.checksum.is_none() && !self.split
+        self.entries.is_empty() && !self.sweep && self.checksum.is_none() && !self.split && !self.transactions
     }
 }
 
@@ -59,7 +61,8 @@ impl<R: Clone> Shard<R> {
 
     /// Whether its next task is long by nature. Otherwise an offload is only for waiting for the disk.
     pub fn has_long_task(&self) -> bool {
-        self.has_task_to_offload() && self.waiting.front().is_some_and(|task| task.request.work.may_take_long())
+        (self.has_task_to_offload() && self.waiting.front().is_some_and(|task| task.request.work.may_take_long()))
+            || (self.deferred.transactions && self.has_long_attempt())
     }
 
     /// Runs deferred background work, evaluates queued tasks, and adds the times of long tasks to `timed`.
@@ -113,6 +116,19 @@ impl<R: Clone> Shard<R> {
             }
             timed.extend(is_script.map(|is_script| Execution { session, is_script, time: now.since(began) }));
             step?;
+        }
+        let end = now + TIME_SLICE;
+        while now < end {
+            let (began, progress) =
+                (now, self.step_transactions(takes_long_tasks, &mut Context { now, wall, rng, out })?);
+            if matches!(progress, Progress::Idle) {
+                break;
+            }
+            (now, wall) = clock();
+            if let Progress::Ran { session, is_script } = progress {
+                self.script_delay.note(began, now);
+                timed.push(Execution { session, is_script, time: now.since(began) });
+            }
         }
         Ok(())
     }

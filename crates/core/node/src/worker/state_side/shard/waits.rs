@@ -6,7 +6,7 @@ use crate::worker::state_side::context::Context;
 use bytes::Bytes;
 use cluster::Unblock;
 use cluster::Work;
-use command::{Fault, Reply, SessionId};
+use command::{Fault, Reply, SessionId, slot_of};
 use state::records::Type;
 use state::{Evaluated, Wait};
 use std::time::Duration;
@@ -71,10 +71,16 @@ impl<R: Clone> Shard<R> {
     /// Evaluates the blocked commands of touched keys again, until no touched key is left.
     pub(super) fn serve(&mut self, cx: &mut Context<'_, R>) -> Step {
         while let Some((db, key)) = self.wait_queue.awaited.next_touched() {
-            let mut after = 0;
+            self.wake_subscribers(db, &key);
+            let (mut after, is_here) = (0, self.handle.slots().contains(slot_of(&key)));
             loop {
-                let found = self.kind_of(db, &key, cx.wall, cx.rng)?;
-                let Some(ticket) = self.wait_queue.next(db, &key, after, found) else { break };
+                let next = if is_here {
+                    let found = self.kind_of(db, &key, cx.wall, cx.rng)?;
+                    self.wait_queue.next(db, &key, after, found)
+                } else {
+                    self.wait_queue.next_of_any_type(db, &key, after)
+                };
+                let Some(ticket) = next else { break };
                 after = ticket;
                 self.reevaluate(ticket, cx)?;
             }
@@ -109,7 +115,14 @@ impl<R: Clone> Shard<R> {
         let env = self.env(waiting.task.request.db, waiting.task.request.resp, cx.wall);
         let touched = self.wait_queue.awaited.touched();
         let evaluated = match self.run(&waiting.task, env, cx.rng) {
-            Ok(evaluated) => evaluated,
+            Ok(Some(evaluated)) => evaluated,
+            Ok(None) => {
+                self.wait_queue.awaited.clear_touched(touched);
+                let mut task = self.wait_queue.leave(ticket, waiting);
+                task.renew(cx.now);
+                self.begin_transaction(task, Some(ticket), cx);
+                return Ok(());
+            }
             Err(error) => {
                 self.wait_queue.put_back(ticket, waiting, None);
                 return Err(error);
@@ -156,6 +169,7 @@ impl<R: Clone> Shard<R> {
     /// A node is unreachable: drops the watches of its clients and ends their waits.
     pub fn peer_lost(&mut self, node: NodeId, out: &mut Vec<StateOutput<R>>) {
         self.watches.remove_watches_of(node);
+        self.drop_grants(Some(node));
         let is_theirs = |task: &Task<R>| task.request.session.node == node && task.blocking.is_some();
         self.end_evaluated(Unblock::Gone, is_theirs);
         self.waiting.iter().filter(|task| is_theirs(task)).for_each(|task| end_wait(task, Unblock::Gone));
@@ -167,7 +181,7 @@ impl<R: Clone> Shard<R> {
         let building = self.builder.iter().flat_map(|(_, waiters)| waiters);
         let held = self.barriers.values().flatten().chain(&self.barrier_wanted).map(|held| &held.waiter);
         let evaluated = building.chain(self.pending.iter()).chain(held).map(|waiter| &waiter.task);
-        evaluated.filter(|task| which(task)).for_each(|task| end_wait(task, how));
+        evaluated.chain(self.transactions.tasks()).filter(|task| which(task)).for_each(|task| end_wait(task, how));
     }
 
     /// The node is shutting down: ends all waits.

@@ -16,9 +16,10 @@
 //! - A shard that has declined a merge never retires for it.
 
 use super::{RESEND, encode_records};
+use crate::extent::{Absorbed, Extent};
 use crate::io::StateOutput;
-use crate::shared::{Absorbed, Extent};
 use crate::worker::state_side::context::Context;
+use crate::worker::state_side::shard::transactions::QUIET;
 use crate::worker::state_side::shard::{Shard, Step};
 use cluster::{AdminCommand, Handoff, MergePayload, Merging};
 use command::SlotRange;
@@ -78,7 +79,11 @@ impl<R: Clone> Shard<R> {
             return Ok(());
         };
         if !self.split.is_retired() {
-            self.split.merge.halt = Some(Halt::Retire(number));
+            // The garbage of a split would count towards the payload, and a resize splits a shard that declines.
+            let is_swept = !self.is_resizing() || merge::can_absorb(&self.replica.read())?;
+            if is_swept && self.quiesce(QUIET, now) && self.open_transactions()?.is_empty() {
+                self.split.merge.halt = Some(Halt::Retire(number));
+            }
         } else if now >= self.split.merge.resend_at
             && let Some(records) = merge::merge_payload(&self.replica.read(), extent.slots, usize::MAX)?
         {
@@ -87,6 +92,12 @@ impl<R: Clone> Shard<R> {
             out.push(StateOutput::SendControl(ShardId(merging.into), Handoff::Merge(payload).into()));
         }
         Ok(())
+    }
+
+    fn is_resizing(&self) -> bool {
+        self.handle
+            .map()
+            .is_some_and(|map| map.namespaces.get(&self.handle.namespace).is_some_and(|n| n.resize.is_some()))
     }
 
     /// The neighbour has retired.
@@ -155,7 +166,9 @@ impl<R: Clone> Shard<R> {
 
     /// The entry by which the shard retires, or declines because it holds too much.
     fn retirement(&mut self, extent: &Extent, number: u32) -> Result<Option<Batch>, EngineError> {
-        if self.open_merging(extent)?.is_none_or(|merging| merging.number != number) {
+        if self.open_merging(extent)?.is_none_or(|merging| merging.number != number)
+            || !self.open_transactions()?.is_empty()
+        {
             return Ok(None);
         }
         if merge::merge_payload(&self.replica.read(), extent.slots, self.split.config.merge_bytes)?.is_none() {
@@ -171,20 +184,26 @@ impl<R: Clone> Shard<R> {
         let Some(absorbed) = self.open_absorbed(extent)?.filter(|absorbed| absorbed.number == payload.number) else {
             return Ok(None);
         };
+        // A prepared flush must not meet keys that were written after it.
+        if self.open_transactions()?.prepared.iter().any(|(_, locks)| locks.is_whole) {
+            return Ok(None);
+        }
         // `Ready` may have come from an earlier leader.
         if !merge::can_absorb(&self.replica.read())? {
             return Ok(None);
         }
         self.split.merge.halt = Some(Halt::Logged);
         let held = SlotRange { end: absorbed.slots.end, ..extent.slots };
-        merge::absorb(&self.replica.read(), payload.number, held, payload.records).map(Some)
+        let mut batch = merge::absorb(&self.replica.read(), payload.number, held, payload.records)?;
+        batch.ops.extend(self.handle.has_transactions().then(state::conversion::count_by_slot));
+        Ok(Some(batch))
     }
 
     /// The entry by which the shard declines after a timeout in waiting for its neighbour.
     fn decline_on_timeout(&mut self, extent: &Extent, now: Mono) -> Result<Option<Batch>, EngineError> {
         let Some(Merging { number, .. }) = self.open_merging(extent)? else { return Ok(None) };
         // A shard that evaluates has no pending retirement.
-        if !self.evaluates() || self.split.is_retired() {
+        if !self.evaluates() || self.split.is_retired() || self.is_resizing() {
             return Ok(None);
         }
         let waits = &mut self.split.merge.waits;

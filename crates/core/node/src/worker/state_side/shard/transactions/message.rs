@@ -1,0 +1,176 @@
+//! The messages between the leaders of a transaction, as Protocol Buffers. Tags are never reused.
+
+use bytes::Bytes;
+use command::{SessionId, SlotRange};
+use state::transaction::{Key, Needs, Records, TransactionId};
+use stdx::NodeId;
+
+/// One round's messages from one shard to another.
+#[derive(prost::Message)]
+pub(super) struct Envelope {
+    #[prost(uint32, tag = 1)]
+    pub from: u32,
+    #[prost(message, repeated, tag = 2)]
+    pub messages: Vec<Message>,
+}
+
+#[derive(Clone, prost::Message)]
+pub(super) struct Message {
+    #[prost(message, required, tag = 1)]
+    pub id: TransactionId,
+    /// Numbers an attempt's `Lock` messages. Their answers and `Release` repeat it.
+    #[prost(uint32, tag = 2)]
+    pub round: u32,
+    #[prost(oneof = "Body", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17")]
+    pub body: Option<Body>,
+}
+
+#[derive(Clone, prost::Oneof)]
+pub(super) enum Body {
+    #[prost(message, tag = 3)]
+    Lock(Lock),
+    #[prost(message, tag = 4)]
+    Granted(Granted),
+    /// The locks are taken. `Granted` follows when they are free.
+    #[prost(message, tag = 5)]
+    Queued(()),
+    /// The grant that was to be extended is gone, or was given up because the further locks are taken.
+    #[prost(message, tag = 6)]
+    Lost(()),
+    /// The shard has other slots than the coordinator thinks, or a restore is replacing it.
+    #[prost(message, tag = 7)]
+    Refused(()),
+    /// Drops locks in memory, unless a later round has asked for them.
+    #[prost(message, tag = 8)]
+    Release(()),
+    #[prost(message, tag = 9)]
+    Prepare(Prepare),
+    #[prost(bool, tag = 10)]
+    Vote(bool),
+    /// From the coordinator to itself: the decision entry is applied.
+    #[prost(message, tag = 11)]
+    Decided(()),
+    #[prost(message, tag = 12)]
+    Commit(()),
+    #[prost(message, tag = 13)]
+    Abort(()),
+    #[prost(message, tag = 14)]
+    Installed(()),
+    /// A participant has held its locks for long. Says whether it has prepared.
+    #[prost(bool, tag = 15)]
+    Inquire(bool),
+    /// A key that a blocked command waits for has changed.
+    #[prost(message, tag = 16)]
+    Wake(Key),
+    #[prost(message, tag = 17)]
+    Unwatch(Watcher),
+}
+
+/// Asks for locks and records.
+#[derive(Clone, prost::Message)]
+pub(super) struct Lock {
+    #[prost(message, required, tag = 1)]
+    pub needs: Needs,
+    #[prost(bool, tag = 2)]
+    pub is_exclusive: bool,
+    /// The grant that it adds to.
+    #[prost(fixed64, optional, tag = 3)]
+    pub extends: Option<u64>,
+    /// The participant's slots in the coordinator's cluster map.
+    #[prost(uint32, tag = 4)]
+    pub first_slot: u32,
+    #[prost(uint32, tag = 5)]
+    pub last_slot: u32,
+    /// The locks are dropped when this node becomes unreachable, or after this time.
+    #[prost(uint64, tag = 6)]
+    pub node: u64,
+    #[prost(uint32, tag = 7)]
+    pub hold_ms: u32,
+    /// Whether the grant depends on all proposals so far, because one holds an earlier request of the same connection.
+    #[prost(bool, tag = 8)]
+    pub follows_proposals: bool,
+    #[prost(message, optional, tag = 9)]
+    pub watch: Option<Watch>,
+    /// The keys whose next change is reported by `Wake`.
+    #[prost(message, repeated, tag = 10)]
+    pub awaited: Vec<Key>,
+}
+
+/// Registers watches under the locks, or checks them.
+#[derive(Clone, prost::Message)]
+pub(super) struct Watch {
+    #[prost(message, required, tag = 1)]
+    pub watcher: Watcher,
+    #[prost(message, repeated, tag = 2)]
+    pub keys: Vec<Key>,
+    #[prost(bool, tag = 3)]
+    pub is_check: bool,
+}
+
+/// The session under which a participant keeps watches.
+#[derive(Clone, Copy, prost::Message)]
+pub(super) struct Watcher {
+    #[prost(uint64, tag = 1)]
+    pub node: u64,
+    #[prost(fixed64, tag = 2)]
+    pub client: u64,
+}
+
+#[derive(Clone, prost::Message)]
+pub(super) struct Granted {
+    /// Random, and the same for as long as the locks are held without a gap.
+    #[prost(fixed64, tag = 1)]
+    pub grant: u64,
+    #[prost(message, required, tag = 2)]
+    pub records: Records,
+    #[prost(uint64, tag = 3)]
+    pub time_ms: u64,
+    /// The records depend on proposals that are not applied yet. Only a logged vote shows that those have committed.
+    #[prost(bool, tag = 4)]
+    pub is_unapplied: bool,
+    #[prost(bool, tag = 5)]
+    pub is_disk_full: bool,
+    /// A watched key has changed, or the watches could not be registered.
+    #[prost(bool, tag = 6)]
+    pub has_failed_watch: bool,
+}
+
+/// Asks for a vote.
+#[derive(Clone, prost::Message)]
+pub(super) struct Prepare {
+    #[prost(fixed64, tag = 1)]
+    pub grant: u64,
+    /// The transaction's time.
+    #[prost(uint64, tag = 2)]
+    pub time_ms: u64,
+    /// The encoded `Changes` for the prepare record; `None` if the transaction logs nothing.
+    #[prost(bytes = "bytes", optional, tag = 3)]
+    pub changes: Option<Bytes>,
+}
+
+impl Message {
+    pub fn new(id: TransactionId, body: Body) -> Message {
+        Message::of_round(id, 0, body)
+    }
+
+    pub fn of_round(id: TransactionId, round: u32, body: Body) -> Message {
+        Message { id, round, body: Some(body) }
+    }
+
+    /// Whether handling it may take long.
+    pub fn is_large(&self) -> bool {
+        matches!(&self.body, Some(Body::Lock(lock)) if lock.needs.is_large())
+    }
+}
+
+impl Lock {
+    pub fn slots(&self) -> SlotRange {
+        SlotRange { start: self.first_slot as u16, end: self.last_slot as u16 }
+    }
+}
+
+impl From<Watcher> for SessionId {
+    fn from(Watcher { node, client }: Watcher) -> SessionId {
+        SessionId { node: NodeId(node), client }
+    }
+}

@@ -1,0 +1,139 @@
+//! Installs a committed transaction's changes in a shard, with the bookkeeping of any other write.
+
+use super::Changes;
+use super::changes::Operation;
+use super::fetch::{Entry, stored_key};
+use crate::ctx::Ctx;
+use crate::env::Env;
+use crate::notifications::Notice;
+use crate::proposal::{LeaderContext, ProposalBuilder};
+use crate::records::{self, Home, Kind, Name, Record, damaged};
+use crate::reply::{Outcome, Stop};
+use crate::{DATABASES_MAX, dispatch, eviction, scripting};
+use bytes::Bytes;
+use command::{Command, Reply};
+use std::collections::BTreeSet;
+use storage::EngineError;
+
+/// Where the version lies in the key of a Sub record: behind kind, keyspace and slot. A Garbage record has one byte more.
+const VERSION_AT: usize = 1 + 4 + 2;
+
+impl ProposalBuilder {
+    /// Installs the coordinator's own changes, and publishes the transaction's messages with them.
+    ///
+    /// # Errors
+    /// When the engine cannot read.
+    pub fn install(
+        &mut self,
+        on: &mut LeaderContext<'_>,
+        env: Env,
+        changes: Changes,
+        notices: Vec<Notice>,
+    ) -> Result<(), EngineError> {
+        self.run(on, env, |ctx| {
+            install(ctx, changes)?;
+            let txn = ctx.txn()?;
+            notices.into_iter().for_each(|notice| txn.publish(notice));
+            Ok(Reply::Null)
+        })?;
+        Ok(())
+    }
+}
+
+pub(super) fn install(ctx: &mut Ctx<'_>, changes: Changes) -> Result<(), EngineError> {
+    try_install(ctx, changes).map_err(|stop| match stop {
+        Stop::Engine(error) => error,
+        Stop::Reply(_) => damaged("the changes of a transaction cannot be installed"),
+    })
+}
+
+fn try_install(ctx: &mut Ctx<'_>, changes: Changes) -> Outcome<()> {
+    let txn = ctx.txn()?;
+    txn.draft.touched.iter_mut().for_each(|touched| touched.by = changes.writer());
+    // The run has produced the keyspace events.
+    let notices = txn.draft.notices.len();
+    for Operation { db, args } in changes.operations {
+        (ctx.env.db, ctx.env.databases) = (db as u16, DATABASES_MAX);
+        dispatch::run(ctx, &Command::parse(args.into_iter().collect()).map_err(Stop::Reply)?)?;
+    }
+    ctx.touches = true;
+    let shift = ctx.txn()?.next_version()?.saturating_sub(changes.first_version);
+    ctx.txn()?.raise_next_version(changes.next_version + shift)?;
+    let mut installer = Installer { first_version: changes.first_version, shift, garbage: BTreeSet::new() };
+    changes.entries.into_iter().try_for_each(|entry| installer.install(ctx, entry))?;
+    ctx.txn()?.draft.notices.truncate(notices);
+    Ok(())
+}
+
+struct Installer {
+    /// Versions from here on are raised by `shift`, above those that the shard has allocated since its grant.
+    first_version: u64,
+    shift: u64,
+    /// The keys of the Garbage records so far.
+    garbage: BTreeSet<Bytes>,
+}
+
+impl Installer {
+    fn version(&self, version: u64) -> u64 {
+        if version < self.first_version { version } else { version + self.shift }
+    }
+
+    /// The key with the shard's version in place of the run's, which lies at `at`.
+    fn renumbered(&self, key: &[u8], at: usize) -> Outcome<Bytes> {
+        let mut key = key.to_vec();
+        let field =
+            key.get_mut(at..).and_then(<[u8]>::first_chunk_mut).ok_or_else(|| damaged("a key without a version"))?;
+        *field = self.version(u64::from_be_bytes(*field)).to_be_bytes();
+        Ok(key.into())
+    }
+
+    fn install(&mut self, ctx: &mut Ctx<'_>, Entry { key, value }: Entry) -> Outcome<()> {
+        let (mut key, db) = stored_key(ctx, &key)?;
+        let kind = key.first().copied();
+        let is = |other: Kind| kind == Some(other as u8);
+        if is(Kind::Sub) || is(Kind::Garbage) {
+            key = self.renumbered(&key, VERSION_AT + usize::from(is(Kind::Garbage)))?;
+        }
+        match value {
+            value if is(Kind::Meta) => self.install_key(ctx, &records::meta_of_locator(db, &key[1..]), value)?,
+            // The cache evicts by itself.
+            value if is(Kind::Script) => value.map_or(Ok(()), |value| scripting::adopt_script(ctx, &key, &value))?,
+            Some(mut end) if is(Kind::Garbage) => {
+                if !end.is_empty() {
+                    end = self.renumbered(&records::in_keyspace(&end, ctx.keyspace(db)?), VERSION_AT)?;
+                }
+                self.garbage.insert(key.clone());
+                ctx.txn()?.put_garbage_until(key, end);
+            }
+            Some(value) => ctx.txn()?.put(key, value),
+            None => ctx.txn()?.delete(key),
+        }
+        Ok(())
+    }
+
+    fn install_key(&self, ctx: &mut Ctx<'_>, name: &Name, value: Option<Bytes>) -> Outcome<()> {
+        let old = ctx.get(name.record())?.as_ref().map(Record::decode).transpose()?;
+        if let Some(old) = &old
+            && let Some(home) = old.home()?
+        {
+            ctx.txn()?.overlay.numbers.outlines.forget(name, home);
+            if self.garbage.contains(&records::garbage_collection(&records::sub_prefix(
+                name.keyspace(),
+                home.slot,
+                home.version,
+            ))) {
+                eviction::discarded(ctx, name, old)?;
+            }
+        }
+        let Some(new) = value.as_ref().map(Record::decode).transpose()? else {
+            return match old {
+                Some(old) => ctx.detach(name, &old),
+                None => ctx.touch(name),
+            };
+        };
+        let Some(home) = new.home()? else { return ctx.update(name, old.as_ref(), new.head, &[&new.body]) };
+        assert_eq!(home.slot, name.slot(), "a key's Sub records lie in its own slot");
+        let home = Home { version: self.version(home.version), ..home };
+        ctx.update(name, old.as_ref(), new.head, &[&home.encode(), &new.body[Home::LEN..]])
+    }
+}

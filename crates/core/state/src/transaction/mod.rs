@@ -1,0 +1,44 @@
+//! The evaluator's part in transactions across the shards of a `single` namespace.
+//!
+//! ```text
+//!   participant                          coordinator
+//!     fetch: Needs ─▶ Records ─────────▶ Fetched: a partial view of the whole namespace
+//!               ▲                           │ run: the ordinary evaluator, over a private overlay
+//!               └──────── Run::Missed ◀─────┤
+//!     install ◀───── Changes ◀── Run::Done ◀┘
+//! ```
+//!
+//! Keyspace IDs differ between shards. Records between shards therefore have the database number in place of the keyspace.
+//!
+//! Invariants:
+//! - A run that has missed anything is discarded, errors included.
+//! - Only the holder of a lock changes its keys, apart from the deletion of expired ones for another shared holder.
+//! - Installing cannot be refused.
+//!
+//! Not here: the protocol that orders these steps (crate `node`).
+
+mod changes;
+mod fetch;
+mod guard;
+mod install;
+mod locks;
+mod needs;
+mod record;
+mod run;
+mod speculation;
+mod view;
+
+pub use changes::Changes;
+pub use fetch::Records;
+pub use guard::{is_confined, names_undeclared_keys, spans_namespace};
+pub use locks::{LockSet, Locks, PreparedLocks, TransactionId};
+pub use needs::{Key, Needs};
+pub use record::OpenTransactions;
+pub use run::{Call, Finished, Run};
+pub use view::Fetched;
+
+pub(crate) use guard::{check_key, require_all_shards, run_command, script_not_found};
+pub(crate) use speculation::Speculation;
+
+/// The most bytes that a transaction reads from its shards, and the most that it changes. It has room for the largest value.
+pub const TRANSACTION_BYTES_MAX: usize = command::MAX_VALUE_BYTES + (16 << 20);

@@ -1,0 +1,136 @@
+//! Commands in a run over fetched records. After a miss the run goes on with wrong data, only to find further misses.
+
+use super::changes::Operation;
+use super::fetch::Fullness;
+use super::needs::{Listing, Needs};
+use super::{Fetched, spans_namespace};
+use crate::DATABASES_MAX;
+use crate::ctx::Ctx;
+use crate::dispatch::{self, Row};
+use crate::parse::is;
+use crate::reply::{Outcome, Stop};
+use bytes::Bytes;
+use command::{Command, Reply};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use storage::EngineError;
+
+/// The commands that a request runs after the first miss. Wrong data may keep a script's loop from ending.
+const BLIND_COMMANDS_MAX: u32 = 4_096;
+
+/// The state of one run.
+#[derive(Debug)]
+pub(crate) struct Speculation {
+    missed: RefCell<Needs>,
+    pub(super) blind_commands: Cell<u32>,
+    /// Whether the current command looks for a script on the other shards too.
+    pub(super) searches_scripts: Cell<bool>,
+    has_flushed_scripts: Cell<bool>,
+    /// Whether all shards are locked as a whole.
+    pub is_whole: bool,
+    listings: BTreeSet<Listing>,
+    pub fullness: Fullness,
+}
+
+/// Unwinds a command that cannot go on without a record.
+pub(super) fn missed() -> EngineError {
+    EngineError::Io("a transaction has not fetched a record".to_owned())
+}
+
+impl Speculation {
+    pub(super) fn new(fetched: &Fetched) -> Speculation {
+        Speculation {
+            missed: RefCell::default(),
+            blind_commands: Cell::new(0),
+            searches_scripts: Cell::new(false),
+            has_flushed_scripts: Cell::new(false),
+            is_whole: fetched.is_whole(),
+            listings: fetched.listings(),
+            fullness: fetched.shards.values().map(|shard| shard.fullness).max().unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn miss(&self, note: impl FnOnce(&mut Needs)) {
+        note(&mut self.missed.borrow_mut());
+    }
+
+    pub(super) fn has_missed(&self) -> bool {
+        !self.missed.borrow().is_empty()
+    }
+
+    pub(super) fn take_missed(&self) -> Needs {
+        self.missed.take()
+    }
+
+    /// Fails unless all shards are locked as a whole.
+    pub fn require_whole(&self) -> Result<(), EngineError> {
+        if self.is_whole {
+            return Ok(());
+        }
+        self.miss(|needs| needs.is_whole = true);
+        Err(missed())
+    }
+
+    /// Fails unless the names that a command walks were fetched.
+    fn require_listing(&self, ctx: &mut Ctx<'_>, command: &Command) -> Outcome<()> {
+        let all = Bytes::from_static(b"*");
+        let pattern = match command.spec.name {
+            "keys" => Some(command.args[1].clone()),
+            "scan" => {
+                let option = command.args[2..].chunks_exact(2).rfind(|option| is(&option[0], "match"));
+                Some(option.map_or(all, |option| option[1].clone()))
+            }
+            // The run may have deleted the keys of a sample.
+            "randomkey" => (ctx.effects_bytes() > 0).then_some(all),
+            _ => return Ok(()),
+        };
+        let listing = Listing { db: ctx.keyspace(ctx.env.db)?, pattern };
+        if listing.db >= DATABASES_MAX.into() || self.listings.contains(&listing) {
+            return Ok(());
+        }
+        self.miss(|needs| {
+            needs.listings.push(listing);
+            needs.is_whole = true;
+        });
+        Err(missed().into())
+    }
+}
+
+pub(super) fn run_command(speculation: &Speculation, ctx: &mut Ctx<'_>, row: &Row, command: &Command) -> Outcome {
+    // The participants record the accesses.
+    ctx.touches = false;
+    let blind = speculation.blind_commands.get() + u32::from(speculation.has_missed());
+    if speculation.blind_commands.replace(blind) > BLIND_COMMANDS_MAX && ctx.in_script() {
+        return Err(missed().into());
+    }
+    let is_by_digest = matches!(row.name, "evalsha" | "evalsha_ro" | "script|exists");
+    speculation.searches_scripts.set(is_by_digest && !speculation.has_flushed_scripts.get());
+    let depth = ctx.txn()?.savepoints();
+    ctx.txn()?.save();
+    let outcome = if spans_namespace(command) {
+        run_on_namespace(speculation, ctx, row, command)
+    } else {
+        dispatch::run_row(ctx, row, command)
+    };
+    if !matches!(outcome, Err(Stop::Engine(_))) {
+        ctx.txn()?.keep();
+        return outcome;
+    }
+    ctx.txn()?.undo_to(depth);
+    if speculation.has_missed() { Ok(Reply::Null) } else { outcome }
+}
+
+fn run_on_namespace(speculation: &Speculation, ctx: &mut Ctx<'_>, row: &Row, command: &Command) -> Outcome {
+    speculation.require_listing(ctx, command)?;
+    speculation.require_whole()?;
+    // Settings have no effect within a run, and the gateway has validated them.
+    let reply = if row.name == "config|set" { Reply::OK } else { dispatch::run_row(ctx, row, command)? };
+    if row.name == "script|flush" {
+        speculation.has_flushed_scripts.set(true);
+    }
+    // Libraries are sent as records, because compiling them again could fail.
+    if row.writes && !row.name.starts_with("function|") {
+        Operation::record(ctx, command)?;
+    }
+    Ok(reply)
+}

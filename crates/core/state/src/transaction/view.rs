@@ -1,0 +1,294 @@
+//! The records that a coordinator has fetched, readable as if one shard held the whole namespace.
+
+use super::fetch::{Entry, Records, span_weight};
+use super::needs::{Key, Listing, Span};
+use super::speculation::{Speculation, missed};
+use crate::DATABASES_MAX;
+use crate::records::{self, KeyBuf, Kind, Part, Record, System, keyspace_of_record, slot_of_record};
+use bytes::Bytes;
+use command::SlotRange;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use storage::{EngineError, View, Visit};
+
+/// The records of a collection that a miss fetches at least. A scan fetches `GROWTH` times what it has already read.
+const WINDOW: u64 = 64;
+const GROWTH: u64 = 8;
+/// The length of a collection's prefix in the keys of its Sub records.
+pub(super) const SUB_PREFIX_BYTES: usize = 1 + 4 + records::Home::LEN;
+/// The key count of a database that is not locked as a whole. No command reports it.
+const UNKNOWN_COUNT: u64 = 1 << 40;
+
+/// The records from one shard.
+#[derive(Debug)]
+pub(super) struct FromShard {
+    pub slots: SlotRange,
+    pub entries: BTreeMap<Bytes, Option<Bytes>>,
+    /// Disjoint ranges of which `entries` has every record: their ends by their starts.
+    covered: BTreeMap<Bytes, Bytes>,
+    /// The key of each collection's Meta record, by its prefix.
+    pub owners: BTreeMap<KeyBuf, Bytes>,
+    listings: BTreeSet<Listing>,
+    listed: BTreeMap<Bytes, Bytes>,
+    counts: Vec<u64>,
+    next_version: u64,
+    pub fullness: super::fetch::Fullness,
+    bytes: usize,
+}
+
+impl FromShard {
+    fn new(slots: SlotRange) -> FromShard {
+        let (entries, covered, owners, listings, listed, counts, fullness) = Default::default();
+        FromShard { slots, entries, covered, owners, listings, listed, counts, next_version: 0, fullness, bytes: 0 }
+    }
+
+    fn cover(&mut self, Span { mut start, mut end, .. }: Span) {
+        while let Some((from, to)) = self.covered.range(..=end.clone()).next_back().filter(|(_, to)| **to >= start) {
+            let from = from.clone();
+            (start, end) = (start.min(from.clone()), end.max(to.clone()));
+            self.covered.remove(&from);
+        }
+        self.covered.insert(start, end);
+    }
+
+    /// The covered range that holds or ends at `key`; else the empty range there.
+    fn covered_at<'a>(&'a self, key: &'a [u8]) -> (&'a [u8], &'a [u8]) {
+        let before = self.covered.range::<[u8], _>((Unbounded, Included(key))).next_back();
+        before.filter(|(_, end)| key <= &end[..]).map_or((key, key), |(start, end)| (start, end))
+    }
+}
+
+/// What a transaction has fetched, by the first slot of each shard.
+#[derive(Debug, Default)]
+pub struct Fetched {
+    pub(super) shards: BTreeMap<u16, FromShard>,
+}
+
+impl Fetched {
+    /// Adds records of the shard with these slots.
+    pub fn add(&mut self, slots: SlotRange, records: Records) {
+        let shard = self.shards.entry(slots.start).or_insert_with(|| FromShard::new(slots));
+        for Entry { key, value } in records.entries {
+            let meta = value.as_ref().filter(|_| key.first() == Some(&(Kind::Meta as u8)));
+            if let Some(home) = meta.and_then(|value| Record::decode(value).and_then(|record| record.home()).ok()?) {
+                let db = keyspace_of_record(&key).unwrap_or(0);
+                shard.owners.insert(records::sub_prefix(db, home.slot, home.version), key.clone());
+            }
+            shard.entries.insert(key, value);
+        }
+        records.covered.into_iter().for_each(|span| shard.cover(span));
+        shard.listings.extend(records.listings);
+        shard.listed.extend(records.listed.into_iter().filter_map(|entry| Some((entry.key, entry.value?))));
+        if !records.counts.is_empty() {
+            shard.counts = records.counts;
+        }
+        (shard.next_version, shard.fullness) = (records.next_version, records.fullness);
+        shard.bytes = shard.bytes.saturating_add(records.bytes as usize);
+    }
+
+    /// Drops the records of a shard whose locks were given up.
+    pub fn forget(&mut self, slots: SlotRange) {
+        self.shards.remove(&slots.start);
+    }
+
+    /// The size of the records. Beyond `TRANSACTION_BYTES_MAX` they may be incomplete.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.shards.values().map(|shard| shard.bytes).fold(0, usize::saturating_add)
+    }
+
+    /// The shard of a record that lies in a slot.
+    pub(super) fn shard_of(&self, key: &[u8]) -> Option<&FromShard> {
+        let slot = slot_of_record(key)?;
+        self.shards.range(..=slot.0).next_back().map(|(_, shard)| shard).filter(|shard| shard.slots.contains(slot))
+    }
+
+    /// Whether every shard of the namespace has answered, and meets a condition.
+    fn all(&self, meets: impl Fn(&FromShard) -> bool) -> bool {
+        let follow = |next, shard: &FromShard| (shard.slots.start == next && meets(shard)).then(|| shard.slots.end + 1);
+        self.shards.values().try_fold(0, follow) == Some(command::SLOT_COUNT)
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        self.all(|shard| !shard.counts.is_empty())
+    }
+
+    /// The listings that all shards have sent.
+    pub(super) fn listings(&self) -> BTreeSet<Listing> {
+        let of_first = self.shards.values().take(1).flat_map(|shard| &shard.listings);
+        of_first.filter(|listing| self.all(|shard| shard.listings.contains(listing))).cloned().collect()
+    }
+
+    /// A version above those of all fetched collections, and of the groups in their streams.
+    pub(super) fn next_version(&self) -> u64 {
+        self.shards.values().map(|shard| shard.next_version).max().unwrap_or(1)
+    }
+}
+
+/// The base of a run. A database's keyspace is its number. Whatever was not fetched is noted as a miss.
+pub(super) struct FetchedView<'a> {
+    pub fetched: &'a Fetched,
+    /// The coordinator's shard, for scripts, functions and settings.
+    pub own: &'a dyn View,
+    pub speculation: &'a Speculation,
+}
+
+fn is(key: &[u8], kind: Kind) -> bool {
+    key.first() == Some(&(kind as u8))
+}
+
+fn number(n: u64) -> Option<Bytes> {
+    Some(Bytes::copy_from_slice(&n.to_be_bytes()))
+}
+
+/// `None` for the keyspace that a flush in this run has allocated.
+fn database_of(key: &[u8]) -> Option<u16> {
+    keyspace_of_record(key).filter(|db| *db < DATABASES_MAX.into()).map(|db| db as u16)
+}
+
+impl FetchedView<'_> {
+    fn get_meta(&self, key: &[u8]) -> Option<Bytes> {
+        let db = database_of(key)?;
+        let known = self.fetched.shard_of(key).and_then(|shard| shard.entries.get(key));
+        if known.is_none() {
+            self.speculation.miss(|needs| needs.keys.push(Key::new(db, records::user_key_of_meta(key))));
+        }
+        known?.clone()
+    }
+
+    /// The shard of the fetched collection that a Sub or Garbage record belongs to. Other collections were created in this run.
+    fn collection_of(&self, key: &[u8]) -> Option<&FromShard> {
+        let locator = key.get(if is(key, Kind::Sub) { 1.. } else { 2.. })?.get(..SUB_PREFIX_BYTES - 1)?;
+        let prefix = KeyBuf::from_iter([Kind::Sub as u8].iter().chain(locator).copied());
+        self.fetched.shard_of(key).filter(|shard| shard.owners.contains_key(&prefix))
+    }
+
+    /// A record that a command looks up by name reads as absent, so that one run finds all such misses. A record that must exist
+    /// fails the command.
+    fn get_sub(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let Some(shard) = self.collection_of(key) else { return Ok(None) };
+        match shard.entries.get(key) {
+            Some(value) => return Ok(value.clone()),
+            None if key < shard.covered_at(key).1 => return Ok(None),
+            None => self.speculation.miss(|needs| needs.records.push(Bytes::copy_from_slice(key))),
+        }
+        let (prefix, suffix) = key.split_at(key.len().min(SUB_PREFIX_BYTES + 1));
+        let is_part = |part: Part| prefix.last() == Some(&(part as u8));
+        if [Part::Member, Part::Entry, Part::Group, Part::Consumer, Part::Pending].into_iter().any(is_part) {
+            return Ok(None);
+        }
+        if let Some(index) = suffix.try_into().ok().map(u64::from_be_bytes).filter(|_| is_part(Part::Element)) {
+            // The bounds keep the scans away from the tombstones behind a queue.
+            let at = |index: u64| [prefix, &index.to_be_bytes()].concat();
+            self.miss_span(&at(index.saturating_sub(WINDOW)), key, true, WINDOW);
+            self.miss_span(&at(index.saturating_add(1)), &at(index.saturating_add(WINDOW)), false, WINDOW);
+        } else if is_part(Part::Fragment) {
+            self.miss_span(key, &records::successor(prefix), false, WINDOW);
+        }
+        Err(missed())
+    }
+
+    fn miss_span(&self, start: &[u8], end: &[u8], is_reverse: bool, limit: u64) {
+        let (start, end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
+        self.speculation.miss(|needs| needs.spans.push(Span { start, end, is_reverse, limit }));
+    }
+
+    /// A script from another shard's cache.
+    fn get_script(&self, key: &[u8]) -> Option<Bytes> {
+        let found = self.fetched.shards.values().find_map(|shard| shard.entries.get(key)?.clone());
+        if found.is_none() && !self.fetched.all(|shard| shard.entries.contains_key(key)) {
+            self.speculation.miss(|needs| needs.records.push(Bytes::copy_from_slice(key)));
+        }
+        found
+    }
+
+    fn count(&self, db: u16) -> u64 {
+        let counts = self.fetched.shards.values().filter_map(|shard| shard.counts.get(usize::from(db)));
+        if self.speculation.is_whole { counts.sum() } else { UNKNOWN_COUNT }
+    }
+
+    fn scan_collection(&self, start: &[u8], end: &[u8], is_reverse: bool, visit: Visit<'_>) -> Result<(), EngineError> {
+        let Some(shard) = self.collection_of(start) else { return Ok(()) };
+        let (known, missing) = if is_reverse {
+            let from = shard.covered_at(end).0.max(start);
+            ((from, end), (start, from))
+        } else {
+            let to = shard.covered_at(start).1.min(end);
+            ((start, to), (to, end))
+        };
+        let entries = shard.entries.range::<[u8], _>((Included(known.0), Excluded(known.1)));
+        let mut weight = 0;
+        let present = entries.filter_map(|(key, value)| Some((key, value.as_ref()?)));
+        if !visit_all(present.inspect(|(_, value)| weight += span_weight(value)), is_reverse, visit)
+            || missing.0 == missing.1
+        {
+            return Ok(());
+        }
+        self.miss_span(missing.0, missing.1, is_reverse, WINDOW.max(weight * GROWTH));
+        Err(missed())
+    }
+
+    fn scan_any(&self, start: &[u8], end: &[u8], is_reverse: bool, visit: Visit<'_>) -> Result<(), EngineError> {
+        if start >= end {
+            return Ok(());
+        }
+        if is(start, Kind::Sub) || is(start, Kind::Garbage) {
+            return self.scan_collection(start, end, is_reverse, visit);
+        }
+        if is(start, Kind::Script) || is(start, Kind::Library) {
+            return if is_reverse {
+                self.own.scan_reverse(start, end, visit)
+            } else {
+                self.own.scan(start, end, visit)
+            };
+        }
+        let shards = self.fetched.shards.values();
+        if is(start, Kind::Meta) {
+            visit_all(
+                shards.flat_map(|shard| shard.listed.range::<[u8], _>((Included(start), Excluded(end)))),
+                is_reverse,
+                visit,
+            );
+        } else if is(start, Kind::Directory) {
+            // The highest database tells how many there are.
+            let db = shards.map(|shard| shard.counts.len() as u16).max().unwrap_or(0).saturating_sub(1);
+            let _ = visit(&records::directory_key(db), &Bytes::copy_from_slice(&u32::from(db).to_be_bytes()));
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether `visit` wants more.
+fn visit_all<'a>(
+    mut records: impl DoubleEndedIterator<Item = (&'a Bytes, &'a Bytes)>,
+    is_reverse: bool,
+    visit: Visit<'_>,
+) -> bool {
+    let wants_more = |(key, value): (&Bytes, &Bytes)| visit(key, value).is_continue();
+    if is_reverse { records.rev().all(wants_more) } else { records.all(wants_more) }
+}
+
+impl View for FetchedView<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Ok(match key {
+            _ if is(key, Kind::Meta) => self.get_meta(key),
+            _ if is(key, Kind::Sub) => self.get_sub(key)?,
+            _ if is(key, Kind::Count) => database_of(key).and_then(|db| number(self.count(db))),
+            _ if is(key, Kind::Script) && self.speculation.searches_scripts.get() => {
+                self.own.get(key)?.or_else(|| self.get_script(key))
+            }
+            _ if is(key, Kind::Script) || is(key, Kind::Library) => self.own.get(key)?,
+            _ if key == records::system_key(System::Notifications) => self.own.get(key)?,
+            _ if key == records::system_key(System::NextVersion) => number(self.fetched.next_version()),
+            _ => None,
+        })
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
+        self.scan_any(start, end, false, visit)
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
+        self.scan_any(start, end, true, visit)
+    }
+}

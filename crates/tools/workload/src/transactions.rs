@@ -1,0 +1,107 @@
+//! Appends to lists of unique tokens, and reads of them, over any keys: alone, pipelined, in `MULTI`, and in scripts that declare no key.
+//!
+//! The final contents give each key's order of versions. The checker looks for a cycle among the dependencies that follow from it,
+//! real time and the order of each pipeline. Without one, the history is strictly serializable.
+
+mod graph;
+mod judge;
+#[cfg(test)]
+mod tests;
+
+use crate::key_pool::{KeyPool, UseLimit};
+use crate::options::{Pace, words};
+use crate::{ClientId, Namespace, Operation, Options, Request, Step, Violation, Workload};
+use bytes::Bytes;
+use stdx::{Mono, Rng};
+
+const NAME: &str = "transactions";
+const USE_LIMIT: UseLimit = UseLimit { uses: 100, unknown: u32::MAX };
+/// With this length, a list spills into Sub records halfway through its use.
+const TOKEN_BYTES: usize = 40;
+/// The most commands of a transaction, and the most transactions of a pipeline.
+const LENGTH_MAX: u64 = 4;
+/// Runs the commands in its arguments, whose words are joined by spaces.
+const SCRIPT: &[u8] = b"local r={} for i,c in ipairs(ARGV) do local w={} for s in c:gmatch('%S+') do w[#w+1]=s end r[i]=redis.call(unpack(w)) end return r";
+
+/// See the module.
+#[derive(Debug)]
+pub struct Transactions {
+    pace: Pace,
+    pool: KeyPool,
+    tokens: u64,
+    /// Of 10 transactions, how many only read, and how many are a single command.
+    reads: u64,
+    singles: u64,
+}
+
+impl Transactions {
+    /// A workload whose mix is drawn from `seed`.
+    #[must_use]
+    pub fn new(options: &Options, seed: u64) -> Transactions {
+        let (mut mix, options) = (
+            Rng::new(seed),
+            &Options { namespaces: vec![Namespace::Plain], keys: options.keys.max(3), ..options.clone() },
+        );
+        Transactions {
+            pace: Pace::new(options),
+            pool: KeyPool::new(options, NAME, USE_LIMIT),
+            tokens: 0,
+            reads: mix.range(2, 8),
+            singles: mix.range(2, 9),
+        }
+    }
+
+    fn command(&mut self, may_write: bool, rng: &mut Rng) -> Vec<Bytes> {
+        let key = self.pool.name(self.pool.pick(rng)).clone();
+        self.pool.used(&key, true);
+        if may_write && !rng.one_in(3) {
+            self.tokens += 1;
+            return words(&[b"RPUSH", &key, format!("{:.<TOKEN_BYTES$}", self.tokens).as_bytes()]);
+        }
+        if rng.one_in(8) { read_all(&key) } else { words(&[b"LLEN", &key]) }
+    }
+
+    fn transaction(&mut self, rng: &mut Rng) -> Vec<Vec<Bytes>> {
+        let may_write = rng.below(10) >= self.reads;
+        if rng.below(10) < self.singles {
+            return vec![self.command(may_write, rng)];
+        }
+        let commands = Vec::from_iter((0..rng.range(2, LENGTH_MAX + 1)).map(|_| self.command(may_write, rng)));
+        if !rng.one_in(3) {
+            return [vec![words(&[b"MULTI"])], commands, vec![words(&[b"EXEC"])]].concat();
+        }
+        let mut eval = words(&[if may_write { b"EVAL" } else { b"EVAL_RO" }, SCRIPT, b"0"]);
+        eval.extend(commands.iter().map(|command| Bytes::from(command.join(&b' '))));
+        vec![eval]
+    }
+}
+
+fn read_all(key: &[u8]) -> Vec<Bytes> {
+    words(&[b"LRANGE", key, b"0", b"-1"])
+}
+
+impl Workload for Transactions {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn next(&mut self, client: ClientId, _now: Mono, rng: &mut Rng) -> Step {
+        self.pace.idle(client, rng).unwrap_or_else(|| {
+            let count = if rng.one_in(4) { rng.range(2, LENGTH_MAX + 1) } else { 1 };
+            Step::Send(Request {
+                namespace: Namespace::Plain,
+                commands: (0..count).flat_map(|_| self.transaction(rng)).collect(),
+            })
+        })
+    }
+
+    fn ended(&mut self, _operation: &Operation) {}
+
+    fn conclusion(&mut self) -> Vec<Request> {
+        self.pool.conclusion(read_all)
+    }
+
+    fn check(&self, history: &[Operation]) -> Result<(), Violation> {
+        judge::judge(self.pool.prefix(), history)
+    }
+}

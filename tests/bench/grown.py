@@ -1,0 +1,126 @@
+"""A `single` namespace on several shards, beside the same namespace on one."""
+
+import json
+import os
+import shutil
+import statistics
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from types import SimpleNamespace
+
+from e2e.bullmq import PACKAGES, SHOP
+from e2e.harness import cgroups, proc
+from e2e.harness.nodes import Nodes
+from e2e.harness.resp import Connection
+from e2e.harness.restores import succeeds
+from e2e.harness.schedules import metric
+from e2e.harness.slots import tag_for
+from e2e.harness.transfers import Transfers
+
+from . import generators
+from .results import Bench, Result
+
+SETTINGS = {"namespaces.cluster.shards": 1}
+SECONDS = 4
+# Six nodes with this quota leave the load generator a third of two cores.
+CPU_QUOTA_US, CPU_PERIOD_US = 4_000, 20_000
+VALUE_BYTES = 1024
+GROWTH_SECONDS = 900
+
+
+def grow(system: Nodes, shards: int) -> None:
+    succeeds(system.nodes[0], "namespace", "set", "default", "--shards", shards, "--no-wait")
+    proc.wait_for("the growth", lambda: len(system.shards("default")) == shards, GROWTH_SECONDS, every=0.5)
+
+
+def compare(bench: Bench, work: str, sides: list, measure: Callable, least: float | None) -> Result:
+    """The median rates of two sides, which run in turn."""
+    runs = [[measure(side) for side in sides] for _ in range(bench.runs)]
+    ours, peer = map(statistics.median, zip(*runs, strict=True))
+    wanted, reached = (f"{least} ×", ours >= least * peer) if least else ("", None)
+    return Result(work, f"{ours:,.0f}/s", f"one shard: {peer:,.0f}/s", f"{ours / peer:.2f} ×", wanted, reached)
+
+
+def jobs_per_second(port: int, queue: str) -> float:
+    command = ["node", shutil.copy(SHOP.with_name("rate.mjs"), PACKAGES), str(port), queue, str(SECONDS)]
+    return float(subprocess.run(command, capture_output=True, check=True, timeout=proc.DEADLINE_SECONDS).stdout)
+
+
+def requests(bench: Bench) -> Iterator[Result]:
+    """Clients ask one of three nodes. With one shard, that node is a follower."""
+    with Nodes(SETTINGS).start() as grown, Nodes(SETTINGS).start() as whole:
+        grow(grown, 8)
+        sides = []
+        for system in (grown, whole):
+            system.settle()
+            sides.append(SimpleNamespace(port=system.nodes[system.wait_leader() - 1].redis, pids=system.pids))
+        for test, depth, least in (("set", 1, 0.9), ("get", 1, 0.9), ("set", 16, None), ("get", 16, None)):
+
+            def rate(side: SimpleNamespace, test: str = test, depth: int = depth) -> float:
+                return generators.redis_benchmark(side, test, 64, bench.size(50_000), depth).rate
+
+            work = f"{test.upper()}, 64 clients" + (f", pipelines of {depth}" if depth > 1 else "")
+            yield compare(bench, work, sides, rate, least)
+        other = next(shard for shard in range(8) if grown.wait_leader(shard=shard) != grown.wait_leader())
+        first, second = (tag_for(*grown.shards("default")[shard]["slots"], "k") for shard in (0, other))
+        commands = (["MSET", first, "v", second, "v"], ["SET", first, "v"])
+        runs = [[generators.redis_benchmark(sides[0], c, 1, 1000).p50 for c in commands] for _ in range(bench.runs)]
+        two, one = map(statistics.median, zip(*runs, strict=True))
+        work = "MSET of two shards with different leaders, p50"
+        yield Result(work, f"{two:.2f} ms", f"SET: {one:.2f} ms", f"{two / one:.1f} ×", "≤ 3.5 ×", two <= 3.5 * one)
+        for queue, work, least in (("mail", "BullMQ jobs", 0.5), ("{mail}", "BullMQ jobs, with a hash tag", None)):
+            yield compare(bench, work, sides, lambda side, queue=queue: jobs_per_second(side.port, queue), least)
+
+
+class Throttled(Nodes):
+    """Nodes with equal quotas of CPU time. It needs root."""
+
+    def __init__(self, nodes: int) -> None:
+        super().__init__({**SETTINGS, "workers": 1, "io_threads": 1}, nodes=nodes)
+        is_v1 = (cgroups.ROOT / "cpu").is_dir()
+        parent = cgroups.own_v1().get("cpu", cgroups.ROOT / "cpu") if is_v1 else cgroups.ROOT
+        v1 = {"cpu.cfs_period_us": CPU_PERIOD_US, "cpu.cfs_quota_us": CPU_QUOTA_US}
+        self.groups = [parent / f"polder-bench-{os.getpid()}-{nodes}-{index}" for index in range(nodes)]
+        for group in self.groups:
+            group.mkdir()
+            for name, value in (v1 if is_v1 else {"cpu.max": f"{CPU_QUOTA_US} {CPU_PERIOD_US}"}).items():
+                (group / name).write_text(str(value))
+
+    def launcher(self, index: int) -> list[str]:
+        return ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(self.groups[index] / "cgroup.procs"), *self.command]
+
+    def destroy(self) -> None:
+        super().destroy()
+        for group in self.groups:
+            group.rmdir()
+
+    def sets_per_second(self) -> float:
+        ports = ",".join(str(node.redis) for node in self.nodes)
+        words = ["--ports", ports, "--clients", str(128 * self.count), "--seconds", str(SECONDS)]
+        done = subprocess.run([generators.LOAD, "redis-set", *words], capture_output=True, check=True)
+        return json.loads(done.stdout)["rate"]
+
+
+def scaling(bench: Bench) -> Iterator[Result]:
+    with Throttled(6).start() as six, Throttled(3).start() as three:
+        grow(six, 12)
+        six.settle()
+        yield compare(bench, "SET, 6 nodes and 12 shards beside 3 nodes", [six, three], Throttled.sets_per_second, 1.8)
+
+
+def growing(bench: Bench) -> Iterator[Result]:
+    """Any error of the load fails the row."""
+    with Nodes({**SETTINGS, "limits.memory.total": "1GiB"}).start() as system:
+        port, keys = system.nodes[0].redis, bench.size(1 << 20)
+        generators.fill(port, "redis-fill", keys, VALUE_BYTES)
+        with Transfers(lambda: Connection(port)) as load:
+            began = time.monotonic()
+            grow(system, 8)
+            seconds = time.monotonic() - began
+        with Connection(port) as connection:
+            assert connection.call("DBSIZE") == keys
+        peak, budget = max(map(proc.peak_rss_bytes, system.pids())), int(metric(system, "polder_memory_budget_bytes"))
+    work, pause = f"{keys * VALUE_BYTES >> 20:,} MiB grow to 8 shards under load", load.longest_seconds
+    found = f"{seconds:.0f} s, longest pause {pause:.2f} s, {peak >> 20} of {budget >> 20:,} MiB of memory"
+    yield Result(work, found, "", "", "pause ≤ 1 s", pause <= 1 and peak <= budget)
