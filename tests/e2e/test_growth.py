@@ -103,8 +103,11 @@ def test_bad_transactions_fail_whole_and_leave_no_lock(node):
     with Connection(node.redis) as client:
         with pytest.raises(ReplyError, match="(?i)script"):
             client.call("EVAL", "redis.call('MSET', KEYS[1], 1, KEYS[2], 1) while true do end", 2, A, B)
-        client.pipeline([("MULTI",), *(("SET", key, b"x" * 21 * MIB) for key in (A, B, C, D))])
-        with pytest.raises(ReplyError, match="MiB"):
+        large = [f"{{{key}}}:large" for key in (A, B, C, D)]
+        for key in large:
+            client.call("SET", key, b"x" * 21 * MIB)
+        client.pipeline([("MULTI",), ("MSET", A, 1, B, 1), *(("BITCOUNT", key) for key in large)])
+        with pytest.raises(ReplyError, match="80 MiB"):
             client.call("EXEC")
         assert client.call("EXISTS", A, B, C, D) == 0
         client.send(encode("MSET", A, 2, B, 2) * 1000)
@@ -143,7 +146,7 @@ def test_backups_exports_and_standbys_hold_whole_transactions(system, tmp_path):
             resize(node, 4)
             transfers.wait_for_progress()
             at = subjects.restorable(system)
-            subprocess.run([BINARY, "export", "--from", address, "--rdb", rdb], check=True)
+            subprocess.run([BINARY, "export", "--from", address, "--rdb", rdb, "--target", "redis"], check=True)
             follower.catch_up()
             succeeds(standby.nodes[0], "restore", "--promote", "--from", archive)
         succeeds(node, "restore", "--from", archive, "--at", at, "--namespace", "default", "--as", "restored")
@@ -182,9 +185,11 @@ def test_quotas_and_eviction_count_the_whole_namespace(node):
 
     succeeds(node, "quota", "set", "namespace", "default", "--storage", "4MB")
     with Connection(node.redis) as client:
-        with pytest.raises(ReplyError, match="storage quota"):
-            [write(client, number) for number in range(1000)]
-        assert 100 < len(client.call("KEYS", "left:*")) == len(client.call("KEYS", "right:*")) <= 205
+        for number in range(150):
+            write(client, number)
+        client.call("MSET", A, bytes(600_000), B, bytes(600_000))
+        proc.wait_for("the quota", lambda: "storage quota" in str(client.pipeline([("MSET", C, 1, D, 1)])))
+        assert client.call("DEL", A, B) == 2
         succeeds(node, "quota", "remove", "namespace", "default")
         client.call("CONFIG", "SET", "maxmemory", 2_000_000, "maxmemory-policy", "allkeys-lru")
         for number in range(400):

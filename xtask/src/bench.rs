@@ -45,8 +45,11 @@ enum Profile {
 /// The peers and the load generator of most rows.
 const NEEDS: &[Need] = &[Need::Python, Need::Redis, Need::Valkey91, Need::Etcd, Need::Curl, Need::Load];
 /// What only some rows need, with the beginnings of their names.
-const ROW_NEEDS: &[(Need, &[&str])] =
-    &[(Need::Consul, &["all", "registry-"]), (Need::BullMq, &["all", "grown"]), (Need::Valgrind, &["all", "telemetry", "tenant-cost", "privacy"])];
+const ROW_NEEDS: &[(Need, &[&str])] = &[
+    (Need::Consul, &["all", "registry-"]),
+    (Need::BullMq, &["all", "grown"]),
+    (Need::Valgrind, &["all", "telemetry", "tenant-cost", "privacy"]),
+];
 
 /// `cargo xtask bench`.
 pub fn run(options: &Options) -> Outcome {

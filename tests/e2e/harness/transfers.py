@@ -5,6 +5,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from typing import Self
 
 from . import proc
 from .resp import Connection, Lost, NotSent, ReplyError
@@ -26,10 +27,10 @@ class Transfers:
         self.counts, self.longest_seconds = [0] * CLIENTS, 0.0
         self.clients = [self.pool.submit(self._run, number) for number in range(CLIENTS)]
 
-    def __enter__(self) -> "Transfers":
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: type | None, *_: object) -> None:
+    def __exit__(self, kind: object, *_: object) -> None:
         try:
             if kind is None:
                 self.wait_for_progress()

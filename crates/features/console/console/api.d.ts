@@ -298,6 +298,12 @@ declare namespace Api {
     shards: ShardComparison[];
   }
   type ComparisonState = "unknown" | "running" | "equal" | "differed" | "incomplete" | "single_replica";
+  interface ContendedKey {
+    key: string;
+    namespace: string;
+    shard: number;
+    waiting: number;
+  }
   type CostBasis = "unpriced" | "prices" | "bill";
   interface CostDay {
     approximate_cost: number;
@@ -387,6 +393,11 @@ declare namespace Api {
     namespace?: string | null;
     on_limit?: OnSessionLimit;
     user?: string | null;
+  }
+  interface CrossShardRate {
+    namespace: string;
+    requests_per_second: number;
+    share: number;
   }
   interface DataKeyStatus {
     bytes: number;
@@ -604,6 +615,8 @@ declare namespace Api {
     until_ms?: number | null;
   }
   interface Hot {
+    contended_keys: ContendedKey[];
+    cross_shard: CrossShardRate[];
     keys: HotKey[];
     keys_hidden: boolean;
     missing: number[];
@@ -692,6 +705,7 @@ declare namespace Api {
     ready: boolean;
     regions: string[];
     replicas: number;
+    resize?: NamespaceResize | null;
     shards: NamespaceShard[];
   }
   interface NamespaceCost {
@@ -716,6 +730,12 @@ declare namespace Api {
     name: string;
     nodes: number[];
     regions: string[];
+  }
+  interface NamespaceResize {
+    failure: string | null;
+    paused: boolean;
+    shards: number;
+    steps_left: number;
   }
   interface NamespaceShard {
     id: number;
@@ -1303,6 +1323,7 @@ declare namespace Api {
     port?: number | null;
     regions?: string[] | null;
     replicas?: number | null;
+    shards?: number | null;
   }
   interface UpdateQuota {
     bandwidth?: number | null;

@@ -239,7 +239,13 @@ mod tests {
         let data =
             DataReport { applied: 7, maxmemory: 8, policy: Policy::VolatileTtl, bytes: 9, evicted: 1, databases };
         for data in [None, Some(data)] {
-            let report = Report { clients: 4, blocked_clients: 2, key_counts: vec![(u64::MAX, [1, 2, 3])], data };
+            let report = Report {
+                shards: Default::default(),
+                clients: 4,
+                blocked_clients: 2,
+                key_counts: vec![(u64::MAX, [1, 2, 3])],
+                data,
+            };
             assert_eq!(Report::decode(&report.encode()), Some(report));
         }
     }

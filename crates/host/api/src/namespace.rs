@@ -100,7 +100,7 @@ pub struct CreateNamespace {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UpdateNamespace {
-    /// The number of shards of a Redis namespace. It grows or shrinks in the background: see its `resize`.
+    /// Experimental: the number of shards of a Redis namespace. It grows or shrinks in the background: see its `resize`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = cluster::SHARDS_MAX))]
     pub shards: Option<u16>,

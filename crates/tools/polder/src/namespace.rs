@@ -87,7 +87,7 @@ fn set(
 ) -> Result<Namespace, Failure> {
     let has_quota = *quota != UpdateQuota::default();
     if settings == SettingsArgs::default() && shards.is_none() && !anywhere && !has_quota {
-        let flags = "--shards, --replicas, --region, --consistency, --port, --history or --revisions";
+        let flags = "--replicas, --region, --consistency, --port, --history or --revisions";
         return Err(Failure::usage(format!("name a change: {flags}\n    `polder quota set` changes limits")));
     }
     let SettingsArgs { replicas, regions, consistency, port, history } = settings;

@@ -56,7 +56,7 @@ fn bad_requests_are_refused() {
         assert_eq!(refusal(single(name)), Refusal::NamespaceExists(name.into()));
     }
     let plain = NamespaceSettings::default;
-    assert_eq!(refusal(create("x", Layout::Colocated, Some(2), plain())), Refusal::ShardCount(2));
+    assert_eq!(refusal(create("x", Layout::Coordination, Some(2), plain())), Refusal::ShardCount(2));
     assert_eq!(refusal(create("x", Layout::Sharded, Some(0), plain())), Refusal::ShardCount(0));
     assert_eq!(refusal(create("x", Layout::System, None, plain())), Refusal::SystemLayout);
     let five = NamespaceSettings { replicas: Some(5), ..plain() };

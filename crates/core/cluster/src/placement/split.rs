@@ -62,7 +62,7 @@ impl Load {
 pub(super) fn resize(map: &ClusterMap) -> impl Iterator<Item = Step> {
     map.namespaces.iter().filter_map(|(id, namespace)| {
         let (order, wanted) = (map.resize_step(*id)?, namespace.initial_shards);
-        Some(Step { order, reason: format!("namespace {} is resized to {wanted} shards", namespace.name) })
+        Some(Step { order, reason: format!("namespace {} changes its number of shards to {wanted}", namespace.name) })
     })
 }
 

@@ -6,7 +6,7 @@ use crate::keys::database::number as database;
 use crate::notifications::Event;
 use crate::parse::is;
 use crate::records::{self, Head, Home, Name, Record, Type};
-use crate::reply::{NO_SUCH_KEY, Outcome, SAME_OBJECT, SYNTAX, fail};
+use crate::reply::{NO_SUCH_KEY, Outcome, SAME_OBJECT, SYNTAX, Stop, fail};
 use crate::streams;
 use crate::strings::Chunked;
 use bytes::Bytes;
@@ -15,6 +15,8 @@ use std::ops::ControlFlow;
 
 /// The largest collection that COPY or MOVE duplicates, bytes of its parts: the copy is one log entry.
 const COPY_LIMIT_BYTES: usize = MAX_VALUE_BYTES;
+const RENAME_TOO_LARGE: &str =
+    "ERR the value is too large to move to another hash slot; give both names the same hash tag";
 
 /// RENAME and RENAMENX. Returns whether the key was renamed; an absent source is an error.
 fn rename_key(ctx: &mut Ctx<'_>, cmd: &Command, only_if_free: bool) -> Outcome<bool> {
@@ -28,7 +30,10 @@ fn rename_key(ctx: &mut Ctx<'_>, cmd: &Command, only_if_free: bool) -> Outcome<b
         return Ok(false);
     }
     if record.home()?.is_some_and(|home| home.slot != to.slot()) && may_be_split(ctx)? {
-        duplicate(ctx, &from, &record, &to, target.as_ref())?;
+        match duplicate(ctx, &from, &record, &to, target.as_ref()) {
+            Err(Stop::Reply(_)) => return fail(RENAME_TOO_LARGE),
+            copied => copied?,
+        }
         ctx.vacate(&from, &record)?;
     } else {
         // Sub-records are found by the home in the body, not by the key's name, so they stay where they are.

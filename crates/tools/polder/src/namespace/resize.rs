@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// What a `single` namespace does more slowly on several shards than on one.
-const SLOWER: [&str; 5] = [
+const SLOWER: [&str; 6] = [
     "A command, MULTI or script with keys of several shards is a transaction: a write takes two commits, not one.",
-    "A script takes one more round trip each time it finds an undeclared key on another shard.",
+    "A script over several shards runs again for each record that it has to fetch; hundreds in turn time out.",
     "A pipeline over keys of several shards runs as transactions, which keep its order.",
+    "A blocking pop over several shards is served after those that wait on the key's own shard.",
     "RENAME to another hash slot copies the value, and is refused above 64 MiB.",
     "DBSIZE, KEYS, FLUSHDB and SWAPDB need every shard.",
 ];

@@ -37,7 +37,7 @@ impl<R: Clone> Shard<R> {
         if let Conversion::Stuck { db, cursor } = state {
             let reason = format!(
                 "a collection of over 64 MiB was renamed, and cannot move to the slot of its new name; `SCAN {cursor} COUNT 1` in \
-                 database {db} names it. Delete it, or write it anew under that name"
+                 database {db} names it. Rename it back, or delete it"
             );
             cx.out.push(StateOutput::SendControl(
                 ShardId::SYSTEM,
