@@ -64,7 +64,7 @@ fn every_error_has_a_code_and_changes_nothing() {
         (create, JSON, r#"{"name": "a/b", "layout": "single"}"#, InvalidArgument),
         (create, JSON, r#"{"name": "a\u001b", "layout": "single"}"#, InvalidArgument),
         (create, JSON, r#"{"name": "a", "layout": "system"}"#, InvalidArgument),
-        (create, JSON, r#"{"name": "a", "layout": "single", "shards": 2}"#, InvalidArgument),
+        (create, JSON, r#"{"name": "a", "layout": "single", "shards": 257}"#, InvalidArgument),
         (create, JSON, r#"{"name": "a", "layout": "single", "consistency": "strong"}"#, InvalidArgument),
         (create, JSON, r#"{"name": "a", "layout": "single", "regions": ["e\nu"]}"#, InvalidArgument),
         (create, JSON, r#"{"name": "a", "layout": "single", "replicas": 3}"#, TooFewNodes),

@@ -123,7 +123,7 @@ fn bad_plans_are_refused() {
     for first_slots in [&[][..], &[1], &[0, 0], &[0, 9, 5], &[0, SLOT_COUNT]] {
         assert!(matches!(refusal(namespace("a", Layout::Sharded, first_slots)), Refusal::RestorePlan(_)));
     }
-    assert!(matches!(refusal(namespace("a", Layout::Colocated, &[0, 5])), Refusal::RestorePlan(_)));
+    assert!(matches!(refusal(namespace("a", Layout::Coordination, &[0, 5])), Refusal::RestorePlan(_)));
     assert!(matches!(refusal(namespace("system", Layout::Colocated, &[0])), Refusal::OtherLayout { .. }));
     assert_eq!(refusal(namespace("system", Layout::System, &[0])), Refusal::SystemLayout);
     assert_eq!(refusal(namespace("A", Layout::Colocated, &[0])), Refusal::NamespaceName("A".into()));

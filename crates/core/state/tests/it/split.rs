@@ -179,12 +179,15 @@ fn a_merged_shard_has_the_keys_of_both_as_they_were() {
         right.say(&merge::retire());
         assert_eq!(right.directory.held(), Some(SlotRange::NONE));
         let merge_payload = merge::merge_payload(&right.base, GIVEN, usize::MAX).unwrap().unwrap();
-        let batch = merge::absorb(&left.base, 19, SlotRange::ALL, merge_payload).unwrap();
+        // Two shares add up, and a namespace's last shard gets the whole limit.
+        let (held, share) =
+            if seed % 2 == 0 { (SlotRange { start: 1, ..SlotRange::ALL }, 16) } else { (SlotRange::ALL, 1) };
+        let batch = merge::absorb(&left.base, 19, held, merge_payload).unwrap();
         left.say(&batch);
         assert!(merge::is_closed(&left.base, 19).unwrap() && !merge::is_closed(&left.base, 20).unwrap());
         clean(&mut left);
         assert_eq!(dumps(&mut left), both, "seed {seed}");
-        assert_eq!(Budget::read(&left.base).unwrap().shards, 16, "it may hold what both did");
+        assert_eq!(Budget::read(&left.base).unwrap().shards, share);
         (0..500).for_each(|_| change(&mut left, &mut rng));
         clean(&mut left);
     }
