@@ -83,6 +83,9 @@ const PAUSES_DOUBLED: u32 = 4;
 const PAUSES_APART: u32 = 20;
 /// The split is abandoned after this many failed attempts: the old shard changes faster than the new one can follow.
 const TRIES_MAX: u32 = 8;
+/// A growing namespace abandons a new shard that takes no first part in this time, and tries another. A crash during its bootstrap
+/// can leave it without a majority.
+const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(8);
 
 fn encode_records(batch: &Batch) -> Bytes {
     let mut out = Vec::with_capacity(batch.size() + batch.ops.len() * 8);
@@ -370,6 +373,8 @@ impl<R: Clone> Shard<R> {
             }
         };
         let is_idle = self.pending.is_empty() && self.builder.is_none();
+        let is_first_part = giving.mark.part == 1 && giving.sent.is_some() && self.handle.layout == Layout::Colocated;
+        let timeout = self.split.config.timeout.min(if is_first_part { FIRST_PART_TIMEOUT } else { Duration::MAX });
         match giving.pace {
             Pace::Given => {}
             Pace::Paused { until } | Pace::Complete { until } if cx.now >= until => giving.go_on(cx.now),
@@ -383,9 +388,7 @@ impl<R: Clone> Shard<R> {
                 self.log_alone(batch, Vec::new(), cx);
                 giving.pace = Pace::Given;
             }
-            Pace::Used { .. }
-                if giving.tries >= TRIES_MAX || cx.now.since(giving.heard_at) >= self.split.config.timeout =>
-            {
+            Pace::Used { .. } if giving.tries >= TRIES_MAX || cx.now.since(giving.heard_at) >= timeout => {
                 self.log_alone(split::withhold(to), Vec::new(), cx);
                 self.split.measure_at = cx.now + AFTER_FAILURE;
                 // Until that is applied another copy may begin, which has no effect.
