@@ -38,6 +38,17 @@ def resize(node, shards):
     assert len(succeeds(node, "namespace", "set", "default", "--shards", shards)["shards"]) == shards
 
 
+def wait_replicated(system, count):
+    """A node that has missed a split must get the new shard before another node may fail."""
+
+    def has_all(index):
+        shards = (system.status(index) or {}).get("shards", [])
+        return sum(shard["namespace"] == "default" and bool(shard["applied"]) for shard in shards) == count
+
+    proc.wait_for("every replica", lambda: all(map(has_all, range(system.count))))
+    system.wait_ready()
+
+
 def load(node):
     return Transfers(lambda: Connection(node.redis))
 
@@ -61,13 +72,13 @@ def test_a_namespace_grows_and_shrinks_under_load_and_kills():
         node = system.nodes[0]
         expected = fill(node)
         with load(node) as transfers:
-            succeeds(node, "namespace", "set", "default", "--shards", 8, "--no-wait")
-            for victim in (1, 2):
-                system.kill_node(victim)
+            for victim, shards in ((1, 4), (2, 8)):
                 transfers.wait_for_progress()
+                system.kill_node(victim)
+                succeeds(node, "namespace", "set", "default", "--shards", shards, "--no-wait")
                 system.start_node(victim)
-                system.wait_ready()
-            resize(node, 8)
+                resize(node, shards)
+                wait_replicated(system, shards)
         assert differing(expected, everything(system.nodes[1])) == []
         with load(node):
             resize(node, 1)
