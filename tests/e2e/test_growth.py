@@ -1,7 +1,9 @@
 """A `single` namespace grows and shrinks while it serves, stays one Redis server, and works with the other features."""
 
+import random
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
@@ -38,17 +40,6 @@ def resize(node, shards):
     assert len(succeeds(node, "namespace", "set", "default", "--shards", shards)["shards"]) == shards
 
 
-def wait_replicated(system, count):
-    """A node that has missed a split must get the new shard before another node may fail."""
-
-    def has_all(index):
-        shards = (system.status(index) or {}).get("shards", [])
-        return sum(shard["namespace"] == "default" and bool(shard["applied"]) for shard in shards) == count
-
-    proc.wait_for("every replica", lambda: all(map(has_all, range(system.count))))
-    system.wait_ready()
-
-
 def load(node):
     return Transfers(lambda: Connection(node.redis))
 
@@ -72,17 +63,58 @@ def test_a_namespace_grows_and_shrinks_under_load_and_kills():
         node = system.nodes[0]
         expected = fill(node)
         with load(node) as transfers:
-            for victim, shards in ((1, 4), (2, 8)):
+            for victim, shards in ((1, 4), (2, 8), (1, 3)):
                 transfers.wait_for_progress()
-                system.kill_node(victim)
                 succeeds(node, "namespace", "set", "default", "--shards", shards, "--no-wait")
+                system.kill_node(victim)
                 system.start_node(victim)
                 resize(node, shards)
-                wait_replicated(system, shards)
+                system.wait_ready()
         assert differing(expected, everything(system.nodes[1])) == []
         with load(node):
             resize(node, 1)
         assert differing(expected, everything(system.nodes[2])) == []
+
+
+def test_a_node_is_ready_only_with_the_shards_that_it_has_missed():
+    with Nodes(subjects.SETTINGS).start() as system:
+        node, keys = system.nodes[0], (A, B, C, D)
+        connect(node).mset(dict.fromkeys(keys, bytes(MIB)))
+        system.kill_node(1)
+        resize(node, 4)
+        system.start_node(1)
+        system.wait_ready()
+        system.kill_node(2)
+        assert ask(node.redis, "DEL", *keys) == len(keys)
+
+
+def test_a_large_renamed_collection_moves_while_it_changes(system, tmp_path):
+    node, client, fields = system.nodes[0], connect(system.nodes[0]), range(7_000)
+    subjects.add_rules(node)
+    for first in fields[::500]:
+        client.hset("staging", mapping=dict.fromkeys(range(first, first + 500), bytes(10_000)))
+    client.rename("staging", D)
+    client.set(f"{{{D}}}:expiring", 1, ex=3_600)
+    succeeds(node, "backup", "schedule", "--to", tmp_path)
+    subjects.restorable(system)
+    client.config_set("maxmemory", 180 * MIB)
+    expected, rng = client.hgetall(D), random.Random(1)
+    for shards in (2, 1):
+        with ThreadPoolExecutor() as pool:
+            resized = pool.submit(resize, node, shards)
+            while not wait([resized], timeout=0.01).done:
+                changed, deleted = (b"%d" % field for field in rng.sample(fields, 2))
+                expected[changed] = rng.randbytes(10_000)
+                client.hset(D, changed, expected[changed])
+                assert client.hdel(D, deleted) == bool(expected.pop(deleted, None))
+            resized.result()
+        assert differing(expected, dict(client.hscan_iter(D, count=500))) == []
+        assert client.info("keyspace")["db0"]["expires"] == 1
+    # An erasure destroys the key of all records in the archive whose owner was unknown.
+    at = subjects.restorable(system)
+    succeeds(node, "privacy", "erase", "ann")
+    succeeds(node, "restore", "--from", tmp_path, "--at", at, "--namespace", "default", "--as", "restored")
+    assert differing(expected, dict(connect(node, "restored").hscan_iter(D, count=500))) == []
 
 
 def test_a_dry_run_and_a_refusal_change_nothing(system):
@@ -108,6 +140,56 @@ def test_watches_and_blocking_pops_span_shards(node):
             ask(node.redis, "LMOVE", D, key, "LEFT", "LEFT")
             assert client.read() == [key.encode(), b"job"]
         assert client.call("DBSIZE") == 0
+
+
+@pytest.mark.parametrize("first", [("BLPOP", A, C, 0), ("BLMOVE", C, A, "LEFT", "LEFT", 0)])
+def test_blocked_clients_are_served_in_order_across_shards(node, first):
+    clients = [Connection(node.redis) for _ in range(2)]
+    for count, (client, command) in enumerate(zip(clients, (first, ("BLPOP", C, 0)), strict=True)):
+        client.send(encode(*command))
+        proc.wait_for("the pop to block", lambda count=count: connect(node).info()["blocked_clients"] > count)
+        # A transaction of all shards lets the subscription take its place.
+        ask(node.redis, "DBSIZE")
+    for job, client in enumerate(clients):
+        ask(node.redis, "RPUSH", C, f"job {job}")
+        with client:
+            assert f"job {job}" in str(client.read())
+
+
+def test_scripts_read_thousands_of_records_in_few_runs(system, node):
+    client, numbers = connect(node), range(1, 3_001)
+    client.mset({f"item:{n}": f'{{"price": {n}}}' for n in numbers})
+    client.hset(B, mapping={n: n for n in numbers})
+    client.rpush(C, *numbers)
+    client.zadd(D, {n: n for n in numbers})
+    terms = (
+        "cjson.decode(redis.call('GET', 'item:' .. i)).price",
+        f"redis.call('HGET', '{B}', i) + 0 * redis.call('ZSCORE', '{D}', i)",
+        f"redis.call('LINDEX', '{C}', i - 1)",
+        f"redis.call('LPOP', '{C}')",
+        f"redis.call('ZPOPMIN', '{D}')[2]",
+    )
+    for term in terms:
+        assert client.eval(f"local s = 0 for i = 1, {numbers[-1]} do s = s + {term} end return s", 1, A) == sum(numbers)
+    assert 0 < proc.wait_for("the runs", lambda: metric(system, "polder_cross_shard_runs_total")) < 12 * len(terms)
+    client.mset({f"link:{n}": f"link:{n + 1}" for n in range(50_000)})
+    with pytest.raises(ReplyError, match="one after another"):
+        ask(node.redis, "EVAL", "local at = 'link:0' while at do at = redis.call('GET', at) end", 0)
+    assert client.delete("link:0", "link:1") == 2
+
+
+def test_info_and_tracking_clients_see_a_transaction_once(node):
+    client = connect(node)
+    with Connection(node.redis) as tracking, Connection(node.redis) as listener:
+        tracking.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "end", "REDIRECT", listener.call("CLIENT", "ID"))
+        listener.call("SUBSCRIBE", "__redis__:invalidate")
+        for _ in range(20):
+            client.mset(dict.fromkeys((A, B, C, D), 1))
+            assert client.info("keyspace")["db0"]["keys"] >= 4
+            client.flushall()
+            assert client.info("keyspace") == {}
+            client.set("end", 1)
+            assert [listener.read()[-1] for _ in range(2)] == [None, [b"end"]]
 
 
 def test_bad_transactions_fail_whole_and_leave_no_lock(node):

@@ -10,10 +10,14 @@
 use crate::commands::{ReplicaWait, redirect_target};
 use crate::connection::ConnectionState;
 use crate::context::Context;
-use crate::info::{self, Report, Sections};
+use crate::info::{self, DataReport, Report, Sections};
 use cluster::{Layout, Query, Unblock};
 use command::{Command, Reply};
+use std::time::Duration;
 use stdx::{Mono, NodeId};
+
+/// `INFO` must answer even while a transaction is stuck.
+const INSTALL_WAIT: Duration = Duration::from_millis(500);
 
 /// A query, and what becomes of its answers.
 #[derive(Debug)]
@@ -25,6 +29,8 @@ pub struct Gather {
     /// The position of the command's reply in the array of `EXEC`; `None` outside a transaction.
     pub(crate) at: Option<usize>,
     then: Then,
+    /// For `INFO`: the transactions that were prepared at its first answers, and until when it waits for them.
+    awaited: Option<(Vec<u64>, Mono)>,
 }
 
 #[derive(Debug)]
@@ -39,7 +45,15 @@ enum Then {
 
 impl Gather {
     fn new(query: Query, then: Then) -> Gather {
-        Gather { query, asks_peers: true, at: None, then }
+        Gather { query, asks_peers: true, at: None, then, awaited: None }
+    }
+
+    /// Whether the figures of `INFO` may lack a transaction that was acknowledged before it.
+    fn lags(&mut self, answers: &[(NodeId, Reply)], now: Mono) -> bool {
+        let prepared =
+            DataReport::newest(&Report::decode_all(answers.to_vec())).map_or(Vec::new(), |data| data.prepared);
+        let (first, until) = self.awaited.get_or_insert_with(|| (prepared.clone(), now + INSTALL_WAIT));
+        now < *until && prepared.iter().any(|transaction| first.contains(transaction))
     }
 
     /// Whether this node answers the query too.
@@ -128,6 +142,9 @@ impl ConnectionState {
         replies: &mut [Reply],
         cx: Context<'_>,
     ) -> bool {
+        if self.is_grown && matches!(gather.query, Query::Info { .. }) && gather.lags(&answers, cx.now) {
+            return false;
+        }
         let reply = match &mut gather.then {
             Then::Confirm => return true,
             Then::Run(command) => {

@@ -8,7 +8,7 @@ mod report;
 
 pub(crate) use expiring::ExpiryCounts;
 pub(crate) use replication::role;
-pub(crate) use report::{KeyTotals, Report};
+pub(crate) use report::{DataReport, KeyTotals, Report};
 
 use super::cluster_view::endpoint;
 use super::connection::{ConnectionState, Port};
@@ -17,7 +17,7 @@ use crate::pubsub::Kind;
 use bytes::Bytes;
 use cluster::Layout;
 use command::{Reply, specs};
-use report::DataReport;
+
 use state::DatabaseStats;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -10,7 +10,9 @@ use encryption::Keys;
 use gateway::{Gateway, HotSpots, Port, ProcessInfo, RequestMetrics, Settings};
 use host::admin::Routes;
 use host::bootstrap::{WaitReason, confirm_identity, decide, inherit, wait_for_intact_peers};
-use host::datadir::{DataDir, SharedDisk, Stage, engine_number, load_map, load_users, save_map_copy};
+use host::datadir::{
+    DataDir, SharedDisk, Stage, engine_number, load_map, load_users, save_map_copy, stored_engine_number,
+};
 use host::error::StartError;
 use host::inbox::{Inbox, Outlet};
 use host::keys::{NodeKeys, Unlocked};
@@ -335,7 +337,8 @@ fn try_open_state(
         Stage::Bootstrapping => Origin::Bootstrap,
         Stage::Empty | Stage::Member => Origin::Existing,
     };
-    let boot = boot(config.node, map, &store, recovered, origin, clock::now())?;
+    let boot =
+        boot((config.node, stored_engine_number(&store)?.unwrap_or(0)), map, &store, recovered, origin, clock::now())?;
     Ok((store, boot))
 }
 

@@ -33,7 +33,7 @@ pub(super) fn start(mut config: Config, runtime: Runtime, signals: &Signals) -> 
     let (map, directory_status) =
         entrance.wait(&reason, join_as_gateway(&config, directory, &entrance.peer, &reason))??;
     let store = Store::open(Arc::new(MemEngine::new()), StoreOptions::default())?;
-    let table = boot::<SharedDisk>(config.node, Arc::new(map), &store, &[], Origin::Existing, clock::now())?.table;
+    let table = boot::<SharedDisk>((config.node, 0), Arc::new(map), &store, &[], Origin::Existing, clock::now())?.table;
     assert!(store.replicas().is_empty(), "the cluster map gives a gateway no replica");
     let hello = Hello { map_version: table.map.version, ..new_hello(&config) };
     let listeners = entrance.listen()?;

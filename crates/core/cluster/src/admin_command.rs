@@ -229,13 +229,6 @@ pub enum AdminCommand {
         /// The wanted number.
         shards: u16,
     },
-    /// From a shard's leader: the resize of its namespace cannot go on.
-    FailResize {
-        /// The shard.
-        shard: u32,
-        /// For the operator. It names no key.
-        reason: String,
-    },
     /// Deletes a namespace with all its data.
     DeleteNamespace {
         /// The namespace.
@@ -315,7 +308,6 @@ impl AdminCommand {
                 | AdminCommand::Formed { .. }
                 | AdminCommand::Abandon { .. }
                 | AdminCommand::EndMerge { .. }
-                | AdminCommand::FailResize { .. }
         )
     }
 
@@ -435,7 +427,6 @@ impl ClusterMap {
             }
             AdminCommand::SetNamespace { name, settings } => map.set_namespace(name, settings)?,
             AdminCommand::Resize { name, shards } => map.resize(name, *shards)?,
-            AdminCommand::FailResize { shard, reason } => map.fail_resize(*shard, reason),
             AdminCommand::DeleteNamespace { name } => map.delete_namespace(name)?,
             AdminCommand::ConstrainRegions { namespace, regions } => map.constrain_regions(namespace, regions)?,
             AdminCommand::Lose { nodes, inherited, emptied } => map.lose(nodes, inherited, emptied)?,

@@ -97,9 +97,9 @@ pub enum Check {
 /// Moving slots from one shard to another. Records are an encoded `storage::Batch`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Handoff {
-    /// To the new shard of a split: one part of the copy.
+    /// To the new shard of a split, or the neighbour in a merge: one part of the copy.
     Part {
-        /// The shard that is split.
+        /// The shard that sends it.
         from: ShardId,
         /// Which part.
         mark: Mark,
@@ -110,6 +110,8 @@ pub enum Handoff {
     },
     /// Acknowledges a part. Part 0 means that an earlier copy is still being deleted, and asks for the first part again.
     Ack(Mark),
+    /// From the neighbour in a merge: the copy with this part must start again. Needs `Feature::Resilience`.
+    Restart(Mark),
     /// To the new shard of a split: it owns these slots from here on.
     Open {
         /// The last part of the copy.
@@ -151,6 +153,7 @@ mod tag {
     pub const MIDDLE: u8 = 19;
     pub const READY: u8 = 20;
     pub const MERGE: u8 = 21;
+    pub const RESTART: u8 = 22;
     pub const LOAD: u8 = 24;
     pub const CLUSTER_VIEW: u8 = 25;
     pub const NO_SPACE: u8 = 26;
@@ -311,6 +314,10 @@ impl Handoff {
                 put_slots(*slots, out);
                 out.put_varint(*stamp_ms);
             }
+            Handoff::Restart(mark) => {
+                out.put_u8(tag::RESTART);
+                mark.put(out);
+            }
             Handoff::Middle => out.put_u8(tag::MIDDLE),
             Handoff::Ready { number } => {
                 out.put_u8(tag::READY);
@@ -339,6 +346,7 @@ impl Handoff {
             },
             tag::ACK => Handoff::Ack(Mark::read(r)?),
             tag::OPEN => Handoff::Open { last: Mark::read(r)?, slots: read_slots(r)?, stamp_ms: r.varint()? },
+            tag::RESTART => Handoff::Restart(Mark::read(r)?),
             tag::MIDDLE => Handoff::Middle,
             tag::READY => Handoff::Ready { number: number(r)? },
             tag::MERGE => Handoff::Merge(MergePayload { number: number(r)?, stamp_ms: r.varint()?, records: rest(r)? }),
@@ -372,6 +380,7 @@ mod tests {
                 &[3, 2, 0xac, 2, 7, 0, 0, 0, 0, 0, 0, 0],
             ),
             (Handoff::Ready { number: 300 }.into(), &[20, 0xac, 2]),
+            (Handoff::Restart(Mark { term: 7, copy: 1, part: 3 }).into(), &[22, 7, 1, 3]),
             (
                 Handoff::Merge(MergePayload { number: 5, stamp_ms: 9, records: records.clone() }).into(),
                 &[21, 5, 9, 1, 2, 1, b'k'],

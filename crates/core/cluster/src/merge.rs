@@ -40,8 +40,6 @@ impl ClusterMap {
         if merged && let Some(neighbour) = self.shards.get_mut(&merging.into) {
             (neighbour.slots.end, neighbour.grown) = (slots.end, true);
             self.retire(shard);
-        } else {
-            self.note_oversized(shard, slots);
         }
     }
 }

@@ -26,7 +26,6 @@ impl ClusterMap {
         let mut record = ShardRecord::new(old.namespace, SlotRange { start, ..old.slots }, old.replicas.clone());
         // The new shard gets another preferred leader.
         record.replicas.rotate_left(1);
-        self.note_split(shard);
         self.form(record, Some(shard))
     }
 

@@ -19,7 +19,7 @@ use storage::{Applied, Disk, EngineError, Replica, Store};
 /// Why a replica that the map places here may be missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
-    /// The cluster is bootstrapping and this node has not taken part yet: a missing replica starts as an initial member.
+    /// The cluster or the shard is bootstrapping and this node has not taken part yet: a missing replica starts as an initial member.
     Bootstrap,
     /// The node belongs to an existing cluster: a missing replica was lost, with its vote and the entries that it acknowledged. It starts
     /// empty and joins its group.
@@ -53,12 +53,12 @@ pub fn worker_of(shard: ShardId, workers: usize) -> usize {
     shard.0 as usize % workers.max(1)
 }
 
-/// Reconciles map, log and engine. `logs` has each worker's log reader and recovery result.
+/// Reconciles map, log and engine. `engine` is the number that the engine was created with. `logs` has each worker's log reader and recovery result.
 ///
 /// # Errors
 /// When the engine cannot be read or written.
 pub fn boot<D: Disk>(
-    node: NodeId,
+    (node, engine): (NodeId, u64),
     map: Arc<ClusterMap>,
     store: &Store,
     logs: &[(LogReader<D>, Recovered)],
@@ -68,7 +68,15 @@ pub fn boot<D: Disk>(
     let mut workers: Vec<WorkerBoot> = logs.iter().map(|_| WorkerBoot::default()).collect();
     let mut handles = BTreeMap::new();
     let mut rebuilt = Vec::new();
-    create_missing(node, &map, store, origin)?;
+    let origin_of = |shard: ShardId| {
+        let is_initial_member = map.shards[&shard.0].may_bootstrap(node, engine);
+        if is_initial_member && has_never_logged(&logs[worker_of(shard, logs.len())].1, shard) {
+            Origin::Bootstrap
+        } else {
+            origin
+        }
+    };
+    create_missing(node, &map, store, origin_of)?;
     for replica in store.replicas().iter().filter(|replica| map.is_gone(replica.shard())) {
         store.remove_replica(replica.shard())?;
     }
@@ -90,7 +98,7 @@ pub fn boot<D: Disk>(
         handles.insert(shard, handle.clone());
         let Some(replica) = replica else { continue };
         let applied = replica.applied();
-        let (restored, first, reason) = restore(shard, &applied, &logs[worker], origin);
+        let (restored, first, reason) = restore(shard, &applied, &logs[worker], origin_of(shard));
         let reason = reason.or_else(|| replica.damage());
         handle.set_quarantined(reason.is_some());
         rebuilt.extend(reason.map(|why| (shard, why)));
@@ -101,6 +109,11 @@ pub fn boot<D: Disk>(
         boot.states.push((handle, replica));
     }
     Ok(Boot { table: RouteTable::new(map, handles), workers, rebuilt })
+}
+
+/// Whether an intact log has nothing of a shard, whose replica then cannot have voted. A log without any replica may have been lost.
+fn has_never_logged(log: &Recovered, shard: ShardId) -> bool {
+    log.damaged.is_empty() && !log.groups.contains_key(&shard) && log.groups.values().any(|group| group.start.index > 0)
 }
 
 /// Loads a replica's directory. Damage there quarantines only this replica, if its peers can repair it.
@@ -115,14 +128,19 @@ fn open(node: NodeId, map: &ClusterMap, replica: &Arc<Replica>) -> Result<Local,
 }
 
 /// Creates the replicas that the map places here and the engine lacks.
-fn create_missing(node: NodeId, map: &ClusterMap, store: &Store, origin: Origin) -> Result<(), EngineError> {
+fn create_missing(
+    node: NodeId,
+    map: &ClusterMap,
+    store: &Store,
+    origin_of: impl Fn(ShardId) -> Origin,
+) -> Result<(), EngineError> {
     let missing: Vec<(ShardId, Applied)> = map
         .shards
         .iter()
         .filter(|(id, record)| record.replicas.contains(&node.0) && store.replica(ShardId(**id)).is_none())
         .map(|(id, record)| {
             let membership = Membership::of_voters(record.replicas.iter().map(|n| NodeId(*n)));
-            let begins = match origin {
+            let begins = match origin_of(ShardId(*id)) {
                 Origin::Bootstrap => Restored::initial_member(membership),
                 Origin::Existing => Restored::joining(),
             };
@@ -210,11 +228,19 @@ mod tests {
 
     /// Boots node 1 of three from these disks.
     fn booted(log: &MemDisk, engine: &MemEngine, origin: Origin) -> Boot {
-        let record = |i: u64| NodeRecord::at(&format!("n{i}"), [1, 2, 3, 4, 5]);
-        let map = Arc::new(bootstrap((1..=3).map(|i| (i, record(i))).collect(), SHARDS_DEFAULT));
+        booted_with(first_map(), log, engine, origin)
+    }
+
+    fn first_map() -> ClusterMap {
+        let record = |i: u64| NodeRecord { engine: i, ..NodeRecord::at(&format!("n{i}"), [1, 2, 3, 4, 5]) };
+        bootstrap((1..=3).map(|i| (i, record(i))).collect(), SHARDS_DEFAULT)
+    }
+
+    fn booted_with(map: ClusterMap, log: &MemDisk, engine: &MemEngine, origin: Origin) -> Boot {
         let options = LogOptions { identity: 1, ..LogOptions::default() };
         let (mut writer, reader, recovered) = Log::open(log.clone(), options).unwrap();
-        let booted = boot(NodeId(1), map, &open_store(engine), &[(reader, recovered)], origin, Mono(1)).unwrap();
+        let booted =
+            boot((NodeId(1), 1), Arc::new(map), &open_store(engine), &[(reader, recovered)], origin, Mono(1)).unwrap();
         let first = &booted.workers[0].first;
         if !first.records.is_empty() {
             writer.append(first).and_then(|()| writer.sync()).unwrap();
@@ -241,6 +267,15 @@ mod tests {
         let (log, engine) = (MemDisk::new(), MemEngine::new());
         assert_eq!(rebuilt(&log, &engine, Origin::Existing), 19, "everything is gone");
         assert_eq!(rebuilt(&log, &engine, Origin::Existing), 19, "and it ended before it was rebuilt");
+    }
+
+    #[test]
+    fn the_bootstrap_of_a_new_shard_resumes_unless_the_log_was_lost() {
+        let (log, engine) = (MemDisk::new(), MemEngine::new());
+        booted(&log, &engine, Origin::Bootstrap);
+        let forming = first_map().after(&cluster::AdminCommand::Split { shard: 2, at: Some(500) }).unwrap().unwrap();
+        assert_eq!(booted_with(forming.clone(), &log, &engine, Origin::Existing).rebuilt, []);
+        assert_eq!(booted_with(forming, &MemDisk::new(), &engine, Origin::Existing).rebuilt.len(), 20);
     }
 
     #[test]

@@ -6,13 +6,17 @@
 //!
 //! Invariant: behind the position, every key's Sub records lie in its own slot, and the key is counted there.
 
+mod relocation;
+
+pub(crate) use relocation::Relocation;
+
 use crate::ctx::Ctx;
 use crate::env::Env;
-use crate::keys;
+
 use crate::overlay::Overlay;
 use crate::proposal::{LeaderContext, ProposalBuilder};
-use crate::records::{self, Kind, Record, System};
-use crate::reply::{Outcome, Stop};
+use crate::records::{Kind, Record, System};
+use crate::reply::Outcome;
 use crate::sweep::{living, weight};
 use bytes::Bytes;
 use command::Reply;
@@ -21,24 +25,8 @@ use storage::{EngineError, Op, View};
 
 /// The position behind all Meta records.
 const END: [u8; 1] = [Kind::Meta as u8 + 1];
-/// A step moves no further collection once its effects have this size.
-const STEP_BYTES: usize = 1 << 20;
-
-/// The state of a conversion after a step.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Conversion {
-    /// More steps are needed.
-    Running,
-    /// The shard can be split once the entry is applied.
-    Complete,
-    /// A renamed collection is too large to be moved in one entry.
-    Stuck {
-        /// Its database.
-        db: u16,
-        /// The `SCAN` cursor that leads to it.
-        cursor: u64,
-    },
-}
+/// Counting a key takes about as long as moving so many bytes.
+const KEY_BYTES: usize = 128;
 
 /// The key of the record by which a shard of a `single` namespace counts its keys by slot.
 pub(crate) const BY_SLOT_KEY: [u8; 2] = [Kind::System as u8, System::CountsBySlot as u8];
@@ -67,32 +55,31 @@ impl Overlay {
 
     /// Gives up a conversion, so that `RENAME` moves no records again.
     pub fn end_conversion(&mut self) {
-        self.numbers.conversion = None;
+        (self.numbers.conversion, self.numbers.relocation) = (None, None);
     }
 }
 
 impl ProposalBuilder {
-    /// Converts about `max` further keys.
+    /// Takes a step that moves about `bytes`.
     ///
     /// # Errors
     /// When the engine cannot read.
-    pub fn convert(&mut self, on: &mut LeaderContext<'_>, env: Env, max: usize) -> Result<Conversion, EngineError> {
-        let mut state = Conversion::Running;
-        self.run(on, env, |ctx| step(ctx, max).map(|next| state = next).map(|()| Reply::Null))?;
-        Ok(state)
+    pub fn convert(&mut self, on: &mut LeaderContext<'_>, env: Env, bytes: usize) -> Result<(), EngineError> {
+        self.run(on, env, |ctx| step(ctx, bytes).map(|()| Reply::Null)).map(drop)
     }
 }
 
-fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Conversion> {
+fn step(ctx: &mut Ctx<'_>, bytes: usize) -> Outcome<()> {
     let is_counted = ctx.counts_by_slot()?;
     let numbers = &mut ctx.txn()?.overlay.numbers;
     if numbers.conversion.is_none() && !is_counted {
         numbers.counts.retain(|(_, slot), _| slot.is_none());
     }
+    let mut begun = numbers.relocation.take();
     let from = numbers.conversion.clone().unwrap_or(Bytes::from_static(&[Kind::Meta as u8]));
     let (mut page, mut visited, mut next) = (Vec::new(), 0, Bytes::from_static(&END));
     ctx.scan(&from, &END, &mut |key, value| {
-        if visited >= max {
+        if visited > bytes / KEY_BYTES {
             next = Bytes::copy_from_slice(key);
             return ControlFlow::Break(());
         }
@@ -103,17 +90,15 @@ fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Conversion> {
     let effects_before = ctx.effects_bytes();
     for (key, value) in page {
         ctx.txn()?.overlay.numbers.conversion = Some(key.clone());
-        if ctx.effects_bytes() > effects_before + STEP_BYTES {
-            return Ok(Conversion::Running);
+        if ctx.effects_bytes() > effects_before + bytes {
+            return Ok(());
         }
         let (Some(name), record) = (living(ctx, &key[1..])?, Record::decode(&value)?) else { continue };
-        if record.home()?.is_some_and(|home| home.slot != name.slot()) {
-            match keys::duplicate(ctx, &name, &record, &name, Some(&record)) {
-                Err(Stop::Reply(_)) => {
-                    return Ok(Conversion::Stuck { db: name.db(), cursor: records::meta_position(&key) });
-                }
-                moved => moved?,
-            }
+        if let Some(home) = record.home()?.filter(|home| home.slot != name.slot())
+            && let Some(unfinished) = relocation::step(ctx, (&name, &record, home), begun.take(), bytes)?
+        {
+            ctx.txn()?.overlay.numbers.relocation = Some(unfinished);
+            return Ok(());
         }
         if !is_counted {
             ctx.txn()?.adjust_unlogged(name.keyspace(), Some(name.slot()), 1);
@@ -121,11 +106,8 @@ fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Conversion> {
     }
     let txn = ctx.txn()?;
     txn.overlay.numbers.conversion = Some(next);
-    if !txn.overlay.is_converted() {
-        return Ok(Conversion::Running);
-    }
-    if !is_counted {
+    if txn.overlay.is_converted() && !is_counted {
         txn.start_counting_by_slot()?;
     }
-    Ok(Conversion::Complete)
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! Merging a small shard into its neighbour: the records that move, and the one entry that each shard logs.
+//! Merging a shard into its neighbour: the records that move, and the one entry that each shard logs.
 //!
 //! ```text
 //!   source                                       target (its neighbour)
@@ -6,7 +6,7 @@
 //!     merge payload: its slots' records ───────▶ absorb: the records in its own keyspace, and the joint slot range
 //! ```
 //!
-//! Scripts and functions do not move: the remaining shards have the loaded ones.
+//! A large shard sends most records ahead (`copy`). Scripts and functions do not move: the remaining shards have the loaded ones.
 //!
 //! Invariants:
 //! - The source owns no slot before its payload is absorbed, so no slot has two owners.
@@ -15,18 +15,24 @@
 //!
 //! Not here: the sequencing of these steps (crate `node`).
 
+mod copy;
+
+pub use copy::{Receipt, Received, by_database, retire_after, sent};
+
 use crate::directory::{self, read_directory};
 use crate::eviction::{BUDGET_KEY, Budget};
 use crate::records::privacy::POLICY_KEY;
 use crate::records::{self, Garbage, Kind, System, in_keyspace, keyspace_of_record, replies, slot_of_record};
-use crate::split;
+use crate::split::{self, Mark};
 use crate::subjects::Policy;
 use crate::txn::decode_number;
 use bytes::Bytes;
 use command::SlotRange;
+use copy::{RECEIVED_KEY, SENT_KEY};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use stdx::ShardId;
+use stdx::codec::Reader;
 use storage::{Batch, EngineError, Op, View};
 
 /// The merge payload of a shard with these slots; `None` if the shard holds more than `max_bytes`, garbage included.
@@ -34,11 +40,16 @@ use storage::{Batch, EngineError, Op, View};
 /// # Errors
 /// When the engine cannot read, as everywhere here.
 pub fn merge_payload(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Result<Option<Batch>, EngineError> {
-    let databases = split::used_databases(view)?;
+    let is_copied = sent(view)?.is_some();
+    let (databases, end) = if is_copied {
+        (Vec::from_iter((0..).zip(read_directory(view)?.iter())), [Kind::Tag as u8])
+    } else {
+        (split::used_databases(view)?, records::REDIS_END)
+    };
     // The payload begins with the keyspaces of the databases other than 0.
     let directory = databases[1..].iter().map(|(db, keyspace)| directory::record(*db, *keyspace));
     let (mut ops, mut bytes) = (Vec::from_iter(directory), 0);
-    view.scan(&[], &records::REDIS_END, &mut |key, value| {
+    view.scan(&[], &end, &mut |key, value| {
         let moves = match slot_of_record(key) {
             Some(slot) => {
                 bytes += key.len() + value.len();
@@ -48,7 +59,7 @@ pub fn merge_payload(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Res
                 bytes += key.len() + value.len();
                 true
             }
-            None => *key == records::system_key(System::NextVersion) || *key == BUDGET_KEY || *key == POLICY_KEY,
+            None => [&records::system_key(System::NextVersion)[..], &BUDGET_KEY, &POLICY_KEY, &SENT_KEY].contains(&key),
         };
         ops.extend(moves.then(|| Op::Put(Bytes::copy_from_slice(key), value.clone())));
         if bytes > max_bytes { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -60,6 +71,12 @@ pub fn merge_payload(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Res
 #[must_use]
 pub fn retire() -> Batch {
     Batch { ops: vec![split::hold(SlotRange::NONE)] }
+}
+
+/// The effects of an entry that records the slots which a shard has had since its creation.
+#[must_use]
+pub fn record_slots(slots: SlotRange, is_single: bool) -> Batch {
+    Batch { ops: [split::hold(slots)].into_iter().chain(is_single.then(crate::conversion::count_by_slot)).collect() }
 }
 
 /// The effects of an entry after which the shard takes no part in the merge of this number, nor in earlier merges and splits.
@@ -82,13 +99,35 @@ pub fn is_closed(view: &dyn View, number: u32) -> Result<bool, EngineError> {
 /// # Errors
 /// As `merge_payload`.
 pub fn can_absorb(view: &dyn View) -> Result<bool, EngineError> {
+    Ok(garbage_of_slots(view)?.is_empty())
+}
+
+fn garbage_of_slots(view: &dyn View) -> Result<Vec<Bytes>, EngineError> {
     let (start, (_, end)) = (records::garbage_slots(0, SlotRange { start: 0, end: 0 }), records::garbage_range());
-    let mut is_clear = true;
-    view.scan(&start, &end, &mut |_, _| {
-        is_clear = false;
-        ControlFlow::Break(())
+    let mut keys = Vec::new();
+    view.scan(&start, &end, &mut |key, _| {
+        keys.push(Bytes::copy_from_slice(key));
+        ControlFlow::Continue(())
     })?;
-    Ok(is_clear)
+    Ok(keys)
+}
+
+/// The last part of the copy that a merge payload completes; `None` if it has all the records.
+#[must_use]
+pub fn completed_copy(payload: &Batch) -> Option<Mark> {
+    payload.ops.iter().find_map(|op| match op {
+        Op::Put(key, value) if **key == SENT_KEY => Mark::read(&mut Reader::new(value.clone())).ok(),
+        _ => None,
+    })
+}
+
+/// Whether the shard holds exactly this copy outside its slots, or nothing for `None`.
+///
+/// # Errors
+/// As `merge_payload`.
+pub fn holds_copy(view: &dyn View, number: u32, last: Option<Mark>) -> Result<bool, EngineError> {
+    let expected = last.map(|last| Received::expected(view, number, last)).transpose()?;
+    Ok(Received::read(view)? == expected && (last.is_some() || can_absorb(view)?))
 }
 
 /// The effects of the entry by which a shard absorbs its neighbour's merge payload and then owns the slots `held`.
@@ -111,6 +150,9 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> 
             // New collections must not reuse the version of an absorbed one.
             let own = view.get(&key)?.map_or(Ok(0), |own| decode_number(&own))?;
             ops.extend((decode_number(&value)? > own).then_some(Op::Put(key, value)));
+        } else if *key == SENT_KEY {
+            ops.push(Op::Delete(Bytes::from_static(&RECEIVED_KEY)));
+            ops.extend(garbage_of_slots(view)?.into_iter().map(Op::Delete));
         } else if *key == POLICY_KEY {
             policy = Some(value);
         } else if replies::is_key(&key) {
@@ -142,6 +184,7 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> 
 /// As `merge_payload`.
 pub fn reconcile(view: &dyn View, number: u32, slots: SlotRange) -> Result<Batch, EngineError> {
     let mut ops = [vec![split::hold(slots)], close(number).ops, split::clear_given().ops].concat();
+    ops.extend(sent(view)?.map(|_| Op::Delete(Bytes::from_static(&SENT_KEY))));
     if slots.end < SlotRange::ALL.end {
         let behind = SlotRange { start: slots.end + 1, ..SlotRange::ALL };
         ops.extend(split::discard_slots(view, behind)?);

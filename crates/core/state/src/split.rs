@@ -31,6 +31,8 @@ const HELD: u8 = 0x01;
 const GIVEN: u8 = 0x02;
 const WITHHELD: u8 = 0x03;
 const TAKEN: u8 = 0x04;
+pub(crate) const RECEIVED: u8 = 0x05;
+pub(crate) const SENT: u8 = 0x06;
 
 /// The key of the shard's slot range. Without the record, the shard was never split and the cluster map applies.
 pub(crate) const HELD_KEY: [u8; 2] = [Kind::Split as u8, HELD];
@@ -63,7 +65,7 @@ pub struct Taken {
     pub is_last: bool,
 }
 
-fn read_record<T>(
+pub(crate) fn read_record<T>(
     view: &dyn View,
     key: &[u8],
     read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
@@ -150,13 +152,15 @@ pub struct Copying {
     /// Changes of records that were already sent.
     changes: VecDeque<Op>,
     changed_bytes: usize,
+    /// Whether a database was flushed or swapped since it began.
+    has_remapped: bool,
 }
 
 impl Copying {
     /// A copy that has sent nothing.
     #[must_use]
     pub fn new(slots: SlotRange) -> Copying {
-        Copying { slots, next: Some(Bytes::new()), changes: VecDeque::new(), changed_bytes: 0 }
+        Copying { slots, next: Some(Bytes::new()), changes: VecDeque::new(), changed_bytes: 0, has_remapped: false }
     }
 
     /// Queues the relevant changes of applied batches. The caller must pass every batch, in order.
@@ -164,6 +168,7 @@ impl Copying {
         for op in batches.iter().flat_map(|batch| &batch.ops) {
             let is_relevant = match op {
                 Op::Put(key, _) | Op::Delete(key) => {
+                    self.has_remapped |= key.first() == Some(&(Kind::Directory as u8));
                     self.next.as_ref().is_none_or(|next| key < next) && goes_with(key, self.slots)
                 }
                 // The copy holds a subset of this shard's records, so any range delete is safe to replay.
@@ -204,6 +209,12 @@ impl Copying {
     #[must_use]
     pub fn is_through(&self) -> bool {
         self.next.is_none()
+    }
+
+    /// Whether a database was flushed or swapped since the copy began.
+    #[must_use]
+    pub fn has_remapped(&self) -> bool {
+        self.has_remapped
     }
 
     /// The size of the queued changes, in bytes.
@@ -344,7 +355,7 @@ pub(crate) fn hold(slots: SlotRange) -> Op {
     put(&HELD_KEY, held)
 }
 
-fn put(key: &'static [u8], value: Vec<u8>) -> Op {
+pub(crate) fn put(key: &'static [u8], value: Vec<u8>) -> Op {
     Op::Put(Bytes::from_static(key), value.into())
 }
 

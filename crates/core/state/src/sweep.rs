@@ -5,6 +5,7 @@ use crate::ctx::{Ctx, owned};
 use crate::env::Env;
 use crate::eviction;
 use crate::hashes;
+use crate::merge::Received;
 use crate::proposal::{LeaderContext, ProposalBuilder};
 use crate::records::privacy::{Tag, tagged_key};
 use crate::records::{self, Garbage, KeyBuf, Kind, Name, Record, expiry_key};
@@ -147,7 +148,13 @@ fn expire_due(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Expired> {
     })?;
     ctx.txn()?.overlay.numbers.expiry_head = next;
     let mut removed = 0;
+    let has_copy = !due.is_empty() && Received::read(ctx.txn()?)?.is_some();
+    let held = if has_copy { ctx.held()? } else { None };
     for key in due {
+        // The keys of a merge's copy expire at their source. The scan starts over when they are absorbed.
+        if held.zip(records::slot_of_record(&key)).is_some_and(|(held, slot)| !held.contains(slot)) {
+            continue;
+        }
         if removed < max {
             removed += expire_one(ctx, &key, max - removed)?;
         }
@@ -206,6 +213,9 @@ fn collect(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Collected> {
             let done = eviction::step(ctx, max - removed)?;
             return Ok(Collected { removed: removed + done, more: done > 0 });
         };
+        if is_suspended(ctx, &task)? {
+            return Ok(Collected { removed, more: false });
+        }
         let left = max - removed;
         let (step, rest) = match Garbage::of_key(&task) {
             Some(Garbage::Collection(prefix)) => {
@@ -250,6 +260,12 @@ fn collect(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Collected> {
     Ok(Collected { removed, more: true })
 }
 
+/// Whether the garbage may be a copy that is still being made. Slots come last among the garbage records.
+fn is_suspended(ctx: &mut Ctx<'_>, task: &[u8]) -> Outcome<bool> {
+    let (txn, is_slots) = (ctx.txn()?, matches!(Garbage::of_key(task), Some(Garbage::Slots(..))));
+    Ok(txn.overlay.numbers.relocation.is_some() || (is_slots && Received::read(txn)?.is_some()))
+}
+
 /// Whether any garbage awaits deletion.
 pub(crate) fn has_garbage(ctx: &mut Ctx<'_>) -> Outcome<bool> {
     Ok(next_task(ctx)?.is_some())
@@ -271,7 +287,7 @@ fn next_task(ctx: &mut Ctx<'_>) -> Outcome<Option<(Bytes, Bytes)>> {
 }
 
 /// The result of one range delete.
-struct Step {
+pub(crate) struct Step {
     records: usize,
     /// Where to resume; `None` when the range is empty. It is stored in the garbage record, so that neither the next
     /// step nor the next leader scans the new tombstones.
@@ -294,7 +310,7 @@ fn sweep_ranges(ctx: &mut Ctx<'_>, ranges: &[(KeyBuf, KeyBuf); 4], reached: &[u8
 }
 
 /// Deletes the first `max` records of a range with one range delete, and their records in indexes.
-fn sweep(ctx: &mut Ctx<'_>, start: &[u8], end: &[u8], max: usize) -> Outcome<Step> {
+pub(crate) fn sweep(ctx: &mut Ctx<'_>, start: &[u8], end: &[u8], max: usize) -> Outcome<Step> {
     let mut records = 0;
     let mut reached = None;
     let mut index: Vec<Bytes> = Vec::new();
@@ -337,7 +353,7 @@ fn sweep(ctx: &mut Ctx<'_>, start: &[u8], end: &[u8], max: usize) -> Outcome<Ste
 }
 
 /// The records of indexes that point to a record.
-fn index_keys(matcher: &Matcher, key: &[u8], value: &Bytes) -> Result<[Option<Bytes>; 2], EngineError> {
+pub(crate) fn index_keys(matcher: &Matcher, key: &[u8], value: &Bytes) -> Result<[Option<Bytes>; 2], EngineError> {
     Ok(if key[0] == Kind::Meta as u8 {
         [Record::decode(value)?.head.due_ms().map(|at| owned(&expiry_key(at, &key[1..]))), matcher.index_key(key)]
     } else if key[0] == Kind::Tag as u8 {

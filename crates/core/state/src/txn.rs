@@ -294,6 +294,9 @@ impl Txn<'_> {
 
     fn write(&mut self, key: Bytes, value: Option<Bytes>, op: Op) {
         allow_waiting();
+        if self.overlay.numbers.relocation.is_some() {
+            self.mirror(&key, value.as_ref());
+        }
         self.weigh(&key, value.as_ref());
         let draft = &mut *self.draft;
         draft.writes += 1;

@@ -37,18 +37,21 @@ pub(crate) struct DataReport {
     pub bytes: u64,
     pub evicted: u64,
     pub databases: Vec<DatabaseStats>,
+    /// The prepared transactions, which may be acknowledged but are not in these figures.
+    pub prepared: Vec<u64>,
 }
 
 impl DataReport {
     fn new(applied: u64, DataStats { budget, databases }: DataStats) -> DataReport {
         let (maxmemory, policy, evicted) = (budget.limit, budget.policy, budget.evicted);
-        DataReport { applied, maxmemory, policy, bytes: budget.size(), evicted, databases }
+        DataReport { applied, maxmemory, policy, bytes: budget.size(), evicted, databases, prepared: Vec::new() }
     }
 
     /// Adds another shard of the namespace.
     fn add(mut self, other: DataReport) -> DataReport {
         self.bytes += other.bytes;
         self.evicted += other.evicted;
+        self.prepared.extend(other.prepared);
         for more in other.databases {
             let Some(sum) = self.databases.iter_mut().find(|sum| sum.db == more.db) else {
                 self.databases.push(more);
@@ -70,16 +73,18 @@ impl DataReport {
             numbers(&[self.applied, self.maxmemory, self.bytes, self.evicted]),
             Reply::bulk(self.policy.name().as_bytes()),
             Reply::Array(databases.collect()),
+            numbers(&self.prepared),
         ])
     }
 
     fn decode(data: &Reply) -> Option<DataReport> {
-        let [sizes, Reply::Bulk(policy), databases, ..] = items(data) else { return None };
+        let [sizes, Reply::Bulk(policy), databases, rest @ ..] = items(data) else { return None };
         let [applied, maxmemory, bytes, evicted] = read_numbers(sizes)?;
         let database =
             |[db, keys, expires, avg_ttl_ms]: [u64; 4]| DatabaseStats { db: db as u16, keys, expires, avg_ttl_ms };
         let databases = items(databases).iter().filter_map(read_numbers).map(database).collect();
-        Some(DataReport { applied, maxmemory, policy: Policy::named(policy)?, bytes, evicted, databases })
+        let prepared = rest.iter().take(1).flat_map(items).filter_map(read_number).collect();
+        Some(DataReport { applied, maxmemory, policy: Policy::named(policy)?, bytes, evicted, databases, prepared })
     }
 
     /// The namespace's data, from the replica of each shard that has applied the most. The leader applies a write before it acknowledges it.
@@ -108,11 +113,12 @@ impl Report {
             // The replica goes on applying during the count. The report with the highest index wins, so this one
             // claims only the index that all its figures reflect.
             let index = local.replica.applied().index;
+            let prepared = local.directory.prepared().transactions();
             let expiring = (keyspace && is_counted).then(|| cx.gateway.expiry_counts.get(shard, index, cx));
             let view = local.replica.read();
             let env = shard.env(0, 2, cx.wall, view.applied().stamp_ms);
             let stats = DataStats::read(&view, &local.directory, env, expiring.as_deref()).ok()?;
-            Some(DataReport::new(index, stats))
+            Some(DataReport { prepared, ..DataReport::new(index, stats) })
         };
         if let Some(first) = cx.table.shards_of(namespace).next().filter(|first| first.has_transactions()) {
             let shards =
@@ -149,7 +155,7 @@ impl Report {
     }
 
     /// The answer to `Query::Info`: `[[clients, blocked], [[series, hits, misses, expired]…], data, [[[shard], data]…]]`. `data` is null or
-    /// `[[applied, maxmemory, bytes, evicted], policy, [[db, keys, expires, avg_ttl]…]]`. Decoding ignores further
+    /// `[[applied, maxmemory, bytes, evicted], policy, [[db, keys, expires, avg_ttl]…], [prepared…]]`. Decoding ignores further
     /// elements, so that a later release can append some.
     pub(crate) fn encode(&self) -> Reply {
         let counts = self.key_counts.iter().map(|(series, [a, b, c])| numbers(&[*series, *a, *b, *c]));
@@ -192,9 +198,12 @@ fn items(reply: &Reply) -> &[Reply] {
     if let Reply::Array(items) = reply { items } else { &[] }
 }
 
+fn read_number(reply: &Reply) -> Option<u64> {
+    if let Reply::Integer(n) = reply { Some(n.cast_unsigned()) } else { None }
+}
+
 fn read_numbers<const N: usize>(reply: &Reply) -> Option<[u64; N]> {
-    let number = |item: &Reply| if let Reply::Integer(n) = item { Some(n.cast_unsigned()) } else { None };
-    items(reply).iter().take(N).map(number).collect::<Option<Vec<_>>>()?.try_into().ok()
+    items(reply).iter().take(N).map(read_number).collect::<Option<Vec<_>>>()?.try_into().ok()
 }
 
 /// The latest counts of every replica that this node has had a report of. Those of a node that stops are kept, so that

@@ -100,7 +100,7 @@ pub struct CreateNamespace {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UpdateNamespace {
-    /// Experimental: the number of shards of a Redis namespace. It grows or shrinks in the background: see its `resize`.
+    /// The number of shards of a Redis namespace. It grows or shrinks in the background: see its `resize`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = cluster::SHARDS_MAX))]
     pub shards: Option<u16>,
@@ -158,12 +158,10 @@ pub struct Namespace {
 pub struct NamespaceResize {
     /// The wanted number.
     pub shards: u32,
-    /// The splits and merges that remain. A large shard is merged in pieces, which raises this number.
+    /// The splits and merges that remain.
     pub steps_left: u32,
     /// Whether it waits for `polder cluster resume`.
     pub paused: bool,
-    /// Why it has stopped. The namespace serves on the shards that it has.
-    pub failure: Option<String>,
 }
 
 /// A shard of a namespace.

@@ -87,7 +87,7 @@ fn set(
 ) -> Result<Namespace, Failure> {
     let has_quota = *quota != UpdateQuota::default();
     if settings == SettingsArgs::default() && shards.is_none() && !anywhere && !has_quota {
-        let flags = "--replicas, --region, --consistency, --port, --history or --revisions";
+        let flags = "--shards, --replicas, --region, --consistency, --port, --history or --revisions";
         return Err(Failure::usage(format!("name a change: {flags}\n    `polder quota set` changes limits")));
     }
     let SettingsArgs { replicas, regions, consistency, port, history } = settings;
@@ -233,7 +233,6 @@ fn show(namespace: &Namespace, tls: Option<&str>) -> Output {
 
 fn state(namespace: &Namespace) -> String {
     match &namespace.resize {
-        Some(resize) if resize.failure.is_some() => "resize failed".to_owned(),
         Some(resize) => format!("resizing to {}", resize::shards(resize.shards as usize)),
         None if namespace.ready => "ready".to_owned(),
         None => "starting".to_owned(),

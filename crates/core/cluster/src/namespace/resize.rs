@@ -1,9 +1,9 @@
 //! Changing the number of a namespace's shards. The map holds the wanted boundaries, and placement reaches them by splits and merges.
 
 use super::{CLUSTER_SHARDS_MAX, Layout, NamespaceId};
+use crate::SlotRange;
 use crate::admin_command::{AdminCommand, Refusal};
-use crate::map::{ClusterMap, SHARDS_MAX, ShardRecord};
-use crate::{SLOT_COUNT, SlotRange};
+use crate::map::{ClusterMap, SHARDS_MAX, ShardRecord, even_slots};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -16,12 +16,6 @@ pub const SINGLE_SHARDS_MAX: u16 = 256;
 pub struct Resize {
     /// The first slot of each wanted shard.
     pub first_slots: BTreeSet<u16>,
-    /// The shard that has declined its merge. It is split, and merged in pieces.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    oversized: Option<u32>,
-    /// Why it was given up.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub failure: Option<String>,
 }
 
 impl Layout {
@@ -34,33 +28,6 @@ impl Layout {
             Layout::System | Layout::Coordination => 1,
         }
     }
-}
-
-fn width(slots: SlotRange) -> u32 {
-    u32::from(slots.end - slots.start) + 1
-}
-
-/// Divides ranges further, the widest first, until there are `count`.
-fn divided(ranges: &[SlotRange], count: u16) -> BTreeSet<u16> {
-    let mut parts = Vec::from_iter(ranges.iter().map(|slots| (*slots, 1)));
-    for _ in ranges.len()..count.into() {
-        let widest = parts.iter_mut().max_by_key(|(slots, parts)| width(*slots).div_ceil(*parts));
-        widest.into_iter().for_each(|(_, parts)| *parts += 1);
-    }
-    let starts =
-        |(slots, parts): (SlotRange, u32)| (0..parts).map(move |i| slots.start + (i * width(slots) / parts) as u16);
-    parts.into_iter().flat_map(starts).collect()
-}
-
-/// Chooses `count` of the present boundaries, as evenly spaced as they allow.
-fn joined(ranges: &[SlotRange], count: u16) -> BTreeSet<u16> {
-    let mut unused = BTreeSet::from_iter(ranges.iter().map(|slots| slots.start));
-    let nearest = |i: u32| {
-        let ideal = (i * u32::from(SLOT_COUNT) / u32::from(count)) as u16;
-        let best = *unused.iter().min_by_key(|start| start.abs_diff(ideal))?;
-        unused.take(&best)
-    };
-    (0..count.into()).filter_map(nearest).collect()
 }
 
 impl ClusterMap {
@@ -80,48 +47,18 @@ impl ClusterMap {
         if !(1..=record.layout.shards_max()).contains(&count) {
             return Err(Refusal::ShardCount(count));
         }
-        if record
-            .resize
-            .as_ref()
-            .is_some_and(|resize| resize.failure.is_none() && resize.first_slots.len() == usize::from(count))
-        {
+        let present = self.shards_of(id).count();
+        if record.resize.is_none() && present == usize::from(count) {
             return Ok(());
         }
-        let ranges = Vec::from_iter(self.shards_of(id).map(|(_, shard)| shard.slots));
-        if self.shards.len() - ranges.len() + usize::from(count) > CLUSTER_SHARDS_MAX {
+        if self.shards.len() - present + usize::from(count) > CLUSTER_SHARDS_MAX {
             return Err(Refusal::TooManyNamespaces);
         }
-        let first_slots = if ranges.len() < count.into() { divided(&ranges, count) } else { joined(&ranges, count) };
-        self.namespaces.entry(id).and_modify(|record| {
-            (record.resize, record.initial_shards) = (Some(Resize { first_slots, ..Resize::default() }), count);
-        });
+        let first_slots = even_slots(count).map(|slots| slots.start).collect();
+        self.namespaces
+            .entry(id)
+            .and_modify(|record| (record.resize, record.initial_shards) = (Some(Resize { first_slots }), count));
         Ok(())
-    }
-
-    /// The resize of a shard's namespace.
-    fn resize_of(&mut self, shard: u32) -> Option<&mut Resize> {
-        self.namespaces.get_mut(&self.shards.get(&shard)?.namespace)?.resize.as_mut()
-    }
-
-    pub(crate) fn fail_resize(&mut self, shard: u32, reason: &str) {
-        self.resize_of(shard).into_iter().for_each(|resize| resize.failure = Some(reason.to_owned()));
-    }
-
-    /// A shard has declined a merge.
-    pub(crate) fn note_oversized(&mut self, shard: u32, slots: SlotRange) {
-        self.resize_of(shard).into_iter().for_each(|resize| resize.oversized = Some(shard));
-        if slots.start == slots.end {
-            let limit = crate::placement::MERGE_BYTES_MAX >> 20;
-            self.fail_resize(
-                shard,
-                &format!("slot {} holds more than the {limit} MiB that a merge can move", slots.start),
-            );
-        }
-    }
-
-    /// A shard has begun a split.
-    pub(crate) fn note_split(&mut self, shard: u32) {
-        self.resize_of(shard).into_iter().for_each(|resize| resize.oversized = None);
     }
 
     fn is_trading_slots(&self, namespace: NamespaceId) -> bool {
@@ -131,26 +68,30 @@ impl ClusterMap {
     /// The next split or merge of a namespace's resize. They run one at a time.
     pub(crate) fn resize_step(&self, namespace: NamespaceId) -> Option<AdminCommand> {
         let resize = self.namespaces.get(&namespace)?.resize.as_ref()?;
-        if resize.failure.is_some() || self.is_trading_slots(namespace) {
+        if self.is_trading_slots(namespace) {
             return None;
         }
-        let shards = || self.shards_of(namespace).map(|(id, shard)| (id.0, shard.slots));
+        let shards = Vec::from_iter(self.shards_of(namespace).map(|(id, shard)| (id.0, shard.slots)));
         let missing =
             |slots: SlotRange| Vec::from_iter(resize.first_slots.range(slots.start + 1..slots.end + 1).copied());
-        let (shard, missing) =
-            shards().map(|(id, slots)| (id, missing(slots))).max_by_key(|(_, missing)| missing.len())?;
         // Halving copies each key the fewest times.
-        if let Some(at) = missing.get(missing.len() / 2) {
-            return Some(AdminCommand::Split { shard, at: Some(*at) });
-        }
-        let surplus = shards().filter(|(_, slots)| !resize.first_slots.contains(&slots.start));
-        let (shard, slots) = surplus.min_by_key(|(_, slots)| slots.start)?;
-        let at = Some(slots.start + (width(slots) / 2) as u16);
-        Some(if resize.oversized == Some(shard) {
-            AdminCommand::Split { shard, at }
-        } else {
-            AdminCommand::Merge { shard }
-        })
+        let split = |(shard, slots): &(u32, SlotRange)| {
+            let missing = missing(*slots);
+            missing.get(missing.len() / 2).map(|at| AdminCommand::Split { shard: *shard, at: Some(*at) })
+        };
+        let surplus = shards.iter().filter(|(_, slots)| !resize.first_slots.contains(&slots.start));
+        let Some(merged) = surplus.min_by_key(|(_, slots)| slots.start) else {
+            return split(shards.iter().max_by_key(|(_, slots)| missing(*slots).len())?);
+        };
+        // A merge moves only slots that stay together, while there is room for the splits that this takes.
+        let has_room = shards.len() < SHARDS_MAX.into() && self.shards.len() < CLUSTER_SHARDS_MAX;
+        let neighbour = shards.iter().find(|(_, slots)| slots.end + 1 == merged.1.start)?;
+        Some(
+            split(neighbour)
+                .or_else(|| split(merged))
+                .filter(|_| has_room)
+                .unwrap_or(AdminCommand::Merge { shard: merged.0 }),
+        )
     }
 
     /// Removes the resizes that have reached their boundaries.
@@ -172,16 +113,14 @@ mod tests {
     use super::*;
     use crate::{DEFAULT_NAMESPACE, NodeRecord, bootstrap};
 
-    /// Takes every step. Merges of more than `merged_max` slots are declined.
-    fn resized(map: &ClusterMap, shards: u16, merged_max: u32) -> ClusterMap {
+    /// Takes every step.
+    fn resized(map: &ClusterMap, shards: u16) -> ClusterMap {
         let after = |map: &ClusterMap, command| map.after(&command).unwrap().unwrap();
         let mut map = after(map, AdminCommand::Resize { name: "default".into(), shards });
         while let Some(step) = map.resize_step(DEFAULT_NAMESPACE) {
             let number = map.peek_number();
             let end = match step {
-                AdminCommand::Merge { shard } => {
-                    AdminCommand::EndMerge { shard, number, merged: width(map.shards[&shard].slots) <= merged_max }
-                }
+                AdminCommand::Merge { shard } => AdminCommand::EndMerge { shard, number, merged: true },
                 _ => AdminCommand::Formed { shard: number },
             };
             map = after(&after(&map, step), end);
@@ -190,9 +129,10 @@ mod tests {
         map
     }
 
-    fn widths(map: &ClusterMap) -> Vec<u32> {
+    fn widths(map: &ClusterMap) -> Vec<u16> {
         assert_eq!(map.namespaces[&DEFAULT_NAMESPACE].resize, None);
-        let mut widths = Vec::from_iter(map.shards_of(DEFAULT_NAMESPACE).map(|(_, shard)| width(shard.slots)));
+        let mut widths =
+            Vec::from_iter(map.shards_of(DEFAULT_NAMESPACE).map(|(_, shard)| shard.slots.end - shard.slots.start + 1));
         widths.sort_unstable();
         widths
     }
@@ -203,18 +143,12 @@ mod tests {
 
     #[test]
     fn a_namespace_grows_and_shrinks_evenly() {
-        assert_eq!(widths(&resized(&one_node(), 3, 0)), [5461, 5461, 5462]);
-        let eight = resized(&one_node(), 8, 0);
-        assert_eq!(widths(&eight), [2048; 8]);
-        assert_eq!(widths(&resized(&eight, 16, 0)), [1024; 16]);
-        assert_eq!(widths(&resized(&eight, 2, 300)), [8192; 2]);
-        assert!(eight.is_grown(DEFAULT_NAMESPACE) && !resized(&eight, 1, 2048).is_grown(DEFAULT_NAMESPACE));
-    }
-
-    #[test]
-    fn shrinking_stops_at_a_slot_that_cannot_be_merged() {
-        let stuck = resized(&resized(&one_node(), 2, 0), 1, 0);
-        let failure = stuck.namespaces[&DEFAULT_NAMESPACE].resize.clone().unwrap().failure.unwrap();
-        assert!(failure.starts_with("slot 8192 holds more"), "{failure}");
+        let mut map = one_node();
+        for shards in [3, 8, 9, 16, 3, 2, 1] {
+            map = resized(&map, shards);
+            let widths = widths(&map);
+            assert!(widths.len() == usize::from(shards) && widths[widths.len() - 1] - widths[0] <= 1, "{widths:?}");
+            assert_eq!(map.is_grown(DEFAULT_NAMESPACE), shards > 1);
+        }
     }
 }

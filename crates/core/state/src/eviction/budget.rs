@@ -117,7 +117,16 @@ impl Budget {
     /// The logical size of the shard's data, bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
-        SHARD_BYTES + self.bytes.saturating_sub(self.waste)
+        SHARD_BYTES + self.live_bytes()
+    }
+
+    pub(crate) fn live_bytes(&self) -> u64 {
+        self.bytes.saturating_sub(self.waste)
+    }
+
+    /// Marks all other bytes as garbage.
+    pub(crate) fn set_live_bytes(&mut self, live: u64) {
+        self.waste = self.bytes.saturating_sub(live);
     }
 
     /// Whether the shard holds more than its share.
@@ -213,7 +222,7 @@ impl Budget {
 
     /// Marks the fraction `part / total` of the live bytes as garbage.
     pub(crate) fn discard_part(&mut self, part: u64, total: u64) {
-        let live = u128::from(self.bytes.saturating_sub(self.waste));
+        let live = u128::from(self.live_bytes());
         self.waste += u64::try_from(live * u128::from(part) / u128::from(total.max(1))).unwrap_or(u64::MAX);
     }
 

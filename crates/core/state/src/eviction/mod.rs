@@ -129,6 +129,16 @@ impl Txn<'_> {
         }
     }
 
+    /// Puts or deletes a record of a copy, whose bytes count as garbage.
+    pub(crate) fn write_uncharged(&mut self, key: Bytes, value: Option<Bytes>) {
+        let before = self.overlay.numbers.budget.as_ref().map_or(0, Budget::live_bytes);
+        match value {
+            Some(value) => self.put(key, value),
+            None => self.delete(key),
+        }
+        self.overlay.numbers.budget.iter_mut().for_each(|budget| budget.set_live_bytes(before));
+    }
+
     /// Counts at most `max` records that are not counted yet, when a limit was set.
     fn count_more(&mut self, max: usize) -> Result<usize, EngineError> {
         let mut budget = self.budget()?.clone();

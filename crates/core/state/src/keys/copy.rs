@@ -120,13 +120,7 @@ fn replaced(ctx: &mut Ctx<'_>, to: &Name, target: Option<&Record>) -> Outcome<()
 
 /// Writes a copy of `record` with its expiry under `to`. Sub-records are copied one by one: they belong to a keyspace
 /// and to one version.
-pub(crate) fn duplicate(
-    ctx: &mut Ctx<'_>,
-    from: &Name,
-    record: &Record,
-    to: &Name,
-    target: Option<&Record>,
-) -> Outcome<()> {
+fn duplicate(ctx: &mut Ctx<'_>, from: &Name, record: &Record, to: &Name, target: Option<&Record>) -> Outcome<()> {
     let Head { flags, .. } = record.head;
     debug_assert!(!flags.has(records::Flags::EXPIRES), "decoding moves the expiry out of the flags");
     let Some(home) = record.home()? else {

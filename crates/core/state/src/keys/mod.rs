@@ -17,7 +17,6 @@ use crate::dispatch::{Row, asks, led, reads, writes};
 use crate::reply::Outcome;
 use command::{Command, Reply};
 
-pub(crate) use copy::duplicate;
 pub(crate) use expire::Condition;
 pub(crate) use object::parts_bytes;
 pub(crate) use random::random_key;

@@ -70,6 +70,8 @@ pub(crate) struct Numbers {
     pub(crate) counts_by_slot: Option<bool>,
     /// The next Meta record of a conversion.
     pub(crate) conversion: Option<Bytes>,
+    /// The collection that the conversion is moving.
+    pub(crate) relocation: Option<Box<crate::conversion::Relocation>>,
     /// No record of the expiry index is below this key, so that scans skip the tombstones at its head.
     pub(crate) expiry_head: Bytes,
     /// Candidates for eviction.

@@ -25,6 +25,12 @@ pub(super) struct Operation {
 }
 
 impl Operation {
+    pub fn replaces_keys(&self) -> bool {
+        self.args
+            .first()
+            .is_some_and(|name| ["flushall", "flushdb", "swapdb"].iter().any(|word| crate::parse::is(name, word)))
+    }
+
     /// Notes a command as a record of the run's overlay, so that a savepoint undoes it too.
     pub fn record(ctx: &mut Ctx<'_>, command: &Command) -> Outcome<()> {
         let operation = Operation { db: ctx.env.db.into(), args: command.args.to_vec() };

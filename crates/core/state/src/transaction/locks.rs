@@ -131,9 +131,9 @@ impl Locks {
         self.holders.entry(id).or_default().extend(locks);
     }
 
-    /// Drops the locks of a transaction.
-    pub fn release(&mut self, id: TransactionId) {
-        self.holders.remove(&id);
+    /// Drops the locks of a transaction, and returns them.
+    pub fn release(&mut self, id: TransactionId) -> LockSet {
+        self.holders.remove(&id).unwrap_or_default()
     }
 
     pub(super) fn of(&self, id: TransactionId) -> LockSet {
@@ -176,6 +176,12 @@ impl PreparedLocks {
                 None => drop(by_record.remove(key)),
             });
         }
+    }
+
+    /// A hash of each prepared transaction's ID.
+    #[must_use]
+    pub fn transactions(&self) -> Vec<u64> {
+        self.by_record.read().unwrap_or_else(PoisonError::into_inner).keys().map(|key| key_hash(key).into()).collect()
     }
 
     /// Whether the replica has no prepare record.

@@ -66,7 +66,8 @@ impl Fetched {
     ///
     /// # Errors
     /// When a record does not decode, or the engine cannot read.
-    pub fn run(&self, own: &mut LeaderContext<'_>, own_slot: u16, calls: &[Call<'_>]) -> Result<Run, EngineError> {
+    pub fn run(&mut self, own: &mut LeaderContext<'_>, own_slot: u16, calls: &[Call<'_>]) -> Result<Run, EngineError> {
+        self.runs += 1;
         let speculation = Rc::new(Speculation::new(self));
         let on = &mut LeaderContext {
             base: &FetchedView { fetched: self, own: &Merged::new(own.base, own.overlay), speculation: &speculation },

@@ -12,16 +12,24 @@ use crate::reply::{Outcome, Stop};
 use bytes::Bytes;
 use command::{Command, Reply};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use storage::EngineError;
 
-/// The commands that a request runs after the first miss. Wrong data may keep a script's loop from ending.
+/// The commands that a request runs after the first miss, for each run so far. Wrong data may keep a script's loop from ending.
 const BLIND_COMMANDS_MAX: u32 = 4_096;
+
+/// From this run on, a script is taken to miss in a loop.
+const LOOP_RUNS: u32 = 3;
+/// A larger reply is not kept as a guess.
+const GUESS_BYTES_MAX: usize = 64 << 10;
 
 /// The state of one run.
 #[derive(Debug)]
 pub(crate) struct Speculation {
     missed: RefCell<Needs>,
+    /// Which run of its attempt it is, from 1.
+    pub(super) number: u32,
+    guesses: RefCell<Guesses>,
     pub(super) blind_commands: Cell<u32>,
     /// Whether the current command looks for a script on the other shards too.
     pub(super) searches_scripts: Cell<bool>,
@@ -30,6 +38,28 @@ pub(crate) struct Speculation {
     pub is_whole: bool,
     listings: BTreeSet<Listing>,
     pub fullness: Fullness,
+}
+
+/// Stand-ins for the replies of commands that have missed. A nil would end most loops with an error, at one miss for each run.
+#[derive(Debug, Default)]
+struct Guesses {
+    /// The latest true reply of each command.
+    latest: BTreeMap<&'static str, Reply>,
+    /// The calls that got one. A loop that repeats a call follows a chain, and must end.
+    guessed: BTreeSet<Vec<Bytes>>,
+}
+
+impl Guesses {
+    fn reply_to(&mut self, command: &Command, reply: Reply, has_missed: bool) -> Reply {
+        if has_missed {
+            let guess = self.latest.get(command.spec.name).filter(|_| self.guessed.insert(command.args.to_vec()));
+            return guess.cloned().unwrap_or(reply);
+        }
+        if reply.size_bytes() <= GUESS_BYTES_MAX {
+            self.latest.insert(command.spec.name, reply.clone());
+        }
+        reply
+    }
 }
 
 /// Unwinds a command that cannot go on without a record.
@@ -41,6 +71,8 @@ impl Speculation {
     pub(super) fn new(fetched: &Fetched) -> Speculation {
         Speculation {
             missed: RefCell::default(),
+            number: fetched.runs,
+            guesses: RefCell::default(),
             blind_commands: Cell::new(0),
             searches_scripts: Cell::new(false),
             has_flushed_scripts: Cell::new(false),
@@ -56,6 +88,10 @@ impl Speculation {
 
     pub(super) fn has_missed(&self) -> bool {
         !self.missed.borrow().is_empty()
+    }
+
+    pub(super) fn has_missed_span(&self) -> bool {
+        !self.missed.borrow().spans.is_empty()
     }
 
     pub(super) fn take_missed(&self) -> Needs {
@@ -100,11 +136,22 @@ pub(super) fn run_command(speculation: &Speculation, ctx: &mut Ctx<'_>, row: &Ro
     // The participants record the accesses.
     ctx.touches = false;
     let blind = speculation.blind_commands.get() + u32::from(speculation.has_missed());
-    if speculation.blind_commands.replace(blind) > BLIND_COMMANDS_MAX && ctx.in_script() {
+    if speculation.blind_commands.replace(blind) > BLIND_COMMANDS_MAX.saturating_mul(speculation.number)
+        && ctx.in_script()
+    {
         return Err(missed().into());
     }
     let is_by_digest = matches!(row.name, "evalsha" | "evalsha_ro" | "script|exists");
     speculation.searches_scripts.set(is_by_digest && !speculation.has_flushed_scripts.get());
+    let misses = speculation.missed.borrow().len();
+    let reply = run_or_undo(speculation, ctx, row, command)?;
+    if speculation.number < LOOP_RUNS || !ctx.in_script() {
+        return Ok(reply);
+    }
+    Ok(speculation.guesses.borrow_mut().reply_to(command, reply, speculation.missed.borrow().len() > misses))
+}
+
+fn run_or_undo(speculation: &Speculation, ctx: &mut Ctx<'_>, row: &Row, command: &Command) -> Outcome {
     let depth = ctx.txn()?.savepoints();
     ctx.txn()?.save();
     let outcome = if spans_namespace(command) {
@@ -123,13 +170,15 @@ pub(super) fn run_command(speculation: &Speculation, ctx: &mut Ctx<'_>, row: &Ro
 fn run_on_namespace(speculation: &Speculation, ctx: &mut Ctx<'_>, row: &Row, command: &Command) -> Outcome {
     speculation.require_listing(ctx, command)?;
     speculation.require_whole()?;
+    let writes_before = ctx.txn()?.draft.writes;
     // Settings have no effect within a run, and the gateway has validated them.
     let reply = if row.name == "config|set" { Reply::OK } else { dispatch::run_row(ctx, row, command)? };
     if row.name == "script|flush" {
         speculation.has_flushed_scripts.set(true);
     }
+    let is_empty_flush = row.name.starts_with("flush") && ctx.txn()?.draft.writes == writes_before;
     // Libraries are sent as records, because compiling them again could fail.
-    if row.writes && !row.name.starts_with("function|") {
+    if row.writes && !is_empty_flush && !row.name.starts_with("function|") {
         Operation::record(ctx, command)?;
     }
     Ok(reply)

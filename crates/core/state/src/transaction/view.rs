@@ -14,6 +14,7 @@ use storage::{EngineError, View, Visit};
 /// The records of a collection that a miss fetches at least. A scan fetches `GROWTH` times what it has already read.
 const WINDOW: u64 = 64;
 const GROWTH: u64 = 8;
+const DOUBLINGS_MAX: u32 = 7;
 /// The length of a collection's prefix in the keys of its Sub records.
 pub(super) const SUB_PREFIX_BYTES: usize = 1 + 4 + records::Home::LEN;
 /// The key count of a database that is not locked as a whole. No command reports it.
@@ -62,6 +63,8 @@ impl FromShard {
 #[derive(Debug, Default)]
 pub struct Fetched {
     pub(super) shards: BTreeMap<u16, FromShard>,
+    /// The runs that have begun.
+    pub runs: u32,
 }
 
 impl Fetched {
@@ -180,12 +183,27 @@ impl FetchedView<'_> {
         if let Some(index) = suffix.try_into().ok().map(u64::from_be_bytes).filter(|_| is_part(Part::Element)) {
             // The bounds keep the scans away from the tombstones behind a queue.
             let at = |index: u64| [prefix, &index.to_be_bytes()].concat();
-            self.miss_span(&at(index.saturating_sub(WINDOW)), key, true, WINDOW);
-            self.miss_span(&at(index.saturating_add(1)), &at(index.saturating_add(WINDOW)), false, WINDOW);
+            let (window, aligned) = (self.window(), index - index % WINDOW);
+            if self.speculation.has_missed_span() {
+                // The further misses of a loop ask for equal spans, which are fetched once.
+                self.miss_span(&at(aligned), &at(aligned.saturating_add(WINDOW)), false, WINDOW);
+            } else {
+                self.miss_span(&at(index.saturating_sub(window)), key, true, window);
+                self.miss_span(&at(index.saturating_add(1)), &at(index.saturating_add(window)), false, window);
+            }
         } else if is_part(Part::Fragment) {
             self.miss_span(key, &records::successor(prefix), false, WINDOW);
         }
         Err(missed())
+    }
+
+    /// The first miss of a run fetches more with each run, for a loop that walks one collection.
+    fn window(&self) -> u64 {
+        if self.speculation.has_missed_span() {
+            WINDOW
+        } else {
+            WINDOW << self.speculation.number.saturating_sub(2).min(DOUBLINGS_MAX)
+        }
     }
 
     fn miss_span(&self, start: &[u8], end: &[u8], is_reverse: bool, limit: u64) {
@@ -224,7 +242,7 @@ impl FetchedView<'_> {
         {
             return Ok(());
         }
-        self.miss_span(missing.0, missing.1, is_reverse, WINDOW.max(weight * GROWTH));
+        self.miss_span(missing.0, missing.1, is_reverse, self.window().max(weight * GROWTH));
         Err(missed())
     }
 

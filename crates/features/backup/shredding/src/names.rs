@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use state::records::coordination::{Current, Former, current_key, former_key, user_key};
 use state::records::privacy::tag_key;
-use state::records::{Kind, Record, user_key_of_meta};
+use state::records::{Garbage, Kind, Record, user_key_of_meta};
 use std::ops::ControlFlow;
 use storage::{EngineError, Op, View};
 
@@ -36,6 +36,18 @@ pub fn collection_of_meta(record: &[u8], value: &Bytes) -> Option<Collection> {
     let keyspace = record.get(1..=KEYSPACE_BYTES).filter(|_| is(record, Kind::Meta))?;
     let home = Record::decode(value).ok()?.home().ok()??;
     [keyspace, &home.encode()].concat().try_into().ok()
+}
+
+/// For each collection that a conversion is moving to another slot: its unfinished copy, and the original.
+pub fn unfinished_copies(view: &dyn View) -> Result<Vec<(Collection, Collection)>, EngineError> {
+    let mut copies = Vec::new();
+    view.scan(&[Kind::Garbage as u8], &[Kind::Garbage as u8 + 1], &mut |key, value| {
+        if let Some(Garbage::Collection(prefix)) = Garbage::of_key(key) {
+            copies.extend(collection_of_sub(&prefix).zip(collection_of_sub(value)));
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(copies)
 }
 
 /// The etcd key of a Current or a Former record.

@@ -49,11 +49,18 @@ impl<'a> Owners<'a> {
                 wanted.extend(batch.ops.iter().filter_map(collection_of));
             }
             wanted.retain(|collection| !owners.collections.contains_key(collection));
+            let mut copies = if wanted.is_empty() { Vec::new() } else { names::unfinished_copies(view)? };
+            copies.retain(|(copy, _)| wanted.remove(copy));
+            wanted.extend(copies.iter().map(|(_, original)| original));
             // A collection is in its home slot unless it was renamed.
             for prefix_bytes in [KEYSPACE_AND_SLOT_BYTES, KEYSPACE_BYTES] {
                 let prefixes: BTreeSet<_> =
                     wanted.iter().map(|collection| collection[..prefix_bytes].to_vec()).collect();
                 prefixes.iter().try_for_each(|prefix| owners.search(prefix, &mut wanted))?;
+            }
+            for (copy, original) in copies {
+                let owner = owners.collections.get(&original).copied();
+                owners.collections.extend(owner.map(|owner| (copy, owner)));
             }
         }
         Ok(owners)

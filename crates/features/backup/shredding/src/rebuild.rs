@@ -73,6 +73,8 @@ pub struct Rebuild<'a> {
     has_tags: bool,
     /// The keyspaces of flushed databases.
     flushed: BTreeSet<u32>,
+    /// See [`names::unfinished_copies`]. A standby needs them for the entries that follow.
+    copies: Vec<(Collection, Collection)>,
     /// `None` after the last page.
     next: Option<Vec<u8>>,
     counts: BTreeMap<[u8; 7], u64>,
@@ -107,6 +109,7 @@ impl<'a> Rebuild<'a> {
             lost,
             has_tags,
             flushed,
+            copies: names::unfinished_copies(&view)?,
             next,
             counts,
             etcd_bytes,
@@ -245,7 +248,8 @@ impl<'a> Rebuild<'a> {
                 self.left_out.incomplete_keys += 1;
                 return Ok(());
             }
-            marks.push(Op::Put(live_key(&collection), Bytes::new()));
+            let copies = self.copies.iter().filter(|(_, original)| *original == collection).map(|(copy, _)| copy);
+            marks.extend(copies.chain([&collection]).map(|live| Op::Put(live_key(live), Bytes::new())));
         }
         let name = records::meta_of_locator(0, &key[1..]);
         *self

@@ -13,6 +13,9 @@ pub fn unready_reasons(node: &Node) -> Vec<String> {
     let leaderless =
         table.serving().filter(|s| (s.local.is_some() || node.config.is_gateway()) && s.leader().is_none());
     reasons.extend(leaderless.map(|s| format!("{} has no known leader", s.id)));
+    if reasons.is_empty() {
+        reasons = node.missed_while_down();
+    }
     // A missing link does not make a node unready, but it is often the cause.
     if !reasons.is_empty() {
         let link_error = |id| Some(format!("cannot reach {id} at {}", node.peers.link_error(id)?));

@@ -223,7 +223,6 @@ fn describe(node: &Node, map: &ClusterMap, id: NamespaceId, record: &NamespaceRe
         shards: resize.first_slots.len() as u32,
         steps_left: resize.first_slots.symmetric_difference(&first_slots).count() as u32,
         paused: map.placement_paused,
-        failure: resize.failure.clone(),
     });
     Namespace {
         name: record.name.clone(),

@@ -548,12 +548,19 @@ pub(crate) fn save_map(store: &Store, map: &ClusterMap) -> Result<(), EngineErro
 /// # Errors
 /// Of the engine.
 pub fn engine_number(store: &Store, drawn: u64) -> Result<u64, EngineError> {
-    let known = store.get_local(ENGINE_RECORD)?.and_then(|text| std::str::from_utf8(&text).ok()?.parse().ok());
-    if let Some(number) = known {
+    if let Some(number) = stored_engine_number(store)? {
         return Ok(number);
     }
     store.put_local(ENGINE_RECORD, drawn.to_string().into())?;
     Ok(drawn)
+}
+
+/// The engine's number, unless it is new.
+///
+/// # Errors
+/// Of the engine.
+pub fn stored_engine_number(store: &Store) -> Result<Option<u64>, EngineError> {
+    Ok(store.get_local(ENGINE_RECORD)?.and_then(|text| std::str::from_utf8(&text).ok()?.parse().ok()))
 }
 
 /// The users that were in force last. `None` when this node has never known the cluster's, or lost them with its engine.

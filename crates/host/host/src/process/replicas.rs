@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use protocol::peer::DirectoryStatus;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use stdx::{Mono, ShardId};
 use storage::Finding;
@@ -27,6 +27,8 @@ pub struct Replicas {
     pub(super) quarantined: Mutex<BTreeMap<ShardId, String>>,
     /// New replicas that wait for a snapshot.
     pub(super) arriving: Mutex<BTreeSet<ShardId>>,
+    /// Whether the node has been ready since its start.
+    has_caught_up: AtomicBool,
     /// The constant part of the data-directory status.
     directory_status: DirectoryStatus,
     engine_damage: Mutex<Option<String>>,
@@ -36,8 +38,19 @@ pub struct Replicas {
 
 impl Replicas {
     pub(super) fn new(directory_status: DirectoryStatus) -> Replicas {
-        let (logs, wants_flush, differences, quarantined, arriving, engine_damage, damaged_at) = Default::default();
-        Replicas { logs, wants_flush, differences, quarantined, arriving, directory_status, engine_damage, damaged_at }
+        let (logs, wants_flush, differences, quarantined, arriving, engine_damage, damaged_at, has_caught_up) =
+            Default::default();
+        Replicas {
+            logs,
+            wants_flush,
+            differences,
+            quarantined,
+            arriving,
+            has_caught_up,
+            directory_status,
+            engine_damage,
+            damaged_at,
+        }
     }
 }
 
@@ -50,6 +63,25 @@ impl Node {
             && self.replicas.engine_damage.lock().is_none();
         let cluster_version = self.shared.table().map.required().max(self.replicas.directory_status.cluster_version);
         DirectoryStatus { intact, cluster_version, ..self.replicas.directory_status.clone() }
+    }
+
+    /// What a node that is otherwise ready still lacks of the shards that were created while it was down. They count on its vote.
+    pub(crate) fn missed_while_down(&self) -> Vec<String> {
+        if self.replicas.has_caught_up.load(Ordering::Relaxed) {
+            return Vec::new();
+        }
+        let map = self.shared.table().map.clone();
+        let is_ahead = |id| self.alive(id) && self.health(id, clock::now()).map_version > Some(map.version);
+        if self.others().into_iter().any(is_ahead) {
+            return vec!["a newer cluster map has not arrived yet".to_owned()];
+        }
+        let is_voter = |shard: &&ShardId| map.shards.get(&shard.0).is_some_and(|record| record.from.is_empty());
+        let arriving = self.replicas.arriving.lock();
+        let reasons = Vec::from_iter(
+            arriving.iter().filter(is_voter).map(|shard| format!("the replica of {shard} has not arrived yet")),
+        );
+        self.replicas.has_caught_up.store(reasons.is_empty(), Ordering::Relaxed);
+        reasons
     }
 
     /// Narrows damage in the engine down to the replicas that it touches. Where that fails, the whole engine is replaced.

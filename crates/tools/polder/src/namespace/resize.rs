@@ -5,6 +5,7 @@ use crate::progress::{DRAW_INTERVAL, Progress};
 use api::{Client, ClientError, Layout, Namespace};
 use serde_json::json;
 use server::AdminCommand;
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 /// How long the node may be unreachable, as in a restart, before the command gives up.
@@ -13,9 +14,9 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// What a `single` namespace does more slowly on several shards than on one.
 const SLOWER: [&str; 6] = [
     "A command, MULTI or script with keys of several shards is a transaction: a write takes two commits, not one.",
-    "A script over several shards runs again for each record that it has to fetch; hundreds in turn time out.",
+    "A script over several shards runs again after it has fetched undeclared keys or members of large collections.",
     "A pipeline over keys of several shards runs as transactions, which keep its order.",
-    "A blocking pop over several shards is served after those that wait on the key's own shard.",
+    "A blocking pop over several shards takes a transaction when data arrives.",
     "RENAME to another hash slot copies the value, and is refused above 64 MiB.",
     "DBSIZE, KEYS, FLUSHDB and SWAPDB need every shard.",
 ];
@@ -51,30 +52,22 @@ pub fn preview(client: &Client, name: &str, wanted: u16) -> Result<Output, Failu
 
 /// Why a resize does not go on, and what to do.
 pub fn obstacle(namespace: &Namespace) -> Option<String> {
-    let (resize, present) = (namespace.resize.as_ref()?, namespace.shards.len());
-    let Some(failure) = &resize.failure else {
-        return resize
-            .paused
-            .then(|| "placement is paused; the resize goes on after `polder cluster resume`".to_owned());
-    };
-    Some(format!(
-        "the resize to {} has stopped: {}\n    The namespace serves on {}. `--shards {}` tries again, and `--shards {present}` gives up.",
-        shards(resize.shards as usize),
-        stdx::escape(failure),
-        shards(present),
-        resize.shards,
-    ))
+    namespace
+        .resize
+        .as_ref()?
+        .paused
+        .then(|| "placement is paused; the resize goes on after `polder cluster resume`".to_owned())
 }
 
 /// Waits until the namespace has `wanted` shards.
 pub fn follow(client: &Client, mut namespace: Namespace, wanted: u16) -> Result<Namespace, Failure> {
     let (mut progress, mut steps, mut answered_at) = (Progress::new("resizing"), 1, Instant::now());
     let mut last_wanted = wanted.into();
+    if namespace.resize.is_some() && std::io::stderr().is_terminal() {
+        eprintln!("The resize goes on if you interrupt this command.");
+    }
     while let Some(resize) = &namespace.resize {
-        match obstacle(&namespace) {
-            Some(obstacle) if resize.failure.is_some() => return Err(Failure::failed(obstacle)),
-            obstacle => progress.warn(obstacle),
-        }
+        progress.warn(obstacle(&namespace));
         (steps, last_wanted) = (resize.steps_left.max(steps), resize.shards);
         progress.show(1.0 - f64::from(resize.steps_left) / f64::from(steps), shards(namespace.shards.len()));
         std::thread::sleep(DRAW_INTERVAL);

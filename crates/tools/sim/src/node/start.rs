@@ -122,7 +122,7 @@ impl Start {
         // Shards per worker. Any shard may get a replica here.
         let shards = map.shards.len().div_ceil(disks.logs.len().max(1)) as u64;
         let Boot { table, workers: boots, rebuilt } =
-            boot(id, map, &store, &recovered, origin, now).map_err(|e| e.to_string())?;
+            boot((id, engine), map, &store, &recovered, origin, now).map_err(|e| e.to_string())?;
         let shared = Arc::new(Shared::new(id, table));
         let mut report = Recoveries::default();
         let mut workers = Vec::new();

@@ -90,7 +90,7 @@ pub fn bootstrapped_intact<R: Clone>(
     let log = LogOptions { identity: 1, segment_bytes: 64 << 10, max_recycled: 2, reserve_bytes: 0 };
     let (_, reader, found) = Log::open(MemDisk::new(), log).unwrap();
     let map = Arc::new(bootstrap(nodes.clone(), 1));
-    let mut boot = boot(node, map, &store, &[(reader, found)], Origin::Bootstrap, BEGIN).unwrap();
+    let mut boot = boot((node, 0), map, &store, &[(reader, found)], Origin::Bootstrap, BEGIN).unwrap();
     let config = StateConfig {
         transfer: TransferConfig::default(),
         sweep_interval: SWEEP_INTERVAL,

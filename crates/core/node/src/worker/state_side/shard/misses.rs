@@ -97,7 +97,10 @@ fn may_wait_midway(work: &Work) -> bool {
 
 fn is_small(work: &Work) -> bool {
     match work {
-        Work::Control(control) => !matches!(control, Control::Restore(_) | Control::Erasure(_)),
+        Work::Control(control) => !matches!(
+            control,
+            Control::Restore(_) | Control::Erasure(_) | Control::Handoff(cluster::Handoff::Part { .. })
+        ),
         Work::Watch { keys, .. } => keys.len() <= SMALL_WORDS_MAX,
         _ => work.commands().iter().map(|command| command.args.len()).sum::<usize>() <= SMALL_WORDS_MAX,
     }

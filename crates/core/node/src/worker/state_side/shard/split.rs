@@ -21,20 +21,21 @@ mod conversion;
 mod handoff;
 mod merge;
 mod size;
+mod transfer;
 
 use crate::worker::state_side::context::Context;
 use merge::Merge;
 use size::Rate;
+use transfer::{SlotTransfer, Target};
 
-use super::transactions::QUIET;
-use super::{LeaderState, Shard, Step};
+use super::{Shard, Step};
 use crate::extent::Extent;
 use crate::io::{StateOutput, Task};
 use bytes::Bytes;
 use cluster::placement::{MERGE_BYTES_MAX, Rules};
 use cluster::{AdminCommand, Control, Handoff, Layout, Work};
 use command::{Fault, Scope, SlotRange};
-use state::split::{self, Copying, Given, Mark};
+use state::split::{self, Given};
 use std::time::Duration;
 
 use stdx::{Mono, ShardId};
@@ -71,21 +72,6 @@ const RESEND: Duration = Duration::from_secs(1);
 const REMIND: Duration = Duration::from_millis(100);
 /// How often a leader measures its shard's load.
 const MEASURE: Duration = Duration::from_secs(10);
-/// It reports no load for this long after an abandoned split, which would fail again.
-const AFTER_FAILURE: Duration = Duration::from_secs(600);
-/// The most bytes of unsent changes. If the new shard falls further behind, the copy starts again.
-const CHANGED_BYTES_MAX: usize = 64 << 20;
-/// The longest that the first handover attempt pauses requests. For distant nodes it doubles with each attempt, at most
-/// `PAUSES_DOUBLED` times.
-const PAUSE: Duration = Duration::from_millis(100);
-const PAUSES_DOUBLED: u32 = 4;
-/// The time between two attempts, as a multiple of the pause.
-const PAUSES_APART: u32 = 20;
-/// The split is abandoned after this many failed attempts: the old shard changes faster than the new one can follow.
-const TRIES_MAX: u32 = 8;
-/// A growing namespace abandons a new shard that takes no first part in this time, and tries another. A crash during its bootstrap
-/// can leave it without a majority.
-const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(8);
 
 fn encode_records(batch: &Batch) -> Bytes {
     let mut out = Vec::with_capacity(batch.size() + batch.ops.len() * 8);
@@ -116,34 +102,6 @@ pub struct Split {
     measure_at: Mono,
 }
 
-/// A transfer of slots to another shard.
-#[derive(Debug)]
-struct SlotTransfer {
-    to: ShardId,
-    copying: Copying,
-    /// The latest part.
-    mark: Mark,
-    /// The unacknowledged part, and when to resend it.
-    sent: Option<(Control, Mono)>,
-    heard_at: Mono,
-    /// Failed attempts: pauses that timed out, and copies that fell behind.
-    tries: u32,
-    pace: Pace,
-}
-
-/// The phase of a transfer of slots.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Pace {
-    /// The shard serves requests. It may pause them from this time on.
-    Used { pause_from: Mono },
-    /// Nothing is evaluated, while pending proposals are applied and the last changes are sent.
-    Paused { until: Mono },
-    /// The last part was acknowledged.
-    Complete { until: Mono },
-    /// The handover entry is proposed.
-    Given,
-}
-
 impl Split {
     /// The state without a split or merge in progress.
     pub fn new(config: SplitConfig, rules: Rules, held: Option<SlotRange>) -> Split {
@@ -167,9 +125,7 @@ impl Split {
 
     /// Whether evaluation is paused: slots are being handed over, or evaluations from before a handover must still be dropped.
     pub fn pauses(&self) -> bool {
-        self.slots_changed
-            || self.merge.pauses()
-            || self.giving.as_ref().is_some_and(|giving| !matches!(giving.pace, Pace::Used { .. }))
+        self.slots_changed || self.merge.pauses() || self.giving.as_ref().is_some_and(SlotTransfer::pauses)
     }
 
     /// Whether the shard has handed over all its slots. Its records must not change any more.
@@ -205,40 +161,7 @@ impl Split {
     /// A proposal of this leader was refused. If it was the handover, the slots stay until the next attempt.
     pub fn refused(&mut self, now: Mono) {
         self.merge.refused();
-        self.giving.iter_mut().filter(|giving| giving.pace == Pace::Given).for_each(|giving| giving.go_on(now));
-    }
-
-    /// The new shard has acknowledged a part.
-    fn confirmed(&mut self, mark: Mark, now: Mono) {
-        let Some(giving) = self.giving.as_mut().filter(|giving| giving.mark.is_of(mark)) else { return };
-        giving.heard_at = now;
-        if mark.part == 0 {
-            giving.sent.iter_mut().for_each(|(_, again_at)| *again_at = now);
-        } else if giving.mark == mark && giving.sent.take().is_some() {
-            let is_complete = giving.copying.is_through() && giving.copying.changed_bytes() == 0;
-            if let Pace::Paused { until } = giving.pace
-                && is_complete
-            {
-                giving.pace = Pace::Complete { until };
-            }
-        }
-    }
-}
-
-impl SlotTransfer {
-    fn new(to: ShardId, slots: SlotRange, mark: Mark, tries: u32, now: Mono) -> SlotTransfer {
-        let pace = Pace::Used { pause_from: now };
-        SlotTransfer { to, copying: Copying::new(slots), mark, sent: None, heard_at: now, tries, pace }
-    }
-
-    fn pause(&self) -> Duration {
-        PAUSE * (1 << self.tries.min(PAUSES_DOUBLED))
-    }
-
-    /// Resumes serving, and schedules another handover attempt.
-    fn go_on(&mut self, now: Mono) {
-        self.pace = Pace::Used { pause_from: now + self.pause() * PAUSES_APART };
-        self.tries += 1;
+        self.giving.iter_mut().for_each(|giving| giving.refused(now));
     }
 }
 
@@ -330,13 +253,18 @@ impl<R: Clone> Shard<R> {
             return Ok(());
         }
         let extent = self.handle.extent();
+        if cx.now >= self.split.remind_at {
+            self.drop_abandoned_copy(cx)?;
+        }
         if self.reconciles(&extent, cx)? || self.handle.awaits_slots() {
             return Ok(());
         }
         let holds =
             |slots: SlotRange| self.split.held.is_none_or(|held| held.start <= slots.start && slots.end <= held.end);
-        match extent.child.filter(|(_, slots)| holds(*slots)) {
-            Some((to, slots)) => self.give(to, slots, cx)?,
+        let child =
+            extent.child.filter(|(_, slots)| holds(*slots)).map(|(to, slots)| Target { to, slots, merge: None });
+        match child.or(self.merge_target(&extent)?) {
+            Some(target) => self.give(target, cx)?,
             None => self.split.giving = None,
         }
         self.pursue_merge(&extent, cx)?;
@@ -350,98 +278,6 @@ impl<R: Clone> Shard<R> {
             self.split.measure_at = cx.now + MEASURE;
             self.measure(cx.now, cx.out)?;
         }
-        Ok(())
-    }
-
-    /// Takes the next step of transferring slots to another shard.
-    fn give(&mut self, to: ShardId, slots: SlotRange, cx: &mut Context<'_, R>) -> Step {
-        let Some(LeaderState { term, .. }) = self.leader_state else { return Ok(()) };
-        let before = self.split.giving.take().filter(|giving| giving.to == to);
-        if split::is_withheld(&self.replica.read(), to)? {
-            self.overlay.end_conversion();
-            return Ok(());
-        }
-        if self.needs_conversion() && before.as_ref().is_none_or(|giving| giving.pace != Pace::Given) {
-            return self.convert(to, cx);
-        }
-        let mut giving = match before {
-            Some(giving) if giving.copying.changed_bytes() <= CHANGED_BYTES_MAX => giving,
-            left_behind => {
-                self.split.copies += 1;
-                let tries = left_behind.map_or(0, |giving| giving.tries + 1);
-                SlotTransfer::new(to, slots, Mark { term, copy: self.split.copies, part: 0 }, tries, cx.now)
-            }
-        };
-        let is_idle = self.pending.is_empty() && self.builder.is_none();
-        let is_first_part = giving.mark.part == 1 && giving.sent.is_some() && self.handle.layout == Layout::Colocated;
-        let timeout = self.split.config.timeout.min(if is_first_part { FIRST_PART_TIMEOUT } else { Duration::MAX });
-        match giving.pace {
-            Pace::Given => {}
-            Pace::Paused { until } | Pace::Complete { until } if cx.now >= until => giving.go_on(cx.now),
-            Pace::Complete { .. } if self.has_prepare_records() => giving.go_on(cx.now),
-            Pace::Complete { .. } => {
-                assert!(is_idle && giving.copying.changed_bytes() == 0, "nothing changed since the last part left");
-                let held = self.split.held.unwrap_or(self.handle.extent().slots);
-                let left = SlotRange { start: held.start, end: slots.start - 1 };
-                let given = Given { to, last: giving.mark, slots };
-                let batch = split::give(&self.replica.read(), left, &given)?;
-                self.log_alone(batch, Vec::new(), cx);
-                giving.pace = Pace::Given;
-            }
-            Pace::Used { .. } if giving.tries >= TRIES_MAX || cx.now.since(giving.heard_at) >= timeout => {
-                self.log_alone(split::withhold(to), Vec::new(), cx);
-                self.split.measure_at = cx.now + AFTER_FAILURE;
-                // Until that is applied another copy may begin, which has no effect.
-                return Ok(());
-            }
-            pace => {
-                if let Some((part, again_at)) = &mut giving.sent {
-                    if cx.now >= *again_at {
-                        *again_at = cx.now + RESEND;
-                        cx.out.push(StateOutput::SendControl(to, part.clone()));
-                    }
-                } else if matches!(pace, Pace::Used { .. }) || is_idle {
-                    self.send_part(&mut giving, cx.now, cx.out)?;
-                }
-            }
-        }
-        self.split.giving = Some(giving);
-        Ok(())
-    }
-
-    /// Sends the next part of a copy, or pauses requests when little is left.
-    fn send_part(&mut self, giving: &mut SlotTransfer, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
-        let part_bytes = self.split.config.part_bytes;
-        let is_nearly_complete = giving.copying.is_through() && giving.copying.changed_bytes() <= part_bytes;
-        if let Pace::Used { pause_from } = giving.pace
-            && is_nearly_complete
-        {
-            if now >= pause_from && !self.draining && self.quiesce(QUIET, now) {
-                giving.pace = Pace::Paused { until: now + giving.pause() };
-                // Evaluated writes must be applied first.
-                return Ok(());
-            }
-            if giving.copying.changed_bytes() == 0 {
-                giving.heard_at = now;
-                return Ok(());
-            }
-        }
-        if self.defers_background() {
-            self.deferred.split = true;
-            return Ok(());
-        }
-        let batch = giving.copying.part(&self.replica.long_read_view(), part_bytes)?;
-        let is_paused = matches!(giving.pace, Pace::Paused { .. });
-        let is_last = is_paused && giving.copying.is_through() && giving.copying.changed_bytes() == 0;
-        giving.mark.part += 1;
-        let part = Control::from(Handoff::Part {
-            from: self.handle.id,
-            mark: giving.mark,
-            is_last,
-            records: encode_records(&batch),
-        });
-        out.push(StateOutput::SendControl(giving.to, part.clone()));
-        giving.sent = Some((part, now + RESEND));
         Ok(())
     }
 

@@ -36,6 +36,9 @@ impl<R: Clone> Shard<R> {
             return Ok(false);
         }
         self.swept_with = self.sweep_settings();
+        if self.handle.extent().child.is_none() {
+            self.overlay.end_conversion();
+        }
         let env = self.env(0, 2, wall);
         let is_applying_rules = self.apply_privacy_rules(env, rng)?;
         let budget = self.budget.clone();

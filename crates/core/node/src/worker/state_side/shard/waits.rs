@@ -8,6 +8,7 @@ use cluster::Unblock;
 use cluster::Work;
 use command::{Fault, Reply, SessionId, slot_of};
 use state::records::Type;
+use state::transaction::Key;
 use state::{Evaluated, Wait};
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, WallMs};
@@ -70,22 +71,36 @@ impl<R: Clone> Shard<R> {
 
     /// Evaluates the blocked commands of touched keys again, until no touched key is left.
     pub(super) fn serve(&mut self, cx: &mut Context<'_, R>) -> Step {
-        while let Some((db, key)) = self.wait_queue.awaited.next_touched() {
-            self.wake_subscribers(db, &key);
-            let (mut after, is_here) = (0, self.handle.slots().contains(slot_of(&key)));
-            loop {
-                let next = if is_here {
-                    let found = self.kind_of(db, &key, cx.wall, cx.rng)?;
-                    self.wait_queue.next(db, &key, after, found)
-                } else {
-                    self.wait_queue.next_of_any_type(db, &key, after)
-                };
-                let Some(ticket) = next else { break };
+        while let Some((db, key)) = self.next_to_serve() {
+            if self.handle.slots().contains(slot_of(&key)) {
+                self.serve_own_key(db, &key, cx)?;
+                continue;
+            }
+            let mut after = 0;
+            while let Some(ticket) = self.wait_queue.next_of_any_type(db, &key, after) {
                 after = ticket;
                 self.reevaluate(ticket, cx)?;
             }
         }
         Ok(())
+    }
+
+    fn serve_own_key(&mut self, db: u16, key: &Bytes, cx: &mut Context<'_, R>) -> Step {
+        let mut after = 0;
+        loop {
+            let found = self.kind_of(db, key, cx.wall, cx.rng)?;
+            let next = self.wait_queue.next(db, key, after, found);
+            if self.transactions.is_active() && self.wake_subscribers(&Key::new(db, key), found.is_some(), next, cx.now)
+            {
+                return Ok(());
+            }
+            let Some(ticket) = next else { return Ok(()) };
+            after = ticket;
+            // A stream may have nothing for this reader, whose turn would only delay the others.
+            if self.reevaluate(ticket, cx)? && found.is_some_and(|kind| kind != Type::Stream) {
+                self.begin_turn(Key::new(db, key), cx.now);
+            }
+        }
     }
 
     /// Whether an item has become due for a blocked command, which is then evaluated again at the end of the round.
@@ -100,17 +115,18 @@ impl<R: Clone> Shard<R> {
         found
     }
 
-    fn reevaluate(&mut self, ticket: u64, cx: &mut Context<'_, R>) -> Step {
-        let Some(waiting) = self.wait_queue.lift(ticket) else { return Ok(()) };
+    /// Returns whether the command has begun a transaction.
+    fn reevaluate(&mut self, ticket: u64, cx: &mut Context<'_, R>) -> Result<bool, EngineError> {
+        let Some(waiting) = self.wait_queue.lift(ticket) else { return Ok(false) };
         if let Some(how) = waiting.task.ended() {
             let task = self.wait_queue.leave(ticket, waiting);
             cx.out.push(StateOutput::Reply(task.to, how.answer()));
-            return Ok(());
+            return Ok(false);
         }
         if self.stored.as_ref().is_some_and(|stored| stored.is_fenced(&waiting.task.request)) {
             let task = self.wait_queue.leave(ticket, waiting);
             cx.out.push(StateOutput::Bounce(task, self.leader));
-            return Ok(());
+            return Ok(false);
         }
         let env = self.env(waiting.task.request.db, waiting.task.request.resp, cx.wall);
         let touched = self.wait_queue.awaited.touched();
@@ -121,7 +137,7 @@ impl<R: Clone> Shard<R> {
                 let mut task = self.wait_queue.leave(ticket, waiting);
                 task.renew(cx.now);
                 self.begin_transaction(task, Some(ticket), cx);
-                return Ok(());
+                return Ok(true);
             }
             Err(error) => {
                 self.wait_queue.put_back(ticket, waiting, None);
@@ -133,13 +149,13 @@ impl<R: Clone> Shard<R> {
             self.wait_queue.awaited.clear_touched(touched);
             self.drop_empty_builder();
             self.wait_queue.put_back(ticket, waiting, wait.due_ms);
-            return Ok(());
+            return Ok(false);
         }
         let mut task = self.wait_queue.leave(ticket, waiting);
         task.renew(cx.now);
         self.answer(ticket, task, evaluated, cx.now, cx.out);
         self.seal_if_large(cx);
-        Ok(())
+        Ok(false)
     }
 
     /// Ends the waits that have timed out. Their commands are evaluated once more, so that the reply is true when it is sent.

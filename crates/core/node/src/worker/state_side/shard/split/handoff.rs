@@ -40,6 +40,11 @@ impl<R: Clone> Shard<R> {
                     records,
                 })?;
             }
+            Handoff::Restart(mark) => self.restart_copy(mark)?,
+            Handoff::Part { from, mark, records, .. } if !self.handle.awaits_slots() => {
+                let Some(part) = decode_records(records) else { return Ok(Some(MALFORMED)) };
+                self.receive_part(from, mark, part, cx)?;
+            }
             // The outcome of pending proposals is unknown, so ignore the message: its sender repeats it.
             _ if !self.pending.is_empty() || !self.handle.awaits_slots() => {}
             Handoff::Part { from, mark, is_last, records } => {

@@ -1,4 +1,4 @@
-//! Merges a small shard into its neighbour while both serve requests.
+//! Merges a shard into its neighbour while both serve requests.
 //!
 //! ```text
 //!   retiring shard's leader ◀──────── Ready ── the neighbour's leader, repeatedly
@@ -8,6 +8,9 @@
 //!                                                └─▶ its log: the records and their slots ─▶ EndMerge ─▶ cluster map
 //! ```
 //!
+//! In a resize, a shard that is too large for one entry sends a copy ahead (`transfer`), and retires with its last part. If the
+//! neighbour has lost that copy, the retired shard sends another.
+//!
 //! Invariants, which make a crash at any point safe:
 //! - Only a leader that has applied the retirement entry sends the payload. The records never change after that entry,
 //!   so every later leader can send the same payload.
@@ -15,7 +18,7 @@
 //! - The shard's replicas are removed only after the cluster map has recorded that.
 //! - A shard that has declined a merge never retires for it.
 
-use super::{RESEND, encode_records};
+use super::{RESEND, SplitConfig, Target, encode_records};
 use crate::extent::{Absorbed, Extent};
 use crate::io::StateOutput;
 use crate::worker::state_side::context::Context;
@@ -23,9 +26,13 @@ use crate::worker::state_side::shard::transactions::QUIET;
 use crate::worker::state_side::shard::{Shard, Step};
 use cluster::{AdminCommand, Handoff, MergePayload, Merging};
 use command::SlotRange;
-use state::merge;
+use state::merge::{self, Receipt, Received};
+use state::split::Mark;
 use stdx::{Mono, ShardId};
 use storage::{Batch, EngineError};
+
+/// In a resize, a shard with more records than so many parts hold sends a copy ahead, which keeps its pause short.
+const UNCOPIED_PARTS_MAX: usize = 4;
 
 /// A leader's state of a merge, on either side of it.
 #[derive(Debug, Default)]
@@ -33,6 +40,8 @@ pub struct Merge {
     halt: Option<Halt>,
     /// The merge for which it waits for the neighbour, and since when.
     waits: Option<(u32, Mono)>,
+    /// The merge for which it sends a copy.
+    copies_for: Option<u32>,
     /// The earliest time to resend the payload.
     resend_at: Mono,
     /// It was too large for a merge, whatever its estimated size on disk.
@@ -46,7 +55,9 @@ enum Halt {
     Retire(u32),
     /// The shard absorbs a payload once no proposal is pending.
     Absorb(DecodedPayload),
-    /// The entry that does either is proposed.
+    /// A shard that was never split logs its slots before it takes a copy, or it would count the copy among its keys.
+    RecordSlots,
+    /// The entry that does one of these is proposed.
     Logged,
     /// After a recovery, the shard is adopting the slots that the cluster map gives it.
     Reconcile,
@@ -78,10 +89,11 @@ impl<R: Clone> Shard<R> {
         let Some(merging) = self.open_merging(&extent)?.filter(|merging| merging.number == number) else {
             return Ok(());
         };
+        if self.split.merge.copies_for == Some(number) {
+            return Ok(());
+        }
         if !self.split.is_retired() {
-            // The garbage of a split would count towards the payload, and a resize splits a shard that declines.
-            let is_swept = !self.is_resizing() || merge::can_absorb(&self.replica.read())?;
-            if is_swept && self.quiesce(QUIET, now) && self.open_transactions()?.is_empty() {
+            if self.quiesce(QUIET, now) && self.open_transactions()?.is_empty() {
                 self.split.merge.halt = Some(Halt::Retire(number));
             }
         } else if now >= self.split.merge.resend_at
@@ -98,6 +110,72 @@ impl<R: Clone> Shard<R> {
         self.handle
             .map()
             .is_some_and(|map| map.namespaces.get(&self.handle.namespace).is_some_and(|n| n.resize.is_some()))
+    }
+
+    /// Where this shard sends a copy for a merge.
+    pub(super) fn merge_target(&mut self, extent: &Extent) -> Result<Option<Target>, EngineError> {
+        if let Some(giving) = self.split.giving.as_ref().filter(|_| self.split.is_retired())
+            && merge::sent(&self.replica.read())? == Some(giving.mark)
+        {
+            self.split.merge.copies_for = None;
+        }
+        let merging = extent.merging.filter(|merging| self.split.merge.copies_for == Some(merging.number));
+        Ok(merging.map(|Merging { into, number }| Target {
+            to: ShardId(into),
+            slots: extent.slots,
+            merge: Some(number),
+        }))
+    }
+
+    /// The neighbour cannot use the copy with this part.
+    pub(super) fn restart_copy(&mut self, mark: Mark) -> Step {
+        if let Some(giving) = &mut self.split.giving {
+            giving.is_void |= giving.mark.is_of(mark);
+        } else if merge::sent(&self.replica.read())? == Some(mark) {
+            self.split.merge.copies_for = self.handle.extent().merging.map(|merging| merging.number);
+        }
+        Ok(())
+    }
+
+    /// Takes a part of the neighbour's copy.
+    pub(super) fn receive_part(&mut self, from: ShardId, mark: Mark, part: Batch, cx: &mut Context<'_, R>) -> Step {
+        let absorbed = self.open_absorbed(&self.handle.extent())?.filter(|absorbed| absorbed.shard == from);
+        let Some(Absorbed { number, slots, .. }) = absorbed.filter(|_| self.rationing.is_none()) else { return Ok(()) };
+        if self.split.held.is_none() {
+            self.split.merge.halt = Some(Halt::RecordSlots);
+            return Ok(());
+        }
+        let env = self.env(0, 2, cx.wall);
+        let receipt = self.build(cx.rng, |builder, on| {
+            builder.prove_time();
+            builder.receive_part(on, env, (number, slots), mark, part)
+        })?;
+        let answer = match receipt {
+            Receipt::Stored => Handoff::Ack(mark),
+            Receipt::Busy => Handoff::Ack(Mark { part: 0, ..mark }),
+            Receipt::Void => Handoff::Restart(mark),
+        };
+        self.split.owed = Some((self.next_sequence, from, answer));
+        self.seal(cx);
+        Ok(())
+    }
+
+    /// Drops the copy of a merge that its source has given up.
+    pub(super) fn drop_abandoned_copy(&mut self, cx: &mut Context<'_, R>) -> Step {
+        let (Some(map), Some(Received { number, .. })) = (self.handle.map(), Received::read(&self.replica.read())?)
+        else {
+            return Ok(());
+        };
+        let is_open = map.shards.values().any(|shard| shard.merging.is_some_and(|merging| merging.number == number));
+        if !is_open && number < map.next_shard && self.evaluates() {
+            self.drop_copy(cx);
+        }
+        Ok(())
+    }
+
+    fn drop_copy(&mut self, cx: &mut Context<'_, R>) {
+        self.build(cx.rng, |builder, on| builder.drop_copy(on));
+        self.seal(cx);
     }
 
     /// The neighbour has retired.
@@ -151,12 +229,18 @@ impl<R: Clone> Shard<R> {
         let stands_still = self.pending.is_empty() && self.builder.is_none();
         let batch = match self.split.merge.halt.take_if(|halt| stands_still && !matches!(halt, Halt::Logged)) {
             Some(Halt::Retire(number)) => self.retirement(extent, number)?,
+            Some(Halt::RecordSlots) if self.split.held.is_none() => {
+                self.split.merge.halt = Some(Halt::Logged);
+                Some(merge::record_slots(extent.slots, self.handle.has_transactions()))
+            }
             Some(Halt::Absorb(payload)) => {
                 // Keys that expired in the retired shard stay expired.
                 self.handle.time.advance_ms(cx.wall, payload.stamp_ms);
-                self.absorption(extent, payload)?
+                self.absorption(extent, payload, cx)?
             }
-            Some(Halt::Logged | Halt::Reconcile) | None => self.decline_on_timeout(extent, cx.now)?,
+            Some(Halt::Logged | Halt::Reconcile | Halt::RecordSlots) | None => {
+                self.decline_on_timeout(extent, cx.now)?
+            }
         };
         if let Some(batch) = batch {
             self.log_alone(batch, Vec::new(), cx);
@@ -171,7 +255,13 @@ impl<R: Clone> Shard<R> {
         {
             return Ok(None);
         }
-        if merge::merge_payload(&self.replica.read(), extent.slots, self.split.config.merge_bytes)?.is_none() {
+        let SplitConfig { merge_bytes, part_bytes, .. } = self.split.config;
+        let bytes_max = if self.is_resizing() { part_bytes * UNCOPIED_PARTS_MAX } else { merge_bytes };
+        if merge::merge_payload(&self.replica.read(), extent.slots, bytes_max)?.is_none() {
+            if self.is_resizing() {
+                self.split.merge.copies_for = Some(number);
+                return Ok(None);
+            }
             self.split.merge.is_too_large = true;
             return Ok(Some(merge::close(number)));
         }
@@ -180,7 +270,12 @@ impl<R: Clone> Shard<R> {
     }
 
     /// The entry by which the shard absorbs a payload.
-    fn absorption(&mut self, extent: &Extent, payload: DecodedPayload) -> Result<Option<Batch>, EngineError> {
+    fn absorption(
+        &mut self,
+        extent: &Extent,
+        payload: DecodedPayload,
+        cx: &mut Context<'_, R>,
+    ) -> Result<Option<Batch>, EngineError> {
         let Some(absorbed) = self.open_absorbed(extent)?.filter(|absorbed| absorbed.number == payload.number) else {
             return Ok(None);
         };
@@ -188,8 +283,14 @@ impl<R: Clone> Shard<R> {
         if self.open_transactions()?.prepared.iter().any(|(_, locks)| locks.is_whole) {
             return Ok(None);
         }
-        // `Ready` may have come from an earlier leader.
-        if !merge::can_absorb(&self.replica.read())? {
+        // `Ready` may have come from an earlier leader, and a flush may have followed the last part.
+        let copy = merge::completed_copy(&payload.records);
+        if !merge::holds_copy(&self.replica.read(), payload.number, copy)? {
+            match copy {
+                Some(last) => cx.out.push(StateOutput::SendControl(absorbed.shard, Handoff::Restart(last).into())),
+                None if Received::read(&self.replica.read())?.is_some() => self.drop_copy(cx),
+                None => {}
+            }
             return Ok(None);
         }
         self.split.merge.halt = Some(Halt::Logged);
@@ -226,7 +327,9 @@ impl<R: Clone> Shard<R> {
         let Some(Absorbed { shard, number, .. }) = extent.absorbs else { return Ok(()) };
         if self.open_absorbed(extent)?.is_none() {
             out.push(end(shard, number, true));
-        } else if self.evaluates() && merge::can_absorb(&self.replica.read())? {
+        } else if self.evaluates()
+            && (merge::can_absorb(&self.replica.read())? || Received::read(&self.replica.read())?.is_some())
+        {
             out.push(StateOutput::SendControl(shard, Handoff::Ready { number }.into()));
         }
         Ok(())

@@ -32,6 +32,8 @@ pub(super) struct Batch {
     pub template: Lock,
     pub is_long: bool,
     pub seed: u64,
+    /// Halfway to the first deadline of its requests.
+    pub halftime: Mono,
 }
 
 /// One shard's part in an attempt.

@@ -15,7 +15,9 @@ use crate::space::Claim;
 use crate::worker::state_side::context::Context;
 use cluster::Work;
 use command::{Fault, Reply, SessionId};
-use state::transaction::{Call, Finished, Key, LockSet, Needs, Run, TRANSACTION_BYTES_MAX, TransactionId};
+use state::transaction::{
+    Call, Finished, Key, LockSet, Needs, Run, TRANSACTION_BYTES_MAX, TransactionId, spans_namespace,
+};
 use state::{Env, Evaluated, LeaderContext, TooManyWatched};
 use std::collections::BTreeMap;
 use stdx::ShardId;
@@ -32,6 +34,11 @@ const LOOK_AHEAD: usize = 1_024;
 pub(super) const TOO_LARGE: Reply =
     Reply::error("ERR a request across shards may read or change at most 80 MiB; nothing was written");
 const _: () = assert!(TRANSACTION_BYTES_MAX == 80 << 20);
+/// An attempt with so many runs may use only half of the time that its requests had.
+const MANY_RUNS: u32 = 16;
+const TOO_DEEP: Reply = Reply::error(
+    "ERR the script reads too many records of other shards one after another; nothing was written. Declare its keys, or give them one hash tag",
+);
 
 #[derive(Default)]
 pub(super) struct Coordinator {
@@ -59,10 +66,12 @@ impl Forming {
     }
 }
 
-/// Whether a request can share an attempt. Settings, scripts and cursors without keys are served better by one shard.
+/// Whether a request can share an attempt. Settings take no effect within a run, and one shard serves a cursor better.
 fn can_batch(work: &Work) -> bool {
     match work {
-        Work::Single(command) | Work::Blocking { command, .. } => command.spec.has_keys(),
+        Work::Single(command) | Work::Blocking { command, .. } => {
+            command.spec.has_keys() || (spans_namespace(command) && !matches!(command.spec.name, "scan" | "config|set"))
+        }
         work => matches!(work, Work::Transaction { watched: false, .. }),
     }
 }
@@ -150,7 +159,7 @@ impl<R: Clone> Shard<R> {
             for (member, _) in &members {
                 self.transactions.sessions.held.entry(*member).and_modify(|session| session.attempt = Some(id));
             }
-            let batch = self.plan_batch(members, &shards, cx.rng.next_u64());
+            let batch = self.plan_batch(members, &shards, cx);
             let (attempt, sends) =
                 Attempt::begin(id, batch, shards.clone(), self.transactions.memory.reserve(0), cx.now);
             self.transactions.coordinator.attempts.insert(id, attempt);
@@ -168,7 +177,7 @@ impl<R: Clone> Shard<R> {
         shards.contains(&(self.handle.id, self.handle.slots())).then(|| shards.clone())
     }
 
-    fn plan_batch(&mut self, members: Vec<(SessionId, usize)>, shards: &Shards, seed: u64) -> Batch {
+    fn plan_batch(&mut self, members: Vec<(SessionId, usize)>, shards: &Shards, cx: &mut Context<'_, R>) -> Batch {
         let mut template = Lock { node: self.node.0, watch: self.plan_watch(members[0].0, shards), ..Lock::default() };
         let (mut needs, mut is_long) = (Needs::default(), false);
         for task in self.transactions.sessions.of_batch(&members) {
@@ -185,7 +194,15 @@ impl<R: Clone> Shard<R> {
         let mut open = self.pending.iter().chain(self.builder.iter().flat_map(|(_, waiters)| waiters));
         template.follows_proposals =
             open.any(|open| members.iter().any(|(session, _)| *session == open.task.request.session));
-        Batch { members, needs, template, is_long, seed }
+        let time = self.transactions.sessions.of_batch(&members).map(|task| task.deadline.since(cx.now)).min();
+        Batch {
+            members,
+            needs,
+            template,
+            is_long,
+            seed: cx.rng.next_u64(),
+            halftime: cx.now + time.unwrap_or_default() / 2,
+        }
     }
 
     fn plan_watch(&mut self, session: SessionId, shards: &Shards) -> Option<Watch> {
@@ -282,6 +299,9 @@ impl<R: Clone> Shard<R> {
         let attempt = self.transactions.coordinator.attempts.entry(id).or_insert(attempt);
         self.handle.transactions.count(|counts| counts.runs += 1);
         match run {
+            Ok(Run::Missed(_)) if attempt.fetched.runs >= MANY_RUNS && cx.now >= attempt.batch.halftime => {
+                self.refuse_attempt(id, TOO_DEEP, cx)
+            }
             Ok(Run::Missed(needs)) => {
                 let sends = attempt.ask(&needs, cx.now);
                 assert!(!sends.is_empty(), "some shard has what a run has missed");

@@ -21,7 +21,7 @@ pub(super) struct Message {
     /// Numbers an attempt's `Lock` messages. Their answers and `Release` repeat it.
     #[prost(uint32, tag = 2)]
     pub round: u32,
-    #[prost(oneof = "Body", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17")]
+    #[prost(oneof = "Body", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18")]
     pub body: Option<Body>,
 }
 
@@ -64,6 +64,9 @@ pub(super) enum Body {
     Wake(Key),
     #[prost(message, tag = 17)]
     Unwatch(Watcher),
+    /// Answers `Wake`: no command waits for the key any more.
+    #[prost(message, tag = 18)]
+    Pass(Key),
 }
 
 /// Asks for locks and records.

@@ -253,7 +253,8 @@ impl<R: Clone> Shard<R> {
             Some(Body::Decided(())) => self.announce_commit(id, cx.now),
             Some(Body::Installed(())) => self.transactions.coordinator.installed(id, from),
             Some(Body::Inquire(is_prepared)) => self.inquired(id, from, round, is_prepared, cx),
-            Some(Body::Wake(key)) => self.woken(key),
+            Some(Body::Wake(key)) => self.woken(from, key),
+            Some(Body::Pass(passed)) => self.transactions.subscriptions.end_turns(|key, _| *key == passed),
             None => {}
         }
         Ok(())

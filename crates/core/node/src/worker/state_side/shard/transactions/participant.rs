@@ -167,7 +167,8 @@ impl<R: Clone> Shard<R> {
     }
 
     fn unlock(&mut self, id: TransactionId) {
-        self.overlay.locks.release(id);
+        let released = self.overlay.locks.release(id);
+        self.transactions.subscriptions.end_turns(|key, _| released.has_key(&key.name));
         self.transactions.queue.is_due = true;
     }
 
