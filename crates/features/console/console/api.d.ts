@@ -732,7 +732,6 @@ declare namespace Api {
     regions: string[];
   }
   interface NamespaceResize {
-    failure: string | null;
     paused: boolean;
     shards: number;
     steps_left: number;

@@ -19,7 +19,7 @@ pub enum NamespaceCommand {
         /// The protocol of its clients; this cannot be changed later
         #[arg(long, value_parser = layout(), ignore_case = true)]
         layout: Layout,
-        /// Number of shards, for the sharded layout [default: 16]
+        /// Number of shards of a Redis namespace [default: 1 for single, 16 for sharded]
         #[arg(long, value_name = "N")]
         shards: Option<u16>,
         #[command(flatten)]
@@ -61,13 +61,13 @@ pub enum NamespaceCommand {
 #[derive(Args, Clone, Copy, Debug)]
 pub struct ResizeArgs {
     /// Grow or shrink a Redis namespace to this many shards, while it serves
-    #[arg(long, hide = true, value_name = "N")]
+    #[arg(long, value_name = "N")]
     pub shards: Option<u16>,
     /// Show what --shards would do and what would get slower, and change nothing
-    #[arg(long, hide = true, requires = "shards")]
+    #[arg(long, requires = "shards")]
     pub dry_run: bool,
     /// Return when the resize has begun; `polder namespace show` follows it
-    #[arg(long, hide = true, requires = "shards")]
+    #[arg(long, requires = "shards")]
     pub no_wait: bool,
 }
 
@@ -118,7 +118,7 @@ pub fn hide_quota_flags(set: clap::Command) -> clap::Command {
 
 fn layout() -> impl TypedValueParser<Value = Layout> {
     let layouts = [
-        PossibleValue::new("single").help("One shard, for Redis clients"),
+        PossibleValue::new("single").help("One Redis server, on one or more shards"),
         PossibleValue::new("sharded").help("Several shards, for Redis Cluster clients"),
         PossibleValue::new("etcd").alias("coordination").help("One shard, for etcd clients"),
     ];

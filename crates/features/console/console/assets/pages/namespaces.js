@@ -14,7 +14,7 @@ import { lossOf } from "../ui/reach.js";
 import { LiveTable } from "../ui/table.js";
 
 const LAYOUTS = {
-  single: "Redis, one shard",
+  single: "one Redis server",
   sharded: "Redis Cluster",
   coordination: "etcd API, one shard",
 };
@@ -84,9 +84,11 @@ export const page = {
 };
 
 /** @param {Api.Namespace} namespace */
-function nameCell({ name, layout, built_in, ready }) {
+function nameCell({ name, layout, built_in, ready, resize }) {
   const link = layout === "system" ? name : h("a", { href: href("keys", { namespace: name }) }, name);
-  return h("span", "tags", link, built_in && badge("plain", "built in"), !ready && badge("warn", "being created"));
+  const resizing = resize && badge("warn", `resizing to ${resize.shards}`);
+  const state = resizing || (!ready && badge("warn", "being created"));
+  return h("span", "tags", link, built_in && badge("plain", "built in"), state);
 }
 
 /**
@@ -127,10 +129,13 @@ function create() {
     "Layout",
     choices.map((choice) => [choice, `${layoutName(choice)}: ${LAYOUTS[choice]}`]),
   );
-  const shards = numberField("Shards", { min: 1, placeholder: "16", disabled: true });
+  const shards = numberField("Shards", { min: 1, placeholder: "1" });
   const replicas = numberField("Replicas", { min: 1, placeholder: "As in the namespace default" });
   const settings = settingFields();
-  layout.input.onchange = () => (shards.input.disabled = layout.value() !== "sharded");
+  layout.input.onchange = () => {
+    shards.input.disabled = layout.value() === "coordination";
+    shards.input.placeholder = layout.value() === "sharded" ? "16" : "1";
+  };
   return ask({
     title: "New namespace",
     body: [name.node, layout.node, h("div", "pair", shards.node, replicas.node), settings.node],
@@ -157,11 +162,15 @@ function actions(namespace, refresh) {
   const path = pathOf("/namespaces", name);
   const edit = () => {
     const settings = settingFields(namespace);
+    const present = namespace.resize?.shards ?? namespace.shards.length;
+    const hint = "It grows or shrinks while it serves. Requests with keys of several shards are slower.";
+    const shards = numberField("Shards", { value: present, min: 1, required: true, hint });
+    const resize = () => (shards.value() === present ? {} : { shards: shards.value() });
     return ask({
       title: `Change ${name}`,
-      body: settings.node,
+      body: [layout !== "coordination" && shards.node, settings.node],
       action: "Save",
-      run: () => call("PATCH", path, settings.value()),
+      run: () => call("PATCH", path, { ...settings.value(), ...resize() }),
       done: "Saved.",
     });
   };
