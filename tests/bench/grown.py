@@ -1,7 +1,6 @@
 """A `single` namespace on several shards, beside the same namespace on one."""
 
 import json
-import os
 import shutil
 import statistics
 import subprocess
@@ -10,7 +9,8 @@ from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 
 from e2e.bullmq import PACKAGES, SHOP
-from e2e.harness import cgroups, proc
+from e2e.harness import proc
+from e2e.harness.confined import Confined
 from e2e.harness.nodes import Nodes
 from e2e.harness.resp import Connection
 from e2e.harness.restores import succeeds
@@ -73,27 +73,13 @@ def requests(bench: Bench) -> Iterator[Result]:
             yield compare(bench, work, sides, lambda side, queue=queue: jobs_per_second(side.port, queue), least)
 
 
-class Throttled(Nodes):
+class Throttled(Confined):
     """Nodes with equal quotas of CPU time. It needs root."""
 
     def __init__(self, nodes: int) -> None:
         super().__init__({**SETTINGS, "workers": 1, "io_threads": 1}, nodes=nodes)
-        is_v1 = (cgroups.ROOT / "cpu").is_dir()
-        parent = cgroups.own_v1().get("cpu", cgroups.ROOT / "cpu") if is_v1 else cgroups.ROOT
         v1 = {"cpu.cfs_period_us": CPU_PERIOD_US, "cpu.cfs_quota_us": CPU_QUOTA_US}
-        self.groups = [parent / f"polder-bench-{os.getpid()}-{nodes}-{index}" for index in range(nodes)]
-        for group in self.groups:
-            group.mkdir()
-            for name, value in (v1 if is_v1 else {"cpu.max": f"{CPU_QUOTA_US} {CPU_PERIOD_US}"}).items():
-                (group / name).write_text(str(value))
-
-    def launcher(self, index: int) -> list[str]:
-        return ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(self.groups[index] / "cgroup.procs"), *self.command]
-
-    def destroy(self) -> None:
-        super().destroy()
-        for group in self.groups:
-            group.rmdir()
+        self.confine("cpu", v1, {"cpu.max": f"{CPU_QUOTA_US} {CPU_PERIOD_US}"})
 
     def sets_per_second(self) -> float:
         ports = ",".join(str(node.redis) for node in self.nodes)
@@ -114,13 +100,15 @@ def growing(bench: Bench) -> Iterator[Result]:
     with Nodes({**SETTINGS, "limits.memory.total": "1GiB"}).start() as system:
         port, keys = system.nodes[0].redis, bench.size(1 << 20)
         generators.fill(port, "redis-fill", keys, VALUE_BYTES)
-        with Transfers(lambda: Connection(port)) as load:
-            began = time.monotonic()
-            grow(system, 8)
-            seconds = time.monotonic() - began
-        with Connection(port) as connection:
-            assert connection.call("DBSIZE") == keys
-        peak, budget = max(map(proc.peak_rss_bytes, system.pids())), int(metric(system, "polder_memory_budget_bytes"))
-    work, pause = f"{keys * VALUE_BYTES >> 20:,} MiB grow to 8 shards under load", load.longest_seconds
-    found = f"{seconds:.0f} s, longest pause {pause:.2f} s, {peak >> 20} of {budget >> 20:,} MiB of memory"
-    yield Result(work, found, "", "", "pause ≤ 1 s", pause <= 1 and peak <= budget)
+        budget = int(metric(system, "polder_memory_budget_bytes"))
+        for shards, change in ((8, "grow"), (4, "shrink")):
+            with Transfers(lambda: Connection(port)) as load:
+                began = time.monotonic()
+                grow(system, shards)
+                seconds = time.monotonic() - began
+            with Connection(port) as connection:
+                assert connection.call("DBSIZE") == keys
+            peak, pause = max(map(proc.peak_rss_bytes, system.pids())), load.longest_seconds
+            work = f"{keys * VALUE_BYTES >> 20:,} MiB {change} to {shards} shards under load"
+            found = f"{seconds:.0f} s, longest pause {pause:.2f} s, {peak >> 20} of {budget >> 20:,} MiB of memory"
+            yield Result(work, found, "", "", "pause ≤ 1 s", pause <= 1 and peak <= budget)

@@ -13,7 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 
-from .harness import cgroups, proc
+from .harness import proc
+from .harness.confined import Confined
 from .harness.nodes import Nodes
 from .harness.report import main
 from .harness.resp import Connection, Lost, NotSent, ReplyError, ask, encode
@@ -40,28 +41,13 @@ SMALL = Size(members=50_000, keys=50_000, value_bytes=2 * MIB, slow_seconds=1.0)
 SMALL_SETTINGS = {"limits.memory.total": "256MiB", "timeouts.request": "60s"}
 
 
-class LimitedNodes(Nodes):
+class LimitedNodes(Confined):
     """Nodes that the kernel kills when they exceed `LIMIT_BYTES`. They are told nothing of the limit."""
 
     def __init__(self):
         super().__init__({})
-        is_v1 = (cgroups.ROOT / "memory").is_dir()
-        parent = cgroups.own_v1().get("memory", cgroups.ROOT / "memory") if is_v1 else cgroups.ROOT
-        self.groups = [parent / f"polder-e2e-{os.getpid()}-{index}" for index in range(self.count)]
-        for group in self.groups:
-            group.mkdir()
-            (group / ("memory.limit_in_bytes" if is_v1 else "memory.max")).write_text(str(LIMIT_BYTES))
-            swap = group / ("memory.swappiness" if is_v1 else "memory.swap.max")
-            if swap.exists():
-                swap.write_text("0")
-
-    def launcher(self, index):
-        return ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(self.groups[index] / "cgroup.procs"), *self.command]
-
-    def destroy(self):
-        super().destroy()
-        for group in self.groups:
-            group.rmdir()
+        v1 = {"memory.limit_in_bytes": LIMIT_BYTES, "memory.swappiness": 0}
+        self.confine("memory", v1, {"memory.max": LIMIT_BYTES, "memory.swap.max": 0})
 
 
 def small_client(port, stop, results):

@@ -63,14 +63,18 @@ impl Ctx<'_> {
             return self.count(keyspace, None);
         }
         let held = self.held()?.unwrap_or(SlotRange::ALL);
-        let ((start, end), mut slots) = (records::slots_range(Kind::Count, keyspace, held), BTreeMap::new());
+        let known: BTreeMap<u16, u64> = match &self.access {
+            Access::Write(txn) => txn.known_counts(keyspace).filter(|(slot, _)| held.contains(Slot(*slot))).collect(),
+            Access::Read { .. } => BTreeMap::new(),
+        };
+        let ((start, end), mut total) = (records::slots_range(Kind::Count, keyspace, held), known.values().sum());
         self.try_scan(&start, &end, false, |key, value| {
-            slots.insert(records::slot_of_record(key).map_or(0, |slot| slot.0), decode_number(value)?);
+            if !records::slot_of_record(key).is_some_and(|slot| known.contains_key(&slot.0)) {
+                total += decode_number(value)?;
+            }
             Ok(ControlFlow::Continue(()))
         })?;
-        let Access::Write(txn) = &mut self.access else { return Ok(slots.values().sum()) };
-        slots.extend(txn.known_counts(keyspace).filter(|(slot, _)| held.contains(Slot(*slot))));
-        let total = slots.values().sum();
+        let Access::Write(txn) = &mut self.access else { return Ok(total) };
         if self.env.layout == Layout::Colocated {
             txn.overlay.set_count((keyspace, None), total);
         }
