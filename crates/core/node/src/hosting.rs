@@ -54,6 +54,8 @@ pub fn adopt(
     let mut handles = table.shards.clone();
     handles.retain(|shard, handle| !map.is_gone(*shard) || handle.local.is_some());
     let abandoned = handles.keys().copied().filter(|shard| map.is_gone(*shard)).collect();
+    let mut replicas = table.shards.values().filter(|handle| handle.local.is_some()).peekable();
+    let trusts_clock = replicas.peek().is_some() && replicas.all(|handle| handle.time.is_checked());
     let (mut hosted, mut placed) = (Vec::new(), Vec::new());
     for (id, record) in &map.shards {
         let shard = ShardId(*id);
@@ -70,6 +72,8 @@ pub fn adopt(
             let replica = store.create_replica(shard, applied)?;
             let fresh = replacement_handle(&handle, Some(Local::of(&replica)?), now);
             fresh.set_quarantined(!bootstraps);
+            // It may lead before the next comparison of clocks.
+            fresh.time.set_trust(trusts_clock.then_some(now), false);
             handles.insert(shard, fresh.clone());
             hosted.push(ReplicaBoot { handle: fresh, restored: begins, placement });
             continue;
@@ -190,6 +194,7 @@ mod tests {
             let adoption = adopt_as(engine, &before.table, &forming, &store);
             let [boot] = &adoption.hosted[..] else { panic!("{:?}", adoption.hosted) };
             assert_eq!((boot.handle.id, boot.handle.is_quarantined()), (ShardId(4), !bootstraps));
+            assert!(!boot.handle.time.is_checked(), "the node has not compared its clock yet");
             assert_eq!(boot.restored.membership.voters.len(), if bootstraps { 3 } else { 0 });
             assert_eq!(adoption.table.shard(2, cluster::Slot(600)).unwrap().id, ShardId(2), "it still serves the slot");
 
