@@ -203,6 +203,10 @@ def test_bad_transactions_fail_whole_and_leave_no_lock(node):
         with pytest.raises(ReplyError, match="80 MiB"):
             client.call("EXEC")
         assert client.call("EXISTS", A, B, C, D) == 0
+        many = [f"many:{number}" for number in range(900)]
+        for key in many:
+            client.call("SET", key, bytes(100_000))
+        assert client.call("DEL", *many) == len(many)
         client.send(encode("MSET", A, 2, B, 2) * 1000)
     first, second = ask(node.redis, "MGET", A, B)
     assert first == second

@@ -124,7 +124,7 @@ impl ProposalBuilder {
     /// Takes the changed keys; `None` if they were not recorded, so that any key may have changed.
     #[must_use]
     pub fn take_changes(&mut self) -> ChangedKeys {
-        self.draft.touched.take().and_then(|touched| touched.keys)
+        self.draft.touched.take().map_or_else(|| (!self.draft.has_touched).then(Vec::new), |touched| touched.keys)
     }
 
     /// Takes the messages to publish when the entry is applied, in order.

@@ -43,6 +43,8 @@ pub(crate) struct Draft {
     pub(crate) budget: bool,
     /// The changed keys, recorded only while client tracking is on.
     pub(crate) touched: Option<Touched>,
+    /// Whether any key has changed.
+    pub(crate) has_touched: bool,
     /// The entry is needed for its timestamp, even without changes.
     pub(crate) proves_time: bool,
     /// Open savepoints, innermost last.
@@ -138,12 +140,19 @@ impl Txn<'_> {
     pub(crate) fn touch_all(&mut self, db: u16) {
         allow_waiting();
         self.awaited.touch_all(db);
+        self.note_all();
+    }
+
+    /// Makes tracking clients drop their caches.
+    pub(crate) fn note_all(&mut self) {
+        self.draft.has_touched = true;
         if let Some(touched) = &mut self.draft.touched {
             touched.note_all();
         }
     }
 
     fn note(&mut self, key: &[u8]) {
+        self.draft.has_touched = true;
         if let Some(touched) = &mut self.draft.touched {
             touched.note(key);
         }

@@ -5,7 +5,7 @@ use super::needs::{Key, Listing, Needs, Span};
 use crate::ctx::Ctx;
 use crate::env::Env;
 use crate::proposal::{LeaderContext, ProposalBuilder};
-use crate::records::{self, Name, Record, in_keyspace, keyspace_of_record};
+use crate::records::{self, Name, Record, Type, in_keyspace, keyspace_of_record};
 use crate::reply::Outcome;
 use crate::{eviction, hashes, keys};
 use bytes::Bytes;
@@ -112,6 +112,10 @@ pub(super) fn stored_key(ctx: &mut Ctx<'_>, key: &[u8]) -> Outcome<(Bytes, u16)>
     Ok((in_keyspace(key, ctx.keyspace(db)?), db))
 }
 
+fn without_body(meta: &Bytes) -> Result<Bytes, EngineError> {
+    Ok(Bytes::copy_from_slice(&meta[..meta.len() - Record::decode(meta)?.body.len()]))
+}
+
 impl Records {
     fn is_too_large(&self) -> bool {
         self.bytes > TRANSACTION_BYTES_MAX as u64
@@ -133,7 +137,7 @@ impl Records {
     fn read(&mut self, ctx: &mut Ctx<'_>, needs: &Needs) -> Outcome<()> {
         ctx.touches = true;
         self.next_version = ctx.txn()?.next_version()?;
-        needs.keys.iter().try_for_each(|key| self.read_key(ctx, key))?;
+        needs.keys.iter().try_for_each(|key| self.read_key(ctx, key, needs.has_values))?;
         for key in &needs.records {
             let (key, db) = stored_key(ctx, key)?;
             self.add(&key, db, ctx.get(&key)?);
@@ -146,16 +150,21 @@ impl Records {
         Ok(())
     }
 
-    fn read_key(&mut self, ctx: &mut Ctx<'_>, key: &Key) -> Outcome<()> {
+    fn read_key(&mut self, ctx: &mut Ctx<'_>, key: &Key, has_value: bool) -> Outcome<()> {
         let name = ctx.name_in(key.db(), &key.name)?;
         if let Some(record) = ctx.open(&name)?
             && record.head.due_ms().is_some_and(|due_ms| ctx.env.now_ms > due_ms)
         {
             hashes::remove_expired_fields(ctx, name.clone(), record, usize::MAX)?;
         }
-        let value = ctx.get(name.record())?;
-        let due_ms = value.as_ref().map(Record::decode).transpose()?.and_then(|record| record.head.due_ms());
-        self.due_ms = self.due_ms.into_iter().chain(due_ms).min();
+        let mut value = ctx.get(name.record())?;
+        if let Some(value) = &mut value {
+            let record = Record::decode(value)?;
+            self.due_ms = self.due_ms.into_iter().chain(record.head.due_ms()).min();
+            if !has_value && record.head.kind == Type::String && record.home()?.is_none() {
+                *value = without_body(value)?;
+            }
+        }
         self.add(name.record(), key.db(), value);
         Ok(())
     }
@@ -200,8 +209,7 @@ impl Records {
     }
 
     fn list(&mut self, key: &[u8], db: u16, value: &Bytes) -> Outcome<()> {
-        let head = Bytes::copy_from_slice(&value[..value.len() - Record::decode(value)?.body.len()]);
-        let entry = self.counted(key, db, Some(head));
+        let entry = self.counted(key, db, Some(without_body(value)?));
         self.listed.push(entry);
         Ok(())
     }

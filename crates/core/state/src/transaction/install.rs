@@ -9,7 +9,6 @@ use crate::notifications::Notice;
 use crate::proposal::{LeaderContext, ProposalBuilder};
 use crate::records::{self, Home, Kind, Name, Record, damaged};
 use crate::reply::{Outcome, Stop};
-use crate::touched::Touched;
 use crate::{DATABASES_MAX, dispatch, eviction, scripting};
 use bytes::Bytes;
 use command::{Command, Reply};
@@ -35,7 +34,9 @@ impl ProposalBuilder {
             let empties_caches = changes.operations.iter().any(Operation::replaces_keys);
             install(ctx, changes)?;
             let txn = ctx.txn()?;
-            txn.draft.touched.iter_mut().filter(|_| empties_caches).for_each(Touched::note_all);
+            if empties_caches {
+                txn.note_all();
+            }
             notices.into_iter().for_each(|notice| txn.publish(notice));
             Ok(Reply::Null)
         })?;
@@ -56,12 +57,13 @@ fn try_install(ctx: &mut Ctx<'_>, changes: Changes) -> Outcome<()> {
     // The run has produced the keyspace events.
     let notices = txn.draft.notices.len();
     // The coordinator alone tells tracking clients of a flush. Their reads here wait for the lock until now.
-    let touched = txn.draft.touched.take();
+    let touched = (txn.draft.touched.take(), txn.draft.has_touched);
     for Operation { db, args } in changes.operations {
         (ctx.env.db, ctx.env.databases) = (db as u16, DATABASES_MAX);
         dispatch::run(ctx, &Command::parse(args.into_iter().collect()).map_err(Stop::Reply)?)?;
     }
-    ctx.txn()?.draft.touched = touched;
+    let draft = &mut ctx.txn()?.draft;
+    (draft.touched, draft.has_touched) = touched;
     ctx.touches = true;
     let shift = ctx.txn()?.next_version()?.saturating_sub(changes.first_version);
     ctx.txn()?.raise_next_version(changes.next_version + shift)?;

@@ -74,6 +74,9 @@ pub struct Needs {
     /// Whether to lock every shard as a whole. Their key counts are sent.
     #[prost(bool, tag = 5)]
     pub is_whole: bool,
+    /// Whether strings come with their values. Deleting or replacing a key needs none.
+    #[prost(bool, tag = 6)]
+    pub has_values: bool,
 }
 
 impl Needs {
@@ -81,6 +84,7 @@ impl Needs {
     pub fn declare(&mut self, db: u16, command: &Command) {
         self.keys.extend(command.keys().map(|key| Key { db: db.into(), name: key.clone() }));
         self.is_whole |= spans_namespace(command);
+        self.has_values |= !matches!(command.spec.name, "del" | "unlink" | "exists" | "mset" | "msetnx");
     }
 
     /// Whether nothing is needed.
@@ -127,6 +131,7 @@ impl Needs {
             spans: matching(&self.spans, |span| is_here(&span.start)),
             listings: matching(&self.listings, |_| true),
             is_whole: self.is_whole,
+            has_values: self.has_values,
         }
     }
 
@@ -134,5 +139,6 @@ impl Needs {
     pub fn keep_locks(&mut self, more: &Needs) {
         self.keys.extend_from_slice(&more.keys);
         self.is_whole |= more.is_whole;
+        self.has_values |= more.has_values;
     }
 }

@@ -126,6 +126,7 @@ impl Attempt {
         if needs.is_empty() && (extends.is_some() || !(is_own || self.gate.is_some())) {
             return None;
         }
+        needs.has_values = self.batch.needs.has_values;
         self.rounds += 1;
         let message = Message::of_round(self.id, self.rounds, Body::Lock(self.lock_for(slots, is_own, extends, needs)));
         let part =
