@@ -62,6 +62,12 @@ def requests(bench: Bench) -> Iterator[Result]:
 
             work = f"{test.upper()}, 64 clients" + (f", pipelines of {depth}" if depth > 1 else "")
             yield compare(bench, work, sides, rate, least)
+        counters = ["INCR", "counter:__rand_int__"]
+
+        def counted(side: SimpleNamespace) -> float:
+            return generators.redis_benchmark(side, counters, 64, bench.size(50_000), 16, keys=50).rate
+
+        yield compare(bench, "INCR of 50 counters, 64 clients, pipelines of 16", sides, counted, None)
         other = next(shard for shard in range(8) if grown.wait_leader(shard=shard) != grown.wait_leader())
         first, second = (tag_for(*grown.shards("default")[shard]["slots"], "k") for shard in (0, other))
         commands = (["MSET", first, "v", second, "v"], ["SET", first, "v"])

@@ -97,7 +97,7 @@ def test_a_large_renamed_collection_moves_while_it_changes(system, tmp_path):
     client.set(f"{{{D}}}:expiring", 1, ex=3_600)
     succeeds(node, "backup", "schedule", "--to", tmp_path)
     subjects.restorable(system)
-    client.config_set("maxmemory", 180 * MIB)
+    client.config_set("maxmemory", 80 * MIB)
     expected, rng = client.hgetall(D), random.Random(1)
     for shards in (2, 1):
         with ThreadPoolExecutor() as pool:
@@ -292,3 +292,17 @@ def test_quotas_and_eviction_count_the_whole_namespace(node):
         for number in range(400):
             write(client, number)
         proc.wait_for("eviction", lambda: 100 < client.call("DBSIZE") <= 210)
+
+
+def test_maxmemory_applies_to_the_sum_of_uneven_shards(system):
+    node, client = system.nodes[0], connect(system.nodes[0])
+    keys = [f"{{{D}}}:{number}" for number in range(300)]
+    client.mset(dict.fromkeys(keys, bytes(10_000)))
+    client.config_set("maxmemory", 4_000_000, "maxmemory-policy", "allkeys-lru")
+    resize(node, 4)
+    proc.wait_for("the count", lambda: client.info("memory")["used_memory"] > 3_000_000)
+    client.set(D, 1)
+    assert client.exists(*keys) == len(keys)
+    client.mset(dict.fromkeys((A, B, C), bytes(700_000)))
+    proc.wait_for("the largest shard to evict", lambda: 170 < client.exists(*keys) < 200)
+    assert client.exists(A, B, C) == 3

@@ -12,8 +12,7 @@ use access::Denied;
 use bytes::Bytes;
 use cluster::{Layout, Slot, Work};
 use command::{Command, Fault, Flag, Reply};
-use node::{Local, ShardHandle};
-use state::Budget;
+use node::ShardHandle;
 
 /// The most commands per transaction: each holds memory until `EXEC`, and `EXEC` occupies the shard while it runs.
 const QUEUE_COMMANDS_MAX: usize = 65_536;
@@ -96,8 +95,7 @@ impl Queue {
 
 /// Refuses to queue a `DenyOom` command while the namespace is at `maxmemory`, so that the transaction fails early.
 fn check_maxmemory(command: &Command, shard: &ShardHandle) -> Result<(), Reply> {
-    let full = |local: &Local| Budget::read(&local.replica.read()).is_ok_and(|budget| budget.is_full());
-    if command.spec.flags.has(Flag::DenyOom) && shard.local.as_ref().is_some_and(full) {
+    if command.spec.flags.has(Flag::DenyOom) && shard.budget().is_some_and(|budget| budget.is_full()) {
         return Err(Reply::error(state::OUT_OF_MEMORY));
     }
     Ok(())

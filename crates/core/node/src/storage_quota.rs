@@ -23,6 +23,12 @@ impl StorageQuota {
         self.elsewhere.store(bytes, Relaxed);
     }
 
+    /// The last known size of the namespace's other shards.
+    #[must_use]
+    pub fn elsewhere(&self) -> u64 {
+        self.elsewhere.load(Relaxed)
+    }
+
     /// The size at which the shard refuses to grow; `None` without a quota.
     #[must_use]
     pub fn limit(&self) -> Option<u64> {
@@ -37,6 +43,21 @@ impl ShardHandle {
     pub fn retention(&self) -> Retention {
         let own = self.extent().retention;
         Retention { quota_bytes: own.quota_bytes.into_iter().chain(self.storage_quota.limit()).min(), ..own }
+    }
+
+    /// The budget of the local replica of a Redis shard, if it can be read. Only the leader counts the other shards against it.
+    #[must_use]
+    pub fn budget(&self) -> Option<Budget> {
+        let mut budget = Budget::read(&self.local.as_ref()?.replica.read()).ok()?;
+        budget.elsewhere = self.has_transactions().then_some(0);
+        Some(budget)
+    }
+
+    /// Whether the other shards need its size: for a storage quota, or for the `maxmemory` of a `single` namespace.
+    #[must_use]
+    pub fn reports_size(&self) -> bool {
+        self.storage_quota.limit().is_some()
+            || (self.has_transactions() && self.budget().is_some_and(|budget| budget.limit > 0))
     }
 
     /// The logical size of the local replica, if it can be read. That of a Redis shard is counted only under a limit or a quota.

@@ -145,7 +145,9 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> 
             databases.insert(Some(keyspace), db);
             ops.push(directory::record(db, own_keyspaces.get(db)));
         } else if *key == BUDGET_KEY {
-            budget.add_share(Budget::decode(value)?.shards);
+            let theirs = Budget::decode(value)?;
+            budget.add_share(theirs.shards);
+            budget.evicted += theirs.evicted;
         } else if *key == records::system_key(System::NextVersion) {
             // New collections must not reuse the version of an absorbed one.
             let own = view.get(&key)?.map_or(Ok(0), |own| decode_number(&own))?;
@@ -168,7 +170,7 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, payload: Batch) -> 
     }
     ops.extend(Policy::merged(view, policy.as_deref())?);
     if budget.is_counting() {
-        budget.count_anew();
+        budget.restart_count();
         if held == SlotRange::ALL {
             budget.share_by(held);
         }

@@ -276,9 +276,10 @@ impl ProposalBuilder {
             observed: Cell::new(None),
         };
         // Load the budget, so that size accounting covers the first change.
-        let budget = txn.budget()?;
+        let (elsewhere, budget) = (txn.overlay.bytes_elsewhere, txn.budget()?);
         if env.is_partial() {
             budget.share_by(env.slots);
+            budget.elsewhere = Some(elsewhere);
         }
         let mut ctx = Ctx::new(env, on.rng, Access::Write(txn), Some(on.scripts));
         let reply = match work(&mut ctx) {

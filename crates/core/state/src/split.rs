@@ -286,7 +286,12 @@ pub fn give(view: &dyn View, left: SlotRange, given: &Given) -> Result<Batch, En
             part += if given.slots.contains(slot) { keys } else { 0 };
         }
         budget.halve();
-        budget.discard_part(part, total);
+        // The shards of a `single` namespace add up their sizes, so too high an estimate would evict keys.
+        if crate::conversion::counts_by_slot(view)? {
+            budget.restart_count()
+        } else {
+            budget.discard_part(part, total)
+        }
         ops.push(Op::Put(Bytes::from_static(&BUDGET_KEY), budget.encode()));
     }
     Ok(Batch { ops })

@@ -43,6 +43,8 @@ pub struct Budget {
     reached: Bytes,
     /// The size is counted for a storage quota, even without a limit. Needs cluster version 23.
     has_quota: bool,
+    /// In a `single` namespace of several shards: the last known size of the others. It is not logged.
+    pub elsewhere: Option<u64>,
 }
 
 impl Default for Budget {
@@ -57,6 +59,7 @@ impl Default for Budget {
             waste: 0,
             reached: Bytes::new(),
             has_quota: false,
+            elsewhere: None,
         }
     }
 }
@@ -98,6 +101,7 @@ impl Budget {
             waste: r.varint().map_err(cut)?,
             reached: r.bytes().map_err(cut)?,
             has_quota: r.remaining() > 0 && r.u8().map_err(cut)? == 1,
+            elsewhere: None,
         })
     }
 
@@ -129,9 +133,16 @@ impl Budget {
         self.waste = self.bytes.saturating_sub(live);
     }
 
-    /// Whether the shard holds more than its share.
+    /// Whether the shard holds too much. In a full `single` namespace, only the shards above their share evict.
     pub(crate) fn is_exceeded(&self) -> bool {
-        self.limit > 0 && self.size() > self.limit / u64::from(self.shards)
+        let is_over_share = || self.size() > self.limit / u64::from(self.shards);
+        self.limit > 0
+            && match self.elsewhere {
+                Some(elsewhere) => {
+                    self.size() + elsewhere > self.limit && (self.policy == Policy::NoEviction || is_over_share())
+                }
+                None => is_over_share(),
+            }
     }
 
     /// Whether the shard exceeds its share under the policy `noeviction`.
@@ -161,7 +172,7 @@ impl Budget {
     /// A count that misses later changes must not be continued.
     fn drop_unused_count(&mut self) {
         if !self.is_counting() {
-            (self.bytes, self.waste, self.reached) = (0, 0, Bytes::new());
+            self.restart_count();
         }
     }
 
@@ -197,7 +208,13 @@ impl Budget {
 
     /// Restarts the count, because the shard's contents were replaced.
     pub(crate) fn count_anew(&mut self) {
-        (self.evicted, self.bytes, self.waste, self.reached) = (0, 0, 0, Bytes::new());
+        self.evicted = 0;
+        self.restart_count();
+    }
+
+    /// Restarts the count, because the shard's slots have changed.
+    pub(crate) fn restart_count(&mut self) {
+        (self.bytes, self.waste, self.reached) = (0, 0, Bytes::new());
     }
 
     /// Whether a record is among those counted so far.
@@ -278,6 +295,7 @@ mod tests {
             waste: 3,
             reached: Bytes::from_static(b"0"),
             has_quota: false,
+            elsewhere: None,
         };
         let with_quota = Budget { has_quota: true, ..budget.clone() };
         assert_eq!(with_quota.encode(), [&budget.encode()[..], &[1]].concat());

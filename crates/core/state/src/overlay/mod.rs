@@ -43,6 +43,8 @@ pub struct Overlay {
     pub(crate) accesses: Arc<Accesses>,
     /// The command being evaluated was tried on applied state before, which counted its hits and misses.
     pub repeats_read: bool,
+    /// See `Budget::elsewhere`.
+    pub bytes_elsewhere: u64,
     /// The locks of transactions. `clear` keeps them.
     pub locks: Locks,
     /// Open savepoints, innermost last.

@@ -37,7 +37,7 @@ pub struct Surroundings<'a> {
     pub expected_latency: Duration,
     /// How long this tick has waited for a thread. Requests wait for the same threads.
     pub lateness: Duration,
-    /// The logical sizes of the shards that this node leads in namespaces with a storage quota.
+    /// The logical sizes of the shards that this node leads in namespaces whose total size is limited.
     pub sizes: &'a [(u32, u64)],
 }
 
@@ -184,7 +184,7 @@ impl Tenants {
         taken.filter(|(_, usage)| *usage != Usage::default()).map(|(tenant, usage)| (tenant.clone(), usage)).collect()
     }
 
-    /// The last known size of each shard in a namespace with a storage quota.
+    /// The last known size of each shard in a namespace whose total size is limited.
     #[must_use]
     pub fn shard_sizes(&self) -> BTreeMap<u32, u64> {
         self.state.lock().sizes.clone()
@@ -282,7 +282,8 @@ impl State {
         self.limiters.retain(|_, limiter| Arc::strong_count(limiter) > 1 || !limiter.lock().quota().is_empty());
         let Some(map) = &self.map else { return };
         let has_quota = |namespace| map.namespace_limit(namespace, Resource::Storage).is_some();
-        self.sizes.retain(|shard, _| map.shards.get(shard).is_some_and(|record| has_quota(record.namespace)));
+        let is_limited = |namespace| has_quota(namespace) || map.is_grown(namespace);
+        self.sizes.retain(|shard, _| map.shards.get(shard).is_some_and(|record| is_limited(record.namespace)));
     }
 
     /// Returns this node's loads.

@@ -57,7 +57,9 @@ pub async fn update(node: &Node, name: &str, mut request: UpdateNamespace) -> Re
         catch_up(node).await.after(resize).map_err(|refusal| Error::from(&refusal))?;
     }
     let has_port = settings.port.is_some();
-    change(node, name, AdminCommand::SetNamespace { name: name.to_owned(), settings }, has_port).await?;
+    if resize.is_none() || settings != NamespaceSettings::default() {
+        change(node, name, AdminCommand::SetNamespace { name: name.to_owned(), settings }, has_port).await?;
+    }
     if let Some(resize) = resize {
         change(node, name, resize, false).await?;
     }

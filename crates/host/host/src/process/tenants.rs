@@ -46,15 +46,15 @@ pub async fn govern_tenants(node: Arc<Node>) {
 }
 
 fn led_sizes(node: &Node, table: &RouteTable) -> Vec<(u32, u64)> {
-    let led =
-        table.shards.values().filter(|shard| shard.storage_quota.limit().is_some() && shard.leader() == Some(node.id));
+    let led = table.shards.values().filter(|shard| shard.leader() == Some(node.id) && shard.reports_size());
     led.filter(|shard| !shard.extent().forming).filter_map(|shard| Some((shard.id.0, shard.logical_bytes()?))).collect()
 }
 
-/// Tells each shard with a storage quota how much the others hold.
+/// Tells each shard with a storage quota, or in a grown namespace, how much the others hold.
 fn share_storage(node: &Node, table: &RouteTable) {
     let sizes = node.gateway.tenants.shard_sizes();
-    let limited = || table.shards.values().filter(|shard| shard.storage_quota.limit().is_some());
+    let limited =
+        || table.shards.values().filter(|shard| shard.storage_quota.limit().is_some() || shard.has_transactions());
     let size = |shard: u32| sizes.get(&shard).copied().unwrap_or(0);
     let mut totals: BTreeMap<NamespaceId, u64> = node.gateway.tenants.record_sizes();
     limited().for_each(|shard| *totals.entry(shard.namespace).or_default() += size(shard.id.0));

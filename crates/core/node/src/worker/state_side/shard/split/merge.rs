@@ -106,7 +106,8 @@ impl<R: Clone> Shard<R> {
         Ok(())
     }
 
-    fn is_resizing(&self) -> bool {
+    /// Whether its namespace is changing its number of shards.
+    pub fn is_resizing(&self) -> bool {
         self.handle
             .map()
             .is_some_and(|map| map.namespaces.get(&self.handle.namespace).is_some_and(|n| n.resize.is_some()))

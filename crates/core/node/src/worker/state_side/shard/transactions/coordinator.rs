@@ -106,8 +106,9 @@ impl<R> Sessions<R> {
         let (mut batches, mut staying) = (Vec::<Forming>::new(), Vec::<(SessionId, LockSet)>::new());
         let running = || attempts.values().filter(|attempt| !attempt.is_stalled());
         let room = ATTEMPTS_MAX.saturating_sub(running().count());
-        for (id, locks) in self.ready.drain(..self.ready.len().min(LOOK_AHEAD)) {
-            let session = &self.held[&id];
+        for (id, mut locks) in self.ready.drain(..self.ready.len().min(LOOK_AHEAD)) {
+            let session = self.held.get_mut(&id).expect("a ready session is held");
+            session.declare_pipeline(&mut locks, BATCH_REQUESTS);
             let is_alone = session.runs_alone || !can_batch(&session.tasks[0].request.work);
             let mut ahead = running().map(|attempt| &attempt.locks).chain(staying.iter().map(|(_, locks)| locks));
             let at = match batches.iter().position(|batch| batch.locks.conflicts_with(&locks)) {

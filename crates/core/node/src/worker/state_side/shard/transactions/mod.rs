@@ -60,11 +60,15 @@ const ENVELOPE_BYTES: usize = 1 << 20;
 pub(super) const QUIET: Duration = Duration::from_millis(200);
 /// A transaction that has been prepared for this long is not about to end.
 const STUCK: Duration = Duration::from_secs(1);
+/// For this long after slots have moved, the reported sizes of the shards may count them twice.
+const SIZES_SETTLE: Duration = Duration::from_secs(1);
 
 /// A leader's state of transactions.
 pub(super) struct Transactions<R> {
     /// Whether this epoch has read the prepare and commit records.
     is_loaded: bool,
+    /// The last time at which slots may have moved.
+    unsettled_at: Mono,
     memory: Arc<MemoryBudget>,
     inbox: VecDeque<(ShardId, Message)>,
     outbox: BTreeMap<ShardId, Vec<Message>>,
@@ -95,6 +99,7 @@ impl<R> Transactions<R> {
         let sessions = Sessions::new();
         Transactions {
             is_loaded: false,
+            unsettled_at: Mono(0),
             memory,
             inbox,
             outbox,
@@ -138,7 +143,7 @@ impl<R: Clone> Shard<R> {
         open.committed
             .into_iter()
             .for_each(|(id, participants)| self.transactions.coordinator.inherit(id, participants, now));
-        self.transactions.is_loaded = true;
+        (self.transactions.is_loaded, self.transactions.unsettled_at) = (true, now);
         Ok(())
     }
 
@@ -265,6 +270,7 @@ impl<R: Clone> Shard<R> {
         if !self.transactions.is_loaded {
             return self.leads() && self.lacks_transactions();
         }
+        self.note_other_sizes(cx.now);
         self.expire_sessions(cx);
         self.transactions.queue.tick(cx.now);
         self.expire_subscriptions(cx.now);
@@ -279,6 +285,18 @@ impl<R: Clone> Shard<R> {
             self.contended_keys(),
         );
         true
+    }
+
+    /// Adopts the size of the namespace's other shards. When they grow, this one may have to evict.
+    fn note_other_sizes(&mut self, now: Mono) {
+        if self.is_resizing() {
+            self.transactions.unsettled_at = now;
+        }
+        let is_settled = now.since(self.transactions.unsettled_at) >= SIZES_SETTLE;
+        let bytes = if is_settled { self.handle.storage_quota.elsewhere() } else { 0 };
+        if std::mem::replace(&mut self.overlay.bytes_elsewhere, bytes) < bytes {
+            self.swept = None;
+        }
     }
 
     /// Keeps transactions from preparing and deciding here for some time. Returns whether all earlier ones are resolved and applied.

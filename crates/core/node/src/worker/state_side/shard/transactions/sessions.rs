@@ -24,11 +24,26 @@ pub(super) struct Session<R> {
     pub ticket: Option<u64>,
     /// Its first request has failed in a batch, perhaps because of another one.
     pub runs_alone: bool,
+    /// How many of its requests have their keys in its entry of `ready`.
+    declared: usize,
+}
+
+impl<R> Session<R> {
+    /// Adds the keys of its pipeline, up to `max` requests, so that pipelines over the same keys share an attempt.
+    pub fn declare_pipeline(&mut self, locks: &mut LockSet, max: usize) {
+        let count = self.tasks.len().min(max);
+        let before = std::mem::replace(&mut self.declared, count);
+        if before < count {
+            let works = || self.tasks.range(before..count).map(|task| &task.request.work);
+            let keys = works().flat_map(Work::commands).flat_map(|command| command.keys());
+            locks.extend(&LockSet::of_keys(keys, works().any(may_write)));
+        }
+    }
 }
 
 pub(super) struct Sessions<R> {
     pub held: BTreeMap<SessionId, Session<R>>,
-    /// Those that need an attempt, with the locks that their first request declares.
+    /// Those that need an attempt, with the locks that their first requests declare.
     pub ready: VecDeque<(SessionId, LockSet)>,
     /// Those that get another attempt at the next tick.
     pub delayed: Vec<(SessionId, LockSet)>,
@@ -57,7 +72,7 @@ impl<R> Sessions<R> {
 
     /// Returns whether the task is its session's first.
     fn hold(&mut self, task: Task<R>, ticket: Option<u64>) -> bool {
-        let new = || Session { tasks: VecDeque::new(), attempt: None, ticket, runs_alone: false };
+        let new = || Session { tasks: VecDeque::new(), attempt: None, ticket, runs_alone: false, declared: 1 };
         let session = self.held.entry(task.request.session).or_insert_with(new);
         session.tasks.push_back(task);
         session.tasks.len() == 1
