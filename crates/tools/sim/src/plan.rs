@@ -108,6 +108,10 @@ pub enum LoadKind {
     LongKeys,
     /// Appends and reads over any keys.
     Transactions,
+    /// Keys that expire during transactions.
+    ShortExpiry,
+    /// Lists that are renamed between shards.
+    Renames,
 }
 
 impl Plan {
@@ -249,6 +253,12 @@ impl Plan {
     /// Whether the namespace `default` has several shards.
     pub(crate) fn has_transactions(&self) -> bool {
         self.layer == Some(Layer::Transactions)
+    }
+
+    /// Whether the restorer loads the archivist's cuts of that namespace.
+    pub(crate) fn restores_cuts(&self) -> bool {
+        let has = |work| self.upkeep.chores.iter().any(|chore| chore.work == work);
+        has(Work::Backup) && has(Work::Restore) && self.workloads.iter().any(|load| load.kind == LoadKind::Renames)
     }
 
     /// Disk faults that hit a majority.

@@ -25,6 +25,9 @@ const USE_LIMIT: UseLimit = UseLimit { uses: 1_000, unknown: 6 };
 /// Deadlines are this far away at most, in milliseconds.
 const MAX_TTL_MS: u64 = 4_000;
 
+/// The same for [`Expiry::short_lived`].
+const SHORT_TTL_MS: u64 = 256;
+
 /// Clocks are compared in whole milliseconds.
 const ROUNDING_MS: i64 = 1;
 
@@ -44,6 +47,7 @@ pub struct Expiry {
     error_ms: i64,
     /// Of 10 commands, how many read.
     reads: u64,
+    ttl_ms_max: u64,
 }
 
 impl Expiry {
@@ -57,7 +61,14 @@ impl Expiry {
             values: 0,
             error_ms: milliseconds(options.clock_error) + ROUNDING_MS,
             reads: Rng::new(seed).range(3, 9),
+            ttl_ms_max: MAX_TTL_MS,
         }
+    }
+
+    /// A workload whose deadlines often pass while a command on their key is in flight.
+    #[must_use]
+    pub fn short_lived(options: &Options) -> Expiry {
+        Expiry { reads: 7, ttl_ms_max: SHORT_TTL_MS, ..Expiry::new(options, 0) }
     }
 
     fn command(&mut self, n: usize, rng: &mut Rng) -> Vec<Bytes> {
@@ -69,7 +80,7 @@ impl Expiry {
         self.values += 1;
         let value = format!("v{}", self.values);
         // Short ones and long ones alike.
-        let longest = MAX_TTL_MS >> rng.below(7);
+        let longest = self.ttl_ms_max >> rng.below(7);
         let ttl = rng.range(5, 5 + longest).to_string();
         let (value, ttl) = (value.as_bytes(), ttl.as_bytes());
         match rng.below(10) {
@@ -98,7 +109,7 @@ impl Workload for Expiry {
         }
         // Time has to pass for something to happen.
         if rng.one_in(6) {
-            return Step::Wait(Duration::from_millis(rng.below(MAX_TTL_MS / 4)));
+            return Step::Wait(Duration::from_millis(rng.below(self.ttl_ms_max / 4)));
         }
         let n = self.pool.near(client, &self.options, rng);
         let command = self.command(n, rng);

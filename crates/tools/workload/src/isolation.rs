@@ -15,7 +15,7 @@ use stdx::{Mono, Rng};
 
 const NAME: &str = "namespaces";
 /// The first word of a login. No command has this name.
-const LOGIN: &[u8] = b"LOGIN";
+pub(crate) const LOGIN: &[u8] = b"LOGIN";
 /// The namespaces behind the two ports, which always exist.
 const BUILT_IN: [&str; 2] = ["default", "cluster"];
 /// Most keys. Few keys make it likely that another namespace has a value under the one that is read.

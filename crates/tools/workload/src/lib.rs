@@ -27,6 +27,7 @@ mod options;
 mod queue;
 mod reference;
 mod register;
+mod renames;
 mod resolution;
 mod scan;
 mod set;
@@ -48,6 +49,7 @@ pub use isolation::Isolation;
 pub use options::Options;
 pub use queue::Queue;
 pub use register::Register;
+pub use renames::Renames;
 pub use resolution::{Resolution, is_settled, resolution};
 pub use scan::Scan;
 pub use set::Set;
@@ -116,7 +118,7 @@ pub trait Workload: Send {
     }
 }
 
-/// The workloads that any Redis client can run, by name. [`Coordination`], [`WeakReads`] and [`Isolation`] need more of their shell.
+/// The workloads that any Redis client can run, by name. [`Coordination`], [`WeakReads`], [`Renames`] and [`Isolation`] need more of their shell.
 #[must_use]
 pub fn names() -> &'static [&'static str] {
     &[

@@ -102,7 +102,8 @@ impl Layer {
     pub fn plan(self, seed: u64) -> Plan {
         let mut rng = Rng::new(seed ^ STREAM);
         let mut plan = Plan::draw_in_memory(rng.next_u64());
-        while !NODES.contains(&plan.shape.nodes) {
+        let faulty_max = if self == Layer::Transactions { transactions::FAULTY_MAX } else { Duration::MAX };
+        while !NODES.contains(&plan.shape.nodes) || plan.faulty > faulty_max {
             plan = Plan::draw_in_memory(rng.next_u64());
         }
         plan.layer = Some(self);

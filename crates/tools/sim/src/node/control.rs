@@ -1,7 +1,7 @@
 //! The node's own requests to the leaders of shards, as crates/host/host/src/process/hosting.rs sends them.
 
 use super::{NodeEffect, SimNode, Waiter};
-use cluster::{AdminCommand, Control, Work};
+use cluster::{AdminCommand, Control, PeerMessage, Work};
 use node::Task;
 use stdx::{Mono, ShardId};
 
@@ -12,10 +12,15 @@ impl SimNode {
     }
 
     /// Sends a control message to the leader of a shard, and drops its answer.
-    pub(super) fn tell_leader(&mut self, shard: ShardId, control: Control, now: Mono, out: &mut Vec<NodeEffect>) {
+    pub fn tell_leader(&mut self, shard: ShardId, control: Control, now: Mono, out: &mut Vec<NodeEffect>) {
         // No connection has this number.
         let nobody = Waiter::Client { connection: u64::MAX, slot: 0, part: 0, shard };
         self.submit_control(shard, control, nobody, now, out);
+    }
+
+    /// A control message as this node would forward it. Nothing waits for its answer.
+    pub fn forwarded_control(&self, shard: ShardId, control: Control) -> Box<PeerMessage> {
+        Box::new(PeerMessage::Forward { id: u64::MAX, request: self.gateway.control(shard, control) })
     }
 
     /// Submits an operator's admin command. The answer comes under `number`.

@@ -89,6 +89,8 @@ pub enum Waiter {
 pub enum NodeEffect {
     /// Deliver a message.
     Send(NodeId, Box<PeerMessage>),
+    /// Messages of transactions for a shard, which pass the disruptor.
+    Transactions(ShardId, cluster::TransactionMessages),
     /// Replies leave a connection.
     Replies(u64, Vec<Reply>),
     /// A connection runs the commands behind one that waited.
@@ -173,6 +175,8 @@ pub struct SimNode {
     is_at_reserve: bool,
     /// See `Shape::proxies`.
     proxies: bool,
+    /// See `Shape::disrupts`.
+    disrupts: bool,
     /// Whether its engine has files, whose format depends on the cluster version.
     has_tables: bool,
     keys: Arc<encryption::MemKeys>,

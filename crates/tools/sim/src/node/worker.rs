@@ -3,7 +3,7 @@
 use super::{NodeEffect, SimNode, Waiter};
 use crate::costs::meter::is_raft_heartbeat;
 use crate::invariants::{Barriers, Hibernation, Retries, Seen, Waits};
-use cluster::{ForwardedReply, PeerMessage};
+use cluster::{Control, ForwardedReply, PeerMessage};
 use command::Fault;
 use node::{
     ConsensusInput, ConsensusOutput, ConsensusSide, Fetch, LogTimes, Offload, StateEvent, StateInput, StateOutput,
@@ -216,6 +216,9 @@ impl SimNode {
                         out.push(NodeEffect::Seen(Seen::Acknowledged(shard, applied)));
                     }
                     self.consensus_input(worker, input, out);
+                }
+                StateOutput::SendControl(shard, Control::Transactions(encoded)) if self.disrupts => {
+                    out.push(NodeEffect::Transactions(shard, encoded))
                 }
                 StateOutput::SendControl(shard, control) => self.tell_leader(shard, control, now, out),
                 StateOutput::Compared(shard, how) => out.extend(how.map(|how| NodeEffect::Differ(shard, how))),

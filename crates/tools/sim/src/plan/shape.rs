@@ -51,6 +51,8 @@ pub struct Shape {
     /// Whether nodes forward single commands of cluster clients instead of redirecting them. A real node does so only around elections and
     /// splits, which would leave stored replies in sharded namespaces almost untested.
     pub proxies: bool,
+    /// Whether the messages of transactions trigger faults.
+    pub disrupts: bool,
     /// A node makes a new data key after so many rounds of a log, and the first one turns encryption on; 0: nothing is encrypted.
     pub key_rounds: u64,
     /// The settings of the table engine; `None`: the engine is a map in memory.
@@ -99,6 +101,7 @@ impl Shape {
             shortens_lease: true,
             zones: 0,
             proxies: false,
+            disrupts: false,
             key_rounds: 0,
             tables: None,
         }
@@ -128,6 +131,7 @@ impl Shape {
             shortens_lease: true,
             zones: 0,
             proxies: false,
+            disrupts: false,
             key_rounds: pick(rng, &[0, 0, 0, 0, 50, 400]),
             tables: None,
         }

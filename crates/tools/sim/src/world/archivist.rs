@@ -63,8 +63,18 @@ impl Archivist {
         Archivist { standby, rng, store, schedule, takes_single, outage_until, oldest: None, end: None, history }
     }
 
-    fn archive(&self) -> Archive {
+    pub fn archive(&self) -> Archive {
         Archive::new(self.store.clone(), Vec::new())
+    }
+
+    /// The newest restorable state of the namespace `default`, checked, if it has at least so many shards.
+    pub fn recent_cut(&self, shards: usize, clock_error: Duration) -> Result<Option<backup::Plan>, String> {
+        let archive = self.archive();
+        let has_shards = |plan: &backup::Plan| {
+            plan.shards.iter().filter(|shard| shard.namespace == cluster::DEFAULT_NAMESPACE).count() >= shards
+        };
+        let Some(plan) = archive.plan(None, &["default".to_owned()]).ok().filter(has_shards) else { return Ok(None) };
+        self.history.check(&archive, &plan, true_time(plan.time), clock_error + ROUNDING).map(|()| Some(plan))
     }
 
     /// Restores a random time of a random timeline, as a whole or one namespace.

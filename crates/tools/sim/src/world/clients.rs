@@ -1,16 +1,16 @@
 //! Clients: each runs a workload with one request at a time, over connections to any of the nodes, as a client library
 //! would: it follows MOVED, waits a little after a refusal, and connects elsewhere when a connection breaks.
 
-use super::{Event, World};
+use super::{Event, World, loads};
 use crate::layers::Phase;
-use crate::plan::{Load, LoadKind, Plan};
+use crate::plan::Plan;
 use bytes::Bytes;
 use command::{Command, Fault, Reply};
 use gateway::Port;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng};
-use workload::{ClientId, Namespace, Operation, Options, Outcome, Request, Step, Workload};
+use workload::{ClientId, Namespace, Operation, Outcome, Request, Step, Workload};
 
 /// The timeout of concluding requests, which is longer than any request stays open on a node.
 const CONCLUDE_TIMEOUT: Duration = Duration::from_secs(7);
@@ -24,10 +24,6 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 const REQUEST_US_MAX: u64 = 200;
 /// The client of a group that sends the concluding requests, counted from the group's first.
 const CONCLUDER: u64 = 999;
-/// One group in so many uses an etcd namespace.
-const COORDINATION_ONE_IN: u64 = 8;
-/// The client with long keys pauses for so long on average, because each request moves 64 KiB for each command.
-const LONG_KEYS_THINK: Duration = Duration::from_secs(1);
 /// Numbers of clients of two groups are so far apart.
 const GROUP_STRIDE: u64 = 1_000;
 
@@ -89,7 +85,7 @@ impl Clients {
         let mut groups = Vec::new();
         let mut clients = BTreeMap::new();
         for (group, load) in plan.workloads.iter().enumerate() {
-            let workload = draw(*load, group, plan);
+            let workload = loads::draw(*load, group, plan);
             groups.push(Group { workload, history: Vec::new(), concluding: VecDeque::new() });
             for client in 0..load.clients.min(CONCLUDER) {
                 clients.insert(group as u64 * GROUP_STRIDE + client, Client { group, ..Client::default() });
@@ -394,34 +390,6 @@ impl World {
             self.after(Duration::from_micros(150), Event::Disconnect(node, *connection));
         }
         theirs.len()
-    }
-}
-
-/// The workload of a load.
-fn draw(Load { kind, seed, .. }: Load, group: usize, plan: &Plan) -> Box<dyn Workload> {
-    let mut rng = Rng::new(seed);
-    let (name, drawn) = workload::draw(&mut rng);
-    let mut options = Options { prefix: format!("{group}:"), clock_error: plan.clock_error(), ..drawn };
-    if plan.has_transactions() {
-        (options.prefix, options.namespaces) = (format!("{group}{{}}:"), vec![Namespace::Plain]);
-    }
-    match kind {
-        LoadKind::Transactions => Box::new(workload::Transactions::new(&options, rng.next_u64())),
-        LoadKind::WeakReads(protocol) => {
-            Box::new(workload::WeakReads::new(&options, protocol, plan.shape.drift_ppm_max))
-        }
-        LoadKind::Expiry => Box::new(workload::Expiry::new(&options, rng.next_u64())),
-        LoadKind::Namespaces => Box::new(workload::Isolation::new(&options)),
-        LoadKind::LongKeys => {
-            let prefix = format!("{group}:{}", "k".repeat(storage::MAX_ENGINE_KEY_BYTES));
-            let options = Options { prefix, keys: 1, clients: 1, think: LONG_KEYS_THINK, ..options };
-            workload::by_name("register", &options, rng.next_u64()).expect("there is a workload of registers")
-        }
-        LoadKind::Linearizable if seed.is_multiple_of(COORDINATION_ONE_IN) => {
-            Box::new(workload::Coordination::new(&options, rng.next_u64()))
-        }
-        LoadKind::Linearizable => workload::by_name(name, &options, rng.next_u64())
-            .unwrap_or_else(|| panic!("the workload {name} was drawn and is not known by its name")),
     }
 }
 

@@ -155,6 +155,7 @@ impl World {
     fn effect(&mut self, id: NodeId, incarnation: u64, effect: NodeEffect) {
         match effect {
             NodeEffect::Send(to, message) => self.send(id, to, message),
+            NodeEffect::Transactions(to, encoded) => self.disrupt(id, incarnation, to, encoded),
             NodeEffect::Replies(connection, replies) => {
                 let mut all = self.held_replies.remove(&connection).unwrap_or_default();
                 all.extend(replies);
@@ -258,7 +259,7 @@ impl World {
         self.require(checked);
     }
 
-    fn send(&mut self, from: NodeId, to: NodeId, message: Box<PeerMessage>) {
+    pub(super) fn send(&mut self, from: NodeId, to: NodeId, message: Box<PeerMessage>) {
         let Some(incarnation) = self.nodes.get(&to).filter(|s| s.process.is_some()).map(|s| s.incarnation) else {
             return;
         };

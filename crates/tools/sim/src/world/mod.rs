@@ -5,6 +5,8 @@ mod archivist;
 mod auditor;
 mod clients;
 mod clocks;
+mod cut_restorer;
+mod disruptor;
 mod double_damage;
 mod effects;
 mod engines;
@@ -13,6 +15,7 @@ mod faults;
 mod filler;
 mod gateway_node;
 mod layers;
+mod loads;
 mod membership;
 mod metered;
 mod operators;
@@ -98,6 +101,10 @@ enum Event {
     Fill(u64),
     /// The restorer acts.
     Restore,
+    /// The restorer of cuts acts.
+    RestoreCut,
+    /// A step of the disruptor, in an incarnation of a node.
+    Disrupt(NodeId, u64, Box<disruptor::DisruptorStep>),
     /// The archivist acts.
     Archive,
     /// A step of a backup, in an incarnation of a node.
@@ -153,6 +160,8 @@ pub struct World {
     auditor: Option<auditor::Auditor>,
     invariants: Invariants,
     restorer: Option<restorer::Restorer>,
+    cut_restorer: Option<cut_restorer::CutRestorer>,
+    disruptor: disruptor::Disruptor,
     filler: Option<filler::Filler>,
     archivist: Option<archivist::Archivist>,
     layers: Option<layers::Layers>,
@@ -205,6 +214,8 @@ impl World {
             auditor: None,
             invariants: Invariants::new(members, &plan),
             restorer: None,
+            cut_restorer: None,
+            disruptor: disruptor::Disruptor::new(&plan),
             filler: None,
             latest: Arc::new(map.clone()),
             archivist: backup.map(|chore| archivist::Archivist::new(chore.dice)),
@@ -408,6 +419,8 @@ impl World {
             Event::Resume(id) => self.resume(id),
             Event::Fill(number) => self.fill(number),
             Event::Restore => self.restore(),
+            Event::RestoreCut => self.restore_cut(),
+            Event::Disrupt(id, incarnation, step) => self.disruptor_step(id, incarnation, *step),
             Event::Archive => self.archive(),
             Event::Backup(id, incarnation, step) => self.backup_step(id, incarnation, step),
             Event::Layer(id, incarnation, step) => self.layer_step(id, incarnation, *step),
@@ -542,6 +555,7 @@ impl Event {
             | Event::Wake(id, ..)
             | Event::Backup(id, ..)
             | Event::Layer(id, ..)
+            | Event::Disrupt(id, ..)
             | Event::Commands { node: id, .. }
             | Event::Disconnect(id, _)
             | Event::Link(id, ..) => Some(*id),

@@ -100,7 +100,7 @@ fn model() -> BTreeMap<Bytes, Bytes> {
     records
 }
 
-fn message(step: RestoreStep, payload: Bytes) -> Work {
+pub(super) fn message(step: RestoreStep, payload: Bytes) -> Work {
     Work::Control(Control::Restore(Box::new(RestoreMessage { step, payload })))
 }
 
@@ -270,6 +270,9 @@ fn inheritance(map: &ClusterMap, restored: &str) -> Option<Inheritance> {
 impl World {
     /// Starts the restorer unless it has started. Returns whether it has ended.
     pub(super) fn employ_restorer(&mut self, dice: u64) -> bool {
+        if self.plan.restores_cuts() {
+            return self.employ_cut_restorer(dice);
+        }
         if self.restorer.is_none() {
             let mut rng = Rng::new(dice);
             let round = Some(Round::draw(1, &mut rng));
@@ -347,6 +350,10 @@ impl World {
 
     /// The answer to a request of the restorer.
     pub(super) fn restore_answered(&mut self, number: u64, answer: Result<Reply, Fault>) {
+        if let Some(restorer) = &mut self.cut_restorer {
+            let checked = restorer.answered(number, answer);
+            return self.require(checked);
+        }
         let Some(Restorer { round: Some(round), request, .. }) = &mut self.restorer else { return };
         round.is_written |= number == WRITE + round.number && answer == Ok(Reply::OK);
         let Some(reply) = answer.ok().filter(|_| number == request.0) else { return };

@@ -2,8 +2,8 @@
 
 use super::World;
 use crate::layers::Cases;
-use cluster::DEFAULT_NAMESPACE;
 use state::records::Kind;
+use stdx::ShardId;
 
 impl World {
     /// A shard that still has a prepare or commit record; `None` if there is none.
@@ -14,15 +14,25 @@ impl World {
                 .filter_map(|process| process.served_records(shard, &[Kind::Transaction as u8]))
                 .any(|records| !records.is_empty())
         };
-        map.shards_of(DEFAULT_NAMESPACE)
-            .find(|(shard, _)| has_records(*shard))
-            .map(|(shard, _)| format!("{shard} has records of transactions"))
+        map.shards
+            .keys()
+            .copied()
+            .map(ShardId)
+            .find(|shard| has_records(*shard))
+            .map(|shard| format!("{shard} has records of transactions"))
     }
 
-    /// The counters of the replicas that are left.
+    /// The counters of the disruptor, the restorer, and the replicas that are left.
     pub fn transaction_cases(&self) -> Cases {
-        let mut cases = Cases::new();
-        for process in self.processes().filter(|_| self.plan.has_transactions()) {
+        if !self.plan.has_transactions() {
+            return Cases::new();
+        }
+        let mut cases = self.disruptor.cases.clone();
+        let restores = self.cut_restorer.as_ref().map_or(&[][..], |restorer| &restorer.published);
+        let grown = || restores.iter().rev().map(|shards| u64::from(*shards > 1));
+        cases.insert("grown namespaces restored", grown().sum());
+        cases.insert("grown namespaces replaced", grown().skip(1).sum());
+        for process in self.processes() {
             for report in process.table().shards.values().map(|shard| shard.transactions.report()) {
                 for (case, count) in [
                     ("transactions", report.transactions),

@@ -1,0 +1,238 @@
+//! Faults that are timed by the messages of transactions. A step of the protocol lasts about a millisecond, so scheduled faults seldom
+//! hit one.
+//!
+//! Invariant: messages are only lost, delayed, repeated, or sent to a former leader, all of which the protocol allows.
+
+use super::{Event, World};
+use crate::layers::Cases;
+use crate::plan::Plan;
+use crate::random::{choose, pick};
+use cluster::{Control, TransactionMessages};
+use prost::Message as _;
+use std::time::Duration;
+use stdx::{Mono, NodeId, Rng, ShardId};
+
+/// Separates its random stream from the others.
+const STREAM: u64 = 0x6469_7372_7570;
+/// One envelope in so many is delayed, repeated, and lost.
+const DELAY_ONE_IN: u64 = 100;
+const REPEAT_ONE_IN: u64 = 100;
+const LOSE_ONE_IN: u64 = 2_000;
+const DELAY_MS_MAX: u64 = 100;
+/// Just less than a coordinator waits before it repeats a message.
+const BEFORE_RESEND: Duration = Duration::from_millis(190);
+/// Time enough for the other shards to grant their locks.
+const GRANT_TIME: Duration = Duration::from_millis(3);
+/// Time enough for an election, a transaction and an inquiry.
+const DEPOSED_TIME: Duration = Duration::from_millis(3_000);
+/// The pause after a disruption, and the time for which the next one waits for its message.
+const PAUSE: Duration = Duration::from_millis(200);
+const CRASH_PAUSE: Duration = Duration::from_millis(1_000);
+
+const CRASHES: &str = "kills at a message";
+const LOST_GRANTS: &str = "grants dropped";
+const STALE_INQUIRIES: &str = "inquiries at former leaders";
+
+/// What the disruptor reads of the wire format.
+#[derive(prost::Message)]
+struct Envelope {
+    #[prost(uint32, tag = 1)]
+    from: u32,
+    #[prost(message, repeated, tag = 2)]
+    messages: Vec<Message>,
+}
+
+#[derive(prost::Message)]
+struct Message {
+    #[prost(oneof = "Body", tags = "3, 9, 10, 12, 14, 15")]
+    body: Option<Body>,
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Oneof)]
+enum Body {
+    #[prost(message, tag = 3)]
+    Lock(Lock),
+    #[prost(message, tag = 9)]
+    Prepare(()),
+    #[prost(bool, tag = 10)]
+    Vote(bool),
+    #[prost(message, tag = 12)]
+    Commit(()),
+    #[prost(message, tag = 14)]
+    Installed(()),
+    #[prost(bool, tag = 15)]
+    Inquire(bool),
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+struct Lock {
+    #[prost(bool, tag = 2)]
+    is_exclusive: bool,
+}
+
+impl Envelope {
+    fn has(&self, body: Body) -> bool {
+        self.messages.iter().any(|message| message.body == Some(body))
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Disruption {
+    /// The message is late.
+    Delay,
+    /// It is late, and meanwhile its sender's connections are reset, so that other shards drop their grants.
+    DropGrants,
+    /// The recipient's leader hands over.
+    Transfer,
+    /// Its sender dies as soon as it has left.
+    Crash,
+    /// Its sender's consensus side is stuck, so that the state side does not learn of the next leader.
+    Depose,
+}
+
+/// Each disruption with the message that triggers it, and its weight.
+const DISRUPTIONS: [(Disruption, Body, usize); 10] = [
+    (Disruption::Delay, Body::Prepare(()), 4),
+    (Disruption::Delay, Body::Commit(()), 2),
+    (Disruption::DropGrants, Body::Lock(Lock { is_exclusive: false }), 12),
+    (Disruption::DropGrants, Body::Lock(Lock { is_exclusive: true }), 1),
+    (Disruption::Transfer, Body::Prepare(()), 1),
+    (Disruption::Transfer, Body::Vote(true), 1),
+    (Disruption::Crash, Body::Vote(true), 1),
+    (Disruption::Crash, Body::Commit(()), 1),
+    (Disruption::Crash, Body::Installed(()), 2),
+    (Disruption::Depose, Body::Commit(()), 1),
+];
+
+/// A step of the disruptor at a node.
+#[derive(Debug)]
+pub enum DisruptorStep {
+    Send(ShardId, TransactionMessages),
+    SendAndCrash(ShardId, TransactionMessages),
+    ResetLinks,
+    Transfer(ShardId),
+}
+
+/// The disruptor's state.
+pub struct Disruptor {
+    rng: Rng,
+    /// The next disruption, its trigger, and from when on it waits for that.
+    next: Option<(Disruption, Body, Mono)>,
+    pub cases: Cases,
+}
+
+impl Disruptor {
+    pub fn new(plan: &Plan) -> Disruptor {
+        let cases = [CRASHES, LOST_GRANTS, STALE_INQUIRIES].map(|case| (case, 0)).into();
+        Disruptor { rng: Rng::new(plan.seed ^ STREAM), next: None, cases }
+    }
+
+    fn draw_next(&mut self, from: Mono) {
+        let weighted = DISRUPTIONS.iter().flat_map(|(what, trigger, weight)| vec![(*what, *trigger, from); *weight]);
+        self.next = Some(pick(&mut self.rng, &Vec::from_iter(weighted)));
+    }
+
+    fn triggered(&mut self, envelope: &Envelope, now: Mono) -> Option<Disruption> {
+        if self.next.is_none_or(|(.., from)| now > from + PAUSE) {
+            self.draw_next(now);
+        }
+        let (disruption, ..) = self.next.filter(|(_, trigger, from)| now >= *from && envelope.has(*trigger))?;
+        let pause = match disruption {
+            Disruption::Crash => CRASH_PAUSE,
+            Disruption::Depose => DEPOSED_TIME,
+            _ => PAUSE,
+        };
+        self.draw_next(now + pause);
+        Some(disruption)
+    }
+
+    /// The delay of each delivery of an ordinary envelope.
+    fn delays(&mut self) -> impl Iterator<Item = Duration> + use<> {
+        let late = Duration::from_millis(self.rng.below(DELAY_MS_MAX));
+        let first = if self.rng.one_in(DELAY_ONE_IN) { late } else { Duration::ZERO };
+        let first = (!self.rng.one_in(LOSE_ONE_IN)).then_some(first);
+        first.into_iter().chain(self.rng.one_in(REPEAT_ONE_IN).then_some(late))
+    }
+
+    fn count(&mut self, case: &'static str) {
+        *self.cases.entry(case).or_default() += 1;
+    }
+}
+
+impl World {
+    /// Decides the fate of the messages that a node sends to a shard.
+    pub(super) fn disrupt(&mut self, id: NodeId, incarnation: u64, to: ShardId, encoded: TransactionMessages) {
+        let event = |step| Event::Disrupt(id, incarnation, Box::new(step));
+        let send = || event(DisruptorStep::Send(to, encoded.clone()));
+        if self.healed {
+            return self.after(Duration::ZERO, send());
+        }
+        let envelope = Envelope::decode(encoded.0.clone()).expect("the disruptor knows the wire format");
+        // Participants must wait for the decision long enough to inquire.
+        if envelope.has(Body::Commit(())) && self.former_leader(ShardId(envelope.from)).is_some() {
+            return;
+        }
+        if envelope.has(Body::Inquire(true))
+            && let Some(former) = self.former_leader(to).filter(|former| *former != id)
+            && let Some(process) = self.process(id)
+        {
+            self.send(id, former, process.forwarded_control(to, Control::Transactions(encoded.clone())));
+            self.disruptor.count(STALE_INQUIRIES);
+        }
+        match self.disruptor.triggered(&envelope, self.now) {
+            None => self.disruptor.delays().for_each(|delay| self.after(delay, send())),
+            Some(Disruption::Delay) => self.after(BEFORE_RESEND, send()),
+            Some(Disruption::DropGrants) => {
+                self.after(GRANT_TIME, event(DisruptorStep::ResetLinks));
+                self.after(BEFORE_RESEND, send());
+            }
+            Some(Disruption::Transfer) => {
+                self.after(Duration::ZERO, event(DisruptorStep::Transfer(to)));
+                self.after(Duration::ZERO, send());
+            }
+            Some(Disruption::Crash) => self.after(Duration::ZERO, event(DisruptorStep::SendAndCrash(to, encoded))),
+            Some(Disruption::Depose) => {
+                self.note(format!("fault: the consensus sides of {id} are stuck"));
+                self.nodes.entry(id).and_modify(|slot| slot.stuck.consensus = self.now + DEPOSED_TIME);
+                self.after(Duration::ZERO, send());
+            }
+        }
+    }
+
+    /// A node that takes itself for a shard's leader, although another leads in a later term.
+    fn former_leader(&self, shard: ShardId) -> Option<NodeId> {
+        let leaders = Vec::from_iter(self.nodes.iter().filter_map(|(id, slot)| {
+            let table = slot.process.as_ref()?.table();
+            table.shards.get(&shard).filter(|handle| handle.leader() == Some(*id)).map(|handle| (handle.term(), *id))
+        }));
+        leaders.iter().min().filter(|_| leaders.len() > 1).map(|(_, id)| *id)
+    }
+
+    pub(super) fn disruptor_step(&mut self, id: NodeId, incarnation: u64, step: DisruptorStep) {
+        match step {
+            DisruptorStep::Send(to, encoded) => self.with(id, Some(incarnation), |node, now, _, out| {
+                node.tell_leader(to, Control::Transactions(encoded), now, out);
+            }),
+            _ if self.healed || self.incarnation(id, incarnation).is_none() => {}
+            DisruptorStep::SendAndCrash(to, encoded) => {
+                self.disruptor_step(id, incarnation, DisruptorStep::Send(to, encoded));
+                let down = CRASH_PAUSE.mul_f64(self.disruptor.rng.range(5, 70) as f64 / 100.0);
+                self.kill(id, down);
+                self.disruptor.count(CRASHES);
+            }
+            DisruptorStep::ResetLinks => {
+                self.note(format!("fault: the connections of {id} are reset"));
+                self.living().into_iter().for_each(|peer| self.relink(id, peer));
+                self.disruptor.count(LOST_GRANTS);
+            }
+            DisruptorStep::Transfer(shard) => {
+                let running = self.unpaused();
+                let Some(to) = choose(&mut self.disruptor.rng, &running) else { return };
+                self.note(format!("fault: {to} is to lead {shard}"));
+                for by in running {
+                    self.with(by, None, |node, _, _, out| node.transfer_leadership(shard, to, out));
+                }
+            }
+        }
+    }
+}

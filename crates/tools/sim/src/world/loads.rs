@@ -1,0 +1,49 @@
+//! Makes the workloads that a plan names.
+
+use crate::layers::transactions::COPY;
+use crate::plan::{Load, LoadKind, Plan};
+use std::time::Duration;
+use stdx::Rng;
+use workload::{Namespace, Options, Workload};
+
+/// One group in so many uses an etcd namespace.
+const COORDINATION_ONE_IN: u64 = 8;
+/// The client with long keys pauses for so long on average, because each request moves 64 KiB for each command.
+const LONG_KEYS_THINK: Duration = Duration::from_secs(1);
+/// The same for clients that rename lists, each of which has a kilobyte.
+const RENAMES_THINK: Duration = Duration::from_millis(20);
+
+/// The workload of a load.
+pub fn draw(Load { kind, seed, .. }: Load, group: usize, plan: &Plan) -> Box<dyn Workload> {
+    let mut rng = Rng::new(seed);
+    let (name, drawn) = workload::draw(&mut rng);
+    let mut options = Options { prefix: format!("{group}:"), clock_error: plan.clock_error(), ..drawn };
+    if plan.has_transactions() {
+        (options.prefix, options.namespaces) = (format!("{group}{{}}:"), vec![Namespace::Plain]);
+    }
+    match kind {
+        LoadKind::Transactions => Box::new(workload::Transactions::new(&options, rng.next_u64())),
+        LoadKind::WeakReads(protocol) => {
+            Box::new(workload::WeakReads::new(&options, protocol, plan.shape.drift_ppm_max))
+        }
+        LoadKind::Expiry => Box::new(workload::Expiry::new(&options, rng.next_u64())),
+        LoadKind::ShortExpiry => {
+            Box::new(workload::Expiry::short_lived(&Options { keys: 2, clients: 1, think: Duration::ZERO, ..options }))
+        }
+        LoadKind::Renames => {
+            let options = Options { prefix: format!("{group}:"), think: RENAMES_THINK, ..options };
+            Box::new(workload::Renames::new(&options, plan.restores_cuts().then_some(COPY)))
+        }
+        LoadKind::Namespaces => Box::new(workload::Isolation::new(&options)),
+        LoadKind::LongKeys => {
+            let prefix = format!("{group}:{}", "k".repeat(storage::MAX_ENGINE_KEY_BYTES));
+            let options = Options { prefix, keys: 1, clients: 1, think: LONG_KEYS_THINK, ..options };
+            workload::by_name("register", &options, rng.next_u64()).expect("there is a workload of registers")
+        }
+        LoadKind::Linearizable if seed.is_multiple_of(COORDINATION_ONE_IN) => {
+            Box::new(workload::Coordination::new(&options, rng.next_u64()))
+        }
+        LoadKind::Linearizable => workload::by_name(name, &options, rng.next_u64())
+            .unwrap_or_else(|| panic!("the workload {name} was drawn and is not known by its name")),
+    }
+}
