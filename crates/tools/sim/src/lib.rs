@@ -44,7 +44,7 @@ pub use costs::{Cost, Costs, CpuClock, MapSpread, Scenario, VALUE_BYTES};
 pub use engine::{FIRST_TABLE_SEED, TableShape};
 pub use fault::{Counts, Fault, Kind};
 pub use layers::{Cases, Layer};
-pub use plan::{Load, LoadKind, Plan, Rates, Shape};
+pub use plan::{Focus, Load, LoadKind, Plan, Rates, Shape};
 pub use regressions::{Regression, parse_seed, regressions};
 pub use run::{Failure, Outcome, run, run_seed};
 pub use shrink::{RUNS_MAX, Shrunk, shrink};

@@ -3,7 +3,7 @@
 
 mod shape;
 
-pub use shape::{Rates, Shape};
+pub use shape::{Focus, Rates, Shape};
 
 use crate::atlas;
 use crate::fault::{Fault, Kind};
@@ -108,8 +108,10 @@ pub enum LoadKind {
     LongKeys,
     /// Appends and reads over any keys.
     Transactions,
+    /// The same, with clients that append to one key each.
+    Appenders,
     /// Keys that expire during transactions.
-    ShortExpiry,
+    RacingExpiry,
     /// Lists that are renamed between shards.
     Renames,
 }

@@ -70,7 +70,7 @@ impl Shrinker {
         self.attempt(|plan| plan.shape.workers = 1);
         self.attempt(|plan| plan.shape.zones = 0);
         self.attempt(|plan| plan.shape.proxies = false);
-        self.attempt(|plan| plan.shape.disrupts = false);
+        self.attempt(|plan| plan.shape.disruptions = None);
         self.attempt(|plan| plan.shape.merge_cold = false);
         self.attempt(|plan| plan.shape.repair_after = Duration::from_secs(30));
         for nodes in [1, 2, 3, 5] {

@@ -25,8 +25,8 @@ const USE_LIMIT: UseLimit = UseLimit { uses: 1_000, unknown: 6 };
 /// Deadlines are this far away at most, in milliseconds.
 const MAX_TTL_MS: u64 = 4_000;
 
-/// The same for [`Expiry::short_lived`].
-const SHORT_TTL_MS: u64 = 256;
+/// The same for [`Expiry::racing`].
+const RACING_TTL_MS: u64 = 150;
 
 /// Clocks are compared in whole milliseconds.
 const ROUNDING_MS: i64 = 1;
@@ -47,7 +47,7 @@ pub struct Expiry {
     error_ms: i64,
     /// Of 10 commands, how many read.
     reads: u64,
-    ttl_ms_max: u64,
+    is_racing: bool,
 }
 
 impl Expiry {
@@ -61,14 +61,30 @@ impl Expiry {
             values: 0,
             error_ms: milliseconds(options.clock_error) + ROUNDING_MS,
             reads: Rng::new(seed).range(3, 9),
-            ttl_ms_max: MAX_TTL_MS,
+            is_racing: false,
         }
     }
 
-    /// A workload whose deadlines often pass while a command on their key is in flight.
+    /// A workload in which `PERSIST` races with a deadline. Each key has one writer, and one reader that no write holds up.
     #[must_use]
-    pub fn short_lived(options: &Options) -> Expiry {
-        Expiry { reads: 7, ttl_ms_max: SHORT_TTL_MS, ..Expiry::new(options, 0) }
+    pub fn racing(options: &Options) -> Expiry {
+        let pool = KeyPool::new(&Options { keys: options.clients.div_ceil(2), ..options.clone() }, NAME, USE_LIMIT);
+        Expiry { pool, is_racing: true, ..Expiry::new(options, 0) }
+    }
+
+    fn race(&mut self, client: ClientId, rng: &mut Rng) -> Request {
+        let n = (client.0 / 2) as usize % self.pool.count();
+        let key = &self.pool.name(n)[..];
+        let command = if client.0.is_multiple_of(2) {
+            words(&[b"GET", key])
+        } else if rng.one_in(2) {
+            words(&[b"PERSIST", key])
+        } else {
+            self.values += 1;
+            let (value, ttl) = (format!("v{}", self.values), rng.range(5, RACING_TTL_MS).to_string());
+            words(&[b"SET", key, value.as_bytes(), b"PX", ttl.as_bytes()])
+        };
+        Request { namespace: self.pool.namespace(n), commands: vec![command] }
     }
 
     fn command(&mut self, n: usize, rng: &mut Rng) -> Vec<Bytes> {
@@ -80,7 +96,7 @@ impl Expiry {
         self.values += 1;
         let value = format!("v{}", self.values);
         // Short ones and long ones alike.
-        let longest = self.ttl_ms_max >> rng.below(7);
+        let longest = MAX_TTL_MS >> rng.below(7);
         let ttl = rng.range(5, 5 + longest).to_string();
         let (value, ttl) = (value.as_bytes(), ttl.as_bytes());
         match rng.below(10) {
@@ -107,9 +123,12 @@ impl Workload for Expiry {
         if let Some(step) = self.pace.idle(client, rng) {
             return step;
         }
+        if self.is_racing {
+            return Step::Send(self.race(client, rng));
+        }
         // Time has to pass for something to happen.
         if rng.one_in(6) {
-            return Step::Wait(Duration::from_millis(rng.below(self.ttl_ms_max / 4)));
+            return Step::Wait(Duration::from_millis(rng.below(MAX_TTL_MS / 4)));
         }
         let n = self.pool.near(client, &self.options, rng);
         let command = self.command(n, rng);

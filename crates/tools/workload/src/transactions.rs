@@ -32,6 +32,7 @@ pub struct Transactions {
     /// Of 10 transactions, how many only read, and how many are a single command.
     reads: u64,
     singles: u64,
+    has_appenders: bool,
 }
 
 impl Transactions {
@@ -48,15 +49,33 @@ impl Transactions {
             tokens: 0,
             reads: mix.range(2, 8),
             singles: mix.range(2, 9),
+            has_appenders: false,
         }
     }
 
-    fn command(&mut self, may_write: bool, rng: &mut Rng) -> Vec<Bytes> {
-        let key = self.pool.name(self.pool.pick(rng)).clone();
+    /// A workload in which every second client appends to one key, so that locks on other keys never hold it up. The others mostly
+    /// read several keys.
+    #[must_use]
+    pub fn with_appenders(options: &Options) -> Transactions {
+        let options = Options { keys: options.clients / 2, ..options.clone() };
+        Transactions { reads: 8, singles: 0, has_appenders: true, ..Transactions::new(&options, 0) }
+    }
+
+    fn use_key(&mut self, number: usize) -> Bytes {
+        let key = self.pool.name(number).clone();
         self.pool.used(&key, true);
+        key
+    }
+
+    fn append(&mut self, key: &[u8]) -> Vec<Bytes> {
+        self.tokens += 1;
+        words(&[b"RPUSH", key, format!("{:.<TOKEN_BYTES$}", self.tokens).as_bytes()])
+    }
+
+    fn command(&mut self, may_write: bool, rng: &mut Rng) -> Vec<Bytes> {
+        let key = self.use_key(self.pool.pick(rng));
         if may_write && !rng.one_in(3) {
-            self.tokens += 1;
-            return words(&[b"RPUSH", &key, format!("{:.<TOKEN_BYTES$}", self.tokens).as_bytes()]);
+            return self.append(&key);
         }
         if rng.one_in(8) { read_all(&key) } else { words(&[b"LLEN", &key]) }
     }
@@ -87,6 +106,10 @@ impl Workload for Transactions {
 
     fn next(&mut self, client: ClientId, _now: Mono, rng: &mut Rng) -> Step {
         self.pace.idle(client, rng).unwrap_or_else(|| {
+            if self.has_appenders && client.0.is_multiple_of(2) {
+                let key = self.use_key((client.0 / 2) as usize % self.pool.count());
+                return Step::Send(Request { namespace: Namespace::Plain, commands: vec![self.append(&key)] });
+            }
             let count = if rng.one_in(4) { rng.range(2, LENGTH_MAX + 1) } else { 1 };
             Step::Send(Request {
                 namespace: Namespace::Plain,

@@ -122,7 +122,8 @@ impl Layer {
             plan.shape.tables.iter_mut().for_each(|tables| tables.compression = false);
         }
         plan.upkeep.fit(plan.shape.nodes);
-        for _ in 0..LAG_FAULTS {
+        let lag_faults = if transactions::is_focused(&plan) { 0 } else { LAG_FAULTS };
+        for _ in 0..lag_faults {
             plan.faults.push(lag_fault(&plan, &mut rng));
         }
         plan.faults.sort_by_key(|fault| fault.at);

@@ -2,7 +2,7 @@
 //! beside the workloads `transactions` and `renames`.
 
 use crate::fault::{Fault, Kind};
-use crate::plan::{Load, LoadKind, Plan};
+use crate::plan::{Focus, Load, LoadKind, Plan, Rates};
 use crate::random::pick;
 use crate::upkeep::{Chore, Work};
 use cluster::{AdminCommand, ClusterVersion};
@@ -14,6 +14,20 @@ use workload::Protocol;
 pub(crate) const COPY: &str = "copy";
 /// The longest safety phase. Transactions make each second expensive.
 pub(super) const FAULTY_MAX: Duration = Duration::from_secs(16);
+/// The same in a plan that disrupts one part of the protocol. Its other faults are few, because they leave most clients waiting.
+const FOCUSED_FAULTY_MAX: Duration = Duration::from_secs(8);
+const DISRUPTIONS: [Option<Focus>; 8] = [
+    None,
+    None,
+    Some(Focus::All),
+    Some(Focus::All),
+    Some(Focus::All),
+    Some(Focus::Grants),
+    Some(Focus::Votes),
+    Some(Focus::Inquiries),
+];
+/// With this timeout, clients soon leave a stuck node.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(400);
 const RESTORES_ONE_IN: u64 = 3;
 /// The namespace begins to grow at this time, once it has some data.
 const GROWTH: Duration = Duration::from_millis(1_200);
@@ -22,7 +36,16 @@ const RESIZES_MAX: u64 = 6;
 const SHARDS: [u16; 8] = [4, 1, 2, 2, 3, 3, 5, 6];
 
 pub(super) fn adapt(plan: &mut Plan, rng: &mut Rng) {
+    plan.shape.disruptions = pick(rng, &DISRUPTIONS);
     add_workloads(plan, rng);
+    if is_focused(plan) {
+        plan.rates = Rates::calm();
+        plan.faulty = plan.faulty.min(FOCUSED_FAULTY_MAX);
+        plan.faults.retain(|fault| (plan.faulty * 2 / 3..plan.faulty).contains(&fault.at));
+    }
+    if plan.shape.disruptions == Some(Focus::Inquiries) {
+        plan.client_timeout = SHORT_TIMEOUT;
+    }
     plan.faults.retain(|fault| !matches!(fault.kind, Kind::Split | Kind::Merge | Kind::Namespace));
     plan.faults.push(Fault::instant(GROWTH, Kind::Split, NodeId(1), 0));
     for _ in 0..rng.below(RESIZES_MAX) {
@@ -32,20 +55,28 @@ pub(super) fn adapt(plan: &mut Plan, rng: &mut Rng) {
     (plan.shape.merge_bytes, plan.shape.split_above) = (pick(rng, &[100_000, 1 << 20, 1 << 20]), 0);
     plan.upkeep.begins = ClusterVersion::LATEST;
     plan.upkeep.chores.retain(|chore| chore.work != Work::Upgrade);
-    plan.shape.disrupts = !rng.one_in(4);
     if rng.one_in(RESTORES_ONE_IN) && !plan.has(Kind::AllClocksLeap) {
         add_restores(plan, rng);
     }
 }
 
+/// Whether a plan disrupts only one part of the protocol.
+pub(super) fn is_focused(plan: &Plan) -> bool {
+    plan.shape.disruptions.is_some_and(|focus| focus != Focus::All)
+}
+
 fn add_workloads(plan: &mut Plan, rng: &mut Rng) {
     plan.workloads.retain(|load| load.kind != LoadKind::Namespaces);
-    let third = pick(rng, &[None, Some(LoadKind::ShortExpiry), Some(LoadKind::WeakReads(Protocol::Redis))]);
-    // Its commands have one key, and become transactions only at a wrong shard.
-    plan.shape.proxies |= third.is_some();
-    for kind in [LoadKind::Transactions, LoadKind::Renames].into_iter().chain(third) {
-        plan.workloads.push(Load { kind, seed: rng.next_u64(), clients: rng.range(4, 8) });
+    let mut kinds = vec![(LoadKind::Transactions, rng.range(3, 9)), (LoadKind::Renames, rng.range(3, 7))];
+    match plan.shape.disruptions {
+        Some(Focus::Grants) => kinds[0] = (LoadKind::Appenders, 10),
+        Some(Focus::Votes) => kinds.push((LoadKind::RacingExpiry, 12)),
+        _ if rng.one_in(2) => kinds.push((LoadKind::WeakReads(Protocol::Redis), 6)),
+        _ => {}
     }
+    // The commands of a third have one key, and become transactions at a wrong shard.
+    plan.shape.proxies |= kinds.len() > 2;
+    plan.workloads.extend(kinds.into_iter().map(|(kind, clients)| Load { kind, seed: rng.next_u64(), clients }));
 }
 
 fn add_restores(plan: &mut Plan, rng: &mut Rng) {

@@ -175,7 +175,7 @@ pub struct SimNode {
     is_at_reserve: bool,
     /// See `Shape::proxies`.
     proxies: bool,
-    /// See `Shape::disrupts`.
+    /// See `Shape::disruptions`.
     disrupts: bool,
     /// Whether its engine has files, whose format depends on the cluster version.
     has_tables: bool,

@@ -51,12 +51,25 @@ pub struct Shape {
     /// Whether nodes forward single commands of cluster clients instead of redirecting them. A real node does so only around elections and
     /// splits, which would leave stored replies in sharded namespaces almost untested.
     pub proxies: bool,
-    /// Whether the messages of transactions trigger faults.
-    pub disrupts: bool,
+    /// The faults that the messages of transactions trigger, if any.
+    pub disruptions: Option<Focus>,
     /// A node makes a new data key after so many rounds of a log, and the first one turns encryption on; 0: nothing is encrypted.
     pub key_rounds: u64,
     /// The settings of the table engine; `None`: the engine is a map in memory.
     pub tables: Option<TableShape>,
+}
+
+/// The part of the protocol of transactions that is disrupted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Focus {
+    /// Every step.
+    All,
+    /// Readers lose their locks.
+    Grants,
+    /// Votes are late.
+    Votes,
+    /// Coordinators are deposed without knowing it.
+    Inquiries,
 }
 
 /// The rates of random faults and delays.
@@ -101,7 +114,7 @@ impl Shape {
             shortens_lease: true,
             zones: 0,
             proxies: false,
-            disrupts: false,
+            disruptions: None,
             key_rounds: 0,
             tables: None,
         }
@@ -131,7 +144,7 @@ impl Shape {
             shortens_lease: true,
             zones: 0,
             proxies: false,
-            disrupts: false,
+            disruptions: None,
             key_rounds: pick(rng, &[0, 0, 0, 0, 50, 400]),
             tables: None,
         }
@@ -139,7 +152,7 @@ impl Shape {
 }
 
 impl Rates {
-    pub(super) fn calm() -> Rates {
+    pub(crate) fn calm() -> Rates {
         Rates {
             lose_one_in: 0,
             duplicate_one_in: 0,

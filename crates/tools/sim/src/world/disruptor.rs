@@ -5,7 +5,7 @@
 
 use super::{Event, World};
 use crate::layers::Cases;
-use crate::plan::Plan;
+use crate::plan::{Focus, Plan};
 use crate::random::{choose, pick};
 use cluster::{Control, TransactionMessages};
 use prost::Message as _;
@@ -24,13 +24,13 @@ const BEFORE_RESEND: Duration = Duration::from_millis(190);
 /// Time enough for the other shards to grant their locks.
 const GRANT_TIME: Duration = Duration::from_millis(3);
 /// Time enough for an election, a transaction and an inquiry.
-const DEPOSED_TIME: Duration = Duration::from_millis(3_000);
+const DEPOSED_TIME: Duration = Duration::from_millis(2_000);
 /// The pause after a disruption, and the time for which the next one waits for its message.
 const PAUSE: Duration = Duration::from_millis(200);
 const CRASH_PAUSE: Duration = Duration::from_millis(1_000);
 
 const CRASHES: &str = "kills at a message";
-const LOST_GRANTS: &str = "grants dropped";
+const RESETS: &str = "resets at a message";
 const STALE_INQUIRIES: &str = "inquiries at former leaders";
 
 /// What the disruptor reads of the wire format.
@@ -44,8 +44,18 @@ struct Envelope {
 
 #[derive(prost::Message)]
 struct Message {
+    #[prost(message, required, tag = 1)]
+    id: TransactionId,
     #[prost(oneof = "Body", tags = "3, 9, 10, 12, 14, 15")]
     body: Option<Body>,
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+struct TransactionId {
+    #[prost(uint64, tag = 2)]
+    term: u64,
+    #[prost(fixed64, tag = 3)]
+    number: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Oneof)]
@@ -71,8 +81,9 @@ struct Lock {
 }
 
 impl Envelope {
-    fn has(&self, body: Body) -> bool {
-        self.messages.iter().any(|message| message.body == Some(body))
+    /// The transactions for which it has this message.
+    fn with(&self, body: Body) -> impl Iterator<Item = TransactionId> {
+        self.messages.iter().filter(move |message| message.body == Some(body)).map(|message| message.id)
     }
 }
 
@@ -90,19 +101,28 @@ enum Disruption {
     Depose,
 }
 
-/// Each disruption with the message that triggers it, and its weight.
-const DISRUPTIONS: [(Disruption, Body, usize); 10] = [
-    (Disruption::Delay, Body::Prepare(()), 4),
-    (Disruption::Delay, Body::Commit(()), 2),
-    (Disruption::DropGrants, Body::Lock(Lock { is_exclusive: false }), 12),
-    (Disruption::DropGrants, Body::Lock(Lock { is_exclusive: true }), 1),
-    (Disruption::Transfer, Body::Prepare(()), 1),
-    (Disruption::Transfer, Body::Vote(true), 1),
-    (Disruption::Crash, Body::Vote(true), 1),
-    (Disruption::Crash, Body::Commit(()), 1),
-    (Disruption::Crash, Body::Installed(()), 2),
-    (Disruption::Depose, Body::Commit(()), 1),
-];
+const SHARED_LOCK: Body = Body::Lock(Lock { is_exclusive: false });
+
+/// Each disruption with the message that triggers it.
+fn disruptions(focus: Focus) -> &'static [(Disruption, Body)] {
+    match focus {
+        Focus::All => &[
+            (Disruption::Delay, Body::Prepare(())),
+            (Disruption::Delay, Body::Vote(true)),
+            (Disruption::Delay, Body::Commit(())),
+            (Disruption::DropGrants, SHARED_LOCK),
+            (Disruption::DropGrants, Body::Lock(Lock { is_exclusive: true })),
+            (Disruption::Transfer, Body::Prepare(())),
+            (Disruption::Transfer, Body::Vote(true)),
+            (Disruption::Crash, Body::Vote(true)),
+            (Disruption::Crash, Body::Commit(())),
+            (Disruption::Crash, Body::Installed(())),
+        ],
+        Focus::Grants => &[(Disruption::DropGrants, SHARED_LOCK)],
+        Focus::Votes => &[(Disruption::Delay, Body::Prepare(()))],
+        Focus::Inquiries => &[(Disruption::Depose, Body::Commit(()))],
+    }
+}
 
 /// A step of the disruptor at a node.
 #[derive(Debug)]
@@ -116,6 +136,9 @@ pub enum DisruptorStep {
 /// The disruptor's state.
 pub struct Disruptor {
     rng: Rng,
+    focus: Focus,
+    /// The latest transaction that has asked for a shared lock.
+    reader: Option<TransactionId>,
     /// The next disruption, its trigger, and from when on it waits for that.
     next: Option<(Disruption, Body, Mono)>,
     pub cases: Cases,
@@ -123,23 +146,29 @@ pub struct Disruptor {
 
 impl Disruptor {
     pub fn new(plan: &Plan) -> Disruptor {
-        let cases = [CRASHES, LOST_GRANTS, STALE_INQUIRIES].map(|case| (case, 0)).into();
-        Disruptor { rng: Rng::new(plan.seed ^ STREAM), next: None, cases }
+        let cases = [CRASHES, RESETS, STALE_INQUIRIES].map(|case| (case, 0)).into();
+        let focus = plan.shape.disruptions.unwrap_or(Focus::All);
+        Disruptor { rng: Rng::new(plan.seed ^ STREAM), focus, reader: None, next: None, cases }
     }
 
     fn draw_next(&mut self, from: Mono) {
-        let weighted = DISRUPTIONS.iter().flat_map(|(what, trigger, weight)| vec![(*what, *trigger, from); *weight]);
-        self.next = Some(pick(&mut self.rng, &Vec::from_iter(weighted)));
+        let (disruption, trigger) = pick(&mut self.rng, disruptions(self.focus));
+        self.next = Some((disruption, trigger, from));
     }
 
     fn triggered(&mut self, envelope: &Envelope, now: Mono) -> Option<Disruption> {
         if self.next.is_none_or(|(.., from)| now > from + PAUSE) {
             self.draw_next(now);
         }
-        let (disruption, ..) = self.next.filter(|(_, trigger, from)| now >= *from && envelope.has(*trigger))?;
+        let reader = self.reader;
+        self.reader = envelope.with(SHARED_LOCK).last().or(reader);
+        let (disruption, trigger, _) = self.next.filter(|(.., from)| now >= *from)?;
+        // A reader has something to lose only if it has asked another shard before.
+        envelope.with(trigger).find(|id| trigger != SHARED_LOCK || Some(*id) == reader)?;
         let pause = match disruption {
             Disruption::Crash => CRASH_PAUSE,
-            Disruption::Depose => DEPOSED_TIME,
+            Disruption::Depose => DEPOSED_TIME + CRASH_PAUSE,
+            Disruption::Delay => PAUSE / 4,
             _ => PAUSE,
         };
         self.draw_next(now + pause);
@@ -169,11 +198,11 @@ impl World {
         }
         let envelope = Envelope::decode(encoded.0.clone()).expect("the disruptor knows the wire format");
         // Participants must wait for the decision long enough to inquire.
-        if envelope.has(Body::Commit(())) && self.former_leader(ShardId(envelope.from)).is_some() {
+        if envelope.with(Body::Commit(())).any(|id| self.former_leader(ShardId(envelope.from), id).is_some()) {
             return;
         }
-        if envelope.has(Body::Inquire(true))
-            && let Some(former) = self.former_leader(to).filter(|former| *former != id)
+        if let Some(former) = envelope.with(Body::Inquire(true)).find_map(|id| self.former_leader(to, id))
+            && former != id
             && let Some(process) = self.process(id)
         {
             self.send(id, former, process.forwarded_control(to, Control::Transactions(encoded.clone())));
@@ -194,18 +223,20 @@ impl World {
             Some(Disruption::Depose) => {
                 self.note(format!("fault: the consensus sides of {id} are stuck"));
                 self.nodes.entry(id).and_modify(|slot| slot.stuck.consensus = self.now + DEPOSED_TIME);
+                // Followers then elect without waiting for their timeout.
+                self.after(GRANT_TIME, event(DisruptorStep::ResetLinks));
                 self.after(Duration::ZERO, send());
             }
         }
     }
 
-    /// A node that takes itself for a shard's leader, although another leads in a later term.
-    fn former_leader(&self, shard: ShardId) -> Option<NodeId> {
-        let leaders = Vec::from_iter(self.nodes.iter().filter_map(|(id, slot)| {
+    /// A node that takes itself for a shard's leader, in a term before that of the shard's transaction.
+    fn former_leader(&self, shard: ShardId, transaction: TransactionId) -> Option<NodeId> {
+        self.nodes.iter().find_map(|(id, slot)| {
             let table = slot.process.as_ref()?.table();
-            table.shards.get(&shard).filter(|handle| handle.leader() == Some(*id)).map(|handle| (handle.term(), *id))
-        }));
-        leaders.iter().min().filter(|_| leaders.len() > 1).map(|(_, id)| *id)
+            let handle = table.shards.get(&shard)?;
+            handle.leader().filter(|leader| leader == id && handle.term() < transaction.term)
+        })
     }
 
     pub(super) fn disruptor_step(&mut self, id: NodeId, incarnation: u64, step: DisruptorStep) {
@@ -223,7 +254,7 @@ impl World {
             DisruptorStep::ResetLinks => {
                 self.note(format!("fault: the connections of {id} are reset"));
                 self.living().into_iter().for_each(|peer| self.relink(id, peer));
-                self.disruptor.count(LOST_GRANTS);
+                self.disruptor.count(RESETS);
             }
             DisruptorStep::Transfer(shard) => {
                 let running = self.unpaused();

@@ -12,24 +12,26 @@ const COORDINATION_ONE_IN: u64 = 8;
 const LONG_KEYS_THINK: Duration = Duration::from_secs(1);
 /// The same for clients that rename lists, each of which has a kilobyte.
 const RENAMES_THINK: Duration = Duration::from_millis(20);
+/// The same for clients that must act while a message is late.
+const RACE_THINK: Duration = Duration::from_millis(15);
 
 /// The workload of a load.
-pub fn draw(Load { kind, seed, .. }: Load, group: usize, plan: &Plan) -> Box<dyn Workload> {
+pub fn draw(Load { kind, seed, clients }: Load, group: usize, plan: &Plan) -> Box<dyn Workload> {
     let mut rng = Rng::new(seed);
     let (name, drawn) = workload::draw(&mut rng);
     let mut options = Options { prefix: format!("{group}:"), clock_error: plan.clock_error(), ..drawn };
     if plan.has_transactions() {
         (options.prefix, options.namespaces) = (format!("{group}{{}}:"), vec![Namespace::Plain]);
     }
+    let paced = |options| Options { clients: clients as u32, think: RACE_THINK, ..options };
     match kind {
         LoadKind::Transactions => Box::new(workload::Transactions::new(&options, rng.next_u64())),
         LoadKind::WeakReads(protocol) => {
             Box::new(workload::WeakReads::new(&options, protocol, plan.shape.drift_ppm_max))
         }
         LoadKind::Expiry => Box::new(workload::Expiry::new(&options, rng.next_u64())),
-        LoadKind::ShortExpiry => {
-            Box::new(workload::Expiry::short_lived(&Options { keys: 2, clients: 1, think: Duration::ZERO, ..options }))
-        }
+        LoadKind::Appenders => Box::new(workload::Transactions::with_appenders(&paced(options))),
+        LoadKind::RacingExpiry => Box::new(workload::Expiry::racing(&paced(options))),
         LoadKind::Renames => {
             let options = Options { prefix: format!("{group}:"), think: RENAMES_THINK, ..options };
             Box::new(workload::Renames::new(&options, plan.restores_cuts().then_some(COPY)))
