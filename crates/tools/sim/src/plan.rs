@@ -108,8 +108,8 @@ pub enum LoadKind {
     LongKeys,
     /// Appends and reads over any keys.
     Transactions,
-    /// The same, with clients that append to one key each.
-    Appenders,
+    /// The same, with clients that keep to one key each.
+    RacingTransactions,
     /// Keys that expire during transactions.
     RacingExpiry,
     /// Lists that are renamed between shards.

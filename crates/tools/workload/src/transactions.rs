@@ -32,7 +32,7 @@ pub struct Transactions {
     /// Of 10 transactions, how many only read, and how many are a single command.
     reads: u64,
     singles: u64,
-    has_appenders: bool,
+    is_racing: bool,
 }
 
 impl Transactions {
@@ -49,16 +49,16 @@ impl Transactions {
             tokens: 0,
             reads: mix.range(2, 8),
             singles: mix.range(2, 9),
-            has_appenders: false,
+            is_racing: false,
         }
     }
 
-    /// A workload in which every second client appends to one key, so that locks on other keys never hold it up. The others mostly
-    /// read several keys.
+    /// A workload in which each key has one client that only appends to it, and one that only reads it, so that locks on other keys
+    /// never hold them up. The last third of the clients use several keys at once.
     #[must_use]
-    pub fn with_appenders(options: &Options) -> Transactions {
-        let options = Options { keys: options.clients / 2, ..options.clone() };
-        Transactions { reads: 8, singles: 0, has_appenders: true, ..Transactions::new(&options, 0) }
+    pub fn racing(options: &Options) -> Transactions {
+        let options = Options { keys: options.clients / 3, ..options.clone() };
+        Transactions { reads: 6, singles: 0, is_racing: true, ..Transactions::new(&options, 0) }
     }
 
     fn use_key(&mut self, number: usize) -> Bytes {
@@ -106,9 +106,10 @@ impl Workload for Transactions {
 
     fn next(&mut self, client: ClientId, _now: Mono, rng: &mut Rng) -> Step {
         self.pace.idle(client, rng).unwrap_or_else(|| {
-            if self.has_appenders && client.0.is_multiple_of(2) {
-                let key = self.use_key((client.0 / 2) as usize % self.pool.count());
-                return Step::Send(Request { namespace: Namespace::Plain, commands: vec![self.append(&key)] });
+            if self.is_racing && client.0 % 3 < 2 {
+                let key = self.use_key((client.0 / 3) as usize % self.pool.count());
+                let command = if client.0 % 3 == 1 { self.append(&key) } else { words(&[b"LLEN", &key]) };
+                return Step::Send(Request { namespace: Namespace::Plain, commands: vec![command] });
             }
             let count = if rng.one_in(4) { rng.range(2, LENGTH_MAX + 1) } else { 1 };
             Step::Send(Request {

@@ -16,14 +16,16 @@ pub(crate) const COPY: &str = "copy";
 pub(super) const FAULTY_MAX: Duration = Duration::from_secs(16);
 /// The same in a plan that disrupts one part of the protocol. Its other faults are few, because they leave most clients waiting.
 const FOCUSED_FAULTY_MAX: Duration = Duration::from_secs(8);
-const DISRUPTIONS: [Option<Focus>; 8] = [
+const DISRUPTIONS: [Option<Focus>; 10] = [
     None,
     None,
+    Some(Focus::All),
     Some(Focus::All),
     Some(Focus::All),
     Some(Focus::All),
     Some(Focus::Grants),
     Some(Focus::Votes),
+    Some(Focus::Deadlines),
     Some(Focus::Inquiries),
 ];
 /// With this timeout, clients soon leave a stuck node.
@@ -69,8 +71,8 @@ fn add_workloads(plan: &mut Plan, rng: &mut Rng) {
     plan.workloads.retain(|load| load.kind != LoadKind::Namespaces);
     let mut kinds = vec![(LoadKind::Transactions, rng.range(3, 9)), (LoadKind::Renames, rng.range(3, 7))];
     match plan.shape.disruptions {
-        Some(Focus::Grants) => kinds[0] = (LoadKind::Appenders, 10),
-        Some(Focus::Votes) => kinds.push((LoadKind::RacingExpiry, 12)),
+        Some(Focus::Grants | Focus::Votes) => kinds[0] = (LoadKind::RacingTransactions, 15),
+        Some(Focus::Deadlines) => kinds.push((LoadKind::RacingExpiry, 12)),
         _ if rng.one_in(2) => kinds.push((LoadKind::WeakReads(Protocol::Redis), 6)),
         _ => {}
     }

@@ -68,6 +68,8 @@ pub enum Focus {
     Grants,
     /// Votes are late.
     Votes,
+    /// Requests for votes are late, so that granted keys expire.
+    Deadlines,
     /// Coordinators are deposed without knowing it.
     Inquiries,
 }

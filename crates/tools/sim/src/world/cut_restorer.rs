@@ -15,6 +15,7 @@ use cluster::{
     RestorePublication, RestoreStep, Retention, Work,
 };
 use command::{Fault, Reply};
+use privacy::Rules;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::{Mono, Rng, ShardId};
@@ -43,6 +44,7 @@ struct ShardLoad {
 struct Round {
     request_id: u64,
     time_ms: u64,
+    privacy: Option<Rules>,
     /// By first slot.
     loads: BTreeMap<u16, ShardLoad>,
     /// The restore and the first slots of its shards, once it has begun.
@@ -106,7 +108,15 @@ impl Round {
             Ok::<(), backup::Error>(())
         });
         replayed.expect("the cut was checked");
-        has_marker.then(|| Round { request_id, time_ms: cut.time.0, loads, hidden: None, sealed: BTreeSet::new() })
+        let privacy = Some(cut.map.privacy.rules_of(DEFAULT_NAMESPACE)).filter(|rules| *rules != Rules::default());
+        has_marker.then(|| Round {
+            request_id,
+            time_ms: cut.time.0,
+            privacy,
+            loads,
+            hidden: None,
+            sealed: BTreeSet::new(),
+        })
     }
 
     fn plan(&self) -> RestorePlan {
@@ -117,7 +127,7 @@ impl Round {
             settings: NamespaceSettings::default(),
             retention: Retention::default(),
             initial_shards: self.loads.len() as u16,
-            privacy: None,
+            privacy: self.privacy.clone(),
         }];
         let Round { request_id, time_ms, .. } = *self;
         RestorePlan { request_id, time_ms, timeout_ms: TIMEOUT_MS, replace: true, namespaces, policies: None }

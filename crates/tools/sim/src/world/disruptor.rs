@@ -119,7 +119,8 @@ fn disruptions(focus: Focus) -> &'static [(Disruption, Body)] {
             (Disruption::Crash, Body::Installed(())),
         ],
         Focus::Grants => &[(Disruption::DropGrants, SHARED_LOCK)],
-        Focus::Votes => &[(Disruption::Delay, Body::Prepare(()))],
+        Focus::Votes => &[(Disruption::Delay, Body::Vote(true))],
+        Focus::Deadlines => &[(Disruption::Delay, Body::Prepare(()))],
         Focus::Inquiries => &[(Disruption::Depose, Body::Commit(()))],
     }
 }

@@ -30,7 +30,7 @@ pub fn draw(Load { kind, seed, clients }: Load, group: usize, plan: &Plan) -> Bo
             Box::new(workload::WeakReads::new(&options, protocol, plan.shape.drift_ppm_max))
         }
         LoadKind::Expiry => Box::new(workload::Expiry::new(&options, rng.next_u64())),
-        LoadKind::Appenders => Box::new(workload::Transactions::with_appenders(&paced(options))),
+        LoadKind::RacingTransactions => Box::new(workload::Transactions::racing(&paced(options))),
         LoadKind::RacingExpiry => Box::new(workload::Expiry::racing(&paced(options))),
         LoadKind::Renames => {
             let options = Options { prefix: format!("{group}:"), think: RENAMES_THINK, ..options };

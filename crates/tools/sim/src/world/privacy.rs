@@ -7,8 +7,10 @@ use crate::fault::Kind;
 use crate::random::choose;
 use cluster::{AdminCommand, ClusterMap, Feature, PrivacyChange};
 use privacy::Retention;
+use state::records::privacy::POLICY_KEY;
 use std::time::Duration;
 use stdx::Rng;
+use storage::View;
 
 const INTERVAL: Duration = Duration::from_millis(700);
 /// They give the same keys to different subjects.
@@ -58,8 +60,12 @@ impl World {
         for table in tables.filter(|table| !table.map.privacy.is_default()) {
             for shard in table.serving().filter(|shard| shard.layout.is_redis() && !shard.is_quarantined()) {
                 let Some(view) = shard.local.as_ref().map(|local| local.replica.read()) else { continue };
+                // A restored shard has its keys before it has adopted their rules.
+                let awaits_rules = table.map.shards.get(&shard.id.0).is_some_and(|record| record.restored_index > 0)
+                    && table.map.privacy.rules_of(shard.namespace) != privacy::Rules::default()
+                    && matches!(view.get(&POLICY_KEY), Ok(None));
                 // A replica that lags may still be receiving its half of a split.
-                if matches!(state::split::taken(&view), Ok(None)) && !shard.awaits_slots() {
+                if matches!(state::split::taken(&view), Ok(None)) && !shard.awaits_slots() && !awaits_rules {
                     verdicts.extend(
                         state::subjects::verify_index(&view, view.applied().stamp_ms)
                             .map(|verdict| (shard.id, verdict)),
