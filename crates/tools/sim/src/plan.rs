@@ -114,6 +114,8 @@ pub enum LoadKind {
     RacingExpiry,
     /// Lists that are renamed between shards.
     Renames,
+    /// A renamed hash and a flushed database.
+    Relocations,
 }
 
 impl Plan {

@@ -27,6 +27,7 @@ mod options;
 mod queue;
 mod reference;
 mod register;
+mod relocations;
 mod renames;
 mod resolution;
 mod scan;
@@ -49,6 +50,7 @@ pub use isolation::Isolation;
 pub use options::Options;
 pub use queue::Queue;
 pub use register::Register;
+pub use relocations::Relocations;
 pub use renames::Renames;
 pub use resolution::{Resolution, is_settled, resolution};
 pub use scan::Scan;
@@ -118,7 +120,7 @@ pub trait Workload: Send {
     }
 }
 
-/// The workloads that any Redis client can run, by name. [`Coordination`], [`WeakReads`], [`Renames`] and [`Isolation`] need more of their shell.
+/// The workloads that any Redis client can run, by name. [`Coordination`], [`WeakReads`], [`Renames`], [`Relocations`] and [`Isolation`] need more of their shell.
 #[must_use]
 pub fn names() -> &'static [&'static str] {
     &[

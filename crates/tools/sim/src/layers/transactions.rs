@@ -31,6 +31,8 @@ const DISRUPTIONS: [Option<Focus>; 10] = [
 /// With this timeout, clients soon leave a stuck node.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(400);
 const RESTORES_ONE_IN: u64 = 3;
+/// With parts of this size, conversions and merges take many steps.
+const SMALL_PART_BYTES: u32 = 1_000;
 /// The namespace begins to grow at this time, once it has some data.
 const GROWTH: Duration = Duration::from_millis(1_200);
 const RESIZES_MAX: u64 = 6;
@@ -59,6 +61,10 @@ pub(super) fn adapt(plan: &mut Plan, rng: &mut Rng) {
     plan.upkeep.chores.retain(|chore| chore.work != Work::Upgrade);
     if rng.one_in(RESTORES_ONE_IN) && !plan.has(Kind::AllClocksLeap) {
         add_restores(plan, rng);
+    }
+    if !is_focused(plan) && rng.one_in(2) {
+        plan.workloads.push(Load { kind: LoadKind::Relocations, seed: rng.next_u64(), clients: 2 });
+        plan.shape.chunk_bytes = SMALL_PART_BYTES;
     }
 }
 

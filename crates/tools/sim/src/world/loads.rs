@@ -24,6 +24,7 @@ pub fn draw(Load { kind, seed, clients }: Load, group: usize, plan: &Plan) -> Bo
         (options.prefix, options.namespaces) = (format!("{group}{{}}:"), vec![Namespace::Plain]);
     }
     let paced = |options| Options { clients: clients as u32, think: RACE_THINK, ..options };
+    let tagged = |options| Options { prefix: format!("{group}:"), think: RENAMES_THINK, ..options };
     match kind {
         LoadKind::Transactions => Box::new(workload::Transactions::new(&options, rng.next_u64())),
         LoadKind::WeakReads(protocol) => {
@@ -32,10 +33,8 @@ pub fn draw(Load { kind, seed, clients }: Load, group: usize, plan: &Plan) -> Bo
         LoadKind::Expiry => Box::new(workload::Expiry::new(&options, rng.next_u64())),
         LoadKind::RacingTransactions => Box::new(workload::Transactions::racing(&paced(options))),
         LoadKind::RacingExpiry => Box::new(workload::Expiry::racing(&paced(options))),
-        LoadKind::Renames => {
-            let options = Options { prefix: format!("{group}:"), think: RENAMES_THINK, ..options };
-            Box::new(workload::Renames::new(&options, plan.restores_cuts().then_some(COPY)))
-        }
+        LoadKind::Relocations => Box::new(workload::Relocations::new(&tagged(options))),
+        LoadKind::Renames => Box::new(workload::Renames::new(&tagged(options), plan.restores_cuts().then_some(COPY))),
         LoadKind::Namespaces => Box::new(workload::Isolation::new(&options)),
         LoadKind::LongKeys => {
             let prefix = format!("{group}:{}", "k".repeat(storage::MAX_ENGINE_KEY_BYTES));
