@@ -101,8 +101,8 @@ impl<R> Sessions<R> {
         members.iter().flat_map(|(session, count)| self.held[session].tasks.iter().take(*count))
     }
 
-    /// Takes the ready sessions that conflict with no running attempt, nor with a session that stays.
-    fn form_batches(&mut self, attempts: &BTreeMap<TransactionId, Attempt>) -> Vec<Forming> {
+    /// Takes the ready sessions that conflict with no running attempt or unannounced commit, nor with a session that stays.
+    fn form_batches(&mut self, Coordinator { attempts, commits, .. }: &Coordinator) -> Vec<Forming> {
         let (mut batches, mut staying) = (Vec::<Forming>::new(), Vec::<(SessionId, LockSet)>::new());
         let running = || attempts.values().filter(|attempt| !attempt.is_stalled());
         let room = ATTEMPTS_MAX.saturating_sub(running().count());
@@ -110,7 +110,8 @@ impl<R> Sessions<R> {
             let session = self.held.get_mut(&id).expect("a ready session is held");
             session.declare_pipeline(&mut locks, BATCH_REQUESTS);
             let is_alone = session.runs_alone || !can_batch(&session.tasks[0].request.work);
-            let mut ahead = running().map(|attempt| &attempt.locks).chain(staying.iter().map(|(_, locks)| locks));
+            let held = running().map(|attempt| &attempt.locks).chain(commits.values().flat_map(|commit| &commit.locks));
+            let mut ahead = held.chain(staying.iter().map(|(_, locks)| locks));
             let at = match batches.iter().position(|batch| batch.locks.conflicts_with(&locks)) {
                 _ if ahead.any(|ahead| ahead.conflicts_with(&locks)) => None,
                 Some(at) => Some(at).filter(|at| !is_alone && batches[*at].has_room()),
@@ -154,8 +155,7 @@ impl<R: Clone> Shard<R> {
         }
         let Some(shards) = self.namespace_shards() else { return false };
         let term = self.leader_state.map_or(0, |leader_state| leader_state.term);
-        for Forming { members, .. } in self.transactions.sessions.form_batches(&self.transactions.coordinator.attempts)
-        {
+        for Forming { members, .. } in self.transactions.sessions.form_batches(&self.transactions.coordinator) {
             let id = TransactionId::new(self.handle.id, term, cx.rng.next_u64());
             for (member, _) in &members {
                 self.transactions.sessions.held.entry(*member).and_modify(|session| session.attempt = Some(id));

@@ -14,7 +14,7 @@ use cluster::{ClusterMap, Work};
 use command::{Reply, SessionId, slot_of};
 use prost::Message as _;
 use state::Evaluated;
-use state::transaction::{Finished, Key, TRANSACTION_BYTES_MAX, TransactionId};
+use state::transaction::{Finished, Key, LockSet, TRANSACTION_BYTES_MAX, TransactionId};
 use std::collections::BTreeSet;
 use stdx::{Mono, ShardId};
 
@@ -24,11 +24,13 @@ pub(super) struct Commit {
     participants: BTreeSet<ShardId>,
     /// When they are told again; `None` until the decision entry is applied.
     announce_at: Option<Mono>,
+    /// Its locks until then. An attempt that asked for them earlier would be queued at one participant after another.
+    pub locks: Option<LockSet>,
 }
 
 impl Coordinator {
     pub fn inherit(&mut self, id: TransactionId, participants: BTreeSet<ShardId>, now: Mono) {
-        self.commits.insert(id, Commit { participants, announce_at: Some(now) });
+        self.commits.insert(id, Commit { participants, announce_at: Some(now), locks: None });
     }
 
     /// Whether participants wait for a decision entry to be applied.
@@ -96,7 +98,7 @@ impl<R: Clone> Shard<R> {
     }
 
     /// Puts the replies, the coordinator's changes and the commit record into one entry.
-    fn decide(&mut self, Attempt { id, batch, parts, vote, .. }: Attempt, cx: &mut Context<'_, R>) -> Step {
+    fn decide(&mut self, Attempt { id, batch, parts, vote, locks, .. }: Attempt, cx: &mut Context<'_, R>) -> Step {
         let Vote { finished: Finished { evaluated, mut changes, notices }, is_logged, woken } =
             vote.expect("it has its votes");
         self.release_grant(id, u32::MAX);
@@ -121,7 +123,10 @@ impl<R: Clone> Shard<R> {
             BTreeSet::from_iter(parts.values().map(|part| part.shard).filter(|shard| *shard != self.handle.id));
         if !participants.is_empty() {
             self.build(cx.rng, |builder, on| builder.record_commit(on, id, &participants));
-            self.transactions.coordinator.commits.insert(id, Commit { participants, announce_at: None });
+            self.transactions
+                .coordinator
+                .commits
+                .insert(id, Commit { participants, announce_at: None, locks: Some(locks) });
         }
         self.send_when_logged(self.handle.id, Message::new(id, Body::Decided(())), cx);
         self.forget_commits(cx);
@@ -193,6 +198,7 @@ impl<R: Clone> Shard<R> {
     pub(super) fn announce_commit(&mut self, id: TransactionId, now: Mono) {
         let Some(commit) = self.transactions.coordinator.commits.get_mut(&id) else { return };
         commit.announce_at = Some(now + RESEND);
+        self.transactions.sessions.is_due |= commit.locks.take().is_some();
         commit.participants.clone().into_iter().for_each(|to| self.send(to, Message::new(id, Body::Commit(()))));
     }
 
