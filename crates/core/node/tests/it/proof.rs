@@ -117,6 +117,19 @@ fn under_a_lease_a_read_of_an_open_write_leaves_with_that_write() {
     assert_eq!(bench.commit(), "set k 1=Ok(Simple(\"OK\")) get k=1");
 }
 
+/// Otherwise a failover would repeat only the first read, on a newer state than the second has seen.
+#[test]
+fn a_forwarded_read_leaves_with_the_open_read_before_it() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.ask("set k 1"), "");
+    for line in ["get k", "get other"] {
+        let mut request = crate::support::request(line);
+        request.session.node = NodeId(2);
+        assert_eq!(bench.tell(StateInput::Tasks(vec![Task::new(request, bench.now, line)])), "");
+    }
+    assert_eq!(bench.commit(), "set k 1=Ok(Simple(\"OK\")) get k=1 get other=Ok(Null)");
+}
+
 /// The write may be committed by a later leader, which has acknowledged others since: its commit proves nothing about when
 /// the read was evaluated.
 #[test]

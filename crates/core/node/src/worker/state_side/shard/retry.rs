@@ -7,7 +7,7 @@
 
 use super::Shard;
 use crate::io::{StateOutput, Task};
-use cluster::Work;
+use cluster::{Request, Work};
 use command::{Fault, SessionId};
 use std::collections::BTreeSet;
 
@@ -17,8 +17,12 @@ const SEARCHED_MAX: usize = 64;
 impl<R: Clone> Shard<R> {
     /// Whether an earlier request of the task's session may be waiting for a log entry.
     pub(super) fn may_follow_open_request(&self, task: &Task<R>) -> bool {
-        // An etcd request is alone in its session.
-        if !task.is_retried_by(self.node) || matches!(task.request.work, Work::Coordinate(_)) {
+        // Another node repeats a pipeline of reads without numbering them. An etcd request is alone in its session.
+        let Request { session, work, .. } = &*task.request;
+        let is_forwarded_read = session.node != self.node && work.is_read() && !task.request.is_replica_read();
+        if !(task.is_retried_by(self.node) || is_forwarded_read)
+            || matches!(work, Work::Coordinate(_) | Work::Control(_))
+        {
             return false;
         }
         let building = self.builder.iter().flat_map(|(_, waiters)| waiters);
