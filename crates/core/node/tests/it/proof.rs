@@ -130,6 +130,24 @@ fn a_forwarded_read_leaves_with_the_open_read_before_it() {
     assert_eq!(bench.commit(), "set k 1=Ok(Simple(\"OK\")) get k=1 get other=Ok(Null)");
 }
 
+/// The first request shares the outcome of the write's entry, and may yet be bounced. `tell` panics at any bounce.
+#[test]
+fn a_failed_barrier_bounces_no_request_before_an_earlier_one() {
+    let mut bench = Bench::new();
+    bench.handle.set_lease(NO_LEASE);
+    for (client, line) in [(1, "del a"), (2, "set k 1"), (1, "del b")] {
+        let mut request = crate::support::request(line);
+        request.session.client = client;
+        assert_eq!(bench.tell(StateInput::Tasks(vec![Task::new(request, bench.now, line)])), "");
+    }
+    assert_eq!(bench.barriers, 2);
+    for token in 0..=2 {
+        assert_eq!(bench.tell(StateInput::Event(StateEvent::BarrierFailed { shard: SHARD, token })), "");
+    }
+    assert_eq!(bench.ask("set k 2"), "");
+    assert!(bench.commit().contains("del a=") && bench.commit().contains("del b="));
+}
+
 /// The write may be committed by a later leader, which has acknowledged others since: its commit proves nothing about when
 /// the read was evaluated.
 #[test]

@@ -48,6 +48,8 @@ pub enum Run {
     Missed(Needs),
     /// It had all its records.
     Done(Finished),
+    /// A fetched record does not decode. It may be another shard's, so the coordinator's replica is not at fault.
+    Damaged(EngineError),
 }
 
 /// The replies and effects of a complete run.
@@ -65,12 +67,23 @@ impl Fetched {
     /// Runs `calls` in order. `own` is the coordinator's shard, which begins at `own_slot` and is not changed.
     ///
     /// # Errors
-    /// When a record does not decode, or the engine cannot read.
+    /// When the coordinator's engine cannot read.
     pub fn run(&mut self, own: &mut LeaderContext<'_>, own_slot: u16, calls: &[Call<'_>]) -> Result<Run, EngineError> {
         self.runs += 1;
         let speculation = Rc::new(Speculation::new(self));
+        let run = self.speculate(own, own_slot, calls, &speculation);
+        speculation.own_failure.take().map_or_else(|| Ok(run.unwrap_or_else(Run::Damaged)), Err)
+    }
+
+    fn speculate(
+        &self,
+        own: &mut LeaderContext<'_>,
+        own_slot: u16,
+        calls: &[Call<'_>],
+        speculation: &Rc<Speculation>,
+    ) -> Result<Run, EngineError> {
         let on = &mut LeaderContext {
-            base: &FetchedView { fetched: self, own: &Merged::new(own.base, own.overlay), speculation: &speculation },
+            base: &FetchedView { fetched: self, own: &Merged::new(own.base, own.overlay), speculation },
             overlay: &mut Overlay::with_hash_seed(own.rng.next_u64()),
             watches: &mut Watches::new(),
             awaited: &mut Awaited::default(),
@@ -79,7 +92,7 @@ impl Fetched {
         };
         let (mut builder, mut evaluated) = (ProposalBuilder::new(1), Vec::new());
         for call in calls {
-            evaluated.push(call.evaluate(&mut builder, on, &speculation)?);
+            evaluated.push(call.evaluate(&mut builder, on, speculation)?);
             if builder.size() > BATCH_EFFECTS_BYTES {
                 break;
             }

@@ -30,6 +30,8 @@ pub(crate) struct Speculation {
     /// Which run of its attempt it is, from 1.
     pub(super) number: u32,
     guesses: RefCell<Guesses>,
+    /// A failed read of the coordinator's shard.
+    pub(super) own_failure: RefCell<Option<EngineError>>,
     pub(super) blind_commands: Cell<u32>,
     /// Whether the current command looks for a script on the other shards too.
     pub(super) searches_scripts: Cell<bool>,
@@ -73,6 +75,7 @@ impl Speculation {
             missed: RefCell::default(),
             number: fetched.runs,
             guesses: RefCell::default(),
+            own_failure: RefCell::default(),
             blind_commands: Cell::new(0),
             searches_scripts: Cell::new(false),
             has_flushed_scripts: Cell::new(false),

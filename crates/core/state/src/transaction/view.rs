@@ -150,6 +150,10 @@ fn database_of(key: &[u8]) -> Option<u16> {
 }
 
 impl FetchedView<'_> {
+    fn noting_failure<T>(&self, read: Result<T, EngineError>) -> Result<T, EngineError> {
+        read.inspect_err(|error| *self.speculation.own_failure.borrow_mut() = Some(error.clone()))
+    }
+
     fn get_meta(&self, key: &[u8]) -> Option<Bytes> {
         let db = database_of(key)?;
         let known = self.fetched.shard_of(key).and_then(|shard| shard.entries.get(key));
@@ -254,11 +258,11 @@ impl FetchedView<'_> {
             return self.scan_collection(start, end, is_reverse, visit);
         }
         if is(start, Kind::Script) || is(start, Kind::Library) {
-            return if is_reverse {
+            return self.noting_failure(if is_reverse {
                 self.own.scan_reverse(start, end, visit)
             } else {
                 self.own.scan(start, end, visit)
-            };
+            });
         }
         let shards = self.fetched.shards.values();
         if is(start, Kind::Meta) {
@@ -293,10 +297,10 @@ impl View for FetchedView<'_> {
             _ if is(key, Kind::Sub) => self.get_sub(key)?,
             _ if is(key, Kind::Count) => database_of(key).and_then(|db| number(self.count(db))),
             _ if is(key, Kind::Script) && self.speculation.searches_scripts.get() => {
-                self.own.get(key)?.or_else(|| self.get_script(key))
+                self.noting_failure(self.own.get(key))?.or_else(|| self.get_script(key))
             }
-            _ if is(key, Kind::Script) || is(key, Kind::Library) => self.own.get(key)?,
-            _ if key == records::system_key(System::Notifications) => self.own.get(key)?,
+            _ if is(key, Kind::Script) || is(key, Kind::Library) => self.noting_failure(self.own.get(key))?,
+            _ if key == records::system_key(System::Notifications) => self.noting_failure(self.own.get(key))?,
             _ if key == records::system_key(System::NextVersion) => number(self.fetched.next_version()),
             _ => None,
         })

@@ -110,11 +110,19 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// A barrier failed.
+    /// A barrier failed. A request must not be bounced before an earlier one of its session, so it may stay until the next commit
+    /// or change of role.
     pub fn barrier_failed(&mut self, token: u64, out: &mut Vec<StateOutput<R>>) {
         self.barrier_ended(token, false);
         for held in self.barriers.remove(&token).unwrap_or_default() {
-            if let Some(waiter) = self.without_barrier(held) {
+            let sequence = held.sequence;
+            let Some(waiter) = self.without_barrier(held) else { continue };
+            let mut earlier = self.barriers.range(..=token).flat_map(|(_, held)| held);
+            if self.may_follow_open_request(&waiter.task)
+                || earlier.any(|it| it.waiter.task.request.session == waiter.task.request.session)
+            {
+                self.barriers.entry(token).or_default().push(Held { waiter, sequence });
+            } else {
                 out.push(StateOutput::Bounce(waiter.task, self.leader));
             }
         }

@@ -299,18 +299,17 @@ impl<R: Clone> Shard<R> {
         let run = self.run_batch(&mut attempt, cx);
         let attempt = self.transactions.coordinator.attempts.entry(id).or_insert(attempt);
         self.handle.transactions.count(|counts| counts.runs += 1);
-        match run {
-            Ok(Run::Missed(_)) if attempt.fetched.runs >= MANY_RUNS && cx.now >= attempt.batch.halftime => {
+        match run? {
+            Run::Missed(_) if attempt.fetched.runs >= MANY_RUNS && cx.now >= attempt.batch.halftime => {
                 self.refuse_attempt(id, TOO_DEEP, cx)
             }
-            Ok(Run::Missed(needs)) => {
+            Run::Missed(needs) => {
                 let sends = attempt.ask(&needs, cx.now);
                 assert!(!sends.is_empty(), "some shard has what a run has missed");
                 self.send_all(sends);
             }
-            Ok(Run::Done(finished)) => self.ask_votes(id, finished, cx)?,
-            // The records may be another shard's, so this replica is not quarantined.
-            Err(error) => self.refuse_attempt(id, Reply::Error(format!("ERR {error}").into()), cx),
+            Run::Done(finished) => self.ask_votes(id, finished, cx)?,
+            Run::Damaged(error) => self.refuse_attempt(id, Reply::Error(format!("ERR {error}").into()), cx),
         }
         Ok(progress)
     }

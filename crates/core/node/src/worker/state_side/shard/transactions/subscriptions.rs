@@ -47,7 +47,11 @@ enum State {
 
 impl Subscriptions {
     pub fn end_turns(&mut self, has_ended: impl Fn(&Key, Mono) -> bool) {
-        self.freed.extend(self.turns.extract_if(.., |key, until| has_ended(key, *until)).map(|(key, _)| key));
+        self.turns.retain(|key, until| {
+            let is_over = has_ended(key, *until);
+            self.freed.extend(is_over.then(|| key.clone()));
+            !is_over
+        });
     }
 }
 
