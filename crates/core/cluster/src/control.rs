@@ -366,7 +366,7 @@ mod tests {
         let slots = SlotRange { start: 5, end: 300 };
         let load = Load { slots, size: Measured { amount: 7, half: Some(9) }, rate: Measured::default() };
         let report = b"\x18[2,{\"slots\":{\"start\":5,\"end\":300},\"size\":{\"amount\":7,\"half\":9},\"rate\":{\"amount\":0,\"half\":null}}]";
-        let golden: [(Control, &[u8]); 15] = [
+        let golden: [(Control, &[u8]); 16] = [
             (Control::Audit(AuditMessage(Bytes::from_static(&[2, 0]))), &[32, 2, 0]),
             (AdminCommand::Pause.into(), br#"{"order":"pause"}"#),
             (Control::Ping, b"{}"),

@@ -245,8 +245,15 @@ mod tests {
     #[test]
     fn a_report_survives_encoding() {
         let databases = vec![DatabaseStats { db: 3, keys: 5, expires: 2, avg_ttl_ms: 900 }];
-        let data =
-            DataReport { applied: 7, maxmemory: 8, policy: Policy::VolatileTtl, bytes: 9, evicted: 1, databases };
+        let data = DataReport {
+            applied: 7,
+            maxmemory: 8,
+            policy: Policy::VolatileTtl,
+            bytes: 9,
+            evicted: 1,
+            databases,
+            prepared: vec![5],
+        };
         for data in [None, Some(data)] {
             let report = Report {
                 shards: Default::default(),
