@@ -6,8 +6,12 @@ use std::ops::RangeInclusive;
 const SEEDS: RangeInclusive<u64> = 1..=6;
 
 fn check(layer: Layer) {
+    check_seeds(layer, SEEDS);
+}
+
+fn check_seeds(layer: Layer, seeds: impl Iterator<Item = u64>) {
     let mut summary = Summary::default();
-    SEEDS.for_each(|seed| summary.add(seed, &run(&layer.plan(seed))));
+    seeds.for_each(|seed| summary.add(seed, &run(&layer.plan(seed))));
     assert_eq!(summary.failures, []);
     assert!(!summary.cases.is_empty() && summary.cases.values().all(|count| *count > 0), "{summary}");
 }
@@ -44,7 +48,8 @@ fn revocations_outlive_a_rollback() {
 
 #[test]
 fn transactions_across_shards_are_strictly_serializable() {
-    check(Layer::Transactions);
+    // In the last one, a restore replaces a grown namespace.
+    check_seeds(Layer::Transactions, SEEDS.chain([20]));
 }
 
 #[test]
