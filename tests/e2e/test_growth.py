@@ -80,6 +80,8 @@ def test_a_node_is_ready_only_with_the_shards_that_it_has_missed():
     with Nodes(subjects.SETTINGS).start() as system:
         node, keys = system.nodes[0], (A, B, C, D)
         connect(node).mset(dict.fromkeys(keys, bytes(MIB)))
+        # No shard can be created before every initial member has reported its engine.
+        resize(node, 2)
         system.kill_node(1)
         resize(node, 4)
         system.start_node(1)
