@@ -12,6 +12,7 @@ const CORE: &[&str] = &[
     "base/telemetry",
     "core/access",
     "core/bolt",
+    "core/crdt",
     "core/cluster",
     "core/command",
     "core/consensus",

@@ -74,6 +74,10 @@ pub struct ConnectionState {
     pub(super) layout: Layout,
     /// Whether its namespace is a `single` one of several shards.
     pub(super) is_grown: bool,
+    /// Set in an available namespace. `namespace` is then the site's ID.
+    pub(super) site: Option<crate::sites::SiteView>,
+    /// Whether its login chose the site.
+    pub(super) is_site_named: bool,
     pub(super) namespace_state: Arc<NamespaceState>,
     /// The version of the cluster map that `layout`, `is_deleted` and `reads` follow.
     pub(super) seen_map: Option<u64>,
@@ -138,6 +142,8 @@ impl ConnectionState {
             seen_map: None,
             is_deleted: false,
             is_grown: false,
+            site: None,
+            is_site_named: false,
             reads: Reads::default(),
             profile: Profile { resp: 2, ..Profile::default() },
             profile_changed: true,

@@ -93,7 +93,7 @@ impl ConnectionState {
     pub(crate) fn may_gather(&self, command: &Command, cx: Context<'_>) -> bool {
         match command.spec.name {
             "client|list" | "client|kill" | "client|unblock" | "role" => self.spans_nodes(cx),
-            "wait" | "waitaof" => cx.gateway.peers.is_enabled(),
+            "wait" | "waitaof" | "polder|waitsites" => cx.gateway.peers.is_enabled(),
             "info" => cx.gateway.peers.is_connected() && Sections::parse(&command.args[1..]).needs_reports(),
             _ => false,
         }
@@ -110,7 +110,7 @@ impl ConnectionState {
             _ if !self.may_gather(command, cx) => return None,
             // As in Redis, nothing blocks in a transaction.
             "wait" | "waitaof" if in_transaction => return None,
-            "wait" | "waitaof" => {
+            "wait" | "waitaof" | "polder|waitsites" => {
                 let wait = self.replica_wait(command, cx)?;
                 return Some(Gather::new(Query::Progress(wait.shards()), Then::Wait(wait)));
             }

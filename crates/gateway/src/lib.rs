@@ -40,6 +40,7 @@ mod route;
 mod scripts;
 mod sentinel;
 mod settings;
+mod sites;
 mod tenant;
 #[cfg(test)]
 mod tests;

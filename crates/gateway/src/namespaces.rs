@@ -11,6 +11,7 @@ use crate::context::{Context, Gateway};
 use crate::info::KeyTotals;
 use crate::observe::{RequestScope, SlowLog};
 use crate::pause::Pauses;
+use crate::sites::{SiteView, named_site};
 use access::User;
 use cluster::{ClusterMap, Layout, NamespaceId, Pause};
 use command::Reply;
@@ -74,9 +75,10 @@ impl Gateway {
         let mut states = self.namespaces.states.write();
         let before = states.len();
         states.retain(|id, _| map.namespaces.contains_key(id));
-        if states.len() < before {
-            let orphans =
-                self.clients.all().into_iter().filter(|client| !map.namespaces.contains_key(&client.namespace()));
+        let is_closed =
+            |id| !map.namespaces.contains_key(&id) || SiteView::of(map, id).is_some_and(|site| !site.serves());
+        if states.len() < before || states.keys().any(|id| is_closed(*id)) {
+            let orphans = self.clients.all().into_iter().filter(|client| is_closed(client.namespace()));
             orphans
                 .filter(|client| client.is_subscribed() || client.is_monitoring())
                 .for_each(|client| client.close_after_replies());
@@ -120,13 +122,15 @@ impl ConnectionState {
     ///
     /// # Errors
     /// The reply to the login. It reveals whether a namespace exists only to a user who is granted it.
-    pub(crate) fn destination(&self, user: &User, named: Option<&str>, map: &ClusterMap) -> Result<NamespaceId, Reply> {
+    pub(crate) fn destination(&self, user: &User, named: Option<&str>, cx: Context<'_>) -> Result<NamespaceId, Reply> {
+        let map = &cx.table.map;
         let of_port =
             map.namespaces.get_key_value(&self.port.namespace()).map(|(id, record)| (*id, record)).ok_or(DELETED)?;
         let is_own_port = matches!(self.port, Port::Namespace(_));
         let is_redis = |name: &str| map.namespace(name).is_some_and(|(_, record)| record.layout.is_redis());
         let landing = || if is_own_port { of_port.1.name.as_str() } else { user.landing(&of_port.1.name, is_redis) };
         let name = named.unwrap_or_else(landing);
+        let (name, site) = name.split_once('@').map_or((name, None), |(name, site)| (name, Some(site)));
         let (shown, who) = (stdx::escape(name), stdx::escape(&user.name));
         if !user.may_use(name) {
             return Err(error(format!(
@@ -141,6 +145,8 @@ impl ConnectionState {
         if !record.layout.is_redis() {
             return Err(error(format!("NONAMESPACE namespace '{shown}' is not served by the Redis protocol")));
         }
+        let id =
+            site.map_or_else(|| Ok(cx.gateway.copy_for(id, cx.table, cx.now)), |site| named_site(map, id, site))?;
         if !record.is_built_in() && !map.is_ready(id) {
             return Err(error(format!("TRYAGAIN namespace '{shown}' is being created")));
         }
@@ -157,7 +163,7 @@ impl ConnectionState {
             (self.profile.redirect, self.profile.broadcasts) = (None, false);
             self.reads.position = Position::default();
             self.namespace = namespace;
-            self.seen_map = None;
+            (self.seen_map, self.site) = (None, None);
         }
         self.follow_map(cx.table);
         if self.layout == Layout::Sharded {
@@ -179,6 +185,7 @@ impl ConnectionState {
         }
         let record = table.map.namespaces.get(&self.namespace);
         self.is_deleted = record.is_none();
+        self.site = SiteView::of(&table.map, self.namespace).or(self.site.map(|_| SiteView::REMOVED));
         if let Some(record) = record {
             (self.layout, self.reads.of_namespace) = (record.layout, record.consistency);
             self.reads.position.follow(record.generation);

@@ -22,7 +22,7 @@ pub(crate) fn address(map: &ClusterMap, namespace: NamespaceId, node: NodeId) ->
         let (host, port) = map.nodes.get(&node.0)?.redis.rsplit_once(':')?;
         Some((host, port.parse().ok()?))
     };
-    let (host, port) = map.namespace_port(namespace, node.0).or_else(plain)?;
+    let (host, port) = map.namespace_port(map.parent_of(namespace), node.0).or_else(plain)?;
     Some((host.trim_start_matches('[').trim_end_matches(']'), port))
 }
 

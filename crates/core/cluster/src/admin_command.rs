@@ -11,7 +11,7 @@ use crate::audit::AuditChange;
 use crate::backup::BackupChange;
 use crate::keyspace::Retention;
 use crate::map::{ClusterMap, NodeRecord, ShardRecord};
-use crate::namespace::{DEFAULT_NAMESPACE, Layout, NamespaceRecord, NamespaceSettings};
+use crate::namespace::{DEFAULT_NAMESPACE, Layout, NamespaceRecord, NamespaceSettings, SiteChange};
 use crate::privacy::PrivacyChange;
 use crate::quota::QuotaChange;
 use crate::refused::Refused;
@@ -132,7 +132,7 @@ pub enum AdminCommand {
     },
     /// Sets the replication factor.
     Replicate {
-        /// The namespace; `None` for all.
+        /// The namespace; `None` for all that have no sites.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         namespace: Option<String>,
         /// Replicas of each shard.
@@ -229,6 +229,11 @@ pub enum AdminCommand {
         /// The wanted number.
         shards: u16,
     },
+    /// Changes the sites of an available namespace.
+    Sites {
+        /// The change.
+        change: SiteChange,
+    },
     /// Deletes a namespace with all its data.
     DeleteNamespace {
         /// The namespace.
@@ -308,6 +313,7 @@ impl AdminCommand {
                 | AdminCommand::Formed { .. }
                 | AdminCommand::Abandon { .. }
                 | AdminCommand::EndMerge { .. }
+                | AdminCommand::Sites { change: SiteChange::Done(..) | SiteChange::RolledBack(..) }
         )
     }
 
@@ -427,6 +433,7 @@ impl ClusterMap {
             }
             AdminCommand::SetNamespace { name, settings } => map.set_namespace(name, settings)?,
             AdminCommand::Resize { name, shards } => map.resize(name, *shards)?,
+            AdminCommand::Sites { change } => map.change_sites(change)?,
             AdminCommand::DeleteNamespace { name } => map.delete_namespace(name)?,
             AdminCommand::ConstrainRegions { namespace, regions } => map.constrain_regions(namespace, regions)?,
             AdminCommand::Lose { nodes, inherited, emptied } => map.lose(nodes, inherited, emptied)?,
@@ -536,6 +543,7 @@ impl ClusterMap {
         self.namespace(name).ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
         self.namespaces.values_mut().filter(|n| is_meant(n, name)).for_each(|n| n.regions.clone_from(regions));
         for (id, namespace) in self.namespaces.iter().filter(|(_, n)| is_meant(n, name) && !regions.is_empty()) {
+            self.check_site_places(*id)?;
             let (nodes, replicas) = (self.holders(*id).count(), namespace.replication_factor);
             if nodes < usize::from(replicas) {
                 return Err(Refusal::TooFewInRegions { nodes, replicas });
@@ -553,13 +561,16 @@ impl ClusterMap {
         if left < usize::from(replicas) {
             return Err(self.too_few_nodes(left, usize::from(replicas)));
         }
-        let mut wanted =
-            self.namespaces.values_mut().filter(|n| namespace.is_none_or(|name| is_meant(n, name))).peekable();
+        let mut wanted = self
+            .namespaces
+            .values_mut()
+            .filter(|n| namespace.map_or(n.sites.is_none(), |name| is_meant(n, name)))
+            .peekable();
         if let (Some(name), None) = (namespace, wanted.peek()) {
             return Err(Refusal::NoNamespace(name.to_owned()));
         }
         wanted.for_each(|n| n.replication_factor = replicas);
-        Ok(())
+        self.check_site_places(named)
     }
 
     pub(crate) fn known(&self, node: u64) -> Result<(), Refusal> {

@@ -266,6 +266,12 @@ impl BackupSpec {
         })
     }
 
+    /// Whether it copies the shards of a namespace. Of several sites, it copies one.
+    #[must_use]
+    pub fn copies(&self, map: &ClusterMap, namespace: NamespaceId) -> bool {
+        self.covers(map, namespace) && map.main_copy(namespace) == namespace
+    }
+
     /// The archive settings of its schedule, or the defaults.
     #[must_use]
     pub fn archive_settings(&self) -> ArchiveSettings {

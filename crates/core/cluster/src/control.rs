@@ -39,6 +39,18 @@ pub enum Control {
     Erasure(ErasureMessage),
     /// From another shard of a `single` namespace. Needs `Feature::Resilience`.
     Transactions(TransactionMessages),
+    /// From another site of an available namespace. Needs `Feature::Resilience`.
+    Site(SiteMessage),
+}
+
+/// An encoded pull or page of a site's feed. It holds keys and values, so `Debug` shows only its size.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SiteMessage(pub Bytes);
+
+impl std::fmt::Debug for SiteMessage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "SiteMessage({} bytes)", self.0.len())
+    }
 }
 
 /// Encoded messages of transactions across shards. They hold keys and values, so `Debug` shows only their size.
@@ -162,6 +174,7 @@ mod tag {
     pub const ERASURE: u8 = 47;
     pub const RESTORE: u8 = 56;
     pub const TRANSACTIONS: u8 = 64;
+    pub const SITE: u8 = 65;
     pub const JSON: u8 = b'{';
 }
 
@@ -193,6 +206,7 @@ impl Control {
             Control::Audit(message) => message.0.len(),
             Control::Erasure(message) => message.0.len(),
             Control::Transactions(messages) => messages.0.len(),
+            Control::Site(message) => message.0.len(),
             _ => 0,
         }
     }
@@ -214,6 +228,10 @@ impl Control {
             Control::Transactions(messages) => {
                 out.put_u8(tag::TRANSACTIONS);
                 out.extend_from_slice(&messages.0);
+            }
+            Control::Site(message) => {
+                out.put_u8(tag::SITE);
+                out.extend_from_slice(&message.0);
             }
             Control::Ping => out.extend_from_slice(PING),
             Control::Check(check) => check.put(&mut out),
@@ -254,6 +272,7 @@ impl Control {
             tag::AUDIT => return Ok(Control::Audit(AuditMessage(bytes.slice(1..)))),
             tag::ERASURE => return Ok(Control::Erasure(ErasureMessage(bytes.slice(1..)))),
             tag::TRANSACTIONS => return Ok(Control::Transactions(TransactionMessages(bytes.slice(1..)))),
+            tag::SITE => return Ok(Control::Site(SiteMessage(bytes.slice(1..)))),
             tag::CUT => return serde_json::from_slice(&bytes[1..]).map(Control::Cut).map_err(malformed),
             tag::LOAD => {
                 let (shard, load) = serde_json::from_slice(&bytes[1..]).map_err(malformed)?;

@@ -25,6 +25,7 @@ impl ClusterMap {
             self.check_references(*id, shard);
         }
         self.check_slots();
+        self.check_sites();
         let mut numbers = self.shards.keys().chain(self.retired.keys()).chain(self.restores.keys());
         assert!(self.next_shard == 0 || numbers.all(|id| *id < self.next_shard), "the next number is unused");
         assert!(self.draining.iter().all(|node| self.nodes.contains_key(node)), "draining nodes are in the map");

@@ -57,7 +57,9 @@ pub use backup::{ArchiveSettings, RetentionGrace};
 pub use backup::{BackupChange, BackupEnd, BackupJob, BackupKey, BackupSchedule, BackupSpec, Backups, CutStep, Marked};
 pub use clients::{ClientMessage, FilterMessage, Query, SettingUpdate, SubscriberCount, SubscriptionKind};
 pub use command::{Consistency, SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
-pub use control::{AuditMessage, Check, Control, ErasureMessage, Handoff, MergePayload, TransactionMessages};
+pub use control::{
+    AuditMessage, Check, Control, ErasureMessage, Handoff, MergePayload, SiteMessage, TransactionMessages,
+};
 pub use delta::{MapDelta, MapHistory};
 pub use export::{ExportStep, ExportedShard};
 pub use health::HealthSample;
@@ -71,7 +73,7 @@ pub use message::{
 };
 pub use namespace::{
     CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Deletion, Deletions, Layout, NamespaceId, NamespaceRecord, NamespaceSettings,
-    Resize, SINGLE_SHARDS_MAX,
+    Resize, SINGLE_SHARDS_MAX, SITES_MAX, Site, SiteChange, SiteState, Sites,
 };
 pub use paused_schedule::PausedSchedule;
 pub use privacy::{LegalHold, PrivacyChange, PrivacyPolicy, PrivacyRule, RetentionRule};

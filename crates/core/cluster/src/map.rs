@@ -372,10 +372,11 @@ impl ClusterMap {
         self.role_allows(node, namespace) && self.is_in_regions(node, namespace)
     }
 
-    /// Whether a node is in one of the regions that a namespace is kept in.
+    /// Whether a node is in one of the regions that a namespace is kept in, and in its site.
     pub(crate) fn is_in_regions(&self, node: u64, namespace: NamespaceId) -> bool {
         let regions = self.namespaces.get(&namespace).map(|n| &n.regions).filter(|regions| !regions.is_empty());
         regions.is_none_or(|regions| self.nodes.get(&node).is_some_and(|node| regions.contains(&node.region)))
+            && self.site(namespace).is_none_or(|site| self.nodes.get(&node).is_some_and(|node| site.contains(node)))
     }
 
     /// Allocates a number that no shard or merge has had.
@@ -404,7 +405,7 @@ impl ClusterMap {
     /// The namespace with this name.
     #[must_use]
     pub fn namespace(&self, name: &str) -> Option<(NamespaceId, &NamespaceRecord)> {
-        self.namespaces.iter().find(|(_, n)| n.name == name && !n.hidden).map(|(id, n)| (*id, n))
+        self.namespaces.iter().find(|(_, n)| n.name == name && n.is_listed()).map(|(id, n)| (*id, n))
     }
 
     /// Whether `node` holds a replica of `shard`.

@@ -24,6 +24,9 @@ impl ClusterMap {
     /// Begins to merge a shard into the shard with the preceding slots.
     pub(crate) fn merge(&mut self, shard: u32) -> Result<(), Refusal> {
         let record = self.reshardable(shard)?;
+        if self.sites(record.namespace).is_some() {
+            return Err(Refusal::Sites("the shards of a site cannot be merged".to_owned()));
+        }
         let before = self.shards_of(record.namespace).find(|(_, other)| other.slots.end + 1 == record.slots.start);
         let (into, _) = before.ok_or(Refusal::NoNeighbour(shard))?;
         self.reshardable(into.0)?;

@@ -166,7 +166,8 @@ pub fn foresee<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>, rules: &Rules) -
 #[must_use]
 pub fn regional_shortages<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> BTreeMap<String, (usize, usize)> {
     let usable = usable(map, seen.into());
-    let kept = map.namespaces.iter().filter(|(_, namespace)| !namespace.regions.is_empty());
+    let kept =
+        map.namespaces.iter().filter(|(id, namespace)| !namespace.regions.is_empty() || map.site(**id).is_some());
     kept.filter_map(|(id, namespace)| {
         let able = usable.iter().filter(|node| map.may_hold(**node, *id)).count();
         let wanted = usize::from(namespace.replication_factor);

@@ -254,7 +254,8 @@ impl ClusterMap {
                 namespace: namespace.name.clone(),
                 is_coordination: namespace.layout == Layout::Coordination,
                 slots: (shard.slots.start, shard.slots.end),
-                patterns: self.privacy.rules_of(shard.namespace).subjects,
+                patterns: self.privacy.rules_of(self.parent_of(shard.namespace)).subjects,
+                site: self.site(shard.namespace).map(|site| site.name.clone()),
             })
         });
         let mut targets: Vec<Target> = targets.collect();

@@ -76,6 +76,8 @@ impl ClusterMap {
     ) -> Result<(), Refusal> {
         lost.iter().try_for_each(|node| self.known(*node))?;
         self.version += VERSION_LEAP;
+        let rolled_back =
+            BTreeSet::from_iter(inherited.union(emptied).filter_map(|shard| self.namespace_of(ShardId(*shard))));
         self.nodes.retain(|node, _| !lost.contains(node));
         self.draining.retain(|node| !lost.contains(node));
         emptied.iter().try_for_each(|shard| self.begin_empty(*shard))?;
@@ -101,6 +103,7 @@ impl ClusterMap {
             // All nodes that bootstrap a group must use the same members.
             record.forming.iter_mut().for_each(|forming| forming.initial_members.clear());
         }
+        rolled_back.into_iter().for_each(|namespace| self.replace_site(namespace));
         Ok(())
     }
 

@@ -179,7 +179,13 @@ impl ClusterMap {
             }
             AdminCommand::ClaimMove { .. }
             | AdminCommand::Resize { .. }
+            | AdminCommand::Sites { .. }
             | AdminCommand::CreateNamespace { layout: crate::Layout::Colocated, shards: Some(2..), .. } => {
+                Feature::Resilience
+            }
+            AdminCommand::CreateNamespace { settings, .. } | AdminCommand::SetNamespace { settings, .. }
+                if settings.sites.is_some() || settings.allows_conditions.is_some() =>
+            {
                 Feature::Resilience
             }
             AdminCommand::Privacy { change } if change.is_extended() => Feature::Resilience,

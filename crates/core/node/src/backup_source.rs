@@ -7,20 +7,25 @@ use crate::worker::log_view::entry_from_log;
 use backup::{Lack, Position, Scanned, Sealer, Source};
 use consensus::EntryKind;
 use state::records::Kind;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 use stdx::ShardId;
 use storage::log::{LogError, LogReader};
 use storage::{Batch, Disk, Op, Replica, ReplicaSnapshot, View};
 
 /// The kinds of records that backups leave out, in order. None means anything in another cluster.
-const LEFT_OUT: [u8; 3] = [Kind::Replies as u8, Kind::Transaction as u8, Kind::Audit as u8];
+const LEFT_OUT: [RangeInclusive<u8>; 4] =
+    [only(Kind::Replies), only(Kind::Transaction), state::sites::KINDS, only(Kind::Audit)];
 /// No key begins with this byte.
 const END: u8 = u8::MAX;
+
+const fn only(kind: Kind) -> RangeInclusive<u8> {
+    kind as u8..=kind as u8
+}
 
 /// Whether backups hold the record with this key.
 #[must_use]
 pub fn is_backed_up(key: &[u8]) -> bool {
-    key.first().is_none_or(|kind| !LEFT_OUT.contains(kind))
+    key.first().is_none_or(|kind| !LEFT_OUT.iter().any(|kinds| kinds.contains(kind)))
 }
 
 /// The replicas of this node.
@@ -62,7 +67,12 @@ impl<D: Disk> Source for LocalReplicas<'_, D> {
         let (replica, snapshot) = self.snapshot(shard, min_index)?;
         let (index, mut unsealed) = (snapshot.applied().index, Batch::default());
         let (mut start, mut bytes, mut last, mut next_key) = (from.to_vec(), 0, Vec::new(), None);
-        for end in LEFT_OUT.into_iter().chain([END]).filter(|end| from < &[*end][..]) {
+        for (end, last_left_out) in LEFT_OUT
+            .into_iter()
+            .map(RangeInclusive::into_inner)
+            .chain([(END, END)])
+            .filter(|(end, _)| from < &[*end][..])
+        {
             let take = &mut |key: &[u8], value: &bytes::Bytes| {
                 if bytes >= max_bytes {
                     // The shortest key between the two, because keys may be long.
@@ -84,7 +94,7 @@ impl<D: Disk> Source for LocalReplicas<'_, D> {
             if next_key.is_some() {
                 break;
             }
-            start = vec![end.saturating_add(1)];
+            start = vec![last_left_out.saturating_add(1)];
         }
         if let Some(sealer) = self.sealer {
             sealer.seal_records(shard, &snapshot, &mut unsealed)?;

@@ -14,7 +14,7 @@ use std::sync::atomic::{
     Ordering::{Acquire, Release},
 };
 use std::time::Duration;
-use stdx::{NodeId, ShardId};
+use stdx::{Mono, NodeId, ShardId};
 
 /// The shard of every key, as one immutable value.
 #[derive(Debug)]
@@ -28,7 +28,11 @@ pub struct RouteTable {
     by_namespace: BTreeMap<NamespaceId, Vec<(SlotRange, Arc<ShardHandle>)>>,
     /// The shards that are about to take over slots in a split or merge.
     taking: Vec<Arc<ShardHandle>>,
+    round_trips: RoundTrips,
 }
+
+/// The measured round trips to other nodes.
+type RoundTrips = Arc<RwLock<BTreeMap<NodeId, Duration>>>;
 
 impl RouteTable {
     /// Builds the table, and updates each handle from `map`. Every shard of `map` must have its handle in `shards`.
@@ -75,7 +79,7 @@ impl RouteTable {
             };
             assert!(shards.windows(2).all(is_apart), "a slot has at most one shard");
         }
-        RouteTable { map, shards, by_namespace, taking }
+        RouteTable { map, shards, by_namespace, taking, round_trips: RoundTrips::default() }
     }
 
     /// The shard of a slot; a namespace that is not sharded has one shard for all of them.
@@ -100,6 +104,28 @@ impl RouteTable {
     /// Shards that serve a namespace, in slot order.
     pub fn shards_of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<ShardHandle>> {
         self.by_namespace.get(&namespace).into_iter().flatten().map(|(_, shard)| shard)
+    }
+
+    /// Whether all shards of a site have lacked a leader for longer than `patience`.
+    #[must_use]
+    pub fn is_site_down(&self, site: NamespaceId, now: Mono, patience: Duration) -> bool {
+        let mut shards = self.shards_of(site).peekable();
+        shards.peek().is_some()
+            && shards.all(|shard| shard.leader().is_none() && now.since(shard.leaderless_since()) > patience)
+    }
+
+    /// The copy of a namespace that a new connection to this node gets: the node's own site unless that is down, else the nearest.
+    #[must_use]
+    pub fn copy_for(&self, namespace: NamespaceId, node: NodeId, now: Mono, patience: Duration) -> NamespaceId {
+        let Some(sites) = self.map.sites(namespace) else { return namespace };
+        let round_trips = self.round_trips.read();
+        let best = sites.serving().min_by_key(|(id, site)| {
+            let is_own = self.map.nodes.get(&node.0).is_some_and(|node| site.contains(node));
+            let leaders = self.shards_of(*id).filter_map(|shard| shard.leader());
+            let distance = leaders.map(|leader| round_trips.get(&leader).copied().unwrap_or(Duration::MAX)).min();
+            (if is_own { self.is_site_down(*id, now, patience) } else { distance.is_none() }, !is_own, distance)
+        });
+        best.map_or(namespace, |(id, _)| id)
     }
 
     /// All shards, except forming, hidden and removed ones.
@@ -181,14 +207,19 @@ pub struct Shared {
     pub node: NodeId,
     version: AtomicU64,
     table: RwLock<Arc<RouteTable>>,
-    round_trips: RwLock<BTreeMap<NodeId, Duration>>,
+    round_trips: RoundTrips,
 }
 
 impl Shared {
     /// Starts with `table`.
     #[must_use]
     pub fn new(node: NodeId, table: RouteTable) -> Shared {
-        Shared { node, version: AtomicU64::new(1), table: RwLock::new(Arc::new(table)), round_trips: RwLock::default() }
+        Shared {
+            node,
+            version: AtomicU64::new(1),
+            round_trips: table.round_trips.clone(),
+            table: RwLock::new(Arc::new(table)),
+        }
     }
 
     /// A number that changes when the table does: a connection keeps its `Arc` until then.
@@ -216,7 +247,7 @@ impl Shared {
 
     /// Replaces the table.
     pub fn replace(&self, table: RouteTable) {
-        *self.table.write() = Arc::new(table);
+        *self.table.write() = Arc::new(RouteTable { round_trips: self.round_trips.clone(), ..table });
         self.version.fetch_add(1, Release);
     }
 }

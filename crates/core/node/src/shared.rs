@@ -62,6 +62,10 @@ pub struct ShardHandle {
     mapped_slots: AtomicU32,
     /// Its part in transactions across shards.
     pub transactions: TransactionStats,
+    /// The version of its namespace's list of sites in the cluster map; 0 without sites.
+    pub(crate) sites_version: AtomicU32,
+    /// Its exchange with other sites, while it is led here.
+    pub site_status: Mutex<Option<state::sites::Status>>,
     /// Some of its slots come from another shard.
     inherits: AtomicBool,
     /// The cluster version allows `Feature::LargeValues`.
@@ -157,6 +161,8 @@ impl ShardHandle {
             map: Mutex::default(),
             mapped_slots: AtomicU32::new(SlotRange::ALL.end.into()),
             transactions: TransactionStats::default(),
+            sites_version: AtomicU32::new(0),
+            site_status: Mutex::default(),
             inherits: AtomicBool::new(false),
             large_values: AtomicBool::new(false),
             extended_formats: AtomicBool::new(false),
@@ -190,6 +196,7 @@ impl ShardHandle {
         *self.extent.lock() = extent;
         *self.map.lock() = Some(map.clone());
         self.privacy_version.store(map.privacy.version, Release);
+        self.sites_version.store(map.sites(self.namespace).map_or(0, |sites| sites.version), Release);
     }
 
     /// The version of the privacy policy in the cluster map; 0 if there has never been one.
@@ -264,7 +271,7 @@ impl ShardHandle {
     /// The entry after which running backup jobs need the log; `None` if none does. A job that has not reported needs all of it.
     pub(crate) fn needed_by_backups(&self) -> Option<u64> {
         let (map, archived) = (self.map()?, self.archived.lock());
-        let jobs = map.backups.running().filter(|(_, spec)| spec.covers(&map, self.namespace));
+        let jobs = map.backups.running().filter(|(_, spec)| spec.copies(&map, self.namespace));
         jobs.map(|(job, _)| archived.get(&job).copied().unwrap_or(0)).min()
     }
 

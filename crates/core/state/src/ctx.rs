@@ -8,6 +8,7 @@ use crate::notifications::Event;
 use crate::records::{self, Flags, Head, KeyBuf, Name, Record, Type};
 use crate::reply::{Outcome, WRONG_TYPE, fail, fail_with};
 use crate::scripting::{Deadline, Scripts};
+use crate::sites::Journal;
 use crate::split;
 use crate::subjects::retention;
 use crate::transaction::{self, Speculation};
@@ -53,6 +54,8 @@ pub(crate) struct Ctx<'a> {
     pub(crate) full: bool,
     /// Set in a run over the fetched records of a transaction.
     pub(crate) speculation: Option<Rc<Speculation>>,
+    /// In a site: the edits that its cells have yet to follow.
+    pub(crate) journal: Journal,
 }
 
 pub(crate) enum Access<'a> {
@@ -76,6 +79,7 @@ impl<'a> Ctx<'a> {
             touches: false,
             full: false,
             speculation: None,
+            journal: Journal::Off,
         }
     }
 }
@@ -323,12 +327,13 @@ impl Ctx<'_> {
         if let Some(old) = old {
             self.discard(name, old)?;
         }
+        self.journal.rewritten(name);
         self.update(name, old, head, body)
     }
 
     /// Writes a key and keeps its sub-records, if any.
     pub(crate) fn update(&mut self, name: &Name, old: Option<&Record>, mut head: Head, body: &[&[u8]]) -> Outcome<()> {
-        let now_ms = self.env.now_ms;
+        let (now_ms, is_merging) = (self.env.now_ms, matches!(self.journal, Journal::Merging));
         if old.is_none() {
             self.note_use(name);
             self.txn()?.register_database(name.db())?;
@@ -345,7 +350,8 @@ impl Ctx<'_> {
         let max_age_ms = txn.matcher()?.max_age_ms(name.user());
         if max_age_ms.is_some() || old.is_some_and(|old| old.head.cap.is_some()) {
             let stored = if old.is_some() { stored_head(txn, name)? } else { None };
-            head = retention::on_write(head, stored, max_age_ms, now_ms);
+            // A merge keeps the deadline that its writer chose.
+            head = retention::on_write(head, stored, max_age_ms.filter(|_| !is_merging), now_ms);
             was_due_ms = stored.and_then(|stored| stored.due_ms());
         } else {
             head.cap = None;
@@ -362,6 +368,7 @@ impl Ctx<'_> {
         body: &[&[u8]],
     ) -> Outcome<()> {
         head.cap = head.cap.filter(|_| self.env.extended_formats);
+        self.journal.stored(name);
         let txn = self.txn()?;
         index_expiry(txn, name, was_due_ms, head.due_ms());
         // Key and value share one allocation: both live exactly as long as the overlay and the batch need them.
@@ -428,6 +435,7 @@ impl Ctx<'_> {
 
     fn erase(&mut self, name: &Name, record: &Record) -> Outcome<()> {
         self.count_change(name, -1)?;
+        self.journal.deleted(name);
         let txn = self.txn()?;
         let is_retained = txn.matcher()?.max_age_ms(name.user()).is_some();
         let due_ms =

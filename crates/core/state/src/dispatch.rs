@@ -89,6 +89,8 @@ pub(crate) fn run(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
             ctx.touches = !row.quiet;
             if ctx.env.is_partial() || ctx.speculation.is_some() {
                 transaction::run_command(ctx, row, cmd)
+            } else if row.writes && ctx.journal.is_recording() {
+                crate::sites::run_command(ctx, row, cmd)
             } else {
                 run_row(ctx, row, cmd)
             }

@@ -26,6 +26,7 @@ pub mod merge;
 pub mod rdb;
 pub mod records;
 pub mod restore;
+pub mod sites;
 pub mod split;
 pub mod subjects;
 pub mod transaction;

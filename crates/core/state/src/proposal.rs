@@ -15,6 +15,7 @@ use crate::overlay::Overlay;
 use crate::records::{Flags, Record, Type};
 use crate::reply::Stop;
 use crate::scripting::Scripts;
+use crate::sites;
 use crate::touched::{ChangedKeys, Touched};
 use crate::txn::{Draft, Txn};
 use crate::wait::Wait;
@@ -281,11 +282,18 @@ impl ProposalBuilder {
             budget.share_by(env.slots);
             budget.elsewhere = Some(elsewhere);
         }
+        let is_site = txn.is_site(on.rng)?;
         let mut ctx = Ctx::new(env, on.rng, Access::Write(txn), Some(on.scripts));
+        if is_site {
+            ctx.journal = sites::Journal::Recording(Vec::new());
+        }
         let reply = match work(&mut ctx) {
             Ok(reply) | Err(Stop::Reply(reply)) => reply,
             Err(Stop::Engine(e)) => return Err(e),
         };
+        if is_site && let Err(Stop::Engine(e)) = sites::record(&mut ctx) {
+            return Err(e);
+        }
         let observed = match &ctx.access {
             Access::Write(txn) => txn.observed.get(),
             Access::Read { .. } => None,

@@ -122,18 +122,27 @@ pub fn goes_with(key: &[u8], slots: SlotRange) -> bool {
         return slots.contains(slot);
     }
     let is = |kind: Kind| key.first() == Some(&(kind as u8));
-    let is_shared =
-        [Kind::System, Kind::Directory, Kind::Script, Kind::Library, Kind::Budget, Kind::Replies, Kind::Privacy]
-            .into_iter()
-            .any(is);
+    let is_shared = [
+        Kind::System,
+        Kind::Directory,
+        Kind::Script,
+        Kind::Library,
+        Kind::Budget,
+        Kind::Replies,
+        Kind::Privacy,
+        Kind::Site,
+    ]
+    .into_iter()
+    .any(is);
     // A flushed database leaves garbage in every slot.
     is_shared || is(Kind::Garbage) && matches!(records::Garbage::of_key(key), Some(records::Garbage::Keyspace(_)))
 }
 
 /// The key to seek to after a record outside `slots`, if its kind is ordered by slot.
 fn seek_target(key: &[u8], slots: SlotRange) -> Option<KeyBuf> {
-    let by_slot =
-        [Kind::Count, Kind::Meta, Kind::Sub, Kind::Tag].into_iter().find(|kind| key.first() == Some(&(*kind as u8)))?;
+    let by_slot = [Kind::Count, Kind::Meta, Kind::Sub, Kind::Tag, Kind::HeadCell, Kind::MemberCell]
+        .into_iter()
+        .find(|kind| key.first() == Some(&(*kind as u8)))?;
     let (slot, keyspace) = (slot_of_record(key)?, key.get(1..5)?);
     if slot > Slot(slots.end) {
         return Some(successor(&key[..5]));

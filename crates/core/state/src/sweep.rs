@@ -134,6 +134,7 @@ fn expire_due(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Expired> {
     let start = ctx.txn()?.overlay.numbers.expiry_head.clone();
     let start = if start.is_empty() { owned(&records::expiry_start(0)) } else { start };
     let now_ms = ctx.env.now_ms;
+    let now_ms = ctx.txn()?.overlay.expiry_horizon(now_ms);
     let mut due: Vec<Bytes> = Vec::new();
     let (mut next, mut taken) = (owned(&end), 0);
     ctx.scan(&start, &end, &mut |key, _| {

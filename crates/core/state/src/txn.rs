@@ -451,6 +451,7 @@ impl Txn<'_> {
             let record = budget.encode();
             self.put(Bytes::from_static(&BUDGET_KEY), record);
         }
+        self.seal_numbering();
         (self.draft.version, self.draft.keyspace, self.draft.budget) = (false, false, false);
     }
 

@@ -157,10 +157,11 @@ impl ConnectionState {
         namespace: Option<&str>,
         cx: Context<'_>,
     ) -> Result<(), Reply> {
-        let destination = self.destination(&user, namespace, &cx.table.map);
+        let destination = self.destination(&user, namespace, cx);
         let destination = destination.inspect_err(|_| self.audit_namespace_refusal(&identity, namespace, cx))?;
         let before = self.login.take();
         self.enter(destination, cx);
+        self.is_site_named = namespace.is_some_and(|name| name.contains('@'));
         self.log_in(Login::new(Arc::new(identity), user, version, true, cx.gateway), true, cx.gateway);
         self.close |= before.is_some_and(|before| self.inherits_pushes(&before, cx));
         self.open_account(cx)
@@ -192,8 +193,7 @@ impl ConnectionState {
             self.log_in(login, true, gateway);
             return Ok(());
         }
-        let destination =
-            if login.is_valid { self.destination(&login.user, None, &cx.table.map) } else { Err(NO_AUTH) };
+        let destination = if login.is_valid { self.destination(&login.user, None, cx) } else { Err(NO_AUTH) };
         self.enter(*destination.as_ref().unwrap_or(&self.port.namespace()), cx);
         self.log_in(login, destination.is_ok(), gateway);
         destination.map(drop).or_else(|refusal| if needs_login { Err(refusal) } else { Ok(()) })

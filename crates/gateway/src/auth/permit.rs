@@ -66,6 +66,9 @@ impl ConnectionState {
         if self.login.as_ref().is_none_or(|login| login.seen != cx.gateway.users.version() || !login.granted) {
             self.renew_login(needs_login, cx)?;
         }
+        if let Some(site) = self.site.filter(|_| needs_login && self.is_authenticated()) {
+            self.check_site(site, command, cx)?;
+        }
         let Some(login) = &self.login else { return Err(NO_AUTH) };
         if needs_login && !login.is_valid {
             return Err(NO_AUTH);

@@ -1,4 +1,4 @@
-//! `WAIT`, `WAITAOF` and `min-replicas-to-write`. A replica in their sense is a follower.
+//! `WAIT`, `WAITAOF` and `min-replicas-to-write`. A replica in their sense is a follower. `POLDER WAITSITES` counts other sites instead.
 
 use super::{NOT_AN_INTEGER, integer};
 use crate::connection::{ConnectionState, served_by};
@@ -7,6 +7,7 @@ use crate::sentinel::replica_nodes;
 use cluster::Unblock;
 use command::{Command, Reply, Spec};
 use node::ShardHandle;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
 
@@ -20,6 +21,7 @@ struct WaitArgs {
     timeout: Option<Duration>,
     /// `WAITAOF`: a replica counts only once the writes are on its disk.
     needs_fsync: bool,
+    counts_sites: bool,
 }
 
 impl WaitArgs {
@@ -36,7 +38,12 @@ impl WaitArgs {
         let ms = integer(&rest[1]).ok_or(Reply::error("ERR timeout is not an integer or out of range"))?;
         let ms = u64::try_from(ms).map_err(|_| Reply::error("ERR timeout is negative"))?;
         let timeout = (1..=TIMEOUT_MS_MAX).contains(&ms).then(|| Duration::from_millis(ms));
-        Ok(WaitArgs { replicas: usize::try_from(replicas).unwrap_or(0), timeout, needs_fsync })
+        Ok(WaitArgs {
+            replicas: usize::try_from(replicas).unwrap_or(0),
+            timeout,
+            needs_fsync,
+            counts_sites: command.spec.name == "polder|waitsites",
+        })
     }
 
     /// An acknowledged write is always on the leader's disk, so the local count of `WAITAOF` is 1.
@@ -52,6 +59,8 @@ pub(crate) struct ReplicaWait {
     args: WaitArgs,
     /// For each shard, the log index that covers the connection's writes; `None` until it is known.
     targets: Vec<(ShardId, Option<u64>)>,
+    /// For `POLDER WAITSITES`: the number in each shard's feed that covers them.
+    feed_numbers: BTreeMap<ShardId, i64>,
     /// The most followers that were seen to have the writes.
     reached: usize,
     pub(crate) deadline: Option<Mono>,
@@ -60,8 +69,12 @@ pub(crate) struct ReplicaWait {
 
 impl ConnectionState {
     /// The reply without waiting: the number of followers that every acknowledged write has reached.
-    pub(super) fn wait(&self, command: &Command, cx: Context<'_>) -> Reply {
-        WaitArgs::parse(command).map_or_else(|refusal| refusal, |args| args.reply(self.guaranteed_followers(cx)))
+    pub(crate) fn wait(&self, command: &Command, cx: Context<'_>) -> Reply {
+        match WaitArgs::parse(command) {
+            Ok(args) if args.counts_sites && self.site.is_none() => Reply::error("ERR this namespace has no sites"),
+            Ok(args) => args.reply(if args.counts_sites { 0 } else { self.guaranteed_followers(cx) }),
+            Err(refusal) => refusal,
+        }
     }
 
     fn guaranteed_followers(&self, cx: Context<'_>) -> usize {
@@ -71,16 +84,16 @@ impl ConnectionState {
 
     /// The state of a wait; `None` if the command can be answered at once.
     pub(crate) fn replica_wait(&self, command: &Command, cx: Context<'_>) -> Option<ReplicaWait> {
-        let args = WaitArgs::parse(command).ok()?;
+        let args = WaitArgs::parse(command).ok().filter(|args| !args.counts_sites || self.site.is_some())?;
         let position = &self.reads.position;
-        let reached = if position.is_empty() { 0 } else { self.guaranteed_followers(cx) };
+        let reached = if position.is_empty() || args.counts_sites { 0 } else { self.guaranteed_followers(cx) };
         if (1..=reached).contains(&args.replicas) {
             return None;
         }
         let all = cx.table.shards_of(self.namespace).map(|shard| (shard.id, position.floor(shard.id)));
         let targets = all.filter(|(_, index)| position.is_empty() || *index != Some(0)).collect();
         let deadline = args.timeout.map(|timeout| cx.now + timeout);
-        Some(ReplicaWait { args, targets, reached, deadline, unblocked: None })
+        Some(ReplicaWait { args, targets, feed_numbers: BTreeMap::new(), reached, deadline, unblocked: None })
     }
 
     /// Refuses a write while fewer followers are reachable than `min-replicas-to-write` asks for.
@@ -104,6 +117,17 @@ impl ReplicaWait {
 
     /// Takes the answers to `Query::Progress`. Returns the reply if the wait is over.
     pub(crate) fn observe(&mut self, answers: &[(NodeId, Reply)], cx: Context<'_>) -> Option<Reply> {
+        let reached = if self.args.counts_sites { self.sites(answers) } else { self.followers(answers, cx) };
+        self.reached = self.reached.max(reached);
+        let is_late = self.deadline.is_some_and(|deadline| cx.now >= deadline);
+        match self.unblocked {
+            Some(Unblock::Error) => Unblock::Error.answer().ok(),
+            None if !is_late && self.reached < self.args.replicas => None,
+            _ => Some(self.args.reply(self.reached)),
+        }
+    }
+
+    fn followers(&mut self, answers: &[(NodeId, Reply)], cx: Context<'_>) -> usize {
         let needs_fsync = self.args.needs_fsync;
         let followers = self.targets.iter_mut().enumerate().filter_map(|(at, (shard, target))| {
             // A shard that was merged since has no replicas to wait for.
@@ -113,13 +137,26 @@ impl ReplicaWait {
             let has_writes = |replica: &Progress| target.is_some_and(|index| replica.has(index, term, needs_fsync));
             Some(replicas().filter(has_writes).count().saturating_sub(1))
         });
-        self.reached = self.reached.max(followers.min().unwrap_or(0));
-        let is_late = self.deadline.is_some_and(|deadline| cx.now >= deadline);
-        match self.unblocked {
-            Some(Unblock::Error) => Unblock::Error.answer().ok(),
-            None if !is_late && self.reached < self.args.replicas => None,
-            _ => Some(self.args.reply(self.reached)),
-        }
+        followers.min().unwrap_or(0)
+    }
+
+    /// The other sites that have the writes to all shards.
+    fn sites(&mut self, answers: &[(NodeId, Reply)]) -> usize {
+        let reached = self.targets.iter().enumerate().map(|(at, (shard, index))| {
+            let leaders = answers
+                .iter()
+                .filter_map(|(_, answer)| Progress::decode(answer, at))
+                .filter(|replica| !replica.feed.is_empty() && Some(replica.applied) >= *index);
+            let leader = leaders.max_by_key(|leader| leader.last_term)?;
+            let [last, is_settled, acks @ ..] = &leader.feed[..] else { return None };
+            if *is_settled == 1 {
+                // A later leader may lack numbers that were only proposed.
+                self.feed_numbers.entry(*shard).and_modify(|number| *number = *last.min(number)).or_insert(*last);
+            }
+            let number = self.feed_numbers.get(shard)?;
+            Some(BTreeSet::from_iter(acks.chunks_exact(2).filter(|ack| ack[1] >= *number).map(|ack| ack[0])))
+        });
+        reached.map(Option::unwrap_or_default).reduce(|a, b| &a & &b).map_or(0, |sites| sites.len())
     }
 }
 
@@ -128,6 +165,8 @@ struct Progress {
     applied: u64,
     last_term: u64,
     last_index: u64,
+    /// On the leader of a site: its feed's last number, whether that is settled, and each other site with the number that it has.
+    feed: Vec<i64>,
 }
 
 impl Progress {
@@ -140,8 +179,14 @@ impl Progress {
     fn decode(answer: &Reply, at: usize) -> Option<Progress> {
         let Reply::Array(shards) = answer else { return None };
         let Reply::Array(numbers) = shards.get(at)? else { return None };
-        let [Reply::Integer(applied), Reply::Integer(term), Reply::Integer(index)] = numbers[..] else { return None };
-        Some(Progress { applied: applied as u64, last_term: term as u64, last_index: index as u64 })
+        let [Reply::Integer(applied), Reply::Integer(term), Reply::Integer(index), ref feed @ ..] = numbers[..] else {
+            return None;
+        };
+        let feed = feed
+            .iter()
+            .map_while(|number| if let Reply::Integer(number) = number { Some(*number) } else { None })
+            .collect();
+        Some(Progress { applied: applied as u64, last_term: term as u64, last_index: index as u64, feed })
     }
 }
 
@@ -151,7 +196,12 @@ pub(crate) fn progress(shards: &[ShardId], cx: Context<'_>) -> Reply {
         let shard = cx.table.shards.get(id).filter(|shard| shard.local.is_some() && !shard.is_quarantined());
         shard.map_or(Reply::Null, |shard| {
             let end = shard.log_end();
-            Reply::Array([shard.applied(), end.term, end.index].map(|n| Reply::Integer(n as i64)).into())
+            let mut numbers = vec![shard.applied(), end.term, end.index];
+            if let Some(status) = &*shard.site_status.lock() {
+                numbers.extend([status.last, status.is_settled.into()]);
+                numbers.extend(status.peers(0).filter_map(|peer| Some([peer.site.into(), peer.acked?])).flatten());
+            }
+            Reply::Array(numbers.into_iter().map(|n| Reply::Integer(n as i64)).collect())
         })
     };
     Reply::Array(shards.iter().map(of).collect())

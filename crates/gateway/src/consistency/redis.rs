@@ -4,6 +4,7 @@ use super::{FutureToken, LastRead, Position, Ticket, check_level};
 use crate::commands::{error, number, text, wrong_arguments};
 use crate::connection::ConnectionState;
 use crate::context::Context;
+use crate::sites::{self, AVAILABLE};
 use bytes::Bytes;
 use cluster::Consistency;
 use command::{Command, Group, Reply};
@@ -59,6 +60,12 @@ impl ConnectionState {
         if self.is_over_http() { own } else { own.or_else(|| self.user_consistency()).or(reads.of_namespace) }
     }
 
+    /// The user's default level, if it applies to the current command.
+    pub(crate) fn inherited_level(&self) -> Option<Consistency> {
+        self.user_consistency()
+            .filter(|_| self.reads.current.or(self.reads.of_connection).is_none() && !self.is_over_http())
+    }
+
     /// The level at which a command runs.
     pub(crate) fn level(&self, command: &Command) -> Consistency {
         let readonly = self.profile.readonly.then_some(Consistency::Eventual);
@@ -77,9 +84,13 @@ impl ConnectionState {
         let key = &cx.gateway.process.token_key;
         match (command.spec.name, &command.args[2..]) {
             ("polder|namespace", _) => text(self.namespace_state.name.clone()),
-            ("polder|consistency", []) => text(self.chosen_level().unwrap_or_default().to_string()),
+            ("polder|consistency", []) => self.level_name(self.chosen_level().unwrap_or_default()),
+            ("polder|site", _) => self.site_name(cx),
+            ("polder|waitsites", _) => self.wait(command, cx),
             ("polder|consistency", words) => self.choose_level(words, cx).err().unwrap_or(Reply::OK),
-            ("polder|lastread", _) => self.reads.last.map_or(Reply::Null, last_read),
+            ("polder|lastread", _) => {
+                self.reads.last.map_or(Reply::Null, |last| last_read(self.level_name(last.level), last))
+            }
             ("polder|token", []) => text(self.reads.position.token(self.namespace, key)),
             ("polder|token", [token]) => match Position::from_token(token, self.namespace, key) {
                 Ok(position) => {
@@ -93,6 +104,15 @@ impl ConnectionState {
         }
     }
 
+    /// A site's leader is only linearizable within the site.
+    fn level_name(&self, level: Consistency) -> Reply {
+        if self.site.is_some() && level == Consistency::Linearizable {
+            text(AVAILABLE)
+        } else {
+            text(level.to_string())
+        }
+    }
+
     fn choose_level(&mut self, words: &[Bytes], cx: Context<'_>) -> Result<(), Reply> {
         let (words, is_once) = match words {
             [level @ .., last] if last.eq_ignore_ascii_case(b"once") => (level, true),
@@ -103,16 +123,22 @@ impl ConnectionState {
             self.reads.of_connection = None;
             return Ok(());
         }
-        let level: Consistency = name.parse().map_err(|invalid| error(format!("ERR {invalid}")))?;
+        let level = if self.site.is_some() && name.eq_ignore_ascii_case(AVAILABLE) {
+            Consistency::Linearizable
+        } else {
+            let level = name.parse().map_err(|invalid| error(format!("ERR {invalid}")))?;
+            self.site.map_or(Ok(()), |_| sites::check_level(level))?;
+            level
+        };
         check_level(level, &cx.table.map).map_err(|why| error(format!("ERR {why}")))?;
         *(if is_once { &mut self.reads.next } else { &mut self.reads.of_connection }) = Some(level);
         Ok(())
     }
 }
 
-fn last_read(LastRead { level, shard, index }: LastRead) -> Reply {
+fn last_read(level: Reply, LastRead { shard, index, .. }: LastRead) -> Reply {
     Reply::Map(vec![
-        (text("level"), text(level.to_string())),
+        (text("level"), level),
         (text("shard"), Reply::Integer(shard.0.into())),
         (text("index"), number(index)),
     ])

@@ -199,7 +199,7 @@ impl From<&Refusal> for Error {
             NoSilence(_) => ErrorCode::AlertNotFound,
             TooManyAuditRules(_) | TooManySilences(_) => ErrorCode::LimitExceeded,
             NoRestore(_) => ErrorCode::RestoreNotFound,
-            Quota(_) => ErrorCode::InvalidArgument,
+            Quota(_) | Sites(_) => ErrorCode::InvalidArgument,
             RestorePlan(_) => ErrorCode::InvalidArgument,
             Standby(_) => ErrorCode::Conflict,
             Restoring { .. } => ErrorCode::ChangeInProgress,

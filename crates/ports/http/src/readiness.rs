@@ -50,7 +50,7 @@ fn of_node(node: &Node) -> Vec<String> {
 
 fn of_namespace(node: &Node, name: &str) -> Vec<String> {
     let (table, mut reasons) = (node.shared.table(), process_reasons(node));
-    let namespace = table.map.namespace(name).map(|(id, _)| id);
+    let namespace = table.map.namespace(name).map(|(id, _)| node.gateway.copy_for(id, &table, host::clock::now()));
     let shards: Vec<_> = namespace.into_iter().flat_map(|id| table.shards_of(id)).collect();
     if is_followed(&table.map, name) {
         reasons.push(format!("the cluster is a standby, and serves namespace '{name}' only after its promotion"));

@@ -280,6 +280,9 @@ pub enum Refusal {
         /// The role of the node that wants it.
         wanted: Role,
     },
+    /// The change does not fit a namespace's sites.
+    #[error("{0}")]
+    Sites(String),
     /// There is nothing to drain.
     #[error("node {0} is a gateway and holds no replicas; stop it, and it leaves the cluster")]
     DrainsGateway(u64),

@@ -6,6 +6,7 @@
 mod deletions;
 mod ports;
 mod resize;
+mod sites;
 mod spread;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use command::Consistency;
 pub use deletions::{Deletion, Deletions};
 pub use resize::{Resize, SINGLE_SHARDS_MAX};
 use serde::{Deserialize, Serialize};
+pub use sites::{SITES_MAX, Site, SiteChange, SiteState, Sites};
 pub(crate) use spread::Spread;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,6 +104,12 @@ pub struct NamespaceRecord {
     /// The number of its shards is changing. Needs `Feature::Resilience`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resize: Option<Resize>,
+    /// Its sites, if it is an available namespace. Needs `Feature::Resilience`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sites: Option<Sites>,
+    /// Set if it is only a further site of that namespace. It cannot be found by name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<NamespaceId>,
 }
 
 impl NamespaceRecord {
@@ -117,7 +125,15 @@ impl NamespaceRecord {
             generation: 0,
             hidden: false,
             resize: None,
+            sites: None,
+            parent: None,
         }
+    }
+
+    /// Whether users know it by its name: it is neither hidden nor a further site.
+    #[must_use]
+    pub fn is_listed(&self) -> bool {
+        !self.hidden && self.parent.is_none()
     }
 
     /// Whether every cluster has it. Such a namespace cannot be deleted.
@@ -140,6 +156,12 @@ pub struct NamespaceSettings {
     pub consistency: Option<Consistency>,
     /// Its own port. 0 means none.
     pub port: Option<u16>,
+    /// The regions or zones of its sites. It makes a strong namespace an available one, for good.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sites: Option<Vec<String>>,
+    /// See [`Sites::allows_conditions`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allows_conditions: Option<bool>,
 }
 
 mod level_text {
@@ -196,7 +218,7 @@ impl ClusterMap {
             self.shards.get(&id).is_some_and(|first| first.namespace == id),
             "a namespace has the number of its first shard"
         );
-        Ok(())
+        settings.sites.iter().flatten().skip(1).try_for_each(|site| self.add_site(id, site, SiteState::Serving))
     }
 
     /// The replication factor of a new namespace.
@@ -231,7 +253,11 @@ impl ClusterMap {
         if record.layout == Layout::System && (settings.port.is_some() || settings.consistency.is_some()) {
             return Err(Refusal::SystemLayout);
         }
-        self.configure(id, settings)
+        if settings.sites.is_some() {
+            self.check_not_restoring(name)?;
+        }
+        self.configure(id, settings)?;
+        settings.sites.iter().flatten().skip(1).try_for_each(|site| self.add_site(id, site, SiteState::Joining))
     }
 
     pub(crate) fn configure(&mut self, id: NamespaceId, settings: &NamespaceSettings) -> Result<(), Refusal> {
@@ -245,6 +271,8 @@ impl ClusterMap {
         if !(1..=REPLICAS_MAX).contains(&replicas) {
             return Err(Refusal::Replicas(replicas));
         }
+        settings.sites.iter().try_for_each(|names| self.found_sites(id, names))?;
+        self.configure_sites(id, settings)?;
         let nodes = self.holders(id).count();
         if nodes < usize::from(replicas) && (settings.replicas.is_some() || settings.regions.is_some()) {
             let anywhere = self.too_few_nodes(nodes, usize::from(replicas));
@@ -263,7 +291,8 @@ impl ClusterMap {
         if record.is_built_in() {
             return Err(Refusal::BuiltIn(name.to_owned()));
         }
-        self.shards.retain(|_, shard| shard.namespace != id);
+        let sites = self.namespaces.get_mut(&id).and_then(|record| record.sites.take()).unwrap_or_default();
+        self.shards.retain(|_, shard| shard.namespace != id && !sites.members.contains_key(&shard.namespace));
         Ok(())
     }
 
@@ -274,9 +303,12 @@ impl ClusterMap {
         }
         self.promote_keyspaces();
         self.settle_resizes();
+        self.settle_sites(before);
         let (old, new) = (before.shapes(), self.shapes());
         let restoring: BTreeSet<_> = self.restores.values().flat_map(|restore| restore.namespaces.keys()).collect();
-        self.namespaces.retain(|id, record| record.is_built_in() || new.contains_key(id) || restoring.contains(id));
+        self.namespaces.retain(|id, record| {
+            record.is_built_in() || record.sites.is_some() || new.contains_key(id) || restoring.contains(id)
+        });
         self.retired.retain(|_, shard| self.namespaces.contains_key(&shard.namespace));
         for (id, record) in &mut self.namespaces {
             record.generation += u64::from(old.get(id).is_some_and(|shape| Some(shape) != new.get(id)));

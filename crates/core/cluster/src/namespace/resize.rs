@@ -1,5 +1,6 @@
 //! Changing the number of a namespace's shards. The map holds the wanted boundaries, and placement reaches them by splits and merges.
 
+use super::sites::refuse;
 use super::{CLUSTER_SHARDS_MAX, Layout, NamespaceId};
 use crate::SlotRange;
 use crate::admin_command::{AdminCommand, Refusal};
@@ -47,7 +48,22 @@ impl ClusterMap {
         if !(1..=record.layout.shards_max()).contains(&count) {
             return Err(Refusal::ShardCount(count));
         }
-        let present = self.shards_of(id).count();
+        let Some(sites) = self.sites(id) else { return self.resize_copy(id, count) };
+        if record.layout == Layout::Colocated && count > 1 {
+            return refuse("a site of a `single` namespace has one shard");
+        }
+        let (sites, wanted) = (
+            Vec::from_iter(sites.attached().map(|(id, _)| id)),
+            BTreeSet::from_iter(even_slots(count).map(|slots| slots.start)),
+        );
+        if sites.iter().flat_map(|site| self.shards_of(*site)).any(|(_, shard)| !wanted.contains(&shard.slots.start)) {
+            return refuse("the shards of a site can only be split; choose a multiple of their number");
+        }
+        sites.into_iter().try_for_each(|site| self.resize_copy(site, count))
+    }
+
+    fn resize_copy(&mut self, id: NamespaceId, count: u16) -> Result<(), Refusal> {
+        let (record, present) = (&self.namespaces[&id], self.shards_of(id).count());
         if record.resize.is_none() && present == usize::from(count) {
             return Ok(());
         }
@@ -80,7 +96,8 @@ impl ClusterMap {
             missing.get(missing.len() / 2).map(|at| AdminCommand::Split { shard: *shard, at: Some(*at) })
         };
         let surplus = shards.iter().filter(|(_, slots)| !resize.first_slots.contains(&slots.start));
-        let Some(merged) = surplus.min_by_key(|(_, slots)| slots.start) else {
+        let Some(merged) = surplus.min_by_key(|(_, slots)| slots.start).filter(|_| self.sites(namespace).is_none())
+        else {
             return split(shards.iter().max_by_key(|(_, slots)| missing(*slots).len())?);
         };
         // A merge moves only slots that stay together, while there is room for the splits that this takes.
@@ -97,8 +114,14 @@ impl ClusterMap {
     /// Removes the resizes that have reached their boundaries.
     pub(super) fn settle_resizes(&mut self) {
         let is_complete = |id: NamespaceId, resize: &Resize| {
+            let starts = BTreeSet::from_iter(self.shards_of(id).map(|(_, shard)| shard.slots.start));
+            // A site keeps the shards that its load has split off meanwhile.
             !self.is_trading_slots(id)
-                && resize.first_slots == self.shards_of(id).map(|(_, shard)| shard.slots.start).collect()
+                && if self.sites(id).is_some() {
+                    starts.is_empty() || starts.is_superset(&resize.first_slots)
+                } else {
+                    starts == resize.first_slots
+                }
         };
         let complete =
             self.namespaces.iter().filter(|(id, record)| record.resize.as_ref().is_some_and(|r| is_complete(**id, r)));

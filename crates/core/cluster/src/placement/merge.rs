@@ -31,7 +31,11 @@ impl Planner<'_> {
         if !self.rules.merge || !self.map.cluster_version.allows(Feature::Merges) {
             return None;
         }
-        let mut sharded = self.map.namespaces.iter().filter(|(_, namespace)| namespace.layout == Layout::Sharded);
+        let mut sharded = self
+            .map
+            .namespaces
+            .iter()
+            .filter(|(id, namespace)| namespace.layout == Layout::Sharded && self.map.sites(**id).is_none());
         sharded.find_map(|(id, _)| self.merge_in(*id))
     }
 

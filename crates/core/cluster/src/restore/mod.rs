@@ -171,7 +171,9 @@ impl ClusterMap {
 
     /// The shards that publishing a restore removes, including those that a split is forming.
     pub fn replaced_shards(&self, restore: &RestoreRecord) -> impl Iterator<Item = (ShardId, &ShardRecord)> {
-        let is_replaced = |shard: &ShardRecord| !shard.is_hidden() && restore.namespaces.contains_key(&shard.namespace);
+        let is_replaced = |shard: &ShardRecord| {
+            !shard.is_hidden() && restore.namespaces.contains_key(&self.parent_of(shard.namespace))
+        };
         self.shards.iter().filter(move |(_, shard)| is_replaced(shard)).map(|(id, shard)| (ShardId(*id), shard))
     }
 
@@ -259,10 +261,12 @@ impl ClusterMap {
             return Err(Refusal::TooManyNamespaces);
         }
         let id = self.restore_target(wanted)?;
-        let settings = self.fit_settings(id, wanted, notes);
+        let mut settings = self.fit_settings(id, wanted, notes);
         // The shards are placed by the final settings. A visible namespace keeps its own until then.
         let before = self.namespaces[&id].clone();
         self.apply_placement(id, &settings);
+        self.fit_sites(id, wanted, &mut settings, notes)?;
+        self.begin_sites(id, &settings);
         let replicas = usize::from(self.namespaces[&id].replication_factor).min(self.holders(id).count());
         if replicas == 0 {
             return Err(self.too_few_nodes(0, 1));
@@ -277,6 +281,8 @@ impl ClusterMap {
         }
         if !before.hidden {
             self.namespaces.insert(id, before);
+        } else {
+            self.namespaces.entry(id).and_modify(|record| record.sites = None);
         }
         Ok((id, settings))
     }

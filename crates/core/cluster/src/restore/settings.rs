@@ -6,7 +6,7 @@ use super::{NamespacePlan, Policies};
 use crate::admin_command::{REPLICAS_MAX, Refusal};
 use crate::audit::{AuditChange, AuditPolicy};
 use crate::map::ClusterMap;
-use crate::namespace::{NamespaceId, NamespaceSettings};
+use crate::namespace::{Layout, NamespaceId, NamespaceSettings, Sites};
 use crate::{Feature, PrivacyPolicy};
 use privacy::Rules;
 use stdx::WallMs;
@@ -46,7 +46,42 @@ impl ClusterMap {
             regions,
             consistency: backup.consistency.filter(|_| record.consistency.is_none()),
             port,
+            ..NamespaceSettings::default()
         }
+    }
+
+    /// Chooses the sites of a restored namespace: those that it has, or for a new one those of the backup that this cluster can hold.
+    pub(super) fn fit_sites(
+        &self,
+        id: NamespaceId,
+        wanted: &NamespacePlan,
+        settings: &mut NamespaceSettings,
+        notes: &mut Vec<String>,
+    ) -> Result<(), Refusal> {
+        let is_new = self.namespaces[&id].hidden && self.cluster_version.allows(Feature::Resilience);
+        let (mut names, allows_conditions) = match (self.sites(id), &wanted.settings.sites) {
+            (Some(own), _) => (own.names(), Some(own.allows_conditions)),
+            (None, Some(names)) if is_new => (names.clone(), wanted.settings.allows_conditions),
+            (None, _) => return Ok(()),
+        };
+        if wanted.layout == Layout::Colocated && wanted.first_slots.len() > 1 {
+            return Err(Refusal::Sites(
+                "a site of a `single` namespace has one shard, and the backup has several".to_owned(),
+            ));
+        }
+        let mut note = |why: &Refusal| notes.push(format!("namespace {}: a site is left out: {why}", wanted.name));
+        names.retain(|name| self.check_place(id, name).inspect_err(&mut note).is_ok());
+        if !names.is_empty() {
+            (settings.sites, settings.allows_conditions) = (Some(names), allows_conditions);
+        }
+        Ok(())
+    }
+
+    /// Makes the restored shards the only site. All others are new, so no old data meets them.
+    pub(super) fn begin_sites(&mut self, id: NamespaceId, settings: &NamespaceSettings) {
+        let first = settings.sites.iter().flatten().next();
+        let sites = first.map(|name| Sites::of(id, name, settings.allows_conditions == Some(true)));
+        self.namespaces.entry(id).and_modify(|record| record.sites = sites);
     }
 
     pub(super) fn apply_placement(&mut self, id: NamespaceId, settings: &NamespaceSettings) {
@@ -68,6 +103,8 @@ impl ClusterMap {
         {
             self.namespaces.entry(id).and_modify(|record| record.port = None);
         }
+        self.begin_sites(id, settings);
+        settings.sites.iter().flatten().skip(1).for_each(|name| self.try_add_site(id, name));
     }
 
     fn try_port(&mut self, id: NamespaceId, port: u16) -> Result<(), Refusal> {

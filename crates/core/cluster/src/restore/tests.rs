@@ -108,7 +108,7 @@ fn a_shard_that_is_not_sealed_or_not_finished_stops_the_publication() {
 fn settings_are_fitted_to_a_smaller_cluster() {
     let mut wanted = namespace("shop", Layout::Colocated, &[0]);
     let regions = Some(["mars".to_owned()].into());
-    wanted.settings = NamespaceSettings { replicas: Some(5), regions, consistency: None, port: Some(2) };
+    wanted.settings = NamespaceSettings { replicas: Some(5), regions, port: Some(2), ..NamespaceSettings::default() };
     let (hidden, id) = begun(&map(&["", ""]), vec![wanted]);
     assert_eq!(hidden.restores[&id].notes.len(), 3, "{:?}", hidden.restores[&id].notes);
     let published = after(&hidden, publish(&hidden, id));

@@ -228,6 +228,7 @@ fn evict(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
             continue;
         }
         ctx.vacate(&name, &record)?;
+        crate::sites::record(ctx)?;
         ctx.notify(Event::EVICTED, &name)?;
         ctx.txn()?.change_budget()?.evicted += 1;
     }

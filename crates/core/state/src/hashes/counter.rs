@@ -19,6 +19,7 @@ pub(super) fn hincrby(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let Some(value) = value else { return fail("ERR hash value is not an integer") };
     let Some(sum) = value.checked_add(by) else { return fail(INCREMENT_OVERFLOW) };
     hash.edit(ctx, &cmd.args[2], &Bytes::from(sum.to_string()))?;
+    ctx.journal.incremented(by);
     hash.commit(ctx, Event::hash("hincrby"))?;
     Ok(Reply::Integer(sum))
 }
@@ -29,14 +30,14 @@ pub(super) fn hincrbyfloat(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         return fail("ERR value is NaN or Infinity");
     }
     let mut hash = Writer::open(ctx, &cmd.args[1])?;
-    let value = match hash.get(ctx, &cmd.args[2])? {
-        Some(text) => Decimal::parse(&text),
-        None => Some(Decimal::ZERO),
-    };
+    let text = hash.get(ctx, &cmd.args[2])?;
+    let value = text.as_deref().map_or(Some(Decimal::ZERO), Decimal::parse);
     let Some(value) = value else { return fail("ERR hash value is not a float") };
     let Sum::Finite(sum) = value.add(&by) else { return fail(INCREMENT_NOT_FINITE) };
+    let (sum, amount) = crate::sites::float_increment(ctx, text.as_deref(), sum)?;
     let sum = Bytes::from(sum);
     hash.edit(ctx, &cmd.args[2], &sum)?;
+    ctx.journal.incremented(amount);
     hash.commit(ctx, Event::hash("hincrbyfloat"))?;
     Ok(Reply::Bulk(sum))
 }

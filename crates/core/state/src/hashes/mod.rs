@@ -140,3 +140,26 @@ pub(crate) fn store<'f>(
 pub(crate) fn remove_expired_fields(ctx: &mut Ctx<'_>, name: Name, record: Record, max: usize) -> Outcome<usize> {
     writer::Writer::of(OpenKey::of(name, Some(record)))?.remove_expired_fields(ctx, max)
 }
+
+/// Gives fields these values, and removes those without one.
+pub(crate) fn assign<'f>(
+    ctx: &mut Ctx<'_>,
+    user: &[u8],
+    fields: impl Iterator<Item = (&'f Bytes, Option<Bytes>)>,
+    event: Event,
+) -> Outcome<()> {
+    let mut hash = writer::Writer::open(ctx, user)?;
+    for (field, value) in fields {
+        match value {
+            Some(value) if hash.get(ctx, field)?.as_ref() == Some(&value) => {}
+            Some(value) => _ = hash.set(ctx, field, &value)?,
+            None => _ = hash.remove(ctx, field)?,
+        }
+    }
+    hash.commit(ctx, event)
+}
+
+/// The fields of the hash that a record holds.
+pub(crate) fn fields(name: &Name, record: Record) -> Outcome<impl crate::members::Members> {
+    reader::Reader::for_fields(name, record)
+}

@@ -103,6 +103,7 @@ impl Writer {
         expire_ms: Option<u64>,
     ) -> Outcome<bool> {
         check_field(ctx.env, field)?;
+        ctx.journal.member(&self.key.name, field, Some(value));
         self.changed = true;
         self.grow_if(field.len().max(value.len()) > LISTPACK_VALUE_MAX);
         if expire_ms.is_some() {
@@ -162,7 +163,10 @@ impl Writer {
                 stored.unexpired(ctx).is_some()
             }
         };
-        self.changed |= found;
+        if found {
+            self.changed = true;
+            ctx.journal.member(&self.key.name, field, None);
+        }
         Ok(found)
     }
 

@@ -88,7 +88,7 @@ fn flush(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
     touch_watched(ctx, db)?;
     eviction::flushed(ctx, db)?;
     ctx.txn()?.replace_keyspace(db)?;
-    Ok(())
+    crate::sites::note_flush(ctx, db)
 }
 
 /// Invalidates the watches on a database's existing keys, and wakes all of its blocked clients.

@@ -90,6 +90,10 @@ pub(crate) struct Numbers {
     pub(crate) leases: Option<Leases>,
     /// The cached outlines of sorted sets, which count their entries.
     pub(crate) outlines: Outlines,
+    /// Whether `site` was read.
+    pub(crate) knows_site: bool,
+    /// Set if the shard is part of an available namespace.
+    pub(crate) site: Option<Box<crate::sites::Site>>,
     /// The privacy rules.
     pub(crate) matcher: Option<crate::subjects::Matcher>,
     /// Whether the shard has had a tag in this term.

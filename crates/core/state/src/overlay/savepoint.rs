@@ -21,6 +21,7 @@ pub(super) struct Savepoint {
     keyspaces: Option<Keyspaces>,
     budget: Option<Budget>,
     notified: Option<NotifyFlags>,
+    site: Option<crate::sites::Saved>,
     order: usize,
     tombstones: usize,
     newest: u64,
@@ -47,6 +48,7 @@ impl Overlay {
             keyspaces: self.numbers.keyspaces.clone(),
             budget: self.numbers.budget.clone(),
             notified: self.numbers.notified,
+            site: self.numbers.site.as_ref().map(|site| site.save()),
             order: self.order.len(),
             tombstones: self.tombstones.len(),
             newest: self.newest,
@@ -94,6 +96,9 @@ impl Overlay {
         self.numbers.keyspaces = saved.keyspaces;
         self.numbers.budget = saved.budget;
         self.numbers.notified = saved.notified;
+        if let Some((site, saved)) = self.numbers.site.as_mut().zip(saved.site) {
+            site.undo(saved);
+        }
         // These are rebuilt from the records on demand.
         (self.numbers.scripts, self.numbers.outlines, self.numbers.counts_by_slot) = Default::default();
         self.order.truncate(saved.order);

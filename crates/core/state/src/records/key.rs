@@ -205,6 +205,8 @@ fn place_of_slot(key: &[u8]) -> Option<usize> {
         }
         kind if kind == Kind::Expiry as u8 => EXPIRY_HEADER + 4,
         kind if kind == Kind::Tag as u8 => 1 + 4,
+        kind if kind == Kind::HeadCell as u8 || kind == Kind::MemberCell as u8 || kind == Kind::Chore as u8 => 1 + 4,
+        kind if kind == Kind::Feed as u8 || kind == Kind::Tombstone as u8 => 1 + 8 + 4,
         kind if kind == Kind::Subject as u8 || kind == Kind::Tagged as u8 => super::privacy::INDEX_HEADER + 4,
         _ => return None,
     };

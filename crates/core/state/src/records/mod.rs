@@ -67,6 +67,18 @@ pub enum Kind {
     Subject = 0x31,
     /// Tags by their subject.
     Tagged = 0x32,
+    /// The shard's state as part of a site; see `crate::sites`.
+    Site = 0x38,
+    /// The mergeable state of a key's string and deadline.
+    HeadCell = 0x39,
+    /// The mergeable state of a field or member.
+    MemberCell = 0x3a,
+    /// Cells by the number of their last change.
+    Feed = 0x3b,
+    /// The same for the cells that await collection.
+    Tombstone = 0x3c,
+    /// A key whose member cells are being visited.
+    Chore = 0x3d,
     /// An etcd namespace's revisions and counters.
     Head = 0x40,
     /// The current version of an etcd key.

@@ -67,6 +67,20 @@ pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], members: &[Bytes], event: Ev
     set.commit(ctx, event)
 }
 
+/// Adds or removes each member.
+pub(crate) fn assign<'m>(
+    ctx: &mut Ctx<'_>,
+    user: &[u8],
+    members: impl Iterator<Item = (&'m Bytes, bool)>,
+    event: Event,
+) -> Outcome<()> {
+    let mut set = writer::Writer::open(ctx, user)?;
+    for (member, is_added) in members {
+        if is_added { set.add(ctx, member) } else { set.remove(ctx, member) }?;
+    }
+    set.commit(ctx, event)
+}
+
 /// How many members a set has.
 pub(crate) fn len(name: &Name, record: &Record) -> Outcome<u64> {
     Reader::of(name, record)?.len()

@@ -40,6 +40,7 @@ impl Writer {
 
     /// Adds a member, whose length the caller has checked. Returns whether it is new.
     pub(super) fn add(&mut self, ctx: &mut Ctx<'_>, member: &Bytes) -> Outcome<bool> {
+        ctx.journal.member(&self.key.name, member, Some(&[]));
         if self.body.contains(ctx, member)? {
             return Ok(false);
         }
@@ -90,7 +91,10 @@ impl Writer {
                 found
             }
         };
-        self.changed |= found;
+        if found {
+            self.changed = true;
+            ctx.journal.member(&self.key.name, member, None);
+        }
         Ok(found)
     }
 

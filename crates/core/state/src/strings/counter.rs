@@ -30,6 +30,7 @@ fn add(ctx: &mut Ctx<'_>, key: &[u8], by: i64) -> Outcome {
     };
     let Some(sum) = value.checked_add(by) else { return fail(INCREMENT_OVERFLOW) };
     store(ctx, &name, old.as_ref(), sum.to_string().as_bytes(), Event::string("incrby"))?;
+    ctx.journal.incremented(by);
     Ok(Reply::Integer(sum))
 }
 
@@ -57,12 +58,12 @@ pub(super) fn decrby(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 pub(super) fn incrbyfloat(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let name = ctx.name(&cmd.args[1])?;
     let old = open_string(ctx, &name)?;
-    let value = match &old {
-        Some(r) => Decimal::parse(&number_text(ctx, &name, r)?),
-        None => Some(Decimal::ZERO),
-    };
+    let text = old.as_ref().map(|old| number_text(ctx, &name, old)).transpose()?;
+    let value = text.as_deref().map_or(Some(Decimal::ZERO), Decimal::parse);
     let (Some(value), Some(by)) = (value, Decimal::parse(&cmd.args[2])) else { return fail(NOT_FLOAT) };
     let Sum::Finite(sum) = value.add(&by) else { return fail(INCREMENT_NOT_FINITE) };
+    let (sum, amount) = crate::sites::float_increment(ctx, text.as_deref(), sum)?;
     store(ctx, &name, old.as_ref(), sum.as_bytes(), Event::string("incrbyfloat"))?;
+    ctx.journal.incremented(amount);
     Ok(Reply::Bulk(Bytes::from(sum)))
 }

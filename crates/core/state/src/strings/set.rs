@@ -116,6 +116,9 @@ fn write(ctx: &mut Ctx<'_>, key: &[u8], value: &[u8], o: Options<'_>, at: Option
         _ if !is_past => {
             let kept = old.as_ref().filter(|_| o.keep_ttl).and_then(|r| r.head.expire_ms);
             put(ctx, &name, old.as_ref(), string_head(at.or(kept)), value)?;
+            if o.keep_ttl {
+                ctx.journal.kept_deadline(&name);
+            }
         }
         Some(old) => ctx.vacate(&name, old)?,
         None => ctx.notify(Event::NEW, &name)?,

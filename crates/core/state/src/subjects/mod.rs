@@ -17,7 +17,7 @@ mod policy;
 pub(crate) mod retention;
 mod search;
 mod survey;
-mod tags;
+pub(crate) mod tags;
 
 pub use index::verify_index;
 pub use search::SessionKeys;
@@ -112,6 +112,7 @@ impl ProposalBuilder {
                 Action::Delete(from) => search.delete(ctx, from.as_ref())?,
                 Action::Compact(from) => search.compact(ctx, from.as_ref())?,
                 Action::DropTags(from) => search.drop_tags(ctx, from.as_ref())?,
+                Action::CheckTombstones(from) => crate::sites::check_tombstones(ctx, &matcher, subject, from.as_ref())?,
                 Action::Tag(db, key) => tags::add(ctx, &matcher, subject, *db, &key.0)?,
                 Action::Untag(db, key) => tags::remove(ctx, subject, *db, &key.0)?,
             };

@@ -168,8 +168,8 @@ impl Search<'_> {
         page.add_prefix(ctx, &index_prefix(Kind::Tagged, self.subject), position(from))?;
         let (records, mut answer) = page.finish();
         for record in records {
-            if self.tag(ctx, &record)?.is_some() {
-                tags::delete(ctx.txn()?, self.subject, &indexed_key(Kind::Tag, &record));
+            if let Some(tag) = self.tag(ctx, &record)? {
+                tags::delete(ctx, &tag, &indexed_key(Kind::Tag, &record))?;
                 answer.count += 1;
             }
         }

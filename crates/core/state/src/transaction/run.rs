@@ -90,6 +90,8 @@ impl Fetched {
             rng: &mut Rng::new(0),
             scripts: own.scripts,
         };
+        // No site has transactions.
+        on.overlay.numbers.knows_site = true;
         let (mut builder, mut evaluated) = (ProposalBuilder::new(1), Vec::new());
         for call in calls {
             evaluated.push(call.evaluate(&mut builder, on, speculation)?);

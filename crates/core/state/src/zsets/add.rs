@@ -81,7 +81,9 @@ pub(crate) fn add(ctx: &mut Ctx<'_>, key: &[u8], options: Options, pairs: Vec<(f
     for (score, member) in &pairs {
         let score = *score;
         let old = set.body.score(ctx, member)?;
-        let score = if options.increment { old.unwrap_or(0.0) + score } else { score };
+        let sum =
+            options.increment.then(|| crate::sites::incremented_score(ctx, key, member, old, score)).transpose()?;
+        let score = sum.map_or(score, |(score, _)| score);
         // A skipped member cannot cause the NaN error.
         if !options.allow(old, score) {
             continue;
@@ -90,6 +92,7 @@ pub(crate) fn add(ctx: &mut Ctx<'_>, key: &[u8], options: Options, pairs: Vec<(f
             return fail(RESULT_NAN);
         }
         set.set(ctx, member, score, old)?;
+        sum.into_iter().for_each(|(_, amount)| ctx.journal.incremented(amount));
         added += i64::from(old.is_none());
         updated += i64::from(old.is_some_and(|old| old != score));
         result = Some(score);

@@ -33,7 +33,7 @@ pub(crate) use body::Body;
 pub(crate) use outline::Outlines;
 pub(crate) use range::Collected;
 pub(crate) use span::Span;
-pub(crate) use writer::store;
+pub(crate) use writer::{assign, store};
 
 pub(crate) const ROWS: &[Row] = &[
     writes("zadd", add::zadd),

@@ -39,6 +39,7 @@ impl Writer {
     pub(super) fn set(&mut self, ctx: &mut Ctx<'_>, member: &Bytes, score: f64, old: Option<f64>) -> Outcome<()> {
         debug_assert!(!score.is_nan(), "a NaN score is refused before it is written");
         let entry = Entry::new(score, member.clone());
+        ctx.journal.member(&self.key.name, member, Some(&score_bytes(entry.score)));
         if old == Some(entry.score) {
             return Ok(());
         }
@@ -77,6 +78,7 @@ impl Writer {
 
     fn remove_entry(&mut self, ctx: &mut Ctx<'_>, entry: &Entry) -> Outcome<()> {
         self.changed = true;
+        ctx.journal.member(&self.key.name, &entry.member, None);
         match &mut self.body {
             Body::Inline(entries) => entries.retain(|e| e.member != entry.member),
             Body::Spilled(s, order) => {
@@ -151,6 +153,23 @@ fn opened<'o>(outline: &'o mut Option<Outline>, ctx: &mut Ctx<'_>, order: &Order
         Some(outline) => outline,
         None => outline.insert(Outline::open(ctx, order)?),
     })
+}
+
+/// Gives members these scores, and removes those without one.
+pub(crate) fn assign<'m>(
+    ctx: &mut Ctx<'_>,
+    user: &[u8],
+    members: impl Iterator<Item = (&'m Bytes, Option<f64>)>,
+    event: Event,
+) -> Outcome<()> {
+    let mut set = Writer::open(ctx, user)?;
+    for (member, score) in members {
+        match score {
+            Some(score) => set.set(ctx, member, score, set.body.score(ctx, member)?)?,
+            None => _ = set.remove(ctx, member)?,
+        }
+    }
+    set.commit(ctx, event)
 }
 
 /// Stores sorted `entries` under `user`, replacing any value. Returns their number.

@@ -65,6 +65,7 @@ impl Governed {
 
     fn ask(&mut self, subject: &str, action: Action) -> Option<Answer> {
         let target = Target {
+            site: None,
             shard: 1,
             namespace: String::new(),
             is_coordination: self.published.is_coordination,

@@ -85,7 +85,7 @@ impl Sealer for SubjectSealer<'_> {
         if self.is_overtaken {
             return Err(Lack::Behind);
         }
-        let namespace = self.map.shards.get(&shard.0).ok_or(Lack::Behind)?.namespace;
+        let namespace = self.map.parent_of(self.map.shards.get(&shard.0).ok_or(Lack::Behind)?.namespace);
         let sealed = self.seal_with(namespace, view, batches);
         sealed.map_err(|error| Lack::Unreadable(error.to_string()))
     }

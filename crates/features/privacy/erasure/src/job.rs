@@ -146,6 +146,7 @@ impl<'a, C: Cluster> Worker<'a, C> {
         let mut with_history = self.cluster.targets();
         with_history.retain(|target| target.is_coordination);
         self.apply(&with_history, &queue, Action::Compact).await?;
+        self.check_tombstones(&queue).await?;
         let mut responses = BTreeMap::new();
         for namespace in BTreeSet::from_iter(queue.iter().map(|(_, subject)| subject.namespace.clone())) {
             let dropped = self.cluster.drop_responses(namespace.as_deref()).await;
@@ -155,6 +156,7 @@ impl<'a, C: Cluster> Worker<'a, C> {
         self.settle().await?;
         queue.retain(|(_, subject)| !self.cluster.is_held(subject));
         self.apply(&self.cluster.targets(), &queue, Action::DropTags).await?;
+        self.check_tombstones(&queue).await?;
         for (namespace, responses) in responses {
             let alike = queue.iter().filter(|(_, subject)| subject.namespace == namespace);
             let (ids, subjects): (Vec<_>, Vec<_>) = alike.cloned().unzip();
@@ -167,6 +169,15 @@ impl<'a, C: Cluster> Worker<'a, C> {
             }
         }
         Ok(())
+    }
+
+    /// Checks that no site of an available namespace keeps the subjects' names in tombstones. After the first pass all sites have
+    /// had them, but one that was asked early may have got them later.
+    async fn check_tombstones(&self, queue: &[(u64, Subject)]) -> Result<(), Blocked> {
+        let mut sites = self.cluster.targets();
+        sites.retain(|target| target.site.is_some());
+        self.apply(&sites, queue, Action::CheckTombstones).await?;
+        self.apply(&sites, queue, Action::CheckTombstones).await
     }
 
     async fn apply(

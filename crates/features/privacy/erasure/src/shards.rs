@@ -17,7 +17,8 @@ pub async fn ask(cluster: &impl Leaders, target: &Target, subject: &str, action:
     let message = Message::Subject(Request { target: target.clone(), subject: subject.to_owned(), action });
     let answer = cluster.ask(target.shard, message.encode()).await;
     let answer = answer.and_then(|json| serde_json::from_slice(&json).map_err(|_| "a malformed answer".to_owned()));
-    answer.map_err(|why| format!("shard {} of namespace {}: {why}", target.shard, target.namespace))
+    let site = target.site.as_ref().map_or_else(String::new, |site| format!(" at site {site}"));
+    answer.map_err(|why| format!("shard {} of namespace {}{site}: {why}", target.shard, target.namespace))
 }
 
 /// Runs an action on every page of every target. Returns the counts that are not 0 by namespace, and why some could not finish.

@@ -19,6 +19,9 @@ pub struct Target {
     pub slots: (u16, u16),
     /// The patterns of its namespace's subject rules.
     pub patterns: Vec<String>,
+    /// Its site, in an available namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
 }
 
 /// A request. The shard refuses it unless it holds the target's slots and has indexed the target's patterns, so no key is missed.
@@ -51,6 +54,8 @@ pub enum Action {
     Compact(Option<Binary>),
     /// Removes a page of the subject's tags.
     DropTags(Option<Binary>),
+    /// Fails while a site has tombstones that name the subject or its keys. Needs cluster version 25.
+    CheckTombstones(Option<Binary>),
     /// Assigns a key in a database to the subject.
     Tag(u16, Binary),
     /// Takes that back.

@@ -96,7 +96,13 @@ pub fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
     if regions.iter().flatten().any(String::is_empty) {
         return Err(Error::new(ErrorCode::InvalidArgument, "`regions`: a name cannot be empty"));
     }
-    Ok(NamespaceSettings { replicas, regions: regions.map(|regions| regions.into_iter().collect()), consistency, port })
+    Ok(NamespaceSettings {
+        replicas,
+        regions: regions.map(|regions| regions.into_iter().collect()),
+        consistency,
+        port,
+        ..NamespaceSettings::default()
+    })
 }
 
 /// Commits a change, and returns this node's map from before it.

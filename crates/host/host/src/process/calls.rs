@@ -153,7 +153,11 @@ impl Node {
             (call.encode(request), self.shared.table().map.cluster_version.allows(Feature::Observability));
         let own = self.handle(self.id, &query);
         let own = async { Some((self.id, own?.await)) };
-        let (own, others) = join(own, self.clone().ask(query, false, asks_peers, None)).await;
+        let (own, others) = join(
+            own,
+            self.clone().ask(query, false, if asks_peers { self.others() } else { Default::default() }, None),
+        )
+        .await;
         let answers =
             others.into_iter().chain(own).filter_map(|(node, reply)| Some((node, call.decode_answer(reply)?)));
         let reports = BTreeMap::from_iter(answers);

@@ -16,10 +16,10 @@ impl Node {
     }
 
     /// Waits until every other node either knows this node's subscriptions, or sends it all messages. Returns the answers of the former.
-    pub async fn subscription_barrier(self: Arc<Self>) -> Vec<(NodeId, Reply)> {
+    pub async fn subscription_barrier(self: Arc<Self>, site: Option<cluster::NamespaceId>) -> Vec<(NodeId, Reply)> {
         let grants = self.gateway.hub.grants();
-        let answers = self.clone().ask(Query::Barrier, false, true, None).await;
-        let mut unanswered = self.others();
+        let mut unanswered = self.neighbours(site);
+        let answers = self.clone().ask(Query::Barrier, false, unanswered.clone(), None).await;
         for (peer, _) in &answers {
             unanswered.remove(peer);
         }

@@ -10,7 +10,7 @@ use gateway::{Context, Gateway, PeerSender};
 use node::{ScriptServer, Shared};
 use parking_lot::Mutex;
 use state::DataStats;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -63,22 +63,28 @@ impl Drop for Asked<'_> {
 }
 
 impl Node {
-    /// Asks this node, the reachable other nodes, or both. Returns the answers that arrive before their node is
+    /// The other nodes that may have clients of the same copy of a namespace: all but those in other sites than `site`.
+    #[must_use]
+    pub fn neighbours(&self, site: Option<cluster::NamespaceId>) -> BTreeSet<NodeId> {
+        let (table, mut others) = (self.shared.table(), self.others());
+        others.retain(|node| site.is_none_or(|site| !table.map.is_in_other_site(node.0, site)));
+        others
+    }
+
+    /// Asks this node if `own`, and the reachable ones of `peers`. Returns the answers that arrive before their node is
     /// suspected to be down, and within `limit`.
     pub async fn ask(
         self: Arc<Self>,
         query: Query,
         own: bool,
-        peers: bool,
+        peers: BTreeSet<NodeId>,
         limit: Option<Duration>,
     ) -> Vec<(NodeId, Reply)> {
         // A node that sends heartbeats but no answer is given twice as long as an unreachable one.
         let deadline = Instant::now() + limit.unwrap_or(Duration::MAX).min(2 * self.config.raft.election_timeout);
         let id = self.calls.draw_id();
         let mut asked = Asked { queries: &self.calls, id, answers: Vec::new() };
-        for peer in
-            self.others().into_iter().filter(|peer| peers && self.gateway.alive(*peer) && self.peers.is_up(*peer))
-        {
+        for peer in peers.into_iter().filter(|peer| self.gateway.alive(*peer) && self.peers.is_up(*peer)) {
             let (sender, answer) = oneshot::channel();
             self.calls.waiting.lock().insert((peer, id), sender);
             asked.answers.push((peer, answer));

@@ -68,7 +68,7 @@ impl Node {
     pub async fn spread_users(self: &Arc<Self>, users: &Arc<Users>) {
         self.adopt_users(users);
         self.peers.send_to_all(&PeerMessage::Users { encoded: users.encode() });
-        self.clone().ask(Query::Barrier, false, true, None).await;
+        self.clone().ask(Query::Barrier, false, self.others(), None).await;
     }
 
     /// Gives the cluster a key for auth tokens, unless it has one. Without a leader it still has none afterwards.

@@ -56,7 +56,7 @@ pub enum Effect {
     /// Ask other nodes, in place of an earlier question. `None` only abandons that.
     Ask(Option<Question>),
     /// Wait until the other nodes have this node's subscriber counts.
-    AwaitSubscriberCounts,
+    AwaitSubscriberCounts(Option<cluster::NamespaceId>),
     /// Wait for memory for a large request of a connection that holds so many bytes. `None` abandons the wait.
     AwaitMemory(Option<usize>),
     /// The client gets pushes: keep the kernel from buffering many.
@@ -130,7 +130,7 @@ impl Connection {
             Input::Answers(answers) => self.gathered(answers),
             Input::SubscribersCounted => {
                 if self.output.release() {
-                    self.effects.push(Effect::AwaitSubscriberCounts);
+                    self.effects.push(Effect::AwaitSubscriberCounts(self.state.site()));
                 }
             }
             Input::MemoryGranted(is_granted) => self.end_memory_wait(is_granted),

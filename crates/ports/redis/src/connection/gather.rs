@@ -21,6 +21,8 @@ pub struct Question {
     pub query: Query,
     pub asks_own_node: bool,
     pub asks_peers: bool,
+    /// The nodes of other sites are not asked.
+    pub site: Option<cluster::NamespaceId>,
     /// How long to wait before asking.
     pub pause: Duration,
     /// When to stop pausing, or waiting for answers.
@@ -47,7 +49,14 @@ impl Connection {
     fn ask(&mut self, gather: &Gather, pause: Duration) {
         let (query, deadline) = (gather.query.clone(), gather.deadline());
         let (asks_own_node, asks_peers) = (gather.asks_own_node(), gather.asks_peers);
-        self.effects.push(Effect::Ask(Some(Question { query, asks_own_node, asks_peers, pause, deadline })));
+        self.effects.push(Effect::Ask(Some(Question {
+            query,
+            asks_own_node,
+            asks_peers,
+            site: self.state.site(),
+            pause,
+            deadline,
+        })));
     }
 
     /// Takes the answers to the current query.

@@ -67,7 +67,7 @@ impl Connection {
         self.push_version = self.version();
         let options = ReplyOptions { mute: options.mute && !ignores_reply_mode, ..options };
         if awaits_counts && self.output.hold() {
-            self.effects.push(Effect::AwaitSubscriberCounts);
+            self.effects.push(Effect::AwaitSubscriberCounts(self.state.site()));
         }
         if gathers.is_empty() {
             return self.write_deferred_replies(&replies, &options);

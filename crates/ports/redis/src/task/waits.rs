@@ -43,9 +43,9 @@ impl Waits {
                 }));
             }
             Effect::Ask(question) => self.answers = question.map(|question| Box::pin(ask(node, question)) as _),
-            Effect::AwaitSubscriberCounts => {
-                self.subscriber_counts = Some(Box::pin(async {
-                    node.subscription_barrier().await;
+            Effect::AwaitSubscriberCounts(site) => {
+                self.subscriber_counts = Some(Box::pin(async move {
+                    node.subscription_barrier(site).await;
                     Input::SubscribersCounted
                 }));
             }
@@ -89,12 +89,13 @@ async fn authenticate(node: Arc<Node>, credentials: Credentials, source: SocketA
 }
 
 async fn ask(node: Arc<Node>, question: Question) -> Input {
-    let Question { query, asks_own_node, asks_peers, pause, deadline } = question;
+    let Question { query, asks_own_node, asks_peers, site, pause, deadline } = question;
     let left = move || deadline.map(|deadline| deadline.since(clock::now()));
     if !pause.is_zero() {
         sleep(left().map_or(pause, |left| left.min(pause))).await;
     }
-    Input::Answers(node.ask(query, asks_own_node, asks_peers, left()).await)
+    let peers = if asks_peers { node.neighbours(site) } else { Default::default() };
+    Input::Answers(node.ask(query, asks_own_node, peers, left()).await)
 }
 
 async fn await_memory(node: Arc<Node>, held_bytes: usize) -> Input {

@@ -72,10 +72,14 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .flags(&[NoScript, NoMulti, Loading, Stale, Fast]),
     Spec::new("polder|namespace", Connection, 2, "7.2.0").doc("O(1)", "The name of this connection's namespace.")
         .flags(&[NoScript, Loading, Stale, Fast]),
+    Spec::new("polder|site", Connection, 2, "7.2.0").doc("O(1)", "The name of this connection's site in an available namespace.")
+        .flags(&[NoScript, Loading, Stale, Fast]),
     Spec::new("polder|token", Connection, -2, "7.2.0").doc("O(N), N shards that the session has used.", "Returns this session's consistency token, or continues the session of another one.")
         .syntax("[token]").flags(&[NoScript, NoMulti, Loading, Stale]),
     Spec::new("polder|trace", Connection, 3, "7.2.0").doc("O(1)", "Sets the W3C trace context of the next command or transaction.")
         .syntax("traceparent").flags(&[NoScript, Loading, Stale, Fast]),
+    Spec::new("polder|waitsites", Connection, 4, "7.2.0").doc("O(1)", "Waits until other sites have this connection's writes, and returns their number.")
+        .syntax("numsites timeout").flags(&[NoScript, NoMulti]),
     Spec::new("quit", Connection, -1, "1.0.0").doc("O(1)", "Closes the connection after a last reply.")
         .flags(&[NoScript, Loading, Stale, Fast, NoAuth, AllowBusy]).deprecated("7.2.0", "closing the connection"),
     Spec::new("reset", Connection, 1, "6.2.0").doc("O(1)", "Returns the connection to the state in which it was opened.")

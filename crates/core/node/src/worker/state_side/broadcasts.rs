@@ -63,7 +63,7 @@ impl<R: Clone> StateSide<R> {
             Ok(true) => drop(self.touched.insert(id)),
             Err(error) => self.failed |= fence(shard, &error, now, out),
         }
-        if shard.wake_due(wall) || shard.is_settling() || shard.has_slot_work(now) {
+        if shard.wake_due(wall) || shard.is_settling() || shard.has_slot_work(now) || shard.leads_site() {
             self.touched.insert(id);
         }
         if shard.tick_transactions(&mut Context { now, wall, rng: &mut self.rng, out }) {

@@ -17,6 +17,7 @@ mod cut;
 mod erasing;
 mod evaluate;
 mod exactly_once;
+mod feed;
 mod leadership;
 mod long_read;
 mod misses;
@@ -174,6 +175,7 @@ pub struct Shard<R> {
     restore: Option<state::restore::Progress>,
     rewind: Rewind,
     transactions: Box<Transactions<R>>,
+    feed: Box<feed::Feed>,
     pub sweep_at: Mono,
     /// The applied index at which a sweep left nothing to do, and the next expiry in that state, in ms.
     swept: Option<(u64, Option<u64>)>,
@@ -250,6 +252,7 @@ impl<R: Clone> Shard<R> {
             restore: None,
             rewind: Rewind::default(),
             transactions: Box::new(Transactions::new(config.memory.clone())),
+            feed: Box::default(),
             sweep_at: Mono(0),
             swept: None,
             swept_with: (false, 0),
@@ -323,6 +326,10 @@ impl<R: Clone> Shard<R> {
         let Some(task) = self.bounce_if_restoring(task, cx.out) else { return Ok(()) };
         if matches!(task.request.work, Work::Coordinate(Coordinate::Events { .. })) {
             return self.tail(task, cx.now, cx.wall, cx.out);
+        }
+        if matches!(task.request.work, Work::Control(cluster::Control::Site(_))) {
+            self.receive_from_site(task, cx);
+            return Ok(());
         }
         let Some(task) = self.receive_messages(task, cx.out) else { return Ok(()) };
         if self.handle_part_ack(&task, cx.now) {
@@ -404,6 +411,9 @@ impl<R: Clone> Shard<R> {
         if self.evaluates() {
             // A sweep may have deleted a key that blocked commands wait for.
             self.serve(cx)?;
+        }
+        if self.leads_site() {
+            self.step_feed(cx)?;
         }
         if self.may_propose() {
             self.seal(cx);

@@ -111,7 +111,7 @@ impl Cutter {
         let mut delegates = BTreeMap::from([(cx.region(cx.node), cx.node)]);
         let mut awaited = BTreeMap::from([(cx.node, Hold { cut, shards: BTreeMap::new() })]);
         let mut first_leaders = BTreeMap::new();
-        for (shard, record) in cx.map.shards.iter().filter(|(_, record)| spec.covers(cx.map, record.namespace)) {
+        for (shard, record) in cx.map.shards.iter().filter(|(_, record)| spec.copies(cx.map, record.namespace)) {
             let mut leader = cx.live_leader(*shard).unwrap_or(cx.node);
             // Transactions stay whole only within a group.
             if cx.map.has_layout(record, Layout::Colocated) && !record.is_hidden() {
@@ -155,14 +155,17 @@ impl Attempt {
         }
         let is_expected = |namespace: NamespaceId| {
             // One that is being created or restored has no data yet.
-            spec.covers(&self.map, namespace) && self.map.shards_of(namespace).any(|(_, shard)| shard.forming.is_none())
+            spec.copies(&self.map, namespace) && self.map.shards_of(namespace).any(|(_, shard)| shard.forming.is_none())
         };
         namespaces.retain(|namespace, shards| is_expected(*namespace) && owns_each_slot_once(shards));
         let missing = self.map.namespaces.keys().filter(|id| !namespaces.contains_key(id) && is_expected(**id));
         let time_ms = cx.wall.0.saturating_sub(cx.now.since(self.released).as_millis() as u64);
         let spread_ms = self.released.since(self.began).as_millis() as u64 + 1;
         let regional = (self.groups.len() > 1).then_some(Regional { groups: self.groups, spread_ms });
-        Taken { time_ms, at: self.released, missing: missing.copied().collect(), namespaces, map: self.map, regional }
+        // A site's shards are recorded under the namespace that users know.
+        let missing = missing.map(|id| self.map.parent_of(*id)).collect();
+        let namespaces = namespaces.into_iter().map(|(id, shards)| (self.map.parent_of(id), shards)).collect();
+        Taken { time_ms, at: self.released, missing, namespaces, map: self.map, regional }
     }
 }
 

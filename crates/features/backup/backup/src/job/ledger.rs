@@ -54,7 +54,7 @@ impl Ledger {
         self.summary.follow_rules(map, self.place.round);
         self.tracks.retain(|shard, _| !map.is_gone(ShardId(*shard)));
         let mut rewritten = None;
-        for (shard, record) in map.shards.iter().filter(|(_, record)| spec.covers(map, record.namespace)) {
+        for (shard, record) in map.shards.iter().filter(|(_, record)| spec.copies(map, record.namespace)) {
             let archived = Some(Position { index: EMPTY_INDEX, term: 0 });
             let new = Track { archived, next_key: None, top: 0, estimate: None, recovered: record.recovered };
             if self.tracks.entry(*shard).or_insert(new).recovered < record.recovered {

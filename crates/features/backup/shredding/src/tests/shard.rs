@@ -143,7 +143,8 @@ impl Shard {
     /// Does all pages of an action about a subject.
     pub fn serve(&mut self, subject: &str, action: impl Fn(Option<Binary>) -> Action) {
         let (patterns, is_coordination) = (vec![PATTERN.into()], self.is_etcd());
-        let target = Target { shard: 1, namespace: String::new(), is_coordination, slots: (0, 16_383), patterns };
+        let target =
+            Target { shard: 1, namespace: String::new(), is_coordination, slots: (0, 16_383), patterns, site: None };
         let [records, data] = sessions::prefixes_of_user(SESSION_SALT, subject);
         let sessions = is_coordination.then_some(SessionKeys { records, data });
         let mut request = Request { target, subject: subject.into(), action: action(None) };

@@ -128,6 +128,7 @@ impl<R: Clone> Shard<R> {
                     self.overlay.retire(p.sequence);
                     self.proven(p.sequence, out);
                     self.send_owed(p.sequence);
+                    self.send_site_report(p.sequence, out);
                     out.extend(
                         self.split.applied(p.sequence).map(|(to, message)| StateOutput::SendControl(to, message)),
                     );

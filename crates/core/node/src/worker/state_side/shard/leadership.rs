@@ -36,6 +36,7 @@ impl<R: Clone> Shard<R> {
         self.stored = None;
         self.unhold_read();
         self.reset_transactions();
+        self.reset_feed();
         self.restore = None;
         let mut back = self.builder.take().map(|(_, waiters)| waiters).unwrap_or_default();
         back.extend(more);

@@ -78,7 +78,10 @@ impl<R: Clone> Shard<R> {
             return Ok(());
         }
         let env = self.env(0, 2, cx.wall);
-        let is_swept = !self.handle.layout.is_redis() || self.sweep_for_rewind(env, cx.now, cx.wall, cx.rng)?;
+        // One site's wrong clock must not delete keys everywhere, so its hidden keys reappear.
+        let is_swept = !self.handle.layout.is_redis()
+            || self.leads_site()
+            || self.sweep_for_rewind(env, cx.now, cx.wall, cx.rng)?;
         self.seal(cx);
         if is_swept {
             assert!(cx.wall.0 < env.now_ms, "a rewind takes the time back");

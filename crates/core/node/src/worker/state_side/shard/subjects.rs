@@ -23,7 +23,7 @@ impl<R: Clone> Shard<R> {
         }
         let published = Published {
             version: map.privacy.version,
-            rules: map.privacy.rules_of(self.handle.namespace),
+            rules: map.privacy.rules_of(map.parent_of(self.handle.namespace)),
             is_coordination: self.handle.layout == Layout::Coordination,
         };
         self.build(rng, |builder, on| {

@@ -11,6 +11,9 @@ const EXPIRE_STEP: usize = 200;
 /// gone at once; its records take some minutes.
 const COLLECT_STEP: usize = 1000;
 
+/// Cells of a site that one step visits.
+const CELLS_STEP: usize = 500;
+
 impl<R: Clone> Shard<R> {
     /// Whether a sweep could find something: the shard changed since the last one, or a key has expired.
     pub fn may_sweep(&self, wall: WallMs) -> bool {
@@ -42,7 +45,7 @@ impl<R: Clone> Shard<R> {
         let env = self.env(0, 2, wall);
         let is_applying_rules = self.apply_privacy_rules(env, rng)?;
         let budget = self.budget.clone();
-        let (expired, collected) = self.build(rng, |builder, on| {
+        let (expired, collected, has_cells) = self.build(rng, |builder, on| {
             builder.on_behalf_of(SessionId::default());
             if let Some(budget) = &budget {
                 builder.init_budget(on, env, budget)?;
@@ -50,10 +53,13 @@ impl<R: Clone> Shard<R> {
             Ok::<_, EngineError>((
                 builder.expire_due(on, env, EXPIRE_STEP)?,
                 builder.collect_garbage(on, env, COLLECT_STEP)?,
+                builder.sweep_cells(on, env, CELLS_STEP)?,
             ))
         })?;
         self.drop_empty_builder();
-        let more = is_applying_rules || collected.more || expired.next_due_ms.is_some_and(|at| at < env.now_ms);
+        self.feed.due_ms = expired.next_due_ms;
+        let is_due = expired.next_due_ms.is_some_and(|at| at < self.overlay.expiry_horizon(env.now_ms));
+        let more = is_applying_rules || collected.more || has_cells || is_due;
         self.swept = (!more).then_some((self.applied.index, expired.next_due_ms));
         Ok(more)
     }

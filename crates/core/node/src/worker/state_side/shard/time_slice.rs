@@ -24,11 +24,18 @@ pub struct Deferred {
     pub(super) split: bool,
     /// The next step of transactions.
     pub(super) transactions: bool,
+    /// The exchange with other sites.
+    pub(super) feed: bool,
 }
 
 impl Deferred {
     fn is_empty(&self) -> bool {
-        self.entries.is_empty() && !self.sweep && self.checksum.is_none() && !self.split && !self.transactions
+        self.entries.is_empty()
+            && !self.sweep
+            && self.checksum.is_none()
+            && !self.split
+            && !self.transactions
+            && !self.feed
     }
 }
 
@@ -138,7 +145,10 @@ impl<R: Clone> Shard<R> {
             let entries = std::mem::take(&mut self.deferred.entries);
             return self.commit(&entries, cx.out);
         }
-        let Deferred { sweep, checksum, split, .. } = std::mem::take(&mut self.deferred);
+        let Deferred { sweep, checksum, split, feed, .. } = std::mem::take(&mut self.deferred);
+        if feed && self.leads_site() {
+            self.step_feed(cx)?;
+        }
         if split {
             self.pursue_split(cx)?;
         }

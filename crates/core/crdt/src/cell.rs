@@ -1,0 +1,137 @@
+//! A cell: the values and increments of one string, field or member. The head cell of a key also has its deadlines.
+
+use crate::counter::Counter;
+use crate::register::Register;
+use crate::{Amount, Dot};
+use bytes::Bytes;
+use stdx::codec::{DecodeError, Put, Reader};
+
+/// The time of a deleted key's deadline. It loses to every other.
+const TIME_OF_DELETION: u64 = 0;
+/// The time of a new key's missing deadline. It loses to every deadline that a client has set.
+const TIME_OF_CREATION: u64 = 1;
+
+/// See the module. Times and deadlines are milliseconds since the epoch.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Cell {
+    values: Register<Bytes>,
+    counter: Counter,
+    deadlines: Register<Option<u64>>,
+}
+
+impl Cell {
+    /// Replaces the values and increments.
+    pub fn set(&mut self, dot: Dot, now: u64, value: Bytes) {
+        self.counter.remove();
+        self.values.write(dot, self.values.next_time(now), value);
+    }
+
+    /// Replaces the deadline.
+    pub fn set_deadline(&mut self, dot: Dot, now: u64, deadline: Option<u64>) {
+        self.deadlines.write(dot, self.deadlines.next_time(now), deadline);
+    }
+
+    /// Replaces both at one time, so that they win or lose together.
+    pub fn set_with_deadline(&mut self, dot: Dot, now: u64, value: Bytes, deadline: Option<u64>) {
+        let time = self.deadlines.next_time(self.values.next_time(now));
+        self.set(dot, time, value);
+        self.set_deadline(dot, time, deadline);
+    }
+
+    /// Adds an increment.
+    pub fn add(&mut self, dot: Dot, amount: Amount) {
+        self.counter.add(dot, amount);
+    }
+
+    /// Removes the values and increments.
+    pub fn remove(&mut self) {
+        self.values.remove();
+        self.counter.remove();
+    }
+
+    /// Notes that the key was created without a deadline.
+    pub fn create_key(&mut self, dot: Dot) {
+        self.deadlines.write(dot, TIME_OF_CREATION, None);
+    }
+
+    /// Notes that the key was deleted. Its deadline stays, so that a concurrent increment or field still expires.
+    pub fn delete_key(&mut self, dot: Dot) {
+        self.remove();
+        match self.deadline() {
+            Some(deadline) => self.deadlines.write(dot, TIME_OF_DELETION, Some(deadline)),
+            None => self.deadlines.remove(),
+        }
+    }
+
+    /// Removes the deadlines of a key that is absent at all sites.
+    pub fn remove_deadlines(&mut self) {
+        self.deadlines.remove();
+    }
+
+    /// Adds what another site knows.
+    pub fn merge(&mut self, other: &Cell) {
+        self.values.merge(&other.values);
+        self.counter.merge(&other.counter);
+        self.deadlines.merge(&other.deadlines);
+    }
+
+    /// Whether a value or an increment is not removed.
+    #[must_use]
+    pub fn has_value(&self) -> bool {
+        self.values.winner().is_some() || self.counter.sum().is_some()
+    }
+
+    /// Whether all entries are removed.
+    #[must_use]
+    pub fn is_tombstone(&self) -> bool {
+        !self.has_value() && self.deadlines.winner().is_none()
+    }
+
+    /// The cell as a string or field: the winning value, plus the increments if that is a number.
+    #[must_use]
+    pub fn text(&self) -> Option<Bytes> {
+        let winner = self.values.winner();
+        let sum =
+            self.counter.sum().and_then(|sum| Some(sum + winner.map_or(Some(0.into()), |text| Amount::parse(text))?));
+        sum.map(|sum| sum.to_string().into()).or_else(|| winner.cloned())
+    }
+
+    /// The cell as a score: the winning value, a big-endian double, plus the increments.
+    #[must_use]
+    pub fn score(&self) -> Option<f64> {
+        let winner = self.values.winner().map(|bytes| bytes.first_chunk().copied().map_or(0.0, f64::from_be_bytes));
+        self.counter.sum().map(|sum| winner.unwrap_or(0.0) + sum.to_float()).or(winner)
+    }
+
+    /// The winning deadline.
+    #[must_use]
+    pub fn deadline(&self) -> Option<u64> {
+        *self.deadlines.winner()?
+    }
+
+    /// The winning value, for a store that keeps its bytes elsewhere.
+    pub fn winner_mut(&mut self) -> Option<&mut Bytes> {
+        self.values.winner_mut()
+    }
+
+    /// The writes of all entries, removed or not.
+    pub fn dots(&self) -> impl Iterator<Item = Dot> {
+        self.values.dots().chain(self.counter.dots()).chain(self.deadlines.dots())
+    }
+
+    /// Appends the encoding, which is stored and sent.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        self.values.put(out, |out, value| out.put_bytes(value));
+        self.counter.put(out);
+        self.deadlines.put(out, |out, deadline| out.put_varint(deadline.map_or(0, |at| at.saturating_add(1))));
+    }
+
+    /// Reads what `put` wrote.
+    ///
+    /// # Errors
+    /// When it is cut short or malformed.
+    pub fn read(r: &mut Reader) -> Result<Cell, DecodeError> {
+        let (values, counter) = (Register::read(r, Reader::bytes)?, Counter::read(r)?);
+        Ok(Cell { values, counter, deadlines: Register::read(r, |r| Ok(r.varint()?.checked_sub(1)))? })
+    }
+}

@@ -1,0 +1,253 @@
+//! Reading and changing the cells of one key, with their records in the feed and the index of tombstones.
+//!
+//! Deleting a database or a large key only logs a marker. Every read of a cell applies the markers first.
+
+use super::progress::Progress;
+use super::records::{self, COLLECTIONS, Place, Stored, Summary, index_key};
+use crate::ctx::Ctx;
+use crate::records::{Kind, Name, Record, Type, damaged, successor};
+use crate::reply::Outcome;
+use crate::strings;
+use crate::txn::Txn;
+use bytes::Bytes;
+use crdt::{Cell, Dot, NUMBER_BYTES_MAX, SiteId};
+
+/// A stored head keeps this much of its winning string. A string of this length is no number, so it is the visible one.
+pub(super) const KEPT_BYTES: usize = NUMBER_BYTES_MAX + 1;
+/// The member cells that a deletion or a change of type visits at once. A chore visits the others.
+pub(super) const VISITED_AT_ONCE: usize = 128;
+/// In an entry of this size, all are left to chores.
+const LARGE_ENTRY_BYTES: usize = 4 << 20;
+/// In the feed: no other site is known to have this state of the cell. No site has this ID.
+const NO_SITE: SiteId = 0;
+
+/// A member of a collection, by its position in [`COLLECTIONS`], with its cell.
+pub(super) struct Member {
+    pub collection: usize,
+    pub name: Bytes,
+    pub cell: Cell,
+}
+
+/// The cells of a key. Changes of members are written at once, and the head by `save`.
+pub(super) struct KeyCells {
+    pub place: Place,
+    pub head: Cell,
+    summary: Summary,
+    stored: (Stored, Summary),
+}
+
+impl KeyCells {
+    pub fn open(ctx: &mut Ctx<'_>, place: Place) -> Outcome<KeyCells> {
+        let progress = ctx.txn()?.site().progress.clone();
+        KeyCells::read(ctx, &progress, place)
+    }
+
+    pub fn of_key(ctx: &mut Ctx<'_>, name: &Name) -> Outcome<KeyCells> {
+        KeyCells::open(ctx, Place::new(name.db().into(), name.slot(), name.user()))
+    }
+
+    pub fn read(ctx: &Ctx<'_>, progress: &Progress, place: Place) -> Outcome<KeyCells> {
+        let (stored, flush) = (Stored::decode(ctx.get(&place.0)?)?, progress.flushes.get(&place.db()));
+        let mut cells = KeyCells { place, head: stored.0.cell.clone(), summary: stored.1, stored };
+        if let Some(flush) = flush.filter(|flush| cells.summary.flushed < flush.marker) {
+            cells.summary.flushed = flush.marker;
+            cells.delete(Dot { site: progress.membership.site, number: flush.marker });
+        }
+        Ok(cells)
+    }
+
+    /// The head's number in the feed; 0 if it is not stored.
+    pub fn number(&self) -> u64 {
+        self.stored.0.number
+    }
+
+    /// Whether the head's last change has a number up to `stable`.
+    pub fn is_stable(&self, stable: u64) -> bool {
+        self.number() <= stable && self.head == self.stored.0.cell
+    }
+
+    pub fn has_members(&self) -> bool {
+        self.summary.members > 0
+    }
+
+    /// The members of a collection that are not removed.
+    pub fn live(&self, collection: usize) -> u64 {
+        self.summary.live[collection]
+    }
+
+    /// The collection that clients see.
+    pub fn visible_collection(&self) -> Option<usize> {
+        self.summary.live.iter().position(|live| *live > 0).filter(|_| !self.head.has_value())
+    }
+
+    /// The type that clients see; `None` if the key is absent.
+    pub fn visible(&self) -> Option<Type> {
+        self.head.has_value().then_some(Type::String).or(self.visible_collection().map(|at| COLLECTIONS[at]))
+    }
+
+    /// The key's name, and its visible record, even if that has expired.
+    pub fn record(&self, ctx: &mut Ctx<'_>) -> Outcome<(Name, Option<Record>)> {
+        let name = ctx.name_in(self.place.db() as u16, &self.place.key())?;
+        let record = ctx.get(name.record())?.as_ref().map(Record::decode).transpose()?;
+        Ok((name, record))
+    }
+
+    /// Completes the winning string from the visible record.
+    pub fn load_string(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
+        if self.head.winner_mut().is_some_and(|kept| kept.len() == KEPT_BYTES) {
+            let (name, record) = self.record(ctx)?;
+            let string =
+                strings::load(ctx, &name, record.ok_or_else(|| damaged("a cell without its visible string"))?)?;
+            self.head.winner_mut().into_iter().for_each(|kept| kept.clone_from(&string));
+        }
+        Ok(())
+    }
+
+    /// Deletes the key, if it is present.
+    pub fn delete(&mut self, dot: Dot) {
+        if self.visible().is_some() {
+            self.head.delete_key(dot);
+            self.clear_members(dot, None);
+        }
+    }
+
+    /// Removes the members of all collections but `kept`, by markers.
+    pub fn clear_members(&mut self, dot: Dot, kept: Option<usize>) {
+        for at in (0..COLLECTIONS.len()).filter(|at| Some(*at) != kept) {
+            if std::mem::take(&mut self.summary.live[at]) > 0 {
+                self.summary.cleared[at] = dot.number;
+            }
+        }
+    }
+
+    fn after_marker(&self, collection: usize, stored: &Stored) -> Cell {
+        let mut cell = stored.cell.clone();
+        if stored.number <= self.summary.cleared[collection] {
+            cell.remove();
+        }
+        cell
+    }
+
+    pub fn member(&self, ctx: &Ctx<'_>, collection: usize, name: &[u8]) -> Outcome<Cell> {
+        Ok(self.after_marker(collection, &Stored::decode(ctx.get(&self.place.member_key(collection, name))?)?.0))
+    }
+
+    /// Changes a member's cell, and returns it if it differs. `change` returns a site that has the resulting state.
+    pub fn change_member(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        collection: usize,
+        name: &[u8],
+        change: impl FnOnce(&mut Cell) -> Option<SiteId>,
+    ) -> Outcome<Option<Cell>> {
+        let key = self.place.member_key(collection, name);
+        let (old, _) = Stored::decode(ctx.get(&key)?)?;
+        let mut cell = self.after_marker(collection, &old);
+        let was_live = cell.has_value();
+        let holder = change(&mut cell);
+        if cell == old.cell {
+            return Ok(None);
+        }
+        self.summary.members += u64::from(old.number == 0);
+        let live = &mut self.summary.live[collection];
+        *live = (*live + u64::from(cell.has_value()))
+            .checked_sub(was_live.into())
+            .ok_or_else(|| damaged("an uncounted member cell"))?;
+        let txn = ctx.txn()?;
+        let new = Stored { number: move_in_feed(txn, &key, old.number, holder), cell };
+        move_tombstone(
+            txn,
+            &key,
+            tombstone_number(&old, Summary::default()),
+            tombstone_number(&new, Summary::default()),
+        );
+        txn.put(key, new.encode(Summary::default()));
+        Ok(Some(new.cell))
+    }
+
+    /// Writes the tombstones of up to `max` member cells from the key `from` on, and leaves the rest to a chore. Returns the
+    /// members that are not removed.
+    pub fn visit_members(&mut self, ctx: &mut Ctx<'_>, from: &[u8], max: usize) -> Outcome<Vec<Member>> {
+        let (prefix, max) =
+            (self.place.as_kind(Kind::MemberCell), if ctx.effects_bytes() < LARGE_ENTRY_BYTES { max } else { 0 });
+        let (scanned, mut live) = (records::scan(ctx, from.max(&prefix), &successor(&prefix), max)?, Vec::new());
+        for (key, value) in scanned.records {
+            let (collection, name) =
+                self.place.member_of(&key).ok_or_else(|| damaged("a member cell of no collection"))?;
+            let (stored, _) = Stored::decode(Some(value))?;
+            let cell = self.after_marker(collection, &stored);
+            if cell.has_value() {
+                live.push(Member { collection, name, cell });
+            } else if stored.cell.has_value() {
+                self.change_member(ctx, collection, &name, |_| None)?;
+            }
+        }
+        if let Some(next) = scanned.next {
+            let (txn, chore) = (ctx.txn()?, self.place.as_kind(Kind::Chore));
+            let first = &mut txn.site().first_chore;
+            *first = Some(first.take().filter(|first| *first < chore).unwrap_or(chore.clone()));
+            txn.put(chore, next);
+        }
+        Ok(live)
+    }
+
+    /// Notes that a member's tombstone was deleted.
+    pub fn forget_member(&mut self) {
+        self.summary.members = self.summary.members.saturating_sub(1);
+    }
+
+    /// Writes the head if it has changed. `holder` is a site that has this state of it.
+    pub fn save(mut self, ctx: &mut Ctx<'_>, holder: Option<SiteId>) -> Outcome<()> {
+        if self.summary.cleared != self.stored.1.cleared {
+            self.visit_members(ctx, &[], VISITED_AT_ONCE)?;
+        }
+        debug_assert!(self.summary.live.iter().sum::<u64>() <= self.summary.members, "every live member has a cell");
+        self.head.winner_mut().into_iter().for_each(|winner| winner.truncate(KEPT_BYTES));
+        let (txn, (old, old_summary), key) = (ctx.txn()?, &self.stored, self.place.0.clone());
+        let is_news = self.head != old.cell || (old.number == 0 && self.has_members());
+        if !is_news && (self.summary == *old_summary || old.number == 0) {
+            return Ok(());
+        }
+        let number = if is_news { move_in_feed(txn, &key, old.number, holder) } else { old.number };
+        let new = Stored { number, cell: self.head };
+        move_tombstone(txn, &key, tombstone_number(old, *old_summary), tombstone_number(&new, self.summary));
+        txn.put(key, new.encode(self.summary));
+        Ok(())
+    }
+}
+
+/// A cell's number in the index of tombstones. A head is listed even with a deadline, but only after its members have gone.
+fn tombstone_number(stored: &Stored, summary: Summary) -> Option<u64> {
+    (stored.number > 0 && !stored.cell.has_value() && summary.members == 0).then_some(stored.number)
+}
+
+/// Moves a cell to the end of the feed, and returns its number.
+fn move_in_feed(txn: &mut Txn<'_>, key: &Bytes, old: u64, holder: Option<SiteId>) -> u64 {
+    let number = txn.site().next_dot().number;
+    assert!(old < number, "a site never uses a number twice");
+    if old > 0 {
+        txn.delete(index_key(Kind::Feed, old, key));
+    }
+    txn.put(index_key(Kind::Feed, number, key), [&holder.unwrap_or(NO_SITE).to_be_bytes()[..], key].concat().into());
+    number
+}
+
+fn move_tombstone(txn: &mut Txn<'_>, key: &Bytes, old: Option<u64>, new: Option<u64>) {
+    if let Some(old) = old.filter(|_| old != new) {
+        txn.delete(index_key(Kind::Tombstone, old, key));
+    }
+    if let Some(new) = new.filter(|_| old != new) {
+        let (index, first) = (index_key(Kind::Tombstone, new, key), &mut txn.site().first_tombstone);
+        if index < *first {
+            first.clone_from(&index);
+        }
+        txn.put(index, key.clone());
+    }
+}
+
+/// Deletes a cell with its records in the indexes.
+pub(super) fn delete_cell(txn: &mut Txn<'_>, key: Bytes, number: u64) {
+    txn.delete(index_key(Kind::Feed, number, &key));
+    txn.delete(index_key(Kind::Tombstone, number, &key));
+    txn.delete(key);
+}

@@ -1,0 +1,310 @@
+//! From a site's own writes to its cells. The writers of all types note their edits in a journal, which is recorded after each command.
+
+use super::cells::{KEPT_BYTES, KeyCells};
+use super::progress::Flush;
+use super::records::{COLLECTIONS, Place, TAGS};
+use super::{settings, visible};
+use crate::ctx::Ctx;
+use crate::dispatch::{self, Row};
+use crate::records::privacy::Tag;
+use crate::records::{Name, Record, Type};
+use crate::reply::{Outcome, Stop, fail};
+use crate::strings::Value;
+use bytes::Bytes;
+use command::{Command, Group, MERGED_VALUE_BYTES_MAX, slot_of};
+use crdt::{Amount, Dot};
+
+const TOO_LARGE: &str = "NOMERGE an available namespace holds values, fields and members of at most 8 MiB";
+const OTHER_TYPE: &str = "NOMERGE an available namespace holds no lists, streams or fields with a TTL";
+const OUT_OF_RANGE: &str = "NOMERGE an available namespace counts only with decimal numbers below 10^19";
+const READ_ONLY: &str = "READONLY this site no longer takes writes; connect again to reach another";
+
+/// A command with fewer bytes of arguments cannot fill a log entry with the cells that it names.
+const SMALL_COMMAND_BYTES: usize = 2048;
+/// The members of a rewritten collection that are read at a time.
+const REWRITE_STEP: usize = 1024;
+
+/// The edits that are not yet in the cells.
+#[derive(Debug, Default)]
+pub(crate) enum Journal {
+    /// The shard is not part of a site.
+    #[default]
+    Off,
+    /// The visible records follow the cells.
+    Merging,
+    /// The cells follow the visible records.
+    Recording(Vec<Edit>),
+}
+
+/// What a command has done to one key. Its final record tells the rest.
+#[derive(Debug)]
+pub(crate) struct Edit {
+    name: Name,
+    /// The key was deleted, before all else here.
+    is_deleted: bool,
+    /// Its whole value was replaced.
+    is_rewritten: bool,
+    keeps_deadline: bool,
+    /// Members with their new values; `None` for a removal.
+    members: Vec<(Bytes, Option<Bytes>)>,
+    /// The string, or the only member, has got its value by this increment.
+    increment: Option<Amount>,
+}
+
+impl Journal {
+    pub(crate) fn is_recording(&self) -> bool {
+        matches!(self, Journal::Recording(_))
+    }
+
+    #[inline]
+    fn edit(&mut self, name: &Name) -> Option<&mut Edit> {
+        let Journal::Recording(edits) = self else { return None };
+        if edits.last().is_none_or(|last| last.name != *name) {
+            edits.push(Edit {
+                name: name.clone(),
+                is_deleted: false,
+                is_rewritten: false,
+                keeps_deadline: false,
+                members: Vec::new(),
+                increment: None,
+            });
+        }
+        edits.last_mut()
+    }
+
+    /// The key's record was written, perhaps with another deadline.
+    pub(crate) fn stored(&mut self, name: &Name) {
+        self.edit(name);
+    }
+
+    pub(crate) fn deleted(&mut self, name: &Name) {
+        if let Some(edit) = self.edit(name) {
+            (edit.is_deleted, edit.is_rewritten, edit.members) = (true, false, Vec::new());
+        }
+    }
+
+    pub(crate) fn rewritten(&mut self, name: &Name) {
+        if let Some(edit) = self.edit(name) {
+            (edit.is_rewritten, edit.members) = (true, Vec::new());
+        }
+    }
+
+    /// The rewriting was no change of the deadline.
+    pub(crate) fn kept_deadline(&mut self, name: &Name) {
+        self.edit(name).into_iter().for_each(|edit| edit.keeps_deadline = true);
+    }
+
+    /// A member was set, even to the value that it had, or removed.
+    pub(crate) fn member(&mut self, name: &Name, member: &[u8], value: Option<&[u8]>) {
+        if let Some(edit) = self.edit(name) {
+            edit.members.push((Bytes::copy_from_slice(member), value.map(Bytes::copy_from_slice)));
+        }
+    }
+
+    /// The last value that was noted is the result of an increment.
+    pub(crate) fn incremented(&mut self, amount: impl Into<Amount>) {
+        if let Journal::Recording(edits) = self
+            && let Some(edit) = edits.last_mut()
+        {
+            (edit.increment, edit.keeps_deadline) = (Some(amount.into()), true);
+        }
+    }
+
+    fn take(&mut self) -> Vec<Edit> {
+        if let Journal::Recording(edits) = self { std::mem::take(edits) } else { Vec::new() }
+    }
+}
+
+/// Evaluates a command that may write.
+pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcome {
+    let (progress, setting) = (&ctx.txn()?.site().progress, settings::changed_by(row.name));
+    // A script's commands come here one by one.
+    if row.led && setting.is_none() {
+        return dispatch::run_row(ctx, row, cmd);
+    }
+    if progress.membership.is_read_only || progress.is_rolled_back {
+        return fail(READ_ONLY);
+    }
+    cmd.check_merges(progress.membership.allows_conditions).map_err(Stop::Reply)?;
+    let names_its_cells = matches!(cmd.spec.group, Group::String | Group::Hash)
+        || matches!(row.name, "del" | "unlink" | "expire" | "pexpire" | "sadd" | "srem" | "zadd" | "zincrby" | "zrem");
+    let is_guarded = !names_its_cells || cmd.size_bytes() > SMALL_COMMAND_BYTES;
+    if is_guarded {
+        ctx.txn()?.save();
+    }
+    let (outcome, edits) = (dispatch::run_row(ctx, row, cmd), ctx.journal.take());
+    let recorded = match (&outcome, setting) {
+        (Err(Stop::Engine(_)), _) => Ok(()),
+        (Ok(_), Some(setting)) => settings::note_change(ctx, setting),
+        _ => edits.into_iter().try_for_each(|edit| record_edit(ctx, edit, is_guarded)),
+    };
+    if is_guarded {
+        if recorded.is_ok() { ctx.txn()?.keep() } else { ctx.txn()?.undo() }
+    }
+    recorded.and(outcome)
+}
+
+/// Records edits that are no command's own: expiry, eviction, erasure and retention.
+pub(crate) fn record(ctx: &mut Ctx<'_>) -> Outcome<()> {
+    ctx.journal.take().into_iter().try_for_each(|edit| record_edit(ctx, edit, false))
+}
+
+/// Only a guarded edit can be undone, and so be refused.
+fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
+    let mut cells = KeyCells::of_key(ctx, &edit.name)?;
+    let (now, site) = (ctx.env.now_ms, ctx.txn()?.site());
+    // During the backfill, a cell may lack the value that an increment builds on.
+    let (dot, increment) = (site.next_dot(), edit.increment.filter(|_| site.progress.backfill.is_none()));
+    if edit.is_deleted {
+        cells.delete(dot);
+    }
+    let Some(record) = ctx.get(edit.name.record())?.as_ref().map(Record::decode).transpose()? else {
+        return cells.save(ctx, None);
+    };
+    let (is_new, deadline) = (cells.visible().is_none(), record.head.expire_ms);
+    let collection = COLLECTIONS.iter().position(|kind| *kind == record.head.kind);
+    cells.clear_members(dot, collection.filter(|_| !edit.is_rewritten));
+    let sets_deadline = edit.is_rewritten && !edit.keeps_deadline;
+    match (collection, increment) {
+        (None, Some(amount)) => cells.head.add(dot, amount),
+        (None, None) if edit.is_rewritten => {
+            let kept = kept_string(ctx, &edit.name, record)?.or_else(fail)?;
+            if sets_deadline {
+                cells.head.set_with_deadline(dot, now, kept, deadline);
+                return cells.save(ctx, None);
+            }
+            cells.head.set(dot, now, kept);
+        }
+        (None, None) => {}
+        (Some(collection), _) if edit.is_rewritten => {
+            cells.head.remove();
+            let mut position = Some(0);
+            while let Some(from) = position {
+                position =
+                    copy_members(ctx, &mut cells, dot, (collection, &edit.name, &record), from)?.or_else(fail)?;
+                ctx.check_entry_size(0)?;
+            }
+        }
+        (Some(collection), _) => {
+            for (member, value) in edit.members {
+                if is_guarded {
+                    value.iter().try_for_each(|value| check_size(&member, value)).or_else(fail)?;
+                    ctx.check_entry_size(0)?;
+                }
+                cells.change_member(ctx, collection, &member, |cell| {
+                    match (value, increment) {
+                        (None, _) => cell.remove(),
+                        (_, Some(amount)) => cell.add(dot, amount),
+                        (Some(value), None) => cell.set(dot, now, value),
+                    }
+                    None
+                })?;
+            }
+        }
+    }
+    if is_new && deadline.is_none() && !sets_deadline {
+        cells.head.create_key(dot);
+    } else if is_new || sets_deadline || deadline != cells.head.deadline() {
+        cells.head.set_deadline(dot, now, deadline);
+    }
+    cells.save(ctx, None)
+}
+
+fn check_size(member: &[u8], value: &[u8]) -> Result<(), &'static str> {
+    if member.len().max(value.len()) > MERGED_VALUE_BYTES_MAX { Err(TOO_LARGE) } else { Ok(()) }
+}
+
+/// What a head keeps of a visible string, or why the record cannot merge.
+pub(super) fn kept_string(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Result<Bytes, &'static str>> {
+    if record.head.kind != Type::String {
+        return Ok(Err(OTHER_TYPE));
+    }
+    let value = Value::of(name, record)?;
+    Ok(if value.len() > MERGED_VALUE_BYTES_MAX {
+        Err(TOO_LARGE)
+    } else {
+        Ok(value.slice(ctx, 0..value.len().min(KEPT_BYTES))?)
+    })
+}
+
+/// Writes some visible members, from a position on, to their cells. Returns the next position, or why they cannot merge.
+pub(super) fn copy_members(
+    ctx: &mut Ctx<'_>,
+    cells: &mut KeyCells,
+    dot: Dot,
+    (collection, name, record): (usize, &Name, &Record),
+    from: u32,
+) -> Outcome<Result<Option<u32>, &'static str>> {
+    if record.head.fields.is_some() {
+        return Ok(Err(OTHER_TYPE));
+    }
+    let (now, (members, next)) = (ctx.env.now_ms, visible::members(ctx, name, record, from, REWRITE_STEP)?);
+    if let Err(why) = members.iter().try_for_each(|(member, value)| check_size(member, value)) {
+        return Ok(Err(why));
+    }
+    for (member, value) in members {
+        cells.change_member(ctx, collection, &member, |cell| {
+            cell.set(dot, now, value);
+            None
+        })?;
+    }
+    Ok(Ok(next))
+}
+
+/// The text to store for the `sum` of a float increment, and in a site the amount that leads there from `old`.
+pub(crate) fn float_increment(ctx: &Ctx<'_>, old: Option<&[u8]>, sum: String) -> Outcome<(String, Amount)> {
+    if !ctx.journal.is_recording() {
+        return Ok((sum, Amount::default()));
+    }
+    let Some((old, sum)) = Amount::parse(old.unwrap_or(b"0")).zip(Amount::parse(sum.as_bytes())) else {
+        return fail(OUT_OF_RANGE);
+    };
+    Ok((sum.to_string(), sum - old))
+}
+
+/// A member's score after an increment, and in a site the amount. There, the cell decides how the sum is rounded.
+pub(crate) fn incremented_score(
+    ctx: &mut Ctx<'_>,
+    key: &[u8],
+    member: &[u8],
+    old: Option<f64>,
+    by: f64,
+) -> Outcome<(f64, Amount)> {
+    if !ctx.journal.is_recording() || ctx.txn()?.site().progress.backfill.is_some() {
+        return Ok((old.unwrap_or(0.0) + by, Amount::default()));
+    }
+    let Some(amount) = Amount::from_float(old.unwrap_or(0.0) + by).and(Amount::from_float(by)) else {
+        return fail(OUT_OF_RANGE);
+    };
+    // The key may just have expired.
+    record(ctx)?;
+    let name = ctx.name(key)?;
+    let collection = COLLECTIONS.iter().position(|kind| *kind == Type::SortedSet).expect("sorted sets are collections");
+    let mut cell = KeyCells::of_key(ctx, &name)?.member(ctx, collection, member)?;
+    cell.add(Dot { site: 0, number: u64::MAX }, amount);
+    Ok((cell.score().unwrap_or(by), amount))
+}
+
+/// Logs the markers of a flushed database.
+pub(crate) fn note_flush(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
+    if ctx.journal.is_recording() {
+        let flush = Flush { marker: ctx.txn()?.site().next_dot().number, next: Bytes::new() };
+        let markers = [(db.into(), flush.clone()), (u32::from(db) + TAGS, flush)];
+        ctx.txn()?.change_progress(|progress| progress.flushes.extend(markers));
+    }
+    Ok(())
+}
+
+/// Records that a privacy tag was added or removed.
+pub(crate) fn note_tag(ctx: &mut Ctx<'_>, db: u16, tag: &Tag, is_added: bool) -> Outcome<()> {
+    if !ctx.journal.is_recording() {
+        return Ok(());
+    }
+    let mut cells = KeyCells::open(ctx, Place::new(u32::from(db) + TAGS, slot_of(&tag.key).0, &tag.encode()))?;
+    if is_added {
+        cells.head.set(ctx.txn()?.site().next_dot(), ctx.env.now_ms, Bytes::new())
+    } else {
+        cells.head.remove()
+    }
+    cells.save(ctx, None)
+}

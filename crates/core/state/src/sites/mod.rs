@@ -1,0 +1,114 @@
+//! A shard's part in an available namespace. Ordinary records hold the visible data, and cells beside them hold what merging needs.
+//!
+//! ```text
+//!   command ─▶ visible records ─▶ journal ─▶ cells ─▶ feed ─ page ─▶ another site: cells ─▶ visible records
+//!                                              └─ tombstones go when every other site has reported a cursor past them
+//! ```
+//!
+//! Invariants:
+//! - The visible records are a function of the cells, unless a backfill or a key's chore is under way.
+//! - Each cell is in the feed once, under the number of its last change. A member cell implies its key's head cell.
+//! - A page holds only applied state, and a cursor is logged with the cells that it covers.
+//! - No site forgets a removal while a member could still send what was removed.
+//!
+//! Not here: when pulls and pages are sent (crate `node`). docs/internals/sites.md explains the protocol.
+
+mod backfill;
+mod cells;
+mod journal;
+mod merge;
+mod page;
+mod progress;
+mod records;
+mod settings;
+mod sweep;
+mod tombstones;
+mod visible;
+
+pub use page::{Answer, KeyChange, MemberChange, Page, Pull, answer};
+pub use progress::{Cursor, Membership, PeerStatus, Report, Slots, Status};
+pub use records::KINDS;
+pub use tombstones::count_tombstones;
+
+pub(crate) use journal::{Journal, float_increment, incremented_score, note_flush, note_tag, record, run_command};
+pub(crate) use progress::{Saved, Site};
+pub(crate) use tombstones::check_tombstones;
+
+use crate::ctx::Ctx;
+use crate::env::Env;
+use crate::proposal::{LeaderContext, ProposalBuilder};
+use crate::reply::Outcome;
+use command::{Reply, SlotRange};
+use crdt::SiteId;
+use storage::EngineError;
+
+impl ProposalBuilder {
+    /// Logs the list of sites unless the shard has it or a newer one. The first list makes the shard part of a site.
+    ///
+    /// # Errors
+    /// When the engine cannot read, as everywhere here.
+    pub fn adopt_sites(
+        &mut self,
+        on: &mut LeaderContext<'_>,
+        env: Env,
+        membership: &Membership,
+    ) -> Result<(), EngineError> {
+        self.run(on, env, |ctx| progress::adopt(ctx, membership).map(|()| Reply::Null)).map(drop)
+    }
+
+    /// The pulls for a shard of another site that has these slots.
+    ///
+    /// # Errors
+    /// As `adopt_sites`.
+    pub fn pulls(
+        &mut self,
+        on: &mut LeaderContext<'_>,
+        env: Env,
+        source: SiteId,
+        slots: SlotRange,
+    ) -> Result<Vec<Pull>, EngineError> {
+        self.in_site(on, env, |ctx| page::pulls(ctx, source, slots.into()))
+    }
+
+    /// Merges a page. Returns false if it is not at the cursor, or not from a member.
+    ///
+    /// # Errors
+    /// As `adopt_sites`.
+    pub fn merge_page(&mut self, on: &mut LeaderContext<'_>, env: Env, page: &Page) -> Result<bool, EngineError> {
+        self.in_site(on, env, |ctx| merge::merge_page(ctx, page))
+    }
+
+    /// Stops the site after [`Answer::RolledBack`]. A deposed leader may get that answer too, but cannot commit this.
+    ///
+    /// # Errors
+    /// As `adopt_sites`.
+    pub fn note_rollback(&mut self, on: &mut LeaderContext<'_>, env: Env) -> Result<(), EngineError> {
+        self.in_site(on, env, |ctx| ctx.txn().map(|txn| txn.change_progress(|progress| progress.is_rolled_back = true)))
+    }
+
+    /// Does a site's background work on about `max` cells. Returns whether more is left.
+    ///
+    /// # Errors
+    /// As `adopt_sites`.
+    pub fn sweep_cells(&mut self, on: &mut LeaderContext<'_>, env: Env, max: usize) -> Result<bool, EngineError> {
+        self.in_site(on, env, |ctx| sweep::step(ctx, max))
+    }
+
+    /// Runs `work` if the shard is part of a site.
+    fn in_site<T: Default>(
+        &mut self,
+        on: &mut LeaderContext<'_>,
+        env: Env,
+        work: impl FnOnce(&mut Ctx<'_>) -> Outcome<T>,
+    ) -> Result<T, EngineError> {
+        let mut result = T::default();
+        let evaluated = self.run(on, env, |ctx| {
+            if ctx.journal.is_recording() {
+                result = work(ctx)?;
+            }
+            Ok(Reply::Null)
+        })?;
+        debug_assert_eq!(evaluated.reply, Reply::Null, "no write that another site has accepted is refused");
+        Ok(result)
+    }
+}

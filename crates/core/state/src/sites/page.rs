@@ -1,0 +1,246 @@
+//! Pulls, and the pages of the feed that answer them.
+
+use super::cells::KeyCells;
+use super::progress::{Cursor, Numbering, Progress, Report, Slots, decode};
+use super::records::{self, NUMBERING_KEY, Place, epoch_key, index_start, number_of_index};
+use super::settings::{self, Setting, Stamp};
+use crate::ctx::Ctx;
+use crate::directory::Directory;
+use crate::env::{Env, Layout};
+use crate::read::reader;
+use crate::records::{Kind, damaged};
+use crate::reply::{Outcome, Stop};
+use bytes::Bytes;
+use crdt::{Cell, SiteId};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use stdx::Rng;
+use storage::{EngineError, View};
+
+/// A page ends at this size, in bytes; one cell may exceed it.
+const PAGE_BYTES: usize = 256 << 10;
+/// For each cell that a page may hold, so many records of the feed are read. Most may be the asker's own changes.
+const SCANNED_PER_CELL: usize = 2;
+
+/// Asks another site for its changes.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Pull {
+    /// The asker's site.
+    #[prost(uint32, tag = "1")]
+    pub site: SiteId,
+    /// The slots.
+    #[prost(message, required, tag = "2")]
+    pub slots: Slots,
+    /// The asker's cursor for them.
+    #[prost(message, required, tag = "3")]
+    pub cursor: Cursor,
+    /// The last report that it has.
+    #[prost(message, optional, tag = "4")]
+    pub(super) report: Option<Report>,
+    /// The stamps of its settings.
+    #[prost(message, repeated, tag = "5")]
+    pub(super) stamps: Vec<Stamp>,
+    /// The asker's time.
+    #[prost(uint64, tag = "6")]
+    pub sent_ms: u64,
+}
+
+/// The cells between two cursors, in their present state.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Page {
+    /// The source's site.
+    #[prost(uint32, tag = "1")]
+    pub site: SiteId,
+    /// The slots of the pull.
+    #[prost(message, required, tag = "2")]
+    pub slots: Slots,
+    /// The cursor before it.
+    #[prost(message, required, tag = "3")]
+    pub from: Cursor,
+    /// The cursor after it.
+    #[prost(message, required, tag = "4")]
+    pub to: Cursor,
+    /// The cells, by key.
+    #[prost(message, repeated, tag = "5")]
+    pub keys: Vec<KeyChange>,
+    /// Set if it reaches the end of the feed.
+    #[prost(message, optional, tag = "6")]
+    pub report: Option<Report>,
+    /// The settings that are newer than the asker's.
+    #[prost(message, repeated, tag = "7")]
+    pub(super) settings: Vec<Setting>,
+    /// By the asker's clock, it was made no earlier.
+    #[prost(uint64, tag = "8")]
+    pub made_ms: u64,
+}
+
+/// Cells of one key. The head always comes along, so that no member appears without its deadline.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct KeyChange {
+    /// The database.
+    #[prost(uint32, tag = "1")]
+    pub db: u32,
+    /// The slot.
+    #[prost(uint32, tag = "2")]
+    pub slot: u32,
+    /// The key.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: Bytes,
+    /// The encoded head cell.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub head: Bytes,
+    /// Member cells.
+    #[prost(message, repeated, tag = "5")]
+    pub members: Vec<MemberChange>,
+}
+
+/// The cell of a field or member.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct MemberChange {
+    /// 0 in a hash, 1 in a set, 2 in a sorted set.
+    #[prost(uint32, tag = "1")]
+    pub collection: u32,
+    /// The field or member.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub name: Bytes,
+    /// The encoded cell.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub cell: Bytes,
+}
+
+/// What a source makes of a pull.
+#[derive(Debug)]
+pub enum Answer {
+    /// It does not exchange these slots with that site, or not yet.
+    Refused,
+    /// Its history does not contain the cursor.
+    RolledBack,
+    /// The next page.
+    Page(Page),
+}
+
+impl Pull {
+    /// Whether a page tells the asker more than the time.
+    #[must_use]
+    pub fn learns_from(&self, page: &Page) -> bool {
+        let news = |report: Option<Report>| report.map(|report| (report.acked, report.version));
+        page.to != self.cursor || !page.settings.is_empty() || news(page.report) != news(self.report)
+    }
+
+    /// Makes it the pull for the page after this one.
+    pub fn pass(&mut self, page: &Page) {
+        self.cursor = page.to;
+        self.stamps.clear();
+    }
+}
+
+pub(super) fn pulls(ctx: &mut Ctx<'_>, source: SiteId, slots: Slots) -> Outcome<Vec<Pull>> {
+    let (progress, stamps, sent_ms) = (ctx.txn()?.site().progress.clone(), settings::stamps(ctx)?, ctx.env.now_ms);
+    let links = progress.links.iter().filter(|link| link.site == source && progress.exchanges_with(source));
+    let pulls = links.filter_map(|link| {
+        let slots = link.slots.overlap(slots)?.overlap(progress.membership.slots)?;
+        Some(Pull {
+            site: progress.membership.site,
+            slots,
+            cursor: link.cursor,
+            report: link.report,
+            stamps: stamps.clone(),
+            sent_ms,
+        })
+    });
+    Ok(pulls.collect())
+}
+
+/// Answers a pull with at most `max` cells. `view` is applied state, and `stamp_ms` the time of its last entry.
+///
+/// # Errors
+/// When the engine cannot read.
+pub fn answer(
+    view: &dyn View,
+    directory: &Directory,
+    stamp_ms: u64,
+    pull: &Pull,
+    max: usize,
+) -> Result<Answer, EngineError> {
+    let serves =
+        |progress: &Progress| progress.exchanges_with(pull.site) && progress.membership.slots.covers(pull.slots);
+    let Some(progress) = Progress::read(view)?.filter(serves) else { return Ok(Answer::Refused) };
+    let (now, seen): (Numbering, _) = (decode(view.get(&NUMBERING_KEY)?)?.unwrap_or_default(), pull.cursor.seen);
+    let then =
+        if seen.epoch == now.epoch { now } else { decode(view.get(&epoch_key(seen.epoch))?)?.unwrap_or_default() };
+    if seen.last > then.last {
+        return Ok(Answer::RolledBack);
+    }
+    let rng = &mut Rng::new(0);
+    let ctx = &mut reader(view, directory, Env::at(0, Layout::Colocated), rng);
+    let read = read_cells(ctx, &progress, pull, max).and_then(|cells| Ok((cells, settings::newer(ctx, &pull.stamps)?)));
+    let ((keys, next), settings) = read.map_err(|stop| match stop {
+        Stop::Engine(error) => error,
+        Stop::Reply(_) => damaged("a cell does not match its visible record"),
+    })?;
+    let acked = progress.links_in(pull.slots).filter(|link| link.site == pull.site).map(|link| link.complete).min();
+    let report = Report { acked: acked.unwrap_or(0), time_ms: stamp_ms, version: progress.membership.version };
+    Ok(Answer::Page(Page {
+        site: progress.membership.site,
+        slots: pull.slots,
+        from: pull.cursor,
+        to: Cursor { number: next.map_or(now.last, |next| next - 1), seen: now },
+        keys,
+        report: next.is_none().then_some(report),
+        settings,
+        made_ms: pull.sent_ms,
+    }))
+}
+
+/// The cells after the pull's cursor, and the number of the next one in the feed.
+fn read_cells(
+    ctx: &mut Ctx<'_>,
+    progress: &Progress,
+    pull: &Pull,
+    max: usize,
+) -> Outcome<(Vec<KeyChange>, Option<u64>)> {
+    let start = index_start(Kind::Feed, pull.cursor.number.saturating_add(1));
+    let records::Scanned { records, mut next } =
+        records::scan(ctx, &start, &[Kind::Feed as u8 + 1], max * SCANNED_PER_CELL)?;
+    let (mut keys, mut opened, mut count, mut bytes) = (Vec::<KeyChange>::new(), BTreeMap::new(), 0, 0);
+    for (index, mut record) in records {
+        if count >= max || bytes >= PAGE_BYTES {
+            next = Some(index);
+            break;
+        }
+        let holder = record.split_to(size_of::<SiteId>().min(record.len()));
+        let place = Place::of(&record)?;
+        if *holder == pull.site.to_be_bytes() || !(pull.slots.start..=pull.slots.end).contains(&place.slot().into()) {
+            continue;
+        }
+        (count, bytes) = (count + 1, bytes + record.len());
+        let (at, cells) = match opened.entry(place.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let mut cells = KeyCells::read(ctx, progress, place.clone())?;
+                cells.load_string(ctx)?;
+                let head = encode(&cells.head, &mut bytes);
+                keys.push(KeyChange {
+                    db: place.db(),
+                    slot: place.slot().into(),
+                    key: place.key(),
+                    head,
+                    members: Vec::new(),
+                });
+                new.insert((keys.len() - 1, Box::new(cells)))
+            }
+        };
+        if let Some((collection, name)) = place.member_of(&record) {
+            let cell = encode(&cells.member(ctx, collection, &name)?, &mut bytes);
+            keys[*at].members.push(MemberChange { collection: collection as u32, name, cell });
+        }
+    }
+    Ok((keys, next.as_deref().map(number_of_index)))
+}
+
+fn encode(cell: &Cell, page_bytes: &mut usize) -> Bytes {
+    let mut out = Vec::with_capacity(256);
+    cell.put(&mut out);
+    *page_bytes += out.len();
+    out.into()
+}

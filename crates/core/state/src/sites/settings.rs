@@ -1,0 +1,121 @@
+//! What a namespace stores beside its keys: its function libraries, and its CONFIG parameters. Each of the two travels as a whole,
+//! and the later change wins.
+
+use super::progress::decode;
+use super::records::{self, stamp_key};
+use crate::ctx::Ctx;
+use crate::eviction::{self, BUDGET_KEY, Budget};
+use crate::notifications::NotifyFlags;
+use crate::records::{Kind, System, system_key};
+use crate::reply::Outcome;
+use crate::txn::decode_number;
+use bytes::Bytes;
+use command::SlotRange;
+use crdt::SiteId;
+use prost::Message;
+
+// Persisted.
+const FUNCTIONS: u8 = 0;
+const CONFIG: u8 = 1;
+
+/// Orders the changes of a setting.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub(super) struct Stamp {
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
+    #[prost(uint32, tag = "2")]
+    pub site: SiteId,
+}
+
+/// A setting in a page.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Setting {
+    #[prost(uint32, tag = "1")]
+    pub which: u32,
+    #[prost(message, required, tag = "2")]
+    pub stamp: Stamp,
+    /// The keys and values of its records, in turn.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub records: Vec<Bytes>,
+}
+
+/// The setting that a command changes.
+pub(super) fn changed_by(command: &str) -> Option<u8> {
+    command.starts_with("function|").then_some(FUNCTIONS).or((command == "config|set").then_some(CONFIG))
+}
+
+fn stamp(ctx: &Ctx<'_>, which: u8) -> Outcome<Stamp> {
+    Ok(decode(ctx.get(&stamp_key(which))?)?.unwrap_or_default())
+}
+
+pub(super) fn stamps(ctx: &Ctx<'_>) -> Outcome<Vec<Stamp>> {
+    Ok(vec![stamp(ctx, FUNCTIONS)?, stamp(ctx, CONFIG)?])
+}
+
+pub(super) fn note_change(ctx: &mut Ctx<'_>, which: u8) -> Outcome<()> {
+    let (time_ms, txn) = (ctx.env.now_ms.max(stamp(ctx, which)?.time_ms + 1), ctx.txn()?);
+    let stamp = Stamp { time_ms, site: txn.site().progress.membership.site };
+    txn.put(stamp_key(which), stamp.encode_to_vec().into());
+    Ok(())
+}
+
+/// Stamps the settings that the shard had before it became part of a site.
+pub(super) fn note_existing(ctx: &mut Ctx<'_>) -> Outcome<()> {
+    let (budget, usual) = (eviction::budget(ctx)?, Budget::default());
+    let is_limited = (budget.limit, budget.policy, budget.samples) != (usual.limit, usual.policy, usual.samples);
+    if is_limited || ctx.txn()?.notified()? != NotifyFlags::default() {
+        note_change(ctx, CONFIG)?;
+    }
+    if read(ctx, FUNCTIONS)?.is_empty() { Ok(()) } else { note_change(ctx, FUNCTIONS) }
+}
+
+fn read(ctx: &Ctx<'_>, which: u8) -> Outcome<Vec<(Bytes, Bytes)>> {
+    if which == FUNCTIONS {
+        return Ok(records::scan(ctx, &[Kind::Library as u8], &[Kind::Library as u8 + 1], usize::MAX)?.records);
+    }
+    let notified = Bytes::copy_from_slice(&system_key(System::Notifications));
+    let budget = ctx.get(&BUDGET_KEY)?.unwrap_or_else(|| Budget::default().encode());
+    Ok(vec![
+        (Bytes::from_static(&BUDGET_KEY), budget),
+        (notified.clone(), ctx.get(&notified)?.unwrap_or(Bytes::from_static(&[0; 8]))),
+    ])
+}
+
+/// The settings that are newer than these stamps.
+pub(super) fn newer(ctx: &Ctx<'_>, known: &[Stamp]) -> Outcome<Vec<Setting>> {
+    let mut newer = Vec::new();
+    for (which, known) in [FUNCTIONS, CONFIG].into_iter().zip(known) {
+        let stamp = stamp(ctx, which)?;
+        if stamp > *known {
+            let records = read(ctx, which)?.into_iter().flat_map(<[Bytes; 2]>::from).collect();
+            newer.push(Setting { which: which.into(), stamp, records });
+        }
+    }
+    Ok(newer)
+}
+
+pub(super) fn merge(ctx: &mut Ctx<'_>, setting: &Setting) -> Outcome<()> {
+    let which = setting.which as u8;
+    if setting.stamp <= stamp(ctx, which)? {
+        return Ok(());
+    }
+    ctx.txn()?.put(stamp_key(which), setting.stamp.encode_to_vec().into());
+    match (which, &setting.records[..]) {
+        (FUNCTIONS, records) => {
+            let (old, txn) = (read(ctx, FUNCTIONS)?, ctx.txn()?);
+            old.into_iter().for_each(|(key, _)| txn.delete(key));
+            records.chunks_exact(2).for_each(|record| txn.put(record[0].clone(), record[1].clone()));
+            Ok(())
+        }
+        (CONFIG, [_, budget, _, notified]) => {
+            let (theirs, mut own, txn) = (Budget::decode(budget.clone())?, eviction::budget(ctx)?, ctx.txn()?);
+            let slots = txn.site().progress.membership.slots;
+            txn.set_notified(NotifyFlags(decode_number(notified)?));
+            (own.policy, own.samples) = (theirs.policy, theirs.samples);
+            own.set_limit(theirs.limit, 1);
+            own.share_by(SlotRange { start: slots.start as u16, end: slots.end as u16 });
+            eviction::set_budget(ctx, own)
+        }
+        _ => Ok(()),
+    }
+}

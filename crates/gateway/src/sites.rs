@@ -1,0 +1,100 @@
+//! A connection in an available namespace. It keeps its site: a write cannot be resent to another, which lacks the stored reply.
+
+use crate::commands::{error, text};
+use crate::connection::{ConnectionState, served_by};
+use crate::context::{Context, Gateway};
+use cluster::{ClusterMap, Consistency, NamespaceId, SiteState};
+use command::{Command, Reply};
+use node::RouteTable;
+use std::time::Duration;
+use stdx::Mono;
+
+/// The level of reads at a site's leader.
+pub(crate) const AVAILABLE: &str = "available";
+
+/// A connection's view of its site.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SiteView {
+    /// `None` if the site was removed.
+    state: Option<SiteState>,
+    allows_conditions: bool,
+}
+
+impl SiteView {
+    pub const REMOVED: SiteView = SiteView { state: None, allows_conditions: false };
+
+    /// `None` in a strong namespace.
+    pub fn of(map: &ClusterMap, id: NamespaceId) -> Option<SiteView> {
+        Some(SiteView {
+            allows_conditions: map.sites(id)?.allows_conditions,
+            state: map.site(id).map(|site| site.state),
+        })
+    }
+
+    pub fn serves(self) -> bool {
+        self.state == Some(SiteState::Serving)
+    }
+}
+
+impl Gateway {
+    /// The copy of a namespace that a new connection gets.
+    #[must_use]
+    pub fn copy_for(&self, namespace: NamespaceId, table: &RouteTable, now: Mono) -> NamespaceId {
+        table.copy_for(namespace, self.node, now, self.leader_wait())
+    }
+
+    fn leader_wait(&self) -> Duration {
+        Duration::from_millis(self.leader_wait_ms.into())
+    }
+}
+
+/// The site that a login of `NAMESPACE@SITE/USER` names.
+pub(crate) fn named_site(map: &ClusterMap, namespace: NamespaceId, name: &str) -> Result<NamespaceId, Reply> {
+    let shown = stdx::escape(name);
+    match map.sites(namespace).and_then(|sites| sites.find(name)) {
+        Some(id) if map.site(id).is_some_and(|site| site.state == SiteState::Joining) => {
+            Err(error(format!("TRYAGAIN site '{shown}' is still copying the data")))
+        }
+        Some(id) => Ok(id),
+        None => Err(error(format!("NONAMESPACE the namespace has no site '{shown}'"))),
+    }
+}
+
+/// Refuses a level that no site can meet.
+pub(crate) fn check_level(level: Consistency) -> Result<(), Reply> {
+    if matches!(level, Consistency::Session | Consistency::Eventual) {
+        return Ok(());
+    }
+    Err(error(format!(
+        "NOMERGE an available namespace cannot serve {level} reads, since other sites write without it; use available, session or eventual"
+    )))
+}
+
+impl ConnectionState {
+    /// The ID of its site, in an available namespace.
+    #[must_use]
+    pub fn site(&self) -> Option<NamespaceId> {
+        self.site.map(|_| self.namespace)
+    }
+
+    /// Checks that the site can serve a command. If a new connection would get another site, this one is closed without a
+    /// reply, so that its client connects again.
+    pub(crate) fn check_site(&mut self, site: SiteView, command: &Command, cx: Context<'_>) -> Result<(), Reply> {
+        let has_failed = || {
+            cx.table.is_site_down(self.namespace, cx.now, cx.gateway.leader_wait())
+                && cx.gateway.copy_for(self.namespace, cx.table, cx.now) != self.namespace
+        };
+        if site.state.is_none() || (!self.is_site_named && (!site.serves() || has_failed())) {
+            (self.close, self.mute) = (true, !self.is_over_http);
+            return Err(Reply::error("TRYAGAIN the site of this connection no longer serves"));
+        }
+        let level = self.inherited_level().filter(|_| command.spec.is_readonly() && served_by(command.spec).is_data());
+        level.map_or(Ok(()), check_level)?;
+        command.check_merges(site.allows_conditions)
+    }
+
+    /// `POLDER SITE`.
+    pub(crate) fn site_name(&self, cx: Context<'_>) -> Reply {
+        cx.table.map.site(self.namespace).map_or(Reply::Null, |site| text(site.name.clone()))
+    }
+}
