@@ -1,7 +1,7 @@
 //! Admin commands: changes of the cluster map. Nodes send each other further ones, which are not part of the API.
 
 use cluster::scaling::Policy;
-use cluster::{AdminCommand, ClusterVersion, Retention};
+use cluster::{AdminCommand, ClusterVersion, Retention, SiteChange};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +44,23 @@ pub enum Command {
         namespace: String,
         /// The regions. Empty means any.
         regions: Vec<String>,
+    },
+    /// Adds a site to an available namespace. It serves once it has copied the data.
+    AddSite {
+        /// The namespace.
+        namespace: String,
+        /// A region or zone.
+        site: String,
+    },
+    /// Removes a site with its copy of the data, once another site has its writes. A joining or detached site goes at once.
+    RemoveSite {
+        /// The namespace.
+        namespace: String,
+        /// The site's name or ID. A detached site is found only by its ID.
+        site: String,
+        /// Whether to remove it at once, and lose the writes that no other site has.
+        #[serde(default)]
+        force: bool,
     },
     /// Moves the replicas of a shard. Placement may move them again unless it is paused.
     Place {
@@ -136,6 +153,10 @@ impl From<Command> for AdminCommand {
                 AdminCommand::ConstrainRegions { namespace, regions: regions.into_iter().collect() }
             }
             Command::Place { shard, replicas, epoch } => AdminCommand::Place { shard, replicas, epoch },
+            Command::AddSite { namespace, site } => AdminCommand::Sites { change: SiteChange::Add { namespace, site } },
+            Command::RemoveSite { namespace, site, force } => {
+                AdminCommand::Sites { change: SiteChange::Remove { namespace, site, force } }
+            }
             Command::Pause {} => AdminCommand::Pause,
             Command::Resume {} => AdminCommand::Resume,
             Command::Split { shard, at } => AdminCommand::Split { shard, at },

@@ -45,6 +45,7 @@ mod restore;
 mod restore_job;
 mod service;
 mod session;
+mod site;
 mod slow;
 mod standby;
 mod stats;
@@ -118,6 +119,7 @@ pub use service::{
     ServiceHealth, ServiceInstance, ServiceList, ServiceQuery, ServiceSummary, SetMaintenance,
 };
 pub use session::{BeginOidcLogin, CreateSession, NewSession, OidcCallback, OidcRedirect, SESSION_HEADER, Session};
+pub use site::{Conditions, Site, SitePeer, SiteState};
 pub use slow::{SlowRequest, SlowRequests, Stage};
 pub use standby::{
     ArrangeStandby, CHECKPOINT_BYTES_MAX, ClaimStandbyShard, CompareDrill, ComparedPage, KeptShard, Opaque,

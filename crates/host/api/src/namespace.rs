@@ -1,5 +1,6 @@
 //! Namespaces.
 
+use crate::{Conditions, Site};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use std::fmt;
@@ -94,6 +95,12 @@ pub struct CreateNamespace {
     /// A port of its own. Nodes that share a host take consecutive ports. 0 means none.
     #[serde(default)]
     pub port: Option<u16>,
+    /// 2 to 8 regions or zones that each hold a full copy and take writes. Empty means a strong namespace.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sites: Vec<String>,
+    /// With sites: what becomes of conditional writes. The default is `refuse`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<Conditions>,
 }
 
 /// Changes of a namespace. Absent fields keep their values.
@@ -117,6 +124,12 @@ pub struct UpdateNamespace {
     /// A port of its own. 0 or null removes it.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "null_clears")]
     pub port: Option<u16>,
+    /// Turns a strong namespace into an available one with these sites. This cannot be undone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sites: Option<Vec<String>>,
+    /// With sites: what becomes of conditional writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<Conditions>,
 }
 
 fn null_clears<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
@@ -144,13 +157,28 @@ pub struct Namespace {
     pub consistency: String,
     /// Its own port, on the first node of each host.
     pub port: Option<u16>,
-    /// Its shards, in slot order.
+    /// Its shards, by site and in slot order.
     pub shards: Vec<NamespaceShard>,
     /// Where clients reach it.
     pub endpoints: Vec<Endpoint>,
     /// A change of its number of shards that has not completed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resize: Option<NamespaceResize>,
+    /// Its sites, oldest first, if it is an available namespace.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sites: Vec<Site>,
+    /// With sites: what becomes of conditional writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<Conditions>,
+}
+
+impl Namespace {
+    /// The number of shards of one full copy: that of its oldest serving site, if it has sites.
+    #[must_use]
+    pub fn shards_per_copy(&self) -> usize {
+        let site = self.sites.iter().find(|site| site.state == crate::SiteState::Serving).map(|site| site.id);
+        self.shards.iter().filter(|shard| shard.site_id == site).count()
+    }
 }
 
 /// A change of a namespace's number of shards.
@@ -175,6 +203,12 @@ pub struct NamespaceShard {
     pub replicas: Vec<u64>,
     /// The leading node, if one is known.
     pub leader: Option<u64>,
+    /// The name of its site, in an available namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
+    /// The ID of that site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site_id: Option<u32>,
 }
 
 /// Where one node serves a namespace.

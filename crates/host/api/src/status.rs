@@ -33,6 +33,9 @@ pub struct Status {
     pub nodes: Vec<NodeStatus>,
     /// The shards.
     pub shards: Vec<ShardStatus>,
+    /// The sites of each available namespace.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sites: BTreeMap<String, Vec<crate::Site>>,
     /// The answering node's transport security. Absent in releases without TLS.
     pub tls: Option<TlsStatus>,
 }
@@ -145,6 +148,9 @@ pub struct ShardStatus {
     pub commit: u64,
     /// Whether the answering node holds a replica.
     pub hosted: Option<bool>,
+    /// The name of its site, in an available namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
 }
 
 impl ShardStatus {

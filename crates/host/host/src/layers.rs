@@ -135,6 +135,8 @@ fn request(name: &str) -> CreateNamespace {
         regions: Vec::new(),
         consistency: None,
         port: None,
+        sites: Vec::new(),
+        conditions: None,
     }
 }
 

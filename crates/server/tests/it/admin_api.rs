@@ -29,6 +29,8 @@ fn single(name: &str) -> CreateNamespace {
         regions: Vec::new(),
         consistency: None,
         port: None,
+        sites: Vec::new(),
+        conditions: None,
     }
 }
 

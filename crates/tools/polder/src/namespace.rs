@@ -1,13 +1,14 @@
 //! `polder namespace`: the tenants of a cluster.
 
 mod resize;
+pub mod sites;
 
 use crate::admin::{self, Failure, Output, call};
-use crate::cli::{HistoryArgs, ListingArgs, NamespaceCommand, SettingsArgs};
+use crate::cli::{ConfirmArgs, HistoryArgs, ListingArgs, NamespaceCommand, SettingsArgs};
 use crate::cluster::names;
 use crate::confirm::Confirmation;
 use crate::shell::quote;
-use crate::table::{align, row, table};
+use crate::table::{add_column, align, row, table};
 use api::{Client, Command, CreateNamespace, Layout, Namespace, UpdateNamespace, UpdateQuota};
 use serde_json::json;
 use server::EtcdLimits;
@@ -29,7 +30,9 @@ pub fn run(args: ListingArgs<NamespaceCommand>) -> Result<Output, Failure> {
             check_history(layout, settings.history)?;
             let (replicas, regions, consistency, port) =
                 (settings.replicas, constraint(settings.regions)?, settings.consistency, settings.port);
-            let request = CreateNamespace { name, layout, shards, replicas, regions, consistency, port };
+            let (sites, conditions) = (settings.sites, settings.conditions);
+            let request =
+                CreateNamespace { name, layout, shards, replicas, regions, consistency, port, sites, conditions };
             let created = call(client, |client| client.create_namespace(&request))?;
             if settings.history.is_given() {
                 set_history(client, &created, settings.history)?;
@@ -42,16 +45,23 @@ pub fn run(args: ListingArgs<NamespaceCommand>) -> Result<Output, Failure> {
             Output { text: render_list(&list.namespaces), json: json!(list) }
         }
         NamespaceCommand::Show { name } => describe(call(client, |client| client.namespace(&name))?)?,
-        NamespaceCommand::Set { name, resize, settings, anywhere, limits } => {
+        NamespaceCommand::Set { name, resize, settings, anywhere, limits, yes } => {
             if let Some(shards) = resize.shards.filter(|_| resize.dry_run) {
                 return resize::preview(client, &name, shards);
+            }
+            let converts = !settings.sites.is_empty();
+            let confirmation = Confirmation { args: ConfirmArgs { dry_run: resize.dry_run, yes }, as_json: args.json };
+            if converts && let Some(dry_run) = sites::confirm_conversion(client, &name, &settings, confirmation)? {
+                return Ok(dry_run);
             }
             let changed = set(client, &name, resize.shards, settings, anywhere, &limits.request())?;
             describe(match resize.shards.filter(|_| !resize.no_wait) {
                 Some(shards) => resize::follow(client, changed, shards)?,
+                None if converts && !resize.no_wait => sites::follow(client, changed, |_| true)?,
                 None => changed,
             })?
         }
+        NamespaceCommand::Site(command) => sites::run(client, command, args.json)?,
         NamespaceCommand::Delete { name, accept_data_loss, confirm } => {
             let confirmation = Confirmation { args: confirm, as_json: args.json }.accepted(accept_data_loss);
             if !confirmation.args.yes && !confirm.dry_run && !confirmation.asks() {
@@ -87,10 +97,12 @@ fn set(
 ) -> Result<Namespace, Failure> {
     let has_quota = *quota != UpdateQuota::default();
     if settings == SettingsArgs::default() && shards.is_none() && !anywhere && !has_quota {
-        let flags = "--shards, --replicas, --region, --consistency, --port, --history or --revisions";
+        let flags =
+            "--shards, --replicas, --region, --consistency, --port, --site, --conditions, --history or --revisions";
         return Err(Failure::usage(format!("name a change: {flags}\n    `polder quota set` changes limits")));
     }
-    let SettingsArgs { replicas, regions, consistency, port, history } = settings;
+    let SettingsArgs { replicas, regions, consistency, port, sites, conditions, history } = settings;
+    let sites = Some(sites).filter(|sites| !sites.is_empty());
     let regions = Some(regions).filter(|regions| anywhere || !regions.is_empty()).map(constraint).transpose()?;
     if history.is_given() {
         let namespace = call(client, |client| client.namespace(name))?;
@@ -100,7 +112,7 @@ fn set(
     if has_quota {
         call(client, |client| client.update_namespace_quota(name, quota))?;
     }
-    let request = UpdateNamespace { shards, replicas, regions, consistency, port };
+    let request = UpdateNamespace { shards, replicas, regions, consistency, port, sites, conditions };
     call(client, |client| client.update_namespace(name, &request))
 }
 
@@ -182,7 +194,7 @@ fn render_list(namespaces: &[Namespace]) -> String {
         row([
             &n.name,
             &layout_name(n.layout),
-            &n.shards.len(),
+            &n.shards_per_copy(),
             &n.replicas,
             &regions(n),
             &n.consistency,
@@ -190,11 +202,13 @@ fn render_list(namespaces: &[Namespace]) -> String {
             &state(n),
         ])
     }));
+    let site_names = |n: &Namespace| Vec::from_iter(n.sites.iter().map(|site| site.name.as_str())).join(",");
+    add_column(&mut rows, "sites", namespaces.iter().map(site_names));
     table(&rows)
 }
 
 fn show(namespace: &Namespace, tls: Option<&str>) -> Output {
-    let settings = [
+    let mut settings = vec![
         row([&"namespace", &namespace.name]),
         row([&"state", &state(namespace)]),
         row([&"layout", &layout_name(namespace.layout)]),
@@ -203,6 +217,8 @@ fn show(namespace: &Namespace, tls: Option<&str>) -> Output {
         row([&"consistency", &namespace.consistency]),
         row([&"port", &port(namespace)]),
     ];
+    let rule = |conditions| if conditions == api::Conditions::Site { "site" } else { "refuse" };
+    settings.extend(namespace.conditions.map(|conditions| row([&"conditions", &rule(conditions)])));
     let mut shards = vec![row([&"shard", &"slots", &"leader", &"replicas"])];
     for shard in &namespace.shards {
         let leader = shard.leader.map_or_else(|| "unknown".to_owned(), |id| format!("n{id}"));
@@ -214,7 +230,11 @@ fn show(namespace: &Namespace, tls: Option<&str>) -> Output {
             &names('n', &shard.replicas),
         ]));
     }
+    add_column(&mut shards, "site", namespace.shards.iter().map(|shard| shard.site.clone().unwrap_or_default()));
     let mut sections = vec![align(&settings), align(&shards)];
+    if !namespace.sites.is_empty() {
+        sections.insert(1, sites::render([(&namespace.name, &namespace.sites)]));
+    }
     sections.extend(resize::obstacle(namespace).map(|obstacle| vec![format!("Warning: {obstacle}")]));
     if !namespace.endpoints.is_empty() {
         let mut nodes = vec![row([&"node", &"shared port", &"own port"])];

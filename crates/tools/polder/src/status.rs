@@ -3,7 +3,7 @@
 use crate::admin::{self, Failure};
 use crate::cli::{EXIT_FAILED, EXIT_NO_LEADER, StatusArgs, print};
 use crate::cluster::names;
-use crate::table::{align, or_dash, row};
+use crate::table::{add_column, align, or_dash, row};
 use api::{Client, Evidence, NodeStatus, Status};
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -76,8 +76,13 @@ fn render(status: &Status) -> String {
         let replicas = names('n', &s.replicas);
         shards.push(row([&format!("s{}", s.id), &s.namespace, &leader, &s.term, &s.commit, &s.applied, &replicas]));
     }
+    add_column(&mut shards, "site", status.shards.iter().map(|shard| shard.site.clone().unwrap_or_default()));
     lines.extend(align(&shards));
     lines.push(String::new());
+    if !status.sites.is_empty() {
+        lines.extend(crate::namespace::sites::render(&status.sites));
+        lines.push(String::new());
+    }
     lines.push(summary(status));
     lines.extend(status.nodes.iter().flat_map(explain));
     // A node that is not ready has its link errors among the reasons.

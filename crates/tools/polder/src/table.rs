@@ -39,6 +39,15 @@ pub fn row<const N: usize>(cells: [&dyn std::fmt::Display; N]) -> Vec<String> {
     cells.iter().map(|cell| stdx::escape(&cell.to_string()).to_string()).collect()
 }
 
+/// Adds a column to a heading and its rows, unless all its cells are empty.
+pub fn add_column(rows: &mut [Vec<String>], heading: &str, cells: impl Iterator<Item = String>) {
+    let cells = Vec::from_iter(cells);
+    if cells.iter().any(|cell| !cell.is_empty()) {
+        let column = [heading].into_iter().chain(cells.iter().map(|cell| or_dash(cell)));
+        rows.iter_mut().zip(column).for_each(|(cells, cell)| cells.extend(row([&cell])));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,6 +10,7 @@ mod placement;
 mod preview;
 mod recovery;
 mod shared_settings;
+mod sites;
 mod stats;
 mod status;
 mod tokens;
@@ -17,6 +18,7 @@ mod unversioned;
 
 use api::Operation::*;
 use api::{Command, ReplicaLogs};
+use cluster::{AdminCommand, SiteChange};
 use feature_backup::Backups;
 use host::admin::access::access_of;
 use host::admin::{Routes, encoded_json};
@@ -36,7 +38,10 @@ pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
     shared_settings::start(backups);
 
     let mut add = routes.with(node);
-    add.json(GetStatus, async |node, _| Ok(status::status(&node)));
+    add.json(GetStatus, async |node, _| {
+        let sites = host::control::sites::gather(&node, |_| true).await;
+        Ok(api::Status { sites, ..status::status(&node) })
+    });
     add.json(GetClusterStats, async |node, request| Ok(stats::gather(&node, &request.scope()).await));
     add.response(GetMap, async |node, _| Ok(encoded_json(node.shared.table().map.to_json())));
     add.json(GetPlan, async |node, _| Ok(placement::current_plan(&node).await));
@@ -44,21 +49,13 @@ pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
     add.empty(RunCommand, async |node, request| {
         let command = request.parse::<Command>()?.into();
         request.caller.require(access_of(&command))?;
-        commands::run(&node, &command).await
+        match &command {
+            AdminCommand::Sites {
+                change: SiteChange::Add { namespace, .. } | SiteChange::Remove { namespace, .. },
+            } => namespaces::change_sites(&node, namespace, &command).await,
+            _ => commands::run(&node, &command).await,
+        }
     });
-
-    add.json(ListNamespaces, async |node, request| {
-        let (mut list, scope) = (namespaces::list(&node), request.scope());
-        list.namespaces.retain(|namespace| scope.has(&namespace.name));
-        Ok(list)
-    });
-    add.json(CreateNamespace, async |node, request| namespaces::create(&node, request.parse()?).await);
-    add.json(GetNamespace, async |node, request| {
-        request.scope().require(&request.name)?;
-        namespaces::get(&node, &request.name)
-    });
-    add.json(UpdateNamespace, async |node, request| namespaces::update(&node, &request.name, request.parse()?).await);
-    add.empty(DeleteNamespace, async |node, request| namespaces::delete(&node, &request.name).await);
 
     add.json(CreateToken, async |node, request| tokens::create_typed(&node, &request.parse()?).await);
     add.json(GetCa, async |node, _| certificates::bundle(&node).await);
@@ -75,4 +72,30 @@ pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
 
     add.pages(unversioned::routes());
     add.doctor(doctor::findings);
+    serve_namespaces(node, routes);
+}
+
+fn serve_namespaces(node: &Arc<Node>, routes: &mut Routes) {
+    let mut add = routes.with(node);
+    add.json(CreateNamespace, async |node, request| namespaces::create(&node, request.parse()?).await);
+    add.empty(DeleteNamespace, async |node, request| namespaces::delete(&node, &request.name).await);
+
+    let mut add = routes.with(&sites::Monitor::start(node));
+    add.json(ListNamespaces, async |monitor, request| {
+        let (mut list, scope) = (namespaces::list(&monitor.node), request.scope());
+        list.namespaces.retain(|namespace| scope.has(&namespace.name));
+        monitor.measure(&mut list.namespaces).await;
+        Ok(list)
+    });
+    add.json(GetNamespace, async |monitor, request| {
+        request.scope().require(&request.name)?;
+        let mut namespace = namespaces::get(&monitor.node, &request.name)?;
+        monitor.measure(std::slice::from_mut(&mut namespace)).await;
+        Ok(namespace)
+    });
+    add.json(UpdateNamespace, async |monitor, request| {
+        let mut namespace = namespaces::update(&monitor.node, &request.name, request.parse()?).await?;
+        monitor.measure(std::slice::from_mut(&mut namespace)).await;
+        Ok(namespace)
+    });
 }

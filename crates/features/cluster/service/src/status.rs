@@ -3,6 +3,7 @@
 use api::{CertificateStatus, NodeStatus, ShardStatus, Status, TlsStatus};
 use host::admin::unready_reasons;
 use host::{Evidence, Node, NodeState, VERSION, clock, redundancy};
+use std::collections::BTreeMap;
 use stdx::NodeId;
 
 const STANDBY: &str = "the cluster is a standby, and serves no clients; `polder backup restore --list` shows its lag";
@@ -42,6 +43,7 @@ pub fn status(node: &Node) -> Status {
             applied: s.applied(),
             commit: s.committed(),
             hosted: Some(s.local.is_some()),
+            site: map.site(s.namespace).map(|site| site.name.clone()),
         })
     });
     let (unready, port_errors) = (unready_reasons(node), node.meters.port_errors.lock().clone());
@@ -58,6 +60,7 @@ pub fn status(node: &Node) -> Status {
         warnings: redundancy::warning(map).into_iter().chain(standby).chain(port_errors).collect(),
         nodes: nodes.collect(),
         shards: shards.collect(),
+        sites: BTreeMap::new(),
         tls: Some(tls_status(node)),
     }
 }

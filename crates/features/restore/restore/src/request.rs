@@ -53,11 +53,11 @@ fn keep_settings(restored: RestoreNamespace, target: &ClusterMap) -> RestoreName
     let Some((id, record)) = target.namespace(&restored.name) else { return restored };
     let retention = target.shards_of(id).next().map(|(_, shard)| shard.retention).unwrap_or_default();
     let settings = UpdateNamespace {
-        shards: None,
         replicas: Some(record.replication_factor),
         regions: Some(record.regions.iter().cloned().collect()),
         consistency: record.consistency.map(|level| level.to_string()),
         port: record.port,
+        ..UpdateNamespace::default()
     };
     let (quota_bytes, history_ms, revisions) = (retention.quota_bytes, retention.history_ms, retention.revisions);
     RestoreNamespace { settings, quota_bytes, history_ms, revisions, ..restored }
@@ -99,14 +99,17 @@ fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> Restore
     let shards: Vec<_> = shards.collect();
     let first = shards.first().and_then(|shard| plan.map.shards.get(&shard.id.0));
     let retention = first.map(|shard| shard.retention).unwrap_or_default();
+    let sites = record.sites.as_ref().filter(|_| target.cluster_version.allows(Feature::Resilience));
     // A factor that only reflects the size of the source gives way to the target's default.
     let system = plan.map.namespace("system").map(|(_, system)| system.replication_factor.min(USUAL_REPLICAS));
     let settings = UpdateNamespace {
         shards: None,
-        replicas: Some(record.replication_factor).filter(|factor| Some(*factor) != system),
+        replicas: Some(record.replication_factor).filter(|factor| sites.is_some() || Some(*factor) != system),
         regions: Some(record.regions.iter().cloned().collect()),
         consistency: record.consistency.map(|level| level.to_string()),
         port: record.port.filter(|_| selection.source == selection.target),
+        sites: sites.map(cluster::Sites::names),
+        conditions: sites.map(api::Conditions::of),
     };
     let count = u16::try_from(shards.len()).unwrap_or(u16::MAX);
     // While the namespace exists, its present rules apply to its older data too.

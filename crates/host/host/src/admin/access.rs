@@ -84,6 +84,7 @@ pub fn access_of(command: &AdminCommand) -> Access {
         | ConstrainRegions { .. } => {}
         Pause | Resume | Split { .. } | Merge { .. } | Scale { .. } | Raise { .. } => {}
         CreateKeyspace { .. } | LimitKeyspace { .. } | CreateNamespace { .. } | SetNamespace { .. } => {}
+        Sites { change: cluster::SiteChange::Add { .. } } => {}
         Audit { .. } => return Access::Guarded(Right::Admin),
         _ => return Access::Cluster(Right::Admin),
     }

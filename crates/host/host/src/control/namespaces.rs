@@ -2,10 +2,11 @@
 //! any of them at once.
 
 use super::commands::{self, MAP_LAG_MAX, poll};
+use super::sites;
 use crate::{Node, clock};
 use api::{
-    CreateNamespace, Endpoint, Error, ErrorCode, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceResize,
-    NamespaceShard, UpdateNamespace,
+    Conditions, CreateNamespace, Endpoint, Error, ErrorCode, NAMESPACE_TIMEOUT, Namespace, NamespaceList,
+    NamespaceResize, NamespaceShard, UpdateNamespace,
 };
 use cluster::{
     AdminCommand, ClusterMap, Consistency, Eligibility, Layout, NamespaceId, NamespaceRecord, NamespaceSettings,
@@ -23,7 +24,7 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// All visible namespaces.
 pub fn list(node: &Node) -> NamespaceList {
     let map = current_map(node);
-    let visible = map.namespaces.iter().filter(|(_, record)| !record.hidden);
+    let visible = map.namespaces.iter().filter(|(_, record)| record.is_listed());
     NamespaceList { namespaces: visible.map(|(id, record)| describe(node, &map, *id, record)).collect() }
 }
 
@@ -36,14 +37,15 @@ pub fn get(node: &Node, name: &str) -> Result<Namespace, Error> {
 
 /// Creates a namespace.
 pub async fn create(node: &Node, request: CreateNamespace) -> Result<Namespace, Error> {
-    let CreateNamespace { name, layout, shards, replicas, regions, consistency, port } = request;
-    let settings = settings(UpdateNamespace { shards: None, replicas, regions: Some(regions), consistency, port })?;
+    let CreateNamespace { name, layout, shards, replicas, regions, consistency, port, sites, conditions } = request;
+    let (regions, sites) = (Some(regions), Some(sites).filter(|sites| !sites.is_empty()));
+    let settings = settings(UpdateNamespace { shards: None, replicas, regions, consistency, port, sites, conditions })?;
     let has_port = settings.port.is_some();
     let command = AdminCommand::CreateNamespace { name: name.clone(), layout: layout.into(), shards, settings };
     let before = commit(node, &name, &command, has_port).await?;
     // A lagging map may still hold a deleted namespace of this name.
     let is_new = |id| !before.namespaces.contains_key(&id);
-    await_everywhere(node, &name, &|map| map.namespace(&name).is_some_and(|(id, _)| is_new(id) && map.is_ready(id)))
+    await_everywhere(node, &name, &|map| map.namespace(&name).is_some_and(|(id, _)| is_new(id) && is_ready(map, id)))
         .await?;
     get(node, &name)
 }
@@ -53,6 +55,9 @@ pub async fn update(node: &Node, name: &str, mut request: UpdateNamespace) -> Re
     let resize = request.shards.take().map(|shards| AdminCommand::Resize { name: name.to_owned(), shards });
     let settings = settings(request)?;
     if let Some(resize) = &resize {
+        if settings.sites.is_some() {
+            return Err(Error::new(ErrorCode::InvalidArgument, "change `shards` and `sites` one after the other"));
+        }
         // A request that is refused changes no setting either.
         catch_up(node).await.after(resize).map_err(|refusal| Error::from(&refusal))?;
     }
@@ -71,7 +76,18 @@ async fn change(node: &Node, name: &str, command: AdminCommand, has_port: bool) 
     let committed = Instant::now();
     // A concurrent change may replace this one before this node has seen it.
     let is_superseded = |map: &ClusterMap| map.version > before.version && committed.elapsed() > MAP_LAG_MAX;
-    await_everywhere(node, name, &|map| is_superseded(map) || map.after(&command) == Ok(None)).await
+    let sites_version = |map: &ClusterMap| Some(map.namespace(name)?.1.sites.as_ref()?.version);
+    let is_applied = |map: &ClusterMap| match map.after(&command) {
+        Ok(after) => after.is_none(),
+        // A change of sites cannot be repeated.
+        Err(_) => sites_version(map) > sites_version(&before),
+    };
+    await_everywhere(node, name, &|map| is_superseded(map) || is_applied(map)).await
+}
+
+/// Adds or removes a site. It joins or leaves in the background.
+pub async fn change_sites(node: &Node, name: &str, command: &AdminCommand) -> Result<(), Error> {
+    change(node, name, command.clone(), false).await
 }
 
 /// Deletes a namespace and its data.
@@ -88,7 +104,7 @@ fn current_map(node: &Node) -> Arc<ClusterMap> {
 
 /// Checks the settings of a request, and converts them for the cluster map.
 pub fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
-    let UpdateNamespace { shards: None, replicas, regions, consistency, port } = request else {
+    let UpdateNamespace { shards: None, replicas, regions, consistency, port, sites, conditions } = request else {
         return Err(Error::new(ErrorCode::InvalidArgument, "`shards` applies only to a namespace that exists"));
     };
     let consistency = consistency.map(|text| text.parse::<Consistency>()).transpose();
@@ -101,7 +117,8 @@ pub fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
         regions: regions.map(|regions| regions.into_iter().collect()),
         consistency,
         port,
-        ..NamespaceSettings::default()
+        sites,
+        allows_conditions: conditions.map(|conditions| conditions == Conditions::Site),
     })
 }
 
@@ -206,16 +223,33 @@ fn listen_address(node: &Node, layout: Layout) -> SocketAddr {
     }
 }
 
+/// Whether the shards that serve clients have elected their first leaders.
+fn is_ready(map: &ClusterMap, id: NamespaceId) -> bool {
+    map.sites(id).map_or_else(|| map.is_ready(id), |sites| sites.serving().all(|(site, _)| map.is_ready(site)))
+}
+
+fn describe_resize(map: &ClusterMap, copies: &[NamespaceId]) -> Option<NamespaceResize> {
+    let resizes = copies.iter().filter_map(|id| {
+        let wanted = &map.namespaces.get(id)?.resize.as_ref()?.first_slots;
+        let present = map.shards_of(*id).map(|(_, shard)| shard.slots.start).collect();
+        let steps_left = wanted.symmetric_difference(&present).count() as u32;
+        Some(NamespaceResize { shards: wanted.len() as u32, steps_left, paused: map.placement_paused })
+    });
+    resizes.reduce(|sum, next| NamespaceResize { steps_left: sum.steps_left + next.steps_left, ..sum })
+}
+
 fn describe(node: &Node, map: &ClusterMap, id: NamespaceId, record: &NamespaceRecord) -> Namespace {
-    let table = node.shared.table();
-    let shards = map.shards_of(id).map(|(shard, placed)| NamespaceShard {
+    let (table, copies) = (node.shared.table(), sites::copies(map, id));
+    let shards = copies.iter().flat_map(|copy| map.shards_of(*copy)).map(|(shard, placed)| NamespaceShard {
         id: shard.0,
         slots: [placed.slots.start, placed.slots.end],
         replicas: placed.replicas.clone(),
         leader: table.shards.get(&shard).and_then(|handle| handle.leader()).map(|leader| leader.0),
+        site: map.site(placed.namespace).map(|site| site.name.clone()),
+        site_id: record.sites.as_ref().map(|_| placed.namespace),
     });
     let mut shards: Vec<_> = shards.collect();
-    shards.sort_by_key(|shard| shard.slots);
+    shards.sort_by_key(|shard| (shard.site_id, shard.slots));
     let endpoints = map.nodes.iter().filter_map(|(member, addresses)| {
         let shared = match record.layout {
             Layout::Colocated => &addresses.redis,
@@ -226,23 +260,23 @@ fn describe(node: &Node, map: &ClusterMap, id: NamespaceId, record: &NamespaceRe
         let own_address = map.namespace_port(id, *member).map(|(host, port)| format!("{host}:{port}"));
         Some(Endpoint { node: *member, shared_address: shared.clone(), own_address })
     });
-    let first_slots = shards.iter().map(|shard| shard.slots[0]).collect();
-    let resize = record.resize.as_ref().map(|resize| NamespaceResize {
-        shards: resize.first_slots.len() as u32,
-        steps_left: resize.first_slots.symmetric_difference(&first_slots).count() as u32,
-        paused: map.placement_paused,
-    });
+    let consistency = match record.consistency {
+        None if record.sites.is_some() => "available".to_owned(),
+        level => level.unwrap_or_default().to_string(),
+    };
     Namespace {
         name: record.name.clone(),
         layout: record.layout.into(),
         built_in: record.is_built_in(),
-        ready: map.is_ready(id),
+        ready: is_ready(map, id),
         replicas: record.replication_factor,
         regions: record.regions.iter().cloned().collect(),
-        consistency: record.consistency.unwrap_or_default().to_string(),
+        consistency,
         port: record.port,
         shards,
         endpoints: endpoints.collect(),
-        resize,
+        resize: describe_resize(map, &copies),
+        sites: sites::describe(map, id, &sites::Reports::new()),
+        conditions: record.sites.as_ref().map(Conditions::of),
     }
 }

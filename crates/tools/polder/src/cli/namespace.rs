@@ -3,9 +3,9 @@
 use super::quota::{LIMIT_FLAGS, LimitArgs};
 use super::values::{count, duration};
 use crate::clock::millis;
-use api::Layout;
+use api::{Conditions, Layout};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use server::{Consistency, EtcdLimits};
 use std::ffi::OsString;
 use std::time::Duration;
@@ -33,6 +33,7 @@ pub enum NamespaceCommand {
         name: String,
     },
     /// Change a namespace; omitted options keep their values. `polder quota set` changes its limits
+    #[command(group = ArgGroup::new("long_change").args(["shards", "sites"]))]
     Set {
         /// The namespace
         name: String,
@@ -45,7 +46,13 @@ pub enum NamespaceCommand {
         anywhere: bool,
         #[command(flatten)]
         limits: LimitArgs,
+        /// Confirm --site, which cannot be undone. Without a terminal, this is required
+        #[arg(long, short, requires = "sites")]
+        yes: bool,
     },
+    /// Add or remove a site of an available namespace, while it serves
+    #[command(subcommand)]
+    Site(SiteCommand),
     /// Delete a namespace with everything in it
     Delete {
         /// The namespace
@@ -58,16 +65,45 @@ pub enum NamespaceCommand {
     },
 }
 
+#[derive(Subcommand, Debug)]
+pub enum SiteCommand {
+    /// Add a site, and wait until it has copied the data
+    Add {
+        /// The namespace
+        name: String,
+        /// A region or zone
+        site: String,
+        /// Return when the copy has begun; `polder namespace show` follows it
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Remove a site with its copy of the data, once another site has its writes
+    Remove {
+        /// The namespace
+        name: String,
+        /// The site's name or ID; a detached site needs its ID
+        site: String,
+        /// Remove it at once, and lose the writes that no other site has. Without a terminal, this needs --yes
+        #[arg(long)]
+        force: bool,
+        /// Return when the removal has begun; `polder namespace show` follows it
+        #[arg(long)]
+        no_wait: bool,
+        #[command(flatten)]
+        confirm: super::ConfirmArgs,
+    },
+}
+
 #[derive(Args, Clone, Copy, Debug)]
 pub struct ResizeArgs {
     /// Grow or shrink a Redis namespace to this many shards, while it serves
     #[arg(long, value_name = "N")]
     pub shards: Option<u16>,
-    /// Show what --shards would do and what would get slower, and change nothing
-    #[arg(long, requires = "shards")]
+    /// Show what --shards or --site would do and what it would cost, and change nothing
+    #[arg(long, requires = "long_change")]
     pub dry_run: bool,
-    /// Return when the resize has begun; `polder namespace show` follows it
-    #[arg(long, requires = "shards")]
+    /// Return when the change by --shards or --site has begun; `polder namespace show` follows it
+    #[arg(long, requires = "long_change")]
     pub no_wait: bool,
 }
 
@@ -85,6 +121,12 @@ pub struct SettingsArgs {
     /// A port that serves only this namespace, or `none`; nodes that share a host take consecutive ports
     #[arg(long, value_name = "PORT", value_parser = port)]
     pub port: Option<u16>,
+    /// Make it an available namespace, with a full copy that takes writes in this region or zone (give 2 to 8)
+    #[arg(long = "site", value_name = "SITE", value_delimiter = ',')]
+    pub sites: Vec<String>,
+    /// With sites: what becomes of conditional writes, such as SET NX; a new namespace has `refuse`
+    #[arg(long, value_name = "RULE", value_parser = conditions())]
+    pub conditions: Option<Conditions>,
     #[command(flatten)]
     pub history: HistoryArgs,
 }
@@ -124,6 +166,14 @@ fn layout() -> impl TypedValueParser<Value = Layout> {
     ];
     PossibleValuesParser::new(layouts)
         .try_map(|name| name.to_lowercase().replace("etcd", "coordination").parse::<Layout>())
+}
+
+fn conditions() -> impl TypedValueParser<Value = Conditions> {
+    let rules = [
+        PossibleValue::new("refuse").help("They fail"),
+        PossibleValue::new("site").help("Each site decides by its own data, so each may have a winner"),
+    ];
+    PossibleValuesParser::new(rules).map(|rule| if rule == "site" { Conditions::Site } else { Conditions::Refuse })
 }
 
 fn history(text: &str) -> Result<Duration, String> {

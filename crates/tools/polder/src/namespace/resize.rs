@@ -32,7 +32,7 @@ pub fn preview(client: &Client, name: &str, wanted: u16) -> Result<Output, Failu
     let (namespace, map) = (call(client, |client| client.namespace(name))?, admin::map(client)?);
     let command = AdminCommand::Resize { name: name.to_owned(), shards: wanted };
     call(client, |_| map.after(&command).map_err(|refusal| ClientError::Api((&refusal).into())))?;
-    let (present, wanted) = (namespace.shards.len(), usize::from(wanted));
+    let (present, wanted) = (namespace.shards_per_copy(), usize::from(wanted));
     let slower = if namespace.layout == Layout::Single && wanted > present { &SLOWER[..] } else { &[] };
     let mut lines = vec![if wanted == present {
         format!("Namespace {name} has {} already.", shards(present))
@@ -61,7 +61,7 @@ pub fn obstacle(namespace: &Namespace) -> Option<String> {
 
 /// Waits until the namespace has `wanted` shards.
 pub fn follow(client: &Client, mut namespace: Namespace, wanted: u16) -> Result<Namespace, Failure> {
-    let (mut progress, mut steps, mut answered_at) = (Progress::new("resizing"), 1, Instant::now());
+    let (mut progress, mut steps) = (Progress::new("resizing"), 1);
     let mut last_wanted = wanted.into();
     if namespace.resize.is_some() && std::io::stderr().is_terminal() {
         eprintln!("The resize goes on if you interrupt this command.");
@@ -69,22 +69,30 @@ pub fn follow(client: &Client, mut namespace: Namespace, wanted: u16) -> Result<
     while let Some(resize) = &namespace.resize {
         progress.warn(obstacle(&namespace));
         (steps, last_wanted) = (resize.steps_left.max(steps), resize.shards);
-        progress.show(1.0 - f64::from(resize.steps_left) / f64::from(steps), shards(namespace.shards.len()));
-        std::thread::sleep(DRAW_INTERVAL);
-        match client.namespace(&namespace.name) {
-            Ok(current) => (namespace, answered_at) = (current, Instant::now()),
-            Err(error) if matches!(&error, ClientError::Api(error) if error.code.status() < 500) => {
-                return call(client, |_| Err(error));
-            }
-            Err(error) if answered_at.elapsed() > PATIENCE => {
-                progress.warn(Some("the resize goes on; `polder namespace show` follows it on any node".to_owned()));
-                return call(client, |_| Err(error));
-            }
-            Err(_) => {}
-        }
+        progress.show(1.0 - f64::from(resize.steps_left) / f64::from(steps), shards(namespace.shards_per_copy()));
+        namespace = poll(client, &namespace.name, "resize", &mut progress)?;
     }
     if last_wanted != u32::from(wanted) {
         return Err(Failure::failed(format!("another command has resized it to {}", shards(last_wanted as usize))));
     }
     Ok(namespace)
+}
+
+/// The namespace a moment later, during a `change` that does not depend on this command.
+pub fn poll(client: &Client, name: &str, change: &str, progress: &mut Progress) -> Result<Namespace, Failure> {
+    let started = Instant::now();
+    loop {
+        std::thread::sleep(DRAW_INTERVAL);
+        match client.namespace(name) {
+            Ok(current) => return Ok(current),
+            Err(error) if matches!(&error, ClientError::Api(error) if error.code.status() < 500) => {
+                return call(client, |_| Err(error));
+            }
+            Err(error) if started.elapsed() > PATIENCE => {
+                progress.warn(Some(format!("the {change} goes on; `polder namespace show` follows it on any node")));
+                return call(client, |_| Err(error));
+            }
+            Err(_) => {}
+        }
+    }
 }
