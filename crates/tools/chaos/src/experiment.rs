@@ -15,14 +15,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 use stdx::{Mono, Rng};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node that does not answer within this is unhealthy.
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long the first writes, the search for a leader and the deletion of the scratch data are retried.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Errors that a retry does not mend. Repeating a wrong password would also get this machine throttled.
 const DENIALS: [&str; 5] = ["WRONGPASS", "NOPERM", "NOAUTH", "authentication failed", "permission denied"];
-const INTERRUPTED: &str = "the run was interrupted";
+pub(crate) const INTERRUPTED: &str = "the run was interrupted";
 
 /// The user's side of a run.
 pub trait Console: Sync {

@@ -10,9 +10,12 @@
 //! Invariants: clients touch only the run's own namespaces or keys; one fault is in effect at a time, and it is undone however the run
 //! ends; only a run in which everything could be checked passes.
 //!
+//! [`available`] is a second experiment, for available namespaces. It restarts nodes during a partition.
+//!
 //! Not here: what clients do and what is right (`workload`), and flags and the terminal (`polder`). The binary `nemesis`
 //! is not shipped: it adds a driver that needs root, and a loop in which faults overlap.
 
+pub mod available;
 mod client;
 pub mod drivers;
 mod experiment;

@@ -10,6 +10,7 @@ mod confirm;
 mod connection;
 mod container;
 mod cost;
+mod dev;
 mod encryption;
 mod export;
 mod group;
@@ -45,13 +46,14 @@ pub use confirm::ConfirmArgs;
 pub use connection::{ConnectionArgs, ConnectionSettings};
 pub use container::{ContainerArgs, ContainerCommand, HealthArgs, VolumeArgs};
 pub use cost::{CostCommand, CostEditArgs, CostFormat, CostListingArgs};
+pub use dev::{DEV_DATA, DevArgs, DevCommand, LinkCommand, round_trip_ms};
 pub use export::ExportArgs;
 pub use group::{GroupArgs, ListingArgs};
 pub use help::command;
 pub use hidden::without_hidden_names;
 pub use kit::KitArgs;
 pub use kubernetes::{ControllerArgs, KubernetesCommand, PodGatewayArgs, PodNodeArgs, SmokeTestArgs};
-pub use namespace::{HistoryArgs, NamespaceCommand, SettingsArgs, join_consistency_bound};
+pub use namespace::{HistoryArgs, NamespaceCommand, SettingsArgs, SiteCommand, join_consistency_bound};
 pub use node::{NodeCommand, OneNode};
 pub use observe::{AlertsCommand, DebugCommand, EventsArgs, LogLevelArgs};
 pub use service::{RegisterArgs, ServiceArgs, ServiceCommand};
@@ -218,54 +220,8 @@ pub enum Command {
 
 impl Default for Command {
     fn default() -> Command {
-        Command::Dev(DevArgs {
-            gateways: 0,
-            nodes: None,
-            fresh: false,
-            no_discovery: false,
-            secure: false,
-            data: PathBuf::from(DEV_DATA),
-            base_port: None,
-            shards: None,
-            scale: None,
-        })
+        Command::Dev(DevArgs::default())
     }
-}
-
-/// Where a development cluster lives unless told otherwise.
-pub const DEV_DATA: &str = "./polder-data";
-
-#[derive(Args, Debug)]
-pub struct DevArgs {
-    /// How many nodes [default: 3, or as many as the data directory has]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=DEV_NODES_MAX as i64))]
-    pub nodes: Option<u8>,
-    /// How many gateway nodes to start as well; they are numbered from 10, and are not remembered for the next start
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=DEV_NODES_MAX as i64))]
-    pub gateways: u8,
-    /// Delete the data of an earlier development cluster first
-    #[arg(long)]
-    pub fresh: bool,
-    /// Leave the Consul and DNS ports off; without this flag, only those that are taken stay off
-    #[arg(long)]
-    pub no_discovery: bool,
-    /// Require TLS and a login on every port but DNS, with certificates in DIR/certs, and encrypt the data with DIR/master.key; the data directory remembers this
-    #[arg(long)]
-    pub secure: bool,
-    /// The directory for the nodes' configuration, data and logs
-    #[arg(long = "data-dir", alias = "data", value_name = "DIR", default_value = DEV_DATA, value_parser = path())]
-    pub data: PathBuf,
-    /// Redis port of the first node; node i adds i, the Redis Cluster ports begin 1000 higher, peers 2000, Consul 2121, DNS 2221, HTTP 3000, and
-    /// the etcd ports 4000 lower
-    /// [default: 6379, or as the data directory was created with]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=BASE_PORT_MAX))]
-    pub base_port: Option<u16>,
-    /// Shards behind the Redis Cluster ports [default: 16, or as the data directory was created with]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(server::config::SHARDS_MAX)))]
-    pub shards: Option<u16>,
-    /// Add and remove nodes according to the scaling policy in this file
-    #[arg(long, value_name = "FILE")]
-    pub scale: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]

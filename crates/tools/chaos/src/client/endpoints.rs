@@ -84,6 +84,8 @@ pub struct Endpoints {
     pub(crate) cleartext: Cleartext,
     /// How the names of the scratch namespaces begin. Without it, clients stay in each port's default namespace.
     pub(crate) scratch: Option<String>,
+    /// Whether those are available namespaces, which have no linearizable reads.
+    pub(crate) is_available: bool,
     pub(crate) etcd_server: EtcdServer,
     /// The address to dial for an announced one.
     routes: Mutex<BTreeMap<String, String>>,
@@ -101,6 +103,7 @@ impl Endpoints {
             transport: Transport::default(),
             cleartext: Cleartext::LoopbackOnly,
             scratch: None,
+            is_available: false,
             etcd_server: EtcdServer::Polder,
             routes: Mutex::default(),
             etcd_token: Mutex::default(),

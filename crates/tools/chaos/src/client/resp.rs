@@ -18,7 +18,7 @@ impl Resp {
         if let Some((user, password)) = endpoints.login(layout) {
             connection.call(&["AUTH", &user, password], deadline)?;
         }
-        if endpoints.scratch.is_some() {
+        if endpoints.scratch.is_some() && !endpoints.is_available {
             // The user may have a weaker level, whose stale reads the checkers would report.
             connection.call(&["POLDER", "CONSISTENCY", "linearizable"], deadline)?;
         }

@@ -1,6 +1,6 @@
 //! A cluster of child processes on this machine.
 
-use super::proxy::{Cut, Network};
+use super::proxy::{Impairment, Network};
 use super::{Driver, FaultKind, Server, process};
 use crate::Node;
 use rustix::process::Signal;
@@ -43,22 +43,26 @@ pub struct Local {
 
 impl Local {
     /// Starts `count` nodes of `binary` on free ports, with their data and logs in `directory`. It does not wait for them.
-    /// `faults` are those that the user has named.
+    /// `faults` are those that the user has named. The nodes get the `regions` in turn.
     ///
     /// # Errors
     /// A port, a file or a process cannot be had.
-    pub fn start(binary: &Path, directory: &Path, count: u8, faults: &[String]) -> io::Result<Local> {
+    pub fn start(binary: &Path, directory: &Path, count: u8, faults: &[String], regions: &[&str]) -> io::Result<Local> {
         let mut local = Local { processes: Vec::new(), network: Network::default(), last_step: (-CLOCK_STEP_MS, 0) };
         let mut ports = FreePorts::of_process(std::process::id());
         let (mut peers, mut listens) = (String::new(), Vec::new());
+        let mut regions = regions.iter().copied().cycle();
         for id in 1..=u64::from(count) {
             let (redis, redis_cluster, etcd) = (ports.address()?, ports.address()?, ports.address()?);
             let (http, peer_listen) = (ports.address()?, ports.take()?);
             let clients =
                 format!("redis = {redis:?}\nredis_cluster = {redis_cluster:?}\netcd = {etcd:?}\nhttp = {http:?}");
-            let peer = local.network.add(id, peer_listen)?.to_string();
-            let _ = write!(peers, "\n[peers.{id}]\n{clients}\npeer = {peer:?}\n");
-            listens.push(format!("\n[listen]\n{clients}\npeer = {:?}\n", peer_listen.to_string()));
+            let proxy = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+            let peer = proxy.local_addr()?.to_string();
+            local.network.add(id, proxy, peer_listen)?;
+            let region = regions.next().map(|region| format!("region = {region:?}\n")).unwrap_or_default();
+            let _ = write!(peers, "\n[peers.{id}]\n{clients}\npeer = {peer:?}\n{region}");
+            listens.push(format!("{region}\n[listen]\n{clients}\npeer = {:?}\n", peer_listen.to_string()));
             let name = format!("n{id}");
             let directory = directory.join(&name);
             let node = Node { id, name, redis, redis_cluster, etcd, http, peer, ..Node::default() };
@@ -81,6 +85,20 @@ impl Local {
     #[must_use]
     pub fn nodes(&self) -> Vec<Node> {
         self.processes.iter().map(|process| process.node.clone()).collect()
+    }
+
+    /// Stalls the traffic from one node's ID to another's wherever `is_cut` says so.
+    pub(crate) fn cut(&self, is_cut: impl Fn(u64, u64) -> bool) {
+        let ids = || self.processes.iter().map(|process| process.node.id);
+        let routes = ids().flat_map(|from| ids().map(move |to| (from, to)));
+        self.network.set(
+            routes.map(|(from, to)| ((from, to), Impairment { is_cut: is_cut(from, to), ..Impairment::default() })),
+        );
+    }
+
+    /// Ends all cuts.
+    pub(crate) fn heal(&self) {
+        self.network.set([]);
     }
 
     fn process(&mut self, node: &Node) -> Result<&mut Server, String> {
@@ -116,8 +134,8 @@ impl Driver for Local {
 
     fn inject(&mut self, fault: &str, node: &Node) -> Result<(), String> {
         match fault {
-            "partition" => self.network.set(Some(Cut::Both(node.id))),
-            "one-way" => self.network.set(Some(Cut::Inbound(node.id))),
+            "partition" => self.cut(|from, to| from == node.id || to == node.id),
+            "one-way" => self.cut(|_, to| to == node.id),
             "pause" => self.process(node)?.signal(Signal::STOP)?,
             CLOCK => {
                 let offset_ms = -self.last_step.0;
@@ -146,7 +164,7 @@ impl Driver for Local {
 
     fn undo(&mut self, fault: &str, node: &Node) -> Result<(), String> {
         match fault {
-            "partition" | "one-way" => self.network.set(None),
+            "partition" | "one-way" => self.heal(),
             "pause" => self.process(node)?.signal(Signal::CONT)?,
             CLOCK => self.process(node)?.step_clock(0)?,
             _ => self.process(node)?.restart()?,

@@ -13,6 +13,7 @@ pub use commands::{CommandFault, Commands};
 pub use docker::{Containers, Docker};
 pub use kubernetes::{Kubernetes, Pods};
 pub use local::Local;
+pub use proxy::{Impairment, Network};
 pub use server::Server;
 
 use crate::Node;

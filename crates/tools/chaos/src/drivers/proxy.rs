@@ -1,4 +1,4 @@
-//! Network partitions without root. Each node announces a proxy as its peer address, and the first frame of a connection tells the proxy
+//! Network partitions and delays without root. Each node announces a proxy as its peer address, and the first frame of a connection tells the proxy
 //! which node dialled it.
 //!
 //! A partition stalls bytes and closes nothing, as dropped packets do. When it heals, the stalled bytes arrive late.
@@ -6,47 +6,61 @@
 use crate::client::lock;
 use bytes::BytesMut;
 use protocol::peer::Hello;
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Condvar, Mutex, PoisonError, mpsc};
 use std::thread;
+use std::time::{Duration, Instant};
 
 const READ_BYTES: usize = 64 * 1024;
+/// Reads in flight in one direction of a delayed connection, so up to 256 MiB. Beyond that the sender waits.
+const IN_FLIGHT_MAX: usize = 4096;
+/// How often a connection that was opened across a cut is checked for having been given up.
+const HANG_UP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Which traffic is stalled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cut {
-    /// All from and to this node.
-    Both(u64),
-    /// All to this node.
-    Inbound(u64),
-}
+/// The IDs of the sending and the receiving node.
+type Route = (u64, u64);
 
-impl Cut {
-    fn stalls(self, from: u64, to: u64) -> bool {
-        match self {
-            Cut::Both(node) => from == node || to == node,
-            Cut::Inbound(node) => to == node,
-        }
-    }
+/// What happens to the bytes from one node to another.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Impairment {
+    /// They are stalled.
+    pub is_cut: bool,
+    /// They arrive this much later.
+    pub delay: Duration,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    cut: Option<Cut>,
-    /// Whether the current cut has stalled anything.
+    routes: BTreeMap<Route, Impairment>,
+    /// Whether the current cuts have stalled anything.
     has_stalled: bool,
 }
 
-/// The proxies of one cluster. Their threads end with the process.
+impl State {
+    fn stalls(&mut self, route: Route) -> bool {
+        let is_cut = self.routes.get(&route).is_some_and(|impairment| impairment.is_cut);
+        self.has_stalled |= is_cut;
+        is_cut
+    }
+
+    fn delay(&self, route: Route) -> Duration {
+        self.routes.get(&route).map_or(Duration::ZERO, |impairment| impairment.delay)
+    }
+}
+
+/// The proxies of one cluster, whose peers must not use TLS. Their threads end with the process.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Network(Arc<(Mutex<State>, Condvar)>);
+pub struct Network(Arc<(Mutex<State>, Condvar)>);
 
 impl Network {
-    /// Starts the proxy in front of a node's peer port, and returns its address.
-    pub(super) fn add(&self, node: u64, peer: SocketAddr) -> io::Result<SocketAddr> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let (address, network) = (listener.local_addr()?, self.clone());
+    /// Starts the proxy from `listener` to a node's peer port.
+    ///
+    /// # Errors
+    /// Its thread cannot be started.
+    pub fn add(&self, node: u64, listener: TcpListener, peer: SocketAddr) -> io::Result<()> {
+        let network = self.clone();
         thread::Builder::new().name(format!("proxy-n{node}")).spawn(move || {
             for dialler in listener.incoming().flatten() {
                 let network = network.clone();
@@ -54,11 +68,12 @@ impl Network {
                 let _ = thread::Builder::new().spawn(move || network.relay(dialler, node, peer));
             }
         })?;
-        Ok(address)
+        Ok(())
     }
 
-    pub(super) fn set(&self, cut: Option<Cut>) {
-        *lock(&self.0.0) = State { cut, has_stalled: false };
+    /// Impairs these routes, each from one node's ID to another's, and restores all others.
+    pub fn set(&self, routes: impl IntoIterator<Item = (Route, Impairment)>) {
+        *lock(&self.0.0) = State { routes: routes.into_iter().collect(), has_stalled: false };
         self.0.1.notify_all();
     }
 
@@ -66,39 +81,87 @@ impl Network {
         lock(&self.0.0).has_stalled
     }
 
-    fn wait_until_open(&self, from: u64, to: u64) {
+    /// Returns the route's delay.
+    fn wait_until_open(&self, route: Route) -> Duration {
+        let state = self.0.1.wait_while(lock(&self.0.0), |state| state.stalls(route));
+        state.unwrap_or_else(PoisonError::into_inner).delay(route)
+    }
+
+    /// Like [`Network::wait_until_open`], but fails once the dialler has given up, so that a long cut does not pile up its attempts.
+    fn wait_to_connect(&self, dialler: &TcpStream, route: Route) -> io::Result<Duration> {
         let mut state = lock(&self.0.0);
-        while state.cut.is_some_and(|cut| cut.stalls(from, to)) {
-            state.has_stalled = true;
-            state = self.0.1.wait(state).unwrap_or_else(PoisonError::into_inner);
+        dialler.set_nonblocking(true)?;
+        while state.stalls(route) {
+            state = self.0.1.wait_timeout(state, HANG_UP_INTERVAL).unwrap_or_else(PoisonError::into_inner).0;
+            if matches!(dialler.peek(&mut [0]), Ok(0)) {
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
         }
+        dialler.set_nonblocking(false)?;
+        Ok(state.delay(route))
     }
 
     fn relay(&self, mut dialler: TcpStream, to: u64, peer: SocketAddr) -> io::Result<()> {
         let (from, hello) = read_hello(&mut dialler)?;
-        self.wait_until_open(from, to);
+        thread::sleep(self.wait_to_connect(&dialler, (from, to))?);
         let mut listener = TcpStream::connect(peer)?;
         dialler.set_nodelay(true)?;
         listener.set_nodelay(true)?;
         listener.write_all(&hello)?;
         thread::scope(|scope| {
-            thread::Builder::new().spawn_scoped(scope, || self.copy(&listener, &dialler, to, from))?;
-            self.copy(&dialler, &listener, from, to);
+            thread::Builder::new().spawn_scoped(scope, || self.copy(&listener, &dialler, (to, from)))?;
+            self.copy(&dialler, &listener, (from, to));
             Ok(())
         })
     }
 
     /// Copies one direction, and closes both when it ends.
-    fn copy(&self, mut source: &TcpStream, mut sink: &TcpStream, from: u64, to: u64) {
+    fn copy(&self, mut source: &TcpStream, mut sink: &TcpStream, route: Route) {
         let mut chunk = vec![0; READ_BYTES];
         loop {
             let count = source.read(&mut chunk).unwrap_or(0);
-            self.wait_until_open(from, to);
+            if !self.wait_until_open(route).is_zero() {
+                self.copy_delayed(source, sink, route, &mut chunk, count);
+                break;
+            }
             if count == 0 || sink.write_all(&chunk[..count]).is_err() {
                 break;
             }
         }
         let _ = (source.shutdown(Shutdown::Both), sink.shutdown(Shutdown::Both));
+    }
+
+    /// Copies `count` bytes of `chunk` and the rest of the stream. A second thread waits and writes, so the delay does not slow reading.
+    fn copy_delayed(
+        &self,
+        mut source: &TcpStream,
+        mut sink: &TcpStream,
+        route: Route,
+        chunk: &mut [u8],
+        mut count: usize,
+    ) {
+        let (queue, in_flight) = mpsc::sync_channel::<(Instant, Vec<u8>)>(IN_FLIGHT_MAX);
+        let deliver = move || {
+            for (due, bytes) in in_flight {
+                thread::sleep(due.saturating_duration_since(Instant::now()));
+                self.wait_until_open(route);
+                if sink.write_all(&bytes).is_err() {
+                    break;
+                }
+            }
+        };
+        thread::scope(move |scope| {
+            // Without the thread the queue is closed, which ends the loop.
+            let _ = thread::Builder::new().spawn_scoped(scope, deliver);
+            loop {
+                let delay = self.wait_until_open(route);
+                if queue.send((Instant::now() + delay, chunk[..count].to_vec())).is_err() || count == 0 {
+                    break;
+                }
+                count = source.read(chunk).unwrap_or(0);
+            }
+            drop(queue);
+        });
     }
 }
 

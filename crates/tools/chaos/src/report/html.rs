@@ -1,7 +1,7 @@
 //! The report as one HTML page without scripts or external files.
 
 use super::tables::plural;
-use super::{Report, Table, plot};
+use super::{Report, Table, Verdict, plot};
 use std::fmt::Write as _;
 
 const STYLE: &str = include_str!("style.css");
@@ -15,15 +15,9 @@ impl Report {
     /// The page.
     #[must_use]
     pub fn to_html(&self) -> String {
-        let (verdict, plan) = (self.verdict.name(), &self.plan);
-        let target = escape(&plan.target);
+        let plan = &self.plan;
         let mut page = format!(
-            "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
-             <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
-             <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\n\
-             <title>{verdict}: chaos test of {target}</title>\n<style>\n{STYLE}</style>\n<main>\n\
-             <h1><span class=\"badge {verdict}\">{verdict}</span> Chaos test of {target}</h1>\n\
-             <p class=\"note\">{} · {} in {:.0} s, by {} · seed {}</p>\n",
+            "<p class=\"note\">{} · {} in {:.0} s, by {} · seed {}</p>\n",
             plural(plan.nodes.len(), "node"),
             plural(self.faults.len(), "fault"),
             self.seconds,
@@ -57,7 +51,7 @@ impl Report {
                 "<details><summary><b>{workload}</b>: {message}</summary><pre>{history}</pre></details>"
             );
         }
-        page + "</main>\n</html>\n"
+        document(self.verdict, &plan.target, &page)
     }
 
     fn tiles(&self) -> String {
@@ -82,7 +76,20 @@ impl Report {
     }
 }
 
-fn list(title: &str, items: &[String]) -> String {
+/// A page with its heading, around the HTML in `body`.
+pub(crate) fn document(verdict: Verdict, target: &str, body: &str) -> String {
+    let (verdict, target) = (verdict.name(), escape(target));
+    format!(
+        "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
+         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
+         <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\n\
+         <title>{verdict}: chaos test of {target}</title>\n<style>\n{STYLE}</style>\n<main>\n\
+         <h1><span class=\"badge {verdict}\">{verdict}</span> Chaos test of {target}</h1>\n\
+         {body}</main>\n</html>\n"
+    )
+}
+
+pub(crate) fn list(title: &str, items: &[String]) -> String {
     if items.is_empty() {
         return String::new();
     }
@@ -91,7 +98,7 @@ fn list(title: &str, items: &[String]) -> String {
 }
 
 /// The columns from `first_number` on are aligned to the right.
-fn table(rows: &Table, first_number: usize) -> String {
+pub(crate) fn table(rows: &Table, first_number: usize) -> String {
     let mut html = String::from("<div class=\"wide\"><table>\n");
     for (index, row) in rows.iter().enumerate() {
         let tag = if index == 0 { "th" } else { "td" };

@@ -1,10 +1,11 @@
 //! The result of a run. Its serialized form is the output of `--json`; times are seconds since the clients started.
 
-mod html;
+pub(crate) mod html;
 mod plot;
 mod tables;
 
 pub use tables::Table;
+pub(crate) use tables::{header, plural};
 
 use crate::Plan;
 use serde::Serialize;
@@ -15,7 +16,7 @@ use serde::Serialize;
 pub enum Verdict {
     /// Everything was checked, and nothing is wrong.
     Passed,
-    /// Clients saw something that a linearizable store does not allow.
+    /// Clients saw something that the promised consistency does not allow.
     Failed,
     /// Nothing is known to be wrong, but not everything could be checked.
     Undecided,

@@ -5,12 +5,12 @@ use super::{Report, Verdict};
 /// Rows of cells. The first row is the header.
 pub type Table = Vec<Vec<String>>;
 
-fn header(names: &[&str]) -> Table {
+pub(crate) fn header(names: &[&str]) -> Table {
     vec![names.iter().map(|name| (*name).to_owned()).collect()]
 }
 
 /// `1 fault`, `2 faults`.
-pub(super) fn plural(count: usize, noun: &str) -> String {
+pub(crate) fn plural(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 

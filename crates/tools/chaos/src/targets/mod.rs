@@ -6,6 +6,7 @@ mod redis;
 
 pub use self::etcd::EtcdCluster;
 pub use polder::Polder;
+pub(crate) use polder::{SHARDS, parts};
 pub use redis::Redis;
 
 use crate::{Endpoints, Subject};

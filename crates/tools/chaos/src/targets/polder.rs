@@ -12,13 +12,13 @@ use std::time::Instant;
 
 const LAYOUTS: [Layout; 3] = [Layout::Single, Layout::Sharded, Layout::Coordination];
 /// Shards of the sharded namespace: enough for several leaders, and few enough to probe each.
-const SHARDS: u16 = 3;
+pub(crate) const SHARDS: u16 = 3;
 const SLOTS: u16 = 16_384;
 /// From this cluster version on, a `single` namespace can have several shards.
 const GROWTH_VERSION: u32 = 25;
 
 /// The shards of a scratch namespace.
-fn parts(layout: Layout, prefix: &str) -> Vec<Shard> {
+pub(crate) fn parts(layout: Layout, prefix: &str) -> Vec<Shard> {
     let part = |index| {
         // The middle of an even share is in the shard however the bounds are rounded.
         let middle = SLOTS / SHARDS * index + SLOTS / SHARDS / 2;
@@ -144,6 +144,8 @@ impl Target for Polder {
                 regions: Vec::new(),
                 consistency: None,
                 port: None,
+                sites: Vec::new(),
+                conditions: None,
             };
             let created = self.admin.create_namespace(&request);
             // A refusal created nothing, and a namespace that had the name is not the run's to delete.

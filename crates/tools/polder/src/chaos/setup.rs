@@ -21,13 +21,13 @@ const LOCAL_NODES: u8 = 3;
 const POD_HTTP_PORT: u16 = 9379;
 
 /// Dropping it stops a local cluster, and then deletes its files.
-pub struct Setup {
+pub struct Setup<D: ?Sized = dyn Driver> {
     pub target: Box<dyn Target>,
-    pub driver: Box<dyn Driver>,
+    pub driver: Box<D>,
     directory: Option<TempDir>,
 }
 
-impl Setup {
+impl<D: ?Sized> Setup<D> {
     /// Ends the driver. With `keep`, it returns the directory of a local cluster instead of deleting it.
     pub fn close(self, keep: bool) -> Option<PathBuf> {
         drop(self.driver);
@@ -35,19 +35,28 @@ impl Setup {
     }
 }
 
-/// `run` is the unique part of the scratch names.
-pub fn open(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Setup, Failure> {
+/// Refuses flags that do not fit the driver.
+pub fn check_flags(args: &ChaosArgs) -> Result<(), Failure> {
     let has_pod_flags =
         args.kube_context.is_some() || args.kube_namespace.is_some() || args.direct || args.debug_image.is_some();
     if has_pod_flags && args.kubernetes.is_none() {
         let flags = "--kube-context, --kube-namespace, --direct and --debug-image";
         return Err(Failure::usage(format!("{flags} need --kubernetes")));
     }
-    if args.local {
-        return local(args, run, terminal);
+    if !args.local && (args.available || args.nodes.is_some() || args.binary.is_some()) {
+        return Err(Failure::usage("--available, --nodes and --binary need --local"));
     }
-    if args.nodes.is_some() || args.binary.is_some() {
-        return Err(Failure::usage("--nodes and --binary need --local"));
+    if args.available && !matches!(args.nodes, None | Some(3 | 9)) {
+        return Err(Failure::usage("--available needs 3 or 9 nodes: three sites of one replica or of three"));
+    }
+    Ok(())
+}
+
+/// `run` is the unique part of the scratch names.
+pub fn open(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Setup, Failure> {
+    if args.local {
+        let Setup { target, driver, directory } = local(args, &[], run, terminal)?;
+        return Ok(Setup { target, driver, directory });
     }
     if let Some(pods) = platform::pods(args) {
         return kubernetes(args, pods, run, terminal);
@@ -64,14 +73,15 @@ pub fn open(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Setup, F
     Ok(Setup { target, driver: Box::new(driver), directory: None })
 }
 
-fn local(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Setup, Failure> {
+/// Starts a local cluster, whose nodes get the `regions` in turn.
+pub fn local(args: &ChaosArgs, regions: &[&str], run: &str, terminal: &Terminal) -> Result<Setup<Local>, Failure> {
     let failed = |why: &dyn std::fmt::Display| Failure::failed(format!("the local cluster does not start: {why}"));
     let binary = match &args.binary {
         Some(path) => path.canonicalize().map_err(|e| Failure::usage(format!("--binary: {}: {e}", path.display())))?,
         None => std::env::current_exe().map_err(|error| failed(&error))?,
     };
     let directory = TempDir::with_prefix("polder-chaos-").map_err(|error| failed(&error))?;
-    let started = Local::start(&binary, directory.path(), args.nodes.unwrap_or(LOCAL_NODES), &args.faults);
+    let started = Local::start(&binary, directory.path(), args.nodes.unwrap_or(LOCAL_NODES), &args.faults, regions);
     let mut driver = started.map_err(|error| failed(&format!("{}: {error}", binary.display())))?;
     let client = Client::new(&driver.nodes()[0].http);
     let status = wait_for(START_TIMEOUT, || {

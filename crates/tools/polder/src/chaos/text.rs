@@ -40,12 +40,26 @@ pub fn report(report: &Report) -> String {
         all.push([heading].into_iter().chain(marked.cloned()).collect());
     }
     all.extend([table(&report.workload_table()), table(&report.fault_table())]);
-    for (title, items) in [("Not decided:", &report.undecided), ("Left behind:", &report.left_behind)] {
-        let lines = items.iter().map(|item| format!("  {item}"));
-        all.extend((!items.is_empty()).then(|| [title.to_owned()].into_iter().chain(lines).collect()));
-    }
+    all.extend([list("Not decided:", &report.undecided), list("Left behind:", &report.left_behind)]);
     all.push(vec![format!("{}: {}", report.verdict.name().to_uppercase(), report.summary())]);
     sections(all)
+}
+
+/// What a run on available namespaces found.
+pub fn available_report(report: &chaos::available::Report) -> String {
+    sections([
+        list("Violations:", &report.violations()),
+        table(&report.site_table()),
+        table(&report.check_table()),
+        list("Not decided:", &report.undecided),
+        vec![format!("{}: {}", report.verdict.name().to_uppercase(), report.summary())],
+    ])
+}
+
+/// Nothing for a list without items.
+fn list(title: &str, items: &[String]) -> Vec<String> {
+    let lines = items.iter().map(|item| format!("  {item}"));
+    (!items.is_empty()).then(|| title.to_owned()).into_iter().chain(lines).collect()
 }
 
 /// Nothing for a table without rows.

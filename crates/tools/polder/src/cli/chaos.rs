@@ -19,6 +19,7 @@ const COMPARISON: &str = "Other systems";
 
 const EXAMPLES: &str = "Examples:
   polder chaos --local --duration 1m --html report.html
+  polder chaos --local --available
   polder chaos --profile dev --compose polder
   polder chaos --profile staging --kubernetes polder --kube-namespace shop
   polder chaos --profile staging --commands faults.toml
@@ -58,6 +59,9 @@ pub struct ChaosArgs {
     #[arg(long, group = "driver", help_heading = FAULTS)]
     #[arg(conflicts_with_all = ["redis", "etcd", "addresses", "http", "profile"])]
     pub local: bool,
+    /// With --local: test available namespaces in three regions, which are cut apart and restarted; takes 3 or 9 nodes
+    #[arg(long, help_heading = FAULTS, conflicts_with_all = ["workloads", "faults"])]
+    pub available: bool,
     /// With --local: how many nodes [default: 3]
     #[arg(long, value_name = "N", help_heading = FAULTS, value_parser = clap::value_parser!(u8).range(3..=9))]
     pub nodes: Option<u8>,

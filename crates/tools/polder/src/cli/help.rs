@@ -20,6 +20,10 @@ const GROUPS: [(&str, &[&str]); 8] = [
 const EXAMPLES: &str = "\
 polder dev --nodes 5 --fresh
 polder dev --secure --data-dir secure-data
+polder dev --regions eu,us,ap
+polder dev link delay eu us 150ms
+polder dev link cut eu
+polder dev link heal
 polder init --hosts db1,db2,db3 --zones a,b,c
 polder start --config polder.toml
 polder join db1 --data-dir /var/lib/polder
@@ -37,6 +41,7 @@ polder scale simulate --policy policy.json --out day.svg
 polder scale run --exec ./resize.sh
 polder namespace create shop --layout single
 polder namespace create locks --layout etcd --history 30m
+polder namespace create carts --layout single --site eu --site us
 polder namespace set shop --replicas 5 --region eu-west
 polder quota set namespace shop --rate 5000 --storage 10GiB
 polder quota set user ada --rate none

@@ -121,6 +121,9 @@ impl Node {
             // The environment would override the file.
             command.env_remove("POLDER_ROLE");
         }
+        if self.plan.region.is_some() {
+            command.env_remove("POLDER_REGION");
+        }
         // In its own process group, so that Ctrl-C reaches only the supervisor, which then stops the nodes cleanly.
         command.process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let process = command.spawn()?;
@@ -237,8 +240,19 @@ mod tests {
     fn node(name: &str, executable: &str) -> Node {
         let dir = std::env::temp_dir().join(format!("polder-child-{}-{name}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
-        let plan =
-            NodePlan { id: 1, redis: 1, redis_cluster: 2, peer: 3, http: 4, etcd: 5, consul: None, dns: None, dir };
+        let plan = NodePlan {
+            id: 1,
+            redis: 1,
+            redis_cluster: 2,
+            peer: 3,
+            behind_proxy: None,
+            region: None,
+            http: 4,
+            etcd: 5,
+            consul: None,
+            dns: None,
+            dir,
+        };
         Node::new(plan, executable.into())
     }
 

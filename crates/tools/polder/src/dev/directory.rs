@@ -5,6 +5,7 @@
 //!     .polder-dev     marker: this directory is ours, and how the cluster in it was created
 //!     dev.lock        held while a `polder dev` runs here
 //!     dev.json        endpoints and process numbers, while it runs; for tests and tools
+//!     links.json      with `--regions`: the cuts and delays between them
 //!     certs/          with `--secure`: the CA, the certificates and root's profile
 //!     master.key      with `--secure`: the key that encrypts the nodes' data
 //!     n1/polder.toml  written at every start
@@ -22,6 +23,7 @@ use std::path::Path;
 
 const LOCK: &str = "dev.lock";
 pub const ENDPOINTS: &str = "dev.json";
+pub const LINKS: &str = "links.json";
 pub const MASTER_KEY: &str = "master.key";
 
 /// The remedy for a directory that cannot be used.
@@ -77,7 +79,7 @@ pub fn empty(dir: &Path) -> std::io::Result<()> {
         let is_node = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
         if (is_node || (was_secure && name == certs::DIRECTORY)) && entry.file_type()?.is_dir() {
             fs::remove_dir_all(entry.path())?;
-        } else if name == ENDPOINTS || (was_secure && name == MASTER_KEY) {
+        } else if name == ENDPOINTS || name == LINKS || (was_secure && name == MASTER_KEY) {
             fs::remove_file(entry.path())?;
         }
     }

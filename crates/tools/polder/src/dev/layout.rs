@@ -2,7 +2,8 @@
 
 use super::certs;
 use super::directory::{ENDPOINTS, MASTER_KEY, empty, lock, other_directory, refuse_foreign_dir, write_json};
-use super::marker::{MARKER, Marker, read_marker};
+use super::links::Link;
+use super::marker::{MARKER, Marker, check_regions, read_marker};
 use super::node_plan::{NodePlan, endpoints, local};
 use crate::admin::Failure;
 use crate::cli::{DEV_NODES_MAX, DevArgs};
@@ -32,6 +33,7 @@ pub struct Layout {
 impl Layout {
     /// Locks the directory, and reads the plan of the cluster in it or creates one. Nothing else is written or deleted yet.
     pub fn open(args: &DevArgs) -> Result<Layout, Failure> {
+        check_regions(args)?;
         let shown = args.data.display().to_string();
         let failed = |what: &str, error: &dyn std::fmt::Display| Failure::failed(format!("{shown}: {what}: {error}"));
         refuse_foreign_dir(&args.data, &shown)?;
@@ -54,7 +56,7 @@ impl Layout {
             let what = format!("the first port {} leaves no ports for {} gateways", marker.base_port, args.gateways);
             return Err(Failure::usage(format!("{what}\n    choose a lower --base-port")));
         }
-        let nodes = NodePlan::all(&dir, marker.base_port, marker.nodes, args.gateways);
+        let nodes = NodePlan::all(&dir, &marker, args.gateways);
         let (fresh, wants_discovery) = (args.fresh, !args.no_discovery);
         Ok(Layout { dir, shown, nodes, has_data, marker, fresh, wants_discovery, _lock: lock })
     }
@@ -75,9 +77,19 @@ impl Layout {
         self.marker.is_secure()
     }
 
+    /// The regions, if it has any.
+    pub fn regions(&self) -> &[String] {
+        &self.marker.regions
+    }
+
+    /// Whether the links between its regions can be delayed and cut.
+    pub fn has_proxies(&self) -> bool {
+        self.marker.has_proxies()
+    }
+
     /// A client of the first node; in a secure cluster it logs in as root.
     pub fn client(&self) -> Result<api::Client, Failure> {
-        let client = api::Client::new(&local(NodePlan::new(&self.dir, self.marker.base_port, 0).http));
+        let client = api::Client::new(&local(NodePlan::new(&self.dir, &self.marker, 0).http));
         if !self.is_secure() {
             return Ok(client);
         }
@@ -97,7 +109,9 @@ impl Layout {
 
     /// Every port that the cluster would have with another base port.
     pub fn ports_at(&self, base_port: u16) -> Vec<u16> {
-        let nodes = NodePlan::all(&self.dir, base_port, self.marker.nodes, self.gateways());
+        let mut marker = self.marker.clone();
+        marker.base_port = base_port;
+        let nodes = NodePlan::all(&self.dir, &marker, self.gateways());
         nodes.iter().flat_map(NodePlan::ports).map(|(_, port)| port).collect()
     }
 
@@ -107,7 +121,7 @@ impl Layout {
         if self.marker.nodes >= DEV_NODES_MAX {
             return Err(Failure::usage(format!("a development cluster has {DEV_NODES_MAX} nodes at most")));
         }
-        let mut node = NodePlan::new(&self.dir, self.marker.base_port, self.marker.nodes);
+        let mut node = NodePlan::new(&self.dir, &self.marker, self.marker.nodes);
         let warnings = if self.wants_discovery { node.claim_discovery_ports() } else { Vec::new() };
         self.marker.nodes += 1;
         self.nodes.push(node.clone());
@@ -163,13 +177,14 @@ impl Layout {
         let kind =
             if node.is_gateway() { "role = \"gateway\"".to_owned() } else { format!("data_dir = {:?}", node.data()) };
         let mut text = format!(
-            "# Written by `polder dev` at every start; changes are lost.\nnode = {}\ncluster = {:?}\n{kind}\n\
+            "# Written by `polder dev` at every start; changes are lost.\nnode = {}\ncluster = {:?}\n{kind}\n{}\
              workers = {workers}\nio_threads = {io_threads}\n\n[limits.memory]\ntotal = \"{memory_mib}MiB\"\n\n[log]\nformat = \"human\"\n\n[namespaces.cluster]\nshards = {}\n\n[listen]\n",
             node.id,
             self.cluster(),
+            node.region_setting(),
             self.marker.shards,
         );
-        text.push_str(&endpoints(node));
+        text.push_str(&endpoints(node, node.behind_proxy.unwrap_or(node.peer)));
         text.extend(node.consul.map(|port| format!("consul = {:?}\n", local(port))));
         text.extend(node.dns.map(|port| format!("dns = {:?}\n", local(port))));
         text.extend(self.is_secure().then(certs::settings));
@@ -177,26 +192,27 @@ impl Layout {
             text.push_str(&format!("\n[encryption]\nkey = \"../{MASTER_KEY}\"\n"));
         }
         if node.is_gateway() {
-            let first = NodePlan::new(&self.dir, self.marker.base_port, 0);
+            let first = NodePlan::new(&self.dir, &self.marker, 0);
             text.push_str(&format!("\n[join]\naddress = {:?}\n", local(first.peer)));
         }
-        for peer in self.nodes.iter().filter(|peer| !peer.is_gateway()) {
-            text.push_str(&format!("\n[peers.{}]\n{}", peer.id, endpoints(peer)));
+        // A gateway needs a table of its own only to announce its proxy.
+        for peer in self.nodes.iter().filter(|peer| !peer.is_gateway() || (peer.id == node.id && self.has_proxies())) {
+            text.push_str(&format!("\n[peers.{}]\n{}{}", peer.id, endpoints(peer, peer.peer), peer.region_setting()));
         }
         text
     }
 
-    /// Writes `dev.json`: the cluster's name, and each node's endpoints and process ID.
-    pub fn write_endpoints(&self, pids: &[Option<u32>]) -> std::io::Result<()> {
+    /// Writes `dev.json`: the cluster's name, each node's endpoints and process ID, and the links that are in effect.
+    pub fn write_endpoints(&self, pids: &[Option<u32>], links: &[Link]) -> std::io::Result<()> {
         let nodes = self.nodes.iter().zip(pids).map(|(node, pid)| {
             serde_json::json!({
                 "id": node.id, "gateway": node.is_gateway(), "pid": pid, "redis": local(node.redis), "redis_cluster": local(node.redis_cluster),
                 "peer": local(node.peer), "http": local(node.http), "etcd": local(node.etcd), "dir": node.dir, "config": node.config(), "log": node.log(),
-                "consul": node.consul.map(local), "dns": node.dns.map(local),
+                "consul": node.consul.map(local), "dns": node.dns.map(local), "region": node.region,
             })
         });
         let nodes: Vec<_> = nodes.collect();
-        let all = serde_json::json!({ "format": 1, "pid": std::process::id(), "cluster": self.cluster(), "dir": self.dir, "secure": self.is_secure(), "nodes": nodes });
+        let all = serde_json::json!({ "format": 1, "pid": std::process::id(), "cluster": self.cluster(), "dir": self.dir, "secure": self.is_secure(), "nodes": nodes, "links": links });
         write_json(&self.dir.join(ENDPOINTS), &all)
     }
 
@@ -222,18 +238,8 @@ mod tests {
         }
 
         fn open(&self, nodes: Option<u8>, fresh: bool, base_port: Option<u16>) -> Result<Layout, String> {
-            Layout::open(&DevArgs {
-                secure: false,
-                no_discovery: false,
-                nodes,
-                gateways: 0,
-                fresh,
-                data: self.0.clone(),
-                base_port,
-                shards: None,
-                scale: None,
-            })
-            .map_err(|e| e.message)
+            Layout::open(&DevArgs { nodes, fresh, data: self.0.clone(), base_port, ..DevArgs::default() })
+                .map_err(|e| e.message)
         }
     }
 
@@ -258,7 +264,7 @@ mod tests {
         let ports: std::collections::BTreeSet<_> =
             layout.nodes.iter().flat_map(|n| n.ports()).map(|(_, p)| p).collect();
         assert_eq!(ports.len(), 45);
-        assert_eq!(layout.nodes[2].ports().map(|(_, p)| p), [6381, 7381, 8381, 9381, 2381]);
+        assert_eq!(layout.nodes[2].ports().map(|(_, p)| p).collect::<Vec<_>>(), [6381, 7381, 8381, 9381, 2381]);
         assert_eq!((etcd_port(16379), etcd_port(4500), etcd_port(1)), (12379, 8500, 4001));
     }
 
@@ -329,17 +335,7 @@ mod tests {
     fn gateways_leave_room_for_more_nodes_and_are_not_initial_members() {
         let dir = Dir::new("gateways");
         let data = dir.0.clone();
-        let args = DevArgs {
-            nodes: None,
-            gateways: 2,
-            fresh: false,
-            secure: false,
-            no_discovery: false,
-            data,
-            base_port: None,
-            shards: None,
-            scale: None,
-        };
+        let args = DevArgs { gateways: 2, data, ..DevArgs::default() };
         let mut layout = Layout::open(&args).unwrap();
         assert_eq!(layout.add_node().unwrap().0.id, 4);
         let load = |node: &NodePlan| {

@@ -1,7 +1,7 @@
 //! The marker file `.polder-dev`: it claims a directory for `polder dev`, and records how the cluster in it was created.
 
 use crate::admin::Failure;
-use crate::cli::DevArgs;
+use crate::cli::{DEV_NODES_MAX, DevArgs};
 use serde::{Deserialize, Serialize};
 use std::collections::hash_map::RandomState;
 use std::fs;
@@ -25,6 +25,9 @@ pub struct Marker {
     pub base_port: u16,
     #[serde(default = "shards_default")]
     pub shards: u16,
+    /// The nodes get them in turn.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<String>,
 }
 
 /// The number of shards if the marker has none.
@@ -40,7 +43,8 @@ impl Marker {
         Marker {
             format: if args.secure { MARKER_FORMAT_SECURE } else { MARKER_FORMAT },
             cluster: format!("dev-{number:08x}"),
-            nodes: args.nodes.unwrap_or(NODES_DEFAULT),
+            nodes: args.nodes.unwrap_or(NODES_DEFAULT.max(args.regions.len() as u8)),
+            regions: args.regions.clone(),
             base_port: args.base_port.unwrap_or(BASE_PORT_DEFAULT),
             shards: args.shards.unwrap_or_else(shards_default),
         }
@@ -51,7 +55,12 @@ impl Marker {
         self.format == MARKER_FORMAT_SECURE
     }
 
-    /// Checks the flags against the existing cluster. They may add nodes, but not change its ports or shards.
+    /// Whether peer traffic goes through proxies. They tell nodes apart by their handshake, which TLS would hide.
+    pub fn has_proxies(&self) -> bool {
+        self.regions.len() > 1 && !self.is_secure()
+    }
+
+    /// Checks the flags against the existing cluster. They may add nodes, but not change its ports, shards or regions.
     pub fn agree(self, args: &DevArgs, shown: &str) -> Result<Marker, Failure> {
         let start_over = format!(
             "start over with --fresh (deletes the data in {shown}), or choose another directory with --data-dir"
@@ -76,10 +85,36 @@ impl Marker {
             );
             return Err(Failure::usage(format!("{what}\n    leave --shards out, or {start_over}")));
         }
+        if !args.regions.is_empty() && args.regions != self.regions {
+            let created = if self.regions.is_empty() {
+                "no regions".to_owned()
+            } else {
+                format!("the regions {}", self.regions.join(","))
+            };
+            let what = format!("{shown} holds a cluster with {created}, not {}", args.regions.join(","));
+            return Err(Failure::usage(format!("{what}\n    leave --regions out, or {start_over}")));
+        }
         // New nodes join the others by themselves.
         let format = if args.secure { MARKER_FORMAT_SECURE } else { self.format };
         Ok(Marker { format, nodes: args.nodes.unwrap_or(self.nodes), ..self })
     }
+}
+
+/// Checks that the regions differ, and that each gets a node.
+pub fn check_regions(args: &DevArgs) -> Result<(), Failure> {
+    let (regions, count) = (&args.regions, args.regions.len());
+    if let Some(index) = (0..count).find(|i| regions[..*i].contains(&regions[*i])) {
+        return Err(Failure::usage(format!(
+            "--regions names {} twice; for more nodes in each, use --nodes",
+            regions[index]
+        )));
+    }
+    let limit = match args.nodes {
+        _ if count > DEV_NODES_MAX.into() => format!("a development cluster has {DEV_NODES_MAX} at most"),
+        Some(nodes) if count > nodes.into() => format!("--nodes is {nodes}"),
+        _ => return Ok(()),
+    };
+    Err(Failure::usage(format!("{count} regions need {count} nodes, but {limit}")))
 }
 
 /// The marker in a directory, if it has one.

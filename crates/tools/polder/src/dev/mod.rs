@@ -8,6 +8,7 @@
 //!   ports  ── are they free, and if not, who has them
 //!   child  ── one process: start, exit, backoff         tail  ── its log file
 //!   probe  ── one thread per node: /readyz and /status
+//!   proxies ── with `--regions`: they delay and cut peer traffic ◀─ links ◀─ link_command, in another process
 //!   scaler ── with `--scale`: a controller that says how many nodes shall run
 //!   supervisor ── one loop on the main thread over all of them and the signals ─▶ screen
 //! ```
@@ -18,10 +19,13 @@ mod certs;
 mod child;
 mod directory;
 mod layout;
+mod link_command;
+mod links;
 mod marker;
 mod node_plan;
 mod ports;
 mod probe;
+mod proxies;
 mod scaler;
 mod screen;
 mod supervisor;
@@ -31,13 +35,16 @@ mod view;
 pub use certs::profile;
 
 use crate::admin::Failure;
-use crate::cli::DevArgs;
+use crate::cli::{DevArgs, DevCommand, LinkCommand};
 use layout::Layout;
 use std::process::ExitCode;
 use supervisor::Supervisor;
 
-/// Runs the cluster until a signal stops it.
+/// Runs the cluster until a signal stops it, or changes its links.
 pub fn run(args: &DevArgs) -> ExitCode {
+    if let Some(DevCommand::Link { command, json }) = &args.command {
+        return crate::admin::show(*json, link_command::run(args, command.as_ref().unwrap_or(&LinkCommand::List)));
+    }
     match try_run(args) {
         Ok(code) => code.into(),
         Err(error) => {

@@ -1,18 +1,26 @@
 //! The ports and files of one node of a development cluster.
 
+use super::marker::Marker;
 use crate::cli::DEV_NODES_MAX;
 use crate::discovery_ports::DiscoveryPort;
 use crate::ports::{PORT_RANGE, etcd_port};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+/// From a peer port to the port behind its proxy: past those of all nodes and gateways, and below the Consul ports.
+const BEHIND_PROXY_OFFSET: u16 = 50;
+
 /// One node: its ports on loopback and its files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodePlan {
     pub id: u64,
+    pub region: Option<String>,
     pub redis: u16,
     pub redis_cluster: u16,
+    /// The port that other nodes dial.
     pub peer: u16,
+    /// Where the node listens for peers if a proxy has that port.
+    pub behind_proxy: Option<u16>,
     pub http: u16,
     pub etcd: u16,
     /// `None` if it is off.
@@ -23,14 +31,18 @@ pub struct NodePlan {
 }
 
 impl NodePlan {
-    pub fn new(dir: &Path, base_port: u16, index: u8) -> NodePlan {
+    pub fn new(dir: &Path, marker: &Marker, index: u8) -> NodePlan {
+        let base_port = marker.base_port;
         let port = |range: u16| base_port + range * PORT_RANGE + u16::from(index);
         let id = u64::from(index) + 1;
         NodePlan {
             id,
+            // The gateways begin with the first region again.
+            region: marker.regions.iter().cycle().nth(usize::from(index % DEV_NODES_MAX)).cloned(),
             redis: port(0),
             redis_cluster: port(1),
             peer: port(2),
+            behind_proxy: marker.has_proxies().then(|| port(2) + BEHIND_PROXY_OFFSET),
             http: port(3),
             etcd: etcd_port(base_port) + u16::from(index),
             consul: None,
@@ -40,9 +52,9 @@ impl NodePlan {
     }
 
     /// The nodes with data, then the gateways. Those take the numbers and ports after the last possible node, so that nodes can be added.
-    pub fn all(dir: &Path, base_port: u16, nodes: u8, gateways: u8) -> Vec<NodePlan> {
-        let indices = (0..nodes).chain(DEV_NODES_MAX..DEV_NODES_MAX + gateways);
-        indices.map(|index| NodePlan::new(dir, base_port, index)).collect()
+    pub fn all(dir: &Path, marker: &Marker, gateways: u8) -> Vec<NodePlan> {
+        let indices = (0..marker.nodes).chain(DEV_NODES_MAX..DEV_NODES_MAX + gateways);
+        indices.map(|index| NodePlan::new(dir, marker, index)).collect()
     }
 
     /// Whether it has the role gateway.
@@ -62,14 +74,20 @@ impl NodePlan {
     }
 
     /// The required ports, each with its purpose.
-    pub fn ports(&self) -> [(&'static str, u16); 5] {
-        [
+    pub fn ports(&self) -> impl Iterator<Item = (&'static str, u16)> {
+        let announced = [
             ("redis", self.redis),
             ("redis cluster", self.redis_cluster),
             ("peers", self.peer),
             ("http", self.http),
             ("etcd", self.etcd),
-        ]
+        ];
+        announced.into_iter().chain(self.behind_proxy.map(|port| ("proxied peers", port)))
+    }
+
+    /// Its region as a line of a configuration file, or nothing.
+    pub fn region_setting(&self) -> String {
+        self.region.as_ref().map(|region| format!("region = {region:?}\n")).unwrap_or_default()
     }
 
     /// The node's configuration file.
@@ -94,8 +112,8 @@ pub fn local(port: u16) -> String {
 }
 
 /// The addresses of a node as lines of a configuration file.
-pub fn endpoints(node: &NodePlan) -> String {
-    let (redis, cluster, peer) = (local(node.redis), local(node.redis_cluster), local(node.peer));
+pub fn endpoints(node: &NodePlan, peer_port: u16) -> String {
+    let (redis, cluster, peer) = (local(node.redis), local(node.redis_cluster), local(peer_port));
     let (http, etcd) = (local(node.http), local(node.etcd));
     format!("redis = {redis:?}\nredis_cluster = {cluster:?}\npeer = {peer:?}\nhttp = {http:?}\netcd = {etcd:?}\n")
 }

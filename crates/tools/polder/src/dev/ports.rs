@@ -97,6 +97,8 @@ mod tests {
             redis: port,
             redis_cluster: 0,
             peer: 0,
+            behind_proxy: None,
+            region: None,
             http: 0,
             etcd: 0,
             consul: None,

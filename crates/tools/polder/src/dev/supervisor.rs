@@ -4,8 +4,9 @@ use super::child::{Exit, Node};
 use super::layout::Layout;
 use super::node_plan::local;
 use super::probe::{Health, Probe};
+use super::proxies::Proxies;
 use super::screen::Screen;
-use super::{scaler, view};
+use super::{links, scaler, view};
 use crate::admin::Failure;
 use crate::cli::{EXIT_FAILED, EXIT_INTERRUPTED, EXIT_USAGE};
 use crate::scale::ScalerEvent;
@@ -67,6 +68,7 @@ pub struct Supervisor {
     client: api::Client,
     nodes: Vec<Node>,
     probes: Vec<Probe>,
+    proxies: Proxies,
     screen: Screen,
     signals: Signals,
     executable: PathBuf,
@@ -88,6 +90,7 @@ impl Supervisor {
         let signals = Signals::listen().map_err(failed("signals cannot be caught".into()))?;
         let executable = std::env::current_exe().map_err(failed("the path of this executable is unknown".into()))?;
         let client = layout.client()?;
+        let proxies = Proxies::start(&layout)?;
         let (mut nodes, mut probes) = (Vec::new(), Vec::new());
         for plan in &layout.nodes {
             let mut node = Node::new(plan.clone(), executable.clone());
@@ -101,12 +104,16 @@ impl Supervisor {
         if let Some(notice) = server::QUICK_BUILD_NOTICE {
             screen.say(notice);
         }
+        if proxies.has_cut() {
+            screen.say(&view::cut_notice(&layout, &proxies.links));
+        }
         let scaler = policy.map(|policy| scaler::begin(client.clone(), policy)).transpose();
         let supervisor = Supervisor {
             layout,
             client,
             nodes,
             probes,
+            proxies,
             screen,
             signals,
             executable,
@@ -136,6 +143,9 @@ impl Supervisor {
             if !self.announced && (0..self.nodes.len()).all(|i| self.failures.get(&i) >= Some(&FAILURES_MAX)) {
                 self.screen.say(&format!("The cluster cannot start: every node has failed {FAILURES_MAX} times."));
                 return self.stop(EXIT_FAILED).await;
+            }
+            if let Err(failure) = self.poll_links() {
+                self.screen.say(&format!("warning: {}", failure.message));
             }
             self.poll_scaler();
             self.announce();
@@ -179,6 +189,16 @@ impl Supervisor {
         refused
     }
 
+    /// Applies and confirms what `polder dev link` has changed.
+    fn poll_links(&mut self) -> Result<(), Failure> {
+        if self.proxies.reload(&self.layout)? {
+            self.screen.say(&links::summary(&self.proxies.links));
+            self.drawn = None;
+            self.write_endpoints()?;
+        }
+        Ok(())
+    }
+
     /// Shows what the autoscaler decides, and starts the nodes that it wants. Those that it removes end by themselves.
     fn poll_scaler(&mut self) {
         let events: Vec<ScalerEvent> = self.scaler.iter().flat_map(Receiver::try_iter).collect();
@@ -204,6 +224,7 @@ impl Supervisor {
                 started.push(format!("n{}", self.nodes[i].plan.id));
             } else {
                 let (plan, warnings) = self.layout.add_node()?;
+                self.proxies.add(&self.layout, &plan)?;
                 for warning in warnings {
                     self.screen.say(&format!("warning: {warning}"));
                 }
@@ -281,7 +302,7 @@ impl Supervisor {
 
     fn lines(&self) -> Vec<String> {
         let seen: Vec<_> = self.probes.iter().map(Probe::seen).collect();
-        view::block(&self.layout, &self.nodes, &seen, self.begun.elapsed())
+        view::block(&self.layout, &self.nodes, &seen, &self.proxies.links, self.begun.elapsed())
     }
 
     fn draw(&mut self) {
@@ -294,7 +315,7 @@ impl Supervisor {
 
     fn write_endpoints(&self) -> Result<(), Failure> {
         let pids: Vec<_> = self.nodes.iter().map(Node::pid).collect();
-        let written = self.layout.write_endpoints(&pids);
+        let written = self.layout.write_endpoints(&pids, &self.proxies.links);
         written.map_err(|e| Failure::failed(format!("{}: dev.json cannot be written: {e}", self.layout.shown)))
     }
 

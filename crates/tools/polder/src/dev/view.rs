@@ -2,8 +2,10 @@
 
 use super::child::Node;
 use super::layout::Layout;
+use super::links::{self, Link};
 use super::node_plan::local;
 use super::probe::{Health, Seen};
+use crate::cli::DEV_DATA;
 use crate::shell::{ClientFiles, program, quote};
 use crate::table::{align, counted, row};
 use api::Status;
@@ -25,8 +27,19 @@ pub fn greeting(layout: &Layout) -> String {
     format!("Polder {}: starting {nodes} {found} {}{secure}", env!("CARGO_PKG_VERSION"), layout.shown)
 }
 
+/// Why a cluster that starts with cut links does not become ready.
+pub fn cut_notice(layout: &Layout, links: &[Link]) -> String {
+    let heal = link_command(layout, "heal");
+    format!("{}\n    nodes that are cut off may not become ready until: {heal}", links::summary(links))
+}
+
+fn link_command(layout: &Layout, words: &str) -> String {
+    let dir = if layout.shown == DEV_DATA { String::new() } else { format!(" --data-dir {}", quote(&layout.shown)) };
+    format!("{} dev link {words}{dir}", program())
+}
+
 /// The live block: nodes, leaders, commands to paste.
-pub fn block(layout: &Layout, nodes: &[Node], seen: &[Seen], up: Duration) -> Vec<String> {
+pub fn block(layout: &Layout, nodes: &[Node], seen: &[Seen], links: &[Link], up: Duration) -> Vec<String> {
     let status = cluster(seen);
     let status = status.as_ref();
     let mut rows = vec![row([&"node", &"state", &"pid", &"up", &"memory", &"redis", &"cluster", &"http", &"leads"])];
@@ -42,10 +55,17 @@ pub fn block(layout: &Layout, nodes: &[Node], seen: &[Seen], up: Duration) -> Ve
         let (redis, cluster, http) = (local(plan.redis), local(plan.redis_cluster), local(plan.http));
         rows.push(row([&name, &state(node, seen.health), &pid, &up, &memory, &redis, &cluster, &http, &leads]));
     }
+    if !layout.regions().is_empty() {
+        let regions = nodes.iter().map(|node| node.plan.region.as_deref().unwrap_or_default());
+        for (row, region) in rows.iter_mut().zip(["region"].into_iter().chain(regions)) {
+            row.insert(1, region.to_owned());
+        }
+    }
     let mut lines = vec![String::new()];
     lines.extend(align(&rows));
     lines.push(String::new());
     lines.push(leaders(status));
+    lines.extend(layout.has_proxies().then(|| links::summary(links)));
     for (node, seen) in nodes.iter().zip(seen).filter(|(_, seen)| !seen.reason.is_empty()) {
         lines.push(format!("n{} is not ready: {}", node.plan.id, seen.reason));
     }
@@ -125,6 +145,10 @@ fn commands(layout: &Layout) -> Vec<String> {
     rows.extend(curl.map(|command| row([&command, &"service discovery: Consul's API"])));
     rows.extend(dig_command(layout).map(|command| row([&command, &"service discovery: DNS"])));
     rows.push(row([&format!("{polder} status --http {}", local(first.http)), &"every shard and its leader"]));
+    if layout.has_proxies() {
+        let cut = link_command(layout, &format!("cut {}", layout.regions()[0]));
+        rows.push(row([&cut, &"cut a region off; also heal, delay, list"]));
+    }
     align(&rows)
 }
 
