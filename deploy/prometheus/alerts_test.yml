@@ -224,6 +224,36 @@ tests:
               summary: "The standby's data is over a minute old."
               runbook_url: docs/runbooks.md#standby-late
 
+  - name: site-lagging
+    interval: 1m
+    input_series:
+      - series: 'polder_site_lag_seconds{job="polder", instance="a", namespace="carts", site="eu", peer="us"}'
+        values: '0 5 65 125'
+    alert_rule_test:
+      - {alertname: PolderSiteLagging, eval_time: 2m, exp_alerts: []}
+      - alertname: PolderSiteLagging
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "warning"}
+            exp_annotations:
+              summary: "A site of an available namespace is over a minute behind another."
+              runbook_url: docs/runbooks.md#site-lagging
+
+  - name: site-detached
+    interval: 1m
+    input_series:
+      - series: 'polder_sites_detached{job="polder", instance="a"}'
+        values: '0 0 0 1'
+    alert_rule_test:
+      - {alertname: PolderSiteDetached, eval_time: 2m, exp_alerts: []}
+      - alertname: PolderSiteDetached
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "warning"}
+            exp_annotations:
+              summary: "A site of an available namespace is detached."
+              runbook_url: docs/runbooks.md#site-detached
+
   - name: certificate-expiring
     interval: 1m
     input_series:

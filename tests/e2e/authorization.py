@@ -60,8 +60,8 @@ OPERATIONS = {
 }
 CLUSTER_COMMANDS = {
     "operate": """drain undrain remove-node set-replicas set-regions place pause resume split merge create-keyspace limit-keyspace
-        set-scaling clear-scaling raise-version""",
-    "admin": "set-admission delete-keyspace remove-lost-nodes",
+        set-scaling clear-scaling raise-version add-site""",
+    "admin": "set-admission delete-keyspace remove-lost-nodes remove-site",
 }
 UNVERSIONED = {
     "public": "/livez /readyz / /ui /ui/ /ui/{*path}",

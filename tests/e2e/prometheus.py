@@ -31,6 +31,8 @@ LINTED = [
 ]
 # Only a standby exports these. The part `standby` checks them.
 OF_STANDBYS = {"polder_standby_lag_seconds"}
+# These need an available namespace. The part `sites-admin` checks them.
+OF_SITES = {"polder_site_lag_seconds", "polder_site_tombstones", "polder_site_tombstone_bytes", "polder_sites_detached"}
 # What the alerts and the dashboard of etcd's mixin read.
 ETCD_MIXIN = [
     "etcd_server_has_leader",
@@ -177,7 +179,9 @@ def pages(report, system):
         "docs/reference/metrics.md describes every metric", [undocumented(scrape) for scrape in scrapes], [[]] * 3
     )
     report.equal(
-        "and no other", sorted(documented().keys() - OF_STANDBYS - {name for s in scrapes for name in s.types}), []
+        "and no other",
+        sorted(documented().keys() - OF_STANDBYS - OF_SITES - {name for s in scrapes for name in s.types}),
+        [],
     )
 
 
@@ -193,7 +197,7 @@ def probe(report, system, port):
 
 def body(report):
     """The part."""
-    used_by_rules = [name for name in rules(report) if name not in OF_STANDBYS]
+    used_by_rules = [name for name in rules(report) if name not in OF_STANDBYS | OF_SITES]
     system = SecureNodes({"auth.required": "true", "limits.memory.active_table": "1MiB"}, discovery=True)
     key = system.data / "master.key"
     subprocess.run([BINARY, "encryption", "new-key", key], check=True, capture_output=True)

@@ -26,7 +26,7 @@ SECTIONS = {
     "registry": r"polder_registry",
     "probes": r"polder_probe",
     "streams": r"polder_stream",
-    "replication": r"polder_(replica|data|fsync|log_|commit|apply|election|leader|peer|round_trip)",
+    "replication": r"polder_(replica|data|fsync|log_|commit|apply|election|leader|peer|round_trip|site)",
     "nodes": r"polder_(node|ready|level|shards|clock)",
     "requests": r"",
 }

@@ -282,7 +282,7 @@ declare namespace Api {
     nodes: NodeStats[];
     shards: ShardStats[];
   }
-  type Command = { command: "drain"; node: number } | { command: "undrain"; node: number } | { command: "remove-node"; node: number } | { command: "set-admission"; require_token: boolean } | { command: "set-replicas"; namespace?: string | null; replicas: number } | { command: "set-regions"; namespace: string; regions: string[] } | { command: "place"; epoch: number; replicas: number[]; shard: number } | { command: "pause" } | { command: "resume" } | { at?: number | null; command: "split"; shard: number } | { command: "merge"; shard: number } | { command: "create-keyspace"; history_ms?: number | null; name: string; quota_bytes?: number | null; revisions?: number | null } | { command: "limit-keyspace"; history_ms?: number | null; name: string; quota_bytes?: number | null; revisions?: number | null } | { command: "delete-keyspace"; name: string } | { command: "set-scaling"; cool_down_seconds?: number; cpu_percent?: number; disk_percent?: number; memory_percent?: number; nodes_max?: number; nodes_min?: number; requests_per_second?: number } | { command: "clear-scaling" } | { command: "raise-version"; version: number } | { command: "remove-lost-nodes"; emptied: number[]; nodes: number[]; recovered: number[] };
+  type Command = { command: "drain"; node: number } | { command: "undrain"; node: number } | { command: "remove-node"; node: number } | { command: "set-admission"; require_token: boolean } | { command: "set-replicas"; namespace?: string | null; replicas: number } | { command: "set-regions"; namespace: string; regions: string[] } | { command: "add-site"; namespace: string; site: string } | { command: "remove-site"; force?: boolean; namespace: string; site: string } | { command: "place"; epoch: number; replicas: number[]; shard: number } | { command: "pause" } | { command: "resume" } | { at?: number | null; command: "split"; shard: number } | { command: "merge"; shard: number } | { command: "create-keyspace"; history_ms?: number | null; name: string; quota_bytes?: number | null; revisions?: number | null } | { command: "limit-keyspace"; history_ms?: number | null; name: string; quota_bytes?: number | null; revisions?: number | null } | { command: "delete-keyspace"; name: string } | { command: "set-scaling"; cool_down_seconds?: number; cpu_percent?: number; disk_percent?: number; memory_percent?: number; nodes_max?: number; nodes_min?: number; requests_per_second?: number } | { command: "clear-scaling" } | { command: "raise-version"; version: number } | { command: "remove-lost-nodes"; emptied: number[]; nodes: number[]; recovered: number[] };
   interface CompareDrill {
     copy: number;
     from: Opaque;
@@ -298,6 +298,7 @@ declare namespace Api {
     shards: ShardComparison[];
   }
   type ComparisonState = "unknown" | "running" | "equal" | "differed" | "incomplete" | "single_replica";
+  type Conditions = "refuse" | "site";
   interface ContendedKey {
     key: string;
     namespace: string;
@@ -348,6 +349,7 @@ declare namespace Api {
     writes?: boolean;
   }
   interface CreateNamespace {
+    conditions?: Conditions | null;
     consistency?: string | null;
     layout: Layout;
     name: string;
@@ -355,6 +357,7 @@ declare namespace Api {
     regions?: string[];
     replicas?: number | null;
     shards?: number | null;
+    sites?: string[];
   }
   interface CreateRole {
     name: string;
@@ -697,6 +700,7 @@ declare namespace Api {
   }
   interface Namespace {
     built_in: boolean;
+    conditions?: Conditions | null;
     consistency: string;
     endpoints: Endpoint[];
     layout: Layout;
@@ -707,6 +711,7 @@ declare namespace Api {
     replicas: number;
     resize?: NamespaceResize | null;
     shards: NamespaceShard[];
+    sites?: Site[];
   }
   interface NamespaceCost {
     budget: Money | null;
@@ -740,6 +745,8 @@ declare namespace Api {
     id: number;
     leader: number | null;
     replicas: number[];
+    site?: string | null;
+    site_id?: number | null;
     slots: number[];
   }
   interface NewApiToken {
@@ -1161,6 +1168,7 @@ declare namespace Api {
   }
   interface ShardStats {
     bytes: number | null;
+    is_copy?: boolean;
     keys: number | null;
     namespace: string;
     requests_per_second: number;
@@ -1174,6 +1182,7 @@ declare namespace Api {
     leader: number | null;
     namespace: string;
     replicas: number[];
+    site?: string | null;
     slots: number[];
     term: number;
   }
@@ -1185,6 +1194,22 @@ declare namespace Api {
     rule: string;
     until_ms: number;
   }
+  interface Site {
+    id: number;
+    lag_ms: number | null;
+    name: string;
+    obstacle: string | null;
+    peers: SitePeer[];
+    shards_done: number;
+    state: SiteState;
+    tombstone_bytes: number | null;
+    tombstones: number | null;
+  }
+  interface SitePeer {
+    lag_ms: number | null;
+    site: string;
+  }
+  type SiteState = "joining" | "serving" | "leaving" | "detached";
   interface SlowRequest {
     command: string;
     duration_seconds: number;
@@ -1247,6 +1272,7 @@ declare namespace Api {
     nodes: NodeStatus[];
     ready: boolean;
     shards: ShardStatus[];
+    sites?: { [key: string]: Site[] };
     tls: TlsStatus | null;
     unready: string[];
     version: string;
@@ -1318,11 +1344,13 @@ declare namespace Api {
     enabled: boolean;
   }
   interface UpdateNamespace {
+    conditions?: Conditions | null;
     consistency?: string | null;
     port?: number | null;
     regions?: string[] | null;
     replicas?: number | null;
     shards?: number | null;
+    sites?: string[] | null;
   }
   interface UpdateQuota {
     bandwidth?: number | null;

@@ -31,7 +31,7 @@ pub enum Command {
     },
     /// Sets the replication factor.
     SetReplicas {
-        /// The namespace, or all of them if absent. `coordination` stands for all etcd keyspaces.
+        /// The namespace, or if absent all that have no sites. `coordination` stands for all etcd keyspaces.
         #[serde(default)]
         namespace: Option<String>,
         /// Replicas of each shard.

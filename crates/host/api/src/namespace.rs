@@ -89,7 +89,7 @@ pub struct CreateNamespace {
     /// The regions that may hold replicas. Empty means any.
     #[serde(default)]
     pub regions: Vec<String>,
-    /// The default level of reads: `linearizable`, `session`, `bounded:MS` or `eventual`.
+    /// The default level of reads: `linearizable`, `session`, `bounded:MS` or `eventual`. With sites: `available`, `session` or `eventual`.
     #[serde(default)]
     pub consistency: Option<String>,
     /// A port of its own. Nodes that share a host take consecutive ports. 0 means none.
@@ -118,7 +118,7 @@ pub struct UpdateNamespace {
     /// The regions that may hold replicas. Empty or null means any.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "null_clears")]
     pub regions: Option<Vec<String>>,
-    /// The default level of reads: `linearizable`, `session`, `bounded:MS` or `eventual`.
+    /// The default level of reads: `linearizable`, `session`, `bounded:MS` or `eventual`. With sites: `available`, `session` or `eventual`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,
     /// A port of its own. 0 or null removes it.

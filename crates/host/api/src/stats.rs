@@ -21,6 +21,9 @@ pub struct ShardStats {
     pub shard: u32,
     /// Its namespace.
     pub namespace: String,
+    /// Whether it belongs to a site other than the oldest serving one, and so repeats keys of other shards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_copy: bool,
     /// The size of its most up-to-date replica. Null if no replica answered.
     pub bytes: Option<u64>,
     /// The Redis keys in all its databases. Null for other layouts, and if no leader answered.

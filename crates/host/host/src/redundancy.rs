@@ -22,7 +22,12 @@ pub fn under_replicated(map: &ClusterMap) -> Vec<u32> {
         return Vec::new();
     }
     let short = map.shards.iter().filter(|(_, shard)| shard.forming.is_none() && shard.replicas.len() < REPLICAS_SAFE);
-    short.map(|(id, _)| *id).collect()
+    // A site of few replicas is a choice: the other sites hold its data too.
+    let is_chosen = |id| {
+        map.sites(id).is_some_and(|sites| sites.attached().count() > 1)
+            && usize::from(map.namespaces[&id].replication_factor) < REPLICAS_SAFE
+    };
+    short.filter(|(_, shard)| !is_chosen(shard.namespace)).map(|(id, _)| *id).collect()
 }
 
 /// What an operator has to know about the under-replicated shards, if there are any.
@@ -66,8 +71,9 @@ pub fn remedy(map: &ClusterMap) -> Option<String> {
     let too_low = namespaces.filter(|namespace| usize::from(namespace.replication_factor) < REPLICAS_SAFE);
     let too_low: BTreeSet<&str> = too_low.map(|namespace| namespace.name.as_str()).collect();
     let command = format!("polder cluster replicas {REPLICAS_SAFE}");
-    let mut commands: Vec<String> = if map.largest_factor() > REPLICAS_SAFE {
-        // Without a namespace the command would take replicas from those that have more.
+    let has_sites = |name: &&str| map.namespace(name).is_some_and(|(_, record)| record.sites.is_some());
+    let mut commands: Vec<String> = if map.largest_factor() > REPLICAS_SAFE || too_low.iter().any(has_sites) {
+        // Without a namespace the command would take replicas from those that have more, and skip those with sites.
         too_low.iter().map(|name| format!("`{command} --namespace {name}`")).collect()
     } else {
         too_low.first().map(|_| format!("`{command}`")).into_iter().collect()

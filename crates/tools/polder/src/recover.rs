@@ -41,15 +41,21 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
         emptied: recovery.emptied.iter().copied().collect(),
     };
     // Check the last step before the first, which cannot be undone.
-    map.after(&command.clone().into()).map_err(refused)?;
+    let after = map.after(&command.clone().into()).map_err(refused)?;
+    let sites = after.map(|after| site_changes(&map, &after)).unwrap_or_default();
     let confirmation = Confirmation { args: args.confirm, as_json }.accepted(args.accept_data_loss);
     let sizes = client.cluster_stats().map(|stats| stats.shards).unwrap_or_default();
     let sizes: BTreeMap<u32, u64> = sizes.iter().filter_map(|shard| Some((shard.shard, shard.bytes?))).collect();
     if !as_json {
         print(&explain(&map, &args.nodes, &recovery, &sizes));
+        sites.iter().for_each(|change| print(&format!("{change}\n\n")));
     }
     let is_done = !args.confirm.dry_run && (confirmation.args.yes || confirmation.asks());
-    let output = |text: &str| Output { text: text.to_owned(), json: to_json(&map, &lost, &recovery, is_done) };
+    let mut json = to_json(&map, &lost, &recovery, is_done);
+    if !sites.is_empty() {
+        json["sites"] = json!(sites);
+    }
+    let output = |text: &str| Output { text: text.to_owned(), json: json.clone() };
     if !is_done {
         return Ok(output("Nothing was changed. To do it, repeat the command with --accept-data-loss.\n"));
     }
@@ -112,7 +118,8 @@ fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery, sizes: &BTreeMap
         let namespace = map.namespaces.get(&record.namespace).map_or("", |namespace| &namespace.name);
         rows.push(row([
             &format!("s{shard}"),
-            &namespace,
+            &map.site(record.namespace)
+                .map_or_else(|| namespace.to_owned(), |site| format!("{namespace}@{}", site.name)),
             &format!("{}-{}", record.slots.start, record.slots.end),
             &outcome,
             &sizes.get(shard).map_or("-".to_owned(), |bytes| stdx::Size(*bytes).to_string()),
@@ -132,6 +139,24 @@ fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery, sizes: &BTreeMap
          Revisions and fencing tokens may be given out a second time. An emptied etcd namespace has no users, and is open to all.\n\
          {lost} must never start again with their data: together they would be a second cluster.\n\n"
     )
+}
+
+/// What becomes of the sites that a recovery separates from the others.
+fn site_changes(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
+    let changes = before.namespaces.iter().filter_map(|(id, record)| {
+        let site = before.site(*id).filter(|site| after.site(*id).is_none_or(|then| then.state != site.state))?;
+        let (namespace, name) = (&record.name, stdx::escape(&site.name));
+        let fate = match after.site(*id) {
+            Some(_) => format!("is detached; what is left of it stays readable as {namespace}@{id}"),
+            None => "is removed".to_owned(),
+        };
+        let successor = match after.sites(before.parent_of(*id))?.find(&site.name) {
+            Some(_) => "A new site in its place copies from the others.".to_owned(),
+            None => format!("Once it has enough nodes, `polder namespace site add {namespace} {name}` replaces it."),
+        };
+        Some(format!("Site {name} of {namespace} {fate}. {successor}"))
+    });
+    changes.collect()
 }
 
 /// Forces each recovery source to lead alone, and waits until each of these shards has a leader.

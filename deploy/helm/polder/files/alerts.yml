@@ -105,6 +105,23 @@ groups:
           summary: "The standby's data is over a minute old."
           runbook_url: docs/runbooks.md#standby-late
 
+      - alert: PolderSiteLagging
+        expr: max by (job) (polder_site_lag_seconds) > 60
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A site of an available namespace is over a minute behind another."
+          runbook_url: docs/runbooks.md#site-lagging
+
+      - alert: PolderSiteDetached
+        expr: max by (job) (polder_sites_detached) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A site of an available namespace is detached."
+          runbook_url: docs/runbooks.md#site-detached
+
       - alert: PolderCertificateExpiring
         expr: polder_tls_expiry_timestamp_seconds - time() < 14 * 86400
         labels:

@@ -83,6 +83,10 @@ impl<'a> Cluster<'a> {
                 }))
             }
             Rule::StandbyLate => of_cluster(self.standby_late(threshold)),
+            Rule::SiteLagging => of_cluster(crate::sites::lagging(&self.facts, threshold)),
+            Rule::SiteDetached => of_cluster(verdict(!self.topology.detached_sites.is_empty(), || {
+                format!("Detached sites: {}.", listed(self.topology.detached_sites.iter()))
+            })),
             Rule::CertificateExpiring => of_nodes(certificate_expiring),
             Rule::ClientCertificateExpiring => of_cluster(crate::credentials::expiring_users(&self.facts, threshold)),
             Rule::MasterKeyFailing => of_nodes(crate::credentials::master_key_failing),

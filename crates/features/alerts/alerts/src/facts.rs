@@ -51,6 +51,9 @@ pub struct Facts {
     /// The limits that are used most, with their use on all nodes, the fullest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub quotas: Vec<QuotaUse>,
+    /// The sites of which it leads shards, the furthest behind first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sites: Vec<crate::SiteLag>,
 }
 
 /// The use of one limit of a quota.
@@ -95,6 +98,8 @@ pub struct Topology {
     pub has_backup_schedule: bool,
     /// Whether there are usage records, and so perhaps budgets.
     pub has_metering: bool,
+    /// The detached sites, such as `carts@21`.
+    pub detached_sites: Vec<String>,
 }
 
 /// The state of a backup schedule's proofs of restorability.

@@ -22,6 +22,7 @@ mod facts;
 mod ledger;
 mod notification;
 mod rule;
+mod sites;
 mod window;
 
 pub use alerter::{Alerter, Change, Context, Policy, Poll, Rank, Report, Update, View};
@@ -31,4 +32,5 @@ pub use facts::{BackupProofs, Certificate, Disk, Facts, QuotaUse, Shard, Topolog
 pub use ledger::{Delivery, ENDED_MAX, Episode, Ledger};
 pub use notification::{Notification, Receiver, Status};
 pub use rule::{Alert, Rule, Settings, Severity};
+pub use sites::SiteLag;
 pub use window::Window;

@@ -30,6 +30,10 @@ pub enum Rule {
     BackupDamaged,
     /// A standby's data is old.
     StandbyLate,
+    /// A site of an available namespace is far behind another.
+    SiteLagging,
+    /// A site has lost committed state.
+    SiteDetached,
     /// A node's certificate or CA expires soon.
     CertificateExpiring,
     /// Users' client certificates expire soon.
@@ -208,6 +212,26 @@ const ROWS: &[Row] = &[
         is_per_node: false,
         description: "The cluster is a standby, and its data is old.",
         remedy: "Check that `polder backup restore --follow` runs, and `polder backup status` at the source.",
+    },
+    Row {
+        rule: Rule::SiteLagging,
+        name: "site-lagging",
+        severity: Severity::Warning,
+        threshold: Some((60.0, 1e8, "seconds")),
+        for_seconds: 60,
+        is_per_node: false,
+        description: "A site of an available namespace is far behind another.",
+        remedy: "`polder status` shows each site's lag. Repair the site or its link; if it is gone for good, remove it.",
+    },
+    Row {
+        rule: Rule::SiteDetached,
+        name: "site-detached",
+        severity: Severity::Warning,
+        threshold: None,
+        for_seconds: 0,
+        is_per_node: false,
+        description: "A site of an available namespace is detached after a loss of committed state.",
+        remedy: "Export its data if you need it, then remove it with `polder namespace site remove NAME ID`.",
     },
     Row {
         rule: Rule::CertificateExpiring,

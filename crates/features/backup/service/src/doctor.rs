@@ -49,7 +49,7 @@ fn no_schedule(node: &Node) -> Finding {
 /// The namespaces that the running schedule leaves out, such as those that were created after it.
 fn left_out(map: &ClusterMap) -> Option<Finding> {
     let (_, spec) = map.backups.find_running(true)?;
-    let missing = map.namespaces.iter().filter(|(id, record)| !record.hidden && !spec.covers(map, **id));
+    let missing = map.namespaces.iter().filter(|(id, record)| record.is_listed() && !spec.covers(map, **id));
     let names: Vec<&str> = missing.map(|(_, record)| record.name.as_str()).collect();
     let (shown, rest) = names.split_at(names.len().min(NAMES_SHOWN_MAX));
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };

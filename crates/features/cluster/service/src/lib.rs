@@ -35,6 +35,7 @@ pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
     node.serve_call(node, &damage::CALL, async |node, _, ()| damage::report(&node));
     node.serve_call(node, &check::CALL, async |node, _, ()| check::report(&node));
     node.serve_call(node, &stats::CALL, |node, _, ()| tasks::blocking(move || stats::measure(&node)));
+    sites::start(node);
     shared_settings::start(backups);
 
     let mut add = routes.with(node);
@@ -71,6 +72,7 @@ pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
     add.empty(ProbeLeader, async |node, request| recovery::probe(&node, request.parse()?).await);
 
     add.pages(unversioned::routes());
+    add.metrics(|node, metrics| sites::collect(node, metrics));
     add.doctor(doctor::findings);
     serve_namespaces(node, routes);
 }
@@ -79,23 +81,25 @@ fn serve_namespaces(node: &Arc<Node>, routes: &mut Routes) {
     let mut add = routes.with(node);
     add.json(CreateNamespace, async |node, request| namespaces::create(&node, request.parse()?).await);
     add.empty(DeleteNamespace, async |node, request| namespaces::delete(&node, &request.name).await);
-
-    let mut add = routes.with(&sites::Monitor::start(node));
-    add.json(ListNamespaces, async |monitor, request| {
-        let (mut list, scope) = (namespaces::list(&monitor.node), request.scope());
+    add.json(ListNamespaces, async |node, request| {
+        let (mut list, scope) = (namespaces::list(&node), request.scope());
         list.namespaces.retain(|namespace| scope.has(&namespace.name));
-        monitor.measure(&mut list.namespaces).await;
+        sites::measure(&node, &mut list.namespaces).await;
         Ok(list)
     });
-    add.json(GetNamespace, async |monitor, request| {
+    add.json(GetNamespace, async |node, request| {
         request.scope().require(&request.name)?;
-        let mut namespace = namespaces::get(&monitor.node, &request.name)?;
-        monitor.measure(std::slice::from_mut(&mut namespace)).await;
+        let mut namespace = namespaces::get(&node, &request.name)?;
+        sites::measure(&node, std::slice::from_mut(&mut namespace)).await;
         Ok(namespace)
     });
-    add.json(UpdateNamespace, async |monitor, request| {
-        let mut namespace = namespaces::update(&monitor.node, &request.name, request.parse()?).await?;
-        monitor.measure(std::slice::from_mut(&mut namespace)).await;
+    add.json(UpdateNamespace, async |node, request| {
+        let changes: api::UpdateNamespace = request.parse()?;
+        if changes.sites.is_some() {
+            sites::conversion::check(&node, &request.name).await?;
+        }
+        let mut namespace = namespaces::update(&node, &request.name, changes).await?;
+        sites::measure(&node, std::slice::from_mut(&mut namespace)).await;
         Ok(namespace)
     });
 }

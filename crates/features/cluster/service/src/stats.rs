@@ -67,6 +67,7 @@ pub async fn gather(node: &Arc<Node>, scope: &Scope) -> ClusterStats {
         Some(ShardStats {
             shard,
             namespace: table.map.namespaces.get(&handle.namespace)?.name.clone(),
+            is_copy: table.map.main_copy(handle.namespace) != handle.namespace,
             bytes: sizes.get(&shard).copied(),
             keys: reports.values().find_map(|report| report.keys.get(&shard)).copied(),
             requests_per_second: (rate * 10.0).round() / 10.0,

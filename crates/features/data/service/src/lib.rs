@@ -68,7 +68,7 @@ pub fn start(node: &Arc<Node>, etcd: &Etcd, layers: &Layers, routes: &mut Routes
 fn namespaces(node: &Node, caller: &Caller, head: &Request<()>) -> DataNamespaceList {
     let [redis, etcd] = [Protocol::Redis, Protocol::Etcd].map(|protocol| check_audience(node, caller, head, protocol));
     let table = node.shared.table();
-    let visible = table.map.namespaces.values().filter(|record| !record.hidden);
+    let visible = table.map.namespaces.values().filter(|record| record.is_listed());
     let namespaces = visible.filter_map(|record| {
         let (name, user) = (&record.name, caller.user.as_deref());
         let writable = match record.layout {

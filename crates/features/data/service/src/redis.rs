@@ -80,7 +80,7 @@ pub async fn run(
         commands: Commands::parse(request.commands, request.transaction)?,
         choice: Choice::parse(head.headers())?,
     };
-    take_seat(node, user, &job.namespace, head)?;
+    take_seat(node, user, job.namespace_name(), head)?;
     let key = idempotency::key_of(head.headers())?.filter(|_| job.commands.may_have_effect());
     if key.is_none() && job.commands.blocking().any(|command| !command.spec.is_readonly()) {
         return Err(invalid(
@@ -133,14 +133,19 @@ impl Job {
         let content = [options].into_iter().chain(self.commands.lines.iter().flat_map(words));
         once::Request::new(
             self.namespace_id(),
-            &[&user.name[..], &user.created.to_be_bytes(), self.namespace.as_bytes(), key],
+            &[&user.name[..], &user.created.to_be_bytes(), self.namespace_name().as_bytes(), key],
             content,
         )
     }
 
+    /// Quotas and stored responses belong to the namespace, also if the request names a site by `NAMESPACE@SITE`.
+    fn namespace_name(&self) -> &str {
+        self.namespace.split_once('@').map_or(&self.namespace, |(name, _)| name)
+    }
+
     /// A request for an unknown namespace is refused before it gets a record.
     fn namespace_id(&self) -> NamespaceId {
-        self.node.shared.table().map.namespace(&self.namespace).map_or(0, |(id, _)| id)
+        self.node.shared.table().map.namespace(self.namespace_name()).map_or(0, |(id, _)| id)
     }
 
     async fn run_once(&self, layers: &Layers, request: &once::Request) -> Result<Outcome<Harmless>, Error> {
@@ -222,7 +227,7 @@ fn refusal(reply: &Reply) -> Error {
         "NOAUTH" => ErrorCode::Unauthenticated,
         "NOPERM" => ErrorCode::PermissionDenied,
         "NONAMESPACE" => ErrorCode::NamespaceNotFound,
-        "BADTOKEN" => ErrorCode::InvalidArgument,
+        "BADTOKEN" | "NOMERGE" => ErrorCode::InvalidArgument,
         "ERR" if !message.starts_with("max number of clients") => ErrorCode::InvalidArgument,
         _ => ErrorCode::Unavailable,
     };

@@ -265,9 +265,12 @@ impl State {
         self.map.as_ref()?.namespace(holder.parts().1).map(|(namespace, _)| self.stored_in(namespace))
     }
 
+    /// The quota applies to each site, so the largest counts.
     fn stored_in(&self, namespace: cluster::NamespaceId) -> u64 {
-        let shards = self.map.iter().flat_map(|map| map.shards_of(namespace));
-        shards.filter_map(|(shard, _)| self.sizes.get(&shard.0)).chain(self.records.0.get(&namespace)).sum()
+        let Some(map) = &self.map else { return 0 };
+        let size = |copy| map.shards_of(copy).filter_map(|(shard, _)| self.sizes.get(&shard.0)).sum::<u64>();
+        let largest = map.sites(namespace).and_then(|sites| sites.attached().map(|(site, _)| size(site)).max());
+        largest.unwrap_or_else(|| size(namespace)) + self.records.0.get(&map.parent_of(namespace)).unwrap_or(&0)
     }
 
     fn prune(&mut self, cx: Surroundings<'_>) {

@@ -21,6 +21,9 @@ use tokio::time::{Instant, timeout};
 /// How long the hosts of all nodes may take to resolve. Those that do not are taken for other machines.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The default level of a namespace with sites: reads at the leader of the client's site.
+const AVAILABLE: &str = "available";
+
 /// All visible namespaces.
 pub fn list(node: &Node) -> NamespaceList {
     let map = current_map(node);
@@ -38,6 +41,7 @@ pub fn get(node: &Node, name: &str) -> Result<Namespace, Error> {
 /// Creates a namespace.
 pub async fn create(node: &Node, request: CreateNamespace) -> Result<Namespace, Error> {
     let CreateNamespace { name, layout, shards, replicas, regions, consistency, port, sites, conditions } = request;
+    let consistency = level(consistency, !sites.is_empty())?;
     let (regions, sites) = (Some(regions), Some(sites).filter(|sites| !sites.is_empty()));
     let settings = settings(UpdateNamespace { shards: None, replicas, regions, consistency, port, sites, conditions })?;
     let has_port = settings.port.is_some();
@@ -53,6 +57,8 @@ pub async fn create(node: &Node, request: CreateNamespace) -> Result<Namespace, 
 /// Changes a namespace's settings, and begins its resize.
 pub async fn update(node: &Node, name: &str, mut request: UpdateNamespace) -> Result<Namespace, Error> {
     let resize = request.shards.take().map(|shards| AdminCommand::Resize { name: name.to_owned(), shards });
+    let has_sites = current_map(node).namespace(name).is_some_and(|(_, record)| record.sites.is_some());
+    request.consistency = level(request.consistency, has_sites || request.sites.is_some())?;
     let settings = settings(request)?;
     if let Some(resize) = &resize {
         if settings.sites.is_some() {
@@ -100,6 +106,19 @@ pub async fn delete(node: &Node, name: &str) -> Result<(), Error> {
 
 fn current_map(node: &Node) -> Arc<ClusterMap> {
     node.shared.table().map.clone()
+}
+
+/// The cluster map has one level for reads at the leader. It is `available` with sites, and `linearizable` without.
+fn level(text: Option<String>, has_sites: bool) -> Result<Option<String>, Error> {
+    let why = match text.as_deref() {
+        Some(AVAILABLE) if has_sites => return Ok(Some(Consistency::Linearizable.to_string())),
+        Some(AVAILABLE) => "only a namespace with sites has the level `available`",
+        Some(level) if has_sites && matches!(level.parse(), Ok(Consistency::Linearizable)) => {
+            "a namespace with sites cannot serve linearizable reads"
+        }
+        _ => return Ok(text),
+    };
+    Err(Error::new(ErrorCode::InvalidArgument, why))
 }
 
 /// Checks the settings of a request, and converts them for the cluster map.
@@ -261,7 +280,7 @@ fn describe(node: &Node, map: &ClusterMap, id: NamespaceId, record: &NamespaceRe
         Some(Endpoint { node: *member, shared_address: shared.clone(), own_address })
     });
     let consistency = match record.consistency {
-        None if record.sites.is_some() => "available".to_owned(),
+        None if record.sites.is_some() => AVAILABLE.to_owned(),
         level => level.unwrap_or_default().to_string(),
     };
     Namespace {

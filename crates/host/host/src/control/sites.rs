@@ -1,11 +1,13 @@
 //! The sites of available namespaces, as their shards' leaders report them. This needs no majority, so it works in a partition.
 
-use crate::{Json, Node};
+use crate::{Json, Node, clock};
 use api::{Site, SitePeer};
 use cluster::{ClusterMap, NamespaceId, SiteState};
 use futures_util::future::join_all;
+use node::ShardHandle;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use stdx::NodeId;
 
@@ -30,6 +32,59 @@ pub struct Report {
     pub tombstone_bytes: u64,
     /// Why its backfill is stuck.
     pub obstacle: Option<String>,
+}
+
+/// The shards of one site that this node leads, taken together.
+#[derive(Debug, Default)]
+pub struct LedPart {
+    /// The highest lag behind each other site, by that site's name.
+    pub lag_ms: BTreeMap<String, u64>,
+    /// The number of their tombstones.
+    pub tombstones: u64,
+    /// The size of those.
+    pub tombstone_bytes: u64,
+}
+
+/// The shards of sites that this node leads.
+pub fn led_shards(node: &Node) -> Vec<Arc<ShardHandle>> {
+    let table = node.shared.table();
+    let led = table.serving().filter(|shard| shard.leader() == Some(node.id) && !shard.is_quarantined());
+    led.filter(|shard| table.map.site(shard.namespace).is_some()).cloned().collect()
+}
+
+/// This node's answer to [`CALL`].
+pub fn reports(node: &Node) -> Reports {
+    let reports = led_shards(node).into_iter().filter_map(|shard| {
+        let status = shard.site_status.lock().clone()?;
+        let (tombstones, tombstone_bytes) = node.meters.tombstones.lock().get(&shard.id.0).copied().unwrap_or_default();
+        let lag_ms = status.peers(clock::wall().0).map(|peer| (peer.site, peer.lag_ms)).collect();
+        let obstacle = status.obstacle.map(|why| why.trim_start_matches("NOMERGE ").to_owned());
+        Some((shard.id.0, Report { term: shard.term(), lag_ms, tombstones, tombstone_bytes, obstacle }))
+    });
+    reports.collect()
+}
+
+/// This node's parts of the attached sites, by the names of namespace and site.
+pub fn led_parts(node: &Node) -> BTreeMap<(String, String), LedPart> {
+    let (map, mut parts) = (node.shared.table().map.clone(), BTreeMap::<_, LedPart>::new());
+    let site_name = |id| map.site(id).filter(|site| site.state != SiteState::Detached).map(|site| site.name.clone());
+    let names = |id| Some((map.namespaces.get(&id)?.name.clone(), site_name(id)?));
+    for (shard, report) in reports(node) {
+        let Some(names) = map.shards.get(&shard).and_then(|shard| names(shard.namespace)) else { continue };
+        let part = parts.entry(names).or_default();
+        part.tombstones += report.tombstones;
+        part.tombstone_bytes += report.tombstone_bytes;
+        for (peer, lag_ms) in report.lag_ms.into_iter().filter_map(|(id, lag_ms)| Some((site_name(id)?, lag_ms))) {
+            part.lag_ms.entry(peer).and_modify(|highest| *highest = lag_ms.max(*highest)).or_insert(lag_ms);
+        }
+    }
+    parts
+}
+
+/// The detached sites, as a login names them: `NAMESPACE@ID`.
+pub fn detached(map: &ClusterMap) -> Vec<String> {
+    let is_detached = |id| map.site(id).is_some_and(|site| site.state == SiteState::Detached);
+    map.namespaces.iter().filter(|(id, _)| is_detached(**id)).map(|(id, it)| format!("{}@{id}", it.name)).collect()
 }
 
 /// The full copies of a namespace: its sites, or else itself.

@@ -42,6 +42,8 @@ pub struct Meters {
     pub leader_changes: AtomicU64,
     /// The followers that are behind the groups that each worker leads.
     pub lag_by_worker: Mutex<BTreeMap<usize, BTreeMap<NodeId, ReplicationLag>>>,
+    /// The last counted number and size of tombstones, for each shard of a site that is led here.
+    pub tombstones: Mutex<BTreeMap<u32, (u64, u64)>>,
     /// Open connections of the etcd ports.
     pub etcd_clients: AtomicU64,
     /// Bytes written to them.
@@ -151,13 +153,13 @@ impl Node {
         total
     }
 
-    /// The size of this node's replicas, for each namespace of which it has one. Blocks on file I/O.
+    /// The size of this node's replicas, for each namespace of which it has one, in any site. Blocks on file I/O.
     #[must_use]
     pub fn replica_bytes_by_namespace(&self) -> BTreeMap<NamespaceId, u64> {
-        let mut sizes = BTreeMap::new();
-        for shard in self.shared.table().serving() {
+        let (mut sizes, table) = (BTreeMap::new(), self.shared.table());
+        for shard in table.serving() {
             if let Some(local) = &shard.local {
-                *sizes.entry(shard.namespace).or_default() += local.replica.measured_bytes();
+                *sizes.entry(table.map.parent_of(shard.namespace)).or_default() += local.replica.measured_bytes();
             }
         }
         sizes

@@ -56,10 +56,14 @@ fn share_storage(node: &Node, table: &RouteTable) {
     let limited =
         || table.shards.values().filter(|shard| shard.storage_quota.limit().is_some() || shard.has_transactions());
     let size = |shard: u32| sizes.get(&shard).copied().unwrap_or(0);
-    let mut totals: BTreeMap<NamespaceId, u64> = node.gateway.tenants.record_sizes();
+    let (records, mut totals) = (node.gateway.tenants.record_sizes(), BTreeMap::<NamespaceId, u64>::new());
     limited().for_each(|shard| *totals.entry(shard.namespace).or_default() += size(shard.id.0));
     for shard in limited() {
-        let total = totals.get(&shard.namespace).copied().unwrap_or(0);
+        let total = totals
+            .get(&shard.namespace)
+            .into_iter()
+            .chain(records.get(&table.map.parent_of(shard.namespace)))
+            .sum::<u64>();
         shard.storage_quota.set_elsewhere(total.saturating_sub(size(shard.id.0)));
     }
 }
@@ -139,7 +143,10 @@ impl Ticker {
 fn cache_shares(table: &RouteTable) -> BTreeMap<NamespaceId, CacheShare> {
     let share = |(name, quota): (&String, &cluster::Quota)| {
         let (percent, (namespace, _)) = (*quota.get(&Resource::Cache)?, table.map.namespace(name)?);
-        let local = table.shards.values().filter(|shard| shard.namespace == namespace && shard.local.is_some());
+        let local = table
+            .shards
+            .values()
+            .filter(|shard| table.map.parent_of(shard.namespace) == namespace && shard.local.is_some());
         let shards: Vec<_> = local.map(|shard| shard.id).collect();
         (!shards.is_empty()).then_some((namespace, CacheShare { percent, shards }))
     };

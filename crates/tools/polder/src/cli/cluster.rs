@@ -25,7 +25,7 @@ pub enum ClusterCommand {
     Replicas {
         /// Replicas of each shard, usually 3 or 5
         replicas: u8,
-        /// Only for this namespace [default: all]
+        /// Only for this namespace [default: all that have no sites]
         #[arg(long, value_name = "NAME")]
         namespace: Option<String>,
     },

@@ -115,7 +115,7 @@ pub struct SettingsArgs {
     /// Keep replicas on the nodes of this region (may be repeated); `any` removes the constraint
     #[arg(long = "region", value_name = "REGION", value_delimiter = ',')]
     pub regions: Vec<String>,
-    /// Default level of reads: linearizable, session, bounded MS or eventual
+    /// Default level of reads: linearizable, session, bounded MS or eventual; with sites: available, session or eventual
     #[arg(long, value_name = "LEVEL", value_parser = consistency)]
     pub consistency: Option<String>,
     /// A port that serves only this namespace, or `none`; nodes that share a host take consecutive ports
@@ -198,6 +198,9 @@ fn history_limit<T: Default>(
 }
 
 fn consistency(text: &str) -> Result<String, String> {
+    if text.eq_ignore_ascii_case("available") {
+        return Ok(text.to_ascii_lowercase());
+    }
     text.parse::<Consistency>().map(|level| level.to_string()).map_err(|why| why.to_string())
 }
 

@@ -116,7 +116,7 @@ pub fn confirm_conversion(
     let settings = NamespaceSettings {
         replicas: args.replicas,
         regions: (!args.regions.is_empty()).then(|| regions.into_iter().collect()),
-        consistency: args.consistency.as_ref().and_then(|level| level.parse().ok()),
+        consistency: args.consistency.as_ref().map(|level| level.parse().unwrap_or_default()),
         sites: Some(args.sites.clone()),
         ..NamespaceSettings::default()
     };

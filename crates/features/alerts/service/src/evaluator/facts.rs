@@ -1,9 +1,11 @@
 //! Measures the inputs of the alert rules.
 
 use super::Alerts;
-use alerts::{Certificate, Disk, Facts, QuotaUse, Shard, Topology, Window};
+use alerts::{Certificate, Disk, Facts, QuotaUse, Shard, SiteLag, Topology, Window};
 use cluster::{ClusterMap, Feature};
+use host::control::sites;
 use host::{clock, tasks};
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -11,6 +13,8 @@ use stdx::{Mono, WallMs};
 
 /// The quotas in one report.
 const QUOTAS_MAX: usize = 20;
+/// The sites in one report.
+const SITES_MAX: usize = 20;
 
 /// What is measured ahead of a poll, because it needs a history or may block.
 #[derive(Default)]
@@ -51,7 +55,14 @@ pub(super) fn topology(map: &ClusterMap) -> Topology {
     let (gateways, members) = map.nodes.keys().partition(|node| map.is_gateway(**node));
     let has_backup_schedule = map.backups.running().any(|(_, spec)| spec.schedule.is_some());
     let has_metering = map.namespace(::metering::NAMESPACE).is_some();
-    Topology { members, gateways, shards: shards.collect(), has_backup_schedule, has_metering }
+    Topology {
+        members,
+        gateways,
+        shards: shards.collect(),
+        has_backup_schedule,
+        has_metering,
+        detached_sites: sites::detached(map),
+    }
 }
 
 impl Alerts {
@@ -92,6 +103,7 @@ impl Alerts {
             requests,
             errors,
             quotas: self.fullest_quotas(),
+            sites: self.site_lags(),
             // Earlier releases cannot read a ledger that has the alerts on these.
             ..if table.map.cluster_version.allows(Feature::Resilience) {
                 self.accident_facts()
@@ -114,6 +126,18 @@ impl Alerts {
             failed_tasks: tasks::recently_failed(),
             ..Facts::default()
         }
+    }
+
+    fn site_lags(&self) -> Vec<SiteLag> {
+        let mut lags =
+            Vec::from_iter(sites::led_parts(&self.node).into_iter().filter_map(|((namespace, site), part)| {
+                let (peer, lag_ms) = part.lag_ms.into_iter().max_by_key(|(_, lag_ms)| *lag_ms)?;
+                let site = format!("{namespace}@{site}");
+                Some(SiteLag { site, peer, lag_seconds: lag_ms / 1000, tombstone_bytes: part.tombstone_bytes })
+            }));
+        lags.sort_by_key(|lag| Reverse(lag.lag_seconds));
+        lags.truncate(SITES_MAX);
+        lags
     }
 
     fn fullest_quotas(&self) -> Vec<QuotaUse> {

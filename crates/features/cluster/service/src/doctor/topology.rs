@@ -29,15 +29,18 @@ pub fn of_map(map: &ClusterMap, cluster_version_max: ClusterVersion) -> Vec<Find
             format!("only {} of the nodes can hold data, so losing one stops the cluster or loses data", nodes.len());
         add(risk, "too-few-nodes", message, "add nodes (`polder cluster token`), then run `polder cluster replicas 3`");
     }
-    let even = map.namespaces.values().filter(|namespace| namespace.replication_factor % 2 == 0);
+    let even =
+        map.namespaces.values().filter(|namespace| namespace.parent.is_none() && namespace.replication_factor % 2 == 0);
     let even: Vec<_> = even.map(|namespace| &namespace.name).collect();
     if !even.is_empty() {
         let message =
             format!("{} have an even number of voters, which survives no more failures than one less", listed(&even));
         add(Warning, "even-voters", message, "`polder cluster replicas 3`, or 5");
     }
+    let has_other_site = |shard: &ShardRecord| map.sites(shard.namespace).is_some_and(|it| it.serving().count() > 1);
     let exposed = |domain: fn(&NodeRecord) -> String| -> Vec<_> {
-        let shards = map.shards.iter().filter(|(_, shard)| depends_on_one(map, shard, domain));
+        let shards =
+            map.shards.iter().filter(|(_, shard)| !has_other_site(shard) && depends_on_one(map, shard, domain));
         shards.map(|(id, _)| format!("s{id}")).collect()
     };
     let (by_host, by_zone) = (exposed(host), exposed(zone));

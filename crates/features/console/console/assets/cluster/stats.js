@@ -32,7 +32,7 @@ export function pollStats(view, show) {
 export const byShard = ({ shards }) => new Map(shards.map((shard) => [shard.shard, shard]));
 
 /**
- * A sum is unknown if any shard's part is.
+ * A sum is unknown if any shard's part is. Of several sites, one counts for size and keys.
  * @param {Api.ClusterStats} stats
  */
 export function byNamespace({ shards }) {
@@ -43,8 +43,8 @@ export function byNamespace({ shards }) {
   for (const shard of shards) {
     const sum = sums.get(shard.namespace) ?? { bytes: 0, keys: 0, requests_per_second: 0 };
     sums.set(shard.namespace, {
-      bytes: add(sum.bytes, shard.bytes),
-      keys: add(sum.keys, shard.keys),
+      bytes: shard.is_copy ? sum.bytes : add(sum.bytes, shard.bytes),
+      keys: shard.is_copy ? sum.keys : add(sum.keys, shard.keys),
       requests_per_second: sum.requests_per_second + shard.requests_per_second,
     });
   }

@@ -1,9 +1,10 @@
 // Namespaces: creating, changing and deleting them.
 
 import { operate } from "../cluster/operation.js";
+import { shardsPerCopy, sitesCard } from "../cluster/sites.js";
 import { STORED_SIZE, byNamespace, describeData, loadStats, pollStats, usageColumns } from "../cluster/stats.js";
 import { call, get, pathOf, post } from "../lib/api.js";
-import { h } from "../lib/dom.js";
+import { h, update } from "../lib/dom.js";
 import { compact, count, layoutName } from "../lib/format.js";
 import { href } from "../lib/route.js";
 import { may } from "../lib/session.js";
@@ -67,11 +68,13 @@ export const page = {
         may("operate") && { title: "Actions", kind: "buttons", cell: (namespace) => actions(namespace, refresh) },
       ],
     });
-    const refresh = view.poll(
-      "the namespaces",
-      async () => namespaces.set((await get("/namespaces")).namespaces),
-      10_000,
-    );
+    const sites = h("div");
+    const load = async () => {
+      const list = await get("/namespaces");
+      namespaces.set(list.namespaces);
+      update(sites, sitesCard(list.namespaces));
+    };
+    const refresh = view.poll("the namespaces", load, 10_000);
     view.setActions(
       may("operate") && button("New namespace", () => create().then(refresh), { kind: "primary", icon: ICONS.add }),
     );
@@ -79,7 +82,7 @@ export const page = {
       usage = byNamespace(stats);
       namespaces.redraw();
     });
-    return [missing, card("All namespaces", namespaces.node, namespaces.filter)];
+    return [missing, card("All namespaces", namespaces.node, namespaces.filter), sites];
   },
 };
 
@@ -105,9 +108,10 @@ function editable({ name, layout }, setting, value, change) {
 
 /** @param {Api.Namespace} [namespace] */
 function settingFields(namespace) {
-  const hint = "linearizable, session, bounded:MS or eventual";
+  const level = namespace?.consistency ?? "linearizable";
+  const hint = namespace?.sites ? "available, session or eventual" : "linearizable, session, bounded:MS or eventual";
   const consistency = textField("Consistency of reads", {
-    value: namespace?.consistency ?? "linearizable",
+    value: level,
     required: true,
     hint,
   });
@@ -118,7 +122,10 @@ function settingFields(namespace) {
   });
   return {
     node: [consistency.node, port.node],
-    value: () => ({ consistency: consistency.value(), port: port.value() ?? null }),
+    value: () => ({
+      consistency: consistency.value() === level ? undefined : consistency.value(),
+      port: port.value() ?? null,
+    }),
   };
 }
 
@@ -162,7 +169,7 @@ function actions(namespace, refresh) {
   const path = pathOf("/namespaces", name);
   const edit = () => {
     const settings = settingFields(namespace);
-    const present = namespace.resize?.shards ?? namespace.shards.length;
+    const present = namespace.resize?.shards ?? shardsPerCopy(namespace);
     const hint = "It grows or shrinks while it serves. Requests with keys of several shards are slower.";
     const shards = numberField("Shards", { value: present, min: 1, required: true, hint });
     const resize = () => (shards.value() === present ? {} : { shards: shards.value() });

@@ -103,7 +103,11 @@ function shardTable(isSharded, usageOf) {
       {
         title: "Namespace",
         sort: (shard) => shard.namespace,
-        cell: ({ namespace, slots }) => stacked(namespace, slots[1] - slots[0] < 16_383 && `slots ${slots.join("–")}`),
+        cell: ({ namespace, site, slots }) =>
+          stacked(
+            site ? `${namespace}@${site}` : namespace,
+            slots[1] - slots[0] < 16_383 && `slots ${slots.join("–")}`,
+          ),
       },
       { title: "State", sort: (shard) => shard.health, cell: ({ health }) => badge(SHARD_TONES[health], health) },
       {

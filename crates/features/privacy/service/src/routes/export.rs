@@ -1,13 +1,14 @@
 //! Pages of a subject's data, shard by shard. Each key is read linearizably, but the export is no snapshot.
 
 use super::values::{self, Values};
-use super::{ask_shard, audit_start, choose_namespace, current_map, identify, invalid, policy, targets_in};
+use super::{ask_shard, audit_start, choose_namespace, current_map, identify, invalid, policy, serves, targets_in};
 use api::{Error, ErrorCode, ExportSubject, SubjectListing, SubjectPage};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use cluster::ClusterMap;
 use host::Node;
 use host::admin::Scope;
-use privacy::{Action, Binary, Target};
+use privacy::{Action, Binary, Found, Target};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,22 +24,36 @@ struct Cursor {
     shard: u32,
     slots: (u16, u16),
     from: Option<Binary>,
+    /// The version of the namespace's list of sites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sites: Option<u32>,
 }
 
 impl Cursor {
-    fn encode(target: &Target, from: Option<Binary>) -> String {
-        let json = serde_json::to_vec(&Cursor { shard: target.shard, slots: target.slots, from });
+    fn encode(map: &ClusterMap, target: &Target, from: Option<Binary>) -> String {
+        let json = serde_json::to_vec(&Cursor {
+            shard: target.shard,
+            slots: target.slots,
+            from,
+            sites: sites_version(map, target),
+        });
         BASE64_URL_SAFE_NO_PAD.encode(json.expect("numbers and strings have a JSON form"))
     }
 
     /// The target at which the export goes on, and the position in it.
-    fn locate(text: &str, targets: &[Target]) -> Result<(usize, Option<Binary>), Error> {
+    fn locate(map: &ClusterMap, text: &str, targets: &[Target]) -> Result<(usize, Option<Binary>), Error> {
         let cursor = BASE64_URL_SAFE_NO_PAD.decode(text).ok().and_then(|json| serde_json::from_slice(&json).ok());
-        let Cursor { shard, slots, from } = cursor.ok_or_else(|| invalid("the cursor is malformed"))?;
-        let at = targets.iter().position(|target| (target.shard, target.slots) == (shard, slots));
-        let why = "a shard was split, merged or deleted during the export; begin it again";
+        let Cursor { shard, slots, from, sites } = cursor.ok_or_else(|| invalid("the cursor is malformed"))?;
+        let at = targets
+            .iter()
+            .position(|target| (target.shard, target.slots) == (shard, slots) && sites_version(map, target) == sites);
+        let why = "a shard was split, merged or deleted during the export, or a site has changed; begin it again";
         Ok((at.ok_or_else(|| Error::new(ErrorCode::Conflict, why))?, from))
     }
+}
+
+fn sites_version(map: &ClusterMap, target: &Target) -> Option<u32> {
+    Some(map.sites(map.shards.get(&target.shard)?.namespace)?.version)
 }
 
 pub async fn page(node: &Arc<Node>, scope: &Scope, request: ExportSubject) -> Result<SubjectPage, Error> {
@@ -63,18 +78,25 @@ async fn collect(
     values: Values,
 ) -> Result<SubjectPage, Error> {
     let (ExportSubject { subject, namespace, cursor }, map) = (request, current_map(node).await?);
-    let targets = targets_in(&map, choose_namespace(node, &map, scope, namespace)?.as_deref());
-    let (mut at, mut from) = cursor.map_or(Ok((0, None)), |text| Cursor::locate(&text, &targets))?;
+    let mut targets = targets_in(&map, choose_namespace(node, &map, scope, namespace)?.as_deref());
+    // A key is listed by the last site that has it, which should be a serving one.
+    targets.sort_by_cached_key(|target| (target.namespace.clone(), serves(&map, target)));
+    let (mut at, mut from) = cursor.map_or(Ok((0, None)), |text| Cursor::locate(&map, &text, &targets))?;
     audit_start(node).await?;
     let (mut items, mut bytes, deadline) = (Vec::new(), 0, Instant::now() + PAGE_TIME);
+    let mut has_advanced = false;
     let is_full = |bytes| bytes >= PAGE_BYTES || Instant::now() >= deadline;
     while let Some(target) = targets.get(at).filter(|_| !is_full(bytes)) {
         let answer = ask_shard(node, target, &subject, Action::Find(from)).await?;
         from = answer.next;
         for (position, found) in answer.found {
-            if !items.is_empty() && is_full(bytes) {
+            if has_advanced && is_full(bytes) {
                 from = Some(position);
                 break;
+            }
+            has_advanced = true;
+            if is_in_later_site(node, target, &targets[at + 1..], &found).await? {
+                continue;
             }
             if let Some((item, size)) = values::read(node, target, found, values).await? {
                 items.push(item);
@@ -83,5 +105,18 @@ async fn collect(
         }
         at += usize::from(from.is_none());
     }
-    Ok(SubjectPage { items, next: targets.get(at).map(|target| Cursor::encode(target, from)) })
+    Ok(SubjectPage { items, next: targets.get(at).map(|target| Cursor::encode(&map, target, from)) })
+}
+
+/// Whether a site that is yet to be listed has the key too. One that is listed already may have got it only since.
+async fn is_in_later_site(node: &Node, target: &Target, later: &[Target], found: &Found) -> Result<bool, Error> {
+    let (Some(_), Found::Redis { db, key, .. }) = (&target.site, found) else { return Ok(false) };
+    let slot = command::slot_of(&key.0).0;
+    for other in later {
+        let is_owner = other.namespace == target.namespace && (other.slots.0..=other.slots.1).contains(&slot);
+        if is_owner && values::exists(node, other, *db, &key.0).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

@@ -64,7 +64,18 @@ fn choose_namespace(
 fn targets_in(map: &ClusterMap, namespace: Option<&str>) -> Vec<Target> {
     let mut targets = map.privacy_targets();
     targets.retain(|target| namespace.is_none_or(|name| name == target.namespace));
+    // A joining site has nothing of its own.
+    targets.retain(|target| site_state(map, target) != Some(cluster::SiteState::Joining));
     targets
+}
+
+fn site_state(map: &ClusterMap, target: &Target) -> Option<cluster::SiteState> {
+    Some(map.site(map.shards.get(&target.shard)?.namespace)?.state)
+}
+
+/// Whether a target takes the writes of clients.
+fn serves(map: &ClusterMap, target: &Target) -> bool {
+    site_state(map, target).is_none_or(|state| state == cluster::SiteState::Serving)
 }
 
 fn to_ledger(command: Command) -> Control {

@@ -40,13 +40,24 @@ impl Count {
         action: &(impl Fn(Option<Binary>) -> Action + Sync),
     ) -> Result<BTreeSet<String>, Error> {
         let (deadline, mut found_in) = (self.deadline, BTreeSet::new());
+        let (map, mut copies) = (node.shared.table().map.clone(), BTreeMap::<_, BTreeMap<_, Survey>>::new());
         for some in targets.chunks(shards::CONCURRENT_SHARDS) {
             let running = Vec::from_iter(some.iter().map(|target| all_pages(node, target, subject, action, deadline)));
             for ((survey, is_partial), target) in try_join_all(running).await?.into_iter().zip(some) {
                 self.is_partial |= is_partial;
                 found_in.extend((!survey.is_empty()).then(|| target.namespace.clone()));
-                self.surveys.entry(target.namespace.clone()).or_default().merge(survey);
+                let site = target.site.as_ref().and_then(|_| map.namespace_of(stdx::ShardId(target.shard)));
+                copies.entry(&target.namespace).or_default().entry(site).or_default().merge(survey);
             }
+        }
+        // Sites hold the same keys but for their lag, so the one with the most stands for all.
+        let keys =
+            |survey: &Survey| (survey.matched.values().map(|tally| tally.keys).sum::<u64>(), survey.similar.keys);
+        for (namespace, sites) in copies {
+            self.surveys
+                .entry(namespace.clone())
+                .or_default()
+                .merge(sites.into_values().max_by_key(keys).unwrap_or_default());
         }
         Ok(found_in)
     }

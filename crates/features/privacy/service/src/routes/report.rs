@@ -49,8 +49,9 @@ pub async fn report(node: &Arc<Node>, scope: &Scope) -> Result<PrivacyReport, Er
 
 fn describe(node: &Node, map: &ClusterMap, id: NamespaceId, answers: &[Result<Answer, String>]) -> NamespacePrivacy {
     let record = &map.namespaces[&id];
+    let shards = host::control::sites::copies(map, id).into_iter().flat_map(|copy| map.shards_of(copy));
     let nodes: BTreeSet<u64> =
-        map.shards_of(id).flat_map(|(_, shard)| shard.replicas.iter().chain(&shard.from)).copied().collect();
+        shards.flat_map(|(_, shard)| shard.replicas.iter().chain(&shard.from)).copied().collect();
     let regions: BTreeSet<&String> = nodes.iter().filter_map(|node| Some(&map.nodes.get(node)?.region)).collect();
     let mut backups = Vec::new();
     for spec in map.backups.jobs.values().map(|job| &job.spec).filter(|spec| spec.covers(map, id)) {

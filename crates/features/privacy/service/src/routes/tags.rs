@@ -1,9 +1,10 @@
 //! Assigning single keys to subjects.
 
-use super::{ask_shard, audit_start, current_map, identify, invalid};
+use super::{ask_shard, audit_start, current_map, identify, invalid, serves, targets_in};
 use api::{Blob, Error, ErrorCode, TagKey, TagResult};
 use base64::Engine as _;
 use cluster::{Layout, Refusal};
+use futures_util::future::join_all;
 use host::Node;
 use host::admin::{Scope, audience};
 use privacy::{Action, Binary};
@@ -27,14 +28,23 @@ pub async fn tag(node: &Arc<Node>, scope: &Scope, request: TagKey) -> Result<Tag
         return Err(invalid("an etcd key that is empty or begins with a zero byte cannot be tagged"));
     }
     let slot = command::slot_of(&key).0;
-    let mut own = map.privacy_targets().into_iter().filter(|target| target.namespace == namespace);
-    let target = own.find(|target| !record.layout.is_redis() || (target.slots.0..=target.slots.1).contains(&slot));
-    let target = target.ok_or_else(|| invalid(format!("namespace {namespace:?} holds no data of clients")))?;
+    // One shard, or one in each site.
+    let mut targets = targets_in(&map, Some(&namespace));
+    targets.retain(|it| serves(&map, it) && (!record.layout.is_redis() || (it.slots.0..=it.slots.1).contains(&slot)));
+    if targets.is_empty() {
+        return Err(invalid(format!("namespace {namespace:?} holds no data of clients")));
+    }
 
     identify(node, &subject).await?;
     node.describe_change(|event| event.in_namespace(&namespace).with_detail(if remove { "remove" } else { "add" }));
     audit_start(node).await?;
     let action = if remove { Action::Untag } else { Action::Tag };
-    let answer = ask_shard(node, &target, &subject, action(db, Binary(key.into()))).await?;
-    answer.conflict.map_or(Ok(TagResult { changed: answer.count > 0 }), |why| Err(Error::new(ErrorCode::Conflict, why)))
+    let asked = targets.iter().map(|target| ask_shard(node, target, &subject, action(db, Binary(key.clone().into()))));
+    let mut changed = false;
+    for answer in join_all(Vec::from_iter(asked)).await {
+        let answer = answer?;
+        answer.conflict.map_or(Ok(()), |why| Err(Error::new(ErrorCode::Conflict, why)))?;
+        changed |= answer.count > 0;
+    }
+    Ok(TagResult { changed })
 }

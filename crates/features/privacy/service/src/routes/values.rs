@@ -74,6 +74,21 @@ async fn read_value(node: &Node, shard: ShardId, db: u16, key: &Bytes, kind: &st
         "stream" => ("XRANGE", &["-", "+"]),
         _ => ("GET", &[]),
     };
+    run(node, shard, db, key, (name, arguments)).await
+}
+
+/// Whether a shard has a key.
+pub async fn exists(node: &Node, target: &Target, db: u16, key: &Bytes) -> Result<bool, Error> {
+    Ok(run(node, ShardId(target.shard), db, key, ("EXISTS", &[])).await? == Reply::Integer(1))
+}
+
+async fn run(
+    node: &Node,
+    shard: ShardId,
+    db: u16,
+    key: &Bytes,
+    (name, arguments): (&'static str, &[&'static str]),
+) -> Result<Reply, Error> {
     let words = [Bytes::from(name), key.clone()].into_iter().chain(arguments.iter().copied().map(Bytes::from));
     let command = Command::parse(words.collect()).expect("these commands take any key");
     let mut request = node.gateway.own_request(shard, Work::Single(command));

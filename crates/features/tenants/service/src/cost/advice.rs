@@ -32,7 +32,7 @@ pub(super) async fn list(cx: &Costs, request: &Request, query: AdviceQuery) -> R
     let Gathered { reports: inventories, missing } = cx.node.gather(&inventory::CALL, &()).await;
 
     let map = cx.node.shared.table().map.clone();
-    let visible = map.namespaces.iter().filter(|(_, record)| !record.hidden);
+    let visible = map.namespaces.iter().filter(|(_, record)| record.is_listed());
     let evidence = Evidence {
         activity,
         namespaces: visible.map(|(id, record)| namespace_facts(cx, request, *id, record, &inventories)).collect(),
@@ -119,11 +119,14 @@ fn node_facts(
     (2 * facts.observed_seconds >= u64::from(range_seconds)).then_some(facts)
 }
 
-/// Enough nodes for the largest replication factor in every region, for every zone, and for the scaling policy.
+/// Enough nodes for the largest replication factor in every region, for every site and zone, and for the scaling policy.
 fn nodes_min(map: &ClusterMap) -> usize {
     let nodes = || map.data_nodes().filter_map(|id| map.nodes.get(&id));
     let regions: BTreeSet<&str> = nodes().map(|node| node.region.as_str()).collect();
     let zones: BTreeSet<&str> = nodes().map(|node| node.zone.as_str()).collect();
     let factor = map.namespaces.values().map(|namespace| usize::from(namespace.replication_factor)).max().unwrap_or(1);
-    (factor * regions.len()).max(zones.len()).max(map.scaling.map_or(0, |policy| policy.nodes_min))
+    let of_sites =
+        |it: &NamespaceRecord| Some(it.sites.as_ref()?.attached().count() * usize::from(it.replication_factor));
+    let in_sites = map.namespaces.values().filter_map(of_sites).max().unwrap_or(0);
+    (factor * regions.len()).max(in_sites).max(zones.len()).max(map.scaling.map_or(0, |policy| policy.nodes_min))
 }

@@ -55,7 +55,8 @@ pub fn take(node: &Node) -> Inventory {
     for (shard_bytes, shard) in sized.into_iter().take(SAMPLED_SHARDS_MAX) {
         let drawn: Vec<Sample> = (0..SAMPLES_PER_SHARD).filter_map(|_| draw(shard, &mut rng)).collect();
         let scale = shard_bytes as f64 / drawn.iter().map(|sample| sample.weight).sum::<f64>().max(1.0);
-        samples.extend(drawn.into_iter().map(|sample| Sample { weight: sample.weight * scale, ..sample }));
+        let namespace = table.map.parent_of(shard.namespace);
+        samples.extend(drawn.into_iter().map(|sample| Sample { namespace, weight: sample.weight * scale, ..sample }));
     }
     Inventory { cores: platform::cpu_limit(), replica_bytes: node.replica_bytes_by_namespace(), samples }
 }
