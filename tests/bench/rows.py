@@ -7,7 +7,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import audit, backups, cold, coordination, discovery, encryption, generators, grown, hot, large, patterns, privacy, reads, sessions, structures, telemetry, tenant_cost, tenants, tls
+from . import audit, backups, cold, coordination, discovery, encryption, generators, grown, hot, large, patterns, privacy, reads, sessions, sites, structures, telemetry, tenant_cost, tenants, tls
 from .generators import redis_benchmark
 from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
@@ -201,6 +201,8 @@ ROWS = {
     "grown": grown.requests,
     "grown-nodes": grown.scaling,
     "resize": grown.growing,
+    "sites": sites.requests,
+    "sites-catch-up": sites.catching_up,
     "plan": plan,
     "coordination": coordination.rows,
     "registry-writes": discovery.writes,

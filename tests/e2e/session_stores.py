@@ -1,6 +1,6 @@
 """The Redis session stores of Django and Express (tests/session-stores), as two instances on different nodes, through a leader kill.
 
-Spring Session is not run. The test sends the commands that its source names.
+They also run in two regions, through a partition. Spring Session is not run. The test sends the commands that its source names.
 """
 
 import http.client
@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from .harness import proc
+from .harness import proc, sites
 from .harness.nodes import Nodes
 from .harness.report import Report, main
 from .harness.resp import Connection, ask
@@ -85,6 +85,31 @@ def application(report: Report, system: Nodes, name: str) -> None:
     system.wait_ready()
 
 
+def two_regions(report: Report, name: str) -> None:
+    with sites.Regions().start() as system:
+        port = proc.free_base_port([0, 1, 2])
+        sites.create(system.nodes[0], "sessions", "--conditions", "site", "--port", port)
+        clients = [sites.log_in(node, "sessions") for node in system.nodes[:2]]
+        with instance(COMMANDS[name], port) as eu, instance(COMMANDS[name], port + 1) as us:
+            ann, bob, cy = Visitor(), Visitor(), Visitor()
+            ann.get(eu, "/login?user=ann&seconds=3600")
+            cy.get(eu, "/login?user=cy&seconds=3600")
+            stolen = Visitor(cy.cookie)
+            sites.synchronize(*clients)
+            with system.cut():
+                bob.get(eu, "/login?user=bob&seconds=3600")
+                cy.get(us, "/logout")
+                for _ in range(30):
+                    last = [ann.get(us, "/visit"), bob.get(eu, "/visit")]
+                    time.sleep(0.2)
+                expected = [{"user": user, "visits": 30} for user in ("ann", "bob")]
+                report.equal(f"{name}: both regions serve while they are cut apart", last, expected)
+                report.equal(f"{name}: the cut holds", Visitor(bob.cookie).get(us, "/whoami"), NOBODY)
+            sites.synchronize(*clients)
+            found = [ann.get(eu, "/whoami"), bob.get(us, "/whoami"), stolen.get(eu, "/whoami")]
+            report.equal(f"{name}: visits, logins and logouts reach the other region", found, [*expected, NOBODY])
+
+
 def spring_commands(report: Report, system: Nodes) -> None:
     """The commands of Spring Session's default and indexed repositories, with a subscriber on another node."""
     old, new, index = "spring:session:sessions:a", "spring:session:sessions:b", "spring:session:index:ann"
@@ -128,6 +153,8 @@ def body(report: Report) -> None:
         for name in COMMANDS:
             report.run(name, application, report, system, name)
         report.run("Spring", spring_commands, report, system)
+    for name in COMMANDS:
+        report.run(f"{name} in two regions", two_regions, report, name)
 
 
 if __name__ == "__main__":

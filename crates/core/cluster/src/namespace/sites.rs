@@ -208,8 +208,7 @@ impl ClusterMap {
             let is_meant = settings.allows_conditions.is_some();
             return if is_meant { refuse("only a namespace with sites has a setting for conditions") } else { Ok(()) };
         }
-        let level = settings.consistency.or(self.namespaces[&id].consistency);
-        if let Some(level @ (Consistency::Linearizable | Consistency::Bounded(_))) = level {
+        if let Some(level @ Consistency::Bounded(_)) = self.namespaces[&id].consistency {
             return refuse(format!("a namespace with sites cannot serve {level} reads"));
         }
         let sites = self.sites_mut(id);

@@ -136,3 +136,51 @@ fn the_generation_rises_at_both_ends_of_a_split_and_not_with_a_move() {
     let ended = after(&begun, AdminCommand::Formed { shard: begun.next_shard - 1 });
     assert_eq!([&moved, &begun, &ended].map(generation), [0, 1, 2]);
 }
+
+/// Namespace `carts`, with sites of one replica in the zones `a` and `b`.
+fn with_sites() -> (ClusterMap, NamespaceId) {
+    let settings = NamespaceSettings {
+        replicas: Some(1),
+        sites: Some(vec!["a".into(), "b".into()]),
+        ..NamespaceSettings::default()
+    };
+    let map = formed(after(&map(&["a", "b", "c"]), create("carts", Layout::Colocated, None, settings)));
+    let (id, _) = map.namespace("carts").unwrap();
+    (map, id)
+}
+
+fn changed(map: &ClusterMap, change: SiteChange) -> ClusterMap {
+    let map = after(map, AdminCommand::Sites { change });
+    map.check_invariants();
+    map
+}
+
+fn states(map: &ClusterMap, id: NamespaceId) -> Vec<(&str, SiteState)> {
+    map.sites(id).unwrap().members.values().map(|site| (site.name.as_str(), site.state)).collect()
+}
+
+#[test]
+fn a_namespace_outlives_its_first_site() {
+    let ((map, id), remove) =
+        (with_sites(), |site: &str| SiteChange::Remove { namespace: "carts".into(), site: site.into(), force: false });
+    let leaving = changed(&map, remove("a"));
+    assert!(leaving.sites(id).unwrap().version > map.sites(id).unwrap().version);
+    assert!(leaving.after(&AdminCommand::Sites { change: remove("b") }).is_err());
+    let left = changed(&leaving, SiteChange::Done(id, SiteState::Leaving));
+    assert_eq!((states(&left, id), left.shards_of(id).count()), (vec![("b", SiteState::Serving)], 0));
+    assert_eq!(left.shards[&left.main_copy(id)].replicas, [2]);
+    assert_eq!(after(&left, AdminCommand::DeleteNamespace { name: "carts".into() }).namespaces.len(), BUILT_IN.len());
+}
+
+#[test]
+fn a_site_that_lost_state_never_meets_its_old_peers() {
+    let (map, id) = with_sites();
+    let rolled_back = |map: &ClusterMap, site| SiteChange::RolledBack(site, map.sites(id).unwrap().version);
+    let once = changed(&map, rolled_back(&map, id));
+    let expected = [("a", SiteState::Detached), ("b", SiteState::Serving), ("a", SiteState::Joining)];
+    assert_eq!(states(&once, id), expected);
+    assert_eq!(once.after(&AdminCommand::Sites { change: rolled_back(&map, id + 1) }), Ok(None), "the report is stale");
+    let twice = changed(&once, rolled_back(&once, id + 1));
+    assert_eq!(states(&twice, id), expected);
+    assert!(twice.sites(id).unwrap().find("a") > once.sites(id).unwrap().find("a"));
+}

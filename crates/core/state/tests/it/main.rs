@@ -21,5 +21,6 @@ mod replies;
 mod restore;
 mod sampling;
 mod scripts;
+mod sites;
 mod split;
 mod subjects;

@@ -1,0 +1,252 @@
+"""Available namespaces: the rules of merging, accidents, and the other features."""
+
+import shutil
+import signal
+import time
+
+import pytest
+
+from .harness import clocks, contents, proc, sites, subjects
+from .harness.contents import connect, differing, dump
+from .harness.nodes import Nodes
+from .harness.resp import Lost, ReplyError
+from .harness.restores import ended, start, succeeds
+from .harness.sites import REGIONS, Regions, create, log_in, synchronize, wait_for_states
+
+# What both sites have, what eu and then us do while they are cut apart, a read, and its reply afterwards.
+RULES = [
+    ("SET k 0", "SET k eu", "SET k us", "GET k", b"us"),
+    ("SET k 10", "INCRBY k 5", "DECR k", "GET k", b"14"),
+    ("INCRBY k 10", "DEL k", "INCR k", "GET k", b"1"),
+    ("SET k 1", "SET k 100", "INCR k", "GET k", b"101"),
+    ("SET k 1", "SET k text", "INCR k", "GET k", b"text"),
+    ("PING", "INCRBYFLOAT k 0.1", "INCRBYFLOAT k 0.2", "GET k", b"0.3"),
+    ("ZADD k 1 m", "ZINCRBY k 2 m", "ZINCRBY k 0.5 m", "ZSCORE k m", b"3.5"),
+    ("SADD k a b", "SADD k a", "SREM k a b", "SMEMBERS k", [b"a"]),
+    ("HSET k a 1 b 2", "HSET k c 3", "DEL k", "HGETALL k", [b"c", b"3"]),
+    ("SET k 1 EXAT 4000000000", "DEL k", "INCR k", "EXPIRETIME k", 4000000000),
+    ("SET k 1", "EXPIREAT k 4000000009", "EXPIREAT k 4000000000", "EXPIRETIME k", 4000000000),
+    ("PING", "SET k text", "HSET k a 1", "TYPE k", "string"),
+]
+
+
+@pytest.fixture(scope="module")
+def shared():
+    with Regions().start() as system:
+        yield system
+
+
+@pytest.fixture
+def regions(shared):
+    shared.wait_ready()
+    return shared
+
+
+@pytest.fixture
+def zones():
+    with Nodes(subjects.SETTINGS, zones=REGIONS).start() as system:
+        yield system
+        assert system.dead() == {}
+
+
+def pair(system, name, *flags):
+    create(system.nodes[0], name, *flags)
+    return [log_in(node, name) for node in system.nodes[:2]]
+
+
+def fill(client, prefix="", word="value"):
+    client.function_load(contents.LIBRARY, replace=True)
+    client.set(f"{prefix}short", word, ex=contents.LATER)
+    client.set(f"{prefix}large", word * (1_200_000 // len(word)))
+    client.incrby(f"{prefix}counter", 42)
+    for size in (2, 300):
+        members = [f"{word} {number}" for number in range(size)]
+        client.sadd(f"{prefix}set:{size}", *members)
+        client.zadd(f"{prefix}zset:{size}", dict.fromkeys(members, 1.5))
+        client.hset(f"{prefix}hash:{size}", mapping=dict.fromkeys(members, word))
+
+
+def wait_for_contents(client, expected):
+    proc.wait_for("the keys", lambda: contents.listing(client)[1] == expected[None][0])
+    proc.wait_for("equal sites", lambda: differing(expected, dump(client)) == [], every=0.2)
+
+
+def test_concurrent_writes_merge_by_the_rules(regions):
+    eu, us = pair(regions, "rules")
+
+    def column(client, at):
+        return [client.call(*rule[at].replace(" k", f" k{row}").split()) for row, rule in enumerate(RULES)]
+
+    column(eu, 0)
+    synchronize(eu, us)
+    with regions.cut("eu", "us"):
+        column(eu, 1)
+        assert eu.call("POLDER", "WAITSITES", 1, 50) == 0
+        column(us, 2)
+    synchronize(eu, us)
+    assert column(eu, 3) == column(us, 3) == [rule[4] for rule in RULES]
+    us.call("FLUSHALL")
+    synchronize(us, eu)
+    assert eu.call("DBSIZE") == 0
+    sites.wait_for_collection(regions.nodes[0], "rules")
+
+
+def test_what_cannot_merge_is_refused_with_the_reason(regions):
+    eu, _ = pair(regions, "refusals")
+    for line, reason in {
+        "LPUSH k v": "lists and streams",
+        "SET k v NX": "--conditions site",
+        "WATCH k": "--conditions site",
+        "EVAL return(redis.call('APPEND','k','v')) 0": "inside a string",
+        "POLDER CONSISTENCY linearizable": "linearizable reads",
+    }.items():
+        with pytest.raises(ReplyError, match=f"NOMERGE.*{reason}"):
+            eu.call(*line.split())
+    assert "EXECABORT" in str(eu.pipeline([("MULTI",), ("SET", "k", 1), ("LPUSH", "l", 1), ("EXEC",)])[-1])
+    assert eu.call("GET", "k") is None
+    assert eu.call("POLDER", "LASTREAD")[1] == b"available"
+
+
+def test_a_third_site_relays_and_a_merge_raises_events(regions):
+    create(regions.nodes[0], "relay", sites=REGIONS)
+    eu, us, ap = (log_in(node, "relay") for node in regions.nodes)
+    eu.call("CONFIG", "SET", "notify-keyspace-events", "EA")
+    eu.call("SET", "first", 1)
+    synchronize(eu, us, ap)
+    us.call("PSUBSCRIBE", "__keyevent@0__:*")
+    with regions.cut("eu", "us"):
+        eu.call("HSET", "cart", "apples", 1)
+        assert us.read()[-2:] == [b"__keyevent@0__:hset", b"cart"]
+
+
+def test_a_renewed_session_survives_a_partition(regions):
+    eu, us = pair(regions, "renewal")
+    eu.call("MSET", "renewed", 1, "idle", 1)
+    synchronize(eu, us)
+    with regions.cut("eu", "us"):
+        eu.pipeline([("PEXPIRE", key, 50) for key in ("renewed", "idle")])
+        time.sleep(0.5)
+        assert eu.call("EXISTS", "renewed", "idle") == 0
+        us.call("EXPIRE", "renewed", contents.LATER)
+    proc.wait_for("the sweep", lambda: eu.call("DBSIZE") == us.call("DBSIZE") == 1)
+    assert eu.call("GET", "renewed") == b"1"
+
+
+def test_sharded_sites_split_while_they_count(regions):
+    node = regions.nodes[0]
+    create(node, "split", "--shards", 1, layout="sharded")
+    eu, us = (connect(one, "split", sharded=True) for one in regions.nodes[:2])
+    fill(eu)
+    resize, rounds = start(f"{node.host}:{node.http}", "namespace", "set", "split", "--shards", 4), 0
+    while resize.poll() is None:
+        rounds += 1
+        for key in "abcd":
+            eu.incr(key)
+            us.incr(key)
+    assert ended(resize)[0] == 0
+    proc.wait_for("exact counters", lambda: all(int(eu.get(key)) == 2 * rounds for key in "abcd"))
+    wait_for_contents(us, dump(eu))
+    us.flushall()
+    proc.wait_for("the flush", lambda: contents.listing(eu)[1] == 0)
+    sites.wait_for_collection(node, "split")
+
+
+def test_a_site_that_returns_from_an_old_disk_is_replaced(zones, tmp_path):
+    eu, us = pair(zones, "carts")
+    us.call("INCR", "visits")
+    # A copy from before a restart would be refused by its incarnation.
+    zones.processes[1].send_signal(signal.SIGSTOP)
+    shutil.copytree(zones.data_of(1), tmp_path / "old")
+    zones.processes[1].send_signal(signal.SIGCONT)
+    us.call("INCR", "visits")
+    synchronize(eu, us)
+    zones.stop_node(1)
+    shutil.rmtree(zones.data_of(1))
+    shutil.copytree(tmp_path / "old", zones.data_of(1))
+    zones.start_node(1)
+    wait_for_states(zones.nodes[0], "carts", "eu serving", "us detached", "us serving")
+    assert log_in(zones.nodes[0], "carts@us").call("INCR", "visits") == 3
+    old = log_in(zones.nodes[0], f"carts@{sites.describe(zones.nodes[0], 'carts')[1]['id']}")
+    assert old.call("GET", "visits") == b"1"
+    with pytest.raises(ReplyError, match="READONLY"):
+        old.call("INCR", "visits")
+
+
+def test_a_connection_is_closed_when_its_site_fails(zones):
+    create(zones.nodes[0], "carts")
+    client = log_in(zones.nodes[2], "carts")
+    failed = REGIONS.index(client.call("POLDER", "SITE").decode())
+    zones.kill_node(failed)
+    with pytest.raises(Lost):
+        proc.wait_for("the end of the connection", lambda: client.call("PING") != "PONG")
+    assert log_in(zones.nodes[2], "carts").call("POLDER", "SITE").decode() == REGIONS[1 - failed]
+
+
+def test_a_write_replaces_what_a_fast_clock_wrote():
+    with clocks.SteppedNodes(clocks.SETTINGS, zones=REGIONS).start() as system:
+        eu, us = pair(system, "carts")
+        eu.call("SET", "session", 1, "EX", clocks.HOUR)
+        synchronize(eu, us)
+        system.kill_everything()
+        system.step(5 * clocks.HOUR, 1)
+        system.start_node(1)
+        proc.wait_for("the lone site", lambda: system.status(1) and system.get(1, "/readyz?namespace=carts")[0] == 200)
+        us = log_in(system.nodes[1], "carts")
+        us.call("SET", "k", "early")
+        system.start_node(0)
+        system.start_node(2)
+        assert us.call("POLDER", "WAITSITES", 1, 0) == 1
+        eu = log_in(system.nodes[0], "carts")
+        eu.call("SET", "k", "late")
+        synchronize(eu, us)
+        assert (us.call("GET", "k"), eu.call("GET", "session")) == (b"late", b"1")
+
+
+def test_backups_follow_the_sites_and_restores_make_new_ones(zones, tmp_path):
+    node, (eu, us) = zones.nodes[2], pair(zones, "carts")
+    succeeds(node, "backup", "schedule", "--to", tmp_path)
+    fill(connect(node, "carts@us"), "us:")
+    synchronize(eu, us)
+    early, early_at = dump(connect(node, "carts")), subjects.restorable(zones)
+    succeeds(node, "namespace", "site", "add", "carts", "ap")
+    succeeds(node, "namespace", "site", "remove", "carts", "eu", "--yes")
+    fill(connect(node, "carts"), "ap:")
+    late = dump(connect(node, "carts"))
+    wait_for_contents(connect(node, "carts@us"), late)
+    succeeds(
+        node, "restore", "--from", tmp_path, "--at", subjects.restorable(zones), "--namespace", "carts", "--as", "copy"
+    )
+    succeeds(node, "restore", "--from", tmp_path, "--at", early_at, "--namespace", "carts", "--replace", "--yes")
+    for name, expected in (("copy", late), ("carts", early)):
+        wait_for_states(node, name, "us serving", "ap serving")
+        clients = [connect(node, f"{name}@{site}") for site in ("us", "ap")]
+        assert [differing(expected, dump(client)) for client in clients] == [[], []]
+        for client in clients:
+            client.incr("us:counter")
+        proc.wait_for("both increments", lambda clients=clients: {c.get("us:counter") for c in clients} == {b"44"})
+
+
+def test_an_erasure_waits_for_an_absent_site(zones, tmp_path):
+    node, (eu, us) = zones.nodes[0], pair(zones, "carts")
+    succeeds(node, "privacy", "rule", "add", "carts", "user:{subject}:*")
+    succeeds(node, "backup", "schedule", "--to", tmp_path)
+    subjects.restorable(zones)
+    for subject in ("ann", "bob"):
+        succeeds(node, "privacy", "tag", "carts", f"invoice:{subject}:1", subject)
+        fill(connect(node, "carts@us"), f"user:{subject}:", subjects.marker(subject))
+        us.call("SET", f"invoice:{subject}:1", subjects.marker(subject))
+    synchronize(eu, us)
+    succeeds(node, "namespace", "site", "add", "carts", "ap")
+    expected, at = subjects.without("ann", {"": dump(connect(node, "carts"))})[""], subjects.restorable(zones)
+    zones.kill_node(1)
+    erasure = start(f"{node.host}:{node.http}", "privacy", "erase", "ann")
+    proc.wait_for("the site to be named", lambda: "at site us" in str(succeeds(node, "privacy", "erasures")), every=0.3)
+    assert erasure.poll() is None
+    zones.start_node(1)
+    assert ended(erasure)[0] == 0
+    for index, site in enumerate(REGIONS):
+        assert differing(expected, dump(connect(node, f"carts@{site}"))) == []
+        assert subjects.files_with(subjects.traces("ann"), zones.data_of(index)) == []
+        assert subjects.files_with(subjects.traces("bob"), zones.data_of(index)) != []
+    succeeds(node, "restore", "--from", tmp_path, "--at", at, "--namespace", "carts", "--as", "before")
+    assert differing(expected, dump(connect(node, "before"))) == []
