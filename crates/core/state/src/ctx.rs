@@ -336,17 +336,16 @@ impl Ctx<'_> {
         let (now_ms, is_merging) = (self.env.now_ms, matches!(self.journal, Journal::Merging));
         if old.is_none() {
             self.note_use(name);
+            self.journal.created(name);
             self.txn()?.register_database(name.db())?;
             self.count_change(name, 1)?;
-        }
-        let txn = self.txn()?;
-        if old.is_none() {
+            let txn = self.txn()?;
             txn.notify(Event::NEW, name.db(), name.user())?;
             if let Some(index_key) = txn.matcher()?.index_key(name.record()) {
                 txn.put(index_key, Bytes::new());
             }
         }
-        let mut was_due_ms = old.and_then(|r| r.head.due_ms());
+        let (txn, mut was_due_ms) = (self.txn()?, old.and_then(|r| r.head.due_ms()));
         let max_age_ms = txn.matcher()?.max_age_ms(name.user());
         if max_age_ms.is_some() || old.is_some_and(|old| old.head.cap.is_some()) {
             let stored = if old.is_some() { stored_head(txn, name)? } else { None };

@@ -51,7 +51,13 @@ impl KeyCells {
         let mut cells = KeyCells { place, head: stored.0.cell.clone(), summary: stored.1, stored };
         if let Some(flush) = flush.filter(|flush| cells.summary.flushed < flush.marker) {
             cells.summary.flushed = flush.marker;
-            cells.delete(Dot { site: progress.membership.site, number: flush.marker });
+            if cells.visible().is_some() {
+                // A page may carry this deletion before it is stored, so its dot must not change with a later flush's marker.
+                // No write has the head's number in the feed.
+                let dot = Dot { site: progress.membership.site, number: cells.number() };
+                cells.head.delete_key(dot);
+                cells.clear_members(Dot { number: flush.marker, ..dot }, None);
+            }
         }
         Ok(cells)
     }
@@ -183,7 +189,9 @@ impl KeyCells {
             }
         }
         if let Some(next) = scanned.next {
-            let (txn, chore) = (ctx.txn()?, self.place.as_kind(Kind::Chore));
+            let chore = self.place.as_kind(Kind::Chore);
+            // An earlier chore of the key keeps the members that it has yet to visit.
+            let (next, txn) = (ctx.get(&chore)?.into_iter().fold(next, Ord::min), ctx.txn()?);
             let first = &mut txn.site().first_chore;
             *first = Some(first.take().filter(|first| *first < chore).unwrap_or(chore.clone()));
             txn.put(chore, next);

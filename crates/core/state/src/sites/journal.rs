@@ -77,6 +77,11 @@ impl Journal {
         self.edit(name);
     }
 
+    /// The key was absent. Its cells may still have a collection that a chore has yet to show, which the write replaces.
+    pub(crate) fn created(&mut self, name: &Name) {
+        self.edit(name).into_iter().for_each(|edit| edit.is_deleted = true);
+    }
+
     pub(crate) fn deleted(&mut self, name: &Name) {
         if let Some(edit) = self.edit(name) {
             (edit.is_deleted, edit.is_rewritten, edit.members) = (true, false, Vec::new());
@@ -276,8 +281,10 @@ pub(crate) fn incremented_score(
     let Some(amount) = Amount::from_float(old.unwrap_or(0.0) + by).and(Amount::from_float(by)) else {
         return fail(OUT_OF_RANGE);
     };
-    // The key may just have expired.
-    record(ctx)?;
+    // The cell of an absent member may belong to a key that has just expired, or to a hidden collection.
+    if old.is_none() {
+        return Ok((amount.to_float(), amount));
+    }
     let name = ctx.name(key)?;
     let collection = COLLECTIONS.iter().position(|kind| *kind == Type::SortedSet).expect("sorted sets are collections");
     let mut cell = KeyCells::of_key(ctx, &name)?.member(ctx, collection, member)?;

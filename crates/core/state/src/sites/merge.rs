@@ -85,8 +85,8 @@ fn merge_key(ctx: &mut Ctx<'_>, progress: &Progress, page: &Page, incoming: Inco
     if cells.head == head && changed.is_empty() {
         return Ok(());
     }
-    if cells.visible_collection().is_some_and(|at| was_hidden[at]) {
-        changed.extend(cells.visit_members(ctx, &[], VISITED_AT_ONCE)?);
+    if let Some(uncovered) = cells.visible_collection().filter(|at| was_hidden[*at]) {
+        changed.extend(cells.visit_members(ctx, &cells.place.member_key(uncovered, &[]), VISITED_AT_ONCE)?);
     }
     visible::show(ctx, &cells, changed)?;
     // The source may not have had a retention rule yet.

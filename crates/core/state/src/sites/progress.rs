@@ -375,6 +375,13 @@ impl Status {
         self.progress.is_rolled_back
     }
 
+    /// Whether another site's last reports were made under this shard's list of sites.
+    #[must_use]
+    pub fn has_same_list(&self, site: SiteId) -> bool {
+        let mut links = self.progress.links_in(self.membership().slots);
+        links.all(|link| link.site != site || self.progress.report(link).is_some())
+    }
+
     /// The exchange with each other site.
     pub fn peers(&self, now_ms: u64) -> impl Iterator<Item = PeerStatus> {
         let lag_ms = move |link: &Link| {
