@@ -139,6 +139,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "alerts",
             "audit",
+            "crdt",
             "erasure",
             "privacy",
             "backup",

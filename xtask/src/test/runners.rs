@@ -21,6 +21,8 @@ const FRESH_SEEDS: &[&str] = &[
     "--layer erasure --duration 15",
     "--layer rollback --duration 15",
     "--layer transactions --duration 60",
+    "--layer sites --duration 30",
+    "--layer available --duration 60",
     "--speed",
 ];
 

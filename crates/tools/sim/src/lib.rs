@@ -35,6 +35,7 @@ mod random;
 mod regressions;
 mod run;
 mod shrink;
+mod sites;
 mod story;
 mod upkeep;
 mod world;

@@ -116,6 +116,8 @@ pub enum LoadKind {
     Renames,
     /// A renamed hash and a flushed database.
     Relocations,
+    /// Writes at all sites of an available namespace.
+    Convergence,
 }
 
 impl Plan {

@@ -1,7 +1,7 @@
 //! Runs one plan: a faulty phase in which only safety counts, then a healed one in which every client must be answered.
 
 use crate::fault::Counts;
-use crate::layers::Cases;
+use crate::layers::{Cases, Layer};
 use crate::plan::Plan;
 use crate::world::{Group, Note, World};
 use std::any::Any;
@@ -21,6 +21,8 @@ const UPKEEP_MAX: Duration = Duration::from_secs(240);
 const PLACE_MAX: Duration = Duration::from_secs(180);
 /// The limit until all replicas are at the same index, and all watchers at the last revision.
 const CATCH_UP_MAX: Duration = Duration::from_secs(20);
+/// The limit until the sites of an available namespace are equal, and have no tombstones.
+const CONVERGE_MAX: Duration = Duration::from_secs(60);
 /// How often the end of a phase is checked.
 const LOOK: Duration = Duration::from_millis(250);
 
@@ -111,6 +113,9 @@ pub fn run_seed(seed: u64) -> Outcome {
 /// Runs a plan. An assertion of the core that fails is a finding like any other.
 #[must_use]
 pub fn run(plan: &Plan) -> Outcome {
+    if plan.layer == Some(Layer::Sites) {
+        return crate::sites::run(plan.seed);
+    }
     let mut world = World::new(plan.clone());
     let ran = catch_unwind(AssertUnwindSafe(|| {
         world.run_for(plan.faulty);
@@ -129,7 +134,7 @@ pub fn run(plan: &Plan) -> Outcome {
         simulated: world.elapsed(),
         settled: world.settled.saturating_sub(plan.faulty),
         counts: world.counts(),
-        cases: world.cases().into_iter().chain(world.transaction_cases()).collect(),
+        cases: world.cases().into_iter().chain(world.transaction_cases()).chain(world.site_cases()).collect(),
         snapshots: world.transfers.0,
         rebuilt: world.transfers.1,
         given_up: world.given_up(),
@@ -155,7 +160,7 @@ pub fn run(plan: &Plan) -> Outcome {
     outcome
 }
 
-fn words_of(payload: &(dyn Any + Send)) -> String {
+pub(crate) fn words_of(payload: &(dyn Any + Send)) -> String {
     let text = payload.downcast_ref::<String>().cloned();
     text.or_else(|| payload.downcast_ref::<&str>().map(|s| (*s).to_owned()))
         .unwrap_or_else(|| "without words".to_owned())
@@ -177,6 +182,8 @@ fn phases(world: &mut World) -> Result<(), Failure> {
     wait(world, PLACE_MAX, |w| w.misplaced())?;
     wait(world, CATCH_UP_MAX, World::untimely)?;
     wait(world, CATCH_UP_MAX, World::unresolved)?;
+    wait(world, CONVERGE_MAX, World::diverged)?;
+    world.check_sites();
     world.conclude_backups();
     wait(world, UPKEEP_MAX, |w| w.unarchived())?;
     wait(world, CATCH_UP_MAX, |w| w.lagging().or_else(|| w.lagging_watchers()))?;

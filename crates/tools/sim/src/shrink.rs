@@ -3,6 +3,7 @@
 //! stays as it was.
 
 use crate::fault::Kind;
+use crate::layers::Layer;
 use crate::plan::Plan;
 use crate::run::{Failure, Outcome, run};
 use std::time::Duration;
@@ -34,7 +35,8 @@ struct Shrinker {
 pub fn shrink(plan: Plan, outcome: Outcome) -> Option<Shrunk> {
     let failure = outcome.failure.clone()?;
     let mut shrinker = Shrinker { failure, best: plan, outcome, runs: 0 };
-    loop {
+    // A history of the layer `sites` depends on nothing but its seed.
+    while shrinker.best.layer != Some(Layer::Sites) {
         let before = shrinker.best.clone();
         shrinker.pass();
         if shrinker.best == before || shrinker.runs >= RUNS_MAX {

@@ -1,6 +1,7 @@
 //! The story of a failure: what is wrong, the operations of the offending key and what happened to the nodes around
 //! them, in time order.
 
+use crate::layers::Layer;
 use crate::plan::Plan;
 use crate::run::{Failure, Outcome};
 use bytes::Bytes;
@@ -34,7 +35,9 @@ impl fmt::Display for Story<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(failure) = &self.outcome.failure else { return writeln!(f, "nothing is wrong") };
         writeln!(f, "{failure}")?;
-        write!(f, "{}", self.plan)?;
+        if self.plan.layer != Some(Layer::Sites) {
+            write!(f, "{}", self.plan)?;
+        }
         let operations = self.operations(failure);
         let first = operations.iter().map(|l| l.at).min().unwrap_or_default();
         let notes = self.outcome.notes.iter().filter(|n| n.at + BEFORE >= first);

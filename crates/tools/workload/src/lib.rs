@@ -15,6 +15,7 @@ mod bank;
 mod calls;
 mod commands;
 mod consistency;
+mod convergence;
 pub mod coordination;
 mod counter;
 mod expiry;
@@ -42,6 +43,7 @@ pub use append::Append;
 pub use bank::Bank;
 pub use commands::{Commands, FAR_MS};
 pub use consistency::{EtcdCall, Protocol, WeakReads};
+pub use convergence::{Convergence, SiteData};
 pub use coordination::Coordination;
 pub use counter::Counter;
 pub use expiry::Expiry;
@@ -120,7 +122,7 @@ pub trait Workload: Send {
     }
 }
 
-/// The workloads that any Redis client can run, by name. [`Coordination`], [`WeakReads`], [`Renames`], [`Relocations`] and [`Isolation`] need more of their shell.
+/// The workloads that any Redis client can run, by name. [`Coordination`], [`WeakReads`], [`Renames`], [`Relocations`], [`Convergence`] and [`Isolation`] need more of their shell.
 #[must_use]
 pub fn names() -> &'static [&'static str] {
     &[

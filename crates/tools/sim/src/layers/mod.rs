@@ -12,6 +12,7 @@
 //! Invariant: a checker assumes that an operation which failed with an unknown outcome, was cancelled, or died with its process
 //! may take effect at any later time.
 
+pub(crate) mod available;
 mod erasures;
 mod executor;
 mod host;
@@ -65,6 +66,10 @@ pub enum Layer {
     Rollback,
     /// Transactions across the shards of a `single` namespace.
     Transactions,
+    /// The protocol between the sites of an available namespace, against an oracle. It has no cluster, and uses only its plan's seed.
+    Sites,
+    /// An available namespace in a cluster.
+    Available,
 }
 
 /// A layer's clients and their checker.
@@ -81,7 +86,7 @@ pub(crate) trait Scenario {
 
 impl Layer {
     /// All of them.
-    pub const ALL: [Layer; 7] = [
+    pub const ALL: [Layer; 9] = [
         Layer::Sessions,
         Layer::Registry,
         Layer::Idempotency,
@@ -89,6 +94,8 @@ impl Layer {
         Layer::Erasure,
         Layer::Rollback,
         Layer::Transactions,
+        Layer::Sites,
+        Layer::Available,
     ];
 
     /// Its name in reports and on the command line.
@@ -102,18 +109,23 @@ impl Layer {
     pub fn plan(self, seed: u64) -> Plan {
         let mut rng = Rng::new(seed ^ STREAM);
         let mut plan = Plan::draw_in_memory(rng.next_u64());
-        let faulty_max = if self == Layer::Transactions { transactions::FAULTY_MAX } else { Duration::MAX };
-        while !NODES.contains(&plan.shape.nodes) || plan.faulty > faulty_max {
+        let (nodes, faulty_max) = match self {
+            Layer::Sites => return Plan { seed, layer: Some(self), ..plan },
+            Layer::Available => (available::NODES, available::FAULTY_MAX),
+            Layer::Transactions => (NODES, transactions::FAULTY_MAX),
+            _ => (NODES, Duration::MAX),
+        };
+        while !nodes.contains(&plan.shape.nodes) || plan.faulty > faulty_max {
             plan = Plan::draw_in_memory(rng.next_u64());
         }
         plan.layer = Some(self);
 
         // Layers use no sharded namespace, need the current cluster version, and read pages that exceed the small frames.
         (plan.shape.shards, plan.shape.frame_bytes_max, plan.shape.merge_cold) = (1, 0, false);
-        if self == Layer::Transactions {
-            transactions::adapt(&mut plan, &mut rng)
-        } else {
-            leave_to_scenario(&mut plan)
+        match self {
+            Layer::Transactions => transactions::adapt(&mut plan, &mut rng),
+            Layer::Available => available::adapt(&mut plan, &mut rng),
+            _ => leave_to_scenario(&mut plan),
         }
         plan.draw_engine(seed);
         if self == Layer::Erasure {
@@ -138,7 +150,7 @@ impl Layer {
             Layer::Metering => Box::new(metering::MeteringScenario::default()),
             Layer::Erasure => Box::new(erasures::ErasureScenario::default()),
             Layer::Rollback => Box::new(rollback::RollbackScenario),
-            Layer::Transactions => return None,
+            Layer::Transactions | Layer::Sites | Layer::Available => return None,
         })
     }
 }

@@ -66,7 +66,7 @@ struct Connection {
 
 /// All clients.
 pub struct Clients {
-    groups: Vec<Group>,
+    pub(super) groups: Vec<Group>,
     clients: BTreeMap<u64, Client>,
     connections: BTreeMap<u64, Connection>,
     next_connection: u64,

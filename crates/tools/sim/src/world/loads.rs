@@ -1,5 +1,6 @@
 //! Makes the workloads that a plan names.
 
+use crate::layers::available::Setup;
 use crate::layers::transactions::COPY;
 use crate::plan::{Load, LoadKind, Plan};
 use std::time::Duration;
@@ -35,6 +36,7 @@ pub fn draw(Load { kind, seed, clients }: Load, group: usize, plan: &Plan) -> Bo
         LoadKind::RacingExpiry => Box::new(workload::Expiry::racing(&paced(options))),
         LoadKind::Relocations => Box::new(workload::Relocations::new(&tagged(options))),
         LoadKind::Renames => Box::new(workload::Renames::new(&tagged(options), plan.restores_cuts().then_some(COPY))),
+        LoadKind::Convergence => Box::new(Setup::of(plan).workload()),
         LoadKind::Namespaces => Box::new(workload::Isolation::new(&options)),
         LoadKind::LongKeys => {
             let prefix = format!("{group}:{}", "k".repeat(storage::MAX_ENGINE_KEY_BYTES));

@@ -23,6 +23,7 @@ mod privacy;
 mod quotas;
 mod reshape;
 mod restorer;
+mod sites;
 mod slot;
 #[cfg(test)]
 mod tests;

@@ -2,6 +2,8 @@
 
 use crate::atlas;
 use crate::fault::{Counts, Fault, Kind};
+use crate::layers::Layer;
+use crate::layers::available::Setup;
 use crate::plan::Plan;
 use crate::upkeep::Work;
 use cluster::{
@@ -42,6 +44,7 @@ pub fn command(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<AdminComma
                 Err(_) => AdminCommand::CreateKeyspace { name, retention: Retention::default() },
             })
         }
+        Kind::Namespace if plan.layer == Some(Layer::Available) => Some(Setup::of(plan).command(map, dice)),
         Kind::Namespace => Some(created_or_deleted(map, &mut Rng::new(dice))),
         Kind::Replicate => replicated(map, plan, &mut Rng::new(dice)),
         Kind::RegionConstraint => constrained(map, plan, &mut Rng::new(dice)),

@@ -53,6 +53,16 @@ fn transactions_across_shards_are_strictly_serializable() {
 }
 
 #[test]
+fn each_site_equals_the_oracle_at_every_step() {
+    check_seeds(Layer::Sites, 1..=60);
+}
+
+#[test]
+fn the_sites_of_a_cluster_converge() {
+    check(Layer::Available);
+}
+
+#[test]
 fn a_seed_has_one_history() {
     for layer in Layer::ALL {
         let [first, second] = [(); 2].map(|()| run(&layer.plan(*SEEDS.start())));
@@ -83,6 +93,7 @@ fn regression_seeds_pass() {
         (Layer::Sessions, 1943101645538090, "a node that starts with a wrong clock sweeps no live session"),
         (Layer::Idempotency, 1943105006385210, "a node that starts with a wrong clock misdates no record"),
         (Layer::Sessions, 1943109299421287, "a touch is judged by the cluster time"),
+        (Layer::Sites, 3180, "a second flush does not write the deadline of a flushed key again"),
         (Layer::Erasure, 16212, "many failed installations of a snapshot do not hold up a purge"),
         (Layer::Registry, 1943104577728209, "a log that was discarded at a start is spared by earlier damage"),
     ] {

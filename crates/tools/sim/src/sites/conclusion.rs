@@ -1,0 +1,99 @@
+//! The end of a history: without faults and writes, the sites must become equal, fall silent and collect everything.
+
+use super::operation::{KEYS, TALLY, database};
+use super::steps::difference;
+use super::{Checked, History, SiteId, require};
+use state::records::Kind;
+
+/// The feeds must be silent after so many rounds, in each of which every site pulls from every other.
+const ROUNDS_MAX: usize = 20;
+const SWEEPS_MAX: usize = 100;
+const SWEPT_CELLS: usize = 64;
+
+impl History {
+    pub(super) fn conclude(&mut self) -> Checked {
+        self.settle()?;
+        let first = self.members[0];
+        for id in self.members.clone() {
+            for key in KEYS {
+                let (shown, expected) = (self.shard(id).read(key), self.shard(first).read(key));
+                require(shown == expected, || {
+                    format!(
+                        "site {id} differs from site {first} in {key:?}: {}",
+                        difference(shown.as_ref(), expected.as_ref())
+                    )
+                })?;
+            }
+        }
+        self.check_tally(first)?;
+        self.require_none(&[Kind::Tombstone, Kind::Chore])?;
+        self.flush(first, 0)?;
+        self.flush(first, database(TALLY))?;
+        self.settle()?;
+        self.require_none(&[
+            Kind::Meta,
+            Kind::Sub,
+            Kind::HeadCell,
+            Kind::MemberCell,
+            Kind::Feed,
+            Kind::Tombstone,
+            Kind::Chore,
+        ])
+    }
+
+    /// Every increment of a member counts once, and one of a removed site at most once.
+    fn check_tally(&mut self, id: SiteId) -> Checked {
+        let shown = self.shard(id).read(TALLY).and_then(|value| value.members[&0].parse().ok()).unwrap_or(0);
+        let tally = |id: &SiteId| self.sites[id].shard.disk.model.tally;
+        let intact = |id: &&SiteId| self.sites[*id].lost_after.is_none();
+        let least: u64 = self.members.iter().filter(intact).map(tally).sum();
+        let most = if self.sites.keys().all(|id| intact(&id)) { self.sites.keys().map(tally).sum() } else { u64::MAX };
+        require((least..=most).contains(&shown), || format!("a counter is {shown} after {least} to {most} increments"))
+    }
+
+    fn require_none(&self, kinds: &[Kind]) -> Checked {
+        for id in &self.members {
+            let records = &self.sites[id].shard.disk.records.0;
+            if let Some(kind) = kinds.iter().find(|kind| records.keys().any(|key| key[0] == **kind as u8)) {
+                return Err(format!("site {id} keeps a {kind:?} record for ever"));
+            }
+        }
+        Ok(())
+    }
+
+    fn settle(&mut self) -> Checked {
+        let mut was_busy = true;
+        for _ in 0..ROUNDS_MAX {
+            self.tick(0);
+            self.members.clone().into_iter().try_for_each(|id| self.reach_system_shard(id))?;
+            let (members, mut is_busy) = (self.members.clone(), false);
+            for (id, source) in members.iter().flat_map(|id| members.iter().map(|source| (*id, *source))) {
+                is_busy |= (id != source && self.exchange(id, source)?) | self.finish_sweep(id)?;
+            }
+            if !std::mem::replace(&mut was_busy, is_busy) && !is_busy {
+                return Ok(());
+            }
+        }
+        Err(format!("the feeds are not silent after {ROUNDS_MAX} rounds without writes"))
+    }
+
+    /// A site pulls up to the end of another's feed. Returns false if the source has answered, and had no news.
+    pub(super) fn exchange(&mut self, id: SiteId, source: SiteId) -> Checked<bool> {
+        let Some(pull) = self.pull(id, source) else { return Ok(true) };
+        self.shard(source).commit(0);
+        let parcels = self.answer(source, pull.clone(), usize::MAX)?;
+        parcels.iter().try_for_each(|parcel| self.merge(id, parcel))?;
+        Ok(parcels.last().is_none_or(|parcel| pull.learns_from(&parcel.page)))
+    }
+
+    /// Does all background work of a site. Returns whether there was any.
+    pub(super) fn finish_sweep(&mut self, id: SiteId) -> Checked<bool> {
+        for step in 0..SWEEPS_MAX {
+            if !self.sweep(id, SWEPT_CELLS)? {
+                self.shard(id).commit(0);
+                return Ok(step > 0);
+            }
+        }
+        Err(format!("the sweep of site {id} does not end"))
+    }
+}

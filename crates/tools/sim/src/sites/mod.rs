@@ -1,0 +1,211 @@
+//! The protocol between the sites of an available namespace, without nodes or consensus: `polder sim --layer sites`.
+//!
+//! ```text
+//!   schedule ─▶ a step of one site ─┬─▶ Shard: the real evaluator ─▶ reads of all keys ─┬─▶ equal?
+//!                                   └─▶ Oracle: sets of writes ─────▶ their values ─────┘
+//! ```
+//!
+//! The oracle takes only timing from the product: which elements a page names, whether background work is left, and when a sweep
+//! deletes an expired key or a deadline.
+//!
+//! Not here: splits, and the leader's handling of pulls. The layer `available` has those.
+
+mod conclusion;
+mod operation;
+mod oracle;
+mod schedule;
+mod shard;
+mod steps;
+
+pub(crate) use shard::TIME_ZERO;
+
+use crate::layers::Cases;
+use crate::random::pick;
+use crate::run::{Failure, Outcome, words_of};
+use crate::world::Note;
+use crdt::SiteId;
+use operation::{KEYS, Key};
+use oracle::Oracle;
+use shard::{Disk, Shard};
+use state::sites::{Page, Pull};
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::time::Duration;
+use stdx::crc::crc32c;
+use stdx::{Mono, Rng};
+use strum::{IntoStaticStr, VariantArray};
+
+const STEPS: u64 = 600;
+const START_MS: u64 = 1_700_000_000_000;
+const HOUR_MS: u64 = 3_600_000;
+
+/// An error is a violation, in words.
+type Checked<T = ()> = Result<T, String>;
+
+/// What must occur in a batch of seeds.
+#[derive(Clone, Copy, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
+enum Case {
+    Backfill,
+    DeadlineRemoved,
+    Flush,
+    KeyExpired,
+    LargeTypeUncovered,
+    PageAwayFromCursor,
+    PageOfRemovedSite,
+    ProposalsLost,
+    RolledBackSiteReplaced,
+    ScriptedJoin,
+    SiteAdded,
+    SiteRemoved,
+    TypeUncovered,
+    UnnoticedRollback,
+}
+
+/// What the checker knows about one state of a site.
+#[derive(Clone, Default)]
+struct Model {
+    oracle: Oracle,
+    peers: Vec<SiteId>,
+    /// The time up to which it has each other site's writes, by that site's clock.
+    heard_ms: BTreeMap<SiteId, u64>,
+    /// Large keys whose hidden collection is becoming visible in steps.
+    uncovering: BTreeSet<Key>,
+    /// Its own increments of [`operation::TALLY`].
+    tally: u64,
+    last_number: u64,
+    is_settled: bool,
+    is_joining: bool,
+    is_backfilling: bool,
+}
+
+struct Site {
+    shard: Shard<Model>,
+    skew_ms: u64,
+    old_copy: Option<Disk<Model>>,
+    /// After a rollback: the last number of its feed that it has kept.
+    lost_after: Option<u64>,
+}
+
+/// A page, with the state of its source when it was made.
+struct Parcel {
+    page: Page,
+    source: Model,
+    stamp_ms: u64,
+    is_from_old_copy: bool,
+}
+
+#[derive(Clone)]
+enum Message {
+    Pull(Pull),
+    Page(Rc<Parcel>),
+}
+
+/// What a seed emphasizes.
+struct Mix {
+    /// Writes for every 100 other steps.
+    writes: u64,
+    hot_key: Key,
+    flush_one_in: u64,
+    skew_ms_max: u64,
+    has_large_keys: bool,
+    changes_members: bool,
+    rolls_back: bool,
+}
+
+struct History {
+    mix: Mix,
+    rng: Rng,
+    /// Also the removed ones.
+    sites: BTreeMap<SiteId, Site>,
+    /// The system shard's list of sites, and its version.
+    members: Vec<SiteId>,
+    version: u32,
+    /// Each with its sender and receiver, as are the cuts.
+    messages: Vec<(SiteId, SiteId, Message)>,
+    cuts: BTreeSet<(SiteId, SiteId)>,
+    /// A rolled-back site has served one that could not tell. From then on, the sites only have to converge.
+    is_forked: bool,
+    commands: u64,
+    outcome: Outcome,
+}
+
+/// Runs the history of a seed.
+pub(crate) fn run(seed: u64) -> Outcome {
+    let mut history = History::new(Rng::new(seed));
+    let ran = catch_unwind(AssertUnwindSafe(|| {
+        history.open()?;
+        (0..STEPS).try_for_each(|_| history.step())?;
+        history.conclude()
+    }));
+    let failure = match ran {
+        Ok(checked) => checked.err().map(|why| Failure::Invariant(format!("sites: {why}"))),
+        Err(payload) => Some(Failure::Panic(words_of(payload.as_ref()))),
+    };
+    Outcome { failure, ..history.outcome }
+}
+
+fn require(holds: bool, violation: impl FnOnce() -> String) -> Checked {
+    if holds { Ok(()) } else { Err(violation()) }
+}
+
+impl History {
+    fn new(mut rng: Rng) -> History {
+        let mix = Mix {
+            writes: pick(&mut rng, &[8, 25, 60]),
+            hot_key: pick(&mut rng, &KEYS[..KEYS.len() - 1]),
+            flush_one_in: pick(&mut rng, &[12, 40, 200]),
+            skew_ms_max: pick(&mut rng, &[0, 50, 2_000, 5 * HOUR_MS]),
+            has_large_keys: rng.one_in(6),
+            changes_members: rng.one_in(2),
+            rolls_back: rng.one_in(6),
+        };
+        let cases = Cases::from_iter(Case::VARIANTS.iter().map(|case| (case.into(), 0)));
+        History {
+            mix,
+            rng,
+            sites: BTreeMap::new(),
+            members: Vec::new(),
+            version: 1,
+            messages: Vec::new(),
+            cuts: BTreeSet::new(),
+            is_forked: false,
+            commands: 0,
+            outcome: Outcome { cases, ..Outcome::default() },
+        }
+    }
+
+    fn site(&mut self, id: SiteId) -> &mut Site {
+        self.sites.get_mut(&id).expect("no site is forgotten")
+    }
+
+    fn shard(&mut self, id: SiteId) -> &mut Shard<Model> {
+        &mut self.site(id).shard
+    }
+
+    /// Whether a site must equal its oracle. An old copy may have missed tombstones that the others have collected.
+    fn is_judged(&self, id: SiteId) -> bool {
+        !self.is_forked && self.sites[&id].lost_after.is_none()
+    }
+
+    /// Advances the clocks. A backfill happens in the past, so that the times which it gives to its cells decide nothing.
+    fn tick(&mut self, passed_ms: u64) {
+        self.outcome.simulated += Duration::from_millis(passed_ms);
+        let now_ms = START_MS + self.outcome.simulated.as_millis() as u64;
+        for Site { shard, skew_ms, .. } in self.sites.values_mut() {
+            let is_early = shard.model.is_backfilling || shard.disk.model.is_backfilling;
+            shard.now_ms = if is_early { now_ms - HOUR_MS } else { now_ms + *skew_ms };
+        }
+    }
+
+    fn cover(&mut self, case: Case, has_occurred: bool) {
+        *self.outcome.cases.entry(case.into()).or_default() += u64::from(has_occurred);
+    }
+
+    fn note(&mut self, id: SiteId, what: impl std::fmt::Display) {
+        let (text, outcome) = (format!("site {id} {what}"), &mut self.outcome);
+        outcome.trace = outcome.trace.rotate_left(7) ^ u64::from(crc32c(text.as_bytes()));
+        outcome.notes.push(Note { at: Mono::default() + outcome.simulated, text });
+    }
+}

@@ -1,0 +1,279 @@
+//! The merge rules, stated without cells: a site knows a set of writes, and the set of those that other writes have removed.
+//! Receiving is the union of these sets, and nothing is ever collected. This module uses no code of the product.
+
+use super::operation::{Key, Member, Operation, Type, Value};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// The time of the deadline that a deletion leaves.
+const DELETED: u64 = 0;
+/// The time of a new key's missing deadline.
+const CREATED: u64 = 1;
+
+/// A string, field or member of a key.
+pub type Element = (Type, Member);
+const STRING: Element = (Type::String, 0);
+
+/// Who writes, and when.
+#[derive(Clone, Copy)]
+pub struct Author {
+    pub site: u32,
+    pub now_ms: u64,
+    /// Unique for each command of a history.
+    pub command: u64,
+}
+
+/// Identifies a write among those of one [`Writes`]. The greatest wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct WriteId {
+    time: u64,
+    site: u32,
+    command: u64,
+}
+
+/// All known writes of one kind to one place.
+#[derive(Clone, Default, Debug)]
+struct Writes<T> {
+    all: BTreeMap<WriteId, T>,
+    removed: BTreeSet<WriteId>,
+}
+
+impl<T: Clone> Writes<T> {
+    fn live(&self) -> impl DoubleEndedIterator<Item = (&WriteId, &T)> {
+        self.all.iter().filter(|(id, _)| !self.removed.contains(id))
+    }
+
+    fn winner(&self) -> Option<&T> {
+        self.live().next_back().map(|(_, value)| value)
+    }
+
+    fn time_after(&self, now_ms: u64) -> u64 {
+        self.live().map(|(id, _)| id.time + 1).fold(now_ms, u64::max)
+    }
+
+    fn add(&mut self, Author { site, command, .. }: Author, time: u64, value: T) {
+        self.all.insert(WriteId { time, site, command }, value);
+    }
+
+    fn remove(&mut self) {
+        self.removed.extend(self.all.keys());
+    }
+
+    fn replace(&mut self, author: Author, time: u64, value: T) {
+        self.remove();
+        self.add(author, time, value);
+    }
+
+    fn receive(&mut self, other: &Writes<T>) {
+        self.all.extend(other.all.iter().map(|(id, value)| (*id, value.clone())));
+        self.removed.extend(&other.removed);
+    }
+}
+
+#[derive(Clone, Default, Debug)]
+struct ElementWrites {
+    values: Writes<String>,
+    increments: Writes<f64>,
+}
+
+impl ElementWrites {
+    fn text(&self) -> Option<String> {
+        let (winner, sum) = (self.values.winner(), self.increments.live().map(|(_, by)| *by).reduce(|a, b| a + b));
+        let base = winner.map_or(Some(0.0), |text| text.parse::<f64>().ok());
+        base.zip(sum).map(|(base, sum)| (base + sum).to_string()).or_else(|| winner.cloned())
+    }
+
+    fn remove(&mut self) {
+        self.values.remove();
+        self.increments.remove();
+    }
+}
+
+/// What a site knows about one key.
+#[derive(Clone, Default, Debug)]
+pub struct KeyWrites {
+    elements: BTreeMap<Element, Rc<ElementWrites>>,
+    deadlines: Writes<Option<u64>>,
+}
+
+impl KeyWrites {
+    /// The key as clients must see it, unless its deadline has passed.
+    pub fn value(&self) -> Option<Value> {
+        let mut live = self.elements.iter().filter_map(|(element, writes)| Some((*element, writes.text()?))).peekable();
+        let ((kind, _), _) = *live.peek()?;
+        let members = live.map_while(|((of, member), text)| (of == kind).then_some((member, text))).collect();
+        Some(Value { kind, members, deadline: self.deadline() })
+    }
+
+    /// The types that have elements. All but the first are hidden.
+    pub fn types(&self) -> BTreeSet<Type> {
+        self.elements.iter().filter(|(_, writes)| writes.text().is_some()).map(|((kind, _), _)| *kind).collect()
+    }
+
+    /// The elements that were ever written.
+    pub fn elements(&self) -> impl Iterator<Item = Element> {
+        self.elements.keys().copied()
+    }
+
+    fn deadline(&self) -> Option<u64> {
+        *self.deadlines.winner()?
+    }
+
+    fn element(&mut self, element: Element) -> &mut ElementWrites {
+        Rc::make_mut(self.elements.entry(element).or_default())
+    }
+
+    /// Learns what another site knows about the string, the deadline and these elements.
+    pub fn receive(&mut self, other: &KeyWrites, elements: impl Iterator<Item = Element>) {
+        self.deadlines.receive(&other.deadlines);
+        for (element, theirs) in elements.chain([STRING]).filter_map(|element| other.elements.get_key_value(&element)) {
+            if !Rc::ptr_eq(self.elements.entry(*element).or_insert_with(|| theirs.clone()), theirs) {
+                self.element(*element).values.receive(&theirs.values);
+                self.element(*element).increments.receive(&theirs.increments);
+            }
+        }
+    }
+
+    /// Whether the key is absent, and a deadline outlives it.
+    pub fn has_only_deadlines(&self) -> bool {
+        self.deadlines.winner().is_some() && self.value().is_none()
+    }
+
+    /// Whether another site has received all deadlines that count here.
+    pub fn shares_deadlines_with(&self, other: &KeyWrites) -> bool {
+        self.deadlines.live().all(|(id, _)| other.deadlines.all.contains_key(id))
+    }
+
+    pub fn remove_deadlines(&mut self) {
+        self.deadlines.remove();
+    }
+
+    fn remove_types_but(&mut self, kept: Option<Type>) {
+        let others = self.elements.iter_mut().filter(|((kind, _), _)| Some(*kind) != kept);
+        others.for_each(|(_, writes)| Rc::make_mut(writes).remove());
+    }
+
+    /// Deletes the key if it is present.
+    pub fn delete(&mut self, author: Author) {
+        let Some(Value { deadline, .. }) = self.value() else { return };
+        self.remove_types_but(None);
+        self.deadlines.remove();
+        if deadline.is_some() {
+            self.deadlines.add(author, DELETED, deadline);
+        }
+    }
+
+    fn put(&mut self, author: Author, element: Element, text: &str) {
+        let writes = self.element(element);
+        writes.increments.remove();
+        writes.values.replace(author, writes.values.time_after(author.now_ms), text.to_owned());
+    }
+
+    fn set_deadline(&mut self, author: Author, deadline: Option<u64>) {
+        self.deadlines.replace(author, self.deadlines.time_after(author.now_ms), deadline);
+    }
+
+    fn overwrite(&mut self, mut author: Author, value: &Value) {
+        if value.kind == Type::String {
+            author.now_ms = self.element(STRING).values.time_after(author.now_ms);
+            author.now_ms = self.deadlines.time_after(author.now_ms);
+        }
+        self.remove_types_but(None);
+        value.members.iter().for_each(|(member, text)| self.put(author, (value.kind, *member), text));
+        self.set_deadline(author, value.deadline);
+    }
+
+    /// Prepares a write of elements: it creates the key, or removes the hidden types.
+    fn open(&mut self, author: Author, kind: Type, is_new: bool) {
+        self.remove_types_but((!is_new).then_some(kind));
+        if is_new {
+            self.deadlines.replace(author, CREATED, None);
+        }
+    }
+}
+
+/// What a site knows.
+#[derive(Clone, Default, Debug)]
+pub struct Oracle(BTreeMap<Key, Rc<KeyWrites>>);
+
+impl Oracle {
+    pub fn key(&self, key: Key) -> Rc<KeyWrites> {
+        self.0.get(key).cloned().unwrap_or_default()
+    }
+
+    pub fn key_mut(&mut self, key: Key) -> &mut KeyWrites {
+        Rc::make_mut(self.0.entry(key).or_default())
+    }
+
+    /// Deletes a key that is hidden by its deadline, and returns what is left.
+    fn unexpired(&mut self, author: Author, key: Key, shown: Option<Value>) -> Option<Value> {
+        if shown.as_ref()?.deadline.is_some_and(|at| at < author.now_ms) {
+            self.key_mut(key).delete(author);
+            return None;
+        }
+        shown
+    }
+
+    /// Applies a client's write to a key that is `shown` so. Returns false if the command must fail.
+    pub fn write(&mut self, author: Author, key: Key, shown: Option<Value>, operation: &Operation) -> bool {
+        let mut source = None;
+        if let Operation::Copy(from) = operation {
+            source = self.key(from).value().filter(|value| value.deadline.is_none_or(|at| at >= author.now_ms));
+            if source.is_none() {
+                return true;
+            }
+        }
+        let (old, writes) = (self.unexpired(author, key, shown), self.key_mut(key));
+        if old.as_ref().is_some_and(|old| is_refused(old, operation)) {
+            return false;
+        }
+        let (is_new, members) = (old.is_none(), old.iter().flat_map(|old| old.members.keys()));
+        if is_new && matches!(operation, Operation::Set(..) | Operation::Copy(_)) {
+            writes.delete(author);
+        }
+        match operation {
+            Operation::Set(text, deadline) => {
+                let members = BTreeMap::from([(0, text.clone())]);
+                writes.overwrite(author, &Value { kind: Type::String, members, deadline: *deadline });
+            }
+            Operation::Copy(_) => source.iter().for_each(|source| writes.overwrite(author, source)),
+            Operation::Put(kind, named, text) => {
+                writes.open(author, *kind, is_new);
+                named.iter().for_each(|member| writes.put(author, (*kind, *member), text));
+            }
+            Operation::Add(kind, member, by) => {
+                writes.open(author, *kind, is_new);
+                writes.element((*kind, *member)).increments.add(author, 0, *by);
+            }
+            _ if is_new => {}
+            Operation::Remove(kind, named) if !members.clone().all(|member| named.contains(member)) => {
+                for member in members.filter(|member| named.contains(member)) {
+                    writes.remove_types_but(Some(*kind));
+                    writes.element((*kind, *member)).remove();
+                }
+            }
+            Operation::Remove(..) | Operation::Delete => writes.delete(author),
+            Operation::Expire(None) if writes.deadline().is_none() => {}
+            Operation::Expire(deadline) => {
+                writes.remove_types_but(old.as_ref().map(|old| old.kind));
+                if *deadline != writes.deadline() {
+                    writes.set_deadline(author, *deadline);
+                }
+            }
+        }
+        true
+    }
+}
+
+/// Whether the operation meets another type, or a value that it cannot add to.
+fn is_refused(old: &Value, operation: &Operation) -> bool {
+    match operation {
+        Operation::Put(kind, ..) | Operation::Remove(kind, _) => ![Type::String, old.kind].contains(kind),
+        Operation::Add(kind, member, by) => {
+            let (text, is_float) = (old.members.get(member), by.fract() != 0.0 || *kind == Type::SortedSet);
+            let fits = |text: &String| text.parse::<f64>().is_ok_and(|number| is_float || number.fract() == 0.0);
+            *kind != old.kind || !text.is_none_or(fits)
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,230 @@
+//! The one shard of a site: the real evaluator, with a queue in place of the log and a map in place of the engine.
+
+use super::operation::{Key, Type, Value, database};
+use bytes::Bytes;
+use command::{Command, Reply, SlotRange};
+use state::records::Kind;
+use state::sites::{self, Answer, Pull, Status};
+use state::{
+    Awaited, Directory, Env, Layout, LeaderContext, Merged, Overlay, ProposalBuilder, ScriptLimits, Scripts,
+    Transaction, Watches,
+};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::{Bound, ControlFlow};
+use stdx::Rng;
+use stdx::codec::Reader;
+use storage::{Batch, EngineError, Op, View, Visit};
+
+/// An environment in which no key has expired.
+pub const TIME_ZERO: Env = Env {
+    db: 0,
+    now_ms: 0,
+    proven_ms: 0,
+    layout: Layout::Colocated,
+    slots: SlotRange::ALL,
+    resp3: true,
+    large_values: true,
+    extended_formats: true,
+    databases: state::DATABASES,
+    storage_limit: None,
+};
+const INTACT: &str = "a site's records are consistent";
+/// The bytes before the user's key in the record key of a head cell.
+const HEAD_PREFIX_BYTES: usize = 15;
+
+/// Applied state. `M` is what the checker knows about it.
+#[derive(Clone, Default)]
+pub struct Disk<M> {
+    pub records: Records,
+    pub stamp_ms: u64,
+    pub model: M,
+}
+
+/// An engine's contents.
+#[derive(Clone, Default)]
+pub struct Records(pub BTreeMap<Bytes, Bytes>);
+
+impl Records {
+    fn range(&self, start: &[u8], end: &[u8]) -> impl DoubleEndedIterator<Item = (&Bytes, &Bytes)> {
+        self.0.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end.max(start))))
+    }
+
+    fn apply(&mut self, batch: Batch) {
+        for op in batch.ops {
+            match op {
+                Op::Put(key, value) => drop(self.0.insert(key, value)),
+                Op::Delete(key) => drop(self.0.remove(&key)),
+                Op::DeleteRange(start, end) => self.0.retain(|key, _| *key < start || *key >= end),
+            }
+        }
+    }
+}
+
+impl View for Records {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Ok(self.0.get(key).cloned())
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
+        _ = self.range(start, end).try_for_each(|(key, value)| visit(key, value));
+        Ok(())
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
+        _ = self.range(start, end).rev().try_for_each(|(key, value)| visit(key, value));
+        Ok(())
+    }
+}
+
+struct Entry<M> {
+    sequence: u64,
+    batch: Batch,
+    stamp_ms: u64,
+    model: M,
+}
+
+/// See the module. The model is proposed, applied and lost together with the state that it describes.
+pub struct Shard<M> {
+    pub disk: Disk<M>,
+    /// Describes the leader's state, with its proposals.
+    pub model: M,
+    pub now_ms: u64,
+    directory: Directory,
+    overlay: Overlay,
+    scripts: Scripts,
+    rng: Rng,
+    sequence: u64,
+    builder: ProposalBuilder,
+    proposed: VecDeque<Entry<M>>,
+}
+
+impl<M: Clone> Shard<M> {
+    /// A new leader over applied state.
+    pub fn start(disk: Disk<M>, now_ms: u64, rng: Rng) -> Shard<M> {
+        let directory = Directory::new();
+        directory.load(&disk.records).expect(INTACT);
+        Shard {
+            model: disk.model.clone(),
+            disk,
+            now_ms,
+            directory,
+            overlay: Overlay::new(),
+            scripts: Scripts::new(ScriptLimits { instructions: 0, memory_bytes: 0, time: None }),
+            rng,
+            sequence: 1,
+            builder: ProposalBuilder::new(1),
+            proposed: VecDeque::new(),
+        }
+    }
+
+    /// Evaluates into the open entry.
+    pub fn lead<T>(
+        &mut self,
+        work: impl FnOnce(&mut ProposalBuilder, &mut LeaderContext<'_>, Env) -> Result<T, EngineError>,
+    ) -> T {
+        let env = Env { now_ms: self.now_ms, proven_ms: self.disk.stamp_ms, ..TIME_ZERO };
+        let mut on = LeaderContext {
+            base: &self.disk.records,
+            overlay: &mut self.overlay,
+            watches: &mut Watches::new(),
+            awaited: &mut Awaited::default(),
+            rng: &mut self.rng,
+            scripts: &mut self.scripts,
+        };
+        work(&mut self.builder, &mut on, env).expect(INTACT)
+    }
+
+    /// Proposes the open entry, and applies all entries but the last `lag`.
+    pub fn commit(&mut self, lag: usize) {
+        let next = ProposalBuilder::new(self.sequence + 1);
+        self.builder.prove_time();
+        let batch = self.lead(|builder, on, _| Ok(std::mem::replace(builder, next).finish(on)));
+        self.proposed.push_back(Entry {
+            sequence: self.sequence,
+            batch,
+            stamp_ms: self.now_ms,
+            model: self.model.clone(),
+        });
+        self.sequence += 1;
+        for entry in self.proposed.drain(..self.proposed.len().saturating_sub(lag)) {
+            self.directory.observe(&entry.batch);
+            self.disk.records.apply(entry.batch);
+            self.overlay.retire(entry.sequence);
+            (self.disk.stamp_ms, self.disk.model) = (entry.stamp_ms, entry.model);
+        }
+    }
+
+    pub fn has_proposals(&self) -> bool {
+        !self.overlay.is_empty()
+    }
+
+    pub fn status(&self) -> Option<Status> {
+        self.overlay.site_status()
+    }
+
+    pub fn answer(&self, pull: &Pull, cells_max: usize) -> Answer {
+        sites::answer(&self.disk.records, &self.directory, self.disk.stamp_ms, pull, cells_max).expect(INTACT)
+    }
+
+    /// Runs one command, or several as a transaction.
+    pub fn run(&mut self, db: u16, lines: &[String]) -> Vec<Reply> {
+        let commands = Vec::from_iter(lines.iter().map(|line| parse(line)));
+        let evaluated = self.lead(|builder, on, env| match &commands[..] {
+            [command] => builder.evaluate(on, Env { db, ..env }, command),
+            commands => builder.execute(on, Env { db, ..env }, Transaction { commands }),
+        });
+        match evaluated.reply {
+            Reply::Array(replies) => replies,
+            reply => vec![reply],
+        }
+    }
+
+    /// Reads a key with commands. They run at time 0, so that a key is also compared while its deadline hides it.
+    pub fn read(&mut self, key: Key) -> Option<Value> {
+        let mut ask = |name: &str, rest: &str| {
+            let (command, db) = (parse(&format!("{name} {key} {rest}")), database(key));
+            words(self.lead(|builder, on, env| builder.evaluate(on, Env { db, now_ms: 0, ..env }, &command)).reply)
+        };
+        let (kind, pairs) = match ask("TYPE", "")[0].as_str() {
+            "none" => return None,
+            "string" => (Type::String, [vec!["0".to_owned()], ask("GET", "")].concat()),
+            "hash" => (Type::Hash, ask("HGETALL", "")),
+            "set" => (Type::Set, ask("SMEMBERS", "").into_iter().flat_map(|member| [member, String::new()]).collect()),
+            _ => (Type::SortedSet, ask("ZRANGE", "0 -1 WITHSCORES")),
+        };
+        let members = pairs.chunks(2).map(|pair| (pair[0].parse().expect("members are numbers"), pair[1].clone()));
+        Some(Value { kind, members: members.collect(), deadline: ask("PEXPIRETIME", "")[0].parse().ok() })
+    }
+
+    /// Whether a key's head cell holds anything. No command tells when the sweep removes the deadline of an absent key.
+    pub fn has_head(&self, key: Key) -> bool {
+        let (mut found, kind) = (false, Kind::HeadCell as u8);
+        let scanned =
+            Merged::new(&self.disk.records, &self.overlay).scan(&[kind], &[kind + 1], &mut |record, value| {
+                if record[HEAD_PREFIX_BYTES..] == *key.as_bytes() {
+                    let reader = &mut Reader::new(value.clone());
+                    found = !reader.varint().and_then(|_| crdt::Cell::read(reader)).expect(INTACT).is_tombstone();
+                }
+                ControlFlow::Continue(())
+            });
+        scanned.expect(INTACT);
+        found
+    }
+}
+
+fn parse(line: &str) -> Command {
+    let words = line.split_ascii_whitespace().map(|word| Bytes::copy_from_slice(word.as_bytes()));
+    Command::parse(words.collect()).expect("the clients send valid commands")
+}
+
+fn words(reply: Reply) -> Vec<String> {
+    match reply {
+        Reply::Array(items) | Reply::Set(items) => items.into_iter().flat_map(words).collect(),
+        Reply::Map(pairs) => pairs.into_iter().flat_map(<[Reply; 2]>::from).flat_map(words).collect(),
+        Reply::Bulk(text) => vec![String::from_utf8_lossy(&text).into_owned()],
+        Reply::Simple(text) => vec![text.into_owned()],
+        Reply::Integer(number) => vec![number.to_string()],
+        Reply::Double(number) => vec![number.to_string()],
+        other => panic!("a read is answered with {other:?}"),
+    }
+}
