@@ -41,7 +41,7 @@ OPERATIONS = {
         GetCostSettings QueryCost QueryUsage QueryAdvice
         ListRestores ListBackups Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings GetCheck
         GetEncryption ListQuotas ListAlerts QueryEvents GetLogLevels""",
-    "operate": """CreateNamespace UpdateNamespace RunCommand PreviewCommand StartCheck ProbeLeader
+    "operate": """CreateNamespace UpdateNamespace RunCommand PreviewCommand CheckConversion StartCheck ProbeLeader
         UpdateNamespaceQuota UpdateUserQuota SetFairShares
         SetBudget DeleteBudget
         UpdateAlertRule CreateSilence DeleteSilence TestAlerts SetLogLevel GetDebugInfo""",

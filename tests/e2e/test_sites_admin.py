@@ -2,12 +2,15 @@
 
 import json
 import re
+import subprocess
+from contextlib import contextmanager
 from urllib.request import Request, urlopen
 
 import pytest
 
 from .harness import proc, subjects
 from .harness.alerting import firing
+from .harness.cluster import BINARY
 from .harness.nodes import Nodes
 from .harness.resp import ReplyError
 from .harness.restores import polder, succeeds
@@ -39,12 +42,26 @@ def refusal(system, line):
     return said
 
 
+@contextmanager
+def spawn(system, index, line):
+    words = [BINARY, *line.split(), "--http", f"127.0.0.1:{system.nodes[index].http}"]
+    with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
 def get(system, path, index=0):
     return json.loads(system.get(index, f"/api/v1{path}")[1])
 
 
 def checks(system):
     return {finding["check"] for finding in get(system, "/doctor")["findings"]}
+
+
+def finding(system, check, index=0):
+    return next((one for one in get(system, "/doctor", index)["findings"] if one["check"] == check), None)
 
 
 def pair(system, name):
@@ -100,7 +117,11 @@ def test_a_namespace_outlives_its_first_site(system, tmp_path):
     with pytest.raises(ReplyError, match="quota"):
         us.call("SET", "more", 1)
     assert "are lost" in refusal(system, "namespace site remove moved ap --force")
-    run(system, "namespace site remove moved ap --force --yes")
+    code, said = system.admin(0, "namespace", "site", "remove", "moved", "ap", "--force", "--yes")
+    assert code == 0 and "only the site us" in said
+    advice = finding(system, "too-few-replicas")
+    assert advice["message"].startswith("1 shard has")
+    assert advice["remedy"] == "Run `polder namespace site add moved SITE`."
     assert "only site" in refusal(system, "namespace site remove moved us")
     assert "has no site" in refusal(system, "namespace site remove moved eu")
     run(system, "namespace delete moved --yes")
@@ -132,6 +153,7 @@ def test_a_conversion_needs_consent_and_data_that_merges(system):
     ):
         client.call(*write.split())
         assert reason in refusal(system, f"namespace set strong {CONVERT} --yes")
+        assert reason in refusal(system, f"namespace set strong {CONVERT} --dry-run")
         client.call("FLUSHDB")
     client.call("SET", "large", b"x" * (9 << 20))
     run(system, f"namespace set strong {CONVERT} --yes --no-wait")
@@ -163,6 +185,57 @@ def test_an_idempotency_key_covers_all_sites(system):
         with urlopen(Request(url, body, {"Content-Type": "application/json", "Idempotency-Key": "a"})) as response:
             assert json.load(response)["replies"] == [1]
     run(system, "namespace delete once --yes")
+
+
+def test_the_site_is_named_over_http(system):
+    create(system.nodes[0], "named")
+    url = f"http://127.0.0.1:{system.nodes[1].http}/api/v1/data/redis"
+    body = json.dumps({"namespace": "named", "commands": [["POLDER", "SITE"]]}).encode()
+    with urlopen(Request(url, body, {"Content-Type": "application/json"})) as response:
+        assert json.load(response)["replies"] == ["us"]
+    run(system, "namespace delete named --yes")
+
+
+def test_a_check_compares_sites_unless_they_are_busy(system):
+    create(system.nodes[0], "quiet", "--shards", 1, layout="sharded")
+    for index in (0, 1):
+        client = log_in(system.nodes[index], "quiet")
+        for line in ("INCR a", f"HSET b {index} x", f"SADD c {index}", "ZINCRBY d 0.1 m", f"SET e{index} v EX 900"):
+            client.call(*line.split())
+    run(system, f"cluster split {run(system, 'namespace show quiet')['shards'][0]['id']} --at 8000")
+    proc.wait_for("the split", lambda: len(run(system, "namespace show quiet")["shards"]) == 3, every=0.2)
+    writer, _ = pair(system, "busy")
+    with spawn(system, 2, "cluster check --wait") as check:
+        while check.poll() is None:
+            writer.call("INCR", "n")
+        said = check.stdout.read()
+    assert check.returncode == 0 and "quiet are equal" in said and "busy were busy" in said, said
+    assert get(system, "/cluster/check")["sites"] == {"quiet": "equal", "busy": "busy"}
+    for name in ("quiet", "busy"):
+        run(system, f"namespace delete {name} --yes")
+
+
+def test_an_absent_site_is_critical_only_if_no_other_serves(system):
+    create(system.nodes[0], "near")
+    create(system.nodes[0], "far", sites=("us", "ap"))
+    run(system, "alerts set shard-unavailable --for 0s")
+    with system.cut("eu"):
+        absent = proc.wait_for("the finding", lambda: finding(system, "site-unreachable", 1), every=0.2)
+        assert absent["severity"] == "warning" and "site remove near eu --force" in absent["remedy"]
+        proc.wait_for("the elections", lambda: b"polder_shards_unavailable 0" in system.get(1, "/metrics")[1])
+        code, said = system.admin(1, "status")
+        assert code == 0 and "1 in an unreachable site" in said and "us still serves" in said, said
+        assert "recover" not in said + system.admin(1, "cluster", "plan")[1]
+        with spawn(system, 1, "namespace site remove near eu") as removal:
+            assert "majority of the system shard" in refusal(system, "namespace site add far eu")
+            assert any("goes on after Ctrl-C" in line for line in removal.stdout)
+        assert "shard-unavailable" not in firing(system, 1)
+        alert = proc.wait_for("the alert", lambda: firing(system, 0).get("shard-unavailable"), every=0.2)
+        assert "far" in alert["summary"] and "near" not in alert["summary"]
+        assert [outage["served_elsewhere"] for outage in get(system, "/status")["site_outages"]] == [True, False, False]
+    wait_for_states(system.nodes[0], "near", "us serving")
+    for name in ("near", "far"):
+        run(system, f"namespace delete {name} --yes")
 
 
 def test_both_sides_of_a_partition_show_the_lag(system):

@@ -296,6 +296,7 @@ declare namespace Api {
   }
   interface Comparison {
     shards: ShardComparison[];
+    sites?: { [key: string]: SiteComparison };
   }
   type ComparisonState = "unknown" | "running" | "equal" | "differed" | "incomplete" | "single_replica";
   type Conditions = "refuse" | "site";
@@ -1205,6 +1206,13 @@ declare namespace Api {
     tombstone_bytes: number | null;
     tombstones: number | null;
   }
+  type SiteComparison = "unknown" | "running" | "equal" | "differed" | "busy" | "incomplete";
+  interface SiteOutage {
+    remedy: string;
+    served_elsewhere: boolean;
+    shards: number[];
+    summary: string;
+  }
   interface SitePeer {
     lag_ms: number | null;
     site: string;
@@ -1272,6 +1280,7 @@ declare namespace Api {
     nodes: NodeStatus[];
     ready: boolean;
     shards: ShardStatus[];
+    site_outages?: SiteOutage[];
     sites?: { [key: string]: Site[] };
     tls: TlsStatus | null;
     unready: string[];
@@ -1281,6 +1290,7 @@ declare namespace Api {
   interface StuckShards {
     missing: number[];
     needed: number;
+    served_elsewhere?: boolean;
     shards: number[];
   }
   interface SubjectItem {

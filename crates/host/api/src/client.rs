@@ -197,6 +197,11 @@ impl Client {
         decode(&self.call_namespaces(Operation::GetCheck, "", None)?)
     }
 
+    /// Fails if a strong namespace holds data that sites cannot merge.
+    pub fn check_conversion(&self, name: &str) -> Result<()> {
+        self.call_namespaces(Operation::CheckConversion, name, Some("")).map(drop)
+    }
+
     /// Where the logs of the node's intact replicas end.
     pub fn logs(&self) -> Result<Logs> {
         let body = self.call(Operation::GetLogs, None, "/recovery/logs", None)?;

@@ -65,7 +65,7 @@ pub use alerts::{
 };
 pub use backup::{BackupDamage, BackupGrace, BackupProof, ScheduleSettings};
 pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, PausedBackups, StartBackup};
-pub use check::{Comparison, ComparisonState, ShardComparison};
+pub use check::{Comparison, ComparisonState, ShardComparison, SiteComparison};
 pub use client::{Client, ClientError, READ_TIMEOUT};
 pub use command::{Command, ScalingPolicy};
 pub use cost::{
@@ -119,7 +119,7 @@ pub use service::{
     ServiceHealth, ServiceInstance, ServiceList, ServiceQuery, ServiceSummary, SetMaintenance,
 };
 pub use session::{BeginOidcLogin, CreateSession, NewSession, OidcCallback, OidcRedirect, SESSION_HEADER, Session};
-pub use site::{Conditions, Site, SitePeer, SiteState};
+pub use site::{Conditions, Site, SiteOutage, SitePeer, SiteState};
 pub use slow::{SlowRequest, SlowRequests, Stage};
 pub use standby::{
     ArrangeStandby, CHECKPOINT_BYTES_MAX, ClaimStandbyShard, CompareDrill, ComparedPage, KeptShard, Opaque,

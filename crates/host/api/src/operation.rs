@@ -54,6 +54,8 @@ pub enum Operation {
     DeleteNamespace,
     /// `GET /reach/{name}`
     PreviewNamespaceLoss,
+    /// `POST /conversion-checks/{name}`
+    CheckConversion,
     /// `GET /restores`
     ListRestores,
     /// `POST /restores`

@@ -50,6 +50,9 @@ pub struct StuckShards {
     pub missing: Vec<u64>,
     /// How many of those must return.
     pub needed: usize,
+    /// Whether all of them belong to available namespaces that another site serves.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub served_elsewhere: bool,
 }
 
 /// A step that placement would take.

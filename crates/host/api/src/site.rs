@@ -44,6 +44,19 @@ pub struct Site {
     pub shards_done: u32,
 }
 
+/// A site that does not serve, as the answering node sees it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SiteOutage {
+    /// Its shards that have no leader, or no reachable majority.
+    pub shards: Vec<u32>,
+    /// Whether another site serves the namespace.
+    pub served_elsewhere: bool,
+    /// What is wrong, for people.
+    pub summary: String,
+    /// What to do.
+    pub remedy: String,
+}
+
 /// How far a site is behind another one.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SitePeer {

@@ -36,6 +36,9 @@ pub struct Status {
     /// The sites of each available namespace.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub sites: BTreeMap<String, Vec<crate::Site>>,
+    /// The sites that do not serve.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub site_outages: Vec<crate::SiteOutage>,
     /// The answering node's transport security. Absent in releases without TLS.
     pub tls: Option<TlsStatus>,
 }

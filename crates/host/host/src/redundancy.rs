@@ -4,7 +4,7 @@
 //! has one copy of its data until an operator asks for more.
 
 use crate::Node;
-use cluster::ClusterMap;
+use cluster::{AdminCommand, ClusterMap, NamespaceSettings};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -72,17 +72,26 @@ pub fn remedy(map: &ClusterMap) -> Option<String> {
     let too_low: BTreeSet<&str> = too_low.map(|namespace| namespace.name.as_str()).collect();
     let command = format!("polder cluster replicas {REPLICAS_SAFE}");
     let has_sites = |name: &&str| map.namespace(name).is_some_and(|(_, record)| record.sites.is_some());
+    let (cramped, too_low): (Vec<&str>, Vec<&str>) =
+        too_low.into_iter().partition(|name| has_sites(name) && !fits_safe_replicas(map, name));
     let mut commands: Vec<String> = if map.largest_factor() > REPLICAS_SAFE || too_low.iter().any(has_sites) {
         // Without a namespace the command would take replicas from those that have more, and skip those with sites.
         too_low.iter().map(|name| format!("`{command} --namespace {name}`")).collect()
     } else {
         too_low.first().map(|_| format!("`{command}`")).into_iter().collect()
     };
+    commands.extend(cramped.iter().map(|name| format!("`polder namespace site add {name} SITE`")));
     commands.extend(map.placement_paused.then(|| "`polder cluster resume`".to_owned()));
     (!shards.is_empty()).then(|| match commands.as_slice() {
         [] => "Placement is adding replicas; `polder cluster plan` shows its progress.".to_owned(),
         commands => format!("Run {}.", commands.join(" and ")),
     })
+}
+
+/// A site's replicas stay in its region or zone, which may have too few nodes.
+fn fits_safe_replicas(map: &ClusterMap, name: &str) -> bool {
+    let settings = NamespaceSettings { replicas: Some(REPLICAS_SAFE as u8), ..NamespaceSettings::default() };
+    map.after(&AdminCommand::SetNamespace { name: name.to_owned(), settings }).is_ok()
 }
 
 #[cfg(test)]

@@ -101,7 +101,7 @@ fn render(plan: &Plan) -> String {
         );
     }
     lines.extend(plan.stuck.iter().map(explain));
-    if !plan.stuck.is_empty() {
+    if plan.stuck.iter().any(|stuck| !stuck.served_elsewhere) {
         lines.push("If they are permanently lost, see `polder cluster recover`.".to_owned());
     }
     for (node, replicas) in &plan.silent {

@@ -27,11 +27,36 @@ pub fn show(client: &Client, as_json: bool) -> Result<ExitCode, Failure> {
     let status = Status::parse(&body).map_err(not_a_status)?;
     let text = if as_json { escape_json(&body) } else { render(&status) };
     print(&format!("{}\n", text.trim_end()));
-    Ok(match status.leaderless() {
+    Ok(match Leaderless::of(&status).unavailable {
         _ if status.waiting => EXIT_FAILED.into(),
         0 => ExitCode::SUCCESS,
         _ => EXIT_NO_LEADER.into(),
     })
+}
+
+/// The numbers of shards that have no known leader.
+#[derive(Default)]
+struct Leaderless {
+    unavailable: usize,
+    /// Another site serves their namespace.
+    served_elsewhere: usize,
+    /// The answering node holds no replica of them.
+    unknown: usize,
+}
+
+impl Leaderless {
+    fn of(status: &Status) -> Leaderless {
+        let mut counts = Leaderless::default();
+        for shard in &status.shards {
+            match status.site_outages.iter().find(|outage| outage.shards.contains(&shard.id)) {
+                Some(outage) if outage.served_elsewhere => counts.served_elsewhere += 1,
+                None if shard.leader().is_some() => {}
+                None if shard.hosted == Some(false) => counts.unknown += 1,
+                _ => counts.unavailable += 1,
+            }
+        }
+        counts
+    }
 }
 
 /// The status for people.
@@ -84,6 +109,14 @@ fn render(status: &Status) -> String {
         lines.push(String::new());
     }
     lines.push(summary(status));
+    lines.extend(problems(status));
+    lines.join("\n")
+}
+
+fn problems(status: &Status) -> Vec<String> {
+    let outages = status.site_outages.iter();
+    let mut lines =
+        Vec::from_iter(outages.map(|it| format!("WARNING: {}: {}.", escape(&it.summary), escape(&it.remedy))));
     lines.extend(status.nodes.iter().flat_map(explain));
     // A node that is not ready has its link errors among the reasons.
     for n in status.nodes.iter().filter(|_| status.unready.is_empty()) {
@@ -101,17 +134,21 @@ fn render(status: &Status) -> String {
             "An upgrade is not finished (cluster version {cluster_version} of {cluster_version_max}): see `polder cluster upgrade`."
         ));
     }
-    lines.join("\n")
+    lines
 }
 
 fn summary(status: &Status) -> String {
     let namespaces: BTreeSet<_> = status.shards.iter().map(|s| s.namespace.as_str()).collect();
     let down: Vec<_> = status.nodes.iter().filter(|n| n.alive == Some(false)).map(|n| format!("n{}", n.id)).collect();
     let counted = format!("{} shards in {} namespaces", status.shards.len(), namespaces.len());
-    let led = match status.leaderless() {
-        0 => "each with a leader".to_owned(),
-        n => format!("{n} WITHOUT A LEADER"),
-    };
+    let Leaderless { unavailable, served_elsewhere, unknown } = Leaderless::of(status);
+    let counts = [
+        (unavailable, "WITHOUT A LEADER"),
+        (served_elsewhere, "in an unreachable site"),
+        (unknown, "with an unknown leader"),
+    ];
+    let parts = Vec::from_iter(counts.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{n} {what}")));
+    let led = if parts.is_empty() { "each with a leader".to_owned() } else { parts.join(", ") };
     let missing = if down.is_empty() { String::new() } else { format!("; unreachable: {}", down.join(", ")) };
     format!("{counted}, {led}{missing}")
 }

@@ -15,6 +15,7 @@
 
 mod backfill;
 mod cells;
+mod digest;
 mod journal;
 mod merge;
 mod page;
@@ -25,6 +26,7 @@ mod sweep;
 mod tombstones;
 mod visible;
 
+pub use digest::digest;
 pub use page::{Answer, KeyChange, MemberChange, Page, Pull, answer};
 pub use progress::{Cursor, Membership, PeerStatus, Report, Slots, Status};
 pub use records::KINDS;

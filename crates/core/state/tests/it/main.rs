@@ -21,6 +21,7 @@ mod replies;
 mod restore;
 mod sampling;
 mod scripts;
+mod site_digests;
 mod sites;
 mod split;
 mod subjects;

@@ -112,8 +112,15 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    /// An idle leader does not notice that it has lost its majority, so its claim alone proves nothing.
+    /// An available namespace serves as long as one of its sites is whole.
     fn is_unavailable(&self, shard: &Shard) -> bool {
+        let serves =
+            |site: &BTreeSet<u32>| !self.topology.shards.iter().any(|it| site.contains(&it.id) && self.is_down(it));
+        self.is_down(shard) && !self.topology.serving_sites.get(&shard.namespace).into_iter().flatten().any(serves)
+    }
+
+    /// An idle leader does not notice that it has lost its majority, so its claim alone proves nothing.
+    fn is_down(&self, shard: &Shard) -> bool {
         let has_majority = |nodes: &[u64]| 2 * nodes.iter().filter(|node| self.up.contains(node)).count() > nodes.len();
         let may_lead =
             |node: &u64| self.facts.get(node).map_or(self.up.contains(node), |f| f.leads.contains(&shard.id));

@@ -100,6 +100,8 @@ pub struct Topology {
     pub has_metering: bool,
     /// The detached sites, such as `carts@21`.
     pub detached_sites: Vec<String>,
+    /// For each available namespace, the shards of each site that is meant to serve clients.
+    pub serving_sites: BTreeMap<String, Vec<BTreeSet<u32>>>,
 }
 
 /// The state of a backup schedule's proofs of restorability.

@@ -120,7 +120,7 @@ const ROWS: &[Row] = &[
         threshold: Some((1.0, 1e6, "shards")),
         for_seconds: 10,
         is_per_node: false,
-        description: "Shards have no leader, or no reachable majority.",
+        description: "Shards have no leader, or no reachable majority, and no other site serves their namespace.",
         remedy: "Bring back the nodes that `polder status` shows as unreachable. If they are lost, see `polder cluster recover`.",
     },
     Row {
@@ -221,7 +221,7 @@ const ROWS: &[Row] = &[
         for_seconds: 60,
         is_per_node: false,
         description: "A site of an available namespace is far behind another.",
-        remedy: "`polder status` shows each site's lag. Repair the site or its link; if it is gone for good, remove it.",
+        remedy: "`polder status` shows each site's lag. Repair the site or its link; if its disks are lost, remove it with --force and add it again.",
     },
     Row {
         rule: Rule::SiteDetached,

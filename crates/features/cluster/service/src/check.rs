@@ -1,5 +1,6 @@
 //! Comparing the replicas of all shards, on demand.
 
+use crate::sites::comparison;
 use api::ComparisonState::{Differed, Equal, Incomplete, Running, SingleReplica, Unknown};
 use api::{Comparison, ComparisonState, Error, ErrorCode, ShardComparison};
 use cluster::Feature;
@@ -30,6 +31,7 @@ pub async fn begin(node: &Arc<Node>) -> Result<(), Error> {
         return Err(Error::new(ErrorCode::UpgradeRequired, why));
     }
     node.audit_start().await.map_err(|why| Error::new(ErrorCode::Unavailable, why.to_string()))?;
+    comparison::begin(node).await;
     let shards: Vec<_> = node.shared.table().serving().map(|shard| shard.id).collect();
     let ask = |shard| async move {
         match node.ask_leader(shard, cluster::Control::Check(cluster::Check::Begin)).await {
@@ -65,14 +67,15 @@ pub fn report(node: &Node) -> BTreeMap<u32, Report> {
 
 /// Asks all reachable nodes.
 pub async fn progress(node: &Arc<Node>) -> Comparison {
-    let reports = node.gather(&CALL, &()).await.reports;
+    let (gathered, sites) = tokio::join!(node.gather(&CALL, &()), comparison::progress(node));
+    let reports = gathered.reports;
     let table = node.shared.table();
     let shards = table.serving().filter_map(|shard| {
         let (id, namespace) = (shard.id.0, table.map.namespaces.get(&shard.namespace)?.name.clone());
         let replicas: Vec<Report> = reports.values().filter_map(|report| report.get(&id).copied()).collect();
         Some(ShardComparison { id, namespace, state: combine(&replicas, table.map.shards.get(&id)?.replicas.len()) })
     });
-    Comparison { shards: shards.collect() }
+    Comparison { shards: shards.collect(), sites }
 }
 
 /// The state of a shard. Only a leader that takes part in the check carries it on.

@@ -65,7 +65,6 @@ pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
         certificates::check_token(&node, &request.caller, &request.body).await
     });
 
-    add.json(GetCheck, async |node, _| Ok(check::progress(&node).await));
     add.empty(StartCheck, async |node, _| check::begin(&node).await);
     add.json(GetLogs, async |node, _| Ok(ReplicaLogs::from(recovery::logs(&node))));
     add.empty(ForceLeaders, async |node, request| recovery::force(&node, request.parse()?).await);
@@ -74,6 +73,8 @@ pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
     add.pages(unversioned::routes());
     add.metrics(|node, metrics| sites::collect(node, metrics));
     add.doctor(doctor::findings);
+    let comparer = sites::comparison::start(node);
+    routes.with(&comparer).json(GetCheck, async |comparer, _| Ok(check::progress(&comparer.node).await));
     serve_namespaces(node, routes);
 }
 
@@ -92,6 +93,10 @@ fn serve_namespaces(node: &Arc<Node>, routes: &mut Routes) {
         let mut namespace = namespaces::get(&node, &request.name)?;
         sites::measure(&node, std::slice::from_mut(&mut namespace)).await;
         Ok(namespace)
+    });
+    add.empty(CheckConversion, async |node, request| {
+        sites::conversion::check(&node, &request.name).await?;
+        namespaces::get(&node, &request.name).map(drop)
     });
     add.json(UpdateNamespace, async |node, request| {
         let changes: api::UpdateNamespace = request.parse()?;

@@ -1,6 +1,7 @@
 //! The placement plan: what moves, what moved lately, what would move next, and why.
 
 use api::{PastStep, Plan, PlannedStep, StuckShards};
+use host::control::outages;
 use host::{Node, clock, redundancy};
 
 use cluster::placement::{ClusterView, Disk, Step, Stuck, foresee, plan, regional_shortages, shortage, stuck};
@@ -41,14 +42,22 @@ pub async fn current_plan(node: &Arc<Node>) -> Plan {
         seconds_ago: clock::wall().0.saturating_sub(decided.at_ms) / 1_000,
         reason: decided.reason.clone(),
     });
+    let outages = outages::of_sites(node);
+    let served = outages::served_elsewhere(&outages);
+    let outages = outages.iter().map(|outage| format!("{}: {}.", outage.summary, outage.remedy));
     let stuck = stuck(map, silent).into_iter().map(|Stuck { shards, missing, needed }| StuckShards {
+        served_elsewhere: shards.iter().all(|shard| served.contains(shard)),
         shards,
         missing: missing.into_iter().collect(),
         needed,
     });
     let next = plan(map, view, rules);
     Plan {
-        warnings: damaged.chain(redundancy::warning(map)).chain(view.no_space.iter().map(no_space_warning)).collect(),
+        warnings: damaged
+            .chain(outages)
+            .chain(redundancy::warning(map))
+            .chain(view.no_space.iter().map(no_space_warning))
+            .collect(),
         paused: map.placement_paused,
         stuck: stuck.collect(),
         silent: silent.keys().map(|id| (*id, wanted(*id))).filter(|(_, replicas)| *replicas > 0).collect(),

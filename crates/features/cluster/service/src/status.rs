@@ -61,6 +61,7 @@ pub fn status(node: &Node) -> Status {
         nodes: nodes.collect(),
         shards: shards.collect(),
         sites: BTreeMap::new(),
+        site_outages: host::control::outages::of_sites(node),
         tls: Some(tls_status(node)),
     }
 }

@@ -27,6 +27,7 @@ const UNFLAGGED_READS: &[&str] = &[
     "info",
     "lastsave",
     "ping",
+    "polder|site",
     "script|exists",
     "time",
 ];
@@ -138,7 +139,7 @@ fn needs_connection(command: &Command) -> bool {
     match spec.name {
         name if name.ends_with("|help") => false,
         "ping" | "echo" | "client|list" | "client|info" | "client|id" | "client|kill" | "client|unblock" => false,
-        "client|pause" | "client|unpause" => false,
+        "client|pause" | "client|unpause" | "polder|site" => false,
         "monitor" | "sync" | "psync" | "replconf" | "wait" | "waitaof" | "asking" | "readonly" | "readwrite" => true,
         name => name.ends_with("subscribe") || matches!(spec.group, Group::Connection | Group::Transactions),
     }

@@ -25,7 +25,11 @@ pub async fn run(node: &Node, command: &AdminCommand) -> Result<(), Error> {
     }
     await_registration(node, command).await;
     let mut command = command.clone();
-    match submit(node, &mut command).await.map_err(unavailable)? {
+    let outcome = match complete(node, &mut command).await.map_err(unavailable)? {
+        Ok(()) => node.run_admin_command(&command).await.map_err(system_unavailable)?,
+        refused => refused,
+    };
+    match outcome {
         Ok(()) => Ok(()),
         Err(refused) => Err(classify(node, &command, refused.why).await),
     }
@@ -132,6 +136,19 @@ pub fn unavailable(fault: Fault) -> Error {
         _ => ErrorCode::Unavailable,
     };
     Error::new(code, fault.to_string())
+}
+
+/// The same for the system shard, which may be out of reach while a namespace serves.
+fn system_unavailable(fault: Fault) -> Error {
+    let what = match fault {
+        Fault::NoLeader => "CLUSTERDOWN the system shard has no leader; nothing was written, retry".to_owned(),
+        Fault::OutcomeUnknown => fault.to_string(),
+        _ => return unavailable(fault),
+    };
+    Error::new(
+        unavailable(fault).code,
+        format!("{what}; this change needs a node that reaches a majority of the system shard"),
+    )
 }
 
 /// Polls until `probe` finds something, or `timeout` has passed.

@@ -2,4 +2,5 @@
 
 pub mod commands;
 pub mod namespaces;
+pub mod outages;
 pub mod sites;

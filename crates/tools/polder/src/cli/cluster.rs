@@ -63,8 +63,10 @@ pub enum ClusterCommand {
     /// Resume replica moves
     Resume,
     /// Compare the replicas of every shard now, and rebuild those that differ from the majority
+    ///
+    /// The sites of an available namespace are compared too, if they have caught up and take no writes meanwhile.
     Check {
-        /// Wait for the result; exit with 1 if replicas differ or could not be compared
+        /// Wait for the result; exit with 1 if replicas or sites differ or could not be compared, but not for busy sites
         #[arg(long)]
         wait: bool,
     },

@@ -101,7 +101,7 @@ Exit codes:
   0    Success, or a clean stop
   1    Failure
   2    Invalid command line or configuration
-  3    status: a shard has no leader
+  3    status: a shard has no leader, and no other site serves its namespace
   4    import: data was skipped or differs; bench: requests failed, or the rate was not sustained
   5    start: the node was removed from the cluster
   6    start, join: the cluster refused the node

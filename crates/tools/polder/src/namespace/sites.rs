@@ -79,6 +79,17 @@ fn remove(
         }
         eprintln!("{loss}");
     }
+    let mut others = namespace
+        .sites
+        .iter()
+        .filter(|it| it.id != site.id && matches!(it.state, SiteState::Serving | SiteState::Joining));
+    if let (Some(last), None) = (others.next(), others.next()) {
+        eprintln!(
+            "Warning: this leaves {name} with only the site {}, and it stops when that does. \
+             `polder namespace site add {name} SITE` adds another.",
+            escape(&last.name)
+        );
+    }
     let effect =
         loss.as_deref().unwrap_or("No write is lost. Its clients have to connect again, and get another site.");
     let text =
@@ -127,7 +138,10 @@ pub fn confirm_conversion(
     let mut text = format!("Namespace {name} would take writes in each of {}:\n", escape(&args.sites.join(", ")));
     text.extend(LOSSES.iter().map(|loss| format!("  - {loss}\n")));
     let json = json!({ "dry_run": true, "name": name, "sites": args.sites, "changes": LOSSES });
-    confirmation.check("Convert it? This cannot be undone.", || Ok(Output { text, json }))
+    confirmation.check("Convert it? This cannot be undone.", || {
+        call(client, |client| client.check_conversion(name))?;
+        Ok(Output { text, json })
+    })
 }
 
 /// Waits until none of the chosen sites joins or leaves.
@@ -144,8 +158,7 @@ pub fn follow(
     while let Some(site) = namespace.sites.iter().find(|site| is_open(site)) {
         let (name, state) = (escape(&site.name), site.state.name());
         let is_silent = site.lag_ms.is_none() && started.elapsed() > SILENCE;
-        let silence = is_silent
-            .then(|| format!("site {name} does not answer; `polder namespace site remove --force` gives it up"));
+        let silence = is_silent.then(|| waiting(&namespace.name, site));
         progress.warn(namespace.sites.iter().find_map(|site| obstacle(&namespace.name, site)).or(silence));
         let all = namespace.shards.iter().filter(|shard| shard.site_id == Some(site.id)).count().max(1);
         let detail = format!("{name} is {state}, {} of {} done", site.shards_done, shards(all));
@@ -153,6 +166,17 @@ pub fn follow(
         namespace = poll(client, &namespace.name, "change", &mut progress)?;
     }
     Ok(namespace)
+}
+
+fn waiting(namespace: &str, site: &Site) -> String {
+    let (namespace, name) = (escape(namespace), escape(&site.name));
+    let (change, loss) =
+        if site.state == SiteState::Leaving { ("removal", ", with its unsent writes") } else { ("copy", "") };
+    format!(
+        "still waiting for site {name}, which does not answer\n    \
+         The {change} goes on after Ctrl-C, and ends once the site is back.\n    \
+         `polder namespace site remove {namespace} {name} --force` gives the site up{loss}."
+    )
 }
 
 fn obstacle(namespace: &str, site: &Site) -> Option<String> {

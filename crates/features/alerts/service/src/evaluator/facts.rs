@@ -55,6 +55,10 @@ pub(super) fn topology(map: &ClusterMap) -> Topology {
     let (gateways, members) = map.nodes.keys().partition(|node| map.is_gateway(**node));
     let has_backup_schedule = map.backups.running().any(|(_, spec)| spec.schedule.is_some());
     let has_metering = map.namespace(::metering::NAMESPACE).is_some();
+    let serving_sites = map.namespaces.values().filter(|record| record.is_listed()).filter_map(|record| {
+        let shards_of = |(site, _)| map.shards_of(site).map(|(shard, _)| shard.0).collect();
+        Some((record.name.clone(), record.sites.as_ref()?.serving().map(shards_of).collect()))
+    });
     Topology {
         members,
         gateways,
@@ -62,6 +66,7 @@ pub(super) fn topology(map: &ClusterMap) -> Topology {
         has_backup_schedule,
         has_metering,
         detached_sites: sites::detached(map),
+        serving_sites: serving_sites.collect(),
     }
 }
 

@@ -1,10 +1,10 @@
 //! Checks of available namespaces.
 
-use api::Severity::{Info, Warning};
+use api::Severity::{Critical, Info, Warning};
 use api::{Finding, SiteState};
 use host::Node;
 use host::admin::listed;
-use host::control::sites;
+use host::control::{outages, sites};
 
 pub async fn findings(node: &Node) -> Vec<Finding> {
     let (namespaces, mut findings) = (sites::gather(node, |_| true).await, Vec::new());
@@ -30,6 +30,10 @@ pub async fn findings(node: &Node) -> Vec<Finding> {
             findings.push(Finding::of_cluster(Warning, "site-backfill-stuck", message, remedy));
         }
     }
+    findings.extend(outages::of_sites(node).into_iter().map(|outage| {
+        let severity = if outage.served_elsewhere { Warning } else { Critical };
+        Finding::of_cluster(severity, "site-unreachable", outage.summary, outage.remedy)
+    }));
     let map = node.shared.table().map.clone();
     let is_sole = |name: &&String| map.namespace(name).is_some_and(|(_, record)| record.replication_factor == 1);
     let sole = Vec::from_iter(namespaces.keys().filter(is_sole));

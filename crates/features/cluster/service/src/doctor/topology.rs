@@ -22,7 +22,8 @@ pub fn of_map(map: &ClusterMap, cluster_version_max: ClusterVersion) -> Vec<Find
 
     if let Some(remedy) = redundancy::remedy(map) {
         let count = redundancy::under_replicated(map).len();
-        let message = format!("{count} shards have fewer than 3 replicas, so losing one node can lose data");
+        let shards = if count == 1 { "shard has" } else { "shards have" };
+        let message = format!("{count} {shards} fewer than 3 replicas, so losing one node can lose data");
         add(Critical, "too-few-replicas", message, &remedy);
     } else if nodes.len() < 3 {
         let message =

@@ -1,6 +1,8 @@
 //! Measures the sites of available namespaces.
 
+pub mod comparison;
 pub mod conversion;
+mod digests;
 
 use host::control::sites;
 use host::{Node, tasks};

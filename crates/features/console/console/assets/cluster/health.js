@@ -6,10 +6,15 @@ import { toneOf } from "../ui/parts.js";
 
 /** @import { Tone } from "../ui/parts.js" */
 /** @typedef {{ tone: Tone, summary: string, remedy: string, page: string }} Problem */
-/** @typedef {"healthy" | "under-replicated" | "unavailable"} ShardHealth */
+/** @typedef {"healthy" | "under-replicated" | "served elsewhere" | "unavailable"} ShardHealth */
 
 /** @type {Record<ShardHealth, Tone>} */
-export const SHARD_TONES = { healthy: "good", "under-replicated": "warn", unavailable: "bad" };
+export const SHARD_TONES = {
+  healthy: "good",
+  "under-replicated": "warn",
+  "served elsewhere": "warn",
+  unavailable: "bad",
+};
 
 /** @param {Api.NodeStatus} node */
 export const isDown = (node) => node.alive === false;
@@ -30,9 +35,12 @@ export const downNodes = (status) => status.nodes.filter(isDown).map((node) => n
  * A node may not know the leader of a shard that it does not host.
  * @param {Api.ShardStatus} shard
  * @param {number[]} down
+ * @param {Api.Status} status
  * @returns {ShardHealth}
  */
-export function shardHealth(shard, down) {
+export function shardHealth(shard, down, { site_outages = [] }) {
+  const outage = site_outages.find(({ shards }) => shards.includes(shard.id));
+  if (outage) return outage.served_elsewhere ? "served elsewhere" : "unavailable";
   const missing = shard.replicas.filter((node) => down.includes(node)).length;
   if (2 * missing >= shard.replicas.length || (!shard.leader && shard.hosted !== false)) return "unavailable";
   return missing > 0 ? "under-replicated" : "healthy";
@@ -44,7 +52,7 @@ export function shardHealth(shard, down) {
  */
 export function shardsThatAre(status, health) {
   const down = downNodes(status);
-  return status.shards.filter((shard) => shardHealth(shard, down) === health);
+  return status.shards.filter((shard) => shardHealth(shard, down, status) === health);
 }
 
 /** @param {Api.Status} status */
@@ -91,6 +99,9 @@ export function problemsOf(status, alerts) {
       ? `Start ${nodeList(down)} again, or repair the network. If their data is lost for good, run \`polder cluster recover\`.`
       : "An election takes a few seconds. If this lasts, look at the events.";
     problems.push(problem("bad", "shards", `${plural(unavailable, "shard is", "shards are")} unavailable`, remedy));
+  }
+  for (const { served_elsewhere, summary, remedy } of status.site_outages ?? []) {
+    problems.push(problem(served_elsewhere ? "warn" : "bad", "namespaces", summary, remedy));
   }
   if (down.length > 0) {
     const effect = exposed ? `, so ${plural(exposed, "shard lacks", "shards lack")} a replica` : "";

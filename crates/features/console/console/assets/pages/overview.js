@@ -90,14 +90,16 @@ function tiles(status, history) {
       h("span", "detail", detail),
     );
   const down = status.nodes.filter(isDown).length;
-  const [unavailable, exposed] = [
+  const [unavailable, absent, exposed] = [
     shardsThatAre(status, "unavailable").length,
+    shardsThatAre(status, "served elsewhere").length,
     shardsThatAre(status, "under-replicated").length,
   ];
   const shardNote = [
     unavailable > 0 && badge("bad", `${count(unavailable)} unavailable`),
+    absent > 0 && badge("warn", `${count(absent)} served elsewhere`),
     exposed > 0 && badge("warn", `${count(exposed)} under-replicated`),
-    unavailable + exposed === 0 && "all fully replicated",
+    unavailable + absent + exposed === 0 && "all fully replicated",
   ];
   const nodeNote = down ? badge("bad", `${down} down`) : "none down";
   return h(

@@ -39,7 +39,7 @@ export const page = {
     shards.filter.value = view.params.get("filter") ?? "";
     view.onStatus((status) => {
       const down = downNodes(status);
-      shards.set(status.shards.map((shard) => ({ ...shard, down, health: shardHealth(shard, down) })));
+      shards.set(status.shards.map((shard) => ({ ...shard, down, health: shardHealth(shard, down, status) })));
     });
     const loadLayouts = async () => {
       /** @type {Api.Namespace[]} */

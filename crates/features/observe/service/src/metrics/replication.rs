@@ -1,5 +1,6 @@
 //! Raft and the peer links. Shards are counted or summed, and never a label.
 
+use host::control::outages;
 use host::{Node, ReplicationLag, redundancy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -39,6 +40,7 @@ fn shards(node: &Node, metrics: &mut Registry) {
     let table = node.shared.table();
     let down: BTreeSet<u64> = node.others().into_iter().filter(|id| !node.alive(*id)).map(|id| id.0).collect();
     let mut under_replicated = BTreeSet::from_iter(redundancy::under_replicated(&table.map));
+    let served_elsewhere = outages::served_elsewhere(&outages::of_sites(node));
     let (mut all, mut unavailable, mut replicas, mut unapplied) = (0_u64, 0_u64, 0_u64, 0);
     for shard in table.serving() {
         let Some(record) = table.map.shards.get(&shard.id.0) else { continue };
@@ -46,7 +48,8 @@ fn shards(node: &Node, metrics: &mut Registry) {
         under_replicated.extend((lost > 0).then_some(shard.id.0));
         all += 1;
         // A hibernating leader keeps its role without a majority. While a shard moves, other nodes may still vote.
-        unavailable += u64::from(shard.leader().is_none() || (!record.moving && 2 * lost >= record.replicas.len()));
+        let is_down = shard.leader().is_none() || (!record.moving && 2 * lost >= record.replicas.len());
+        unavailable += u64::from(is_down && !served_elsewhere.contains(&shard.id.0));
         if shard.local.is_some() {
             replicas += 1;
             unapplied += shard.committed().saturating_sub(shard.applied());
@@ -54,7 +57,8 @@ fn shards(node: &Node, metrics: &mut Registry) {
     }
     metrics.gauge("polder_shards", "Shards of the cluster.", all);
     metrics.gauge("polder_replicas", "Replicas on this node.", replicas);
-    metrics.gauge("polder_shards_unavailable", "Shards without a known leader or a reachable majority.", unavailable);
+    let help = "Shards without a known leader or a reachable majority, unless another site serves their namespace.";
+    metrics.gauge("polder_shards_unavailable", help, unavailable);
     let help = "Shards with a replica on an unreachable node, or with fewer than 3 replicas although 3 nodes exist.";
     metrics.gauge("polder_shards_under_replicated", help, under_replicated.len());
     let moving = table.map.shards.values().filter(|record| record.moving).count();

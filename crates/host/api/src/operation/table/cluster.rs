@@ -64,7 +64,7 @@ pub const ROWS: &[Spec] = &[
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Findings>)),
     Spec::new(Operation::StartCheck, "POST", "/cluster/check", 202)
         .access(OPERATE)
-        .summary("Starts comparing the replicas of every shard.")
+        .summary("Starts comparing the replicas of every shard, and the sites of every available namespace.")
         .errors(&[409]),
     Spec::new(Operation::GetCheck, "GET", "/cluster/check", 200)
         .access(VIEW)

@@ -60,4 +60,9 @@ pub const ROWS: &[Spec] = &[
         .summary("The keys that deleting or replacing a namespace would remove.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Reach>))
         .errors(&[404, 409]),
+    Spec::new(Operation::CheckConversion, "POST", "/conversion-checks/{name}", 204)
+        .read_only()
+        .access(OPERATE)
+        .summary("Fails if a strong namespace holds data that sites cannot merge. Nothing is changed.")
+        .errors(&[404, 409]),
 ];
