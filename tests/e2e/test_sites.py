@@ -3,6 +3,7 @@
 import shutil
 import signal
 import time
+from contextlib import suppress
 
 import pytest
 
@@ -180,6 +181,32 @@ def test_a_connection_is_closed_when_its_site_fails(zones):
     with pytest.raises(Lost):
         proc.wait_for("the end of the connection", lambda: client.call("PING") != "PONG")
     assert log_in(zones.nodes[2], "carts").call("POLDER", "SITE").decode() == REGIONS[1 - failed]
+
+
+def test_clients_return_to_their_own_site_once_it_serves(zones):
+    node = zones.nodes[2]
+    create(node, "carts")
+    client, subscriber = log_in(node, "carts"), log_in(node, "carts")
+    subscriber.call("SUBSCRIBE", "news")
+    named = log_in(node, "carts@eu")
+    succeeds(node, "namespace", "site", "add", "carts", "ap")
+    assert subscriber.closed_by_peer()
+    with pytest.raises(Lost):
+        proc.wait_for("the end of the connection", lambda: client.call("PING") != "PONG")
+    assert [one.call("POLDER", "SITE") for one in (named, log_in(node, "carts"))] == [b"eu", b"ap"]
+
+
+def test_a_site_is_down_when_one_of_its_shards_is():
+    with Nodes(subjects.SETTINGS, zones=["eu", "us", "us"]).start() as system:
+        create(system.nodes[0], "carts", "--shards", 2, layout="sharded")
+        assert log_in(system.nodes[1], "carts").call("POLDER", "SITE") == b"us"
+        system.kill_node(2)
+
+        def site():
+            with suppress(Lost), log_in(system.nodes[1], "carts") as client:
+                return client.call("POLDER", "SITE")
+
+        proc.wait_for("the other site", lambda: site() == b"eu", every=0.2)
 
 
 def test_a_write_replaces_what_a_fast_clock_wrote():

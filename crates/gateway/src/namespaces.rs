@@ -18,6 +18,7 @@ use command::Reply;
 use node::RouteTable;
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use stdx::Mono;
 
@@ -32,6 +33,10 @@ pub(crate) struct NamespaceState {
     pub access_log: AccessLog,
     pub pauses: Arc<Pauses>,
     pub key_totals: KeyTotals,
+    /// It is a site that this node's clients should leave.
+    pub is_displaced: AtomicBool,
+    /// A connection has entered it without naming a site, since its subscribers were last closed.
+    pub was_assigned: AtomicBool,
     /// Set by the first request; `None` while request metrics are off.
     pub requests: OnceLock<Option<RequestScope>>,
 }
@@ -75,14 +80,16 @@ impl Gateway {
         let mut states = self.namespaces.states.write();
         let before = states.len();
         states.retain(|id, _| map.namespaces.contains_key(id));
-        let is_closed =
-            |id| !map.namespaces.contains_key(&id) || SiteView::of(map, id).is_some_and(|site| !site.serves());
-        if states.len() < before || states.keys().any(|id| is_closed(*id)) {
-            let orphans = self.clients.all().into_iter().filter(|client| is_closed(client.namespace()));
-            orphans
-                .filter(|client| client.is_subscribed() || client.is_monitoring())
-                .for_each(|client| client.close_after_replies());
+        if states.len() < before {
+            self.close_listeners(|namespace| !map.namespaces.contains_key(&namespace));
         }
+    }
+
+    /// Closes the subscribers and monitors of some namespaces.
+    pub(crate) fn close_listeners(&self, is_closed: impl Fn(NamespaceId) -> bool) {
+        let listeners =
+            self.clients.all().into_iter().filter(|client| client.is_subscribed() || client.is_monitoring());
+        listeners.filter(|client| is_closed(client.namespace())).for_each(|client| client.close_after_replies());
     }
 
     /// Empties the slow logs and the ACL logs, which quote keys and arguments.
@@ -175,14 +182,20 @@ impl ConnectionState {
         self.end_batch(cx.now, cx.wall, cx.gateway);
         self.flush_stats(cx.gateway);
         self.namespace_state = cx.gateway.namespaces.open(namespace, &cx.table.map).unwrap_or_default();
+        self.namespace_state.was_assigned.fetch_or(!self.is_site_named, Relaxed);
         cx.gateway.clients.get(self.id.client).iter().for_each(|me| me.set_namespace(namespace));
     }
 
     /// Refreshes the cached properties of the namespace if the cluster map has changed.
+    #[inline]
     pub(crate) fn follow_map(&mut self, table: &RouteTable) {
-        if self.seen_map.replace(table.map.version) == Some(table.map.version) {
-            return;
+        if self.seen_map.replace(table.map.version) != Some(table.map.version) {
+            self.read_namespace(table);
         }
+    }
+
+    #[cold]
+    fn read_namespace(&mut self, table: &RouteTable) {
         let record = table.map.namespaces.get(&self.namespace);
         self.is_deleted = record.is_none();
         self.site = SiteView::of(&table.map, self.namespace).or(self.site.map(|_| SiteView::REMOVED));

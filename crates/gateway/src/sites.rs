@@ -1,4 +1,4 @@
-//! A connection in an available namespace. It keeps its site: a write cannot be resent to another, which lacks the stored reply.
+//! A connection in an available namespace. It never changes its site, but may be closed: a write cannot be resent to another, which lacks the stored reply.
 
 use crate::commands::{error, text};
 use crate::connection::{ConnectionState, served_by};
@@ -6,6 +6,7 @@ use crate::context::{Context, Gateway};
 use cluster::{ClusterMap, Consistency, NamespaceId, SiteState};
 use command::{Command, Reply};
 use node::RouteTable;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use stdx::Mono;
 
@@ -41,6 +42,29 @@ impl Gateway {
     #[must_use]
     pub fn copy_for(&self, namespace: NamespaceId, table: &RouteTable, now: Mono) -> NamespaceId {
         table.copy_for(namespace, self.node, now, self.leader_wait())
+    }
+
+    /// Finds the sites that this node's clients should leave: those that no longer serve, those that are down while another is
+    /// up, and any but the node's own once that is up. Their subscribers are closed at once, since they send no commands.
+    pub fn review_sites(&self, table: &RouteTable, now: Mono) {
+        let (map, node) = (&table.map, table.map.nodes.get(&self.node.0));
+        for id in map
+            .namespaces
+            .iter()
+            .filter(|(_, record)| record.sites.is_some() || record.parent.is_some())
+            .map(|(id, _)| *id)
+        {
+            let (Some(state), best) = (self.namespaces.get(id), self.copy_for(id, table, now)) else { continue };
+            let is_own = map.site(best).zip(node).is_some_and(|(site, node)| site.contains(node));
+            let is_better = best != id
+                && !table.is_site_down(best, now, Duration::ZERO)
+                && (is_own || table.is_site_down(id, now, self.leader_wait()));
+            let is_displaced = is_better || SiteView::of(map, id).is_none_or(|site| !site.serves());
+            state.is_displaced.store(is_displaced, Relaxed);
+            if is_displaced && state.was_assigned.swap(false, Relaxed) {
+                self.close_listeners(|namespace| namespace == id);
+            }
+        }
     }
 
     fn leader_wait(&self) -> Duration {
@@ -79,12 +103,13 @@ impl ConnectionState {
 
     /// Checks that the site can serve a command. If a new connection would get another site, this one is closed without a
     /// reply, so that its client connects again.
+    #[cold]
     pub(crate) fn check_site(&mut self, site: SiteView, command: &Command, cx: Context<'_>) -> Result<(), Reply> {
-        let has_failed = || {
-            cx.table.is_site_down(self.namespace, cx.now, cx.gateway.leader_wait())
+        let is_displaced = || {
+            self.namespace_state.is_displaced.load(Relaxed)
                 && cx.gateway.copy_for(self.namespace, cx.table, cx.now) != self.namespace
         };
-        if site.state.is_none() || (!self.is_site_named && (!site.serves() || has_failed())) {
+        if site.state.is_none() || (!self.is_site_named && (!site.serves() || is_displaced())) {
             (self.close, self.mute) = (true, !self.is_over_http);
             return Err(Reply::error("TRYAGAIN the site of this connection no longer serves"));
         }

@@ -271,6 +271,7 @@ async fn keep_time(node: Arc<Node>) {
         if now >= heartbeat_at {
             heartbeat_at = now + node.config.raft.heartbeat;
             let times = logs.sample(&node.workers, now);
+            node.gateway.review_sites(&node.shared.table(), now);
             node.compare_clocks(now);
             let mut probe = false;
             node.liveness(&mut wakes, |liveness, out| {

@@ -21,7 +21,8 @@ pub enum Merging {
 const QUEUES: &str = "lists and streams cannot merge, since two sites would hand out one element";
 const EDITS: &str = "concurrent edits inside a string cannot merge";
 const FIELD_TTLS: &str = "the TTLs of fields cannot merge";
-const CONDITIONS: &str = "each site would have its own winner; `--conditions site` allows that";
+const CONDITIONS: &str =
+    "a condition or pop, such as NX, would have a winner in each site; `--conditions site` allows that";
 
 const CONDITION_WORDS: [&str; 9] = ["nx", "xx", "gt", "lt", "get", "ifeq", "ifne", "ifdeq", "ifdne"];
 

@@ -106,12 +106,10 @@ impl RouteTable {
         self.by_namespace.get(&namespace).into_iter().flatten().map(|(_, shard)| shard)
     }
 
-    /// Whether all shards of a site have lacked a leader for longer than `patience`.
+    /// Whether a shard of a site has lacked a leader for `patience`. One is enough, since an idle leader does not notice a lost majority.
     #[must_use]
     pub fn is_site_down(&self, site: NamespaceId, now: Mono, patience: Duration) -> bool {
-        let mut shards = self.shards_of(site).peekable();
-        shards.peek().is_some()
-            && shards.all(|shard| shard.leader().is_none() && now.since(shard.leaderless_since()) > patience)
+        self.shards_of(site).any(|shard| shard.leader().is_none() && now.since(shard.leaderless_since()) >= patience)
     }
 
     /// The copy of a namespace that a new connection to this node gets: the node's own site unless that is down, else the nearest.
@@ -123,7 +121,11 @@ impl RouteTable {
             let is_own = self.map.nodes.get(&node.0).is_some_and(|node| site.contains(node));
             let leaders = self.shards_of(*id).filter_map(|shard| shard.leader());
             let distance = leaders.map(|leader| round_trips.get(&leader).copied().unwrap_or(Duration::MAX)).min();
-            (if is_own { self.is_site_down(*id, now, patience) } else { distance.is_none() }, !is_own, distance)
+            (
+                self.is_site_down(*id, now, if is_own { patience } else { Duration::ZERO }),
+                !is_own,
+                distance.unwrap_or(Duration::MAX),
+            )
         });
         best.map_or(namespace, |(id, _)| id)
     }

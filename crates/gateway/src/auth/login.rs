@@ -160,8 +160,8 @@ impl ConnectionState {
         let destination = self.destination(&user, namespace, cx);
         let destination = destination.inspect_err(|_| self.audit_namespace_refusal(&identity, namespace, cx))?;
         let before = self.login.take();
-        self.enter(destination, cx);
         self.is_site_named = namespace.is_some_and(|name| name.contains('@'));
+        self.enter(destination, cx);
         self.log_in(Login::new(Arc::new(identity), user, version, true, cx.gateway), true, cx.gateway);
         self.close |= before.is_some_and(|before| self.inherits_pushes(&before, cx));
         self.open_account(cx)

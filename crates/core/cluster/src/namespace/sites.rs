@@ -288,7 +288,7 @@ impl ClusterMap {
             }
             SiteChange::Done(shard, state) => {
                 if let Some(id) = site_of(*shard).filter(|id| self.site(*id).is_some_and(|site| site.state == *state)) {
-                    self.note_done(id, *shard);
+                    self.sites_mut(id).members.entry(id).and_modify(|site| _ = site.done.insert(*shard));
                 }
             }
             SiteChange::RolledBack(shard, version) => {
@@ -303,7 +303,13 @@ impl ClusterMap {
     fn available(&self, name: &str) -> Result<NamespaceId, Refusal> {
         self.check_not_restoring(name)?;
         let (id, record) = self.namespace(name).ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
-        if record.sites.is_some() { Ok(id) } else { refuse(format!("namespace {name} has no sites")) }
+        if record.sites.is_some() {
+            Ok(id)
+        } else {
+            refuse(format!(
+                "namespace {name} has no sites; `polder namespace set {name} --site A --site B` converts it"
+            ))
+        }
     }
 
     fn remove_site(&mut self, parent: NamespaceId, name: &str, force: bool) -> Result<(), Refusal> {
@@ -328,11 +334,11 @@ impl ClusterMap {
         self.shards.retain(|_, shard| shard.namespace != id || shard.is_hidden());
     }
 
-    fn note_done(&mut self, id: NamespaceId, shard: u32) {
+    /// Ends the joining or leaving of a site whose shards are all done.
+    fn complete_state(&mut self, id: NamespaceId) {
         let own = self.shards.iter().filter(|(_, record)| record.namespace == id && !record.is_hidden());
         let shards = BTreeSet::from_iter(own.map(|(shard, _)| *shard));
         let Some(site) = self.sites_mut(id).members.get_mut(&id) else { return };
-        site.done.insert(shard);
         match site.state {
             SiteState::Joining if site.done.is_superset(&shards) => *site = Site::new(&site.name, SiteState::Serving),
             SiteState::Leaving if site.done.is_superset(&shards) => self.delete_site(id),
@@ -362,6 +368,8 @@ impl ClusterMap {
 
     /// Gives each site its parent's policy, and each list that differs from the one `before` a new version.
     pub(super) fn settle_sites(&mut self, before: &ClusterMap) {
+        let changing = self.namespaces.keys().filter(|id| self.site(**id).is_some_and(|site| !site.done.is_empty()));
+        Vec::from_iter(changing.copied()).into_iter().for_each(|id| self.complete_state(id));
         let parents =
             self.namespaces.iter().filter_map(|(id, record)| Some((*id, record.sites.clone()?, record.clone())));
         for (parent, sites, policy) in Vec::from_iter(parents) {

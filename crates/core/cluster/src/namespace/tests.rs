@@ -184,3 +184,15 @@ fn a_site_that_lost_state_never_meets_its_old_peers() {
     assert_eq!(states(&twice, id), expected);
     assert!(twice.sites(id).unwrap().find("a") > once.sites(id).unwrap().find("a"));
 }
+
+#[test]
+fn a_site_has_joined_when_its_last_open_split_is_abandoned() {
+    let (mut map, id) = with_sites();
+    map.namespaces.get_mut(&id).unwrap().layout = Layout::Sharded;
+    let map = formed(changed(&map, SiteChange::Add { namespace: "carts".into(), site: "c".into() }));
+    let (shard, child) = (map.sites(id).unwrap().find("c").unwrap(), map.peek_number());
+    let map = after(&map, AdminCommand::Split { shard, at: Some(100) });
+    let map = changed(&map, SiteChange::Done(shard, SiteState::Joining));
+    assert_eq!(map.site(shard).unwrap().state, SiteState::Joining);
+    assert_eq!(after(&map, AdminCommand::Abandon { shard: child }).site(shard).unwrap().state, SiteState::Serving);
+}

@@ -58,7 +58,11 @@ impl Journal {
 
     #[inline]
     fn edit(&mut self, name: &Name) -> Option<&mut Edit> {
-        let Journal::Recording(edits) = self else { return None };
+        if let Journal::Recording(edits) = self { Journal::last_edit(edits, name) } else { None }
+    }
+
+    #[inline(never)]
+    fn last_edit<'e>(edits: &'e mut Vec<Edit>, name: &Name) -> Option<&'e mut Edit> {
         if edits.last().is_none_or(|last| last.name != *name) {
             edits.push(Edit {
                 name: name.clone(),

@@ -217,7 +217,8 @@ impl<R: Clone> Shard<R> {
     fn has_completed(&mut self, state: SiteState, status: &Status, map: &ClusterMap) -> bool {
         let serving =
             status.peers(0).filter(|peer| map.site(peer.site).is_some_and(|site| site.state == SiteState::Serving));
-        let acked = serving.filter_map(|peer| peer.acked).max();
+        // A peer with a later list may be leaving too, and would not pass these writes on.
+        let acked = serving.filter(|peer| status.has_same_list(peer.site)).filter_map(|peer| peer.acked).max();
         match state {
             _ if map.site(self.handle.namespace).is_some_and(|site| site.done.contains(&self.handle.id.0)) => false,
             SiteState::Joining => acked.is_some(),
@@ -275,15 +276,16 @@ impl<R: Clone> Shard<R> {
         let (Envelope { from, id, page: Some(page), is_last, .. }, env) = (envelope, self.env(0, 2, cx.wall)) else {
             return Ok(false);
         };
-        let is_merged = self.build(cx.rng, |builder, on| {
+        self.build(cx.rng, |builder, on| {
             builder.on_behalf_of(SessionId::default());
             builder.merge_page(on, env, &page)
         })?;
         // A report may allow the collection of tombstones.
         self.swept = None;
         let asked = self.feed.asked.get_mut(&(ShardId(from), page.slots.start));
-        let Some((_, repeat_at)) = asked.filter(|(asked, _)| *asked == id) else { return Ok(false) };
-        *repeat_at = if is_last || !is_merged { cx.now } else { cx.now + SILENCE };
+        let Some((asked, repeat_at)) = asked else { return Ok(false) };
+        // While pages of any pull arrive, another pull would fetch them twice.
+        *repeat_at = if is_last && *asked == id { cx.now } else { cx.now + SILENCE };
         Ok(*repeat_at == cx.now)
     }
 
