@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from .harness import proc
+from .harness import proc, sites
 from .harness.nodes import Nodes
 from .harness.resp import Connection, ReplyError, ask
 from .harness.sessions import Sessions
@@ -291,3 +291,22 @@ def test_a_move_that_does_not_fit_is_explained_and_takes_a_larger_node():
         proc.wait_for("the drain", lambda: plan_says(system, "n1 is drained"), every=0.5)
         assert model.wrong() == []
         assert system.dead() == {}
+
+
+def test_a_full_site_stops_merging_and_catches_up_later():
+    with SmallDisks(3) as mounts, Nodes({}, disks=mounts, zones=sites.REGIONS).start() as nodes:
+        sites.create(nodes.nodes[0], "carts")
+        eu, us = (sites.log_in(node, "carts") for node in nodes.nodes[:2])
+        eu.call("MSET", "kept", 1, "deleted", 1)
+        sites.synchronize(eu, us)
+        occupy(mounts[1] / "other", free_bytes(mounts[1]) - 16 * MIB)
+        proc.wait_for("a full disk", lambda: FULL in str(us.pipeline([("SET", "probe", os.urandom(VALUE_BYTES))])))
+        for number in range(300):
+            eu.call("SET", number, os.urandom(VALUE_BYTES))
+        assert eu.call("POLDER", "WAITSITES", 1, 1000) == 0
+        assert (us.call("GET", "kept"), us.call("DEL", "deleted")) == (b"1", 1)
+        (mounts[1] / "other").unlink()
+        sites.synchronize(eu, us)
+        assert us.call("GET", 299) == eu.call("GET", 299)
+        assert eu.call("EXISTS", "deleted") == 0
+        assert nodes.dead() == {}
