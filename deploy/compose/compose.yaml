@@ -7,7 +7,7 @@
 name: polder
 
 x-container: &container
-  image: ${POLDER_IMAGE:-polder:0.2.0}
+  image: ${POLDER_IMAGE:-polder:0.3.0}
   # The service init provides the image for all.
   pull_policy: never
   read_only: true

@@ -1,6 +1,6 @@
 # Polder's image: the program, the libraries that it links, and the public CAs. It has no shell.
 #
-#   docker build --file deploy/docker/Dockerfile --tag polder:0.2.0 .     compiles the checkout
+#   docker build --file deploy/docker/Dockerfile --tag polder:0.3.0 .     compiles the checkout
 #   cargo xtask image --binary PATH                                       takes a program that is already built
 
 # The program needs a glibc in BASE that is at least as new as that of the machine or image that compiled it.

@@ -2,8 +2,8 @@ apiVersion: v2
 name: polder
 description: A replicated, durable store for Redis and etcd clients
 type: application
-version: 0.2.0
-appVersion: "0.2.0"
+version: 0.3.0
+appVersion: "0.3.0"
 # The pods pause with a preStop `sleep` action, because the image has no shell.
 kubeVersion: ">=1.30.0-0"
 keywords: [redis, etcd, raft, database]
