@@ -1,6 +1,6 @@
 """The current program against what earlier releases left in tests/release: their data, backups and interface."""
 
-from release import fixture, interface
+from release import fixture, interface, lineage
 from release.clients import admin
 from release.fixture import ENGINE, LOG, Release
 from release.probes import PROBES
@@ -15,12 +15,38 @@ from .harness.transfers import Transfers
 NEW = "new"
 
 
-def compare(report, directory, reads, when):
+def compare(report, subject, reads, when):
     """Checks each (what, got, wanted)."""
     reads = list(reads)
     wrong = fixture.differences(reads)
-    name = f"{directory.name}: {len(reads)} reads {when}"
+    name = f"{subject.name}: {len(reads)} reads {when}"
     report.check(name, reads and not wrong, f"{len(wrong)} wrong: {wrong[:5]}")
+
+
+def lineages(system):
+    """The lineage of each node's data directory."""
+    return [lineage.of_directory(system.data_of(node.index)) for node in system.nodes]
+
+
+def gains_lineages(report, subject, system, start):
+    """The directories have no lineage before `start`, and each has one afterwards. Returns those."""
+    before = lineages(system)
+    start()
+    after = lineages(system)
+    report.check(f"{subject.name}: the first start adds a lineage", not any(before) and all(after), (before, after))
+    return after
+
+
+def keeps_lineages(report, subject, system, first):
+    """Each directory's lineage descends from its first one."""
+    pairs = list(zip(lineages(system), first, strict=True))
+    report.check(f"{subject.name}: restarts continue the lineage", all(lineage.continues(*p) for p in pairs), pairs)
+
+
+def has_archive_lineage(report, subject, system, destination, is_finalized):
+    """The archive has not forked, and has a lineage exactly if the cluster version allows that."""
+    name = f"{subject.name}: the archive has one history, {'with a' if is_finalized else 'and as yet no'} lineage"
+    report.equal(name, lineage.of_archive(system, destination), (is_finalized, ["first"]))
 
 
 def data_directory(report, directory):
@@ -31,7 +57,7 @@ def data_directory(report, directory):
         if not directory.is_encrypted:
             in_engine = [batch for batch in batches if ENGINE in directory.places_of(batch, system.data_of(0))]
             report.equal(f"{directory.name}: only the first batch is in the engine", in_engine, [ENGINE])
-        system.start()
+        first_lineages = gains_lineages(report, directory, system, system.start)
         compare(report, directory, contents.read(system, [ENGINE, LOG]), "after opening")
         contents.write(system, batches)
         system.kill_everything()
@@ -50,6 +76,10 @@ def data_directory(report, directory):
             compare(report, directory, contents.read(system, batches), "at the new cluster version")
         grow(system)
         compare(report, directory, contents.read(system, batches), "on 8 shards")
+        keeps_lineages(report, directory, system, first_lineages)
+        if directory.backup:
+            compare(report, directory, directory.backup.resume(system), "of its archive under a resumed schedule")
+            has_archive_lineage(report, directory, system, directory.backup.DESTINATION, is_finalized=True)
 
 
 def grow(system):
@@ -70,6 +100,30 @@ def backup(report, directory):
     with directory.cluster(BINARY) as system:
         fixture.unpack(directory.backup_archive, system.data)
         compare(report, directory, directory.contents.restore(system, [ENGINE, LOG]), "of its restored backup")
+
+
+def sites(report, release):
+    """Sites merge what the release left unmerged, and its schedule goes on, before and after the upgrade is finalized."""
+    contents = release.sites
+    with contents.TwoSites(BINARY) as system:
+        fixture.unpack(release.sites_archive, system.data)
+
+        def start():
+            compare(report, release, contents.read_apart(system), "of each site by itself")
+            system.join_node()
+            system.wait_ready()
+
+        first_lineages = gains_lineages(report, release, system, start)
+        compare(report, release, contents.read_merged(system), "of the merged sites")
+        compare(report, release, contents.read_archive(system, "upgraded"), "of the running schedule")
+        has_archive_lineage(report, release, system, contents.DESTINATION, is_finalized=False)
+        admin(system, "cluster", "upgrade", "--finish")
+        system.kill_everything()
+        system.start()
+        compare(report, release, contents.read_merged(system), "of the sites at the new cluster version")
+        compare(report, release, contents.read_archive(system, "finalized"), "of the schedule at that version")
+        has_archive_lineage(report, release, system, contents.DESTINATION, is_finalized=True)
+        keeps_lineages(report, release, system, first_lineages)
 
 
 def pinned_interface(report, releases):
@@ -97,6 +151,9 @@ def body(report):
         report.run(directory.name, data_directory, report, directory)
         if directory.backup:
             report.run(f"{directory.name}: backup", backup, report, directory)
+    for release in releases:
+        if release.sites:
+            report.run(f"{release.name}: sites", sites, report, release)
     report.run("interface", pinned_interface, report, releases)
 
 

@@ -56,6 +56,12 @@ encryption status
 cluster plan
 cluster token
 slow
+namespace set shop --shards 2
+role create shop-admins --namespace shop --right manage
+user home ann shop
+privacy hold add held --namespace shop --reason case
+node list
+version
 """
 
 # These have JSON of their own.
@@ -68,6 +74,10 @@ privacy export 1
 backup list --from {folder}/backup
 backup verify --from {folder}/backup --master-key master.key
 restore --from {folder}/backup --master-key master.key --namespace default --as rescued
+backup kit
+backup restore --list
+backup restore --from {folder}/backup --master-key master.key --namespace default --replace --dry-run
+cluster check --wait
 export --rdb dump.rdb
 import dump.rdb --to {redis} --namespace shop
 keyspace list
@@ -78,10 +88,19 @@ encryption new-key other.key
 init --hosts 127.0.0.1
 cert show certs/node.crt
 cert client ann
+cert renew certs/client.ann.crt
 profile add local --http {http}
 profile list
 namespace delete rescued --accept-data-loss
 namespace show absent
+"""
+
+# These come after the schedule's metrics, which they would disturb. Their inner fields depend on timing, and are left out.
+LAST_COMMANDS = """
+backup drill --master-key master.key --namespace default
+backup pause
+backup resume
+backup stop
 """
 
 MISTAKES = """
@@ -98,6 +117,8 @@ backup verify --from {folder}/backup --master-key other.key
 restore --from {folder}/backup --master-key master.key --namespace default
 restore --from {folder}/backup --master-key master.key --at 2001-01-01
 encryption new-key master.key
+backup drill --master-key other.key
+namespace site add shop absent
 status --profile absent
 doctor --fail-on info
 """
@@ -113,6 +134,7 @@ health/state/passing kv/lock session/list session/node/ip-127-0-0-1 status/peers
 MEASURED = (
     "polder_alerts_firing{",
     "polder_backup_restorable_timestamp_seconds{",
+    "polder_backup_proven_timestamp_seconds",
     "polder_budget_spent_ratio{",
     "polder_encryption_bytes{",
     "polder_namespace_requests_total{",
@@ -148,7 +170,8 @@ def observe(system):
         yield from _command(system, line, is_operation=False)
     yield from (("exit-codes", exit_code(system, line, folder=system.data)) for line in MISTAKES.strip().splitlines())
     yield from (("metrics", line) for line in _metrics(system))
-    admin(system, "backup", "stop")
+    for line in LAST_COMMANDS.strip().splitlines():
+        yield from _command(system, line, is_operation=True)
 
 
 def _metrics(system):

@@ -1,7 +1,9 @@
 """A release's folder: its data directory, the description of the data, and its pinned interface."""
 
+import contextlib
 import importlib
 import json
+import os
 import tarfile
 from pathlib import Path
 
@@ -64,6 +66,10 @@ class Release:
         self.directories = [self.data]
         if (HERE / name / "encrypted.py").exists():
             self.directories.append(DataDirectory(name, "encrypted", "encrypted"))
+        # The module that describes a cluster with an available namespace, if there is one.
+        has_sites = (HERE / name / "sites.py").exists()
+        self.sites = importlib.import_module(f"release.{name}.sites") if has_sites else None
+        self.sites_archive = HERE / name / "sites.tar.xz"
 
     @staticmethod
     def all():
@@ -106,15 +112,17 @@ def unpack(path, parent):
 
 
 def read_files(folder):
-    """The contents of every file below a folder."""
-    return (path.read_bytes() for path in folder.rglob("*") if path.is_file())
+    """The contents of every file below a folder, except those that a running node removes meanwhile."""
+    for path in (Path(parent, name) for parent, _, names in os.walk(folder) for name in names):
+        with contextlib.suppress(FileNotFoundError):
+            yield path.read_bytes()
 
 
 class Cluster(Nodes):
     """Nodes of the given program on free ports, not started yet; `later` more can join."""
 
-    def __init__(self, binary, count=1, later=0):
-        super().__init__(dict(SETTINGS), nodes=count, later=later)
+    def __init__(self, binary, count=1, later=0, base=None):
+        super().__init__(dict(SETTINGS), nodes=count, later=later, base=base)
         self.command = [str(Path(binary).resolve())]
 
     def launcher(self, index):

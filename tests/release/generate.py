@@ -10,11 +10,12 @@ from .fixture import ENGINE, LOG, Release
 ARCHIVE_BYTES_MAX = 1_000_000
 # Encrypted files contain any shorter text by chance.
 HOST_NAME_LENGTH_MIN = 5
+# A node dials its peers' stored addresses until it hears the new ones. No test is given ports around this one.
+SITES_BASE_PORT = 5400
 
 
 def capture_data(release, binary):
     """Archives the data directories and the backup."""
-    _require(len(socket.gethostname()) >= HOST_NAME_LENGTH_MIN, "the host name is too short to search the data for it")
     for directory in release.directories:
         _capture_directory(directory, binary)
 
@@ -41,13 +42,27 @@ def _capture_directory(directory, binary):
         else:
             _require(ENGINE in directory.places_of(ENGINE, data_dir), "the first batch is not in the engine")
             _require(directory.places_of(LOG, data_dir) == {LOG}, "the second batch was flushed")
-        local = [str(system.data), str(binary), str(fixture.HERE), socket.gethostname()]
-        _pack(directory.archive, data_dir, local)
+        _pack(directory.archive, data_dir, system)
         if directory.backup:
-            _pack(directory.backup_archive, system.data / directory.backup.FOLDER, local)
+            _pack(directory.backup_archive, system.data / directory.backup.FOLDER, system)
 
 
-def _pack(archive, folder, local):
+def capture_sites(release, binary):
+    """Archives the data directories of a cluster with sites, and its backups."""
+    if not release.sites:
+        return
+    with release.sites.TwoSites(binary, SITES_BASE_PORT) as system:
+        wrong = fixture.differences(release.sites.write(system))
+        _require(not wrong, f"sites: the release itself does not return what is expected: {wrong[:10]}")
+        for node in system.nodes:
+            for name in ("polder.toml", "log.txt"):
+                (system.folder(node.index) / name).unlink()
+        _pack(release.sites_archive, system.folder(0).parent, system)
+
+
+def _pack(archive, folder, system):
+    _require(len(socket.gethostname()) >= HOST_NAME_LENGTH_MIN, "the host name is too short to search the data for it")
+    local = [str(system.data), *system.command, str(fixture.HERE), socket.gethostname()]
     leaked = [text for text in local if any(text.encode() in data for data in fixture.read_files(folder))]
     _require(not leaked, f"{archive.name} would mention {leaked}")
     fixture.pack(archive, folder)
@@ -66,7 +81,7 @@ def _require(holds, problem):
 
 def main():
     """Runs the captures that the command line names."""
-    captures = {"data": capture_data, "interface": capture_interface}
+    captures = {"data": capture_data, "sites": capture_sites, "interface": capture_interface}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("commit", help="the commit of the release, and the name of its folder")
     parser.add_argument("program", type=Path, help="polder, built from that commit")

@@ -15,11 +15,14 @@ from .probes import PROBES
 # Series that appear once a node has measured them.
 MEASURED = ("polder_round_trip_microseconds{", "polder_stream_group_lag{", "polder_stream_group_pending{")
 MEASURED += ("etcd_network_peer_round_trip_time_seconds_bucket{", "polder_replication_lag_seconds{")
+MEASURED_OF_SITES = ("polder_site_lag_seconds{", "polder_site_tombstones{", "polder_site_tombstone_bytes{")
 
 
 def observe(binary, candidates):
     """The lines of each kind that the program offers. Of the kinds in `PROBES`, only the candidates are tried."""
     lines = _observe_cluster(binary)
+    for kind, line in _observe_sites(binary):
+        lines[kind].add(line)
     with features.node(binary).start() as system:
         for kind, line in features.observe(system):
             lines.setdefault(kind, set()).add(line)
@@ -40,6 +43,26 @@ def _observe_cluster(binary):
         fields |= {*_json_fields_without_a_majority(system)}
         exit_codes.add(f"{system.stop_node(0)} polder start  (SIGTERM)")
         return lines | {"json-fields": fields, "exit-codes": exit_codes}
+
+
+def _observe_sites(binary):
+    """Yields (kind, line) of a cluster with an available namespace."""
+
+    def page():
+        text = fetch(system.nodes[0].http, "/metrics")[1]
+        return all(series in text for series in MEASURED_OF_SITES) and text
+
+    system = fixture.Cluster(binary, count=2)
+    system.zones = ("a", "b")
+    with system.start():
+        for line in [
+            "namespace create carts --layout single --replicas 1 --site a --site b --conditions site",
+            "namespace site add carts a",
+        ]:
+            yield "exit-codes", exit_code(system, line)
+        measured = wait_for(f"the metrics {MEASURED_OF_SITES}", page, every=0.25)
+        yield from (("metrics", line) for line in metrics("http", measured) if "polder_site" in line)
+        yield "exit-codes", exit_code(system, "namespace site remove carts b --yes")
 
 
 def _exit_codes_of_mistakes(system):

@@ -29,9 +29,10 @@ mod tests {
     use super::*;
 
     /// The cluster version of each release, and its commands, one a line.
-    const RELEASES: [(ClusterVersion, &str); 2] = [
+    const RELEASES: [(ClusterVersion, &str); 3] = [
         (ClusterVersion(9), include_str!("../../../tests/release/c818b2e/interface/redis-commands.txt")),
         (ClusterVersion(24), include_str!("../../../tests/release/291a39f8/interface/redis-commands.txt")),
+        (ClusterVersion(25), include_str!("../../../tests/release/e420d3f3/interface/redis-commands.txt")),
     ];
 
     #[test]

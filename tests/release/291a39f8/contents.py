@@ -28,21 +28,21 @@ def write(system, batches):
         backup.restore_oldest(system)
 
 
-def read(system, batches):
-    """Reads everything back."""
-    yield from _read_backed_up(system, batches, is_restored=False)
+def read(system, batches, other_users=()):
+    """Reads everything back. Later releases add users to this data."""
+    yield from _read_backed_up(system, batches, other_users, is_restored=False)
     for module in (policies, privacy, backup):
         yield from module.read_not_backed_up(system, batches)
 
 
-def restore(system, batches):
+def restore(system, batches, other_users=()):
     """Starts an empty node, restores the backup into it, and reads everything that a backup holds."""
     system.start()
     yield from backup.restore(system)
-    yield from _read_backed_up(system, batches, is_restored=True)
+    yield from _read_backed_up(system, batches, other_users, is_restored=True)
 
 
-def _read_backed_up(system, batches, is_restored):
-    yield from previous.read(system, batches, tenants.users(batches), is_restored)
+def _read_backed_up(system, batches, other_users, is_restored):
+    yield from previous.read(system, batches, [*tenants.users(batches), *other_users], is_restored)
     for module in (tenants, registry, policies, expiring, privacy, backup):
         yield from module.read(system, batches)
