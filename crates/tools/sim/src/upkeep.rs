@@ -11,6 +11,8 @@ use stdx::{NodeId, Rng};
 const STREAM: u64 = 0x7570_6b65_6570;
 /// One seed in so many has operators.
 const ONE_IN: u64 = 3;
+/// An upgrade begins below this cluster version. Another bound would change the plans of recorded seeds.
+const UPGRADES_BELOW: u64 = cluster::Feature::Resilience as u64;
 /// Nodes that join, and nodes that leave, at most.
 const NODES_MAX: u64 = 2;
 /// The replication factor, if there are that many initial members.
@@ -131,8 +133,7 @@ impl Upkeep {
         let (leaving, first) = (rng.below(NODES_MAX + 1), rng.below(nodes));
         works.extend((0..leaving.min(nodes)).map(|i| Work::Leave(NodeId(1 + (first + i) % nodes))));
         if works.is_empty() || rng.one_in(2) {
-            upkeep.begins =
-                ClusterVersion(rng.range(ClusterVersion::FIRST.0.into(), ClusterVersion::LATEST.0.into()) as u32);
+            upkeep.begins = ClusterVersion(rng.range(ClusterVersion::FIRST.0.into(), UPGRADES_BELOW) as u32);
             works.push(Work::Upgrade);
         }
         upkeep.chores =
