@@ -21,6 +21,7 @@ from pathlib import Path
 
 from release.fixture import differences
 
+from . import upgrade_histories
 from .etcd import ask, b64
 from .harness import cluster, proc, rolling
 from .harness.client import SAFE, Client
@@ -75,8 +76,8 @@ VALUES = [
 class Upgraded(Nodes):
     """Nodes that run the older program, but for those in `new`."""
 
-    def __init__(self):
-        super().__init__({"region": "eu"})
+    def __init__(self, zones=None):
+        super().__init__({"region": "eu"}, zones=zones)
         self.new = set()
 
     def launcher(self, index):
@@ -328,6 +329,9 @@ def rolling_upgrade(report):
         later_commands_wait(report, system, levels(system)[1])
         add_tenants(report, system, batches, "finalized")
         report.equal("all nodes stop cleanly", system.stop(), 0)
+    if old["level"] >= upgrade_histories.VERSION:
+        with Upgraded(upgrade_histories.ZONES).start() as system:
+            upgrade_histories.upgrade_and_roll_back(report, system, OLD)
 
 
 def levels(system):
