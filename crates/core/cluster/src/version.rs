@@ -73,8 +73,11 @@ pub enum Feature {
     Tenants = 23,
     /// Privacy rules, erasures and sealed backups. An earlier release could not decode their messages, or keep their index.
     Privacy = 24,
-    /// Every format and message that release 0.2 adds. An earlier release could not decode them.
+    /// Every format and message that release 0.2 adds: transactions across shards, sites, tenants' admins, merged archives, and
+    /// recovery from wrong clocks, full disks and damaged tables. An earlier release could not decode them.
     Resilience = 25,
+    /// Every format and message that release 0.3 adds, such as the lineage of archives and sites. An earlier release could not decode them.
+    Lineage = 26,
 }
 
 impl Feature {
@@ -110,7 +113,11 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Observability, "alerts, events, history and traces cover all nodes"),
     (Feature::Tenants, "namespaces and users can have quotas, share the cluster fairly, and be metered"),
     (Feature::Privacy, "the data of a person can be exported and erased, also from backups"),
-    (Feature::Resilience, "the cluster recovers from wrong clocks, full disks and damaged tables"),
+    (
+        Feature::Resilience,
+        "transactions can span shards, namespaces can have sites, and the cluster recovers from wrong clocks and failing disks",
+    ),
+    (Feature::Lineage, "archives and sites tell copies and snapshots from the original"),
 ];
 
 impl ClusterVersion {
@@ -192,6 +199,7 @@ impl ClusterMap {
             AdminCommand::Split { .. } => Feature::Splits,
             AdminCommand::CreateKeyspace { .. } | AdminCommand::LimitKeyspace { .. } => Feature::Keyspaces,
             AdminCommand::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,
+            AdminCommand::Backup { change: crate::BackupChange::History(_) } => Feature::Lineage,
             AdminCommand::Backup { change: crate::BackupChange::EndGrace } => Feature::Resilience,
             AdminCommand::Backup { change: crate::BackupChange::Start(spec) }
                 if !spec.archive_settings().is_default() =>
