@@ -10,7 +10,7 @@ import pytest
 from .harness import clocks, contents, proc, sites, subjects
 from .harness.contents import connect, differing, dump
 from .harness.nodes import Nodes
-from .harness.resp import Lost, ReplyError
+from .harness.resp import Lost, NotSent, ReplyError
 from .harness.restores import ended, start, succeeds
 from .harness.sites import REGIONS, Regions, create, log_in, synchronize, wait_for_states
 
@@ -152,25 +152,80 @@ def test_sharded_sites_split_while_they_count(regions):
     sites.wait_for_collection(node, "split")
 
 
-def test_a_site_that_returns_from_an_old_disk_is_replaced(zones, tmp_path):
+def snapshot(system, index, to):
+    """Copies the disk of a running node."""
+    system.processes[index].send_signal(signal.SIGSTOP)
+    shutil.copytree(system.data_of(index), to)
+    system.processes[index].send_signal(signal.SIGCONT)
+
+
+def start_from(system, index, copy):
+    system.data_of(index).rename(copy.with_name("lost"))
+    shutil.copytree(copy, system.data_of(index))
+    system.start_node(index)
+
+
+def wait_for_replies(system, site, expected):
+    """Waits until a site answers each read so. Its node may restart meanwhile."""
+
+    def replies():
+        with suppress(Lost, NotSent, ReplyError, OSError), log_in(system.nodes[0], f"carts@{site}") as client:
+            return {line: client.call(*line.split()) for line in expected}
+
+    with suppress(TimeoutError):
+        proc.wait_for(f"site {site} to merge", lambda: replies() == expected, every=0.2)
+    assert replies() == expected, site
+
+
+def test_a_site_that_starts_from_a_snapshot_gets_its_lost_writes_back(zones, tmp_path):
     eu, us = pair(zones, "carts")
-    us.call("INCR", "visits")
-    # A copy from before a restart would be refused by its incarnation.
-    zones.processes[1].send_signal(signal.SIGSTOP)
-    shutil.copytree(zones.data_of(1), tmp_path / "old")
-    zones.processes[1].send_signal(signal.SIGCONT)
-    us.call("INCR", "visits")
-    synchronize(eu, us)
+    us.pipeline([("INCR", "visits"), ("SET", "deleted", 1)])
+    snapshot(zones, 1, tmp_path / "old")
+    us.pipeline([("INCR", "visits"), ("DEL", "deleted")])
+    synchronize(us, eu)
+    sites.wait_for_collection(zones.nodes[0], "carts")
     zones.stop_node(1)
-    shutil.rmtree(zones.data_of(1))
-    shutil.copytree(tmp_path / "old", zones.data_of(1))
-    zones.start_node(1)
-    wait_for_states(zones.nodes[0], "carts", "eu serving", "us detached", "us serving")
-    assert log_in(zones.nodes[0], "carts@us").call("INCR", "visits") == 3
-    old = log_in(zones.nodes[0], f"carts@{sites.describe(zones.nodes[0], 'carts')[1]['id']}")
-    assert old.call("GET", "visits") == b"1"
-    with pytest.raises(ReplyError, match="READONLY"):
-        old.call("INCR", "visits")
+    start_from(zones, 1, tmp_path / "old")
+    for site in REGIONS[:2]:
+        wait_for_replies(zones, site, {"GET visits": b"2", "GET deleted": None})
+    wait_for_states(zones.nodes[0], "carts", "eu serving", "us serving")
+
+
+def test_writes_on_a_snapshot_merge_with_the_lost_history(zones, tmp_path):
+    def write(client, *lines):
+        for line in lines:
+            client.call(*line.split())
+
+    create(zones.nodes[0], "carts", sites=REGIONS)
+    eu, us, ap = (log_in(node, "carts") for node in zones.nodes)
+    write(us, "INCRBY visits 1", "SET deleted 1", "INCRBY reset 5", "SADD cart old kept", "SET obsolete 1")
+    synchronize(us, eu, ap)
+    snapshot(zones, 1, tmp_path / "old")
+
+    # All sites forget the first deletions of the lost history, and only eu gets the rest of it.
+    write(us, "DEL deleted reset", "SREM cart old")
+    synchronize(us, eu, ap)
+    sites.wait_for_collection(zones.nodes[0], "carts")
+    zones.kill_node(2)
+    write(us, "INCRBY visits 10", "SADD cart lost", "SET early 1", *["SET both lost"] * 20, "DEL both")
+    assert us.call("POLDER", "WAITSITES", 1, 0) == 1
+    zones.kill_everything()
+
+    start_from(zones, 1, tmp_path / "old")
+    proc.wait_for("the lone site", lambda: zones.status(1) and zones.get(1, "/readyz?namespace=carts")[0] == 200)
+    us = log_in(zones.nodes[1], "carts")
+    assert us.call("GET", "deleted") == b"1"
+    write(us, "INCRBY visits 100", "INCR reset", "SADD cart new", "SET both new", "DEL obsolete")
+    zones.start_node(0)
+    zones.start_node(2)
+    merged = {
+        "MGET visits reset early both deleted obsolete": [b"111", b"1", b"1", b"new", None, None],
+        "SMISMEMBER cart old kept lost new": [0, 1, 1, 1],
+    }
+    for site in REGIONS:
+        wait_for_replies(zones, site, merged)
+    wait_for_states(zones.nodes[0], "carts", "eu serving", "us serving", "ap serving")
+    sites.wait_for_collection(zones.nodes[0], "carts")
 
 
 def test_a_connection_is_closed_when_its_site_fails(zones):

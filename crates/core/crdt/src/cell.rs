@@ -1,8 +1,9 @@
 //! A cell: the values and increments of one string, field or member. The head cell of a key also has its deadlines.
 
 use crate::counter::Counter;
+use crate::dot::Writer;
 use crate::register::Register;
-use crate::{Amount, Dot};
+use crate::{Amount, BranchId, Dot, SiteId};
 use bytes::Bytes;
 use stdx::codec::{DecodeError, Put, Reader};
 
@@ -38,9 +39,9 @@ impl Cell {
         self.set_deadline(dot, time, deadline);
     }
 
-    /// Adds an increment.
-    pub fn add(&mut self, dot: Dot, amount: Amount) {
-        self.counter.add(dot, amount);
+    /// Adds an increment. `is_ancestor` names the earlier branches of its site to which its own may be joined.
+    pub fn add(&mut self, dot: Dot, amount: Amount, is_ancestor: impl Fn(BranchId) -> bool) {
+        self.counter.add(dot, amount, is_ancestor);
     }
 
     /// Removes the values and increments.
@@ -68,11 +69,31 @@ impl Cell {
         self.deadlines.remove();
     }
 
-    /// Adds what another site knows.
-    pub fn merge(&mut self, other: &Cell) {
-        self.values.merge(&other.values);
-        self.counter.merge(&other.counter);
-        self.deadlines.merge(&other.deadlines);
+    /// Whether all deadlines are removed, and `is_collected` holds for each.
+    pub fn has_collected_deadlines(&self, is_collected: impl Fn(Dot) -> bool) -> bool {
+        self.deadlines.winner().is_none() && self.deadlines.dots().all(is_collected)
+    }
+
+    /// Writes the deadline of a deleted key again, for a write that raced with the deletion and came after its collection.
+    pub fn restore_deadline(&mut self, dot: Dot, at: u64) {
+        self.deadlines.write(dot, TIME_OF_DELETION, Some(at));
+    }
+
+    /// Adds what another site knows. `was_had` tells whether this site has had a write before. If the cell lacks such a write, its
+    /// tombstone was collected, and it stays removed.
+    pub fn merge(&mut self, other: &Cell, was_had: impl Fn(Dot) -> bool) {
+        self.values.merge(&other.values, |dot, _| was_had(dot));
+        self.counter.merge(&other.counter, &was_had);
+        // A flush gives old sequence numbers to the deadlines of its deletions.
+        self.deadlines.merge(&other.deadlines, |dot, time| time != TIME_OF_DELETION && was_had(dot));
+    }
+
+    /// Makes the writes of a site's branch `from` part of the branch that it continues.
+    pub fn join(&mut self, site: SiteId, from: BranchId, into: BranchId) {
+        let (from, into) = (Writer { site, branch: from }, Writer { site, branch: into });
+        self.values.join(from, into);
+        self.counter.join(from, into);
+        self.deadlines.join(from, into);
     }
 
     /// Whether a value or an increment is not removed.
@@ -109,7 +130,7 @@ impl Cell {
         *self.deadlines.winner()?
     }
 
-    /// The winning value, for a store that keeps its bytes elsewhere.
+    /// The winning value, for a store that keeps its bytes elsewhere. `None` if those bytes decide that it wins.
     pub fn winner_mut(&mut self) -> Option<&mut Bytes> {
         self.values.winner_mut()
     }

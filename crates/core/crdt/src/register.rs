@@ -1,34 +1,48 @@
-//! A multi-value register: the last write of each site. Among those that are not removed, the latest time wins.
+//! A multi-value register: the last write of each branch. Among those that are not removed, the latest time wins.
 
-use crate::{Dot, SiteId};
+use crate::dot::{Dot, SiteId, Writer};
 use smallvec::SmallVec;
 use stdx::codec::{DecodeError, Put, Reader};
 
-/// The entries, in the order of their sites.
+/// The entries, in the order of their writers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Register<T>(SmallVec<[Entry<T>; 2]>);
 
-/// Of two entries of one site, the greater one stays.
+/// Of two entries of one writer, the greater one stays.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 struct Entry<T> {
-    site: SiteId,
+    writer: Writer,
     number: u64,
     is_removed: bool,
     time: u64,
     value: T,
 }
 
+impl<T: Default> Entry<T> {
+    fn rank(&self) -> (u64, SiteId) {
+        (self.time, self.writer.site)
+    }
+
+    fn remove(&mut self) {
+        (self.is_removed, self.time, self.value) = (true, 0, T::default());
+    }
+}
+
 impl<T: Clone + Default + Ord> Register<T> {
     fn winning(&self) -> Option<usize> {
-        (0..self.0.len()).filter(|at| !self.0[*at].is_removed).max_by_key(|at| (self.0[*at].time, self.0[*at].site))
+        // Between branches of one site the value decides, because a join changes their IDs.
+        (0..self.0.len()).filter(|at| !self.0[*at].is_removed).max_by_key(|at| (self.0[*at].rank(), &self.0[*at].value))
     }
 
     pub fn winner(&self) -> Option<&T> {
         self.winning().map(|at| &self.0[at].value)
     }
 
+    /// `None` if the winner depends on its value.
     pub fn winner_mut(&mut self) -> Option<&mut T> {
-        self.winning().map(|at| &mut self.0[at].value)
+        let at = self.winning()?;
+        let rivals = self.0.iter().filter(|entry| !entry.is_removed && entry.rank() == self.0[at].rank()).count();
+        (rivals == 1).then_some(&mut self.0[at].value)
     }
 
     /// The time for a write that replaces these entries: `now`, or later than all of them.
@@ -37,41 +51,52 @@ impl<T: Clone + Default + Ord> Register<T> {
     }
 
     pub fn remove(&mut self) {
-        for entry in &mut self.0 {
-            (entry.is_removed, entry.time, entry.value) = (true, 0, T::default());
-        }
+        self.0.iter_mut().for_each(Entry::remove);
     }
 
-    pub fn write(&mut self, Dot { site, number }: Dot, time: u64, value: T) {
+    pub fn write(&mut self, dot: Dot, time: u64, value: T) {
         self.remove();
-        *self.entry(site) = Entry { site, number, is_removed: false, time, value };
+        *self.entry(dot.writer()) = Entry { writer: dot.writer(), number: dot.number, is_removed: false, time, value };
     }
 
-    fn entry(&mut self, site: SiteId) -> &mut Entry<T> {
-        let at = self.0.partition_point(|entry| entry.site < site);
-        if self.0.get(at).is_none_or(|entry| entry.site != site) {
+    fn entry(&mut self, writer: Writer) -> &mut Entry<T> {
+        let at = self.0.partition_point(|entry| entry.writer < writer);
+        if self.0.get(at).is_none_or(|entry| entry.writer != writer) {
             self.0.insert(at, Entry::default());
         }
         &mut self.0[at]
     }
 
-    pub fn merge(&mut self, other: &Register<T>) {
+    /// A write that is new here arrives as removed if `is_stale` says so of its dot and time.
+    pub fn merge(&mut self, other: &Register<T>, is_stale: impl Fn(Dot, u64) -> bool) {
         for theirs in &other.0 {
-            let own = self.entry(theirs.site);
+            let own = self.entry(theirs.writer);
             if *theirs > *own {
+                let is_new = theirs.number > own.number;
                 own.clone_from(theirs);
+                if is_new && is_stale(own.writer.dot(own.number), own.time) {
+                    own.remove();
+                }
             }
         }
     }
 
+    pub fn join(&mut self, from: Writer, into: Writer) {
+        if let Some(at) = self.0.iter().position(|entry| entry.writer == from) {
+            let joined = Entry { writer: into, ..self.0.remove(at) };
+            let own = self.entry(into);
+            *own = joined.max(std::mem::take(own));
+        }
+    }
+
     pub fn dots(&self) -> impl Iterator<Item = Dot> {
-        self.0.iter().map(|entry| Dot { site: entry.site, number: entry.number })
+        self.0.iter().map(|entry| entry.writer.dot(entry.number))
     }
 
     pub fn put(&self, out: &mut Vec<u8>, put_value: impl Fn(&mut Vec<u8>, &T)) {
         out.put_varint(self.0.len() as u64);
         for entry in &self.0 {
-            out.put_varint(entry.site.into());
+            entry.writer.put(out, entry.writer.branch != 0);
             out.put_varint(entry.number << 1 | u64::from(entry.is_removed));
             if !entry.is_removed {
                 out.put_varint(entry.time);
@@ -86,10 +111,10 @@ impl<T: Clone + Default + Ord> Register<T> {
     ) -> Result<Self, DecodeError> {
         let mut register = Register::default();
         for _ in 0..r.varint()? {
-            let (site, tagged) = (r.varint()? as SiteId, r.varint()?);
+            let ((writer, _), tagged) = (Writer::read(r)?, r.varint()?);
             let is_removed = tagged & 1 == 1;
             let (time, value) = if is_removed { (0, T::default()) } else { (r.varint()?, read_value(r)?) };
-            *register.entry(site) = Entry { site, number: tagged >> 1, is_removed, time, value };
+            *register.entry(writer) = Entry { writer, number: tagged >> 1, is_removed, time, value };
         }
         Ok(register)
     }

@@ -4,7 +4,7 @@ use stdx::codec::Reader;
 
 fn merged(a: &Cell, b: &Cell) -> Cell {
     let mut both = a.clone();
-    both.merge(b);
+    both.merge(b, |_| false);
     both
 }
 
@@ -19,14 +19,14 @@ proptest! {
     fn cells_form_a_semilattice(steps in prop::collection::vec((0..3_usize, 0..8, 0..9_u64), 0..40)) {
         let mut cells: [Cell; 3] = Default::default();
         for (number, (site, step, n)) in (1..).zip(steps) {
-            let (dot, before, other) = (Dot { site: site as u32, number }, cells[site].clone(), cells[n as usize % 3].clone());
+            let (dot, before, other) = (Dot { site: site as u32 / 2, branch: site as u64, number }, cells[site].clone(), cells[n as usize % 3].clone());
             let cell = &mut cells[site];
             match step {
                 0 => cell.set_with_deadline(dot, n, n.to_string().into(), n.checked_sub(4)),
-                1 | 2 => cell.add(dot, (n as i64 - 4).into()),
+                1 | 2 => cell.add(dot, (n as i64 - 4).into(), |_| false),
                 3 => cell.delete_key(dot),
                 4 => cell.create_key(dot),
-                _ => cell.merge(&other),
+                _ => cell.merge(&other, |_| false),
             }
             prop_assert_eq!(&merged(&before, cell), &*cell, "every change moves up");
         }
@@ -35,6 +35,33 @@ proptest! {
         prop_assert_eq!(merged(&merged(a, b), c), merged(a, &merged(b, c)));
         prop_assert_eq!(&merged(a, a), a);
         prop_assert_eq!(&Cell::read(&mut Reader::new(encoded(a).into())).unwrap(), a);
+    }
+
+    #[test]
+    fn joining_branches_changes_nothing_visible(steps in prop::collection::vec((0..9, 0..9_u64), 0..40)) {
+        // Site 1 begins branches, and site 2 only removes.
+        let (mut writer, mut remover, mut branch) = (Cell::default(), Cell::default(), 0);
+        for (number, (step, n)) in (1..).zip(steps) {
+            let dot = Dot { site: 1, branch, number };
+            match step {
+                0 => writer.set_with_deadline(dot, n, n.to_string().into(), n.checked_sub(4)),
+                1..4 => writer.add(dot, (n as i64 - 4).into(), |_| true),
+                4 | 5 => branch += 1,
+                6 => remover.remove(),
+                7 => remover = merged(&remover, &writer),
+                _ => writer = merged(&writer, &remover),
+            }
+        }
+        let joined = |cell: &Cell| {
+            let mut cell = cell.clone();
+            (1..=branch).rev().for_each(|from| cell.join(1, from, 0));
+            cell
+        };
+        let (apart, together) = (merged(&writer, &remover), merged(&joined(&writer), &joined(&remover)));
+        prop_assert_eq!((apart.text(), apart.deadline()), (together.text(), together.deadline()));
+        prop_assert_eq!(&joined(&apart), &together);
+        prop_assert!(together.dots().count() <= 3, "one entry of each kind is left");
+        prop_assert_eq!(&Cell::read(&mut Reader::new(encoded(&apart).into())).unwrap(), &apart);
     }
 
     #[test]
@@ -60,7 +87,13 @@ fn amounts_are_decimals_of_17_places() {
 #[test]
 fn the_encoding_is_pinned() {
     let mut cell = Cell::default();
-    cell.set_with_deadline(Dot { site: 7, number: 2 }, 9, "v".into(), Some(4));
-    cell.add(Dot { site: 8, number: 3 }, Amount(6));
+    cell.set_with_deadline(Dot { site: 7, branch: 0, number: 2 }, 9, "v".into(), Some(4));
+    cell.add(Dot { site: 8, branch: 0, number: 3 }, Amount(6), |_| false);
     assert_eq!(encoded(&cell), [1, 7, 4, 9, 1, b'v', 1, 8, 3, 3, 0, 6, 0, 0, 0, 1, 7, 4, 9, 5]);
+
+    let mut cell = Cell::default();
+    cell.add(Dot { site: 8, branch: 0, number: 3 }, Amount(6), |_| false);
+    cell.add(Dot { site: 8, branch: 5, number: 4 }, Amount(1), |_| true);
+    let (first, writer) = ([0, 2, 8, 3, 3, 0, 6, 0, 0, 0], [0x88, 0x80, 0x80, 0x80, 0x10, 5, 0, 0, 0, 0, 0, 0, 0]);
+    assert_eq!(encoded(&cell), [&first[..], &writer, &[3, 4, 0, 7, 0, 0, 0, 3, 0, 6, 0]].concat());
 }

@@ -2,6 +2,7 @@
 //!
 //! Deleting a database or a large key only logs a marker. Every read of a cell applies the markers first.
 
+use super::branches::apply_joins;
 use super::progress::Progress;
 use super::records::{self, COLLECTIONS, Place, Stored, Summary, index_key};
 use crate::ctx::Ctx;
@@ -18,8 +19,20 @@ pub(super) const KEPT_BYTES: usize = NUMBER_BYTES_MAX + 1;
 pub(super) const VISITED_AT_ONCE: usize = 128;
 /// In an entry of this size, all are left to chores.
 const LARGE_ENTRY_BYTES: usize = 4 << 20;
-/// In the feed: no other site is known to have this state of the cell. No site has this ID.
-const NO_SITE: SiteId = 0;
+
+/// In the feed: who has this state of a cell already, and need not get it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Holder(pub u32);
+
+impl Holder {
+    /// No site has this ID.
+    const NOBODY: Holder = Holder(0);
+
+    /// A site's leader of this epoch, since a later one may have lost the cell. For epoch 0, the site.
+    pub fn new(site: SiteId, epoch: u64) -> Holder {
+        Holder(if epoch == 0 { site } else { epoch as u32 | 1 << 31 })
+    }
+}
 
 /// A member of a collection, by its position in [`COLLECTIONS`], with its cell.
 pub(super) struct Member {
@@ -47,15 +60,16 @@ impl KeyCells {
     }
 
     pub fn read(ctx: &Ctx<'_>, progress: &Progress, place: Place) -> Outcome<KeyCells> {
-        let (stored, flush) = (Stored::decode(ctx.get(&place.0)?)?, progress.flushes.get(&place.db()));
+        let (stored, flush) = (load(ctx, &place.0, place.slot())?, progress.flushes.get(&place.db()));
         let mut cells = KeyCells { place, head: stored.0.cell.clone(), summary: stored.1, stored };
         if let Some(flush) = flush.filter(|flush| cells.summary.flushed < flush.marker) {
-            cells.summary.flushed = flush.marker;
+            let branch = flush.branch_after(std::mem::replace(&mut cells.summary.flushed, flush.marker));
             if cells.visible().is_some() {
                 // A page may carry this deletion before it is stored, so its dot must not change with a later flush's marker.
                 // No write has the head's number in the feed.
-                let dot = Dot { site: progress.membership.site, number: cells.number() };
+                let dot = Dot { site: progress.membership.site, branch, number: cells.number() };
                 cells.head.delete_key(dot);
+                apply_joins(ctx, &mut cells.head, cells.place.slot())?;
                 cells.clear_members(Dot { number: flush.marker, ..dot }, None);
             }
         }
@@ -135,19 +149,19 @@ impl KeyCells {
     }
 
     pub fn member(&self, ctx: &Ctx<'_>, collection: usize, name: &[u8]) -> Outcome<Cell> {
-        Ok(self.after_marker(collection, &Stored::decode(ctx.get(&self.place.member_key(collection, name))?)?.0))
+        Ok(self.after_marker(collection, &load(ctx, &self.place.member_key(collection, name), self.place.slot())?.0))
     }
 
-    /// Changes a member's cell, and returns it if it differs. `change` returns a site that has the resulting state.
+    /// Changes a member's cell, and returns it if it differs. `change` returns who has the resulting state.
     pub fn change_member(
         &mut self,
         ctx: &mut Ctx<'_>,
         collection: usize,
         name: &[u8],
-        change: impl FnOnce(&mut Cell) -> Option<SiteId>,
+        change: impl FnOnce(&mut Cell) -> Option<Holder>,
     ) -> Outcome<Option<Cell>> {
         let key = self.place.member_key(collection, name);
-        let (old, _) = Stored::decode(ctx.get(&key)?)?;
+        let (old, _) = load(ctx, &key, self.place.slot())?;
         let mut cell = self.after_marker(collection, &old);
         let was_live = cell.has_value();
         let holder = change(&mut cell);
@@ -204,8 +218,8 @@ impl KeyCells {
         self.summary.members = self.summary.members.saturating_sub(1);
     }
 
-    /// Writes the head if it has changed. `holder` is a site that has this state of it.
-    pub fn save(mut self, ctx: &mut Ctx<'_>, holder: Option<SiteId>) -> Outcome<()> {
+    /// Writes the head if it has changed. `holder` has this state of it.
+    pub fn save(mut self, ctx: &mut Ctx<'_>, holder: Option<Holder>) -> Outcome<()> {
         if self.summary.cleared != self.stored.1.cleared {
             self.visit_members(ctx, &[], VISITED_AT_ONCE)?;
         }
@@ -224,19 +238,29 @@ impl KeyCells {
     }
 }
 
+/// Reads the record of a cell.
+fn load(ctx: &Ctx<'_>, key: &[u8], slot: u16) -> Outcome<(Stored, Summary)> {
+    let (mut stored, summary) = Stored::decode(ctx.get(key)?)?;
+    apply_joins(ctx, &mut stored.cell, slot)?;
+    Ok((stored, summary))
+}
+
 /// A cell's number in the index of tombstones. A head is listed even with a deadline, but only after its members have gone.
 fn tombstone_number(stored: &Stored, summary: Summary) -> Option<u64> {
     (stored.number > 0 && !stored.cell.has_value() && summary.members == 0).then_some(stored.number)
 }
 
 /// Moves a cell to the end of the feed, and returns its number.
-fn move_in_feed(txn: &mut Txn<'_>, key: &Bytes, old: u64, holder: Option<SiteId>) -> u64 {
+fn move_in_feed(txn: &mut Txn<'_>, key: &Bytes, old: u64, holder: Option<Holder>) -> u64 {
     let number = txn.site().next_dot().number;
     assert!(old < number, "a site never uses a number twice");
     if old > 0 {
         txn.delete(index_key(Kind::Feed, old, key));
     }
-    txn.put(index_key(Kind::Feed, number, key), [&holder.unwrap_or(NO_SITE).to_be_bytes()[..], key].concat().into());
+    txn.put(
+        index_key(Kind::Feed, number, key),
+        [&holder.unwrap_or(Holder::NOBODY).0.to_be_bytes()[..], key].concat().into(),
+    );
     number
 }
 

@@ -164,6 +164,8 @@ fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
     let (now, site) = (ctx.env.now_ms, ctx.txn()?.site());
     // During the backfill, a cell may lack the value that an increment builds on.
     let (dot, increment) = (site.next_dot(), edit.increment.filter(|_| site.progress.backfill.is_none()));
+    let progress = site.progress.clone();
+    let is_ancestor = |branch| progress.branches.contains(branch);
     if edit.is_deleted {
         cells.delete(dot);
     }
@@ -175,7 +177,7 @@ fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
     cells.clear_members(dot, collection.filter(|_| !edit.is_rewritten));
     let sets_deadline = edit.is_rewritten && !edit.keeps_deadline;
     match (collection, increment) {
-        (None, Some(amount)) => cells.head.add(dot, amount),
+        (None, Some(amount)) => cells.head.add(dot, amount, is_ancestor),
         (None, None) if edit.is_rewritten => {
             let kept = kept_string(ctx, &edit.name, record)?.or_else(fail)?;
             if sets_deadline {
@@ -203,7 +205,7 @@ fn record_edit(ctx: &mut Ctx<'_>, edit: Edit, is_guarded: bool) -> Outcome<()> {
                 cells.change_member(ctx, collection, &member, |cell| {
                     match (value, increment) {
                         (None, _) => cell.remove(),
-                        (_, Some(amount)) => cell.add(dot, amount),
+                        (_, Some(amount)) => cell.add(dot, amount, is_ancestor),
                         (Some(value), None) => cell.set(dot, now, value),
                     }
                     None
@@ -292,15 +294,18 @@ pub(crate) fn incremented_score(
     let name = ctx.name(key)?;
     let collection = COLLECTIONS.iter().position(|kind| *kind == Type::SortedSet).expect("sorted sets are collections");
     let mut cell = KeyCells::of_key(ctx, &name)?.member(ctx, collection, member)?;
-    cell.add(Dot { site: 0, number: u64::MAX }, amount);
+    cell.add(Dot { site: 0, branch: 0, number: u64::MAX }, amount, |_| false);
     Ok((cell.score().unwrap_or(by), amount))
 }
 
 /// Logs the markers of a flushed database.
 pub(crate) fn note_flush(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
     if ctx.journal.is_recording() {
-        let flush = Flush { marker: ctx.txn()?.site().next_dot().number, next: Bytes::new() };
-        let markers = [(db.into(), flush.clone()), (u32::from(db) + TAGS, flush)];
+        let site = ctx.txn()?.site();
+        let dot = site.next_dot();
+        let markers = [0, TAGS]
+            .map(|offset| u32::from(db) + offset)
+            .map(|db| (db, Flush::new(dot, site.progress.flushes.get(&db))));
         ctx.txn()?.change_progress(|progress| progress.flushes.extend(markers));
     }
     Ok(())

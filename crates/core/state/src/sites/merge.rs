@@ -1,10 +1,11 @@
 //! Merges a page of another site's feed.
 
-use super::cells::{KeyCells, Member, VISITED_AT_ONCE};
+use super::cells::{Holder, KeyCells, Member, VISITED_AT_ONCE};
+use super::horizon::Horizon;
 use super::page::{KeyChange, Page};
-use super::progress::{Link, Progress, Slots};
+use super::progress::{Link, Progress};
 use super::records::{COLLECTIONS, Place, TAGS};
-use super::{settings, visible};
+use super::{branches, settings, visible};
 use crate::ctx::Ctx;
 use crate::reply::Outcome;
 use bytes::Bytes;
@@ -29,61 +30,107 @@ impl Incoming {
         let place = Place::new(change.db, change.slot.try_into().ok()?, &change.key);
         Some(Incoming { place, head: cell(&change.head)?, members: members.collect::<Option<_>>()? })
     }
+
+    /// Applies the known joins, and looks for writes that this site has lost.
+    fn prepare(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
+        for cell in self.members.iter_mut().map(|member| &mut member.cell).chain([&mut self.head]) {
+            branches::apply_joins(ctx, cell, self.place.slot())?;
+            cell.dots().try_for_each(|dot| branches::observe(ctx, dot))?;
+        }
+        Ok(())
+    }
 }
 
 pub(super) fn merge_page(ctx: &mut Ctx<'_>, page: &Page) -> Outcome<bool> {
-    let progress = ctx.txn()?.site().progress.clone();
-    let is_wanted = progress.exchanges_with(page.site) && progress.membership.slots.covers(page.slots);
+    let site = ctx.txn()?.site();
+    let (progress, is_own) = (site.progress.clone(), page.asker_epoch == site.pulling_epoch());
+    let is_wanted = is_own && progress.exchanges_with(page.site) && progress.membership.slots.covers(page.slots);
     let is_at_cursor =
         |link: &Link| link.site == page.site && link.slots.covers(page.slots) && link.cursor == page.from;
     let Some(at) = progress.links.iter().position(is_at_cursor).filter(|_| is_wanted) else { return Ok(false) };
     let Some(keys) = page.keys.iter().map(Incoming::decode).collect::<Option<Vec<_>>>() else { return Ok(false) };
     page.settings.iter().try_for_each(|setting| settings::merge(ctx, setting))?;
-    keys.into_iter().try_for_each(|incoming| merge_key(ctx, &progress, page, incoming))?;
+    page.joins.iter().try_for_each(|join| branches::receive_join(ctx, *join))?;
+    let (progress, theirs) = (ctx.txn()?.site().progress.clone(), page.horizon.joined(ctx)?);
+    theirs.dots().try_for_each(|dot| branches::observe(ctx, dot))?;
+    keys.into_iter().try_for_each(|incoming| merge_key(ctx, &progress, page, &theirs, incoming))?;
+    advance_link(ctx, at, page, &theirs)?;
+    Ok(true)
+}
 
-    let (old, now_ms, txn) = (progress.links[at], ctx.env.now_ms, ctx.txn()?);
+/// Moves the link at this position past a page whose cells are merged.
+fn advance_link(ctx: &mut Ctx<'_>, at: usize, page: &Page, theirs: &Horizon) -> Outcome<()> {
+    let (now_ms, txn) = (ctx.env.now_ms, ctx.txn()?);
+    let site = txn.site();
+    let (old, mut horizon, mut caught_up_at) =
+        (site.progress.links[at], site.progress.horizon.clone(), site.progress.branches.caught_up_at);
     let mut new = Link { slots: page.slots, cursor: page.to, ..old };
+    if page.is_restart {
+        (new.complete, new.report) = (0, None);
+    }
+    if page.report.is_some() && site.progress.branches.are_enabled() {
+        horizon.inherit(theirs);
+        if new.report.is_none() {
+            caught_up_at = site.numbering.last;
+        }
+    }
     if page.report.is_some() {
         new =
             Link { complete: page.to.number, report: page.report, synced_ms: page.made_ms, received_ms: now_ms, ..new };
     }
-    let advance = |progress: &mut Progress| {
-        let below = page.slots.start.checked_sub(1).map(|end| Slots { start: 0, end });
-        let others = below.into_iter().chain([Slots { start: page.slots.end + 1, end: u32::MAX }]);
-        progress.links[at] = new;
-        progress.links.extend(others.filter_map(|slots| Some(Link { slots: slots.overlap(old.slots)?, ..old })));
-    };
     // A report alone is not worth an entry: the next leader gets another.
-    if (new.cursor, new.complete) == (old.cursor, old.complete) {
+    let is_only_report = (new.cursor, new.complete) == (old.cursor, old.complete) && horizon == site.progress.horizon;
+    let advance = |progress: &mut Progress| {
+        (progress.links[at], progress.horizon, progress.branches.caught_up_at) = (new, horizon, caught_up_at);
+        progress.links.extend(old.slots.without(page.slots).map(|slots| Link { slots, ..old }));
+    };
+    if is_only_report {
         advance(Arc::make_mut(&mut txn.site().progress))
     } else {
         txn.change_progress(advance)
     }
-    Ok(true)
+    Ok(())
 }
 
-fn merge_key(ctx: &mut Ctx<'_>, progress: &Progress, page: &Page, incoming: Incoming) -> Outcome<()> {
+/// `their_horizon` is that of the page.
+fn merge_key(
+    ctx: &mut Ctx<'_>,
+    progress: &Progress,
+    page: &Page,
+    their_horizon: &Horizon,
+    mut incoming: Incoming,
+) -> Outcome<()> {
+    incoming.prepare(ctx)?;
+    let (slot, epoch) = (incoming.place.slot(), if page.asker_epoch == 0 { 0 } else { page.to.seen.epoch });
     let merge = |own: &mut Cell, theirs: &Cell| {
         // A tombstone that was collected here is not stored again, or three sites would pass it around for ever.
-        let is_collected = *own == Cell::default()
-            && theirs.is_tombstone()
-            && theirs.dots().all(|dot| progress.has_seen(dot, page.slots));
+        let is_collected =
+            *own == Cell::default() && theirs.is_tombstone() && theirs.dots().all(|dot| progress.has_seen(dot, slot));
         if !is_collected {
-            own.merge(theirs);
+            own.merge(theirs, |dot| progress.horizon.covers(dot, slot));
         }
-        (own == theirs).then_some(page.site)
+        (own == theirs).then_some(Holder::new(page.site, epoch))
     };
     let mut cells = KeyCells::read(ctx, progress, incoming.place)?;
     cells.load_string(ctx)?;
     let (head, was_visible) = (cells.head.clone(), cells.visible_collection());
     let was_hidden = [0, 1, 2].map(|at| cells.live(at) > 0 && Some(at) != was_visible);
-    let (holder, mut changed) = (merge(&mut cells.head, &incoming.head), Vec::new());
+    let (mut holder, mut changed) = (merge(&mut cells.head, &incoming.head), Vec::new());
     for member in incoming.members {
         let merged = cells.change_member(ctx, member.collection, &member.name, |own| merge(own, &member.cell))?;
         changed.extend(merged.map(|cell| Member { cell, ..member }));
     }
     if cells.head == head && changed.is_empty() {
         return Ok(());
+    }
+    // A rolled-back site has written to a key whose deletion is collected, with its deadline. The write still has to expire.
+    let is_collected = |dot| progress.horizon.covers(dot, slot) || their_horizon.covers(dot, slot);
+    if let Some(deadline) = head.deadline().or(incoming.head.deadline())
+        && cells.visible().is_some()
+        && cells.head.has_collected_deadlines(is_collected)
+    {
+        cells.head.restore_deadline(ctx.txn()?.site().next_dot(), deadline);
+        holder = None;
     }
     if let Some(uncovered) = cells.visible_collection().filter(|at| was_hidden[*at]) {
         changed.extend(cells.visit_members(ctx, &cells.place.member_key(uncovered, &[]), VISITED_AT_ONCE)?);

@@ -9,27 +9,32 @@
 //! - The visible records are a function of the cells, unless a backfill or a key's chore is under way.
 //! - Each cell is in the feed once, under the number of its last change. A member cell implies its key's head cell.
 //! - A page holds only applied state, and a cursor is logged with the cells that it covers.
-//! - No site forgets a removal while a member could still send what was removed.
+//! - No site collects a tombstone before every member has it, or takes a write for new whose tombstone it has collected.
+//! - No two writes have one dot, even if a site starts from an old copy of its disk.
 //!
 //! Not here: when pulls and pages are sent (crate `node`). docs/internals/sites.md explains the protocol.
 
 mod backfill;
+mod branches;
 mod cells;
 mod digest;
+mod horizon;
 mod journal;
 mod merge;
 mod page;
 mod progress;
 mod records;
 mod settings;
+mod status;
 mod sweep;
 mod tombstones;
 mod visible;
 
 pub use digest::digest;
 pub use page::{Answer, KeyChange, MemberChange, Page, Pull, answer};
-pub use progress::{Cursor, Membership, PeerStatus, Report, Slots, Status};
+pub use progress::{Cursor, Membership, Report, Slots};
 pub use records::KINDS;
+pub use status::{PeerStatus, Status};
 pub use tombstones::count_tombstones;
 
 pub(crate) use journal::{Journal, float_increment, incremented_score, note_flush, note_tag, record, run_command};
@@ -58,6 +63,14 @@ impl ProposalBuilder {
         self.run(on, env, |ctx| progress::adopt(ctx, membership).map(|()| Reply::Null)).map(drop)
     }
 
+    /// Lets a site write on branches, and so recover from a rollback. Every node must know their format.
+    ///
+    /// # Errors
+    /// As `adopt_sites`.
+    pub fn enable_branches(&mut self, on: &mut LeaderContext<'_>, env: Env) -> Result<(), EngineError> {
+        self.in_site(on, env, branches::enable)
+    }
+
     /// The pulls for a shard of another site that has these slots.
     ///
     /// # Errors
@@ -80,12 +93,13 @@ impl ProposalBuilder {
         self.in_site(on, env, |ctx| merge::merge_page(ctx, page))
     }
 
-    /// Stops the site after [`Answer::RolledBack`]. A deposed leader may get that answer too, but cannot commit this.
+    /// Logs that a pull was answered with [`Answer::RolledBack`]. A deposed leader may get that answer too, but cannot commit this.
+    /// Afterwards the pull is answered from the start of the feed. A site without branches stops instead.
     ///
     /// # Errors
     /// As `adopt_sites`.
-    pub fn note_rollback(&mut self, on: &mut LeaderContext<'_>, env: Env) -> Result<(), EngineError> {
-        self.in_site(on, env, |ctx| ctx.txn().map(|txn| txn.change_progress(|progress| progress.is_rolled_back = true)))
+    pub fn note_rollback(&mut self, on: &mut LeaderContext<'_>, env: Env, pull: &Pull) -> Result<(), EngineError> {
+        self.in_site(on, env, |ctx| page::note_rollback(ctx, pull))
     }
 
     /// Does a site's background work on about `max` cells. Returns whether more is left.

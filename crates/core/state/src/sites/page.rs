@@ -1,8 +1,10 @@
 //! Pulls, and the pages of the feed that answer them.
 
-use super::cells::KeyCells;
-use super::progress::{Cursor, Numbering, Progress, Report, Slots, decode};
-use super::records::{self, NUMBERING_KEY, Place, epoch_key, index_start, number_of_index};
+use super::branches::{self, Join};
+use super::cells::{Holder, KeyCells};
+use super::horizon::Horizon;
+use super::progress::{Cursor, Link, Numbering, Progress, Report, Slots, decode};
+use super::records::{self, NUMBERING_KEY, Place, epoch_key, index_start, lost_key, number_of_index};
 use super::settings::{self, Setting, Stamp};
 use crate::ctx::Ctx;
 use crate::directory::Directory;
@@ -15,6 +17,7 @@ use crdt::{Cell, SiteId};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use stdx::Rng;
+use stdx::lineage::Point;
 use storage::{EngineError, View};
 
 /// A page ends at this size, in bytes; one cell may exceed it.
@@ -43,6 +46,9 @@ pub struct Pull {
     /// The asker's time.
     #[prost(uint64, tag = "6")]
     pub sent_ms: u64,
+    /// The epoch of the asker's leader; 0 if it has no branches. What an earlier leader had may be lost.
+    #[prost(uint64, tag = "7")]
+    pub(super) epoch: u64,
 }
 
 /// The cells between two cursors, in their present state.
@@ -72,6 +78,18 @@ pub struct Page {
     /// By the asker's clock, it was made no earlier.
     #[prost(uint64, tag = "8")]
     pub made_ms: u64,
+    /// The epoch of the pull.
+    #[prost(uint64, tag = "9")]
+    pub(super) asker_epoch: u64,
+    /// The source has lost the state of `from`, so the page begins at the start of its feed.
+    #[prost(bool, tag = "10")]
+    pub is_restart: bool,
+    /// The joins that the source has logged since its last page.
+    #[prost(message, repeated, tag = "11")]
+    pub(super) joins: Vec<Join>,
+    /// The source's horizon.
+    #[prost(message, required, tag = "12")]
+    pub(super) horizon: Horizon,
 }
 
 /// Cells of one key. The head always comes along, so that no member appears without its deadline.
@@ -113,7 +131,7 @@ pub struct MemberChange {
 pub enum Answer {
     /// It does not exchange these slots with that site, or not yet.
     Refused,
-    /// Its history does not contain the cursor.
+    /// Its history does not contain the cursor, and it has yet to log that.
     RolledBack,
     /// The next page.
     Page(Page),
@@ -135,6 +153,14 @@ impl Pull {
 }
 
 pub(super) fn pulls(ctx: &mut Ctx<'_>, source: SiteId, slots: Slots) -> Outcome<Vec<Pull>> {
+    let txn = ctx.txn()?;
+    let site = txn.site();
+    let epoch = site.pulling_epoch();
+    // The other sites confirm a branch by a number of it, so even an idle leader uses one.
+    if site.progress.branches.tentative_after() == Some(site.numbering.last) {
+        site.next_dot();
+        txn.change_progress(|_| {});
+    }
     let (progress, stamps, sent_ms) = (ctx.txn()?.site().progress.clone(), settings::stamps(ctx)?, ctx.env.now_ms);
     let links = progress.links.iter().filter(|link| link.site == source && progress.exchanges_with(source));
     let pulls = links.filter_map(|link| {
@@ -146,9 +172,20 @@ pub(super) fn pulls(ctx: &mut Ctx<'_>, source: SiteId, slots: Slots) -> Outcome<
             report: link.report,
             stamps: stamps.clone(),
             sent_ms,
+            epoch,
         })
     });
     Ok(pulls.collect())
+}
+
+pub(super) fn note_rollback(ctx: &mut Ctx<'_>, pull: &Pull) -> Outcome<()> {
+    let txn = ctx.txn()?;
+    if txn.site().progress.branches.are_enabled() {
+        txn.put(lost_key(pull.cursor.seen.into()), Bytes::new());
+    } else {
+        txn.change_progress(|progress| progress.is_rolled_back = true);
+    }
+    Ok(())
 }
 
 /// Answers a pull with at most `max` cells. `view` is applied state, and `stamp_ms` the time of its last entry.
@@ -165,41 +202,54 @@ pub fn answer(
     let serves =
         |progress: &Progress| progress.exchanges_with(pull.site) && progress.membership.slots.covers(pull.slots);
     let Some(progress) = Progress::read(view)?.filter(serves) else { return Ok(Answer::Refused) };
-    let (now, seen): (Numbering, _) = (decode(view.get(&NUMBERING_KEY)?)?.unwrap_or_default(), pull.cursor.seen);
-    let then =
-        if seen.epoch == now.epoch { now } else { decode(view.get(&epoch_key(seen.epoch))?)?.unwrap_or_default() };
-    if seen.last > then.last {
+    let (now, seen) =
+        (decode::<Numbering>(view.get(&NUMBERING_KEY)?)?.unwrap_or_default(), Point::from(pull.cursor.seen));
+    let ended = if seen.epoch == now.epoch { None } else { decode::<Numbering>(view.get(&epoch_key(seen.epoch))?)? };
+    let is_restart = !Point::from(now).relation_of(seen, ended.map(|ended| ended.last)).is_included();
+    if is_restart && view.get(&lost_key(seen))?.is_none() {
         return Ok(Answer::RolledBack);
     }
+    // The asker may have collected the tombstone of any cell. It answers those with new ones.
+    let cursor = if is_restart { Cursor { resent: now.last, ..Cursor::default() } } else { pull.cursor };
     let rng = &mut Rng::new(0);
     let ctx = &mut reader(view, directory, Env::at(0, Layout::Colocated), rng);
-    let read = read_cells(ctx, &progress, pull, max).and_then(|cells| Ok((cells, settings::newer(ctx, &pull.stamps)?)));
-    let ((keys, next), settings) = read.map_err(|stop| match stop {
+    let read = read_cells(ctx, &progress, pull, cursor, max).and_then(|cells| {
+        let joins = branches::joins_between(ctx, cursor.seen.last, now.last, pull.slots)?;
+        Ok((cells, joins, settings::newer(ctx, &pull.stamps)?))
+    });
+    let ((keys, next), joins, settings) = read.map_err(|stop| match stop {
         Stop::Engine(error) => error,
         Stop::Reply(_) => damaged("a cell does not match its visible record"),
     })?;
-    let acked = progress.links_in(pull.slots).filter(|link| link.site == pull.site).map(|link| link.complete).min();
+    // A number of an earlier epoch may belong to a history that the asker has lost.
+    let complete = |link: &Link| if [0, link.cursor.seen.epoch].contains(&pull.epoch) { link.complete } else { 0 };
+    let acked = progress.links_in(pull.slots).filter(|link| link.site == pull.site).map(complete).min();
     let report = Report { acked: acked.unwrap_or(0), time_ms: stamp_ms, version: progress.membership.version };
     Ok(Answer::Page(Page {
         site: progress.membership.site,
         slots: pull.slots,
         from: pull.cursor,
-        to: Cursor { number: next.map_or(now.last, |next| next - 1), seen: now },
+        to: Cursor { number: next.map_or(now.last, |next| next - 1), seen: now, ..cursor },
         keys,
         report: next.is_none().then_some(report),
         settings,
         made_ms: pull.sent_ms,
+        asker_epoch: pull.epoch,
+        is_restart,
+        joins,
+        horizon: progress.horizon.within(pull.slots),
     }))
 }
 
-/// The cells after the pull's cursor, and the number of the next one in the feed.
+/// The cells after a cursor, and the number of the next one in the feed.
 fn read_cells(
     ctx: &mut Ctx<'_>,
     progress: &Progress,
     pull: &Pull,
+    cursor: Cursor,
     max: usize,
 ) -> Outcome<(Vec<KeyChange>, Option<u64>)> {
-    let start = index_start(Kind::Feed, pull.cursor.number.saturating_add(1));
+    let (start, asker) = (index_start(Kind::Feed, cursor.number.saturating_add(1)), Holder::new(pull.site, pull.epoch));
     let records::Scanned { records, mut next } =
         records::scan(ctx, &start, &[Kind::Feed as u8 + 1], max * SCANNED_PER_CELL)?;
     let (mut keys, mut opened, mut count, mut bytes) = (Vec::<KeyChange>::new(), BTreeMap::new(), 0, 0);
@@ -208,9 +258,10 @@ fn read_cells(
             next = Some(index);
             break;
         }
-        let holder = record.split_to(size_of::<SiteId>().min(record.len()));
+        let holder = record.split_to(size_of::<Holder>().min(record.len()));
         let place = Place::of(&record)?;
-        if *holder == pull.site.to_be_bytes() || !(pull.slots.start..=pull.slots.end).contains(&place.slot().into()) {
+        let is_held = *holder == asker.0.to_be_bytes() && number_of_index(&index) > cursor.resent;
+        if is_held || !pull.slots.contains(place.slot()) {
             continue;
         }
         (count, bytes) = (count + 1, bytes + record.len());

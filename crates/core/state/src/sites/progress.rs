@@ -1,19 +1,21 @@
 //! A shard's state as part of a site: the list of sites, its cursors in their feeds, and the numbering of its own feed.
 
+use super::branches::Branches;
+use super::horizon::Horizon;
 use super::records::{NUMBERING_KEY, PROGRESS_KEY, epoch_key};
 use crate::ctx::Ctx;
-use crate::overlay::Overlay;
 use crate::records::{Kind, damaged};
 use crate::reply::Outcome;
 use crate::split;
 use crate::txn::Txn;
 use bytes::Bytes;
 use command::SlotRange;
-use crdt::{Dot, SiteId};
+use crdt::{BranchId, Dot, SiteId};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use stdx::Rng;
+use stdx::lineage::Point;
 use storage::{EngineError, View};
 
 /// A range of slots.
@@ -44,6 +46,17 @@ impl Slots {
     pub(super) fn covers(self, other: Slots) -> bool {
         self.overlap(other) == Some(other)
     }
+
+    pub(super) fn contains(self, slot: u16) -> bool {
+        (self.start..=self.end).contains(&slot.into())
+    }
+
+    /// The slots below and above `other`.
+    pub(super) fn without(self, other: Slots) -> impl Iterator<Item = Slots> {
+        let below = other.start.checked_sub(1).map(|end| Slots { start: 0, end });
+        let above = other.end.checked_add(1).map(|start| Slots { start, end: u32::MAX });
+        below.into_iter().chain(above).filter_map(move |outside| outside.overlap(self))
+    }
 }
 
 /// A shard's place among the sites, from the cluster map.
@@ -69,14 +82,19 @@ pub struct Membership {
     pub is_read_only: bool,
 }
 
-/// How far a shard has numbered its feed. Each leader begins an epoch with a random ID, so a state that was lost is never mistaken
-/// for a later one with the same numbers.
+/// How far a shard has numbered its feed: the stored form of a [`Point`] of its lineage. Each leader begins an epoch.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(super) struct Numbering {
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
     #[prost(uint64, tag = "2")]
     pub last: u64,
+}
+
+impl From<Numbering> for Point {
+    fn from(numbering: Numbering) -> Point {
+        Point { epoch: numbering.epoch, position: numbering.last }
+    }
 }
 
 /// A position in another site's feed.
@@ -88,6 +106,9 @@ pub struct Cursor {
     /// The state of the source when it sent the last of them.
     #[prost(message, required, tag = "2")]
     pub(super) seen: Numbering,
+    /// The source was rolled back. Up to this number it also sends the cells that came from the asker.
+    #[prost(uint64, tag = "3")]
+    pub(super) resent: u64,
 }
 
 /// What a source says with a page that reaches the end of its feed.
@@ -135,6 +156,25 @@ pub(super) struct Flush {
     /// The next head cell to visit.
     #[prost(bytes = "bytes", tag = "2")]
     pub next: Bytes,
+    #[prost(uint64, tag = "3")]
+    pub branch: BranchId,
+    /// The unfinished flushes of earlier branches that it has replaced: their branches, by their last markers.
+    #[prost(btree_map = "uint64, uint64", tag = "4")]
+    pub replaced: BTreeMap<u64, BranchId>,
+}
+
+impl Flush {
+    pub fn new(dot: Dot, unfinished: Option<&Flush>) -> Flush {
+        let mut replaced = unfinished.map(|flush| flush.replaced.clone()).unwrap_or_default();
+        replaced
+            .extend(unfinished.filter(|flush| flush.branch != dot.branch).map(|flush| (flush.marker, flush.branch)));
+        Flush { marker: dot.number, next: Bytes::new(), branch: dot.branch, replaced }
+    }
+
+    /// The branch of the first flush after this marker.
+    pub fn branch_after(&self, marker: u64) -> BranchId {
+        self.replaced.range(marker + 1..).next().map_or(self.branch, |(_, branch)| *branch)
+    }
 }
 
 /// How far the visible data has been given cells.
@@ -161,12 +201,17 @@ pub(super) struct Progress {
     pub flushes: BTreeMap<u32, Flush>,
     #[prost(message, optional, tag = "4")]
     pub backfill: Option<Backfill>,
-    /// Another site has seen state that this shard lacks. Only a new list of sites ends this.
+    /// Another site has seen state that this shard lacks, and it has no branches. Only a new list of sites ends this.
     #[prost(bool, tag = "5")]
     pub is_rolled_back: bool,
     /// No cell has a higher slot.
     #[prost(uint32, tag = "6")]
     pub last_slot: u32,
+    #[prost(message, required, tag = "7")]
+    pub branches: Branches,
+    /// Kept only with branches.
+    #[prost(message, required, tag = "8")]
+    pub horizon: Horizon,
 }
 
 pub(super) fn decode<M: Message + Default>(value: Option<Bytes>) -> Result<Option<M>, EngineError> {
@@ -189,12 +234,12 @@ impl Progress {
         self.links.iter().filter(move |link| link.slots.overlap(slots).is_some())
     }
 
-    fn report(&self, link: &Link) -> Option<Report> {
+    pub fn report(&self, link: &Link) -> Option<Report> {
         link.report.filter(|report| report.version == self.membership.version)
     }
 
     /// The least that the other sites have reported.
-    fn reported(&self, field: fn(Report) -> u64) -> u64 {
+    pub fn reported(&self, field: fn(Report) -> u64) -> u64 {
         self.links_in(self.membership.slots).map(|link| self.report(link).map_or(0, field)).min().unwrap_or(u64::MAX)
     }
 
@@ -203,8 +248,19 @@ impl Progress {
         self.reported(|report| report.acked)
     }
 
-    /// Whether this shard has had a write in these slots, or can no longer get it.
-    pub fn has_seen(&self, dot: Dot, slots: Slots) -> bool {
+    /// The slots around this one whose writes a site numbers in one sequence, as far as this shard has them.
+    pub fn numbered_with(&self, site: SiteId, slot: u16) -> Slots {
+        let link = self.links.iter().find(|link| link.site == site && link.slots.contains(slot));
+        link.and_then(|link| link.slots.overlap(self.membership.slots)).unwrap_or(self.membership.slots)
+    }
+
+    /// Whether this shard has had a write in this slot, or can no longer get it.
+    pub fn has_seen(&self, dot: Dot, slot: u16) -> bool {
+        // A cursor says nothing about the branches that its source has lost.
+        if self.branches.are_enabled() {
+            return self.horizon.covers(dot, slot);
+        }
+        let slots = Slots { start: slot.into(), end: slot.into() };
         let Membership { site, version, peers, .. } = &self.membership;
         if peers.contains(&dot.site) {
             return self.links_in(slots).all(|link| link.site != dot.site || dot.number <= link.complete);
@@ -217,7 +273,7 @@ impl Progress {
 #[derive(Debug)]
 pub(crate) struct Site {
     pub(super) progress: Arc<Progress>,
-    numbering: Numbering,
+    pub(super) numbering: Numbering,
     logged: Numbering,
     /// No Tombstone record is below this key.
     pub(super) first_tombstone: Bytes,
@@ -234,10 +290,14 @@ pub(crate) struct Site {
 pub(crate) struct Saved(Arc<Progress>, Numbering);
 
 impl Site {
-    fn new(progress: Progress, logged: Numbering, rng: &mut Rng) -> Box<Site> {
+    fn new(mut progress: Progress, logged: Numbering, rng: &mut Rng) -> Box<Site> {
+        let epoch = rng.next_u64();
+        if progress.branches.are_enabled() {
+            progress.branches.begin(epoch, logged.last);
+        }
         Box::new(Site {
             progress: Arc::new(progress),
-            numbering: Numbering { epoch: rng.next_u64(), ..logged },
+            numbering: Numbering { epoch, ..logged },
             logged,
             first_tombstone: Bytes::from_static(&[Kind::Tombstone as u8]),
             first_chore: Some(Bytes::from_static(&[Kind::Chore as u8])),
@@ -257,7 +317,16 @@ impl Site {
     pub(super) fn next_dot(&mut self) -> Dot {
         storage::allow_waiting();
         self.numbering.last += 1;
-        Dot { site: self.progress.membership.site, number: self.numbering.last }
+        Dot {
+            site: self.progress.membership.site,
+            branch: self.progress.branches.current(),
+            number: self.numbering.last,
+        }
+    }
+
+    /// The epoch that its pulls name; 0 without branches.
+    pub(super) fn pulling_epoch(&self) -> u64 {
+        if self.progress.branches.are_enabled() { self.numbering.epoch } else { 0 }
     }
 
     /// Whether the feed reflects all writes: no marker awaits its tombstones, and no key its cells.
@@ -306,6 +375,8 @@ impl Txn<'_> {
         let (before, now) = (std::mem::replace(&mut site.logged, site.numbering), site.numbering);
         if before.epoch != now.epoch {
             self.put(epoch_key(before.epoch), before.encode_to_vec().into());
+            // The epoch's branch is logged with its first number.
+            self.change_progress(|_| {});
         }
         self.put(Bytes::from_static(&NUMBERING_KEY), now.encode_to_vec().into());
     }
@@ -334,84 +405,4 @@ pub(super) fn adopt(ctx: &mut Ctx<'_>, membership: &Membership) -> Outcome<()> {
         });
     }
     Ok(())
-}
-
-/// A leader's view of its exchange with the other sites.
-#[derive(Clone, Debug)]
-pub struct Status {
-    progress: Arc<Progress>,
-    /// The last number of its feed.
-    pub last: u64,
-    /// Whether the feed reflects all its writes. Large deletions reach it in the background.
-    pub is_settled: bool,
-    /// Why its visible data cannot be passed on.
-    pub obstacle: Option<&'static str>,
-}
-
-/// The exchange with one other site.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PeerStatus {
-    /// The other site.
-    pub site: SiteId,
-    /// See [`Report::acked`]; `None` until this shard has caught up with it once.
-    pub acked: Option<u64>,
-    /// This shard has the other site's writes that are older than this.
-    pub lag_ms: u64,
-}
-
-/// A source answers several times within this time, even if it has no changes.
-const SILENCE_MS: u64 = 1_500;
-
-impl Status {
-    /// The list of sites in the shard's log, with its present slots.
-    #[must_use]
-    pub fn membership(&self) -> &Membership {
-        &self.progress.membership
-    }
-
-    /// Whether it has found that it lost committed state.
-    #[must_use]
-    pub fn is_rolled_back(&self) -> bool {
-        self.progress.is_rolled_back
-    }
-
-    /// Whether another site's last reports were made under this shard's list of sites.
-    #[must_use]
-    pub fn has_same_list(&self, site: SiteId) -> bool {
-        let mut links = self.progress.links_in(self.membership().slots);
-        links.all(|link| link.site != site || self.progress.report(link).is_some())
-    }
-
-    /// The exchange with each other site.
-    pub fn peers(&self, now_ms: u64) -> impl Iterator<Item = PeerStatus> {
-        let lag_ms = move |link: &Link| {
-            let is_current = now_ms.saturating_sub(link.received_ms) < SILENCE_MS;
-            if is_current { link.received_ms } else { now_ms }.saturating_sub(link.synced_ms)
-        };
-        self.membership().peers.iter().map(move |site| {
-            let links = || self.progress.links_in(self.membership().slots).filter(|link| link.site == *site);
-            let acked = links().map(|link| link.report.map(|report| report.acked)).min().flatten();
-            PeerStatus { site: *site, acked, lag_ms: links().map(lag_ms).max().unwrap_or(0) }
-        })
-    }
-}
-
-impl Overlay {
-    /// The state of the shard's site, once this leader has evaluated something.
-    #[must_use]
-    pub fn site_status(&self) -> Option<Status> {
-        let site = self.numbers.site.as_ref()?;
-        Some(Status {
-            progress: site.progress.clone(),
-            last: site.numbering.last,
-            is_settled: site.is_settled(),
-            obstacle: site.obstacle,
-        })
-    }
-
-    /// Keys whose deadline is before this time may be swept. A site waits until no other site can have renewed them.
-    #[must_use]
-    pub fn expiry_horizon(&self, now_ms: u64) -> u64 {
-        self.numbers.site.as_ref().map_or(now_ms, |site| now_ms.min(site.progress.reported(|report| report.time_ms)))
-    }
 }

@@ -2,9 +2,11 @@
 //!
 //! ```text
 //!   38 | 01, 02, 03 epoch u64, 04 which u8                       progress, numbering, an ended epoch, a setting's stamp
+//!   38 | 05 site u32 branch u64, 06 number u64                   the joins of a branch; a join by its number in the feed
+//!   38 | 07 epoch u64 number u64                                 a lost state that another site has seen
 //!   39 | db u32 | slot u16 | hash u32 | length u32 | key         a head cell
 //!   3a | the same | collection u8 | member                       a member cell
-//!   3b | number u64 | db u32 | slot u16                          the feed: the site that has this state u32 | the cell's key
+//!   3b | number u64 | db u32 | slot u16                          the feed: who has this state u32 | the cell's key
 //!   3c | the same                                                a tombstone: the cell's key
 //!   3d | as 39                                                   a chore: the next member cell to visit
 //! ```
@@ -16,9 +18,10 @@ use crate::records::{Kind, Type, damaged, key_hash};
 use crate::reply::Outcome;
 use crate::sweep::weight;
 use bytes::Bytes;
-use crdt::Cell;
+use crdt::{BranchId, Cell, SiteId};
 use std::ops::ControlFlow;
 use stdx::codec::{DecodeError, Put, Reader};
+use stdx::lineage::Point;
 use storage::EngineError;
 
 /// The kinds of all these records.
@@ -33,6 +36,18 @@ pub(super) fn epoch_key(epoch: u64) -> Bytes {
 
 pub(super) fn stamp_key(which: u8) -> Bytes {
     vec![Kind::Site as u8, 4, which].into()
+}
+
+pub(super) fn joins_key(site: SiteId, branch: BranchId) -> Bytes {
+    [&[Kind::Site as u8, 5][..], &site.to_be_bytes(), &branch.to_be_bytes()].concat().into()
+}
+
+pub(super) fn logged_join_key(number: u64) -> Bytes {
+    [&[Kind::Site as u8, 6][..], &number.to_be_bytes()].concat().into()
+}
+
+pub(super) fn lost_key(lost: Point) -> Bytes {
+    [&[Kind::Site as u8, 7][..], &lost.epoch.to_be_bytes(), &lost.position.to_be_bytes()].concat().into()
 }
 
 /// The types of collections. If a key has members of several, the first is visible. Their positions are persisted.

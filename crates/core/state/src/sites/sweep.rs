@@ -1,13 +1,16 @@
-//! A site's background work, in bounded steps: it turns markers into tombstones, and collects tombstones.
+//! A site's background work, in bounded steps: it turns markers into tombstones, collects tombstones, and joins branches.
 
 use super::cells::{KeyCells, delete_cell};
+use super::horizon::Horizon;
+use super::progress::Progress;
 use super::records::{self, Place, Stored, TAGS, index_start, number_of_index};
-use super::{backfill, visible};
+use super::{backfill, branches, visible};
 use crate::ctx::Ctx;
 use crate::records::{Kind, slots_range};
 use crate::reply::Outcome;
 use bytes::Bytes;
 use command::SlotRange;
+use crdt::Cell;
 
 /// A step ends early once its entry has this many bytes.
 pub(super) const STEP_BYTES: usize = 512 << 10;
@@ -18,7 +21,12 @@ pub(super) fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
     if drop_foreign(ctx, max)? {
         return Ok(true);
     }
-    Ok(backfill::step(ctx, max)? | continue_flush(ctx, max)? | continue_chore(ctx, max)? | collect(ctx, max)?)
+    let has_joined = branches::join_confirmed(ctx)?;
+    Ok(has_joined
+        | backfill::step(ctx, max)?
+        | continue_flush(ctx, max)?
+        | continue_chore(ctx, max)?
+        | collect(ctx, max)?)
 }
 
 /// Deletes the cells of the slots that a split has given away. Only sharded namespaces split, and they have one database.
@@ -89,19 +97,39 @@ fn collect(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
     let end = index_start(Kind::Tombstone, stable.saturating_add(1));
     let scanned = records::scan(ctx, &first, &end, max)?;
     ctx.txn()?.site().first_tombstone = scanned.next.unwrap_or(end.max(first));
-    for (index, key) in &scanned.records {
-        collect_cell(ctx, key.clone(), number_of_index(index), stable)?;
+    if scanned.records.is_empty() {
+        return Ok(false);
     }
-    Ok(!scanned.records.is_empty())
+    let progress = ctx.txn()?.site().progress.clone();
+    let mut horizon = progress.horizon.clone();
+    for (index, key) in scanned.records {
+        collect_cell(ctx, &progress, &mut horizon, key, number_of_index(&index), stable)?;
+    }
+    if progress.branches.are_enabled() && horizon != progress.horizon {
+        ctx.txn()?.change_progress(|progress| progress.horizon = horizon);
+    }
+    Ok(true)
 }
 
-fn collect_cell(ctx: &mut Ctx<'_>, key: Bytes, number: u64, stable: u64) -> Outcome<()> {
-    let mut cells = KeyCells::open(ctx, Place::of(&key)?)?;
-    if key[0] == Kind::MemberCell as u8 {
+fn collect_cell(
+    ctx: &mut Ctx<'_>,
+    progress: &Progress,
+    horizon: &mut Horizon,
+    key: Bytes,
+    number: u64,
+    stable: u64,
+) -> Outcome<()> {
+    let mut cells = KeyCells::read(ctx, progress, Place::of(&key)?)?;
+    let slot = cells.place.slot();
+    let mut raise =
+        |cell: &Cell| cell.dots().for_each(|dot| horizon.raise(dot, progress.numbered_with(dot.site, slot)));
+    if let Some((collection, name)) = cells.place.member_of(&key) {
+        raise(&cells.member(ctx, collection, &name)?);
         delete_cell(ctx.txn()?, key, number);
         cells.forget_member();
     }
     if !cells.has_members() && cells.visible().is_none() && cells.is_stable(stable) {
+        raise(&cells.head);
         if cells.head.is_tombstone() {
             delete_cell(ctx.txn()?, cells.place.0.clone(), cells.number());
             return Ok(());

@@ -23,6 +23,11 @@ fn join(shard: &mut Shard, site: u32) {
     shard.lead(|b, on, env| b.adopt_sites(on, env, &membership)).unwrap();
 }
 
+fn join_with_branches(shard: &mut Shard, site: u32) {
+    join(shard, site);
+    shard.lead(|b, on, env| b.enable_branches(on, env)).unwrap();
+}
+
 fn strong(seed: u64) -> [Shard; 2] {
     [0, 1].map(|at| {
         Shard::new(Layout::Colocated, Pace { group: 1 + seed as usize % 5, lag: seed as usize % 3 }, seed + at)
@@ -31,7 +36,7 @@ fn strong(seed: u64) -> [Shard; 2] {
 
 fn pair() -> [Shard; 2] {
     let mut sites = strong(1);
-    (1..).zip(&mut sites).for_each(|(site, shard)| join(shard, site));
+    (1..).zip(&mut sites).for_each(|(site, shard)| join_with_branches(shard, site));
     converge(&mut sites);
     sites
 }
@@ -96,6 +101,7 @@ fn one_writing_site_answers_as_the_model_and_the_other_follows() {
         let (mut rng, mut sites, mut model, mut answered) = (Rng::new(seed), strong(seed), Model::default(), 0);
         let mut workload = Commands::named(kind, &Options::default(), seed).unwrap();
         model.now = sites[0].env.now_ms as i64;
+        let join = if seed % 5 == 0 { join } else { join_with_branches };
         (1..).zip(&mut sites).for_each(|(site, shard)| join(shard, site));
         sites[0].is_cold = rng.one_in(3);
         for _ in 0..300 {
@@ -163,6 +169,44 @@ fn the_backfill_waits_for_a_list_to_be_deleted() {
     converge(&mut sites);
     assert_eq!(run(&mut sites[1], "INCR n"), Reply::Integer(7));
     assert_eq!(run(&mut sites[1], "CONFIG GET *"), run(&mut sites[0], "CONFIG GET *"));
+}
+
+#[test]
+fn a_counter_does_not_grow_with_elections() {
+    let mut sites = pair();
+    for round in 0..100 {
+        sites[0].failover();
+        run(&mut sites[0], "INCR n");
+        if round % 10 == 0 {
+            converge(&mut sites);
+        }
+    }
+    converge(&mut sites);
+    run(&mut sites[0], "INCR n");
+    converge(&mut sites);
+    for site in &mut sites {
+        assert_eq!(run(site, "GET n"), Reply::bulk(b"101"));
+        let (_, cell) = site.base.0.iter().find(|(key, _)| key[0] == Kind::HeadCell as u8).unwrap();
+        assert!(cell.len() < 50, "{} bytes", cell.len());
+    }
+}
+
+/// Before the cluster version allows branches.
+#[test]
+fn a_rolled_back_site_without_branches_stops() {
+    let mut sites = strong(0);
+    (1..).zip(&mut sites).for_each(|(site, shard)| join(shard, site));
+    converge(&mut sites);
+    let old = sites[0].base.0.clone();
+    run(&mut sites[0], "SET k 1");
+    converge(&mut sites);
+    let [site, peer] = &mut sites;
+    (site.base.0, site.follower.0) = (old.clone(), old);
+    site.failover();
+    let pull = peer.lead(|b, on, env| b.pulls(on, env, 1, SlotRange::ALL)).unwrap().remove(0);
+    assert!(matches!(answer(&site.base, &site.directory, 0, &pull, 1).unwrap(), Answer::RolledBack));
+    site.lead(|b, on, env| b.note_rollback(on, env, &pull)).unwrap();
+    assert!(matches!(run(site, "SET k 2"), Reply::Error(line) if line.contains("READONLY")));
 }
 
 #[test]

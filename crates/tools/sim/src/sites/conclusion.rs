@@ -2,8 +2,12 @@
 
 use super::operation::{KEYS, TALLY, database};
 use super::steps::difference;
-use super::{Checked, History, SiteId, require};
+use super::{Checked, History, Parcel, SiteId, require};
+use command::SlotRange;
 use state::records::Kind;
+use state::sites::{Answer, Pull};
+use std::collections::BTreeSet;
+use stdx::codec::Reader;
 
 /// The feeds must be silent after so many rounds, in each of which every site pulls from every other.
 const ROUNDS_MAX: usize = 20;
@@ -12,7 +16,7 @@ const SWEPT_CELLS: usize = 64;
 
 impl History {
     pub(super) fn conclude(&mut self) -> Checked {
-        self.settle()?;
+        self.heal()?;
         let first = self.members[0];
         for id in self.members.clone() {
             for key in KEYS {
@@ -26,6 +30,7 @@ impl History {
             }
         }
         self.check_tally(first)?;
+        self.check_branches(first, self.members[1])?;
         self.require_none(&[Kind::Tombstone, Kind::Chore])?;
         self.flush(first, 0)?;
         self.flush(first, database(TALLY))?;
@@ -41,14 +46,34 @@ impl History {
         ])
     }
 
-    /// Every increment of a member counts once, and one of a removed site at most once.
+    /// Every increment of a member counts once, and one of a removed site or a lost history at most once.
     fn check_tally(&mut self, id: SiteId) -> Checked {
         let shown = self.shard(id).read(TALLY).and_then(|value| value.members[&0].parse().ok()).unwrap_or(0);
         let tally = |id: &SiteId| self.sites[id].shard.disk.model.tally;
-        let intact = |id: &&SiteId| self.sites[*id].lost_after.is_none();
-        let least: u64 = self.members.iter().filter(intact).map(tally).sum();
-        let most = if self.sites.keys().all(|id| intact(&id)) { self.sites.keys().map(tally).sum() } else { u64::MAX };
+        let least: u64 = self.members.iter().map(tally).sum();
+        let most = self.sites.keys().map(tally).sum::<u64>() + self.snapshots.lost_tally;
         require((least..=most).contains(&shown), || format!("a counter is {shown} after {least} to {most} increments"))
+    }
+
+    /// Elections leave nothing in the cells: a member that was never rolled back has written on one branch.
+    fn check_branches(&self, id: SiteId, asker: SiteId) -> Checked {
+        let (mut pull, mut branches) = (Pull::default(), BTreeSet::new());
+        (pull.site, pull.slots) = (asker, SlotRange::ALL.into());
+        while let Answer::Page(page) = self.sites[&id].shard.answer(&pull, SWEPT_CELLS) {
+            for key in &page.keys {
+                for cell in key.members.iter().map(|member| &member.cell).chain([&key.head]) {
+                    let cell = crdt::Cell::read(&mut Reader::new(cell.clone())).expect("a page holds cells");
+                    branches.extend(cell.dots().map(|dot| (dot.site, dot.branch)));
+                }
+            }
+            if page.report.is_some() {
+                break;
+            }
+            pull.pass(&page);
+        }
+        branches
+            .retain(|(site, branch)| *branch != 0 && self.members.contains(site) && !self.sites[site].was_rolled_back);
+        require(branches.is_empty(), || format!("site {id} keeps the branches {branches:?} apart"))
     }
 
     fn require_none(&self, kinds: &[Kind]) -> Checked {
@@ -61,11 +86,11 @@ impl History {
         Ok(())
     }
 
-    fn settle(&mut self) -> Checked {
+    pub(super) fn settle(&mut self) -> Checked {
         let mut was_busy = true;
         for _ in 0..ROUNDS_MAX {
             self.tick(0);
-            self.members.clone().into_iter().try_for_each(|id| self.reach_system_shard(id))?;
+            self.members.clone().into_iter().try_for_each(|id| self.adopt(id))?;
             let (members, mut is_busy) = (self.members.clone(), false);
             for (id, source) in members.iter().flat_map(|id| members.iter().map(|source| (*id, *source))) {
                 is_busy |= (id != source && self.exchange(id, source)?) | self.finish_sweep(id)?;
@@ -84,6 +109,12 @@ impl History {
         let parcels = self.answer(source, pull.clone(), usize::MAX)?;
         parcels.iter().try_for_each(|parcel| self.merge(id, parcel))?;
         Ok(parcels.last().is_none_or(|parcel| pull.learns_from(&parcel.page)))
+    }
+
+    /// Up to `window` pages that a source sends for a site's next pull.
+    pub(super) fn fetch(&mut self, id: SiteId, source: SiteId, window: usize) -> Checked<Vec<Parcel>> {
+        self.shard(source).commit(0);
+        self.pull(id, source).map_or(Ok(Vec::new()), |pull| self.answer(source, pull, window))
     }
 
     /// Does all background work of a site. Returns whether there was any.

@@ -13,8 +13,10 @@
 mod conclusion;
 mod operation;
 mod oracle;
+mod rollbacks;
 mod schedule;
 mod shard;
+mod snapshots;
 mod steps;
 
 pub(crate) use shard::TIME_ZERO;
@@ -26,7 +28,8 @@ use crate::world::Note;
 use crdt::SiteId;
 use operation::{KEYS, Key};
 use oracle::Oracle;
-use shard::{Disk, Shard};
+use shard::Shard;
+use snapshots::{Snapshots, Staleness};
 use state::sites::{Page, Pull};
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -47,20 +50,24 @@ type Checked<T = ()> = Result<T, String>;
 #[derive(Clone, Copy, IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "kebab-case")]
 enum Case {
+    AllSitesRolledBack,
     Backfill,
     DeadlineRemoved,
+    FeedRestarted,
     Flush,
     KeyExpired,
     LargeTypeUncovered,
     PageAwayFromCursor,
     PageOfRemovedSite,
     ProposalsLost,
-    RolledBackSiteReplaced,
     ScriptedJoin,
+    ScriptedRollback,
     SiteAdded,
     SiteRemoved,
     TypeUncovered,
     UnnoticedRollback,
+    Upgrade,
+    WriteOnOldCopy,
 }
 
 /// What the checker knows about one state of a site.
@@ -74,7 +81,7 @@ struct Model {
     uncovering: BTreeSet<Key>,
     /// Its own increments of [`operation::TALLY`].
     tally: u64,
-    last_number: u64,
+    staleness: Staleness,
     is_settled: bool,
     is_joining: bool,
     is_backfilling: bool,
@@ -83,9 +90,7 @@ struct Model {
 struct Site {
     shard: Shard<Model>,
     skew_ms: u64,
-    old_copy: Option<Disk<Model>>,
-    /// After a rollback: the last number of its feed that it has kept.
-    lost_after: Option<u64>,
+    was_rolled_back: bool,
 }
 
 /// A page, with the state of its source when it was made.
@@ -93,7 +98,6 @@ struct Parcel {
     page: Page,
     source: Model,
     stamp_ms: u64,
-    is_from_old_copy: bool,
 }
 
 #[derive(Clone)]
@@ -125,15 +129,17 @@ struct History {
     /// Each with its sender and receiver, as are the cuts.
     messages: Vec<(SiteId, SiteId, Message)>,
     cuts: BTreeSet<(SiteId, SiteId)>,
-    /// A rolled-back site has served one that could not tell. From then on, the sites only have to converge.
-    is_forked: bool,
+    snapshots: Snapshots,
+    /// The step from which the cluster version allows branches.
+    upgrade_step: u64,
+    steps: u64,
     commands: u64,
     outcome: Outcome,
 }
 
 /// Runs the history of a seed.
 pub(crate) fn run(seed: u64) -> Outcome {
-    let mut history = History::new(Rng::new(seed));
+    let mut history = History::new(seed);
     let ran = catch_unwind(AssertUnwindSafe(|| {
         history.open()?;
         (0..STEPS).try_for_each(|_| history.step())?;
@@ -151,7 +157,8 @@ fn require(holds: bool, violation: impl FnOnce() -> String) -> Checked {
 }
 
 impl History {
-    fn new(mut rng: Rng) -> History {
+    fn new(seed: u64) -> History {
+        let mut rng = Rng::new(seed);
         let mix = Mix {
             writes: pick(&mut rng, &[8, 25, 60]),
             hot_key: pick(&mut rng, &KEYS[..KEYS.len() - 1]),
@@ -159,7 +166,13 @@ impl History {
             skew_ms_max: pick(&mut rng, &[0, 50, 2_000, 5 * HOUR_MS]),
             has_large_keys: rng.one_in(6),
             changes_members: rng.one_in(2),
-            rolls_back: rng.one_in(6),
+            rolls_back: rng.one_in(6) || seed % 2 == 1,
+        };
+        let upgrade_step = match seed % 8 {
+            _ if mix.rolls_back => 0,
+            4 => u64::MAX,
+            6 => seed / 8 * 97 % STEPS,
+            _ => 0,
         };
         let cases = Cases::from_iter(Case::VARIANTS.iter().map(|case| (case.into(), 0)));
         History {
@@ -170,7 +183,9 @@ impl History {
             version: 1,
             messages: Vec::new(),
             cuts: BTreeSet::new(),
-            is_forked: false,
+            snapshots: Snapshots::new(seed),
+            upgrade_step,
+            steps: 0,
             commands: 0,
             outcome: Outcome { cases, ..Outcome::default() },
         }
@@ -182,11 +197,6 @@ impl History {
 
     fn shard(&mut self, id: SiteId) -> &mut Shard<Model> {
         &mut self.site(id).shard
-    }
-
-    /// Whether a site must equal its oracle. An old copy may have missed tombstones that the others have collected.
-    fn is_judged(&self, id: SiteId) -> bool {
-        !self.is_forked && self.sites[&id].lost_after.is_none()
     }
 
     /// Advances the clocks. A backfill happens in the past, so that the times which it gives to its cells decide nothing.

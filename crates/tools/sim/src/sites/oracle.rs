@@ -23,7 +23,7 @@ pub struct Author {
     pub command: u64,
 }
 
-/// Identifies a write among those of one [`Writes`]. The greatest wins.
+/// Identifies a write among those of one [`Writes`]. The latest time wins, then the newer site, then the greater value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct WriteId {
     time: u64,
@@ -39,12 +39,19 @@ struct Writes<T> {
 }
 
 impl<T: Clone> Writes<T> {
-    fn live(&self) -> impl DoubleEndedIterator<Item = (&WriteId, &T)> {
+    fn live(&self) -> impl Iterator<Item = (&WriteId, &T)> {
         self.all.iter().filter(|(id, _)| !self.removed.contains(id))
     }
 
-    fn winner(&self) -> Option<&T> {
-        self.live().next_back().map(|(_, value)| value)
+    fn winner(&self) -> Option<&T>
+    where
+        T: Ord,
+    {
+        self.live().max_by_key(|(id, value)| (id.time, id.site, *value)).map(|(_, value)| value)
+    }
+
+    fn removals_up_to(&self, command: u64) -> usize {
+        self.removed.iter().filter(|id| id.command <= command).count()
     }
 
     fn time_after(&self, now_ms: u64) -> u64 {
@@ -72,13 +79,15 @@ impl<T: Clone> Writes<T> {
 
 #[derive(Clone, Default, Debug)]
 struct ElementWrites {
-    values: Writes<String>,
+    /// A score comes with its bits, which order it.
+    values: Writes<(u64, String)>,
     increments: Writes<f64>,
 }
 
 impl ElementWrites {
     fn text(&self) -> Option<String> {
-        let (winner, sum) = (self.values.winner(), self.increments.live().map(|(_, by)| *by).reduce(|a, b| a + b));
+        let winner = self.values.winner().map(|(_, text)| text);
+        let sum = self.increments.live().map(|(_, by)| *by).reduce(|a, b| a + b);
         let base = winner.map_or(Some(0.0), |text| text.parse::<f64>().ok());
         base.zip(sum).map(|(base, sum)| (base + sum).to_string()).or_else(|| winner.cloned())
     }
@@ -144,6 +153,23 @@ impl KeyWrites {
         self.deadlines.live().all(|(id, _)| other.deadlines.all.contains_key(id))
     }
 
+    /// Whether only deletions have left deadlines, if any, and this one does not win.
+    pub fn has_other_leftover_deadline(&self, deadline: Option<u64>) -> bool {
+        self.deadlines.live().all(|(id, _)| id.time == DELETED) && self.deadline() != deadline
+    }
+
+    pub fn replace_leftover_deadline(&mut self, author: Author, deadline: Option<u64>) {
+        self.deadlines.replace(author, DELETED, deadline);
+    }
+
+    /// How many writes of the commands up to this one are removed.
+    pub fn removals_up_to(&self, command: u64) -> usize {
+        let elements = self.elements.values();
+        let removals =
+            elements.map(|writes| writes.values.removals_up_to(command) + writes.increments.removals_up_to(command));
+        removals.sum::<usize>() + self.deadlines.removals_up_to(command)
+    }
+
     pub fn remove_deadlines(&mut self) {
         self.deadlines.remove();
     }
@@ -166,7 +192,8 @@ impl KeyWrites {
     fn put(&mut self, author: Author, element: Element, text: &str) {
         let writes = self.element(element);
         writes.increments.remove();
-        writes.values.replace(author, writes.values.time_after(author.now_ms), text.to_owned());
+        let bits = text.parse().ok().filter(|_| element.0 == Type::SortedSet).map_or(0, f64::to_bits);
+        writes.values.replace(author, writes.values.time_after(author.now_ms), (bits, text.to_owned()));
     }
 
     fn set_deadline(&mut self, author: Author, deadline: Option<u64>) {

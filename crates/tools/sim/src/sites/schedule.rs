@@ -13,6 +13,9 @@ impl History {
     /// Creates the first sites.
     pub(super) fn open(&mut self) -> Checked {
         let first = self.add_site(false);
+        if self.mix.rolls_back && self.snapshots.rng.one_in(4) {
+            return self.open_with_rollback(first);
+        }
         if self.rng.one_in(16) {
             return self.join_during_collection(first);
         }
@@ -78,18 +81,19 @@ impl History {
         Ok(())
     }
 
-    fn add_site(&mut self, is_joining: bool) -> SiteId {
+    pub(super) fn add_site(&mut self, is_joining: bool) -> SiteId {
         let (id, skew_ms) = (self.version, self.rng.below(self.mix.skew_ms_max + 1));
         let mut shard = Shard::start(Disk::<Model>::default(), 0, self.rng.fork());
-        (shard.model.is_joining, shard.disk.model.is_joining) = (is_joining, is_joining);
-        self.sites.insert(id, Site { shard, skew_ms, old_copy: None, lost_after: None });
+        (shard.model.is_joining, shard.model.staleness.is_late) = (is_joining, is_joining);
+        shard.disk.model = shard.model.clone();
+        self.sites.insert(id, Site { shard, skew_ms, was_rolled_back: false });
         self.members.push(id);
         self.version += 1;
         self.note(id, format!("is added, with a clock that is {skew_ms} ms ahead"));
         id
     }
 
-    fn start_site(&mut self, id: SiteId) -> Checked {
+    pub(super) fn start_site(&mut self, id: SiteId) -> Checked {
         self.adopt(id)?;
         if !self.shard(id).model.is_backfilling {
             self.finish_sweep(id)?;
@@ -99,7 +103,7 @@ impl History {
     }
 
     /// Takes a site off the list. It goes on writing and sending until it learns of that.
-    fn remove_site(&mut self, id: SiteId) {
+    pub(super) fn remove_site(&mut self, id: SiteId) {
         self.members.retain(|member| *member != id);
         self.version += 1;
         self.note(id, "is removed");
@@ -107,27 +111,18 @@ impl History {
 
     /// Whether another member serves, and has lost nothing.
     fn is_dispensable(&self, id: SiteId) -> bool {
-        let mut others = self.members.iter().filter(|other| **other != id).map(|other| &self.sites[other]);
-        self.members.contains(&id) && others.any(|site| !site.shard.disk.model.is_joining && site.lost_after.is_none())
-    }
-
-    fn has_stopped(&self, id: SiteId) -> bool {
-        self.sites[&id].shard.status().is_some_and(|status| status.is_rolled_back())
-    }
-
-    /// Replaces a site that has found its rollback, or else tells it the list of sites.
-    pub(super) fn reach_system_shard(&mut self, id: SiteId) -> Checked {
-        if !self.has_stopped(id) || !self.members.contains(&id) {
-            return self.adopt(id);
-        }
-        self.cover(Case::RolledBackSiteReplaced, true);
-        self.remove_site(id);
-        let new = self.add_site(true);
-        self.start_site(new)
+        let serves = |other: &SiteId| !self.sites[other].shard.disk.model.is_joining;
+        let mut others = self.members.iter().filter(|other| **other != id);
+        self.members.contains(&id)
+            && others.any(|other| serves(other) && (self.snapshots.is_healed() || self.is_witness(*other)))
     }
 
     /// One random step.
     pub(super) fn step(&mut self) -> Checked {
+        self.steps += 1;
+        if self.mix.rolls_back {
+            self.draw_snapshot_step()?;
+        }
         let passed_ms = pick(&mut self.rng, &[0, 0, 1, 10, 50]);
         self.tick(passed_ms);
         let running =
@@ -143,7 +138,7 @@ impl History {
                 let max = self.draw_size();
                 self.sweep(id, max)?;
             }
-            88..93 => self.reach_system_shard(id)?,
+            88..93 => self.adopt(id)?,
             93..100 => self.draw_fault(id, other)?,
             _ => self.draw_write(id)?,
         }
@@ -154,10 +149,13 @@ impl History {
     }
 
     fn draw_write(&mut self, id: SiteId) -> Checked {
-        if self.shard(id).disk.model.is_joining || self.has_stopped(id) {
+        if self.shard(id).disk.model.is_joining {
             return Ok(());
         }
         if self.rng.one_in(self.mix.flush_one_in) {
+            if self.shard(id).model.staleness.has_doubts() {
+                return Ok(());
+            }
             self.cover(Case::Flush, true);
             return self.flush(id, 0);
         }
@@ -172,6 +170,13 @@ impl History {
         if is_uncovering && matches!(operations[0], Operation::Copy(_)) {
             return Ok(());
         }
+        let staleness = &self.sites[&id].shard.model.staleness;
+        let copies_doubtful =
+            |operation: &Operation| matches!(operation, Operation::Copy(from) if staleness.is_doubtful(from));
+        if staleness.is_doubtful(key) || operations.iter().any(copies_doubtful) {
+            return Ok(());
+        }
+        self.cover(Case::WriteOnOldCopy, staleness.is_restored());
         if needs_ttl && matches!(operations[0], Operation::Put(..) | Operation::Add(..)) {
             operations.push(Operation::Expire(Some(draw_deadline(&mut self.rng, now_ms))));
         }
@@ -196,25 +201,12 @@ impl History {
                 self.cover(Case::SiteRemoved, true);
                 self.remove_site(id);
             }
-            9.. if self.mix.rolls_back && self.is_dispensable(id) => return self.copy_or_roll_back(id),
             _ => {}
         }
         Ok(())
     }
 
-    fn copy_or_roll_back(&mut self, id: SiteId) -> Checked {
-        let site = self.site(id);
-        let Some(disk) = site.old_copy.take() else {
-            site.old_copy = Some(site.shard.disk.clone());
-            return Ok(());
-        };
-        site.lost_after = Some(disk.model.last_number);
-        self.mix.rolls_back = false;
-        self.note(id, format!("is rolled back to number {}", disk.model.last_number));
-        self.restart(id, disk)
-    }
-
-    fn restart(&mut self, id: SiteId, disk: Disk<Model>) -> Checked {
+    pub(super) fn restart(&mut self, id: SiteId, disk: Disk<Model>) -> Checked {
         *self.shard(id) = Shard::start(disk, self.shard(id).now_ms, self.rng.fork());
         self.compare(id)
     }

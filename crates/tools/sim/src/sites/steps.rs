@@ -14,14 +14,21 @@ impl History {
 
     /// Compares all keys of a site with its oracle.
     pub(super) fn compare(&mut self, id: SiteId) -> Checked {
-        let (is_judged, shard) = (self.is_judged(id), self.shard(id));
+        let (has_rolled_back, shard) = (self.snapshots.has_rolled_back, self.shard(id));
         let shown = KEYS.map(|key| (key, shard.read(key)));
         if let Some(status) = shard.status() {
-            (shard.model.is_settled, shard.model.last_number) = (status.is_settled, status.last);
+            shard.model.is_settled = status.is_settled;
             shard.model.uncovering.retain(|_| !status.is_settled);
             shard.model.is_backfilling &= !status.is_settled;
         }
-        for (key, shown) in shown.into_iter().filter(|_| is_judged) {
+        for (key, shown) in shown {
+            if has_rolled_back {
+                self.follow_restored_deadline(id, key, shown.as_ref());
+            }
+            let shard = self.shard(id);
+            if shard.model.staleness.is_doubtful(key) {
+                continue;
+            }
             let expected = shard.model.oracle.key(key).value();
             let is_right = shown == expected
                 || (shard.model.uncovering.contains(key) && is_part(shown.as_ref(), expected.as_ref()));
@@ -31,11 +38,20 @@ impl History {
                     difference(shown.as_ref(), expected.as_ref())
                 )
             })?;
-            require(key != SESSION || shown.is_none_or(|value| value.deadline.is_some()), || {
+            require(key != SESSION || has_rolled_back || shown.is_none_or(|value| value.deadline.is_some()), || {
                 format!("site {id} has a key without the TTL that all its creators gave it")
             })?;
         }
         Ok(())
+    }
+
+    /// The oracle collects nothing, so it cannot tell which deadline of a deleted key an old copy brings back.
+    fn follow_restored_deadline(&mut self, id: SiteId, key: Key, shown: Option<&Value>) {
+        let own = self.shard(id).model.oracle.key(key);
+        if let Some(shown) = shown.filter(|shown| own.has_other_leftover_deadline(shown.deadline)) {
+            let author = self.author(id);
+            self.shard(id).model.oracle.key_mut(key).replace_leftover_deadline(author, shown.deadline);
+        }
     }
 
     /// A client sends one command, or a transaction.
@@ -51,9 +67,7 @@ impl History {
             let shown = part.take().unwrap_or_else(|| model.oracle.key(key).value());
             let succeeds = model.oracle.write(author, key, shown, operation);
             model.tally += u64::from(key == TALLY);
-            require(succeeds != reply.is_error() || !self.is_judged(id), || {
-                format!("site {id} answers {line:.60} with {reply:?}")
-            })?;
+            require(succeeds != reply.is_error(), || format!("site {id} answers {line:.60} with {reply:?}"))?;
         }
         self.compare(id)
     }
@@ -70,8 +84,17 @@ impl History {
         self.compare(id)
     }
 
-    /// A site learns the current list of sites.
+    /// A site learns the current list of sites, and the cluster version.
     pub(super) fn adopt(&mut self, site: SiteId) -> Checked {
+        self.adopt_list(site)?;
+        if self.steps >= self.upgrade_step && self.shard(site).status().is_some_and(|status| !status.has_branches()) {
+            self.cover(Case::Upgrade, self.upgrade_step > 0);
+            self.shard(site).lead(|builder, on, env| builder.enable_branches(on, env));
+        }
+        Ok(())
+    }
+
+    fn adopt_list(&mut self, site: SiteId) -> Checked {
         let (version, is_member) = (self.version, self.members.contains(&site));
         if self.shard(site).status().is_some_and(|status| status.membership().version == version) {
             return Ok(());
@@ -90,23 +113,21 @@ impl History {
 
     /// A source answers a pull with up to `window` pages.
     pub(super) fn answer(&mut self, id: SiteId, mut pull: Pull, window: usize) -> Checked<Vec<Parcel>> {
-        let (mut parcels, lost_after) = (Vec::new(), self.sites[&id].lost_after);
-        let knows_more = !self.is_forked && lost_after.is_some_and(|last| pull.cursor.number > last);
+        let (mut parcels, was_rolled_back) = (Vec::new(), self.sites[&id].was_rolled_back);
         while parcels.len() < window && parcels.last().is_none_or(|last: &Parcel| last.page.report.is_none()) {
             let (cells_max, shard) = (self.draw_size(), self.shard(id));
             match shard.answer(&pull, cells_max) {
                 Answer::Refused => break,
                 Answer::RolledBack => {
-                    require(lost_after.is_some(), || format!("site {id} reports a rollback that never happened"))?;
-                    shard.lead(|builder, on, env| builder.note_rollback(on, env));
+                    require(was_rolled_back, || format!("site {id} reports a rollback that never happened"))?;
+                    shard.lead(|builder, on, env| builder.note_rollback(on, env, &pull));
                     self.note(id, format!("learns of its rollback from site {}", pull.site));
                     break;
                 }
                 Answer::Page(page) => {
-                    require(!knows_more, || format!("site {id} serves a cursor in the history that it has lost"))?;
                     pull.pass(&page);
                     let (source, stamp_ms) = (shard.disk.model.clone(), shard.disk.stamp_ms);
-                    parcels.push(Parcel { page, source, stamp_ms, is_from_old_copy: lost_after.is_some() });
+                    parcels.push(Parcel { page, source, stamp_ms });
                 }
             }
         }
@@ -126,9 +147,15 @@ impl History {
             *heard_ms = parcel.stamp_ms.max(*heard_ms);
             shard.model.is_joining &= source.is_joining || source.is_backfilling;
         }
-        KEYS.into_iter().for_each(|key| self.receive(id, key, parcel));
-        self.cover(Case::UnnoticedRollback, parcel.is_from_old_copy && !self.is_forked);
-        self.is_forked |= parcel.is_from_old_copy;
+        for key in KEYS {
+            let removals = self.old_removals(id, key);
+            self.receive(id, key, parcel);
+            self.note_doubt(id, key, self.old_removals(id, key) > removals);
+        }
+        self.cover(
+            if page.is_restart { Case::FeedRestarted } else { Case::UnnoticedRollback },
+            source.staleness.is_restored(),
+        );
         let keys = Vec::from_iter(page.keys.iter().map(|change| (&change.key, change.members.len())));
         self.note(
             id,
@@ -181,9 +208,7 @@ impl History {
         oracle.key_mut(key).delete(author);
         self.cover(Case::KeyExpired, true);
         self.note(id, format!("expires {key}"));
-        require(is_due || !self.is_judged(id), || {
-            format!("site {id} sweeps {key:?}, which another site may have renewed")
-        })?;
+        require(is_due, || format!("site {id} sweeps {key:?}, which another site may have renewed"))?;
         self.follow_deadline_removal(id, key)
     }
 
@@ -193,15 +218,15 @@ impl History {
         if !own.has_only_deadlines() || shard.has_head(key) {
             return Ok(());
         }
-        let mut peers = shard.model.peers.iter().filter(|peer| self.is_judged(**peer));
+        let mut peers = shard.model.peers.iter();
+        // A site that has had the deadline may have lost it again.
         let is_due = shard.model.is_backfilling
+            || self.snapshots.has_rolled_back
             || peers.all(|peer| own.shares_deadlines_with(&self.sites[peer].shard.disk.model.oracle.key(key)));
         self.shard(id).model.oracle.key_mut(key).remove_deadlines();
         self.cover(Case::DeadlineRemoved, true);
         self.note(id, format!("removes the deadline of {key}"));
-        require(is_due || !self.is_judged(id), || {
-            format!("site {id} drops the deadline of the deleted {key:?} before all sites have it")
-        })
+        require(is_due, || format!("site {id} drops the deadline of the deleted {key:?} before all sites have it"))
     }
 }
 

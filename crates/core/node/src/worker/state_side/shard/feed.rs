@@ -11,7 +11,7 @@
 use super::{IN_FLIGHT_MAX, Shard, Step};
 use crate::io::{StateOutput, Task};
 use crate::worker::state_side::context::Context;
-use cluster::{AdminCommand, ClusterMap, Control, SiteChange, SiteMessage, SiteState, Work};
+use cluster::{AdminCommand, ClusterMap, Control, Feature, SiteChange, SiteMessage, SiteState, Work};
 use command::{Reply, SessionId};
 use prost::Message;
 use state::sites::{self, Answer, Membership, Page, Pull, Status};
@@ -152,6 +152,11 @@ impl<R: Clone> Shard<R> {
         if wants_pull {
             self.feed.review_at = cx.now + REVIEW;
             self.follow_sites(&map, cx)?;
+            let lacks_branches = self.overlay.site_status().is_some_and(|status| !status.has_branches());
+            if lacks_branches && map.cluster_version.allows(Feature::Lineage) {
+                let env = self.env(0, 2, cx.wall);
+                self.build(cx.rng, |builder, on| builder.enable_branches(on, env))?;
+            }
         }
         for (channel, mut held) in std::mem::take(&mut self.feed.held) {
             if !self.is_due(&held, cx.now) || self.answer_pull(channel.0, &mut held, cx)? {
@@ -250,7 +255,9 @@ impl<R: Clone> Shard<R> {
                     return Ok(waited < HEARTBEAT);
                 }
                 Answer::RolledBack => {
-                    return self.build(cx.rng, |builder, on| builder.note_rollback(on, env)).map(|()| false);
+                    return self
+                        .build(cx.rng, |builder, on| builder.note_rollback(on, env, &held.pull))
+                        .map(|()| false);
                 }
             };
             page.made_ms += waited.as_millis() as u64;

@@ -1,0 +1,206 @@
+//! Branches keep a site that starts from an old copy of its disk from giving two writes one identity.
+//!
+//! ```text
+//!   branch 0 ──────── 40 ─────── 55           sent to another site, and then lost
+//!                      └ tentative ── 48      the copy's leader; never joined to branch 0
+//! ```
+//!
+//! No leader knows whether its state is such a copy, so each begins a *tentative* branch. Once it has all that the other sites
+//! have, it knows whether the earlier branch went on without it. If not, it *joins* the two, so cells do not grow with elections.
+//!
+//! Invariants:
+//! - A branch is joined only to one that no site has seen beyond the point where it was left.
+//! - A page carries every join that its cells reflect, and every cell is read with the joins applied.
+
+use super::progress::{Progress, Slots, decode};
+use super::records::{self, joins_key, logged_join_key};
+use crate::ctx::Ctx;
+use crate::records::damaged;
+use crate::reply::Outcome;
+use crdt::{BranchId, Cell, Dot, SiteId};
+use prost::Message;
+
+/// Set in the ID of a tentative branch.
+const TENTATIVE: BranchId = 1;
+/// The branches that wait to be joined while another site is absent. Older ones stay apart for good.
+const BRANCHES_MAX: usize = 256;
+
+/// A branch that the shard's next writes continue.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(super) struct Branch {
+    #[prost(uint64, tag = "1")]
+    pub id: BranchId,
+    /// The last number of the branch before it.
+    #[prost(uint64, tag = "2")]
+    pub start: u64,
+}
+
+/// In some slots, a site's tentative branch has become part of another.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(super) struct Join {
+    #[prost(uint32, tag = "1")]
+    pub site: SiteId,
+    #[prost(uint64, tag = "2")]
+    pub from: BranchId,
+    #[prost(uint64, tag = "3")]
+    pub into: BranchId,
+    #[prost(message, required, tag = "4")]
+    pub slots: Slots,
+}
+
+/// The joins of one branch. After a split, each shard joins it for its own slots.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Joins {
+    #[prost(message, repeated, tag = "1")]
+    joins: Vec<Join>,
+}
+
+/// The branches of a shard's own history, oldest first. Only the first can be other than tentative. There are none before the
+/// cluster version allows them.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Branches {
+    #[prost(message, repeated, tag = "1")]
+    list: Vec<Branch>,
+    /// The shard's last number when it first caught up with another site, which may have sent stale cells.
+    #[prost(uint64, tag = "2")]
+    pub caught_up_at: u64,
+}
+
+fn is_tentative(branch: BranchId) -> bool {
+    branch & TENTATIVE != 0
+}
+
+impl Branches {
+    pub fn are_enabled(&self) -> bool {
+        !self.list.is_empty()
+    }
+
+    /// The branch of the next write.
+    pub fn current(&self) -> BranchId {
+        self.list.last().map_or(0, |branch| branch.id)
+    }
+
+    /// The number after which the current branch began, if it is tentative.
+    pub fn tentative_after(&self) -> Option<u64> {
+        self.list.last().filter(|branch| is_tentative(branch.id)).map(|branch| branch.start)
+    }
+
+    pub fn contains(&self, id: BranchId) -> bool {
+        self.list.iter().any(|branch| branch.id == id)
+    }
+
+    /// Begins a tentative branch after the number `start`.
+    pub fn begin(&mut self, random: u64, start: u64) {
+        self.list.drain(..self.list.len().saturating_sub(BRANCHES_MAX - 1));
+        self.list.push(Branch { id: random | TENTATIVE, start });
+    }
+}
+
+/// Lets a shard use branches from now on.
+pub(super) fn enable(ctx: &mut Ctx<'_>) -> Outcome<()> {
+    let txn = ctx.txn()?;
+    let numbering = txn.site().numbering;
+    if !txn.site().progress.branches.are_enabled() {
+        txn.change_progress(|progress| {
+            progress.branches.list.push(Branch::default());
+            progress.branches.begin(numbering.epoch, numbering.last);
+        });
+    }
+    Ok(())
+}
+
+/// Joins the tentative branches once every other site has read the feed of the last one, and this shard has what they had then.
+/// Returns whether it did.
+pub(super) fn join_confirmed(ctx: &mut Ctx<'_>) -> Outcome<bool> {
+    let progress = ctx.txn()?.site().progress.clone();
+    let (Progress { branches, membership, .. }, stable) = (&*progress, progress.stable_number());
+    if !branches.tentative_after().is_some_and(|start| start < stable && branches.caught_up_at <= stable) {
+        return Ok(false);
+    }
+    let oldest = branches.list[0].id;
+    let into = if is_tentative(oldest) { branches.current() & !TENTATIVE } else { oldest };
+    for branch in branches.list.iter().filter(|branch| is_tentative(branch.id)) {
+        store(ctx, Join { site: membership.site, from: branch.id, into, slots: membership.slots })?;
+    }
+    ctx.txn()?.change_progress(|progress| progress.branches.list = vec![Branch { id: into, start: 0 }]);
+    Ok(true)
+}
+
+/// Takes a join from a page. If it is this shard's own and yet new, a lost history has made it.
+pub(super) fn receive_join(ctx: &mut Ctx<'_>, join: Join) -> Outcome<()> {
+    if store(ctx, join)? {
+        leave_forked(ctx, join.site, |branch, _| branch == join.from || branch == join.into)?;
+    }
+    Ok(())
+}
+
+/// Takes note of a write that another site has had. If it is this site's own and yet new, a lost history has made it.
+pub(super) fn observe(ctx: &mut Ctx<'_>, dot: Dot) -> Outcome<()> {
+    leave_forked(ctx, dot.site, |branch, last| branch == dot.branch && dot.number > last)
+}
+
+/// Stops continuing the branches of `site`, if that is the shard's own, up to the last one that has gone on elsewhere.
+/// `has_forked` gets a branch, and its last number here.
+fn leave_forked(ctx: &mut Ctx<'_>, site: SiteId, has_forked: impl Fn(BranchId, u64) -> bool) -> Outcome<()> {
+    let own = ctx.txn()?.site();
+    if site != own.progress.membership.site {
+        return Ok(());
+    }
+    let (list, last) = (&own.progress.branches.list, own.numbering.last);
+    let forked = (0..list.len()).rfind(|at| has_forked(list[*at].id, list.get(at + 1).map_or(last, |next| next.start)));
+    let Some(forked) = forked else { return Ok(()) };
+    let random = ctx.rng.next_u64();
+    ctx.txn()?.change_progress(|progress| {
+        progress.branches.list.drain(..=forked);
+        if progress.branches.list.is_empty() {
+            progress.branches.begin(random, last);
+        }
+    });
+    Ok(())
+}
+
+/// Logs a join under a number of the feed, unless it is known. Returns whether it was new.
+fn store(ctx: &mut Ctx<'_>, join: Join) -> Outcome<bool> {
+    let mut joins = joins_of(ctx, join.site, join.from)?;
+    if joins.iter().any(|known| known.slots.covers(join.slots)) {
+        return Ok(false);
+    }
+    joins.push(join);
+    let txn = ctx.txn()?;
+    let number = txn.site().next_dot().number;
+    txn.put(joins_key(join.site, join.from), Joins { joins }.encode_to_vec().into());
+    txn.put(logged_join_key(number), join.encode_to_vec().into());
+    txn.change_progress(|progress| progress.horizon.join(join));
+    Ok(true)
+}
+
+/// The known joins of a branch.
+pub(super) fn joins_of(ctx: &Ctx<'_>, site: SiteId, branch: BranchId) -> Outcome<Vec<Join>> {
+    let record = if is_tentative(branch) { ctx.get(&joins_key(site, branch))? } else { None };
+    Ok(decode::<Joins>(record)?.unwrap_or_default().joins)
+}
+
+/// The joins for these slots that were logged after the number `after`, up to `last`.
+pub(super) fn joins_between(ctx: &Ctx<'_>, after: u64, last: u64, slots: Slots) -> Outcome<Vec<Join>> {
+    let (start, end) = (logged_join_key(after.saturating_add(1)), logged_join_key(last.saturating_add(1)));
+    let mut joins = Vec::new();
+    for (_, record) in records::scan(ctx, &start, &end, usize::MAX)?.records {
+        let join = Join::decode(record).map_err(|_| damaged("a join of branches does not decode"))?;
+        joins.extend(join.slots.overlap(slots).map(|_| join));
+    }
+    Ok(joins)
+}
+
+/// Applies the known joins to a cell of this slot.
+pub(super) fn apply_joins(ctx: &Ctx<'_>, cell: &mut Cell, slot: u16) -> Outcome<()> {
+    let mut tentative =
+        Vec::from_iter(cell.dots().filter(|dot| is_tentative(dot.branch)).map(|dot| (dot.site, dot.branch)));
+    tentative.sort_unstable();
+    tentative.dedup();
+    for (site, branch) in tentative {
+        if let Some(join) = joins_of(ctx, site, branch)?.into_iter().find(|join| join.slots.contains(slot)) {
+            cell.join(site, branch, join.into);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,97 @@
+//! What a leader tells the rest of its node about its site.
+
+use super::progress::{Link, Membership, Progress};
+use crate::overlay::Overlay;
+use crdt::SiteId;
+use std::sync::Arc;
+
+/// A leader's view of its exchange with the other sites.
+#[derive(Clone, Debug)]
+pub struct Status {
+    progress: Arc<Progress>,
+    /// The last number of its feed.
+    pub last: u64,
+    /// Whether the feed reflects all its writes. Large deletions reach it in the background.
+    pub is_settled: bool,
+    /// Why its visible data cannot be passed on.
+    pub obstacle: Option<&'static str>,
+}
+
+/// The exchange with one other site.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PeerStatus {
+    /// The other site.
+    pub site: SiteId,
+    /// See [`super::Report::acked`]; `None` until this shard has caught up with it once.
+    pub acked: Option<u64>,
+    /// This shard has the other site's writes that are older than this.
+    pub lag_ms: u64,
+}
+
+/// A source answers several times within this time, even if it has no changes.
+const SILENCE_MS: u64 = 1_500;
+
+impl Status {
+    /// The list of sites in the shard's log, with its present slots.
+    #[must_use]
+    pub fn membership(&self) -> &Membership {
+        &self.progress.membership
+    }
+
+    /// Whether it writes on branches.
+    #[must_use]
+    pub fn has_branches(&self) -> bool {
+        self.progress.branches.are_enabled()
+    }
+
+    /// Whether it has stopped, because it lost committed state while it had no branches.
+    #[must_use]
+    pub fn is_rolled_back(&self) -> bool {
+        self.progress.is_rolled_back
+    }
+
+    /// Whether another site's last reports were made under this shard's list of sites.
+    #[must_use]
+    pub fn has_same_list(&self, site: SiteId) -> bool {
+        let mut links = self.progress.links_in(self.membership().slots);
+        links.all(|link| link.site != site || self.progress.report(link).is_some())
+    }
+
+    /// The exchange with each other site.
+    pub fn peers(&self, now_ms: u64) -> impl Iterator<Item = PeerStatus> {
+        let lag_ms = move |link: &Link| {
+            let is_current = now_ms.saturating_sub(link.received_ms) < SILENCE_MS;
+            if is_current { link.received_ms } else { now_ms }.saturating_sub(link.synced_ms)
+        };
+        self.membership().peers.iter().map(move |site| {
+            let links = || self.progress.links_in(self.membership().slots).filter(|link| link.site == *site);
+            let acked = links().map(|link| link.report.map(|report| report.acked)).min().flatten();
+            PeerStatus { site: *site, acked, lag_ms: links().map(lag_ms).max().unwrap_or(0) }
+        })
+    }
+}
+
+impl Overlay {
+    /// The state of the shard's site, once this leader has evaluated something.
+    #[must_use]
+    pub fn site_status(&self) -> Option<Status> {
+        let site = self.numbers.site.as_ref()?;
+        Some(Status {
+            progress: site.progress.clone(),
+            last: site.numbering.last,
+            is_settled: site.is_settled(),
+            obstacle: site.obstacle,
+        })
+    }
+
+    /// Keys whose deadline is before this time may be swept. A site waits until no other site can have renewed them.
+    #[must_use]
+    pub fn expiry_horizon(&self, now_ms: u64) -> u64 {
+        let Some(site) = &self.numbers.site else { return now_ms };
+        // Until the other sites have read its feed, a deadline may be a stale one that has met a new key of the same name.
+        if site.progress.branches.tentative_after().is_some() {
+            return 0;
+        }
+        now_ms.min(site.progress.reported(|report| report.time_ms))
+    }
+}

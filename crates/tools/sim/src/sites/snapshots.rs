@@ -1,0 +1,146 @@
+//! Sites that start from snapshots of their disks, take writes, and meet the others again.
+//!
+//! The oracle is rolled back with the disk, and applies throughout, with one exception. A page gives the oracle removals whose
+//! tombstones are collected, and the site learns of those only in a later exchange. Until the next `heal`, such a key is
+//! *doubtful* at that site: it is neither written nor compared there.
+
+use super::operation::Key;
+use super::shard::Disk;
+use super::{Case, Checked, History, Model, SiteId};
+use crate::random::pick;
+use std::collections::{BTreeMap, BTreeSet};
+use stdx::Rng;
+
+/// Keeps the choices of this module apart from the schedule's.
+const STREAM: u64 = 0x736e_6170_7368_6f74;
+
+/// The state of a history's rollbacks.
+pub struct Snapshots {
+    pub rng: Rng,
+    copies: BTreeMap<SiteId, Disk<Model>>,
+    /// The number of commands before the last rollback, until all sites have met again.
+    unhealed: Option<u64>,
+    /// Whether there was any rollback.
+    pub has_rolled_back: bool,
+    /// The increments of [`super::operation::TALLY`] in lost histories.
+    pub lost_tally: u64,
+}
+
+/// Why a site may show what the others have removed.
+#[derive(Clone, Default)]
+pub struct Staleness {
+    /// It has started from a snapshot.
+    is_restored: bool,
+    /// It has joined later, so tombstones may have gone before its time.
+    pub is_late: bool,
+    doubtful: BTreeSet<Key>,
+}
+
+impl Staleness {
+    pub fn is_doubtful(&self, key: Key) -> bool {
+        self.doubtful.contains(key)
+    }
+
+    pub fn has_doubts(&self) -> bool {
+        !self.doubtful.is_empty()
+    }
+
+    pub fn is_restored(&self) -> bool {
+        self.is_restored
+    }
+}
+
+impl Snapshots {
+    pub fn new(seed: u64) -> Snapshots {
+        let rng = Rng::new(seed ^ STREAM);
+        Snapshots { rng, copies: BTreeMap::new(), unhealed: None, has_rolled_back: false, lost_tally: 0 }
+    }
+
+    pub fn is_healed(&self) -> bool {
+        self.unhealed.is_none()
+    }
+}
+
+impl History {
+    /// Whether a site knows of every removal, by its tombstone or by having collected that.
+    pub(super) fn is_witness(&self, id: SiteId) -> bool {
+        let Model { staleness, is_joining, .. } = &self.sites[&id].shard.disk.model;
+        !(staleness.is_restored || staleness.is_late || *is_joining)
+    }
+
+    /// Sometimes takes a snapshot, returns to one, or lets all sites meet.
+    pub(super) fn draw_snapshot_step(&mut self) -> Checked {
+        let id = pick(&mut self.snapshots.rng, &self.members);
+        let has_witness = self.members.iter().any(|other| *other != id && self.is_witness(*other));
+        match self.snapshots.rng.below(300) {
+            0..12 if !self.snapshots.copies.contains_key(&id) => self.take_snapshot(id),
+            12..18 if has_witness => self.roll_back(id)?,
+            18 => self.roll_back_all()?,
+            19..21 => self.heal()?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn take_snapshot(&mut self, id: SiteId) {
+        let disk = &self.sites[&id].shard.disk;
+        if !disk.model.is_backfilling {
+            self.snapshots.copies.insert(id, disk.clone());
+            self.note(id, "is copied");
+        }
+    }
+
+    pub(super) fn roll_back(&mut self, id: SiteId) -> Checked {
+        let Some(mut disk) = self.snapshots.copies.remove(&id) else { return Ok(()) };
+        self.snapshots.lost_tally += self.sites[&id].shard.disk.model.tally - disk.model.tally;
+        (self.snapshots.unhealed, self.snapshots.has_rolled_back) = (Some(self.commands), true);
+        (disk.model.staleness.is_restored, self.site(id).was_rolled_back) = (true, true);
+        let knows_all = self.members.iter().all(|member| *member == id || disk.model.peers.contains(member));
+        self.note(id, "is rolled back");
+        self.restart(id, disk)?;
+        // A site that only unknown sites could tell of its rollback is beyond the protocol.
+        if !knows_all {
+            self.adopt(id)?;
+            self.shard(id).commit(0);
+        }
+        Ok(())
+    }
+
+    /// All sites return to snapshots, each of its own time.
+    fn roll_back_all(&mut self) -> Checked {
+        let is_sound = |disk: &Disk<Model>| !(disk.model.staleness.is_late || disk.model.staleness.has_doubts());
+        let has_copies = self.members.iter().all(|id| self.snapshots.copies.get(id).is_some_and(is_sound));
+        if has_copies && !self.mix.changes_members {
+            self.cover(Case::AllSitesRolledBack, true);
+            self.members.clone().into_iter().try_for_each(|id| self.roll_back(id))?;
+        }
+        Ok(())
+    }
+
+    /// All sites meet, and must then equal their oracles in every key.
+    pub(super) fn heal(&mut self) -> Checked {
+        self.settle()?;
+        self.snapshots.unhealed = None;
+        for id in self.members.clone() {
+            self.shard(id).model.staleness = Staleness::default();
+            self.compare(id)?;
+            self.shard(id).commit(0);
+        }
+        Ok(())
+    }
+
+    /// The writes of a key that a site knows to be removed, among those whose tombstones it may have missed.
+    pub(super) fn old_removals(&self, id: SiteId, key: Key) -> usize {
+        let oracle = &self.sites[&id].shard.model.oracle;
+        self.snapshots.unhealed.map_or(0, |commands| oracle.key(key).removals_up_to(commands))
+    }
+
+    /// After a page, which has brought the oracle `new_removals` of that kind.
+    pub(super) fn note_doubt(&mut self, id: SiteId, key: Key, new_removals: bool) {
+        let (is_healed, is_member) = (self.snapshots.is_healed(), self.members.contains(&id));
+        let staleness = &mut self.shard(id).model.staleness;
+        if (staleness.is_restored && new_removals) || (!is_healed && (staleness.is_late || !is_member)) {
+            staleness.doubtful.insert(key);
+        }
+    }
+}
