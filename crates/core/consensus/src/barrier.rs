@@ -1,5 +1,5 @@
 //! Read barriers: the index that must be applied before a linearizable read is served (ReadIndex, Raft dissertation 6.4).
-//! Barriers that arrive between two rounds share one heartbeat round.
+//! Barriers that arrive between two rounds share one heartbeat round. Answers name their round by its number, so no clock is involved.
 //!
 //! Invariants: `pending = open + in rounds + done + lost <= PENDING_MAX`, and `rounds <= ROUNDS_MAX`.
 

@@ -23,6 +23,8 @@ pub struct Config {
     pub lease: Duration,
     /// Whether a leader shortens its lease and vote guard while its quorum answers quickly.
     pub shortens_lease: bool,
+    /// Whether the lease may stand in for a read barrier. That is safe only if the leader's clock counts all of its pauses.
+    pub lease_reads: bool,
     /// Limit on unacknowledged append messages to one peer. A lagging follower gets this many at once: if a queue drops some, it
     /// rejects the rest and makes little progress.
     pub max_inflight: usize,
@@ -56,6 +58,7 @@ impl Config {
             vote_guard: Duration::from_millis(400),
             lease: Duration::from_millis(300),
             shortens_lease: true,
+            lease_reads: true,
             max_inflight: 8,
             max_message_bytes: 1 << 20,
             max_uncommitted_bytes: 248 << 20,

@@ -14,6 +14,8 @@
 //! earlier by more than clocks drift. Only a leadership transfer bypasses the guard: its start revokes the lease for the rest of
 //! the term.
 //!
+//! A leader whose clock misses a pause keeps its lease beyond the guard. Without `Config::lease_reads`, no read rests on the lease.
+//!
 //! The stamp is compared with readings of the same clock in the same process only: an answer of the same term can
 //! only go to the process that led that term.
 

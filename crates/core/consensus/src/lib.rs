@@ -11,7 +11,7 @@
 //!
 //! This crate replaces these parts of raft-rs with stricter ones:
 //! - **time**: its ticks are never used. Elections, heartbeats, the quorum check and the vote guard are timed here, in
-//!   nanoseconds of a clock that runs through pauses (`clock`);
+//!   nanoseconds of a clock that runs while the process is stopped (`clock`);
 //! - **randomness**: it draws election timeouts from the thread's generator, but it never ticks, so they have no effect;
 //! - **lease reads**: `lease` measures from the moment a message was sent;
 //! - **decoding**: peers' bytes are never parsed with protobuf. Membership changes travel in our own encoding;

@@ -6,7 +6,8 @@
 //!   once the follower has applied i, its safe time is t
 //! ```
 //!
-//! `t` is read from the follower's own monotonic clock, so no two clocks are ever compared.
+//! `t` is read from the follower's own monotonic clock, so no two clocks are ever compared. That clock must count the follower's pauses.
+//! A leader without lease reads sends no marks, so it serves all bounded reads itself, behind read barriers.
 //!
 //! Invariant: the safe time never decreases, except through `reset`.
 

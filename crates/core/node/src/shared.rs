@@ -43,6 +43,8 @@ pub struct ShardHandle {
     term: AtomicU64,
     leaderless_since: AtomicU64,
     lease_until: AtomicU64,
+    /// The end of a lease on which no read may rest.
+    majority_until: AtomicU64,
     tailed_until: AtomicU64,
     quarantined: AtomicBool,
     /// Whether client tracking is on. Shared with the handles that replace this one.
@@ -148,6 +150,7 @@ impl ShardHandle {
             term: AtomicU64::new(0),
             leaderless_since: AtomicU64::new(now.0),
             lease_until: AtomicU64::new(0),
+            majority_until: AtomicU64::new(0),
             tailed_until: AtomicU64::new(0),
             quarantined: AtomicBool::new(false),
             is_tracked: Arc::default(),
@@ -347,10 +350,16 @@ impl ShardHandle {
     }
 
     /// Whether applied state may be served as linearizable at `now`. To be asked at the moment of serving, after
-    /// reading the clock and before reading the data.
+    /// reading the clock and before reading the data. Never true without `consensus::Config::lease_reads`.
     #[must_use]
     pub fn lease_valid(&self, now: Mono) -> bool {
         now.0 < self.lease_until.load(Acquire)
+    }
+
+    /// Whether this replica leads, and a majority has answered it lately by this node's clock. That clock may have missed a pause,
+    /// so no reply may rest on it.
+    pub(crate) fn hears_majority(&self, now: Mono) -> bool {
+        self.lease_valid(now) || now.0 < self.majority_until.load(Acquire)
     }
 
     /// Whether the local replica's applied state may answer a read at `now`. To be asked before the data is read.
@@ -513,6 +522,11 @@ impl ShardHandle {
     /// Publishes the end of the lease; `Mono(0)` revokes it.
     pub fn set_lease(&self, until: Mono) {
         self.lease_until.store(until.0, Release);
+    }
+
+    /// Publishes the end of a lease that counts only for `hears_majority`.
+    pub(crate) fn set_majority_until(&self, until: Mono) {
+        self.majority_until.store(until.0, Release);
     }
 
     /// Publishes how far the local replica has applied.

@@ -53,6 +53,13 @@ const UNITS: &[(&str, &str)] = &[
     ("alerts.slack.url", "alerts.slack."),
     ("alerts.alertmanager.url", "alerts.alertmanager."),
 ];
+/// Settings that belong to no unit, despite their prefix. A node with timings of its own must not lose this protection.
+const OUTSIDE_UNITS: &[&str] = &["raft.lease_reads"];
+
+/// The shared settings that release 0.2.0 does not know. It would refuse to start with one of them in [`INHERITED_FILE`].
+const SINCE_0_3: &[&str] = &["raft.lease_reads"];
+/// Their lines begin with this, so that 0.2.0 takes them for comments after a rollback.
+const SINCE_0_3_MARK: &str = "#0.3+ ";
 
 /// Settings with their values, written as after `--set`.
 pub type Inherited = Vec<(&'static str, String)>;
@@ -76,11 +83,12 @@ fn shared(is_gateway: bool) -> impl Iterator<Item = &'static Setting> {
 /// Whether the operator has set `key`, or the unit that it belongs to.
 fn is_overridden(values: &Values, key: &str) -> bool {
     let mut written = values.settings.iter().filter(|(_, written)| written.origin != Origin::Default);
+    let is_in_unit = |key: &str, prefix: &str| key.starts_with(prefix) && !OUTSIDE_UNITS.contains(&key);
     written
-        .any(|(own, _)| *own == key || UNITS.iter().any(|(head, unit)| own.starts_with(head) && key.starts_with(unit)))
+        .any(|(own, _)| *own == key || UNITS.iter().any(|(head, unit)| is_in_unit(own, head) && is_in_unit(key, unit)))
 }
 
-fn absolute(path: &Path) -> PathBuf {
+pub(super) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
@@ -179,8 +187,23 @@ impl SharedSettings {
 pub fn render_inherited(inherited: &[(&str, String)]) -> String {
     let mut text =
         "# Inherited when this node joined. You may edit this file; the node's own settings override it.\n".to_owned();
-    text.extend(inherited.iter().map(|(key, value)| format!("{key} = {}\n", toml_string(value))));
+    for (key, value) in inherited {
+        if SINCE_0_3.contains(key) {
+            text += "# The next line is in force from release 0.3 on. Earlier releases skip it.\n";
+            text += SINCE_0_3_MARK;
+        }
+        text += &format!("{key} = {}\n", toml_string(value));
+    }
     text
+}
+
+/// The values in a file that [`render_inherited`] wrote.
+pub(super) fn read_inherited_file(path: &Path, report: &mut Report) -> Values {
+    let mut inherited = Values::default();
+    let unmark =
+        |text: String| text.split_inclusive('\n').map(|line| line.trim_start_matches(SINCE_0_3_MARK)).collect();
+    source::read_file(path, unmark, &mut inherited, report);
+    inherited
 }
 
 /// Adds the settings that the node inherited when it joined.
@@ -191,8 +214,7 @@ pub(super) fn read_inherited(values: &mut Values, report: &mut Report) {
     if is_gateway || !typed.flag("join.inherit") || !path.exists() {
         return;
     }
-    let mut inherited = Values::default();
-    source::read_file(&path, &mut inherited, report);
+    let mut inherited = read_inherited_file(&path, report);
     inherited.settings.retain(|key, written| {
         let is_shared = shared(false).any(|setting| setting.key == *key);
         if !is_shared {

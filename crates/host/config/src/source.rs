@@ -68,7 +68,7 @@ pub(super) fn gather(sources: &Sources, report: &mut Report) -> Values {
         values.put(Target::Setting(key), text.clone(), Origin::Default);
     }
     if let Some(path) = &sources.file {
-        read_file(path, &mut values, report);
+        read_file(path, std::convert::identity, &mut values, report);
     }
     let mut environment: Vec<_> = sources.environment.iter().collect();
     environment.sort();
@@ -142,9 +142,10 @@ fn peer_variable(rest: &str) -> Option<Target> {
     target(&format!("peers.{id}.{}", field.to_lowercase()))
 }
 
-pub(super) fn read_file(path: &Path, values: &mut Values, report: &mut Report) {
+/// Reads the settings of a file, whose text `prepare` may change within its lines.
+pub(super) fn read_file(path: &Path, prepare: fn(String) -> String, values: &mut Values, report: &mut Report) {
     let text = match file::read(path) {
-        Ok(text) => text,
+        Ok(text) => prepare(text),
         Err(Unreadable { line, what, remedy }) => {
             values.incomplete = true;
             return report.error(&Origin::File(path.to_owned(), line), what, remedy);

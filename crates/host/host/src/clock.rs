@@ -16,7 +16,8 @@ const READINGS_MAX: usize = 8;
 static CLUSTER_TIME: AtomicI64 = AtomicI64::new(UNKNOWN);
 static HEARS_MAJORITY: AtomicBool = AtomicBool::new(false);
 
-/// The clock that runs through pauses and suspension: leases and timeouts are measured with it.
+/// The clock of leases and timeouts. It runs while the process is stopped and while the machine sleeps, but may stand still while a
+/// hypervisor pauses the machine. `raft.lease_reads = false` is for such machines.
 #[must_use]
 pub fn now() -> Mono {
     Mono(u64::try_from(platform::since_boot().as_nanos()).unwrap_or(u64::MAX))

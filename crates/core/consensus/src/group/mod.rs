@@ -343,6 +343,12 @@ impl<L: OlderEntries> Group<L> {
         if self.is_leader() { self.granted_until() } else { None }
     }
 
+    /// Whether reads may rest on `lease_until`. Otherwise it shows only that a quorum has answered lately.
+    #[must_use]
+    pub fn has_lease_reads(&self) -> bool {
+        self.config.lease_reads
+    }
+
     /// When the lease of the latest term that this replica led expires.
     fn granted_until(&self) -> Option<Mono> {
         if self.lease.is_revoked() {

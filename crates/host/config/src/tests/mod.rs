@@ -1,6 +1,7 @@
 //! Configurations as files, and what is said about them.
 
 mod discovery;
+mod inherited;
 mod roles;
 mod spelling;
 mod topology;

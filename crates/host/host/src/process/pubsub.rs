@@ -10,7 +10,12 @@ impl Node {
     /// Sends published messages to the other nodes that may have a subscriber.
     pub fn publish_to_peers(&self, publications: Vec<Publication>) {
         for publication in publications {
-            let uninterested = self.gateway.hub.uninterested_peers(&publication, clock::now());
+            // A filter lease outlasts its grant if the clock misses a pause, as a leader lease does.
+            let uninterested = if self.config.raft.lease_reads {
+                self.gateway.hub.uninterested_peers(&publication, clock::now())
+            } else {
+                Default::default()
+            };
             self.peers.send_to_all_except(&uninterested, &PeerMessage::Publish(publication));
         }
     }

@@ -140,7 +140,11 @@ impl<D: Disk + Clone> Slot<D> {
             (role, lease) = ((Role::Follower, role.1, None), None);
         }
         // The lease is published first: no read may use the lease of a term that has ended.
-        self.handle.set_lease(lease.unwrap_or_default());
+        if self.group.has_lease_reads() {
+            self.handle.set_lease(lease.unwrap_or_default());
+        } else {
+            self.handle.set_majority_until(lease.unwrap_or_default());
+        }
         self.handle.set_committed(self.group.commit_index());
         let index = self.group.last_index();
         // The last term changes without the last index only after an election, and the log end is queried only while

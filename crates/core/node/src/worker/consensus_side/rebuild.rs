@@ -52,6 +52,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     pub(super) fn stop_group(&mut self, shard: ShardId, now: Mono, out: &mut Vec<ConsensusOutput>) -> Option<Slot<D>> {
         let mut old = self.slots.remove(&shard)?;
         old.handle.set_lease(Mono(0));
+        old.handle.set_majority_until(Mono(0));
         old.handle.clear_leader(self.node, now);
         for token in std::mem::take(&mut old.barriers).into_values() {
             out.push(ConsensusOutput::State(StateEvent::BarrierFailed { shard, token }));

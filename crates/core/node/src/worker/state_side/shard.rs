@@ -453,7 +453,7 @@ impl<R: Clone> Shard<R> {
     /// The fault for a task that timed out in the queue. Under a lease the cluster is healthy, so this shard is
     /// overloaded. After long scripts a missing lease means nothing, because a group without proposals hibernates.
     fn timeout_fault(&self, now: Mono) -> Fault {
-        if self.handle.lease_valid(now) || self.script_delay.is_active(now) {
+        if self.handle.hears_majority(now) || self.script_delay.is_active(now) {
             Fault::Overloaded
         } else {
             Fault::Deadline

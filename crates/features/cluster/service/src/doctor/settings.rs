@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A node that lacks one of these undoes the protection of the others.
-const CRITICAL: [&str; 2] = ["encryption.key", "auth.required"];
+const CRITICAL: [&str; 3] = ["encryption.key", "auth.required", "raft.lease_reads"];
 
 /// One finding for each setting that differs among the reachable nodes.
 pub async fn differences(node: Arc<Node>) -> Vec<Finding> {

@@ -130,8 +130,9 @@ impl<R: Clone> Shard<R> {
             return Ok(false);
         }
         let elapsed = cx.now.since(std::mem::replace(&mut self.tended_at, cx.now));
-        let watched =
-            Watched { elapsed, leads: self.handle.lease_valid(cx.now), written: std::mem::take(&mut self.written) };
+        // A revocation is a log entry, which a deposed leader cannot commit.
+        let leads = self.handle.hears_majority(cx.now);
+        let watched = Watched { elapsed, leads, written: std::mem::take(&mut self.written) };
         let env = self.env(0, 2, cx.wall);
         let limits = self.limits();
         let tended = self.build(cx.rng, |builder, on| builder.tend(on, env, &limits, watched))?;
