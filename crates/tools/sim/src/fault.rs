@@ -51,6 +51,10 @@ pub enum Kind {
     RollingRestart,
     /// A process did nothing for a while.
     Pause,
+    /// The same, while its monotonic clock stood still.
+    UncountedPause,
+    /// After such a pause, a node took itself for the leader of a shard that had a later term.
+    DeposedInPause,
     /// A state side stalled within a step, between taking its inputs and emitting its outputs.
     StuckState,
     /// A consensus side stalled in the same way.
@@ -201,9 +205,12 @@ impl Kind {
         Kind::Salvage,
     ];
 
+    /// The kinds that only the layer `pauses` has.
+    pub const OF_PAUSES: [Kind; 2] = [Kind::UncountedPause, Kind::DeposedInPause];
+
     /// The kinds that every batch must cover.
     pub fn general() -> impl Iterator<Item = Kind> {
-        Kind::VARIANTS.iter().copied().filter(|kind| !Kind::OF_TABLES.contains(kind))
+        Kind::VARIANTS.iter().copied().filter(|kind| !Kind::OF_TABLES.contains(kind) && !Kind::OF_PAUSES.contains(kind))
     }
 
     /// Its name in reports.
@@ -229,6 +236,8 @@ impl Kind {
             Kind::KillInRebuild => "kill during a rebuild",
             Kind::RollingRestart => "rolling restart",
             Kind::Pause => "pause",
+            Kind::UncountedPause => "uncounted pause",
+            Kind::DeposedInPause => "deposed in an uncounted pause",
             Kind::StuckState => "state side stuck in a step",
             Kind::StuckConsensus => "consensus side stuck in a step",
             Kind::LostSector => "unsynced sector lost",

@@ -305,7 +305,9 @@ impl Plan {
         // Without a majority, the time runs on the monotonic clock.
         let drift_ms = (self.shape.drift_ppm_max * HOLDOVER_S_MAX).div_ceil(1000);
         let sync_ms = if self.has(Kind::ClockLeap) || self.has(Kind::AllClocksLeap) { SYNC_ERROR_MS } else { 0 };
-        Duration::from_millis(self.shape.skew_ms_max + steps * CLOCK_STEP_MS_MAX + drift_ms + sync_ms)
+        // The cluster time of a node lags by the pauses that its clock has missed, until it hears a majority.
+        let missed: Duration = self.faults.iter().filter(|f| f.kind == Kind::UncountedPause).map(|f| f.lasts).sum();
+        Duration::from_millis(self.shape.skew_ms_max + steps * CLOCK_STEP_MS_MAX + drift_ms + sync_ms) + missed
     }
 
     /// Without faults: `nodes` nodes, two workers each, under a steady load of four clients for each of `workloads`, for

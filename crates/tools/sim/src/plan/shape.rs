@@ -46,6 +46,8 @@ pub struct Shape {
     pub merge_cold: bool,
     /// See `consensus::Config`.
     pub shortens_lease: bool,
+    /// See `consensus::Config`.
+    pub lease_reads: bool,
     /// Zones in which the nodes are; 0: they have none.
     pub zones: u64,
     /// Whether nodes forward single commands of cluster clients instead of redirecting them. A real node does so only around elections and
@@ -114,6 +116,7 @@ impl Shape {
             merge_bytes: 1 << 20,
             merge_cold: false,
             shortens_lease: true,
+            lease_reads: true,
             zones: 0,
             proxies: false,
             disruptions: None,
@@ -144,6 +147,7 @@ impl Shape {
             merge_bytes: pick(rng, &[2_000, 1 << 20, 1 << 20]),
             merge_cold: false,
             shortens_lease: true,
+            lease_reads: true,
             zones: 0,
             proxies: false,
             disruptions: None,

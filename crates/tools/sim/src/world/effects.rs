@@ -250,7 +250,8 @@ impl World {
             let lease = |id: &NodeId, slot: &super::Slot| {
                 let table = slot.process.as_ref()?.table();
                 let handle = table.shards.get(&shard)?;
-                let valid = handle.lease_valid(slot.mono(now)) && !handle.is_quarantined();
+                // A clock that has missed a pause keeps no lease safe. The clients' histories show whether one was used.
+                let valid = handle.lease_valid(slot.mono(now)) && !handle.is_quarantined() && slot.has_true_clock();
                 Some(LeaseView { node: *id, term: handle.term(), valid })
             };
             nodes.iter().filter_map(|(id, slot)| lease(id, slot)).collect()
@@ -396,7 +397,7 @@ impl World {
         let Some(mut process) = slot.process.take() else { return };
         process.append_unsynced(&mut self.disks);
         drop(process);
-        slot.paused = false;
+        slot.unpause(self.now);
         slot.doom = None;
         slot.deferred.clear();
         let lost = slot.disks.crash(&mut self.disks);

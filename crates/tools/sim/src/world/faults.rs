@@ -50,6 +50,7 @@ impl World {
             | Kind::KillInRebuild
             | Kind::RollingRestart
             | Kind::Pause
+            | Kind::UncountedPause
             | Kind::StuckState
             | Kind::StuckConsensus => self.process_fault(number, fault),
             Kind::ClockLeap | Kind::AllClocksLeap => self.leap(fault),
@@ -202,7 +203,7 @@ impl World {
                 if slot.paused {
                     return false;
                 }
-                slot.paused = true;
+                slot.pause(kind != Kind::UncountedPause, self.now);
                 self.after(lasts, Event::Resume(node));
                 return true;
             }
@@ -314,10 +315,13 @@ impl World {
     }
 
     pub(super) fn resume(&mut self, id: NodeId) {
-        let Some(slot) = self.nodes.get_mut(&id) else { return };
-        if !std::mem::take(&mut slot.paused) {
-            return;
+        let Some(slot) = self.nodes.get(&id).filter(|slot| slot.paused) else { return };
+        let is_deposed = slot.is_frozen() && self.processes().any(|other| slot.is_deposed_at(id, other));
+        if is_deposed {
+            self.counts.hit(Kind::DeposedInPause);
         }
+        let Some(slot) = self.nodes.get_mut(&id) else { return };
+        slot.unpause(self.now);
         for event in std::mem::take(&mut slot.deferred) {
             self.after(Duration::ZERO, event);
         }

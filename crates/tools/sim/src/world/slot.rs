@@ -6,7 +6,7 @@ use crate::node::{Disks, SimNode};
 use crate::plan::Shape;
 use cluster::ClusterVersion;
 use std::time::Duration;
-use stdx::{Mono, Rng, ShardId, WallMs, WallOffset};
+use stdx::{Mono, NodeId, Rng, ShardId, WallMs, WallOffset};
 
 /// Wall clocks start here, in milliseconds since 1970.
 pub const EPOCH_MS: u64 = 1_700_000_000_000;
@@ -83,6 +83,9 @@ pub struct Slot {
     /// Added to each step of the state side.
     pub slow_engine: Duration,
     uptime: u64,
+    /// Since when the monotonic clock stands still, and for how long it did before.
+    frozen_at: Option<Mono>,
+    missed_ns: u64,
     drift_ppm: i64,
     /// The error of the wall clock.
     pub wall_offset_ms: i64,
@@ -117,6 +120,8 @@ impl Slot {
             stuck: Stuck::default(),
             slow_engine: Duration::ZERO,
             uptime: rng.below(UPTIME_S_MAX) * 1_000_000_000,
+            frozen_at: None,
+            missed_ns: 0,
             drift_ppm,
             wall_offset_ms,
             leap_ms: 0,
@@ -125,8 +130,38 @@ impl Slot {
 
     /// The node's monotonic clock when the world's says `now`.
     pub fn mono(&self, now: Mono) -> Mono {
+        let now = Mono(self.frozen_at.unwrap_or(now).0 - self.missed_ns);
         let drift = i128::from(now.0) * i128::from(self.drift_ppm) / 1_000_000;
         Mono((i128::from(now.0) + drift) as u64 + self.uptime)
+    }
+
+    /// Pauses the process. Unless the pause `is_counted`, the monotonic clock stands still, too.
+    pub fn pause(&mut self, is_counted: bool, now: Mono) {
+        (self.paused, self.frozen_at) = (true, (!is_counted).then_some(now));
+    }
+
+    /// Ends a pause, if there is one.
+    pub fn unpause(&mut self, now: Mono) {
+        self.paused = false;
+        self.missed_ns += self.frozen_at.take().map_or(0, |since| now.0 - since.0);
+    }
+
+    /// Whether the monotonic clock stands still.
+    pub fn is_frozen(&self) -> bool {
+        self.frozen_at.is_some()
+    }
+
+    /// Whether the monotonic clock has counted all time so far.
+    pub fn has_true_clock(&self) -> bool {
+        !self.is_frozen() && self.missed_ns == 0
+    }
+
+    /// Whether its process takes itself for the leader of a shard of which `other` knows a later term.
+    pub fn is_deposed_at(&self, id: NodeId, other: &SimNode) -> bool {
+        let Some(process) = &self.process else { return false };
+        let (own, theirs) = (process.table(), other.table());
+        let mut led = own.shards.values().filter(|shard| shard.leader() == Some(id));
+        led.any(|shard| theirs.shards.get(&shard.id).is_some_and(|known| known.term() > shard.term()))
     }
 
     /// The wall clock of its machine.

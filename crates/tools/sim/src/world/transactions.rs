@@ -24,7 +24,8 @@ impl World {
 
     /// The counters of the disruptor, the restorer, and the replicas that are left.
     pub fn transaction_cases(&self) -> Cases {
-        if !self.plan.has_transactions() {
+        // The layer `pauses` has too few plans with transactions to meet every case.
+        if !self.plan.has_transactions() || !self.plan.shape.lease_reads {
             return Cases::new();
         }
         let mut cases = self.disruptor.cases.clone();
