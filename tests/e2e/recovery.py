@@ -31,6 +31,7 @@ def explained(report, system):
     said = order(system, 0, "recover", *LOST)[1]
     print(said)
     report.check("with what is lost", "Acknowledged writes" in said and "Nothing was changed" in said, said)
+    report.check("without a grown namespace, no transaction is torn", "torn" not in said, said)
     emptied = re.findall(r"(\d+)-(\d+) +EMPTY", said)
     report.equal("one shard has no replica left", len(emptied), 1)
     return range(int(emptied[0][0]), int(emptied[0][1]) + 1)

@@ -7,6 +7,7 @@
 //! This can lose acknowledged writes: entries that only the lost nodes had are gone, and all entries of a recovery source count
 //! as committed. So it never happens automatically.
 
+use crate::NamespaceId;
 use crate::admin_command::Refusal;
 use crate::map::{ClusterMap, ShardRecord};
 use crate::version::Feature;
@@ -38,6 +39,40 @@ pub struct Recovery {
     pub recovery_sources: BTreeMap<u32, (u64, LogEnd)>,
     /// Shards without a surviving replica.
     pub emptied: BTreeSet<u32>,
+}
+
+/// The shards of a grown namespace in which a recovery may leave parts of transactions.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TornShards {
+    /// Those that may lose their part.
+    pub recovered: Vec<u32>,
+    /// Those that lose all their data.
+    pub emptied: Vec<u32>,
+    /// Those that keep the parts that they have installed. They abort the prepared ones whose commit record is lost.
+    pub intact: Vec<u32>,
+}
+
+impl Recovery {
+    /// Where it may tear transactions: in each grown namespace that loses some of its data, but not all. No site is grown.
+    #[must_use]
+    pub fn torn(&self, map: &ClusterMap) -> BTreeMap<NamespaceId, TornShards> {
+        let mut torn = BTreeMap::<NamespaceId, TornShards>::new();
+        for (shard, record) in map.shards.iter().filter(|(_, record)| !record.is_hidden()) {
+            let shards = torn.entry(record.namespace).or_default();
+            if self.recovery_sources.contains_key(shard) {
+                shards.recovered.push(*shard);
+            } else if self.emptied.contains(shard) {
+                shards.emptied.push(*shard);
+            } else {
+                shards.intact.push(*shard);
+            }
+        }
+        torn.retain(|namespace, TornShards { recovered, emptied, intact }| {
+            let loses_part = !recovered.is_empty() || (!emptied.is_empty() && !intact.is_empty());
+            loses_part && map.is_grown(*namespace)
+        });
+        torn
+    }
 }
 
 /// Plans a recovery with only these survivors.
@@ -170,6 +205,28 @@ mod tests {
         assert_eq!(replicas, [(2, vec![1, 2]), (3, vec![2]), (5, vec![1]), (6, vec![1, 2]), (7, vec![1, 2])]);
         assert_eq!(left.shards[&7].slots, map.shards[&4].slots);
         assert!(left.is_gone(ShardId(4)) && left.founded().eq(map.founded()));
+    }
+
+    #[test]
+    fn transactions_are_torn_where_a_grown_namespace_loses_a_part() {
+        let ungrown = map(&["", "", ""]);
+        let mut grown = ungrown.clone();
+        let (namespace, second) = (grown.shards[&1].namespace, 100);
+        grown.shards.get_mut(&1).unwrap().slots.end = 999;
+        let slots = crate::SlotRange { start: 1_000, ..crate::SlotRange::ALL };
+        grown.shards.insert(second, ShardRecord::new(namespace, slots, vec![1, 2, 3]));
+        grown.next_shard = second + 1;
+        let torn = |map: &ClusterMap, recovered: &[u32], emptied: &[u32]| {
+            let recovery_sources = recovered.iter().map(|shard| (*shard, (1, LogEnd::default()))).collect();
+            let torn = Recovery { recovery_sources, emptied: emptied.iter().copied().collect() }.torn(map);
+            Vec::from_iter(torn.into_iter().map(|(id, shards)| (id, [shards.recovered, shards.emptied, shards.intact])))
+        };
+        assert_eq!(torn(&grown, &[1, 2], &[]), [(namespace, [vec![1], vec![], vec![second]])]);
+        assert_eq!(torn(&grown, &[], &[second]), [(namespace, [vec![], vec![second], vec![1]])]);
+        assert_eq!(torn(&grown, &[1, second], &[]), [(namespace, [vec![1, second], vec![], vec![]])]);
+        assert!(torn(&grown, &[], &[1, second]).is_empty(), "nothing is left of any transaction");
+        assert!(torn(&grown, &[0, 2], &[3]).is_empty(), "other layouts have no transactions across shards");
+        assert!(torn(&ungrown, &[1], &[]).is_empty());
     }
 
     #[test]

@@ -48,6 +48,7 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
     let sizes: BTreeMap<u32, u64> = sizes.iter().filter_map(|shard| Some((shard.shard, shard.bytes?))).collect();
     if !as_json {
         print(&explain(&map, &args.nodes, &recovery, &sizes));
+        print(&explain_torn(&map, &recovery));
         sites.iter().for_each(|change| print(&format!("{change}\n\n")));
     }
     let is_done = !args.confirm.dry_run && (confirmation.args.yes || confirmation.asks());
@@ -115,7 +116,7 @@ fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery, sizes: &BTreeMap
             None if recovery.emptied.contains(shard) => "EMPTY: no replica is left".to_owned(),
             None => continue,
         };
-        let namespace = map.namespaces.get(&record.namespace).map_or("", |namespace| &namespace.name);
+        let namespace = name(map, record.namespace);
         rows.push(row([
             &format!("s{shard}"),
             &map.site(record.namespace)
@@ -138,6 +139,35 @@ fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery, sizes: &BTreeMap
          Acknowledged writes that only {lost} had are lost, and writes that were never acknowledged may take effect.\n\
          Revisions and fencing tokens may be given out a second time. An emptied etcd namespace has no users, and is open to all.\n\
          {lost} must never start again with their data: together they would be a second cluster.\n\n"
+    )
+}
+
+fn name(map: &ClusterMap, namespace: u32) -> &str {
+    map.namespaces.get(&namespace).map_or("", |record| &record.name)
+}
+
+/// The warning about transactions across shards; empty if the recovery tears none.
+fn explain_torn(map: &ClusterMap, recovery: &Recovery) -> String {
+    let torn = recovery.torn(map);
+    if torn.is_empty() {
+        return String::new();
+    }
+    let list = |shards: &[u32]| if shards.is_empty() { "-".to_owned() } else { names('s', shards) };
+    let mut rows = vec![row([&"namespace", &"recovered", &"emptied", &"intact"])];
+    for (namespace, shards) in &torn {
+        rows.push(row([
+            &name(map, *namespace),
+            &list(&shards.recovered),
+            &list(&shards.emptied),
+            &list(&shards.intact),
+        ]));
+    }
+    format!(
+        "Transactions may be torn on these shards:\n\n{}\n\n\
+         A command, transaction or script that wrote to several of them may keep only some of its writes.\n\
+         The intact shards are affected too: they keep their part of what the others lose.\n\
+         Afterwards, check the data that spans shards, or restore the namespace from a backup.\n\n",
+        align(&rows).join("\n")
     )
 }
 
@@ -197,5 +227,20 @@ fn to_json(map: &ClusterMap, lost: &BTreeSet<u64>, recovery: &Recovery, done: bo
         let namespace = map.shards.get(shard).and_then(|record| map.namespaces.get(&record.namespace));
         *shards_by_namespace.entry(namespace.map_or("", |namespace| &namespace.name)).or_default() += 1;
     }
-    json!({ "lost_nodes": lost, "shards_by_namespace": shards_by_namespace, "recovered": recovered.collect::<Value>(), "emptied": recovery.emptied, "done": done })
+    let torn = recovery.torn(map).into_iter().map(|(namespace, shards)| {
+        json!({
+            "namespace": name(map, namespace),
+            "recovered": shards.recovered,
+            "emptied": shards.emptied,
+            "intact": shards.intact,
+        })
+    });
+    json!({
+        "lost_nodes": lost,
+        "shards_by_namespace": shards_by_namespace,
+        "recovered": recovered.collect::<Value>(),
+        "emptied": recovery.emptied,
+        "torn_transactions": torn.collect::<Value>(),
+        "done": done,
+    })
 }
