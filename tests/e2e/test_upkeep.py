@@ -14,7 +14,7 @@ from .harness.alerting import Receiver
 from .harness.cluster import BINARY, READY_SECONDS, ROOT
 from .harness.encrypted import SMALL_FILES, EncryptedNodes, contents
 from .harness.production import POLICIES, Operator, Production, commands
-from .harness.upkeep import ENCRYPTION, NODES, TLS
+from .harness.upkeep import ENCRYPTION, NODES, TLS, assert_fails
 
 USAGE, REFUSED = 2, 6
 
@@ -24,12 +24,6 @@ def operator() -> Iterator[Operator]:
     with Operator() as user:
         user.environment |= {"POLDER_ENCRYPTION_CHECK_INTERVAL": "1s", "POLDER_ALERTS_INTERVAL": "300ms"}
         yield user
-
-
-def assert_fails(operator: Operator, command: str, code: int, text: str) -> None:
-    done = operator.attempt(command)
-    said = done.stdout + done.stderr
-    assert (done.returncode, text in said) == (code, True), said
 
 
 def test_a_replacement_works_like_the_node_that_it_replaces(operator: Operator) -> None:
@@ -52,7 +46,7 @@ def test_a_replacement_works_like_the_node_that_it_replaces(operator: Operator) 
         operator.start("n4", join)
         cluster.wait_ready(4)
         assert re.search(r"Problem: node 3 is missing: [^\\]*\n", operator.attempt("polder backup kit").stdout)
-        remove = " && ".join(f"{{ {line}\n}}" for line in commands(NODES, "Replace or change a node"))
+        remove = " && ".join(f"{{ {line}\n}}" for line in commands(NODES, "Remove a node", {" 4": " 3"}))
         proc.wait_for("the repair", lambda: operator.attempt(remove).returncode == 0, 180, 1)
         assert upkeep.findings(cluster, "settings-differ") == []
         assert "join.token" not in operator.run("polder backup kit --out kit")

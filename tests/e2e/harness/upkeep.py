@@ -1,13 +1,17 @@
 """Steps that the tests of keys, certificates and joining share."""
 
 import json
+import re
 import ssl
 from typing import Any
 
+import redis
+
 from . import proc
-from .production import Production, commands
+from .production import Operator, Production, commands
 
 NODES = "docs/operate/nodes.md"
+REPLACE = "Replace or change a node"
 ENCRYPTION = "docs/secure/encryption.md"
 TLS = "docs/secure/tls.md"
 LISTENERS = ("redis", "redis_cluster", "peer", "http", "etcd", "consul", "dns")
@@ -26,6 +30,59 @@ def join_command(cluster: Production, number: int) -> str:
     create, join = commands(NODES, "Add a node", places)
     ports = " ".join(f"--set listen.{kind}=127.0.0.1:{cluster.port(kind, number)}" for kind in LISTENERS)
     return f"env {join.replace('…', cluster.operator.run(create).split()[0])} {ports}"
+
+
+def assert_fails(operator: Operator, command: str, code: int, text: str) -> None:
+    done = operator.attempt(command)
+    said = done.stdout + done.stderr
+    assert (done.returncode, text in said) == (code, True), said
+
+
+def without_token(join: str) -> str:
+    return re.sub(r"POLDER_JOIN_TOKEN=\S+", "", join)
+
+
+def _replacement(operator: Operator, number: int, member: str, flags: str = "") -> str:
+    """The manual's command that replaces a stopped node, run in a folder that the operator cannot write."""
+    places = {"db1.example": member, "/var/lib/polder": operator.home / f"n{number}", "node 3": f"node {number}{flags}"}
+    _, create, join = commands(NODES, REPLACE, places)
+    token = proc.wait_for(f"node {number} to count as stopped", lambda: operator.attempt(create).stdout, every=0.2)
+    return f"env -C / {join.replace('…', token.strip())}"
+
+
+def replace_command(cluster: Production, number: int, place: int) -> str:
+    """The command that replaces a node, with the ports of node `place`."""
+    ports = " ".join(f"--set listen.{kind}=127.0.0.1:{cluster.port(kind, place)}" for kind in LISTENERS)
+    return f"{_replacement(cluster.operator, number, f'127.0.0.1:{cluster.port(LISTENERS[2])}')} {ports}"
+
+
+def replace_disks_without_tls(operator: Operator, host: str) -> None:
+    """A node joins another at `host`, and gets new disks: with its old token, with none, and with one that replaces it."""
+    ports = Production(operator)
+    member, http = f"{host}:{ports.port('peer')}", f" --http {host}:{ports.port('http')}"
+    first, second = (" ".join(f"--set listen.{k}={host}:{ports.port(k, n)}" for k in LISTENERS) for n in (1, 2))
+
+    def run(number: int, command: str) -> None:
+        operator.start(f"n{number}", command)
+        status = f"polder status --json --http {host}:{ports.port('http', number)}"
+        proc.wait_for("readiness", lambda: json.loads(operator.attempt(status).stdout).get("ready"), every=0.2)
+
+    run(1, f"polder start --set data_dir=n1 --set cluster=plain --set protected_mode=false {first}")
+    # Shards have one replica, which must not move to a disk that is about to be lost.
+    operator.run(f"polder cluster admission token{http}; polder cluster pause{http}")
+    create, join = commands(NODES, "Add a node", {"db1.example": member, "/var/lib/polder": operator.home / "n2"})
+    join = f"env -C / {join.replace('…', operator.run(create + http).strip())} {second}"
+    run(2, join)
+    with redis.Redis(host, ports.port("redis")) as client:
+        client.set("kept", "value")
+    for disk, command in enumerate((join, f"{without_token(join)} --set node=2 --set cluster=plain", None)):
+        operator.kill("n2")
+        operator.run(f"mv n2 old-disk-{disk}")
+        run(2, command or f"{_replacement(operator, 2, member, http)} {second}")
+        with redis.Redis(host, ports.port("redis", 2)) as client:
+            assert client.get("kept") == b"value"
+    operator.kill("n2")
+    run(2, without_token(join))
 
 
 def alert(cluster: Production, rule: str) -> str:

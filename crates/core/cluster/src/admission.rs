@@ -1,11 +1,12 @@
 //! Admission of new nodes: single-use join tokens, and one reusable join token for gateways.
 //!
 //! The cluster map stores a token's digest and state, so one log entry both admits a node and uses up its token. If two nodes
-//! present the same token, the log orders them.
+//! present the same token, the log orders them. A token for the ID of a member admits the node that replaces it.
 
 use crate::admin_command::{AdminCommand, NODES_MAX, Refusal};
 use crate::identity::IdentityError;
 use crate::map::{ClusterMap, NodeRecord};
+use crate::version::Feature;
 use access::Digest;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -142,6 +143,9 @@ pub struct Invitation {
     /// The pin of the CAs when it was created. It gets no certificate from others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
+    /// Whether it was created for a member, to replace that node or its disk. Needs `Feature::Lineage`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaces: bool,
 }
 
 pub(crate) fn is_zero<N: PartialEq + Default>(number: &N) -> bool {
@@ -151,7 +155,7 @@ pub(crate) fn is_zero<N: PartialEq + Default>(number: &N) -> bool {
 impl Invitation {
     /// An unused token.
     pub(crate) fn new(digest: &str, until_ms: u64, ca: &Option<String>) -> Invitation {
-        Invitation { digest: digest.to_owned(), until_ms, used_by: 0, key: None, ca: ca.clone() }
+        Invitation { digest: digest.to_owned(), until_ms, used_by: 0, key: None, ca: ca.clone(), replaces: false }
     }
 
     /// Whether it is unused and has not expired.
@@ -244,6 +248,18 @@ pub struct Applicant {
 }
 
 impl Applicant {
+    /// Drops a join token that has no part in the application, which is then that of a member that lost its data. Such a member keeps
+    /// the command that it joined with, and needs no token at its own addresses. No token replaces a node that `runs`.
+    #[must_use]
+    pub fn without_needless_token(self, map: &ClusterMap, runs: bool, now: WallMs) -> Applicant {
+        let token = self.token.as_ref().filter(|token| token.node == self.node);
+        let Some((token, known)) = token.zip(map.nodes.get(&self.node)) else { return self };
+        let invitation = map.admission.tokens.get(&self.node).filter(|known| known.digest == token.digest());
+        let replaces = invitation.is_some_and(|invitation| invitation.replaces && invitation.is_open(now));
+        let is_needless = if replaces { runs } else { known.addresses().eq(self.record.addresses()) };
+        if is_needless { Applicant { token: None, ..self } } else { self }
+    }
+
     /// The admin command that admits the applicant; `None` if the map's record of it, `known`, has its addresses. `runs` says
     /// whether a process of that node is reachable.
     ///
@@ -285,7 +301,7 @@ impl ClusterMap {
         Ok(())
     }
 
-    /// Stores the join token of a future node.
+    /// Stores the join token of a future node. With `renew`, that may be the replacement of a member with data.
     pub(crate) fn invite(
         &mut self,
         node: u64,
@@ -296,13 +312,17 @@ impl ClusterMap {
         if node == 0 || node > NODE_MAX {
             return Err(Refusal::NoNode(node));
         }
-        if self.nodes.contains_key(&node) {
+        let replaces = self.nodes.contains_key(&node);
+        if replaces && (!renew || self.is_gateway(node)) {
             return Err(Refusal::NumberTaken(node));
+        }
+        if replaces && !self.cluster_version.allows(Feature::Lineage) {
+            return Err(Refusal::NoReplacementYet(node));
         }
         if Digest::parse(invitation.digest.as_bytes()).is_none() {
             return Err(Refusal::NoDigest);
         }
-        self.admission.invite(node, invitation, renew, now)
+        self.admission.invite(node, Invitation { replaces, ..invitation }, renew, now)
     }
 
     /// Admits a node with a join token, and uses up the token unless it is for gateways.
@@ -322,7 +342,7 @@ impl ClusterMap {
             return self.admit(node, record);
         }
         let is_new = self.admission.redeem(node, token, directory, now)?;
-        if is_new && self.nodes.contains_key(&node) {
+        if is_new && self.nodes.contains_key(&node) && !self.admission.tokens[&node].replaces {
             return Err(Refusal::NumberTaken(node));
         }
         self.admit(node, record)
@@ -333,7 +353,7 @@ impl ClusterMap {
 mod tests {
     use super::*;
     use crate::testing::{map, node};
-    use crate::version::{ClusterVersion, Feature};
+    use crate::version::ClusterVersion;
 
     const NOW: WallMs = WallMs(1_700_000_000_000);
     const MINUTE_MS: u64 = 60_000;
@@ -446,12 +466,31 @@ mod tests {
     }
 
     #[test]
+    fn a_token_for_a_member_admits_its_replacement_once() {
+        let (map, token) = (map(&["", "", ""]), token(3, 1));
+        let early = ClusterMap { cluster_version: ClusterVersion(Feature::Lineage as u32 - 1), ..map.clone() };
+        assert_eq!(invite(&early, &token, true), Err(Refusal::NoReplacementYet(3)));
+        let invited = invite(&map, &token, true).unwrap();
+        let apply = |map: &ClusterMap, host, directory, runs| {
+            let applicant = Applicant { node: 3, record: node(host, ""), directory, token: Some(token.clone()) };
+            applicant.without_needless_token(map, runs, NOW).order(map.nodes.get(&3), runs)
+        };
+        assert_eq!(apply(&invited, 9, 77, true), Err(IdentityError::Runs(3)));
+        let replaced = invited.after_at(&apply(&invited, 9, 77, false).unwrap().unwrap(), NOW).unwrap().unwrap();
+        assert_eq!((replaced.nodes[&3].peer.as_str(), &replaced.shards), ("n9:1", &map.shards));
+        let elsewhere = apply(&replaced, 8, 78, false).unwrap().unwrap();
+        assert_eq!(replaced.after_at(&elsewhere, NOW), Err(Refusal::TokenUsed(3)));
+        assert_eq!(apply(&replaced, 9, 78, false), Ok(None), "the same command, with another disk");
+        assert_eq!(apply(&replaced, 9, 78, true), Err(IdentityError::Runs(3)));
+    }
+
+    #[test]
     fn two_operators_get_tokens_for_two_nodes() {
         let map = map(&["", "", ""]);
         assert_eq!(map.next_node(NOW), 4);
         let invited = invite(&map, &token(4, 1), false).unwrap();
         assert_eq!(invite(&invited, &token(4, 2), false), Err(Refusal::NumberTaken(4)));
-        assert_eq!(invite(&invited, &token(3, 2), true), Err(Refusal::NumberTaken(3)), "it is a node");
+        assert_eq!(invite(&invited, &token(3, 2), false), Err(Refusal::NumberTaken(3)), "it is a node");
         assert_eq!((invited.next_node(NOW), invited.next_node(WallMs(NOW.0 + MINUTE_MS))), (5, 4));
     }
 

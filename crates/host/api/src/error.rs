@@ -228,7 +228,7 @@ impl From<&Refusal> for Error {
             TooManyNamespaces | TooManyKeyspaces | TooManyNodes | TooManyShards | TooManyTokens => {
                 ErrorCode::LimitExceeded
             }
-            NotYet(_) | UnknownVersion(_) => ErrorCode::UpgradeRequired,
+            NotYet(_) | NoReplacementYet(_) | UnknownVersion(_) => ErrorCode::UpgradeRequired,
             Splitting(_) | MayBeNeeded(_) | EngineUnknown(_) => ErrorCode::ChangeInProgress,
             _ => ErrorCode::Conflict,
         };

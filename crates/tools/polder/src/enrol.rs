@@ -17,7 +17,7 @@ use std::path::Path;
 use std::time::Duration;
 use stdx::Backoff;
 use tls::issue::{self, Existing, Pin};
-use tls::{Authorities, Files, pem};
+use tls::{Authorities, Certificate, Files, pem};
 
 /// The pauses before a member that is down or has no leader is asked again.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
@@ -52,7 +52,9 @@ pub fn run(config: &Config) -> Result<(), Failure> {
         }
     }
     write_public(&files.cert, &issued.certificate)?;
-    eprintln!("polder: {address} signed a certificate for {}: {}", request.hosts.join(", "), files.cert.display());
+    let leaf = pem::certificates(issued.certificate.as_bytes()).and_then(|chain| Certificate::parse(&chain[0]));
+    let hosts = leaf.map_or(request.hosts, |leaf| leaf.hosts).join(", ");
+    eprintln!("polder: {address} signed a certificate for {hosts}: {}", files.cert.display());
     Ok(())
 }
 
@@ -72,7 +74,7 @@ fn signing_request(key: &Path) -> Result<String, Failure> {
     Ok(issue::signing_request(&pem::load(key, pem::private_key)?)?)
 }
 
-/// The hosts that the node announces, and those by which its own machine reaches it.
+/// The hosts that the node announces, and those by which its own machine reaches it. The member adds the names that all nodes share.
 fn hosts(config: &Config) -> Vec<String> {
     let own = &config.advertise;
     let announced = [&own.peer, &own.redis, &own.redis_cluster, &own.http, &own.etcd].into_iter();

@@ -3,9 +3,11 @@
 
 use crate::cli::{EXIT_FAILED, EXIT_USAGE, JoinArgs};
 use crate::discovery_ports;
+use crate::ports::Ports;
 use crate::start::{load, serve, with_environment};
 use crate::written::Written;
-use server::config::{Config, Sources};
+use server::Owner;
+use server::config::Sources;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::process::ExitCode;
@@ -35,14 +37,33 @@ pub fn run(args: &JoinArgs) -> ExitCode {
     if !sources.assumed.is_empty() && !is_secure(&sources) {
         sources.assumed.push(("protected_mode", "false".to_owned()));
     }
+    let is_member = assume_identity(args, &mut sources);
     let warnings = assume_discovery(args, &mut sources);
     let Some(mut config) = load(sources) else { return EXIT_USAGE.into() };
     config.warnings.extend(warnings);
-    if config.join.token.is_none() && !config.is_gateway() {
-        eprintln!("polder: a node joins with a token: `polder cluster token` makes one, on any node of the cluster");
+    if config.join.token.is_none() && !config.is_gateway() && !is_member {
+        eprintln!(
+            "polder: a node joins with a token\n    `polder cluster token` makes one for a new node, and \
+             `polder cluster token --node N` one to replace node N or its disk"
+        );
         return EXIT_USAGE.into();
     }
     serve(config)
+}
+
+/// Without a token, takes the node's ID and cluster from its data directory. Returns whether they are known without a token.
+fn assume_identity(args: &JoinArgs, sources: &mut Sources) -> bool {
+    // The caller reports a configuration that cannot be read.
+    let Ok(written) = Written::read(&args.config) else { return false };
+    if args.token.is_some() || written.get("join.token").is_some() || written.get("role") == Some("gateway") {
+        return false;
+    }
+    let data_dir = server::config::data_dir_of(&with_environment(sources.clone())).ok();
+    let Some(owner) = data_dir.and_then(|dir| Owner::latest(&dir)) else {
+        return written.has("node") && written.has("cluster");
+    };
+    sources.assumed.extend([("node", owner.node.to_string()), ("cluster", owner.cluster)]);
+    true
 }
 
 /// Turns the Consul and DNS ports on, unless a file configures the node. Returns warnings about those that stay off.
@@ -80,18 +101,8 @@ fn source_address(member: SocketAddr) -> io::Result<IpAddr> {
 
 /// The default listeners if the cluster is on other machines: on the address at which they reach this one.
 fn assumed(own: IpAddr) -> Vec<(&'static str, String)> {
-    let Some(Config { listen, .. }) = server::config::load(&Sources::default()).ok().filter(|_| !own.is_loopback())
-    else {
-        return Vec::new();
-    };
-    let listeners = [
-        ("listen.redis", listen.redis),
-        ("listen.redis_cluster", listen.redis_cluster),
-        ("listen.peer", listen.peer),
-        ("listen.http", listen.http),
-        ("listen.etcd", listen.etcd),
-    ];
-    listeners.map(|(key, address)| (key, SocketAddr::new(own, address.port()).to_string())).into()
+    let listeners = Ports::DEFAULT.listeners().filter(|_| !own.is_loopback());
+    listeners.map(|(key, port)| (key, SocketAddr::new(own, port).to_string())).collect()
 }
 
 #[cfg(test)]

@@ -39,6 +39,13 @@ impl Ports {
         [("redis", redis), ("redis_cluster", redis_cluster), ("peer", peer), ("http", http), ("etcd", etcd)]
     }
 
+    /// Each with the full key of its listener.
+    pub fn listeners(self) -> impl Iterator<Item = (&'static str, u16)> {
+        ["listen.redis", "listen.redis_cluster", "listen.peer", "listen.http", "listen.etcd"]
+            .into_iter()
+            .zip(self.all())
+    }
+
     /// The Redis port first.
     pub fn all(self) -> [u16; 5] {
         self.named().map(|(_, port)| port)

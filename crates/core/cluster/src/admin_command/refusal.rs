@@ -157,8 +157,8 @@ pub enum Refusal {
     TokenUnknown(u64),
     /// A join token admits one data directory.
     #[error(
-        "this token has already admitted node {0}, and is valid for one data_dir: if node {0} lost its data, start \
-         it without a token; a new node needs another one, which `polder cluster token` makes"
+        "this token has already admitted node {0}: `polder cluster token --node {0}` makes one to replace that node or \
+         its disk, and `polder cluster token` one for a new node"
     )]
     TokenUsed(u64),
     /// A token gets certificates for one key.
@@ -173,6 +173,13 @@ pub enum Refusal {
     /// A node or an open join token has the number.
     #[error("node {0} exists, or is joining with another token; a new node needs another ID")]
     NumberTaken(u64),
+    /// The cluster version does not allow a join token for a member.
+    #[error(
+        "node {0} exists, and a token replaces a node only from cluster version {version}: finish the upgrade, or add a \
+         new node and remove this one",
+        version = Feature::Lineage as u32
+    )]
+    NoReplacementYet(u64),
     /// The digest is malformed.
     #[error("a token is identified by its SHA-256, in 64 hexadecimal digits")]
     NoDigest,

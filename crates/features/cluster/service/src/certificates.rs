@@ -1,5 +1,6 @@
 //! Certificates for joining nodes. The join token is the only credential of these operations.
 
+use crate::certificate_names;
 use api::{CaBundle, CertificateRequest, Error, ErrorCode, NodeCertificate, Operation, parse_body};
 use cluster::{AdminCommand, Refusal};
 use config::{TlsSettings, parse_token};
@@ -10,6 +11,8 @@ use host::admin::{recording, unready_reasons};
 use host::control::commands;
 use host::tasks::blocking;
 use serde_json::json;
+use std::net::IpAddr;
+use std::sync::Arc;
 use tls::issue::{Authority, IssueError, NODE_LIFETIME, Pin, Validity, bundle_pem, request_key};
 use tls::{Authorities, Certificate, pem};
 
@@ -57,7 +60,7 @@ pub async fn check_token(node: &Node, caller: &Caller, body: &[u8]) -> Result<()
 }
 
 /// Signs a joining node's key. The certificate leaves this node only after the cluster has bound the token to that key.
-pub async fn issue(node: &Node, request: CertificateRequest) -> Result<NodeCertificate, Error> {
+pub async fn issue(node: &Arc<Node>, mut request: CertificateRequest, from: IpAddr) -> Result<NodeCertificate, Error> {
     let command = certify(&request)?;
     // Replacing the CA is the remedy for a break-in, so it must also lock out the tokens that an intruder has seen.
     let pin = Pin::of_bundle(&authorities(node).await?).to_string();
@@ -67,6 +70,8 @@ pub async fn issue(node: &Node, request: CertificateRequest) -> Result<NodeCerti
         let why = "the token was created before the cluster's CAs changed; create another";
         return Err(Error::new(ErrorCode::InvalidJoinToken, why));
     }
+    let joining = parse_token(request.token.trim()).map_or(0, |(token, _)| token.node);
+    request.hosts = certificate_names::for_joining(node, joining, &request.hosts, from).await?;
     let (settings, hosts) = (node.config.tls.clone(), request.hosts.join(","));
     // Signing comes first, so that a mistake in the request does not spend the token.
     let issued = blocking(move || sign(&settings, &request)).await?;

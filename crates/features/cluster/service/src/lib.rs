@@ -2,6 +2,7 @@
 //!
 //! Not here: the rules of placement and of the cluster map (`cluster`).
 
+mod certificate_names;
 mod certificates;
 mod check;
 mod damage;
@@ -35,6 +36,7 @@ pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
     node.serve_call(node, &damage::CALL, async |node, _, ()| damage::report(&node));
     node.serve_call(node, &check::CALL, async |node, _, ()| check::report(&node));
     node.serve_call(node, &stats::CALL, |node, _, ()| tasks::blocking(move || stats::measure(&node)));
+    node.serve_call(node, &certificate_names::CALL, async |node, _, ()| certificate_names::report(&node));
     sites::start(node);
     shared_settings::start(backups);
 
@@ -60,7 +62,9 @@ pub fn start(node: &Arc<Node>, backups: &Arc<Backups>, routes: &mut Routes) {
 
     add.json(CreateToken, async |node, request| tokens::create_typed(&node, &request.parse()?).await);
     add.json(GetCa, async |node, _| certificates::bundle(&node).await);
-    add.json(IssueCertificate, async |node, request| certificates::issue(&node, request.parse()?).await);
+    add.json(IssueCertificate, async |node, request| {
+        certificates::issue(&node, request.parse()?, request.caller.address.ip()).await
+    });
     add.require(IssueCertificate, async |node, request| {
         certificates::check_token(&node, &request.caller, &request.body).await
     });

@@ -6,6 +6,7 @@ use cluster::{AdminCommand, Token};
 use command::Fault;
 use config::{TlsMode, show_token};
 use host::{Node, clock};
+use stdx::NodeId;
 use tls::issue::Pin;
 
 /// How many further node numbers are tried: a concurrent request may have taken the next one.
@@ -20,7 +21,7 @@ pub enum TokenError {
     Fault(Fault),
 }
 
-/// Creates a token for one new node, or the one for gateways.
+/// Creates a token for one new node or the replacement of one, or the token for gateways.
 pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, TokenError> {
     let local = |code, why: &str| TokenError::Local(Error::new(code, why));
     let secret = host::keys::random().map_err(|error| local(ErrorCode::Internal, &error.to_string()))?;
@@ -31,6 +32,11 @@ pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, Tok
         let token = Token::for_gateways(&node.config.cluster, secret);
         let invite = |ca| AdminCommand::InviteGateways { digest: token.digest(), ttl_ms: request.ttl_ms, ca };
         return register(node, &token, invite).await;
+    }
+    let runs = |id: &u64| *id == node.id.0 || (node.others().contains(&NodeId(*id)) && node.alive(NodeId(*id)));
+    if let Some(id) = request.node.filter(runs) {
+        let why = format!("node {id} exists, and is running: stop it to replace it; a new node needs another ID");
+        return Err(local(ErrorCode::Conflict, &why));
     }
     let first = request.node.unwrap_or_else(|| node.shared.table().map.next_node(clock::wall()));
     let mut number = first;

@@ -70,12 +70,12 @@ pub enum ClusterCommand {
         #[arg(long)]
         wait: bool,
     },
-    /// Create a single-use join token for a new node; it is printed only once
+    /// Create a single-use join token for a new node, or to replace one; it is printed only once
     Token {
         /// How long the token is valid, such as 30m
         #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration)]
         ttl: Duration,
-        /// The new node's ID; an earlier token for it is revoked [default: the next free ID]
+        /// The ID of the new node, or of a stopped node to replace; an earlier token for it is revoked [default: the next free ID]
         #[arg(long, value_name = "NODE", value_parser = node_id)]
         node: Option<u64>,
         /// Create the reusable token for gateways instead, and revoke the previous one

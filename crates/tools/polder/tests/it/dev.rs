@@ -176,7 +176,7 @@ fn a_node_joins_with_an_address_and_a_token() {
     assert!(token.starts_with("4.dev-"), "{}", String::from_utf8_lossy(&made.stderr));
 
     let data = dir.with_extension("joined");
-    let join = || {
+    let join = |index| {
         let listeners = [
             ("redis", base_port),
             ("redis_cluster", base_port + 1000),
@@ -187,17 +187,17 @@ fn a_node_joins_with_an_address_and_a_token() {
         let mut command = polder();
         command.args(["join", &at(peer, 0)]).env("POLDER_JOIN_TOKEN", &token);
         for (name, port) in listeners {
-            command.args(["--set", &format!("listen.{name}={}", at(port, 3))]);
+            command.args(["--set", &format!("listen.{name}={}", at(port, index))]);
         }
         command
     };
-    let joined = join().arg("--data-dir").arg(&data).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let joined = join(3).arg("--data-dir").arg(&data).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let joined = Dev { process: joined, dir: data.clone(), base_port };
     eventually("the new node serves", || joined.ask(3, "SET joined 1").as_deref() == Some("+OK"));
     assert_eq!(dev.ask(0, "GET joined").as_deref(), Some("1"));
     drop(joined);
 
-    let second = join().arg("--data-dir").arg(data.join("second")).output().unwrap();
+    let second = join(4).arg("--data-dir").arg(data.join("second")).output().unwrap();
     let said = String::from_utf8_lossy(&second.stderr).into_owned();
     assert_eq!(second.status.code(), Some(6), "{said}");
     assert!(said.contains("this token has already admitted node 4"), "{said}");

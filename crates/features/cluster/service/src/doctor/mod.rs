@@ -4,22 +4,25 @@ mod settings;
 mod sites;
 mod topology;
 
+use crate::certificate_names;
 use crate::damage::damaged_shards;
 use api::Finding;
 use api::Severity::{Critical, Warning};
-use futures_util::future::join3;
+use futures_util::future::join4;
 use host::Node;
 use std::sync::Arc;
 
 pub async fn findings(node: Arc<Node>) -> Vec<Finding> {
     let mut findings = topology::of_map(&node.shared.table().map, node.config.cluster_version_max);
-    let (damaged, differences, sites) =
-        join3(damaged_shards(&node), settings::differences(node.clone()), sites::findings(&node)).await;
+    let (differences, names) = (settings::differences(node.clone()), certificate_names::findings(&node));
+    let (damaged, differences, names, sites) =
+        join4(damaged_shards(&node), differences, names, sites::findings(&node)).await;
     findings.extend(damaged.into_iter().map(|shard| {
         let severity = if shard.is_repairing { Warning } else { Critical };
         Finding::of_cluster(severity, "shard-damaged", shard.what, shard.remedy)
     }));
     findings.extend(differences);
+    findings.extend(names);
     findings.extend(sites);
     findings
 }
