@@ -1,6 +1,8 @@
 //! The setting `data_dir`: expansion of `~`, and whether the directory can be used.
 
-use super::error::{Origin, Report};
+use super::error::{ConfigErrors, Origin, Report};
+use super::source::{self, Sources};
+use super::typed::Typed;
 use std::path::{Path, PathBuf};
 
 /// Why a leading `~` has no expansion. Displayed as the end of a sentence that begins with the path.
@@ -35,6 +37,16 @@ pub(super) fn expand_config_dir(path: PathBuf, origin: &Origin) -> PathBuf {
         }
         _ => path,
     }
+}
+
+/// The data directory of a configuration whose other settings need not suit this machine.
+///
+/// # Errors
+/// A source or a value cannot be read.
+pub fn data_dir_of(sources: &Sources) -> Result<PathBuf, ConfigErrors> {
+    let mut report = Report::default();
+    let path = Typed::new(&source::gather(sources, &mut report), &mut report).data_dir;
+    report.finish().map(|_| path)
 }
 
 /// Whether a node has run in this directory: it creates its engine only as a member of a cluster.

@@ -10,6 +10,7 @@ mod confirm;
 mod connection;
 mod container;
 mod cost;
+mod data;
 mod dev;
 mod encryption;
 mod export;
@@ -46,6 +47,7 @@ pub use confirm::ConfirmArgs;
 pub use connection::{ConnectionArgs, ConnectionSettings};
 pub use container::{ContainerArgs, ContainerCommand, HealthArgs, VolumeArgs};
 pub use cost::{CostCommand, CostEditArgs, CostFormat, CostListingArgs};
+pub use data::{CloneArgs, DataArgs, DataCommand, DirectoryArgs};
 pub use dev::{DEV_DATA, DevArgs, DevCommand, LinkCommand, round_trip_ms};
 pub use export::ExportArgs;
 pub use group::{GroupArgs, ListingArgs};
@@ -129,6 +131,8 @@ pub enum Command {
     Start(StartArgs),
     /// Run one node that joins an existing cluster with a join token
     Join(JoinArgs),
+    /// Clone a copy of a data directory, or set the data of a stopped node aside
+    Data(DataArgs),
     /// Run one node in a container, with generated certificates and a password
     Container(ContainerArgs),
     /// Probe the local node: exit with 0 if it is ready, and with 1 otherwise

@@ -24,7 +24,8 @@ impl DiscoveryPort {
         self.setting().trim_start_matches("listen.")
     }
 
-    fn setting(self) -> &'static str {
+    /// Its full key.
+    pub fn setting(self) -> &'static str {
         match self {
             DiscoveryPort::Consul => "listen.consul",
             DiscoveryPort::Dns => "listen.dns",

@@ -30,6 +30,7 @@ mod confirm;
 mod connection;
 mod container;
 mod cost;
+mod data;
 mod dev;
 mod discovery_ports;
 mod doctor;
@@ -90,6 +91,7 @@ fn main() -> ExitCode {
         Command::Profile(args) => admin::show(args.json, profile::run(&args)),
         Command::Start(args) => start::run(&args),
         Command::Join(args) => join::run(&args),
+        Command::Data(args) => admin::show(args.json, data::run(&args)),
         Command::Container(args) => admin::conclude(false, container::run(&args)),
         Command::Health(args) => admin::conclude(false, health::run(&args)),
         Command::Status(args) => admin::conclude(args.json, status::run(&args)),

@@ -17,14 +17,14 @@ use crate::env::Env;
 use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::coordination::Head;
 use crate::records::{damaged, successor};
-use crate::txn::Txn;
+use crate::txn::{Draft, Txn};
 use access::{Digest, Users};
 use bytes::Bytes;
 use command::Reply;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use storage::{EngineError, View};
+use storage::{Batch, EngineError, View};
 
 /// The prefix of the cluster map's keys. Clients can read no other keys.
 pub(super) const MAP_PREFIX: &str = "/";
@@ -59,6 +59,18 @@ impl Document {
             return Ok(None);
         }
         self.join(&keys).map(Some).ok_or_else(|| damaged("the keys of the system shard do not fit together"))
+    }
+
+    /// The changes that replace the document in a replica that no node runs.
+    ///
+    /// # Errors
+    /// When the engine cannot read.
+    pub fn replacement(self, base: &dyn View, encoded: Bytes) -> Result<Batch, EngineError> {
+        let (overlay, watches, awaited) = &mut Default::default();
+        let mut txn = Txn { base, overlay, watches, awaited, draft: &mut Draft::new(1), observed: None.into() };
+        self.write(&mut txn, encoded)?;
+        txn.seal();
+        Ok(txn.take_batch())
     }
 
     /// Replaces the document.

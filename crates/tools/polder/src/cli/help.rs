@@ -7,7 +7,7 @@ use clap::{Command, CommandFactory};
 /// Every visible top-level command, under its heading.
 const GROUPS: [(&str, &[&str]); 8] = [
     ("Run", &["dev", "init", "start", "join", "container", "kubernetes", "config"]),
-    ("Manage the cluster", &["status", "cluster", "node", "scale"]),
+    ("Manage the cluster", &["status", "cluster", "node", "data", "scale"]),
     ("Tenants and applications", &["namespace", "quota", "cost", "service", "session"]),
     ("Move data", &["backup", "import", "export"]),
     ("Secure", &["user", "role", "cert", "encryption", "audit", "privacy"]),
@@ -31,12 +31,15 @@ polder config check --config polder.toml
 polder status --http db1:9379
 polder cluster status
 polder cluster token --ttl 30m
+polder cluster token --node n3
 polder cluster split s3
 polder cluster upgrade --exec ./upgrade-node.sh
 polder node list
 polder node show n3
 polder node drain n3
 polder node remove n3
+polder data clone --config polder.toml --data-dir /mnt/copy --cluster staging
+polder data set-aside --config polder.toml
 polder scale simulate --policy policy.json --out day.svg
 polder scale run --exec ./resize.sh
 polder namespace create shop --layout single
