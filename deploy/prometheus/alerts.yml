@@ -96,6 +96,14 @@ groups:
           summary: "Objects of the backups are missing or damaged."
           runbook_url: docs/runbooks.md#backup-damaged
 
+      - alert: PolderBackupForked
+        expr: max by (job) (polder_backup_forks) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The backups also hold another writer's history."
+          runbook_url: docs/runbooks.md#backup-forked
+
       - alert: PolderStandbyLate
         expr: min by (job) (polder_standby_lag_seconds) > 60
         for: 1m

@@ -171,6 +171,21 @@ tests:
               summary: "Objects of the backups are missing or damaged."
               runbook_url: docs/runbooks.md#backup-damaged
 
+  - name: backup-forked
+    interval: 1m
+    input_series:
+      - series: 'polder_backup_forks{job="polder", instance="a"}'
+        values: '0 0 0 1'
+    alert_rule_test:
+      - {alertname: PolderBackupForked, eval_time: 2m, exp_alerts: []}
+      - alertname: PolderBackupForked
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "critical"}
+            exp_annotations:
+              summary: "The backups also hold another writer's history."
+              runbook_url: docs/runbooks.md#backup-forked
+
   - name: backup-late
     interval: 1m
     input_series:

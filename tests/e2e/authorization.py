@@ -52,6 +52,7 @@ OPERATIONS = {
         EraseSubjects ExportSubject FindSubject TagKey FindErased AddPrivacyRule RemovePrivacyRule
         SetRetention RemoveRetention AddLegalHold RemoveLegalHold
         RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule StartBackup PauseBackups StopBackup
+        DismissBackupForks
         UpdateMetering SetPrices DeletePrices SetBill DeleteBill
         PreviewNamespaceLoss PreviewPrivacyRule PreviewRetention PreviewErasure ListEtcdUsers
         InspectBackup ListRestoreJobs PreviewRestoreJob StartRestoreJob CancelRestoreJob

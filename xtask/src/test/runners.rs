@@ -21,8 +21,11 @@ const FRESH_SEEDS: &[&str] = &[
     "--layer erasure --duration 15",
     "--layer rollback --duration 15",
     "--layer transactions --duration 60",
+    "--layer pauses --duration 60",
     "--layer sites --duration 30",
+    "--layer copies --duration 30",
     "--layer available --duration 60",
+    "--layer directories --duration 60",
     "--speed",
 ];
 

@@ -2,7 +2,8 @@
 //!
 //! The map holds what was asked for and how it ended. A job's progress is in its destination (crate `backup`).
 
-use crate::admin_command::Refusal;
+use crate::admin_command::{AdminCommand, Refusal};
+use crate::backup_history::{Histories, HistoryChange};
 use crate::map::ClusterMap;
 use crate::namespace::{Layout, NamespaceId};
 use crate::version::Feature;
@@ -42,6 +43,9 @@ pub struct Backups {
     /// By job, the grace period after its retention was shortened. Needs `Feature::Resilience`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub grace: BTreeMap<u32, RetentionGrace>,
+    /// What tells this cluster's backups from those of its copies.
+    #[serde(skip_serializing_if = "Histories::is_default")]
+    pub histories: Histories,
 }
 
 /// A longer retention that stays in force for a while, so that a mistake can be undone.
@@ -169,6 +173,14 @@ pub enum BackupChange {
     End(u32, BackupEnd),
     /// Ends the grace period of the running schedule. Needs `Feature::Resilience`.
     EndGrace,
+    /// Needs `Feature::Lineage`.
+    History(HistoryChange),
+}
+
+impl From<HistoryChange> for AdminCommand {
+    fn from(change: HistoryChange) -> AdminCommand {
+        AdminCommand::Backup { change: BackupChange::History(change) }
+    }
 }
 
 impl Backups {
@@ -358,6 +370,7 @@ impl ClusterMap {
                 }
             }
             BackupChange::EndGrace => self.backups.set_grace(None),
+            BackupChange::History(change) => self.backups.histories.change(change, now),
             BackupChange::End(id, end) => self.backups.end(*id, end)?,
         }
         Ok(())
@@ -417,7 +430,7 @@ impl Marked {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{AdminCommand, ClusterVersion};
+    use crate::ClusterVersion;
 
     fn spec(destination: &str, schedule: Option<BackupSchedule>) -> BackupSpec {
         let (destination, namespaces) = (destination.to_owned(), BTreeSet::new());

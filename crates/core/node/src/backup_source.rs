@@ -65,7 +65,7 @@ impl<D: Disk> Source for LocalReplicas<'_, D> {
         visit: &mut dyn FnMut(&[u8], &[u8]),
     ) -> Result<Scanned, Lack> {
         let (replica, snapshot) = self.snapshot(shard, min_index)?;
-        let (index, mut unsealed) = (snapshot.applied().index, Batch::default());
+        let (index, term, mut unsealed) = (snapshot.applied().index, snapshot.applied().term, Batch::default());
         let (mut start, mut bytes, mut last, mut next_key) = (from.to_vec(), 0, Vec::new(), None);
         for (end, last_left_out) in LEFT_OUT
             .into_iter()
@@ -104,7 +104,7 @@ impl<D: Disk> Source for LocalReplicas<'_, D> {
             }
         }
         let left_bytes = next_key.as_ref().map_or(0, |key| replica.approximate_bytes_between(key, &[END]));
-        Ok(Scanned { index, next_key, left_bytes })
+        Ok(Scanned { index, term, next_key, left_bytes })
     }
 
     fn entries(
@@ -157,6 +157,21 @@ impl<D: Disk> Source for LocalReplicas<'_, D> {
         }
         places.into_iter().zip(&batches).for_each(|((index, stamp_ms), batch)| visit(index, stamp_ms, batch));
         Ok(reached)
+    }
+
+    fn span(&self, shard: ShardId) -> Result<(Position, Position), Lack> {
+        let log = self.logs.get(worker_of(shard, self.logs.len())).ok_or(Lack::Behind)?;
+        let (_, snapshot) = self.snapshot(shard, 0)?;
+        let (start, applied) = (log.start(shard), snapshot.applied());
+        // While a snapshot is being installed, the log does not lead to the applied state.
+        if self.term(shard, applied.index)? != Some(applied.term) {
+            return Err(Lack::Behind);
+        }
+        Ok((Position { index: start.index, term: start.term }, Position { index: applied.index, term: applied.term }))
+    }
+
+    fn term(&self, shard: ShardId, index: u64) -> Result<Option<u64>, Lack> {
+        self.logs.get(worker_of(shard, self.logs.len())).ok_or(Lack::Behind)?.term(shard, index).map_err(unreadable)
     }
 
     fn sealer(&self) -> Option<&dyn Sealer> {

@@ -168,6 +168,8 @@ pub struct BackupJob {
     pub grace: Option<BackupGrace>,
     /// Null unless it is a running schedule, and the cluster version is at least 25.
     pub proof: Option<BackupProof>,
+    /// The history that a running job writes and proves: `first`, or the ID that a fork has given it.
+    pub history: Option<String>,
 }
 
 /// The grace period of a shorter retention.
@@ -223,6 +225,20 @@ pub struct BackupList {
     /// The schedule, while it is paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<PausedBackups>,
+    /// The other histories at the cluster's destinations that no admin has dismissed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forks: Vec<BackupFork>,
+}
+
+/// Backups at one of the cluster's destinations that a copy of the cluster has written, or the cluster before it was reverted.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct BackupFork {
+    /// Their history.
+    pub history: String,
+    /// Null if the cluster no longer lists the job that found them.
+    pub destination: Option<String>,
+    /// When they were found, in milliseconds since 1970.
+    pub found_ms: u64,
 }
 
 /// A paused schedule.

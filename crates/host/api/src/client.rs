@@ -260,6 +260,11 @@ impl Client {
         self.call_namespaces(Operation::PauseBackups, "", Some("")).map(drop)
     }
 
+    /// Accepts the other histories at the cluster's backup destinations.
+    pub fn dismiss_backup_forks(&self) -> Result<()> {
+        self.call_namespaces(Operation::DismissBackupForks, "", Some("")).map(drop)
+    }
+
     /// Stops a backup job.
     pub fn stop_backup(&self, id: u32) -> Result<()> {
         self.call_namespaces(Operation::StopBackup, &id.to_string(), None).map(drop)

@@ -63,7 +63,7 @@ pub use alerts::{
     ALERT_SECONDS_MAX, Alert, AlertList, AlertReceiver, AlertRule, AlertState, AlertTest, CreateSilence,
     SILENCE_COMMENT_MAX, Silence, UpdateAlertRule,
 };
-pub use backup::{BackupDamage, BackupGrace, BackupProof, ScheduleSettings};
+pub use backup::{BackupDamage, BackupFork, BackupGrace, BackupProof, ScheduleSettings};
 pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, PausedBackups, StartBackup};
 pub use check::{Comparison, ComparisonState, ShardComparison, SiteComparison};
 pub use client::{Client, ClientError, READ_TIMEOUT};

@@ -296,6 +296,8 @@ pub enum Operation {
     StartBackup,
     /// `POST /backups/pause`
     PauseBackups,
+    /// `POST /backups/dismiss-forks`
+    DismissBackupForks,
     /// `DELETE /backups/{name}`
     StopBackup,
     /// `GET /recovery/logs`

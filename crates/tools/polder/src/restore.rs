@@ -127,7 +127,7 @@ fn options(args: &RestoreArgs) -> Result<Options, Failure> {
         () => UserMode::Skip,
     };
     let (at, replace) = (args.at.and_then(|at| at.0).map(WallMs), args.replace);
-    Ok(Options { at, namespaces, replace, users, ..base_options(&args.keys, args.timeout)? })
+    Ok(Options { at, history: args.history, namespaces, replace, users, ..base_options(&args.keys, args.timeout)? })
 }
 
 /// The options for all namespaces at the latest time, without users.
@@ -144,6 +144,7 @@ fn base_options(keys: &BackupKeyArgs, timeout: Duration) -> Result<Options, Fail
     Ok(Options {
         subject_keys: subject_keys.transpose()?,
         at: None,
+        history: None,
         namespaces: Vec::new(),
         replace: false,
         is_confined: false,
@@ -161,7 +162,10 @@ fn failure(client: &Client, error: Error, outcome: &str) -> Failure {
     match error {
         Error::Usage(why) => Failure::usage(why),
         Error::Backup(
-            error @ (backup::Error::NotRestorable(_) | backup::Error::NoBackup | backup::Error::SubjectKeys(_)),
+            error @ (backup::Error::NotRestorable(_)
+            | backup::Error::Forked(_)
+            | backup::Error::NoBackup
+            | backup::Error::SubjectKeys(_)),
         ) => Failure::usage(error.to_string()),
         Error::Backup(error @ backup::Error::Key(_)) if !error.is_transient() => Failure::usage(format!(
             "{error}\n    `polder backup list --from URL` names the keys that are needed; pass each with --master-key"

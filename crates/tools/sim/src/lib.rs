@@ -22,7 +22,9 @@
 pub mod alerting;
 mod atlas;
 mod batch;
+mod copies;
 mod costs;
+mod directories;
 mod engine;
 mod fault;
 mod invariants;

@@ -1,7 +1,7 @@
 //! Runs one plan: a faulty phase in which only safety counts, then a healed one in which every client must be answered.
 
 use crate::fault::Counts;
-use crate::layers::{Cases, Layer};
+use crate::layers::{Cases, Layer, pauses};
 use crate::plan::Plan;
 use crate::world::{Group, Note, World};
 use std::any::Any;
@@ -113,8 +113,8 @@ pub fn run_seed(seed: u64) -> Outcome {
 /// Runs a plan. An assertion of the core that fails is a finding like any other.
 #[must_use]
 pub fn run(plan: &Plan) -> Outcome {
-    if plan.layer == Some(Layer::Sites) {
-        return crate::sites::run(plan.seed);
+    if let Some(run) = plan.layer.and_then(Layer::own_run) {
+        return run(plan.seed);
     }
     let mut world = World::new(plan.clone());
     let ran = catch_unwind(AssertUnwindSafe(|| {
@@ -141,6 +141,7 @@ pub fn run(plan: &Plan) -> Outcome {
         notes: std::mem::take(&mut world.notes),
         ..Outcome::default()
     };
+    outcome.cases.extend(pauses::cases(plan, &outcome.counts));
     // Histories are checked in any case: a violation that clients saw says more than a broken invariant.
     for Group { workload, history, .. } in world.into_groups() {
         *outcome.requests.entry(workload.name()).or_default() += history.len() as u64;

@@ -36,7 +36,7 @@ pub fn shrink(plan: Plan, outcome: Outcome) -> Option<Shrunk> {
     let failure = outcome.failure.clone()?;
     let mut shrinker = Shrinker { failure, best: plan, outcome, runs: 0 };
     // A history of the layer `sites` depends on nothing but its seed.
-    while shrinker.best.layer != Some(Layer::Sites) {
+    while shrinker.best.layer.and_then(Layer::own_run).is_none() {
         let before = shrinker.best.clone();
         shrinker.pass();
         if shrinker.best == before || shrinker.runs >= RUNS_MAX {

@@ -35,7 +35,7 @@ impl fmt::Display for Story<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(failure) = &self.outcome.failure else { return writeln!(f, "nothing is wrong") };
         writeln!(f, "{failure}")?;
-        if self.plan.layer != Some(Layer::Sites) {
+        if self.plan.layer.and_then(Layer::own_run).is_none() {
             write!(f, "{}", self.plan)?;
         }
         let operations = self.operations(failure);

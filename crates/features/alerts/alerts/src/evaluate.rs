@@ -82,6 +82,12 @@ impl<'a> Cluster<'a> {
                     proofs.damage_age_seconds.is_some_and(|age| (age as f64) < threshold)
                 }))
             }
+            Rule::BackupForked => of_cluster(verdict(!self.topology.backup_forks.is_empty(), || {
+                format!(
+                    "The backups also hold another writer's history: {}.",
+                    listed(self.topology.backup_forks.iter())
+                )
+            })),
             Rule::StandbyLate => of_cluster(self.standby_late(threshold)),
             Rule::SiteLagging => of_cluster(crate::sites::lagging(&self.facts, threshold)),
             Rule::SiteDetached => of_cluster(verdict(!self.topology.detached_sites.is_empty(), || {

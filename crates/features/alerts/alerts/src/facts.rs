@@ -96,6 +96,8 @@ pub struct Topology {
     pub shards: Vec<Shard>,
     /// Whether a backup schedule runs.
     pub has_backup_schedule: bool,
+    /// The histories of other writers at the backup destinations, unless they are dismissed.
+    pub backup_forks: Vec<String>,
     /// Whether there are usage records, and so perhaps budgets.
     pub has_metering: bool,
     /// The detached sites, such as `carts@21`.

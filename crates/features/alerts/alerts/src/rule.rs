@@ -28,6 +28,8 @@ pub enum Rule {
     BackupUnproven,
     /// Objects of the backup schedule are missing or damaged.
     BackupDamaged,
+    /// A backup destination holds another writer's history.
+    BackupForked,
     /// A standby's data is old.
     StandbyLate,
     /// A site of an available namespace is far behind another.
@@ -202,6 +204,16 @@ const ROWS: &[Row] = &[
         is_per_node: false,
         description: "The backup schedule has recently found missing or damaged objects.",
         remedy: "`polder backup status` names the affected times. Find what removes or alters objects in the store.",
+    },
+    Row {
+        rule: Rule::BackupForked,
+        name: "backup-forked",
+        severity: Severity::Critical,
+        threshold: None,
+        for_seconds: 0,
+        is_per_node: false,
+        description: "A copy of the cluster writes to its backup destination, or the cluster was reverted to a snapshot.",
+        remedy: "Run `polder backup pause` on the copy, if there is one, and then `polder backup dismiss-fork`.",
     },
     Row {
         rule: Rule::StandbyLate,

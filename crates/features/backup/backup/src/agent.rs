@@ -128,7 +128,11 @@ impl Agent {
         let mut out = Vec::new();
         self.barriers.values_mut().for_each(|barrier| barrier.advance(cx.now, &mut out));
         for (id, spec) in cx.map.backups.running().filter(|_| leads) {
+            let schedule = cx.map.backups.find_running(true).filter(|(other, _)| *other != id);
+            let schedule = schedule.filter(|(_, other)| other.destination == spec.destination);
+            let waits = schedule.is_some_and(|(other, _)| self.jobs.get(&other).is_none_or(Job::is_taking_over));
             let job = self.jobs.entry(id).or_insert_with(|| Job::new(id, self.chunk_bytes_max, &mut self.rng, cx.now));
+            job.defer(waits);
             job.advance(cx, spec, &mut out);
         }
         self.deliver(cx, out)

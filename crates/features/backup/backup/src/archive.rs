@@ -2,10 +2,13 @@
 
 use crate::catalog::{Object, Round, Summary};
 use crate::envelope::{FORMAT, Framed, KeyRing, UNSEALED_FORMAT};
+use crate::history::View;
+use crate::layout::TimelineId;
 use crate::packs::Packs;
 use crate::{Error, Store, StoreError, layout};
 use bytes::Bytes;
 use encryption::MasterKey;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::Arc;
@@ -29,6 +32,8 @@ pub struct Archive {
     /// Rounds and data objects are read through this, because they may have been merged.
     pub(crate) packs: Packs,
     keys: KeyRing,
+    /// `None` until a history is chosen.
+    pub(crate) view: Mutex<Option<View>>,
 }
 
 /// Full backups that are joined by an unbroken log.
@@ -48,7 +53,8 @@ impl Archive {
     /// Reads with any of these master keys.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, masters: Vec<Arc<dyn MasterKey>>) -> Archive {
-        Archive { packs: Packs::new(store.clone()), keys: KeyRing::new(masters).with_rewraps(store.clone()), store }
+        let (packs, keys) = (Packs::new(store.clone()), KeyRing::new(masters).with_rewraps(store.clone()));
+        Archive { store, packs, keys, view: Mutex::default() }
     }
 
     /// Marks the destination as a cluster's, unless it is marked.
@@ -95,20 +101,27 @@ impl Archive {
         if marker.format > FORMAT { Err(Error::NewerFormat(marker.format)) } else { Ok(marker) }
     }
 
-    /// Every timeline, oldest first, or why its newest round cannot be read. This needs no key.
+    /// Every timeline of every history, oldest first, or why its newest round cannot be read. This needs no key.
     ///
     /// # Errors
     /// There is no backup, it has a newer format, or the store fails.
     pub fn timelines(&self) -> Result<Vec<Result<Timeline, Error>>, Error> {
-        let names = self.timeline_names()?;
+        self.read_timelines(self.timeline_names()?.iter().map(|name| (name.to_string(), None)).collect())
+    }
+
+    /// Reads timelines up to the given round, or else to their end.
+    pub(crate) fn read_timelines(
+        &self,
+        names: Vec<(String, Option<u64>)>,
+    ) -> Result<Vec<Result<Timeline, Error>>, Error> {
         match self.marker() {
             // Reading does not depend on the marker.
             Err(Error::NoBackup | Error::Damaged { .. }) if !names.is_empty() => {}
             marker => drop(marker?),
         }
         let mut timelines = Vec::new();
-        for (job, number) in names {
-            match self.timeline(layout::timeline(job, number)) {
+        for (name, last) in names {
+            match self.timeline_until(name, last) {
                 Err(error @ Error::Store(_)) => return Err(error),
                 read => timelines.extend(read.transpose()),
             }
@@ -116,11 +129,29 @@ impl Archive {
         Ok(timelines)
     }
 
-    /// The job and number of every timeline, in order.
-    pub(crate) fn timeline_names(&self) -> Result<Vec<(u32, u32)>, Error> {
-        let mut names: Vec<_> = self.store.list("")?.iter().filter_map(|name| layout::parse_timeline(name)).collect();
+    /// The name of every timeline, in order.
+    pub(crate) fn timeline_names(&self) -> Result<Vec<TimelineId>, Error> {
+        let mut names: Vec<_> = self.store.list("")?.iter().filter_map(|name| TimelineId::parse(name)).collect();
         names.sort_unstable();
         Ok(names)
+    }
+
+    /// A timeline as of a round, or else as of its newest.
+    pub(crate) fn timeline_until(&self, name: String, last: Option<u64>) -> Result<Option<Timeline>, Error> {
+        match last {
+            Some(last) => self.timeline_at(name, last),
+            None => self.timeline(name),
+        }
+    }
+
+    /// A timeline as of a round; `None` if that round does not exist.
+    pub(crate) fn timeline_at(&self, name: String, head: u64) -> Result<Option<Timeline>, Error> {
+        let round = layout::round(&name, head);
+        let summary = match self.packs.packed_or_loose(std::slice::from_ref(&round)).remove(0) {
+            Err(StoreError::NotFound(_)) => return Ok(None),
+            read => Framed::check(&round, read?)?.summary()?,
+        };
+        Ok(Some(Timeline { name, head, damage: None, summary }))
     }
 
     /// `None` if it has no round.

@@ -3,9 +3,10 @@
 //! These types are the stored format, in JSON. Fields may be added; anything else needs a new `FORMAT`.
 
 use crate::{KeyUse, layout};
-use cluster::NamespaceId;
+use cluster::{HistoryId, NamespaceId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use stdx::lineage::Point;
 
 /// Every shard is empty at this index.
 pub const EMPTY_INDEX: u64 = 1;
@@ -148,6 +149,12 @@ pub struct Summary {
     /// The full backups that have lost objects, by their first round.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub losses: BTreeMap<u64, Loss>,
+    /// The point of its cluster's lineage under which the round was written. Needs `Feature::Lineage`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<Point>,
+    /// The other histories at the destination that the cluster has dismissed, each up to a time.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub dismissed: BTreeMap<HistoryId, u64>,
 }
 
 /// A successful reading of the newest full backup and its log.
@@ -244,6 +251,9 @@ pub struct Track {
     pub next_key: Option<String>,
     /// The highest index of a chunk of that backup.
     pub top: u64,
+    /// The term of that entry. Earlier releases leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_term: Option<u64>,
     /// The shard's estimated size, and how much of that is left to copy.
     pub estimate: Option<(u64, u64)>,
     /// The shard's latest recovery from one survivor.

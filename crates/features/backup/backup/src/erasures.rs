@@ -108,7 +108,7 @@ mod tests {
         let map = with_rule(&map, "default", "a:{subject}");
         let (subject_keys, namespaces) = (Some("/keys".into()), ["default".into()].into());
         let summary = Summary { subject_keys, namespaces, ..Summary::default() };
-        let mut timeline = Timeline { name: layout::timeline(1, 1), head: 9, damage: None, summary };
+        let mut timeline = Timeline { name: "job-000001-001".into(), head: 9, damage: None, summary };
         let objects = [1, 5, 6].map(|round| layout::data(&timeline.name, round, 7));
         objects.iter().for_each(|name| store.put(name, "".into()).unwrap());
         timeline.summary.follow_rules(&map, 0);

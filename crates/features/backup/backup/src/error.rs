@@ -30,6 +30,9 @@ pub enum Error {
     /// Another cluster writes there.
     #[error("this destination holds the backups of another cluster; choose another folder or prefix")]
     Foreign,
+    /// The destination has several histories, and none of them is chosen.
+    #[error("{0}")]
+    Forked(String),
     /// The subject keys are missing, or are not this backup's.
     #[error("{0}")]
     SubjectKeys(String),

@@ -1,7 +1,7 @@
 //! Reads a schedule's log from one restore point to a later one, at a cost that does not depend on what came before.
 
 use crate::catalog::{CutShard, EMPTY_INDEX, LogObject, Round};
-use crate::{Archive, Error, Plan, ShardPlan, Summary, Timeline, layout};
+use crate::{Archive, Error, Plan, ShardPlan, Summary, Timeline};
 use cluster::{ClusterMap, NamespaceId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,13 +69,13 @@ impl Cursor {
 }
 
 impl Archive {
-    /// The newest timeline of a schedule that has a complete full backup.
+    /// In the chosen history, the newest timeline of a schedule that has a complete full backup.
     ///
     /// # Errors
     /// `NotRestorable` if there is none, and those of reading.
     pub fn newest_schedule(&self) -> Result<Timeline, Error> {
-        for (job, number) in self.timeline_names()?.into_iter().rev() {
-            let timeline = self.timeline(layout::timeline(job, number))?;
+        for (name, last) in self.chosen_names()?.into_iter().rev() {
+            let timeline = self.timeline_until(name, last)?;
             let Some(found) = timeline.filter(|t| t.summary.scheduled && t.summary.window().is_some()) else {
                 continue;
             };

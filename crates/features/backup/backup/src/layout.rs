@@ -6,24 +6,43 @@
 //!     rounds/000012/000012345                round 12,345, in a folder of a thousand
 //!     data/000012/000012345-9f0c…            records or log entries, written while that round was open
 //!     rounds/000012/000012000-000012249-….pack    the small objects of a folder that are named after these rounds
+//!   job-000007-001-3fa9c2d1/                 a timeline of a later history
+//!   histories/3fa9c2d1                       how that history began
 //! ```
 
+use cluster::HistoryId;
+use std::fmt;
 use std::ops::RangeInclusive;
 
 pub const MARKER: &str = "polder-backup.json";
+pub const HISTORIES: &str = "histories";
 pub const ROUNDS: &str = "rounds";
 pub const DATA: &str = "data";
 /// Rounds in one folder, so that finding the newest takes two short listings.
 pub const GROUP: u64 = 1_000;
 
-pub fn timeline(job: u32, number: u32) -> String {
-    format!("job-{job:06}-{number:03}")
+/// The name of a timeline. Within a history, later ones are greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct TimelineId {
+    pub job: u32,
+    pub number: u32,
+    pub history: HistoryId,
 }
 
-/// The job and the number of a timeline.
-pub fn parse_timeline(name: &str) -> Option<(u32, u32)> {
-    let (job, number) = name.strip_prefix("job-")?.split_once('-')?;
-    Some((job.parse().ok()?, number.parse().ok()?)).filter(|(job, number)| timeline(*job, *number) == name)
+impl TimelineId {
+    pub fn parse(name: &str) -> Option<TimelineId> {
+        let mut parts = name.strip_prefix("job-")?.split('-');
+        let (job, number) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let history = parts.next().map_or(Ok(HistoryId::FIRST), str::parse).ok()?;
+        Some(TimelineId { job, number, history }).filter(|id| id.to_string() == name)
+    }
+}
+
+impl fmt::Display for TimelineId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "job-{:06}-{:03}", self.job, self.number)?;
+        if self.history.is_first() { Ok(()) } else { write!(f, "-{}", self.history) }
+    }
 }
 
 pub fn group(timeline: &str, kind: &str, group: u64) -> String {

@@ -13,6 +13,7 @@
 //! the oldest chunk to a cut behind the newest gives the exact state at that cut. docs/internals/backups.md has the format.
 //!
 //! Invariants: no clock, randomness or thread; the store and the replicas are behind traits. No round or data object is ever overwritten.
+//! A timeline never holds the writes of both a cluster and its copy (`fork`), and a plan never spans two histories (`history`).
 
 mod agent;
 mod archive;
@@ -24,6 +25,8 @@ mod erasures;
 mod error;
 mod fence;
 mod follow;
+mod fork;
+mod history;
 mod job;
 mod key_label;
 mod layout;
@@ -47,9 +50,11 @@ pub use agent::{Agent, Assignment, Output, Surroundings, Ticket};
 pub use archive::{Archive, Timeline};
 pub use barrier::Question;
 pub use catalog::{Full, Loss, LostSpan, Position, Proof, SealedRules, Summary};
+pub use cluster::HistoryId;
 pub use envelope::FORMAT;
 pub use error::Error;
 pub use follow::{Cursor, Step};
+pub use history::{Choice, History, Origin, has_open_fork};
 pub use key_label::{KeyUse, key_names, oldest_key};
 pub use plan::{Plan, ShardPlan};
 pub use rewrap::{Rewrapped, Rewraps};

@@ -24,7 +24,7 @@ impl Archive {
     /// At least one plan, newest first.
     fn newest_plans(&self, namespaces: &[String]) -> Result<Vec<Plan>, Error> {
         // What cannot be read may be the newest.
-        let mut timelines = self.timelines()?.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let mut timelines = self.chosen_timelines()?.into_iter().collect::<Result<Vec<_>, _>>()?;
         timelines.retain(|timeline| timeline.summary.window().is_some());
         let (mut plans, mut settled) = (Vec::new(), BTreeSet::<String>::new());
         while let Some(timeline) = take_newest(&mut timelines) {

@@ -81,7 +81,7 @@ impl Archive {
     /// `NotRestorable` if the backup lacks that time or those namespaces, and any error of reading it.
     pub fn plan(&self, at: Option<WallMs>, namespaces: &[String]) -> Result<Plan, Error> {
         let (mut timelines, mut unreadable) = (Vec::new(), None);
-        for timeline in self.timelines()? {
+        for timeline in self.chosen_timelines()? {
             timeline.map_or_else(|error| unreadable = Some(error), |timeline| timelines.push(timeline));
         }
         // What cannot be read may be the newest.

@@ -2,7 +2,10 @@
 //!
 //! Invariant: a round stops listing an object before the object goes, so an interrupted removal leaves only garbage.
 
-use crate::{Archive, Error, Full, Summary, layout};
+use crate::layout::{self, TimelineId};
+use crate::{Archive, Error, Full, Summary};
+use cluster::HistoryId;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 impl Summary {
@@ -32,10 +35,24 @@ impl Summary {
 impl Archive {
     /// Removes the objects of the `current` timeline from before a round, and the earlier timelines of schedules that end before
     /// `horizon_ms`. The current timeline must be restorable.
-    pub(crate) fn prune(&self, current: (u32, u32), before_round: u64, horizon_ms: u64) -> Result<(), Error> {
-        self.remove(&layout::timeline(current.0, current.1), before_round)?;
-        for (job, number) in self.timeline_names()?.into_iter().filter(|other| *other < current) {
-            let name = layout::timeline(job, number);
+    ///
+    /// Other histories are left alone, and so is what they have inherited, unless they are `released`.
+    pub(crate) fn prune(
+        &self,
+        current: TimelineId,
+        (before_round, horizon_ms): (u64, u64),
+        released: &BTreeSet<HistoryId>,
+    ) -> Result<(), Error> {
+        let mut inherited = BTreeSet::new();
+        for (_, origin) in self.origins()?.into_iter().filter(|(history, _)| !released.contains(history)) {
+            inherited.extend(origin?.inherited.into_iter().map(|(name, _)| name));
+        }
+        let is_own = |id: &TimelineId| id.history == current.history && !inherited.contains(&id.to_string());
+        if is_own(&current) {
+            self.remove(&current.to_string(), before_round)?;
+        }
+        for other in self.timeline_names()?.into_iter().filter(|other| *other < current && is_own(other)) {
+            let name = other.to_string();
             let has_data = !self.numbers(&format!("{name}/{}", layout::DATA))?.is_empty();
             let has_expired = match self.timeline(name.clone()) {
                 Ok(Some(timeline)) => timeline.summary.scheduled && timeline.summary.latest_ms < horizon_ms,

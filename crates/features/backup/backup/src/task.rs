@@ -2,12 +2,14 @@
 
 use crate::barrier::{Held, Hold};
 use crate::catalog::{Chunk, LogObject, LostSpan, Position, Proof, Round, Summary};
+use crate::fork::{Displaced, Fork, Inspection, Survey};
+use crate::layout::TimelineId;
 use crate::proof::Findings;
 use crate::{Error, StoreError};
 use bytes::Bytes;
-use cluster::Marked;
+use cluster::{Histories, HistoryId, Marked};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A message between the agents of two nodes. It may be lost or repeated.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -72,12 +74,33 @@ impl Task {
 pub struct Place {
     pub timeline: u32,
     pub round: u64,
+    #[serde(default, skip_serializing_if = "HistoryId::is_first")]
+    pub history: HistoryId,
+}
+
+impl Place {
+    pub(crate) fn id_of(self, job: u32) -> TimelineId {
+        TimelineId { job, number: self.timeline, history: self.history }
+    }
+
+    /// The name of the job's timeline.
+    pub(crate) fn timeline_of(self, job: u32) -> String {
+        self.id_of(job).to_string()
+    }
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Work {
     /// Finds the job's newest round.
     Resume,
+    /// Replaces `Resume` from `Feature::Lineage` on, which the next three need too.
+    Inspect { cluster: Histories, displaced: Option<Displaced> },
+    /// Finds, for each shard, how far the replica's log equals the archived log that ends at this entry.
+    Compare { ends: BTreeMap<u32, Position> },
+    /// Stores the origin of a new history.
+    Fork(Box<Fork>),
+    /// Looks for other writers, unless the timelines' names have this hash.
+    Survey { history: HistoryId, unless: Option<u64> },
     /// Uploads a shard's records from a key on, as of `min_index` or later.
     Copy { place: Place, shard: u32, key: String, min_index: u64, max_bytes: u64 },
     /// Uploads, for each shard, the entries after the first position and up to the second.
@@ -85,7 +108,7 @@ pub enum Work {
     /// Writes a round, unless it exists.
     Commit { place: Place, summary: Summary, round: Round },
     /// Applies retention. `place` has the oldest round to keep.
-    Prune { place: Place, horizon_ms: u64 },
+    Prune { place: Place, horizon_ms: u64, released: BTreeSet<HistoryId> },
     /// Checks that a round still exists.
     Probe { place: Place },
     /// Reads the timeline whose newest round is `head`, as a restore would.
@@ -115,8 +138,14 @@ pub enum Done {
         timeline: u32,
         gap: Option<String>,
     },
+    Inspected(Box<Inspection>),
+    Compared(BTreeMap<u32, Result<u64, Lack>>),
+    Surveyed(Option<Survey>),
     Copied {
         chunk: Chunk,
+        /// The term of the chunk's entry. Earlier releases send none.
+        #[serde(default)]
+        term: Option<u64>,
         next_key: Option<String>,
         left_bytes: u64,
     },
@@ -148,7 +177,7 @@ pub enum Lack {
 pub enum Failure {
     /// Another replica may do.
     Replica(Lack),
-    /// The round exists.
+    /// Another writer has created the round.
     Conflict,
     /// It may pass.
     Transient(String),
@@ -190,6 +219,9 @@ pub struct Progress {
     /// What reading the archive back has shown. Earlier releases send none.
     #[serde(default)]
     pub proofs: ProofStatus,
+    /// The history that it writes, once it knows. Earlier releases send none.
+    #[serde(default)]
+    pub history: Option<HistoryId>,
 }
 
 /// What a schedule knows from reading its archive.

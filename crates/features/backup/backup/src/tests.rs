@@ -48,7 +48,7 @@ impl Source for Replicas {
         visit: &mut dyn FnMut(&[u8], &[u8]),
     ) -> Result<Scanned, Lack> {
         visit(MARKER.as_bytes(), b"5");
-        Ok(Scanned { index: 5, next_key: None, left_bytes: 0 })
+        Ok(Scanned { index: 5, term: 1, next_key: None, left_bytes: 0 })
     }
 
     fn entries(
@@ -64,6 +64,14 @@ impl Source for Replicas {
         }
         Ok(last)
     }
+
+    fn span(&self, _: ShardId) -> Result<(Position, Position), Lack> {
+        Ok((Position { index: 5, term: 1 }, Position { index: 7, term: 1 }))
+    }
+
+    fn term(&self, _: ShardId, index: u64) -> Result<Option<u64>, Lack> {
+        Ok((5..=7).contains(&index).then_some(1))
+    }
 }
 
 /// The system shard, `default` and `coordination`, with cuts at 1,000 and 2,000. The shards in `changing` have entries in between.
@@ -75,7 +83,7 @@ fn backup(master: Option<&Master>, compress: bool, changing: &[u32]) -> Arc<MemS
     let mut salts = 0..;
     let mut run = |work| writer.execute(Task(work), &Replicas, Salt([salts.next().unwrap(); 16])).unwrap().result;
     let map = bootstrap([(1, NodeRecord::at("n1", [1, 2, 3, 4, 5]))].into(), 1);
-    let (place, at) = (Place { timeline: 1, round: 0 }, |index| Position { index, term: 1 });
+    let (place, at) = (Place { timeline: 1, round: 0, history: HistoryId::FIRST }, |index| Position { index, term: 1 });
     let mut round = Round::default();
     for shard in map.shards.keys().copied() {
         let Done::Copied { chunk, .. } =

@@ -2,18 +2,21 @@
 
 use crate::catalog::{Chunk, LogObject, Object, Position, Round, Summary};
 use crate::envelope::{self, FORMAT, SealingKey, UNSEALED_FORMAT};
+use crate::fork::shared_index;
 use crate::task::{Done, Failure, Lack, Outcome, Place, Task, Work};
 use crate::{Archive, Error, StoreError, Timeline, body, layout};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use cluster::HistoryId;
 use encryption::{MasterKey, SECRET_BYTES, Salt};
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use stdx::ShardId;
 use storage::{Batch, View};
 
 /// A log object is closed at this size; one entry may exceed it.
 const LOG_OBJECT_BYTES: usize = 16 << 20;
+const LATER_VERSION: &str = "the archive was written at a later cluster version, by a copy of this cluster or before it was \
+                             reverted; finalize the upgrade, or choose another destination";
 
 /// The replicas of a node.
 pub trait Source {
@@ -44,6 +47,18 @@ pub trait Source {
         visit: &mut dyn FnMut(u64, u64, &Batch),
     ) -> Result<Position, Lack>;
 
+    /// The entry after which a shard's log begins, and the last one that is applied.
+    ///
+    /// # Errors
+    /// The replica cannot tell.
+    fn span(&self, shard: ShardId) -> Result<(Position, Position), Lack>;
+
+    /// The term of an entry; `None` if the log lacks it and does not begin after it.
+    ///
+    /// # Errors
+    /// The replica cannot tell.
+    fn term(&self, shard: ShardId, index: u64) -> Result<Option<u64>, Lack>;
+
     /// What it seals records and entries with, if the job has subject keys.
     fn sealer(&self) -> Option<&dyn Sealer> {
         None
@@ -70,6 +85,8 @@ pub trait Sealer {
 pub struct Scanned {
     /// The entry as of which they were read.
     pub index: u64,
+    /// Its term.
+    pub term: u64,
     /// Where to go on; `None` at the end of the shard.
     pub next_key: Option<Vec<u8>>,
     /// The estimated size of the rest.
@@ -107,34 +124,47 @@ impl Writer {
     /// # Errors
     /// What the job has to know about the failure.
     pub fn execute(&self, task: Task, source: &dyn Source, salt: Salt) -> Result<Outcome, Failure> {
-        if !matches!(task.0, Work::Copy { .. } | Work::Archive { .. }) {
+        if !matches!(task.0, Work::Copy { .. } | Work::Archive { .. } | Work::Compare { .. } | Work::Survey { .. }) {
             self.archive.check_fence(self.source)?;
         }
         let format = if source.sealer().is_some() { FORMAT } else { UNSEALED_FORMAT };
         let result = match task.0 {
-            Work::Resume => self.resume()?,
+            Work::Resume => match self.archive.resume(HistoryId::FIRST, self.job)? {
+                Done::Resumed { summary, .. } if summary.stamp.is_some() => {
+                    return Err(Failure::Transient(LATER_VERSION.into()));
+                }
+                resumed => resumed,
+            },
+            Work::Inspect { cluster, displaced } => {
+                Done::Inspected(Box::new(self.archive.inspect(self.job, &cluster, displaced.as_ref())?))
+            }
+            Work::Compare { ends } => Done::Compared(
+                ends.into_iter().map(|(shard, end)| (shard, shared_index(source, ShardId(shard), end))).collect(),
+            ),
+            Work::Fork(fork) => self.archive.fork(self.job, &fork).map(|()| Done::Finished)?,
+            Work::Survey { history, unless } => Done::Surveyed(self.archive.survey(history, unless)?),
             Work::Copy { place, shard, key, min_index, max_bytes } => {
                 let from = STANDARD.decode(key).map_err(|_| Failure::Permanent("a key does not decode".into()))?;
                 let mut raw = Vec::new();
                 let visit = &mut |key: &[u8], value: &[u8]| body::put_record(&mut raw, key, value);
                 let scanned = source.records(ShardId(shard), &from, min_index, max_bytes as usize, visit);
-                let Scanned { index, next_key, left_bytes } = scanned.map_err(Failure::Replica)?;
+                let Scanned { index, term, next_key, left_bytes } = scanned.map_err(Failure::Replica)?;
                 let chunk =
                     Chunk { shard, index, last: next_key.is_none(), object: self.upload(format, place, &raw, salt)? };
-                Done::Copied { chunk, next_key: next_key.map(|key| STANDARD.encode(key)), left_bytes }
+                Done::Copied { chunk, term: Some(term), next_key: next_key.map(|key| STANDARD.encode(key)), left_bytes }
             }
             Work::Archive { place, shards } => self.archive_logs(format, place, &shards, source, salt)?,
             Work::Commit { place, summary, mut round } => {
                 source.sealer().into_iter().for_each(|sealer| round.redact(sealer));
                 self.commit(format, place, summary, &round, salt)?
             }
-            Work::Prune { place, horizon_ms } => {
-                self.archive.prune((self.job, place.timeline), place.round, horizon_ms)?;
+            Work::Prune { place, horizon_ms, released } => {
+                self.archive.prune(place.id_of(self.job), (place.round, horizon_ms), &released)?;
                 Done::Finished
             }
-            Work::Probe { place } => Done::Probed {
-                exists: self.archive.has_round(&layout::timeline(self.job, place.timeline), place.round)?,
-            },
+            Work::Probe { place } => {
+                Done::Probed { exists: self.archive.has_round(&place.timeline_of(self.job), place.round)? }
+            }
             Work::Prove { head, summary, budget_bytes } => {
                 let dice = xxhash_rust::xxh3::xxh3_64(&salt.0);
                 Done::Proved(self.archive.prove(&self.timeline(head, summary), budget_bytes, dice)?)
@@ -148,33 +178,7 @@ impl Writer {
     }
 
     fn timeline(&self, head: Place, summary: Summary) -> Timeline {
-        Timeline { name: layout::timeline(self.job, head.timeline), head: head.round, damage: None, summary }
-    }
-
-    fn resume(&self) -> Result<Done, Error> {
-        let names = self.archive.timeline_names()?;
-        let Some((_, number)) = names.into_iter().rfind(|(job, _)| *job == self.job) else {
-            return Ok(Done::Fresh { timeline: 1, gap: None });
-        };
-        let read = self.archive.timeline(layout::timeline(self.job, number)).and_then(|timeline| {
-            let Some(timeline) = timeline else { return Ok(None) };
-            timeline.damage.clone().map_or(Ok(()), Err)?;
-            let mut resumed = None;
-            self.archive.rounds(&timeline, timeline.head..=timeline.head, |_, round| {
-                let place = Place { timeline: number, round: timeline.head };
-                resumed = Some(Done::Resumed { place, summary: timeline.summary.clone(), round: round? });
-                Ok(ControlFlow::Break(()))
-            })?;
-            Ok(resumed)
-        });
-        let why = match read {
-            Ok(Some(resumed)) => return Ok(resumed),
-            Ok(None) => "its rounds are missing".to_owned(),
-            Err(error) if error.is_transient() => return Err(error),
-            Err(error @ (Error::NewerFormat(_) | Error::Store(StoreError::Refused(_)))) => return Err(error),
-            Err(error) => error.to_string(),
-        };
-        Ok(Done::Fresh { timeline: number + 1, gap: Some(format!("the archive could not be continued: {why}")) })
+        Timeline { name: head.timeline_of(self.job), head: head.round, damage: None, summary }
     }
 
     fn archive_logs(
@@ -198,20 +202,63 @@ impl Writer {
     }
 
     fn commit(&self, format: u32, place: Place, summary: Summary, round: &Round, salt: Salt) -> Result<Done, Error> {
-        let name = layout::round(&layout::timeline(self.job, place.timeline), place.round);
+        let name = layout::round(&place.timeline_of(self.job), place.round);
         let json = serde_json::to_vec(round).expect("numbers and strings always have a JSON form");
         let key = self.key.as_ref().map(|key| (key, salt));
-        self.archive.store.create(&name, envelope::seal(format, &name, &json, Some(summary), self.compress, key))?;
+        let bytes = envelope::seal(format, &name, &json, Some(summary.clone()), self.compress, key);
+        match self.archive.store.create(&name, bytes) {
+            Err(StoreError::Exists(_)) if summary.stamp.is_some() && self.has_committed(place, &summary, round)? => {}
+            created => created?,
+        }
         Ok(Done::Finished)
+    }
+
+    /// Whether an earlier attempt has created this very round, although it seemed to fail.
+    fn has_committed(&self, place: Place, summary: &Summary, round: &Round) -> Result<bool, Error> {
+        let stored =
+            self.archive.timeline_at(place.timeline_of(self.job), place.round).and_then(|stored| match stored {
+                Some(stored) if stored.summary == *summary => Ok(self.archive.newest_round(&stored)? == *round),
+                _ => Ok(false),
+            });
+        match stored {
+            Err(Error::Damaged { .. }) => Ok(false),
+            // The summaries are equal, and the master key has been replaced since.
+            Err(error @ Error::Key(_)) if !error.is_transient() => Ok(true),
+            stored => stored,
+        }
     }
 
     fn upload(&self, format: u32, place: Place, raw: &[u8], salt: Salt) -> Result<Object, Error> {
         let token = xxhash_rust::xxh3::xxh3_64(&salt.0);
-        let name = layout::data(&layout::timeline(self.job, place.timeline), place.round, token);
+        let name = layout::data(&place.timeline_of(self.job), place.round, token);
         let bytes = envelope::seal(format, &name, raw, None, self.compress, self.key.as_ref().map(|key| (key, salt)));
         let stored_bytes = bytes.len() as u64;
         self.archive.store.put(&name, bytes)?;
         Ok(Object { round: place.round, token, stored_bytes, raw_bytes: raw.len() as u64 })
+    }
+}
+
+impl Archive {
+    /// Finds the round that a job goes on from, or else the timeline that it begins.
+    pub(crate) fn resume(&self, history: HistoryId, job: u32) -> Result<Done, Error> {
+        let Some(id) = self.timeline_names()?.into_iter().rfind(|id| (id.history, id.job) == (history, job)) else {
+            return Ok(Done::Fresh { timeline: 1, gap: None });
+        };
+        let read = self.timeline(id.to_string()).and_then(|timeline| {
+            let Some(timeline) = timeline else { return Ok(None) };
+            timeline.damage.clone().map_or(Ok(()), Err)?;
+            let (place, round) =
+                (Place { timeline: id.number, round: timeline.head, history }, self.newest_round(&timeline)?);
+            Ok(Some(Done::Resumed { place, summary: timeline.summary, round }))
+        });
+        let why = match read {
+            Ok(Some(resumed)) => return Ok(resumed),
+            Ok(None) => "its rounds are missing".to_owned(),
+            Err(error) if error.is_transient() => return Err(error),
+            Err(error @ (Error::NewerFormat(_) | Error::Store(StoreError::Refused(_)))) => return Err(error),
+            Err(error) => error.to_string(),
+        };
+        Ok(Done::Fresh { timeline: id.number + 1, gap: Some(format!("the archive could not be continued: {why}")) })
     }
 }
 

@@ -15,6 +15,15 @@ const RECENT_MS: u64 = 86_400_000;
 const NAMES_SHOWN_MAX: usize = 10;
 
 pub fn findings(backups: &Backups) -> Vec<Finding> {
+    let forks = crate::forks::open(&backups.node.shared.table().map).into_iter().map(|fork| {
+        let what = format!("the backups also hold history {}, of a copy or from before a revert", fork.history);
+        let remedy = "run `polder backup pause` on the copy, if there is one, and then `polder backup dismiss-fork`";
+        Finding::of_cluster(Critical, "backup-forked", what, remedy)
+    });
+    forks.chain(of_schedule(backups)).collect()
+}
+
+fn of_schedule(backups: &Backups) -> Vec<Finding> {
     let node = &backups.node;
     let Some(job) = crate::routes::schedule(backups) else {
         return Vec::from_iter(node.shared.table().map.standby().is_none().then(|| no_schedule(node)));

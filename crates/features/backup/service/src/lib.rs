@@ -4,6 +4,7 @@
 
 mod agent;
 mod doctor;
+mod forks;
 mod joining;
 mod metrics;
 mod pause;
@@ -24,6 +25,7 @@ pub fn start(node: &Arc<Node>, routes: &mut Routes) -> Arc<Backups> {
     add.json(ListBackups, async |backups, request| Ok(routes::list_within(&backups, &request.scope())));
     add.json(StartBackup, async |backups, request| routes::start(&backups, request.parse()?).await);
     add.empty(PauseBackups, async |backups, _| pause::pause(&backups.node).await);
+    add.empty(DismissBackupForks, async |backups, _| forks::dismiss(&backups.node).await);
     add.empty(StopBackup, async |backups, request| routes::stop(&backups.node, &request.name).await);
     add.metrics(|backups, metrics| metrics::collect(backups, metrics));
     add.doctor(async |backups| doctor::findings(&backups));

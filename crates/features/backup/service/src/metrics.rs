@@ -8,6 +8,12 @@ use telemetry::Registry;
 pub(super) fn collect(backups: &Backups, metrics: &mut Registry) {
     let schedule = routes::schedule(backups);
     metrics.gauge("polder_backup_scheduled", "Whether a backup schedule runs.", schedule.is_some());
+    let forks = backups.node.shared.table().map.backups.histories.open_forks().count() as u64;
+    metrics.gauge(
+        "polder_backup_forks",
+        "Histories of other writers at the backup destinations, until dismissed.",
+        forks,
+    );
     let Some(job) = schedule else { return };
     metrics.gauge("polder_backup_failing", "Whether something holds the schedule up.", job.problem.is_some());
     metrics.gauge("polder_backup_stored_bytes", "The size of the current timeline in the store.", job.stored_bytes);

@@ -25,7 +25,8 @@ pub fn list(backups: &Backups) -> BackupList {
         .paused_schedule
         .as_ref()
         .map(|paused| api::PausedBackups { destination: paused.spec.destination.clone(), inherited: paused.inherited });
-    BackupList { jobs: map.backups.jobs.iter().map(|(id, job)| describe(backups, *id, job)).collect(), paused }
+    let jobs = map.backups.jobs.iter().map(|(id, job)| describe(backups, *id, job)).collect();
+    BackupList { jobs, paused, forks: crate::forks::open(&map) }
 }
 
 /// A tenant's admin sees the jobs that cover its namespaces, without what concerns the whole cluster.
@@ -47,7 +48,7 @@ pub fn list_within(backups: &Backups, scope: &host::admin::Scope) -> BackupList 
             ..job
         })
     };
-    BackupList { jobs: all.jobs.into_iter().filter_map(confine).collect(), paused: None }
+    BackupList { jobs: all.jobs.into_iter().filter_map(confine).collect(), paused: None, forks: Vec::new() }
 }
 
 fn describe(backups: &Backups, id: u32, job: &cluster::BackupJob) -> BackupJob {
@@ -86,6 +87,7 @@ fn describe(backups: &Backups, id: u32, job: &cluster::BackupJob) -> BackupJob {
             expires_before_ms: until_ms.saturating_sub(schedule.keep_ms),
         }),
         proof: schedule.map(|schedule| describe_proofs(schedule.archive, progress.proofs)),
+        history: progress.history.map(|history| history.to_string()),
     };
     match &job.end {
         None => {}

@@ -28,7 +28,7 @@ pub use standby::{FollowEnd, follow, promote};
 pub use target::Target;
 
 use api::{AccessChanges, BegunRestore, ClientError, ErrorCode, PublishRestore, Restore, RestoreUsers};
-use backup::{Archive, Plan};
+use backup::{Archive, Choice, HistoryId, Plan};
 use connection::Connection;
 use erasures::SourceErasures;
 use load::Loader;
@@ -46,6 +46,8 @@ use users::SystemRecords;
 pub struct Options {
     /// The time to restore; `None` for the latest.
     pub at: Option<WallMs>,
+    /// The history to read. By default the cluster's own, or else the only one.
+    pub history: Option<HistoryId>,
     /// The namespaces; empty for all of them, and the cluster's policies.
     pub namespaces: Vec<Selection>,
     /// Whether namespaces that hold data are replaced.
@@ -134,7 +136,11 @@ pub enum Error {
 pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &Control) -> Result<Report, Error> {
     control.set_phase("Reading the catalog");
     let sources: Vec<String> = options.namespaces.iter().map(|selection| selection.source.clone()).collect();
-    let plan = archive.plan_each(options.at, &sources)?;
+    let Choice { note, .. } = choose_history(archive, client, options)?;
+    let plan = archive.plan_each(options.at, &sources).map_err(|error| match (error, &note) {
+        (backup::Error::NotRestorable(why), Some(note)) => backup::Error::NotRestorable(format!("{why}; {note}")),
+        (error, _) => error,
+    })?;
     control.set_plan(plan.time, plan.total_bytes());
     let erasures = SourceErasures::open(archive, &plan, options)?;
     let selections = request::selections(&plan, options)?;
@@ -157,7 +163,7 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
         selections.iter().try_for_each(|selection| request::check_confined(&plan, selection, &target))?;
     }
     let scope = scope::Scope::new(&plan, &selections, &target, options);
-    let warnings = erasures.warning(&plan, &target).into_iter().chain(scope.notes.clone());
+    let warnings = erasures.warning(&plan, &target).into_iter().chain(scope.notes.clone()).chain(note);
     let mut request = request::begin(&plan, &selections, &target, options);
     let connection = Connection::new(client, &target, options.timeout, control);
 
@@ -191,6 +197,11 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
         access: Some(access).filter(|_| scope.users != UserMode::Skip),
         notes: restore.notes.into_iter().chain(erasures::notes(left_out)).chain(warnings).collect(),
     })
+}
+
+/// Confines the archive to one history.
+fn choose_history(archive: &Archive, client: &dyn Target, options: &Options) -> Result<Choice, Error> {
+    archive.choose(options.history, || Ok(client.map()?.backups))
 }
 
 /// Reads only the system shard, for its users.

@@ -1,5 +1,6 @@
 //! `polder backup list` and `verify`, which read the store and need no cluster.
 
+use super::forks::Listing;
 use super::gaps::{Gap, gaps};
 use super::show_window;
 use crate::admin::{Failure, Output};
@@ -38,11 +39,17 @@ pub fn list(url: &str) -> Result<(Output, bool), Failure> {
     }
     let mut text = table_or(&rows, "There are no backups yet.");
     text.extend(oldest_key.iter().map(|key| format!("Oldest master key needed: {}\n", stdx::escape(key))));
-    let gaps = gaps(&timelines);
+    let histories = remote::open_archive(url, &[]).and_then(|archive| archive.histories()).map_err(failed)?;
+    let of_history = |id| Vec::from_iter(timelines.iter().filter(|timeline| timeline.history() == id).cloned());
+    let gaps: Vec<_> = histories.iter().flat_map(|history| gaps(&of_history(history.id))).collect();
     text.extend(gaps.iter().map(|gap| format!("{gap}\n")));
+    let forks = Listing::of(&histories);
+    text += &forks.text;
+    problems.extend(forks.problem.map(Error::Forked));
     text.extend(problems.iter().map(|problem| format!("PROBLEM: {problem}\n")));
     let json = json!({
         "timelines": timelines.iter().zip(&needed).map(timeline_json).collect::<Vec<_>>(),
+        "histories": forks.json,
         "oldest_master_key": oldest_key,
         "gaps": gaps.iter().map(|Gap { from, until, why }| json!({ "from_ms": from, "until_ms": until, "cause": why })).collect::<Vec<_>>(),
         "problems": problems.iter().map(Error::to_string).collect::<Vec<_>>(),
@@ -50,12 +57,14 @@ pub fn list(url: &str) -> Result<(Output, bool), Failure> {
     Ok((Output { text, json }, problems.is_empty()))
 }
 
-fn timeline_json((Timeline { name, summary, .. }, keys): (&Timeline, &Vec<String>)) -> Value {
+fn timeline_json((timeline, keys): (&Timeline, &Vec<String>)) -> Value {
+    let Timeline { name, summary, .. } = timeline;
     let fulls = summary.fulls.iter().map(
         |full| json!({ "started_ms": full.started_ms, "restorable_from_ms": full.from_ms, "bytes": full.raw_bytes }),
     );
     json!({
         "name": name,
+        "history": timeline.history().to_string(),
         "scheduled": summary.scheduled,
         "namespaces": summary.namespaces,
         "restorable_from_ms": summary.intact_window().map(|(from, _)| from),
@@ -107,7 +116,11 @@ pub fn verify(url: &str, keys: &[String]) -> Result<(Output, bool), Failure> {
     if problems.is_empty() && timelines.iter().flatten().all(|timeline| timeline.summary.window().is_none()) {
         problems.push("there is no complete backup".to_owned());
     }
+    let forks = Listing::of(&archive.histories().map_err(failed)?);
+    text += &forks.text;
+    problems.extend(forks.problem);
     text.extend(problems.iter().map(|problem| format!("PROBLEM: {problem}\n")));
-    let json = json!({ "ok": problems.is_empty(), "timelines": results, "problems": problems });
+    let json =
+        json!({ "ok": problems.is_empty(), "timelines": results, "histories": forks.json, "problems": problems });
     Ok((Output { text, json }, problems.is_empty()))
 }

@@ -1,5 +1,6 @@
 //! `polder backup`: starts and watches the cluster's backup jobs, and inspects what they wrote.
 
+mod forks;
 mod gaps;
 mod inspect;
 mod kit;
@@ -47,6 +48,7 @@ pub fn run(args: GroupArgs<BackupCommand>) -> Result<ExitCode, Failure> {
             connection.client().and_then(|client| pause::add_to_status(&client, status(&client)?))?
         }
         BackupCommand::Pause => (pause::pause(&connection.client()?)?, true),
+        BackupCommand::DismissFork => (forks::dismiss(&connection.client()?)?, true),
         BackupCommand::Kit(args) => kit::run(&connection.client()?, &args)?,
         BackupCommand::Drill(args) => {
             crate::restore::drill::run(&args, &source(args.from.clone())?, &connection.client()?)?
@@ -74,7 +76,7 @@ fn start(client: &Client, request: &StartBackup, no_wait: bool) -> Result<Output
     let started = call(client, |client| client.start_backup(request))?;
     let job = if no_wait { started } else { watch(client, started)? };
     let hint = if no_wait { "`polder backup status` shows its progress.\n" } else { "" };
-    Ok(Output { text: describe(&job) + hint, json: json!(job) })
+    Ok(Output { text: describe(&job, false) + hint, json: json!(job) })
 }
 
 /// A note for a running schedule that moves to another destination.
@@ -126,12 +128,12 @@ fn status(client: &Client) -> Result<(Output, bool), Failure> {
     let text = if list.jobs.is_empty() {
         "There is no backup job. Start one with `polder backup schedule --to URL`.\n".to_owned()
     } else {
-        list.jobs.iter().map(describe).collect::<Vec<_>>().join("\n")
+        list.jobs.iter().map(|job| describe(job, !list.forks.is_empty())).collect::<Vec<_>>().join("\n")
     };
-    Ok((Output { text, json: json!(list) }, is_well))
+    Ok((Output { text: text + &forks::describe(&list.forks), json: json!(list) }, is_well && list.forks.is_empty()))
 }
 
-fn describe(job: &BackupJob) -> String {
+fn describe(job: &BackupJob, is_forked: bool) -> String {
     let state = match (job.state, job.progress) {
         (BackupState::Running, Some(share)) => format!("taking a full backup, {:.0} %", share * 100.0),
         (BackupState::Running, None) if job.restorable_until_ms.is_some() => "archiving the log".to_owned(),
@@ -144,6 +146,10 @@ fn describe(job: &BackupJob) -> String {
     let mut rows = vec![row([&format!("{kind} {}", job.id), &state]), row([&"  to", &job.destination])];
     let namespaces = if job.namespaces.is_empty() { "all".to_owned() } else { job.namespaces.join(", ") };
     rows.push(row([&"  namespaces", &namespaces]));
+    let history = job.history.iter().filter(|history| is_forked || **history != ::backup::HistoryId::FIRST.to_string());
+    rows.extend(
+        history.map(|history| row([&"  history", &format!("{history}; times and proofs are of this one only")])),
+    );
     rows.extend(job.region.iter().map(|region| row([&"  region", region])));
     rows.extend(job.subject_keys.iter().map(|url| row([&"  subject keys", url])));
     rows.extend(job.schedule.map(|BackupSchedule { full_every_ms, keep_ms }| {

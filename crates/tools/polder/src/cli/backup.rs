@@ -23,12 +23,14 @@ pub enum BackupCommand {
     Restore(Box<RestoreArgs>),
     /// Rehearse a restore in scratch namespaces, compare it with the live data, and clean up; exits with 1 if it fails
     Drill(super::DrillArgs),
-    /// Show the running and the recent jobs; exits with 1 if a running one has a problem
+    /// Show the running and the recent jobs; exits with 1 if a running one has a problem, or the backups have forked
     Status,
     /// Stop the schedule, and keep its options for `resume`
     Pause,
     /// Continue a paused schedule with a full backup; one that came with a restore needs a new --to
     Resume(ScheduleArgs),
+    /// Accept that a copy of the cluster, or the cluster before a revert, has written to its destination; ends the alert backup-forked
+    DismissFork,
     /// List what must be kept outside the cluster to rebuild it, or gather that in a folder
     Kit(super::KitArgs),
     /// Stop a backup or the schedule; what it has written stays

@@ -9,8 +9,9 @@ use restore::Selection;
 use std::time::Duration;
 
 /// The flags that only a restore takes, and not `--list` or `--cancel`.
-const RESTORING: [&str; 11] = [
+const RESTORING: [&str; 12] = [
     "at",
+    "history",
     "namespace",
     "as",
     "replace",
@@ -58,6 +59,9 @@ pub struct RestoreArgs {
     /// [default: latest]
     #[arg(long, value_name = "TIME", value_parser = restore_time, allow_hyphen_values = true, help_heading = WHAT)]
     pub at: Option<RestoreTime>,
+    /// If a cluster was copied or reverted, which of the histories that `polder backup list` names [default: this cluster's own]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["backup", "without_archive"], help_heading = WHAT)]
+    pub history: Option<backup::HistoryId>,
     #[command(flatten)]
     pub namespaces: Selections,
     /// Delete what the restored namespaces hold now. Without this, a namespace that holds data is refused
@@ -118,6 +122,9 @@ pub struct DrillArgs {
     /// Restore only this namespace (may be repeated) [default: all]
     #[arg(long = "namespace", value_name = "NAME", value_delimiter = ',')]
     pub namespaces: Vec<String>,
+    /// If a cluster was copied or reverted, which of the histories that `polder backup list` names [default: this cluster's own]
+    #[arg(long, value_name = "ID")]
+    pub history: Option<backup::HistoryId>,
     #[command(flatten)]
     pub keys: BackupKeyArgs,
     /// Give up if the cluster is unreachable for this long. If this command is killed, the cluster cleans up after this time

@@ -13,7 +13,7 @@ use stdx::{Size, escape, show_time_ms};
 pub fn run(args: &DrillArgs, url: &str, client: &Client) -> Result<(Output, bool), Failure> {
     let select = |name: &String| Selection { source: name.trim().to_owned(), target: name.trim().to_owned() };
     let namespaces = args.namespaces.iter().map(select).collect();
-    let options = Options { namespaces, ..base_options(&args.keys, args.timeout)? };
+    let options = Options { namespaces, history: args.history, ..base_options(&args.keys, args.timeout)? };
     let archive = open(url, &args.keys)?;
     let drilled = supervise(client, Screen::new(None, true), move |client, control| {
         ::restore::drill(&archive, client, &options, control)

@@ -34,6 +34,7 @@ pub fn promote(args: &RestoreArgs, client: &Client) -> Result<Output, Failure> {
         // A forgotten key is no reason to give up the rest of the archive.
         let is_archive = match &error {
             Error::Backup(cause @ (backup::Error::Key(_) | backup::Error::SubjectKeys(_))) => cause.is_transient(),
+            Error::Backup(backup::Error::Forked(_)) => false,
             other => matches!(other, Error::Backup(_)),
         };
         let mut failure = failure(client, error, "the standby keeps its data, and the promotion can be repeated");

@@ -18,6 +18,7 @@ mod executor;
 mod host;
 mod idempotency;
 mod metering;
+pub(crate) mod pauses;
 mod registry;
 mod rollback;
 mod sessions;
@@ -66,10 +67,16 @@ pub enum Layer {
     Rollback,
     /// Transactions across the shards of a `single` namespace.
     Transactions,
+    /// Reads without leases, under pauses that monotonic clocks do not count.
+    Pauses,
     /// The protocol between the sites of an available namespace, against an oracle. It has no cluster, and uses only its plan's seed.
     Sites,
     /// An available namespace in a cluster.
     Available,
+    /// Nodes that start from empty, old and foreign data directories. Like `Sites`, it uses only its plan's seed.
+    Directories,
+    /// A cluster and its copy, which write to one archive. Like `Sites`, it uses only its plan's seed.
+    Copies,
 }
 
 /// A layer's clients and their checker.
@@ -86,7 +93,7 @@ pub(crate) trait Scenario {
 
 impl Layer {
     /// All of them.
-    pub const ALL: [Layer; 9] = [
+    pub const ALL: [Layer; 12] = [
         Layer::Sessions,
         Layer::Registry,
         Layer::Idempotency,
@@ -94,8 +101,11 @@ impl Layer {
         Layer::Erasure,
         Layer::Rollback,
         Layer::Transactions,
+        Layer::Pauses,
         Layer::Sites,
         Layer::Available,
+        Layer::Directories,
+        Layer::Copies,
     ];
 
     /// Its name in reports and on the command line.
@@ -104,13 +114,24 @@ impl Layer {
         self.into()
     }
 
+    /// What runs its seeds, if it has a world of its own instead of a plan.
+    pub(crate) fn own_run(self) -> Option<fn(u64) -> crate::Outcome> {
+        match self {
+            Layer::Sites => Some(crate::sites::run),
+            Layer::Copies => Some(crate::copies::run),
+            Layer::Directories => Some(crate::directories::run),
+            _ => None,
+        }
+    }
+
     /// The plan of a seed: an ordinary cluster and its faults, with this layer in place of the workloads.
     #[must_use]
     pub fn plan(self, seed: u64) -> Plan {
         let mut rng = Rng::new(seed ^ STREAM);
         let mut plan = Plan::draw_in_memory(rng.next_u64());
         let (nodes, faulty_max) = match self {
-            Layer::Sites => return Plan { seed, layer: Some(self), ..plan },
+            _ if self.own_run().is_some() => return Plan { seed, layer: Some(self), ..plan },
+            Layer::Pauses => return pauses::plan(seed),
             Layer::Available => (available::NODES, available::FAULTY_MAX),
             Layer::Transactions => (NODES, transactions::FAULTY_MAX),
             _ => (NODES, Duration::MAX),
@@ -150,7 +171,7 @@ impl Layer {
             Layer::Metering => Box::new(metering::MeteringScenario::default()),
             Layer::Erasure => Box::new(erasures::ErasureScenario::default()),
             Layer::Rollback => Box::new(rollback::RollbackScenario),
-            Layer::Transactions | Layer::Sites | Layer::Available => return None,
+            _ => return None,
         })
     }
 }

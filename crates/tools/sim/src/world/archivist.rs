@@ -169,7 +169,11 @@ impl World {
             1 if archivist.takes_single && archivist.rng.one_in(RESTORE_ONE_IN) => Some(start(None)),
             _ => None,
         };
+        let histories = &map.backups.histories;
         let checked = match archivist.end {
+            _ if !histories.own.is_empty() || !histories.others.is_empty() => {
+                Err("a job has declared a fork, although the cluster has no copy".to_owned())
+            }
             Some((by, false)) => {
                 archivist.conclude(by, clock_error).inspect(|is_done| archivist.end = Some((by, *is_done)))
             }

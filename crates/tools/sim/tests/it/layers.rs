@@ -1,6 +1,6 @@
 //! Each layer under the faults of a few fixed seeds, in which every case of its checker must occur.
 
-use sim::{Layer, Summary, run};
+use sim::{Failure, Layer, Summary, run};
 use std::ops::RangeInclusive;
 
 const SEEDS: RangeInclusive<u64> = 1..=6;
@@ -53,6 +53,22 @@ fn transactions_across_shards_are_strictly_serializable() {
 }
 
 #[test]
+fn confirmed_reads_survive_pauses_that_clocks_do_not_count() {
+    check(Layer::Pauses);
+}
+
+/// The fault has the effect that the layer is there for, and the clients' checkers see it.
+#[test]
+fn lease_reads_are_stale_after_such_pauses() {
+    let is_stale = |seed| {
+        let mut plan = Layer::Pauses.plan(seed);
+        plan.shape.lease_reads = true;
+        matches!(run(&plan).failure, Some(Failure::Workload(_)))
+    };
+    assert!((1..=100).any(is_stale));
+}
+
+#[test]
 fn each_site_equals_the_oracle_at_every_step() {
     check_seeds(Layer::Sites, 1..=60);
 }
@@ -60,6 +76,17 @@ fn each_site_equals_the_oracle_at_every_step() {
 #[test]
 fn the_sites_of_a_cluster_converge() {
     check(Layer::Available);
+}
+
+#[test]
+fn a_cluster_and_its_copy_never_share_a_timeline() {
+    check_seeds(Layer::Copies, 1..=60);
+}
+
+/// Each combination of what the three nodes start from.
+#[test]
+fn no_wrong_data_directory_loses_a_write() {
+    check_seeds(Layer::Directories, 0..125);
 }
 
 #[test]

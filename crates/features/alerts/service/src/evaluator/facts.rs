@@ -64,6 +64,7 @@ pub(super) fn topology(map: &ClusterMap) -> Topology {
         gateways,
         shards: shards.collect(),
         has_backup_schedule,
+        backup_forks: map.backups.histories.open_forks().map(|(history, _)| history.to_string()).collect(),
         has_metering,
         detached_sites: sites::detached(map),
         serving_sites: serving_sites.collect(),

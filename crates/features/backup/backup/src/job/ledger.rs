@@ -31,11 +31,11 @@ pub struct Ledger {
 
 impl Ledger {
     /// A new timeline, which begins with a full backup.
-    pub fn begin(timeline: u32, gap: Option<String>, spec: &BackupSpec, map: &ClusterMap, now_ms: u64) -> Ledger {
+    pub fn begin(place: Place, gap: Option<String>, spec: &BackupSpec, map: &ClusterMap, now_ms: u64) -> Ledger {
         let (scheduled, namespaces) = (spec.schedule.is_some(), spec.namespaces.clone());
         let summary =
             Summary { scheduled, namespaces, gap, subject_keys: spec.subject_keys.clone(), ..Summary::default() };
-        let mut ledger = Ledger::resume(Place { timeline, round: 0 }, summary, BTreeMap::new());
+        let mut ledger = Ledger::resume(place, summary, BTreeMap::new());
         ledger.follow(spec, map);
         ledger.tracks.values_mut().for_each(|track| track.archived = None);
         ledger.begin_full(now_ms, 0);
@@ -56,7 +56,8 @@ impl Ledger {
         let mut rewritten = None;
         for (shard, record) in map.shards.iter().filter(|(_, record)| spec.copies(map, record.namespace)) {
             let archived = Some(Position { index: EMPTY_INDEX, term: 0 });
-            let new = Track { archived, next_key: None, top: 0, estimate: None, recovered: record.recovered };
+            let new =
+                Track { archived, next_key: None, top: 0, top_term: None, estimate: None, recovered: record.recovered };
             if self.tracks.entry(*shard).or_insert(new).recovered < record.recovered {
                 rewritten = Some(*shard);
             }
@@ -77,7 +78,7 @@ impl Ledger {
             keys: Default::default(),
         });
         for track in self.tracks.values_mut() {
-            (track.next_key, track.top, track.estimate) = (Some(String::new()), 0, None);
+            (track.next_key, track.top, track.top_term, track.estimate) = (Some(String::new()), 0, None, None);
         }
         self.map_version = None;
     }
@@ -103,10 +104,13 @@ impl Ledger {
         1.0 - left / f64::max(size, 1.0)
     }
 
-    pub fn add_chunk(&mut self, chunk: Chunk, next_key: Option<String>, left_bytes: u64) {
+    pub fn add_chunk(&mut self, chunk: Chunk, term: Option<u64>, next_key: Option<String>, left_bytes: u64) {
         let Some(track) = self.tracks.get_mut(&chunk.shard) else { return };
         assert!(track.next_key.is_some(), "a shard has one chunk in flight, and none after its last");
-        (track.next_key, track.top) = (next_key, track.top.max(chunk.index));
+        track.next_key = next_key;
+        if chunk.index > track.top {
+            (track.top, track.top_term) = (chunk.index, term);
+        }
         track.estimate = track.estimate.map(|(whole, left)| (whole, left.min(left_bytes)));
         self.count(&chunk.object, chunk.object.raw_bytes);
         self.chunks.push(chunk);

@@ -1,11 +1,16 @@
 //! One job on the node that leads the system shard.
 //!
 //! All durable progress is in the newest round, so any later leader goes on from there. Rounds are created conditionally: of two
-//! leaders, one finds its round taken and reads the other's.
+//! leaders, one finds its round taken and reads the other's. It goes on from there only if the other is of the same cluster
+//! (`ownership`).
 
 mod cuts;
 mod ledger;
+mod ownership;
 mod results;
+mod rivals;
+mod stamps;
+mod takeover;
 mod upkeep;
 mod uploads;
 
@@ -13,9 +18,10 @@ use crate::agent::{Output, Surroundings};
 use crate::barrier::Held;
 use crate::catalog::{Position, Summary, Track};
 use crate::task::{Content, Issued, Message, Place, Progress, Task, Work};
-use cluster::{AdminCommand, BackupChange, BackupEnd, BackupSpec, Marked};
+use cluster::{AdminCommand, BackupChange, BackupEnd, BackupSpec, Feature, Marked};
 use cuts::Cutter;
 use ledger::Ledger;
+use ownership::Ownership;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng};
@@ -84,6 +90,7 @@ pub struct Job {
     /// Nothing is asked of the store before this; the pause doubles with each failure.
     backoff: (Mono, Duration),
     upkeep: Upkeep,
+    ownership: Ownership,
     report_at: Mono,
     advanced_at: Mono,
     complete_at: Mono,
@@ -110,6 +117,7 @@ impl Job {
             committed_at: now,
             backoff: (now, Duration::ZERO),
             upkeep: Upkeep::default(),
+            ownership: Ownership::new(rng.fork()),
             report_at: now,
             advanced_at: now,
             complete_at: now,
@@ -127,6 +135,9 @@ impl Job {
             self.end.get_or_insert(BackupEnd::Failed(format!("no progress for {} s: {why}", STALL_LIMIT.as_secs())));
         }
         if self.end.is_none() {
+            if self.ledger.is_some() && self.ownership.is_outdated(cx) {
+                self.forget();
+            }
             if let Some(shard) = self.ledger.as_mut().and_then(|ledger| ledger.follow(spec, cx.map)) {
                 self.break_timeline(cx, spec, format!("shard {shard} was recovered from one replica"), out);
             }
@@ -189,7 +200,8 @@ impl Job {
 
     /// Sends unanswered tasks again, and gives up those whose node is away.
     fn repeat_tasks(&mut self, cx: &Surroundings<'_>, out: &mut Vec<Output>) {
-        let is_upload = |task: &Running| matches!(task.work, Work::Copy { .. } | Work::Archive { .. });
+        let is_upload =
+            |task: &Running| matches!(task.work, Work::Copy { .. } | Work::Archive { .. } | Work::Compare { .. });
         let is_lost = |task: &Running| !(cx.alive)(task.node) || cx.now.since(task.began) >= UPLOAD_TIMEOUT;
         let lost: Vec<_> = self.running.iter().filter(|(_, t)| is_upload(t) && is_lost(t)).map(|(id, _)| *id).collect();
         for task in lost.iter().filter_map(|id| self.running.remove(id)) {
@@ -208,18 +220,27 @@ impl Job {
     }
 
     fn start_tasks(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec, out: &mut Vec<Output>) {
+        let has_lineage = cx.map.cluster_version.allows(Feature::Lineage);
         if self.ledger.is_none() {
-            if self.running.is_empty() {
+            if has_lineage {
+                self.take_over(cx, spec, out);
+            } else if self.running.is_empty() {
                 self.start(cx, cx.node, Work::Resume, out);
             }
             return;
         }
-        if let Some(work) = self.unwritten.take().or_else(|| self.next_round(cx, spec)) {
+        if let Some(work) = self.unwritten.take().or_else(|| self.next_round(cx, spec, out)) {
             self.start(cx, cx.node, work, out);
         }
         // Data is written only into a timeline that this job has begun.
         if self.committed.is_none() {
             return;
+        }
+        if has_lineage
+            && !self.is_running(Work::is_about_ownership)
+            && let Some(work) = self.ownership.rivals.next(cx.now, interval(spec), self.ownership.history)
+        {
+            self.start(cx, cx.node, work, out);
         }
         if let Some(work) = self.follow_schedule(cx, spec) {
             self.start(cx, cx.node, work, out);
@@ -251,13 +272,16 @@ impl Job {
         self.running.insert(self.next_task, task);
     }
 
-    fn next_round(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec) -> Option<Work> {
+    fn next_round(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec, out: &mut Vec<Output>) -> Option<Work> {
         if self.is_running(|work| matches!(work, Work::Commit { .. })) {
             return None;
         }
         let is_archiving = self.is_running(|work| matches!(work, Work::Archive { .. }));
         let (ledger, waited) = (self.ledger.as_mut()?, cx.now.since(self.committed_at));
+        let has_lineage = cx.map.cluster_version.allows(Feature::Lineage);
+        // A job that has taken over writes at once, or an earlier writer that goes on would always be first.
         let is_due = self.committed.is_none()
+            || (has_lineage && self.ownership.stamps.used.is_empty())
             || ledger.is_completing()
             || self.committed.as_ref().is_some_and(|stored| stored.summary.losses != ledger.summary.losses)
             || (waited >= ROUND_INTERVAL.min(interval(spec) * 3 / 4) && ledger.has_uploads() && !is_archiving)
@@ -265,9 +289,14 @@ impl Job {
         if !is_due {
             return None;
         }
+        let Ownership { stamps, rivals, rng, .. } = &mut self.ownership;
+        if has_lineage {
+            ledger.summary.stamp = Some(stamps.for_round(cx, &ledger.tracks, rng, out)?);
+            ledger.summary.dismissed = rivals.dismissed(cx);
+        }
         if let Some(schedule) = spec.schedule {
             let keep_ms = cx.map.backups.keep_ms(self.id, schedule, ledger.summary.retention_ms);
-            ledger.summary.expire(keep_ms, waited);
+            ledger.summary.expire(if rivals.hold_retention(cx) { u64::MAX } else { keep_ms }, waited);
         }
         let (place, summary, round) = ledger.close_round();
         Some(Work::Commit { place, summary, round })
@@ -288,7 +317,7 @@ impl Job {
         }
         let Committed { place, summary, .. } = self.committed.as_ref().filter(|_| !is_busy)?;
         let keep_ms = cx.map.backups.keep_ms(self.id, schedule, summary.retention_ms);
-        self.upkeep.next(cx, (schedule.archive, keep_ms), (*place, summary), ledger)
+        self.upkeep.next(cx, (schedule.archive, keep_ms), (*place, summary), (&*ledger, &self.ownership.rivals))
     }
 
     /// Ends the timeline with a gap, and begins the next.
@@ -316,7 +345,8 @@ impl Job {
             }
             None => {}
         }
-        self.ledger.insert(Ledger::begin(timeline, gap, spec, cx.map, cx.wall.0)).summary.retention_ms = retention_ms;
+        let place = Place { timeline, round: 0, history: self.ownership.history };
+        self.ledger.insert(Ledger::begin(place, gap, spec, cx.map, cx.wall.0)).summary.retention_ms = retention_ms;
     }
 
     /// Drops all that is not in the store.
@@ -326,14 +356,17 @@ impl Job {
         self.upkeep = Upkeep::default();
         self.running.clear();
         self.cutter.discard();
+        self.ownership.forget();
     }
 
     fn report(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec, out: &mut Vec<Output>) {
         self.report_at = cx.now + REPEAT;
+        let forks = self.ownership.rivals.reports(cx, self.id);
+        // The job ends only once the map has its forks.
+        let end = self.end.clone().filter(|_| forks.is_empty());
+        out.extend(forks);
         out.extend(
-            self.end
-                .clone()
-                .map(|end| Output::AdminCommand(AdminCommand::Backup { change: BackupChange::End(self.id, end) })),
+            end.map(|end| Output::AdminCommand(AdminCommand::Backup { change: BackupChange::End(self.id, end) })),
         );
         let progress = self.progress(cx, spec);
         for node in cx.map.nodes.keys().map(|node| NodeId(*node)).filter(|node| (cx.alive)(*node)) {
@@ -365,6 +398,7 @@ impl Job {
             problem: self.problem.clone().or(incomplete).or(stalled).or_else(|| self.upkeep.prune_problem.clone()),
             gap: summary.and_then(|summary| summary.gap.clone()),
             proofs: summary.map(|summary| self.upkeep.status(cx, spec.archive_settings(), summary)).unwrap_or_default(),
+            history: self.ledger.as_ref().map(|ledger| ledger.place.history),
         }
     }
 }

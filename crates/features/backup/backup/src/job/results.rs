@@ -5,13 +5,15 @@ use super::{Committed, Job, Running};
 use crate::agent::{Output, Surroundings};
 use crate::catalog::{Round, Summary};
 use crate::task::{Done, Failure, Lack, Outcome, Place, Work};
-use cluster::{BackupEnd, BackupKey, BackupSpec};
+use cluster::{BackupEnd, BackupKey, BackupSpec, Feature};
 use std::time::Duration;
 
 /// The pause after a failure of the store doubles from the first to the second.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 const TRUNCATION_CAUSES: &str = "disks were full, the log reached its limit, or all replicas moved";
+/// Below `Feature::Lineage`, nothing tells a log that differs from one that was truncated.
+const OR_REVERTED: &str = "; or the cluster was copied or reverted to a snapshot";
 
 impl Job {
     /// Takes the result of a task.
@@ -30,6 +32,9 @@ impl Job {
                     self.upkeep.done(cx, task.work, result.map(|outcome| outcome.result), &mut ledger.summary);
                 out.extend(warnings.into_iter().map(|why| Output::Warn(self.id, why)));
             }
+            (Ok(outcome), _) if task.work.is_about_ownership() => self.learn(cx, task, outcome),
+            // Both are repeated, and the job's other tasks report what is wrong with the store.
+            (Err(_), _) if matches!(task.work, Work::Compare { .. } | Work::Survey { .. }) => {}
             (Ok(outcome), _) => self.succeeded(cx, spec, task, outcome, out),
             (Err(failure), _) => self.failed(cx, spec, task, failure, out),
         }
@@ -47,19 +52,14 @@ impl Job {
         let Outcome { result, key } = outcome;
         assert_eq!(key.is_none(), spec.key == BackupKey::None, "a job's objects are all encrypted, or none is");
         match (task.work, result, &mut self.ledger) {
-            (_, Done::Fresh { timeline, gap }, _) => self.begin_timeline(cx, spec, timeline, gap, out),
-            (_, Done::Resumed { place, summary, round }, _) => {
-                let next = Place { round: place.round + 1, ..place };
-                self.ledger = Some(Ledger::resume(next, summary.clone(), round.tracks.clone()));
-                self.note_round(cx, place, summary, &round);
-            }
+            (Work::Resume, resumed, _) => self.go_on(cx, spec, resumed, out),
             (Work::Commit { place, summary, round }, ..) => {
                 self.note_round(cx, place, summary, &round);
                 self.backoff.1 = Duration::ZERO;
             }
-            (Work::Copy { max_bytes, .. }, Done::Copied { chunk, next_key, left_bytes }, Some(ledger)) => {
+            (Work::Copy { max_bytes, .. }, Done::Copied { chunk, term, next_key, left_bytes }, Some(ledger)) => {
                 self.uploads.copied(spec, (chunk.object.raw_bytes, max_bytes), task.began, cx.now);
-                ledger.add_chunk(chunk, next_key, left_bytes);
+                ledger.add_chunk(chunk, term, next_key, left_bytes);
                 if ledger.has_all_records() {
                     self.cutter.hurry();
                 }
@@ -75,8 +75,9 @@ impl Job {
                                 self.problem = Some(format!("node {}: {why}", task.node.0));
                             }
                             if self.uploads.failed(cx, shard, task.node, lack) {
+                                let or = if cx.map.cluster_version.allows(Feature::Lineage) { "" } else { OR_REVERTED };
                                 let why = format!(
-                                    "the log of shard {shard} was truncated before it was archived: {TRUNCATION_CAUSES}"
+                                    "the log of shard {shard} was truncated before it was archived: {TRUNCATION_CAUSES}{or}"
                                 );
                                 return self.break_timeline(cx, spec, why, out);
                             }
@@ -97,11 +98,26 @@ impl Job {
         }
     }
 
+    /// Goes on from the job's newest round, or begins a timeline.
+    pub(super) fn go_on(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec, resumed: Done, out: &mut Vec<Output>) {
+        self.ownership.displaced = None;
+        match resumed {
+            Done::Fresh { timeline, gap } => self.begin_timeline(cx, spec, timeline, gap, out),
+            Done::Resumed { place, summary, round } => {
+                let next = Place { round: place.round + 1, ..place };
+                self.ledger = Some(Ledger::resume(next, summary.clone(), round.tracks.clone()));
+                self.note_round(cx, place, summary, &round);
+            }
+            _ => {}
+        }
+    }
+
     /// The store has this round.
     fn note_round(&mut self, cx: &Surroundings<'_>, place: Place, summary: Summary, round: &Round) {
         if let Some((time_ms, _)) = summary.window().filter(|_| !summary.scheduled) {
             self.end = Some(BackupEnd::Done { time_ms, stored_bytes: summary.stored_bytes() });
         }
+        self.ownership.note_round(place.round, &summary);
         let archived = round.tracks.iter().filter_map(|(shard, track)| Some((*shard, track.archived?.index))).collect();
         (self.committed, self.committed_at, self.report_at) =
             (Some(Committed { place, summary, archived }), cx.now, cx.now);
@@ -130,7 +146,9 @@ impl Job {
         }
         let is_permanent = matches!(failure, Failure::Permanent(_));
         let why = match failure {
-            Failure::Conflict => return self.forget(),
+            Failure::Conflict => {
+                return if let Work::Commit { place, .. } = work { self.displace(place) } else { self.forget() };
+            }
             Failure::Replica(Lack::Behind | Lack::Gone) => return,
             Failure::Replica(Lack::Unreadable(why)) | Failure::Transient(why) | Failure::Permanent(why) => why,
         };

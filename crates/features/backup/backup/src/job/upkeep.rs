@@ -3,6 +3,7 @@
 //! Invariant: one such task runs at a time, so a proof never misses an object because the job has removed it.
 
 use super::ledger::Ledger;
+use super::rivals::Rivals;
 use crate::agent::Surroundings;
 use crate::catalog::{Loss, Proof, Summary};
 use crate::proof::{Findings, Verdict};
@@ -61,7 +62,7 @@ impl Upkeep {
         cx: &Surroundings<'_>,
         (settings, keep_ms): (ArchiveSettings, u64),
         (head, stored): (Place, &Summary),
-        ledger: &Ledger,
+        (ledger, rivals): (&Ledger, &Rivals),
     ) -> Option<Work> {
         let (newest, oldest) = (newest_full(stored)?, stored.fulls.first()?.oldest_object);
         if cx.now >= self.prune_at || self.pruned != (oldest, keep_ms) {
@@ -69,7 +70,11 @@ impl Upkeep {
             self.pruned = (oldest, keep_ms);
             // Earlier timelines stay while this one restores nothing.
             let horizon_ms = stored.intact_window().map_or(0, |_| stored.horizon_ms(keep_ms));
-            return Some(Work::Prune { place: Place { round: oldest, ..head }, horizon_ms });
+            return Some(Work::Prune {
+                place: Place { round: oldest, ..head },
+                horizon_ms,
+                released: rivals.released(cx),
+            });
         }
         if !cx.map.cluster_version.allows(Feature::Resilience) {
             return None;

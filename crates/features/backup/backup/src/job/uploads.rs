@@ -203,7 +203,7 @@ impl Uploads {
 }
 
 /// The nodes that may have a replica.
-fn holders(cx: &Surroundings<'_>, shard: u32) -> BTreeSet<NodeId> {
+pub fn holders(cx: &Surroundings<'_>, shard: u32) -> BTreeSet<NodeId> {
     let record = cx.map.shards.get(&shard).into_iter();
     record.flat_map(|record| record.replicas.iter().chain(&record.from)).map(|node| NodeId(*node)).collect()
 }

@@ -37,7 +37,7 @@ struct Schedule {
 
 impl Schedule {
     fn name(round: u8) -> String {
-        layout::round(&layout::timeline(1, 1), round.into())
+        layout::round("job-000001-001", round.into())
     }
 
     fn archive(&self) -> Archive {

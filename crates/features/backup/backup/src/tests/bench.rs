@@ -177,7 +177,7 @@ impl Source for Bench {
         let index = self.now_ms / STEP_MS;
         visit(b"ballast", &vec![0; self.shard_bytes]);
         visit(b"index", index.to_string().as_bytes());
-        Ok(Scanned { index, next_key: None, left_bytes: 0 })
+        Ok(Scanned { index, term: 1, next_key: None, left_bytes: 0 })
     }
 
     fn entries(
@@ -192,5 +192,13 @@ impl Source for Bench {
             visit(index, 0, &Batch { ops: vec![Op::Put("index".into(), index.to_string().into())] });
         }
         Ok(last)
+    }
+
+    fn span(&self, _: ShardId) -> Result<(Position, Position), Lack> {
+        Ok((Position { index: 1, term: 1 }, Position { index: self.now_ms / STEP_MS, term: 1 }))
+    }
+
+    fn term(&self, _: ShardId, index: u64) -> Result<Option<u64>, Lack> {
+        Ok((index <= self.now_ms / STEP_MS).then_some(1))
     }
 }

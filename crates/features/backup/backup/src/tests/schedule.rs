@@ -207,7 +207,7 @@ fn each_namespace_comes_from_its_newest_backup() {
         let plan = archive.plan_each(None, &named).unwrap();
         assert_eq!(
             all.map(|name| plan.part_of(name).timeline.name.clone()),
-            [1, 2, 3].map(|job| layout::timeline(job, 1))
+            [1, 2, 3].map(|job| format!("job-{job:06}-001"))
         );
         assert_eq!(Vec::from_iter(plan.parts().map(|part| part.shards.len())), [2, 1, 1]);
         plan.parts().for_each(|part| assert_replays(&archive, part));

@@ -6,6 +6,7 @@ use cluster::ClusterMap;
 use erasure::{Coverage, Subject};
 use host::{Node, clock, tasks};
 use shredding::KeyStore;
+use stdx::WallMs;
 
 /// Timelines of one destination that a certificate names.
 const TIMELINES_NAMED_MAX: usize = 5;
@@ -27,6 +28,7 @@ pub async fn shred_subjects(node: &Node, subjects: &[Subject]) -> Result<Coverag
 fn shred(map: &ClusterMap, names: &[String], namespace: Option<&str>) -> Result<Coverage, Error> {
     let (now, mut coverage, mut fingerprint) = (clock::wall(), Coverage::default(), None);
     if let Some(url) = &map.backups.subject_keys {
+        check_sole_user(map, now)?;
         let keys = KeyStore::open(open_store(url)?, map.backups.source)?;
         shredding::shred(&keys, map, (names, namespace), now, &mut random)?;
         fingerprint = Some(keys.fingerprint());
@@ -50,6 +52,20 @@ fn shred(map: &ClusterMap, names: &[String], namespace: Option<&str>) -> Result<
         "Backups that are not named here, such as those of a cluster that this one was restored from.".to_owned(),
     );
     Ok(coverage)
+}
+
+/// Refuses while a copy of the cluster needs the subject keys: it has not erased these subjects.
+fn check_sole_user(map: &ClusterMap, now: WallMs) -> Result<(), Error> {
+    for url in map.backups.destinations() {
+        let archive = open_store(url).map(|store| Archive::new(store, Vec::new())).map_err(Error::from);
+        match archive.and_then(|archive| archive.shared_subject_keys(&map.backups, now)) {
+            Ok(Some(why)) => return Err(Error::SubjectKeys(why)),
+            Err(error) if map.backups.histories.open_forks().next().is_some() => return Err(error),
+            // The certificate names a destination that cannot be read.
+            Ok(None) | Err(_) => {}
+        }
+    }
+    Ok(())
 }
 
 fn describe(

@@ -51,6 +51,7 @@ pub fn drill(
     let began = Instant::now();
     control.set_phase("Reading the catalog");
     let sources: Vec<String> = options.namespaces.iter().map(|selection| selection.source.clone()).collect();
+    let choice = crate::choose_history(archive, client, options)?;
     let plan = archive.plan_each(None, &sources)?;
     control.set_plan(plan.time, plan.total_bytes());
     let erasures = SourceErasures::open(archive, &plan, options)?;
@@ -68,7 +69,7 @@ pub fn drill(
     control.set_phase("Creating shards");
     let connection = &Connection::new(client, &target, options.timeout, control);
     let BegunRestore { restore, .. } = connection.post(Operation::BeginDrill, None, &request)?;
-    let (id, is_own) = (restore.id, request::is_own_backup(&plan, &target));
+    let (id, is_own) = (restore.id, choice.is_own && request::is_own_backup(&plan, &target));
     let drill = Drill { archive, plan, selections, erasures, connection, options, control, id, is_own };
     let report = thread::scope(|scope| {
         let (_running, ended) = mpsc::channel::<()>();
@@ -78,6 +79,7 @@ pub fn drill(
     control.set_phase("Cleaning up");
     let is_deleted = connection.cancel(id);
     let mut report = control.check().and(report)?;
+    report.notes.extend(choice.note);
     report.notes.extend((!is_deleted).then(|| "the cluster deletes the scratch namespaces after --timeout".to_owned()));
     Ok(report)
 }

@@ -2,7 +2,7 @@
 
 use crate::Error;
 use api::StandbyCheckpoint;
-use backup::{Cursor, Plan};
+use backup::{Cursor, HistoryId, Plan};
 use bytes::Bytes;
 use cluster::ClusterMap;
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,9 @@ pub struct Checkpoint {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Position {
     pub cursor: Cursor,
+    /// The history that the shards were loaded from.
+    #[serde(default, skip_serializing_if = "HistoryId::is_first")]
+    pub history: HistoryId,
     /// By the source's shard, except its system shard.
     pub mirrors: BTreeMap<u32, Mirror>,
     /// Shards may have entries up to this time. They are consistent only if the cursor has reached it.

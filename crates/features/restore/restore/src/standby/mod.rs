@@ -57,6 +57,7 @@ pub fn follow(
     control: &Control,
 ) -> Result<FollowEnd, Error> {
     control.set_phase("Reading the catalog");
+    crate::choose_history(archive, client, options)?;
     let target = client.map()?;
     let (source, epoch) = match target.standby() {
         Some((_, standby)) => (standby.follower.source, standby.follower.epoch + 1),
@@ -166,10 +167,13 @@ impl Follower<'_> {
     }
 }
 
-/// Whether only a follower with other keys or credentials can go on.
+/// Whether only a follower with other keys, credentials or options can go on.
 fn needs_other_options(error: &Error) -> bool {
     match error {
-        Error::Usage(_) | Error::Backup(backup::Error::SubjectKeys(_) | backup::Error::NewerFormat(_)) => true,
+        Error::Usage(_)
+        | Error::Backup(backup::Error::SubjectKeys(_) | backup::Error::NewerFormat(_) | backup::Error::Forked(_)) => {
+            true
+        }
         Error::Backup(error @ backup::Error::Key(_)) => !error.is_transient(),
         Error::Cluster(ClientError::Api(error)) => {
             matches!(error.code.status(), 401 | 403) || error.code == ErrorCode::NamespaceNotEmpty

@@ -85,6 +85,9 @@ impl<'a> Source<'a> {
 
     fn follow(&mut self, session: &mut Session<'_>, timeline: &Timeline, from: Checkpoint) -> Result<Followed, Error> {
         let Position { cursor, mirrors, has_subject_keys, .. } = &from.position;
+        if from.position.history != self.archive.chosen() {
+            return Ok(Followed::Broken(format!("the standby has followed history {}", from.position.history)));
+        }
         let has_more = timeline.summary.until_ms > cursor.time_ms;
         if timeline.name < cursor.timeline && !has_more {
             let why = format!("the archive has lost timeline {}, which the standby follows", cursor.timeline);
@@ -176,6 +179,7 @@ impl<'a> Source<'a> {
         }
         let position = Position {
             cursor: Cursor::after(&plan),
+            history: self.archive.chosen(),
             mirrors: Mirrors::new(),
             sent_ms: 0,
             erased_ms: shredded_ms.max(self.erased_by(plan.time)?),

@@ -2,7 +2,7 @@
 
 use api::{BackupContents, Error, ErrorCode, RestoreSelection, RestoreWindow, StartRestoreJob};
 use backup::{Archive, Plan, Store, StoreError};
-use cluster::{BackupKey, BackupSpec, Layout};
+use cluster::{BackupKey, BackupSpec, Backups, Layout};
 use encryption::MasterKey;
 use host::Node;
 use host::admin::Scope;
@@ -20,8 +20,8 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Source {
     spec: BackupSpec,
     node_keys: Vec<Arc<dyn MasterKey>>,
-    /// The number that marks this cluster's destinations.
-    owner: u64,
+    /// What marks this cluster's destinations, and its history there.
+    backups: Backups,
 }
 
 impl Source {
@@ -37,7 +37,7 @@ impl Source {
         let mut spec = map.backups.jobs.get(&job).map(|job| &job.spec).filter(is_visible).ok_or_else(unknown)?.clone();
         // Once a later job has sealed a backup at the same destination, this job's backups need the subject keys too.
         spec.subject_keys = spec.subject_keys.or_else(|| map.backups.subject_keys.clone());
-        Ok(Source { spec, node_keys: node.keys.master_keys(), owner: map.backups.source })
+        Ok(Source { spec, node_keys: node.keys.master_keys(), backups: map.backups.clone() })
     }
 
     pub fn open(&self) -> Result<Archive, backup::Error> {
@@ -47,13 +47,15 @@ impl Source {
             BackupKey::Node => self.node_keys.clone(),
         };
         let archive = Archive::new(open_store(&self.spec.destination)?, keys);
-        archive.check_owner(self.owner)?;
+        archive.check_owner(self.backups.source)?;
         Ok(archive)
     }
 
     pub fn contents(&self, at_ms: Option<u64>) -> Result<BackupContents, backup::Error> {
         let archive = self.open()?;
-        let windows = archive.timelines()?.into_iter().flatten().filter_map(|timeline| timeline.summary.window());
+        archive.choose(None, || Ok::<_, backup::Error>(self.backups.clone()))?;
+        let windows =
+            archive.chosen_timelines()?.into_iter().flatten().filter_map(|timeline| timeline.summary.window());
         let chosen: Vec<_> = self.spec.namespaces.iter().cloned().collect();
         // A namespace that the job names may not have existed at that time.
         let plan = archive
@@ -75,6 +77,7 @@ impl Source {
         let select = |RestoreSelection { source, target }| Selection { source, target };
         Ok(Options {
             at: request.at_ms.map(WallMs),
+            history: None,
             namespaces: request.namespaces.into_iter().map(select).collect(),
             replace: request.replace,
             is_confined,

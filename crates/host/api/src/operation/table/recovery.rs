@@ -21,6 +21,10 @@ pub const ROWS: &[Spec] = &[
         .access(Access::Guarded(Right::Admin))
         .summary("Stops the schedule, and keeps its options in the cluster map until a schedule is started.")
         .errors(&[400, 409]),
+    Spec::new(Operation::DismissBackupForks, "POST", "/backups/dismiss-forks", 204)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Accepts the other histories at the cluster's destinations, until one is written again.")
+        .errors(&[409]),
     Spec::new(Operation::StopBackup, "DELETE", "/backups/{name}", 204)
         .access(Access::Guarded(Right::Admin))
         .summary("Stops the backup job with this ID. What it has written stays.")
