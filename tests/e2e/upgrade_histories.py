@@ -5,7 +5,7 @@ import json
 from release.clients import admin, columns, run
 
 from .harness import proc, sites
-from .harness.schedules import archived, job, settled_second
+from .harness.schedules import archived, job
 
 # The cluster version that these features need.
 VERSION = 25
@@ -19,14 +19,14 @@ class Histories:
     def __init__(self, report, system):
         self.report, self.system = report, system
         self.destination = str(system.data / "backups")
-        self.seconds = []
+        self.times_ms = []
         sites.create(system.nodes[0], "carts", sites=ZONES)
         admin(system, "namespace", "create", "grown", "--layout", "single", "--shards", "3")
         admin(system, "backup", "schedule", "--to", self.destination, "--namespace", "grown", "--interval", "1s")
 
     def step(self, what):
         """Every site counts, and every node runs a transaction."""
-        system, count = self.system, (len(self.seconds) + 1) * len(ZONES)
+        system, count = self.system, (len(self.times_ms) + 1) * len(ZONES)
         system.wait_ready()
         connections = [sites.log_in(node, f"carts@{zone}") for node, zone in zip(system.nodes, ZONES, strict=True)]
         for connection in connections:
@@ -40,7 +40,8 @@ class Histories:
         states = columns(sites.describe(system.nodes[0], "carts"), "name", "state")
         wanted = [count] * len(ZONES), [(zone, "serving") for zone in ZONES], {count}
         self.report.equal(f"{what}: sites and shards count exactly", (visits, states, self._counts("grown")), wanted)
-        self.seconds.append(settled_second(system))
+        archived(system)
+        self.times_ms.append(job(system)["restorable_until_ms"])
 
     def _counts(self, namespace):
         with sites.log_in(self.system.nodes[0], namespace) as connection:
@@ -48,14 +49,13 @@ class Histories:
 
     def restore(self, program, name):
         """A program verifies the archive, and restores each step so far as a copy, whose name begins with `name`."""
-        archived(self.system, self.seconds[-1] + 1)
         self.report.equal(
             f"{name}: the first schedule runs", columns([job(self.system)], "id", "state"), [(1, "running")]
         )
         verified = json.loads(run(program, "backup", "verify", "--from", self.destination, "--json").stdout)
         self.report.equal(f"{name}: the archive verifies", (verified["ok"], verified["problems"]), (True, []))
-        for number, second in enumerate(self.seconds, start=1):
-            choice = ("--at", second, "--namespace", "grown", "--as", f"{name}-{number}")
+        for number, time_ms in enumerate(self.times_ms, start=1):
+            choice = ("--at", time_ms, "--namespace", "grown", "--as", f"{name}-{number}")
             address = f"127.0.0.1:{self.system.nodes[0].http}"
             done = run(program, "restore", "--from", self.destination, *choice, "--http", address)
             got = done.stderr if done.returncode else self._counts(f"{name}-{number}")
