@@ -1,5 +1,6 @@
 //! Assembles a node from its parts.
 
+use super::directory::{self, directory_status};
 use super::engine::{check_space_to_encrypt, is_replicated, migrate_engine, open_store};
 use super::listeners::{Entrance, Listeners};
 use super::{Server, Signals, Threads, keep_time, start_flusher, stateless, watch_engine};
@@ -9,7 +10,7 @@ use config::Config;
 use encryption::Keys;
 use gateway::{Gateway, HotSpots, Port, ProcessInfo, RequestMetrics, Settings};
 use host::admin::Routes;
-use host::bootstrap::{WaitReason, confirm_identity, decide, inherit, wait_for_intact_peers};
+use host::bootstrap::{WaitReason, wait_for_intact_peers};
 use host::datadir::{
     DataDir, SharedDisk, Stage, engine_number, load_map, load_users, save_map_copy, stored_engine_number,
 };
@@ -18,6 +19,7 @@ use host::inbox::{Inbox, Outlet};
 use host::keys::{NodeKeys, Unlocked};
 use host::mailbox::Waiter;
 use host::net::{Transport, until};
+use host::peer::Witness;
 use host::worker::{
     ConsensusMachine, ConsensusStage, CopyThread, DiskPool, Helpers, LogThread, OFFLOAD_THREADS_PER_WORKER,
     OffloadQueue, OffloadThread, StateThread, spawn,
@@ -68,44 +70,25 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     if config.is_gateway() {
         return stateless::start(config, runtime, signals);
     }
+    host::datadir::check_clone(&config)?;
     let entrance = Entrance::open(&runtime, &config, signals)?;
     let mut data = DataDir::open(&config, entropy() >> 1, secret()?)?;
     let mut unlocked = Unlocked::open(&config, &data)?;
     config.workers = data.workers;
     config.peers = data.members(&config.peers)?;
     let mut hello = new_hello(&config);
-    let reason = WaitReason::default();
-    if data.stage() == Stage::Empty {
-        let directory = data.directory();
-        let inherited = entrance
-            .wait(&reason, inherit(&mut config, directory, &entrance.peer, &reason, feature_backup::check_access))??;
-        if !inherited.is_empty() {
-            unlocked = Unlocked::open(&config, &data)?;
-        }
-        let (decision, joined, cluster_version) =
-            entrance.wait(&reason, decide(&config, directory, &entrance.peer, &reason))??;
-        let action = if matches!(decision, host::datadir::Decision::Bootstrap(_)) { "bootstrap" } else { "join" };
-        tracing::info!(
-            event = "data-directory-new",
-            action,
-            cluster_version = cluster_version.0,
-            "the data directory is empty"
-        );
-        data.save_inherited(&inherited)?;
-        data.decided(decision, &joined, cluster_version)?;
-    } else {
-        (hello.directory_status, hello.joined, hello.incarnation_number) =
-            (directory_status(&data), data.joined(), data.incarnation_number());
-        entrance.wait(&reason, confirm_identity(&config, &hello, &entrance.peer, &reason))??;
-    }
+    let (mut ledger, returning) = match data.stage() {
+        Stage::Empty => (directory::begin(&mut config, &mut data, &mut unlocked, &entrance)?, None),
+        Stage::Bootstrapping | Stage::Member => directory::confirm(&config, &data, &mut hello, &entrance)?,
+    };
     check_space_to_encrypt(&config, &data)?;
     let node_keys = unlocked.activate(&mut data)?;
-    config.advertise.joined = data.joined();
-    (hello.joined, hello.incarnation_number) = (data.joined(), data.begin_incarnation());
+    hello.incarnation_number = data.begin_incarnation();
     let keys: Arc<dyn Keys> = node_keys.clone();
     let opening_since = clock::now();
     let (mut logs, recovered) = open_logs(&config, &data, &keys)?;
-    let (store, booted) = open_state(&config, &data, &keys, &recovered, &entrance)?;
+    let (store, mut booted) = open_state(&config, &data, &keys, &recovered, &entrance)?;
+    booted.discard(|shard| returning.as_ref().is_some_and(|decided| !decided.kept.contains(shard.0)));
     log_recovery(&booted, &recovered, clock::now().since(opening_since));
     // Whole numbers of JSON are exact up to 53 bits.
     config.advertise.engine = engine_number(&store, secret()? >> 11 | 1)?;
@@ -117,6 +100,9 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
         }
     }
     data.begin_membership()?;
+    data.begin_epoch(&mut ledger, entropy(), returning)?;
+    ledger.review(&table.map, |shard| table.has_intact_replica(shard));
+    (config.advertise.joined, hello.joined, hello.keeps_ledger) = (ledger.own().joined, ledger.own().joined, true);
     if table.map.nodes.contains_key(&config.node.0) {
         // A node with a full disk starts all the same.
         if let Err(error) = save_map_copy(&config.data_dir, &table.map) {
@@ -144,8 +130,10 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     {
         let _runtime = runtime.enter();
         tasks::spawn_job("engine-watch", &(node.clone(), data.engine_mark()), watch_engine);
+        tasks::spawn_job("set-aside", &node, directory::remove_set_aside);
     }
-    Ok(Server { workers, helpers, flush: Some(flush), data: Some(data), ..serve(runtime, node, hello, listeners) })
+    let server = serve(runtime, node, hello, Some(Witness::new(ledger)), listeners);
+    Ok(Server { workers, helpers, flush: Some(flush), data: Some(data), ..server })
 }
 
 /// The handshake of a new incarnation of the node.
@@ -211,10 +199,16 @@ fn audit_refused_certificates(node: &Node) {
 }
 
 /// Starts serving clients and peers. The result lacks what only a node with a data directory has.
-pub(super) fn serve(runtime: Runtime, node: Arc<Node>, hello: Hello, listeners: Listeners) -> Server {
+pub(super) fn serve(
+    runtime: Runtime,
+    node: Arc<Node>,
+    hello: Hello,
+    witness: Option<Arc<Witness>>,
+    listeners: Listeners,
+) -> Server {
     let (stop_clients, clients_stopped) = watch::channel(false);
     let (stop_peers, peers_stopped) = watch::channel(false);
-    let features = start_tasks(&runtime, &node, hello, listeners, clients_stopped, peers_stopped);
+    let features = start_tasks(&runtime, &node, (hello, witness.clone()), listeners, clients_stopped, peers_stopped);
     tracing::info!(
         event = "started",
         node = node.id.0,
@@ -239,6 +233,7 @@ pub(super) fn serve(runtime: Runtime, node: Arc<Node>, hello: Hello, listeners: 
         features,
         stop_clients,
         stop_peers,
+        witness,
         data: None,
     }
 }
@@ -272,14 +267,6 @@ fn open_logs(
         logs.push(WorkerLog { preparer: writer.preparer(), writer, reader });
     }
     Ok((logs, all))
-}
-
-/// The data-directory status that this node reports to its peers.
-fn directory_status(data: &DataDir) -> DirectoryStatus {
-    let bootstrapped = data.stage() != Stage::Empty;
-    let (directory, initial_members, cluster_version) =
-        (data.directory(), data.initial_members().clone(), data.cluster_version());
-    DirectoryStatus { directory, bootstrapped, intact: false, initial_members, cluster_version }
 }
 
 /// Opens the applied state and reconciles it with the logs. A damaged engine is replaced by an empty one once enough
@@ -466,6 +453,7 @@ fn consensus_config(config: &Config) -> ConsensusConfig {
         election_timeout: config.raft.election_timeout,
         vote_guard: config.raft.vote_guard,
         lease: config.raft.lease,
+        lease_reads: config.raft.lease_reads,
         ..consensus::Config::new(config.node)
     };
     // What is kept for replicas that lag is half of the log at most.
@@ -482,7 +470,7 @@ fn transfer_config(config: &Config) -> TransferConfig {
 fn start_tasks(
     runtime: &Runtime,
     node: &Arc<Node>,
-    hello: Hello,
+    (hello, witness): (Hello, Option<Arc<Witness>>),
     listeners: Listeners,
     drain: watch::Receiver<bool>,
     peers_stopped: watch::Receiver<bool>,
@@ -515,8 +503,12 @@ fn start_tasks(
     node.spawn_essential("etcd-port", etcd.serve(listeners.etcd, None, drain));
 
     node.spawn_essential("loopback", peer::loop_back(node.clone()));
-    node.spawn_essential("peer-links", peer::keep_links(node.clone(), hello.clone(), Rng::new(entropy())));
-    node.spawn_essential("peer-port", until(peers_stopped, peer::listen(node.clone(), listeners.peer, hello)));
+    if let Some(witness) = &witness {
+        tasks::spawn_job("lineage", &(witness.clone(), node.clone()), Witness::keep);
+    }
+    let links = peer::keep_links(node.clone(), hello.clone(), witness.clone(), Rng::new(entropy()));
+    node.spawn_essential("peer-links", links);
+    node.spawn_essential("peer-port", until(peers_stopped, peer::listen(node.clone(), listeners.peer, hello, witness)));
     features
 }
 

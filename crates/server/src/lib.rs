@@ -3,6 +3,8 @@
 //! Invariant: it only connects parts. What a node does is in `host`, `port_*` and `feature_*`.
 
 mod assembly;
+pub mod cloning;
+mod directory;
 mod engine;
 mod features;
 mod listeners;
@@ -21,7 +23,7 @@ pub use cluster::{Feature, NamespaceSettings, PausedSchedule};
 pub use config;
 pub use host::QUICK_BUILD_NOTICE;
 pub use host::admission::exemptions;
-pub use host::datadir::{KEY_RING, allows_encryption, create_private_dir, make_private};
+pub use host::datadir::{KEY_RING, Owner, allows_encryption, create_private_dir, make_private, set_aside};
 pub use host::error::StartError;
 pub use host::net::{ConnectError, HANDSHAKES_MAX, connect_blocking};
 pub use node::CoordinationLimits as EtcdLimits;
@@ -31,6 +33,7 @@ use ::cluster::Eligibility;
 use config::Config;
 use host::datadir::{DataDir, SharedDisk, write_atomically};
 use host::mailbox::Wakes;
+use host::peer::Witness;
 use host::worker::FlushThread;
 use host::{End, LogSampler, Node, bootstrap, clock, logging};
 use node::{ConsensusInput, StateInput};
@@ -110,8 +113,13 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
                 server.stop();
                 return Err(StartError::Refused(why));
             }
-            Some(End::EngineDamaged) => {
-                tracing::warn!("draining, to restart without the damaged engine");
+            Some(end @ (End::EngineDamaged | End::Outdated)) => {
+                match end {
+                    End::Outdated => {
+                        tracing::warn!("a peer knows a later data directory of this node; draining, to check this one")
+                    }
+                    _ => tracing::warn!("draining, to restart without the damaged engine"),
+                }
                 let keys = server.node.keys.clone();
                 // The node may have inherited settings since it was configured.
                 config = Config { peers: config.peers, advertise: config.advertise, ..server.node.config.clone() };
@@ -161,6 +169,8 @@ pub struct Server {
     stop_clients: watch::Sender<bool>,
     /// Ends the listener for peers.
     stop_peers: watch::Sender<bool>,
+    /// `None` on a gateway.
+    witness: Option<Arc<Witness>>,
     /// `None` on a gateway.
     data: Option<DataDir>,
 }
@@ -213,6 +223,11 @@ impl Server {
         self.runtime.block_on(self.features.meter.flush_before_stop());
         if self.node.config.is_gateway() {
             self.runtime.block_on(stateless::leave(&self.node));
+        }
+        if let Some(witness) = self.witness {
+            let save = async { tokio::time::timeout(CLOSE_LIMIT, witness.save(self.node.clone())).await };
+            // A disk that hangs only costs the last votes' record.
+            let _ = self.runtime.block_on(save);
         }
         self.features.observer.save();
         self.node.begin_stop();

@@ -39,7 +39,7 @@ pub(super) fn start(mut config: Config, runtime: Runtime, signals: &Signals) -> 
     let listeners = entrance.listen()?;
     let node =
         new_node(config, table, Vec::new(), &store, directory_status, listeners.peer.transport(), Arc::new(keys))?;
-    Ok(serve(runtime, node, hello, listeners))
+    Ok(serve(runtime, node, hello, None, listeners))
 }
 
 /// Removes this gateway from the cluster map. Its peers close their links as a result, so its clients must have been answered.

@@ -10,6 +10,7 @@ pub mod crc;
 pub mod escape;
 pub mod id;
 pub mod leading;
+pub mod lineage;
 pub mod rng;
 mod show;
 pub mod time;

@@ -1,7 +1,9 @@
 //! Checks a peer's identity, from the introduction that opens every connection between nodes.
 //!
-//! Two processes that act as one node would vote twice, and a node that starts from an old copy of its data has lost acknowledged
-//! entries. Either can lose writes, so the second process, or the stale copy, is rejected.
+//! Two processes that act as one node would vote twice, which can lose writes, so the second process is rejected.
+//!
+//! Outdated data directories are found by their lineage (`directories`). Releases before 0.3 keep none, so their directories are judged
+//! here, by the count of their starts.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,6 +20,8 @@ pub struct Incarnation {
     pub joined: u64,
     /// How many processes the directory has had, this one included; 0 where that is not known.
     pub number: u64,
+    /// Whether it judges its directory itself, by its peers' ledgers.
+    pub keeps_ledger: bool,
 }
 
 /// Why a node's identity is rejected. The messages suit both sides.
@@ -25,16 +29,19 @@ pub struct Incarnation {
 pub enum IdentityError {
     /// Another process runs as the node.
     #[error(
-        "another process runs as node {0}: stop one of the two, or give this one an ID and an empty data_dir of its own"
+        "another process runs as node {0}: stop one of the two, or give this one an ID and a new data_dir of its own"
     )]
     Runs(u64),
     /// The node has since joined with a new data directory.
-    #[error("node {0} has since run with another data_dir, and this one is out of date: start it with an empty one")]
+    #[error(
+        "node {0} has since run with another data_dir, which joined the cluster later than this one: start it with that \
+         one; or move this one aside, and the node is rebuilt from its peers"
+    )]
     Replaced(u64),
     /// The data directory is a stale copy.
     #[error(
         "node {0} has run since this copy of its data_dir was made, and the copy lacks acknowledged writes: start it \
-         with its latest data_dir, or with an empty one"
+         with the original, which has had more starts; or move the copy aside, and the node is rebuilt from its peers"
     )]
     Copied(u64),
 }
@@ -51,14 +58,15 @@ pub fn believe(
     runs: bool,
     theirs: &Incarnation,
 ) -> Result<(), IdentityError> {
-    if theirs.number != 0 && theirs.joined < joined.max(last.map_or(0, |last| last.joined)) {
+    let is_counted = theirs.number != 0 && !(theirs.keeps_ledger && last.is_none_or(|last| last.keeps_ledger));
+    if is_counted && theirs.joined < joined.max(last.map_or(0, |last| last.joined)) {
         return Err(IdentityError::Replaced(node));
     }
     let Some(last) = last.filter(|last| theirs.boot != 0 && theirs.boot != last.boot) else { return Ok(()) };
     if runs {
         return Err(IdentityError::Runs(node));
     }
-    if last.directory == theirs.directory && theirs.number != 0 && theirs.number <= last.number {
+    if last.directory == theirs.directory && is_counted && theirs.number <= last.number {
         return Err(IdentityError::Copied(node));
     }
     Ok(())
@@ -93,7 +101,7 @@ impl fmt::Display for Skew {
 mod tests {
     use super::*;
 
-    const FIRST: Incarnation = Incarnation { boot: 100, directory: 7, joined: 0, number: 5 };
+    const FIRST: Incarnation = Incarnation { boot: 100, directory: 7, joined: 0, number: 5, keeps_ledger: false };
 
     fn check(last: Option<&Incarnation>, runs: bool, theirs: Incarnation, expected: Result<(), IdentityError>) {
         assert_eq!(believe(3, 0, last, runs, &theirs), expected, "{theirs:?} after {last:?}");
@@ -117,12 +125,12 @@ mod tests {
         // A version that does not count its processes, or a full disk.
         check(Some(&FIRST), false, Incarnation { boot: 101, number: 0, ..FIRST }, Ok(()));
         // Another directory counts for itself.
-        check(Some(&FIRST), false, Incarnation { boot: 101, directory: 8, joined: 4, number: 1 }, Ok(()));
+        check(Some(&FIRST), false, Incarnation { boot: 101, directory: 8, joined: 4, number: 1, ..FIRST }, Ok(()));
     }
 
     #[test]
     fn a_directory_that_was_replaced_does_not_come_back() {
-        let second = Incarnation { boot: 101, directory: 8, joined: 4, number: 1 };
+        let second = Incarnation { boot: 101, directory: 8, joined: 4, number: 1, ..FIRST };
         check(Some(&second), false, Incarnation { boot: 102, number: 6, ..FIRST }, Err(IdentityError::Replaced(3)));
         assert_eq!(
             believe(3, 4, None, false, &FIRST),
@@ -131,6 +139,17 @@ mod tests {
         );
         assert_eq!(believe(3, 4, None, false, &second), Ok(()));
         assert_eq!(believe(3, 2, None, false, &second), Ok(()), "the map has not heard of it yet");
+    }
+
+    #[test]
+    fn processes_with_ledgers_are_only_kept_from_running_twice() {
+        let last = Incarnation { directory: 8, joined: 4, keeps_ledger: true, ..FIRST };
+        for next in [Incarnation { boot: 101, ..last }, Incarnation { boot: 101, keeps_ledger: true, ..FIRST }] {
+            check(Some(&last), false, next, Ok(()));
+            check(Some(&last), true, next, Err(IdentityError::Runs(3)));
+        }
+        let after_upgrade = Incarnation { boot: 101, keeps_ledger: true, ..FIRST };
+        check(Some(&FIRST), false, after_upgrade, Err(IdentityError::Copied(3)));
     }
 
     #[test]

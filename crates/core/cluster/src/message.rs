@@ -181,6 +181,11 @@ pub enum PeerMessage {
         /// Groups with the leader's term and last index.
         shards: Vec<(ShardId, u64, u64)>,
     },
+    /// The state of the sender's data directory. It is the first message of a link, and is repeated when it changes.
+    Directory {
+        /// An encoded [`crate::directories::DirectoryRecord`].
+        json: Bytes,
+    },
     /// Asks the receiver for its cluster map.
     MapWanted,
     /// A cluster map, JSON.

@@ -36,6 +36,23 @@ pub struct Boot {
     pub rebuilt: Vec<(ShardId, String)>,
 }
 
+impl Boot {
+    /// Rebuilds the replicas that `is_outdated` picks from their peers, as if their logs were lost.
+    pub fn discard(&mut self, is_outdated: impl Fn(ShardId) -> bool) {
+        for worker in &mut self.workers {
+            let intact = worker.replicas.iter_mut().filter(|replica| replica.restored != Restored::joining());
+            for replica in intact.filter(|replica| is_outdated(replica.handle.id)) {
+                let shard = replica.handle.id;
+                replica.restored = Restored::joining();
+                replica.handle.set_quarantined(true);
+                worker.first.records.extend(discard_log_records(shard));
+                self.rebuilt.retain(|(other, _)| *other != shard);
+                self.rebuilt.push((shard, "this node has voted in it with another data directory".into()));
+            }
+        }
+    }
+}
+
 /// What one worker starts with.
 #[derive(Default)]
 pub struct WorkerBoot {

@@ -28,6 +28,7 @@ mod known_long;
 mod liveness;
 mod memory;
 mod milestone;
+pub mod offline;
 mod prefetch;
 pub mod purge;
 mod read;

@@ -35,6 +35,12 @@ pub struct RouteTable {
 type RoundTrips = Arc<RwLock<BTreeMap<NodeId, Duration>>>;
 
 impl RouteTable {
+    /// Whether this node has a replica of a shard, and is not rebuilding it.
+    #[must_use]
+    pub fn has_intact_replica(&self, shard: ShardId) -> bool {
+        self.shards.get(&shard).is_some_and(|handle| handle.local.is_some() && !handle.is_quarantined())
+    }
+
     /// Builds the table, and updates each handle from `map`. Every shard of `map` must have its handle in `shards`.
     #[must_use]
     pub fn new(map: Arc<ClusterMap>, shards: BTreeMap<ShardId, Arc<ShardHandle>>) -> RouteTable {

@@ -22,6 +22,7 @@ mod allowed;
 mod auth;
 mod check;
 mod check_targets;
+mod cloning;
 mod data_dir;
 mod effective;
 mod encryption;
@@ -53,9 +54,10 @@ pub use address::{Address, AddressError, Host};
 pub use allowed::{Allowed, normalize_origin};
 pub use auth::{AuthSettings, password_in, read_password_file};
 pub use check_targets::{AddressRange, CheckTargets};
+pub use cloning::{CLONE_FILE, CloneSettings};
 /// The default and the maximum number of shards of a namespace.
 pub use cluster::{SHARDS_DEFAULT, SHARDS_MAX};
-pub use data_dir::{HomeError, expand_home};
+pub use data_dir::{HomeError, data_dir_of, expand_home};
 pub use encryption::EncryptionSettings;
 pub use error::{ConfigError, ConfigErrors, Origin};
 pub use file::{lookalike_remedy, read_text};
@@ -122,6 +124,10 @@ pub struct Config {
     pub join: Join,
     /// Whether it inherits the shared settings when it joins.
     pub inherits: bool,
+    /// Whether a member with an empty data directory is rebuilt, rather than refused.
+    pub rebuilds: bool,
+    /// Whether an old copy of a data directory keeps the shards that no other node can rebuild.
+    pub accepts_rollback: bool,
     /// Its values of the settings that should be alike on all nodes.
     pub shared: SharedSettings,
     /// Where the log and the engine live. Writable, or it can be created.
@@ -257,6 +263,8 @@ pub struct Raft {
     pub heartbeat: Duration,
     /// How long after *sending* a heartbeat round that a majority answered a leader may serve reads alone.
     pub lease: Duration,
+    /// Whether reads and pub/sub filters may rest on leases. Otherwise a majority confirms each read.
+    pub lease_reads: bool,
     /// How long after a leader's message a follower refuses to vote for another node, even if the connection broke.
     pub vote_guard: Duration,
     /// How long a follower waits for a heartbeat before it starts an election (the shortest of the randomized

@@ -36,6 +36,9 @@ pub enum StartError {
         /// The system's reason.
         error: io::Error,
     },
+    /// `set_aside` was interrupted.
+    #[error("the data in {} was set aside only in part\n    run `polder data set-aside` again to finish", .0.display())]
+    SetAsideUnfinished(PathBuf),
     /// The data directory belongs to another cluster.
     #[error("{} holds data of cluster {found:?}, this node belongs to {expected:?}\n    choose another data_dir, or correct `cluster`", .path.display())]
     OtherCluster {
@@ -77,7 +80,7 @@ pub enum StartError {
         cluster_version_max: ClusterVersion,
     },
     /// The identity file is not what was written.
-    #[error("{} is damaged: {why}\n    restore it from a backup; or empty the data directory, and the node is rebuilt from its peers if it has any", .path.display())]
+    #[error("{} is damaged: {why}\n    put the file back; or run `polder data set-aside`, and the node is rebuilt from its peers if it has any", .path.display())]
     Identity {
         /// The file.
         path: PathBuf,
@@ -86,7 +89,7 @@ pub enum StartError {
     },
     /// A file is missing or damaged, and no other node has what it held.
     #[error(
-        "{0}\n    no other node has a replica of this data: restore the file or the whole data directory from a backup, or empty the data directory to start without its data"
+        "{0}\n    no other node has a replica of this data: restore the file or the whole data directory from a backup, or run `polder data set-aside` to start without its data"
     )]
     DataLost(String),
     /// The keys for encryption at rest cannot be had. This never counts as damage.
@@ -98,7 +101,9 @@ pub enum StartError {
         remedy: &'static str,
     },
     /// The node was removed from the cluster.
-    #[error("this node was removed from the cluster\n    give it an empty data_dir to let it join again")]
+    #[error(
+        "this node was removed from the cluster\n    to let it join again as a new node, run `polder data set-aside` first"
+    )]
     Removed,
     /// The cluster refuses the node. The text gives the reason and the remedy.
     #[error("the cluster refuses this node: {0}")]
@@ -144,7 +149,7 @@ impl StartError {
         match error {
             LogError::Key(error) => StartError::Encryption {
                 what: format!("the key ring is older than the log of worker {worker}: {error}"),
-                remedy: "put the current keyring.json back; or empty the data directory, and the node is rebuilt from its peers if it has any",
+                remedy: "put the current keyring.json back; or run `polder data set-aside`, and the node is rebuilt from its peers if it has any",
             },
             error => StartError::Log { worker, error },
         }

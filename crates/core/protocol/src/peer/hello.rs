@@ -2,6 +2,7 @@
 
 use super::frame::{Frame, FrameError, Link, decode_frame, encode_frame, other_version};
 use bytes::BytesMut;
+use cluster::directories::{Ledger, Testimony};
 use cluster::{ClusterVersion, Incarnation, NodeRecord, Refused, Token};
 use std::collections::BTreeMap;
 use stdx::codec::{DecodeError, Put, Reader};
@@ -9,7 +10,7 @@ use stdx::{NodeId, WallMs};
 
 /// The latest peer protocol version that this build supports. It rises with optional fields and messages, which `encode_for` omits for
 /// earlier versions. A change that every node must understand needs a cluster version instead (`cluster::Feature`).
-pub const PROTOCOL_VERSION: u8 = 5;
+pub const PROTOCOL_VERSION: u8 = 6;
 
 /// The earliest supported version, for peers that know no later one.
 pub(super) const OLDEST_VERSION: u8 = 1;
@@ -32,6 +33,9 @@ const _: () = assert!(
     MAX_HELLO_BYTES >= 1024 + 16 * INITIAL_MEMBERS_MAX + MAX_REFUSAL_BYTES,
     "the founders of the largest cluster fit, and why a node is refused"
 );
+
+/// The same for an answer, which may have a ledger with several directories for each node of the largest cluster.
+const MAX_ANSWER_BYTES: usize = 16 << 20;
 
 /// Longest reason for a refusal, in bytes; the rest of it is cut off.
 const MAX_REFUSAL_BYTES: usize = 512;
@@ -109,6 +113,10 @@ pub struct Hello {
     pub refused: Option<Refused>,
     /// The highest cluster version that the sender supports.
     pub cluster_version_max: ClusterVersion,
+    /// Whether the sender judges its data directory by its peers' ledgers, and so wants a `testimony`.
+    pub keeps_ledger: bool,
+    /// In an answer to such a sender: the ledger of a node with data.
+    pub testimony: Option<Box<Testimony>>,
 }
 
 impl Hello {
@@ -133,6 +141,8 @@ impl Hello {
             token: None,
             refused: None,
             cluster_version_max: ClusterVersion::LATEST,
+            keeps_ledger: false,
+            testimony: None,
         }
     }
 
@@ -144,6 +154,7 @@ impl Hello {
             directory: self.directory_status.directory,
             joined: self.joined,
             number: self.incarnation_number,
+            keeps_ledger: self.keeps_ledger,
         }
     }
 
@@ -153,9 +164,15 @@ impl Hello {
         *joined != 0 || *incarnation_number != 0 || wall.0 != 0 || token.is_some() || refused.is_some()
     }
 
-    /// Whether the cluster versions, which are the last fields, must be sent.
+    /// Whether the cluster versions must be sent.
     fn sends_versions(&self) -> bool {
-        !(self.cluster_version_max.is_first() && self.directory_status.cluster_version.is_first())
+        let are_first = self.cluster_version_max.is_first() && self.directory_status.cluster_version.is_first();
+        !are_first || self.sends_ledger()
+    }
+
+    /// Whether the last fields, `keeps_ledger` and `testimony`, must be sent.
+    fn sends_ledger(&self) -> bool {
+        self.keeps_ledger || self.testimony.is_some()
     }
 
     /// Appends the frame to `out`.
@@ -204,6 +221,10 @@ impl Hello {
                 body.put_u32(self.cluster_version_max.0);
                 body.put_u32(cluster_version.0);
             }
+            if self.sends_ledger() {
+                body.put_u8(u8::from(self.keeps_ledger));
+                put_testimony(body, self.testimony.as_deref());
+            }
         })
     }
 
@@ -212,8 +233,19 @@ impl Hello {
     /// # Errors
     /// The peer is not a Polder node, or its first frame is not a Hello.
     pub fn decode(buffer: &mut BytesMut) -> Result<Option<Hello>, FrameError> {
-        let Some(Frame { kind, body, .. }) = decode_frame(buffer, HELLO_VERSION..=HELLO_VERSION, MAX_HELLO_BYTES)?
-        else {
+        Hello::decode_within(buffer, MAX_HELLO_BYTES)
+    }
+
+    /// The same for the answer to this Hello, which may be much longer.
+    ///
+    /// # Errors
+    /// As for `decode`.
+    pub fn decode_answer(&self, buffer: &mut BytesMut) -> Result<Option<Hello>, FrameError> {
+        Hello::decode_within(buffer, if self.keeps_ledger { MAX_ANSWER_BYTES } else { MAX_HELLO_BYTES })
+    }
+
+    fn decode_within(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<Hello>, FrameError> {
+        let Some(Frame { kind, body, .. }) = decode_frame(buffer, HELLO_VERSION..=HELLO_VERSION, bytes_max)? else {
             return Ok(None);
         };
         if kind != HELLO_KIND {
@@ -257,6 +289,20 @@ fn read_refusal(r: &mut Reader) -> Result<Option<Refused>, DecodeError> {
     // It is for logs and terminals.
     let why = String::from_utf8_lossy(&r.bytes()?).replace(|c: char| c.is_control(), " ");
     Ok(Some(Refused { is_final: mark == REFUSED_FOR_GOOD, why }))
+}
+
+fn put_testimony(body: &mut Vec<u8>, testimony: Option<&Testimony>) {
+    body.put_u64(testimony.map_or(0, |testimony| testimony.joined));
+    body.put_bytes(&testimony.map(|testimony| testimony.ledger.to_json()).unwrap_or_default());
+}
+
+fn read_testimony(r: &mut Reader) -> Result<Option<Box<Testimony>>, DecodeError> {
+    let (joined, json) = (r.u64()?, r.bytes()?);
+    if json.is_empty() {
+        return Ok(None);
+    }
+    let ledger = Ledger::from_json(&json).map_err(|_| DecodeError::Malformed("ledger"))?;
+    Ok(Some(Box::new(Testimony { ledger, joined })))
 }
 
 fn read_token(r: &mut Reader) -> Result<Option<Token>, DecodeError> {
@@ -315,6 +361,9 @@ fn read_fields(r: &mut Reader) -> Result<Hello, DecodeError> {
     if r.remaining() > 0 {
         (hello.cluster_version_max, hello.directory_status.cluster_version) =
             (ClusterVersion(r.u32()?), ClusterVersion(r.u32()?));
+    }
+    if r.remaining() > 0 {
+        (hello.keeps_ledger, hello.testimony) = (r.u8()? != 0, read_testimony(r)?);
     }
     Ok(hello)
 }

@@ -47,6 +47,7 @@ mod tag {
     pub(super) const MAP_DELTA_WANTED: u8 = 23;
     pub(super) const MAP_DELTA: u8 = 24;
     pub(super) const SCRIPT_RUNNING: u8 = 27;
+    pub(super) const DIRECTORY: u8 = 28;
 }
 
 /// The version that added health samples to heartbeats, and two kinds of ineligibility. All other bodies keep the layout and the number
@@ -58,6 +59,8 @@ const WITH_INDEXES: u8 = 3;
 const WITH_DELTAS: u8 = 4;
 /// The version that added clocks to heartbeats, and announcements of long scripts.
 const WITH_CLOCKS: u8 = 5;
+/// The version that added the records of data directories.
+const WITH_DIRECTORIES: u8 = 6;
 
 /// Appends the frame of `message` to `out`; frames may follow each other in one buffer.
 ///
@@ -84,6 +87,7 @@ pub fn encode_for(out: &mut Vec<u8>, message: &PeerMessage, spoken: u8, link: Li
         PeerMessage::MapDeltaWanted { .. } | PeerMessage::MapDelta { .. } => WITH_DELTAS,
         PeerMessage::Clients(ClientMessage::Filter(_)) => WITH_DELTAS,
         PeerMessage::ScriptRunning { .. } => WITH_CLOCKS,
+        PeerMessage::Directory { .. } => WITH_DIRECTORIES,
         _ => OLDEST_VERSION,
     };
     if version > spoken {
@@ -125,6 +129,7 @@ fn kind(message: &PeerMessage) -> u8 {
         PeerMessage::SnapshotDone { .. } => tag::SNAPSHOT_DONE,
         PeerMessage::Unblock { .. } => tag::UNBLOCK,
         PeerMessage::ScriptRunning { .. } => tag::SCRIPT_RUNNING,
+        PeerMessage::Directory { .. } => tag::DIRECTORY,
         PeerMessage::Publish(_) => tag::PUBLISH,
         PeerMessage::UsersWanted => tag::USERS_WANTED,
         PeerMessage::Users { .. } => tag::USERS,
@@ -189,7 +194,7 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
         PeerMessage::MapWanted | PeerMessage::UsersWanted | PeerMessage::TrackingOn | PeerMessage::TrackingOff => {}
         PeerMessage::Map { json: bytes } | PeerMessage::Users { encoded: bytes } => bytes.put(out),
         PeerMessage::MapDeltaWanted { since } => since.put(out),
-        PeerMessage::MapDelta { json } => json.put(out),
+        PeerMessage::MapDelta { json } | PeerMessage::Directory { json } => json.put(out),
         PeerMessage::Forward { id, request } => {
             id.put(out);
             request.put(out);
@@ -312,6 +317,7 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
             PeerMessage::Unblock { shard, number, session: SessionId::read(r)?, how: Unblock::read(r)? }
         }
         tag::PUBLISH => PeerMessage::Publish(Publication::read(r)?),
+        tag::DIRECTORY => PeerMessage::Directory { json: Bytes::read(r)? },
         tag::SCRIPT_RUNNING => PeerMessage::ScriptRunning { shard: ShardId::read(r)? },
         tag::LISTEN => PeerMessage::TrackingOn,
         tag::DEAF => PeerMessage::TrackingOff,

@@ -313,6 +313,14 @@ fn a_running_script_is_announced_from_version_5_on() {
 }
 
 #[test]
+fn a_directory_is_announced_from_version_6_on() {
+    let message = PeerMessage::Directory { json: Bytes::from_static(b"{}") };
+    assert_eq!(hex(&frame_in(6, &message)[HEADER_BYTES..]), "027b7d");
+    assert_eq!(text(messages(&frame(&message), 7).unwrap()), text([message.clone()]));
+    assert!(frame_in(5, &message).is_empty());
+}
+
+#[test]
 fn golden_bodies_of_version_3() {
     let read = |freshness| {
         let PeerMessage::Forward { id, request } = forward(Work::Single(command("GET k"))) else { unreachable!() };
@@ -587,6 +595,20 @@ fn hello_applies_and_is_answered() {
     for ours in all {
         assert_eq!(decoded(&ours), ours);
     }
+}
+
+#[test]
+fn only_a_node_that_asks_for_a_ledger_takes_a_long_answer() {
+    use cluster::directories::{Ledger, Shards, Testimony};
+    let plain = hello("blue", (1, 6));
+    let asker = Hello { keeps_ledger: true, ..plain.clone() };
+    assert_eq!(decoded(&asker), asker);
+    let ledger = Ledger::new(NodeId(1), 7, 0, Shards::Only((0..4096).collect()));
+    let (answer, mut out) =
+        (Hello { testimony: Some(Box::new(Testimony { ledger, joined: 3 })), ..plain.clone() }, Vec::new());
+    answer.encode_into(&mut out).unwrap();
+    assert_eq!(asker.decode_answer(&mut BytesMut::from(&out[..])), Ok(Some(answer)));
+    assert!(matches!(plain.decode_answer(&mut BytesMut::from(&out[..])), Err(FrameError::TooLarge(_))));
 }
 
 fn decoded(hello: &Hello) -> Hello {

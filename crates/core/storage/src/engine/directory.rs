@@ -35,7 +35,7 @@ impl EngineFormat {
         let has_tables = names.iter().any(|name| name == MANIFEST || table_number(name).is_some());
         match (names.iter().any(|name| is_fjall_entry(name)), has_tables) {
             (true, true) => Err(EngineError::Io(format!(
-                "{} has files of two formats: restore the data directory into an empty one",
+                "{} has files of two formats: restore the data directory into a new folder",
                 path.display()
             ))),
             (true, false) => Ok(Some(EngineFormat::Fjall)),

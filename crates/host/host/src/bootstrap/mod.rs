@@ -17,14 +17,16 @@
 //! reports that.
 //!
 //! A node that is configured to join (`Join`) never bootstraps. A node with data asks too: whether another process
-//! already runs as this node, or has continued from another copy of its directory (`cluster::believe`).
+//! already runs as this node, or has continued from another copy of its directory (`confirm`).
 
+mod confirm;
 mod inheritance;
 mod offer;
 mod roles;
 #[cfg(test)]
 mod tests;
 
+pub use confirm::confirm_identity;
 pub use inheritance::inherit;
 pub use offer::{Offer, SHARED_SETTINGS, answer_request, cluster_offer, may_request};
 pub use roles::join_as_gateway;
@@ -35,6 +37,7 @@ use crate::error::StartError;
 use crate::link::{LinkError, RetryLog, handshake, read_hello};
 use crate::net::{ConnectError, Listener, Stream, Transport, connect};
 use bytes::BytesMut;
+use cluster::directories::{Ledger, Testimony};
 use cluster::{ClusterMap, ClusterVersion, NodeRecord, PeerMessage, Refused};
 use config::{Config, Join};
 use parking_lot::Mutex;
@@ -44,7 +47,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use stdx::{Backoff, NodeId};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
@@ -57,6 +60,13 @@ const ROUND_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Why a node that is configured to join is still waiting.
 const NO_MEMBER: &str = "no member of the cluster that this node is to join has answered yet";
+
+/// Why an empty directory waits although its peers answer.
+const TWO_CLUSTERS: &str = "the peers belong to different clusters of the same name: correct the addresses, or give each \
+                            node its own data_dir";
+/// Why a member with an empty directory is refused, if it is not to be rebuilt.
+const NO_REBUILD: &str = "it is a member, but its data_dir is empty, and join.rebuild is false\n    mount its volume; or, \
+                          if the disk is new, start it once with `--set join.rebuild=true`";
 
 /// Peers may briefly reject a restarted node, until they notice that its previous process has died. After this many
 /// election timeouts the rejection is final.
@@ -86,7 +96,7 @@ pub async fn decide(
     let status = DirectoryStatus { directory, ..DirectoryStatus::default() };
     // A cluster that does not know this node treats the query as an application to join.
     let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
-    let hello = Hello { applies, token, ..query_hello(config, status.clone()) };
+    let hello = Hello { applies, token, keeps_ledger: true, ..query_hello(config, status.clone()) };
     run_rounds(config, &status, listener, reason, || empty_directory_round(config, listener.transport(), &hello)).await
 }
 
@@ -97,6 +107,18 @@ type Round<T, E = StartError> = Result<ControlFlow<T, Vec<String>>, E>;
 async fn run_rounds<T, E>(
     config: &Config,
     status: &DirectoryStatus,
+    listener: &Listener,
+    reason: &WaitReason,
+    round: impl AsyncFnMut() -> Round<T, E>,
+) -> Result<T, E> {
+    run_rounds_with(config, status, None, listener, reason, round).await
+}
+
+/// The same for a node whose answers include its ledger, so that nodes that start together check each other.
+async fn run_rounds_with<T, E>(
+    config: &Config,
+    status: &DirectoryStatus,
+    ledger: Option<&Ledger>,
     listener: &Listener,
     reason: &WaitReason,
     mut round: impl AsyncFnMut() -> Round<T, E>,
@@ -119,7 +141,7 @@ async fn run_rounds<T, E>(
     };
     tokio::select! {
         settled = asking => settled,
-        never = answer_handshakes(config, status.clone(), listener) => match never {},
+        never = answer_handshakes(config, status.clone(), ledger, listener) => match never {},
     }
 }
 
@@ -140,10 +162,19 @@ async fn empty_directory_round(
     loop {
         let responses =
             query_all(config, transport, &config.peers, &Hello { wall: clock::wall(), ..hello.clone() }).await;
+        if responses.are_of_two_clusters() {
+            return responses.keep_waiting(TWO_CLUSTERS);
+        }
         let level = cluster_version(config.cluster_version_max, &responses.hellos)?;
         let (decision, joined) = match evaluate(config.node.0, config.peers.keys(), directory, &responses.statuses()) {
             Verdict::Decided(Decision::Join(initial_members)) => match responses.admission(config, &initial_members) {
-                Ok(joined) => (Decision::Join(initial_members), joined),
+                Ok(joined) if !config.rebuilds && had_replicas(config.node, &joined) => {
+                    return Err(StartError::Refused(NO_REBUILD.to_owned()));
+                }
+                Ok(joined) => {
+                    let version = Testimony::next_joined(&responses.testimonies(), config.node, joined.version);
+                    (Decision::Join(initial_members), Joined { version, ..joined })
+                }
                 Err(Refused { is_final: true, why }) => return Err(StartError::Refused(why)),
                 Err(Refused { why, .. }) => {
                     return responses.keep_waiting(format!("the cluster has not admitted this node yet: {why}"));
@@ -166,44 +197,14 @@ async fn empty_directory_round(
     }
 }
 
+/// Whether a joining node is a member that lost its data. Only members join without a map.
+fn had_replicas(node: NodeId, joined: &Joined) -> bool {
+    joined.map.as_ref().is_none_or(|map| map.shards.values().any(|shard| shard.replicas.contains(&node.0)))
+}
+
 fn waiting_for(missing: &[u64]) -> String {
     let missing: Vec<_> = missing.iter().map(|id| NodeId(*id).to_string()).collect();
     format!("waiting for {} to bootstrap the cluster, or to learn that it exists", missing.join(", "))
-}
-
-/// Waits until no peer disputes that this process is the node named in `hello`.
-///
-/// The data directory may be an old copy that lacks the votes and acknowledgements of later processes. Only the nodes
-/// that received those are sure to have talked to such a process: the candidate that got a vote, or the leader that
-/// counted an acknowledgement. That may be a single node, because the others were down or have restarted since. So no
-/// quorum of answers is sufficient: all peers are asked, and one objection is enough.
-///
-/// Peers that do not answer are ignored, or no node could start while a machine is gone for good. They delay the start
-/// by `QUERY_TIMEOUT`, or not at all if their machine refuses the connection.
-///
-/// # Errors
-/// `Refused` if an objection outlasts `identity_grace`.
-pub async fn confirm_identity(
-    config: &Config,
-    hello: &Hello,
-    listener: &Listener,
-    reason: &WaitReason,
-) -> Result<(), StartError> {
-    let (hello, begun) = (Hello { asks_only: true, ..hello.clone() }, Instant::now());
-    let round = async || {
-        let responses = query_all(config, listener.transport(), &config.peers, &hello).await;
-        match responses.refused() {
-            Some(Refused { why, .. }) if begun.elapsed() >= identity_grace(config) => Err(StartError::Refused(why)),
-            Some(Refused { why, .. }) => responses.keep_waiting(why),
-            None => {
-                // Nodes that stay down are reported by their links.
-                let mistakes = responses.failures.iter().filter(|failure| !failure.is_node_down());
-                mistakes.for_each(|failure| tracing::warn!("{failure}"));
-                Ok(ControlFlow::Break(()))
-            }
-        }
-    };
-    run_rounds(config, &hello.directory_status, listener, reason, round).await
 }
 
 /// Waits until all other configured nodes are intact. Only then is a damaged engine set aside, so that a fault that
@@ -310,6 +311,15 @@ impl fmt::Display for Failure {
 impl Responses {
     fn statuses(&self) -> Statuses {
         self.hellos.iter().map(|(id, hello)| (*id, hello.directory_status.clone())).collect()
+    }
+
+    fn testimonies(&self) -> Vec<Testimony> {
+        self.hellos.values().filter_map(|hello| hello.testimony.as_deref().cloned()).collect()
+    }
+
+    fn are_of_two_clusters(&self) -> bool {
+        let statuses = || self.hellos.values().map(|hello| &hello.directory_status);
+        statuses().any(|one| statuses().any(|other| one.is_foreign_to(other)))
     }
 
     /// The peers that report no damaged or missing replica.
@@ -437,13 +447,20 @@ async fn read_message(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesM
 }
 
 /// Answers handshakes on the peer port while the node waits.
-async fn answer_handshakes(config: &Config, status: DirectoryStatus, listener: &Listener) -> Infallible {
+async fn answer_handshakes(
+    config: &Config,
+    status: DirectoryStatus,
+    ledger: Option<&Ledger>,
+    listener: &Listener,
+) -> Infallible {
+    let testimony = ledger.map(|ledger| Box::new(Testimony { ledger: ledger.clone(), joined: 0 }));
     let hello = query_hello(config, status);
     let connection = |mut stream: Stream| {
-        let (hello, offer) = (hello.clone(), Offer::of(config));
+        let (mut hello, offer, testimony) = (hello.clone(), Offer::of(config), testimony.clone());
         async move {
             let (mut out, mut buffer) = (Vec::new(), BytesMut::new());
             let Ok(theirs) = read_hello(&mut stream, &mut buffer).await else { return };
+            hello.testimony = testimony.filter(|_| theirs.keeps_ledger && hello.agree(&theirs).is_ok());
             if hello.encode_into(&mut out).is_ok() {
                 // The other node asks again if this is lost.
                 let _ = stream.write_all(&out).await;

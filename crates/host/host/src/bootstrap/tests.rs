@@ -70,19 +70,22 @@ async fn other(config: &mut Config, id: u64, after: Duration, doubt: Option<&'st
 /// The peer that answers first may have been down when this node voted for the other one.
 #[tokio::test]
 async fn one_objection_rejects_a_copied_directory_despite_a_majority() {
-    let data_dir = ("data_dir".to_owned(), "none".to_owned());
+    let folder = tempfile::tempdir().unwrap();
+    let data_dir = ("data_dir".to_owned(), folder.path().display().to_string());
     let mut config = load(&Sources { overrides: vec![data_dir], ..Sources::default() }).unwrap();
     config.raft.election_timeout = Duration::from_millis(20);
+    let data = crate::datadir::DataDir::open(&config, 1, 1).unwrap();
+    let found = data.ledger();
     let hello = Hello::new(config.cluster.clone(), config.node, 1);
     let listener = crate::net::BoundPort::new(([127, 0, 0, 1], 0).into(), "a test")
         .unwrap()
         .listen(&crate::net::Transport::default(), tls::Service::Http)
         .unwrap();
     other(&mut config, 2, Duration::ZERO, None).await;
-    let believed = confirm_identity(&config, &hello, &listener, &WaitReason::default()).await;
+    let believed = confirm_identity(&config, &hello, (&data, &found), &listener, &WaitReason::default()).await;
     assert!(believed.is_ok(), "{believed:?}");
     other(&mut config, 3, Duration::from_millis(50), Some("a copy")).await;
-    let refused = confirm_identity(&config, &hello, &listener, &WaitReason::default()).await;
+    let refused = confirm_identity(&config, &hello, (&data, &found), &listener, &WaitReason::default()).await;
     assert!(matches!(&refused, Err(StartError::Refused(why)) if why == "a copy"), "{refused:?}");
 }
 

@@ -5,11 +5,14 @@
 //!     LOCK            locked while a process uses the directory
 //!     identity.json   format, cluster, node, number of workers, and the `Stage`. The format is the
 //!                     cluster version: only releases that support it start here
+//!     lineage.json    this directory's lineage, and what it has seen of its peers' (`cluster::directories`)
+//!     outdated        present after a refusal has shown that the cluster has every write of this directory
 //!     joined.json     the cluster map with which the node joined, if it did: for when the engine holds none
 //!     nodes.json      the nodes of the cluster as they were last known, without gateways: also for when the engine is damaged
 //!     map.json        a copy of the last cluster map, which takes precedence over joined.json
 //!     keyring.json    with encryption: the data keys, wrapped by the master key
 //!     inherited.toml  the shared settings that the node inherited when it joined
+//!     clone.toml      the configuration of a clone
 //!     clients.bin     with TLS: when users' certificates expire; it may be lost
 //!     history.bin     a day of the node's metrics; it may be deleted
 //!     events.bin, alerts.bin, differences.bin  recent events, the alert ledger, failed consistency checks; they may be lost
@@ -18,20 +21,28 @@
 //!     engine.next/, engine.fjall/  the engine's two formats while it is migrated
 //!     engine.rebuild  why the engine is to be set aside at the next start, if it is
 //!     engine.damaged-1  the last engine that was set aside
+//!     set-aside-1/ …  earlier contents of the directory; set-aside.new/ while they are moved
 //! ```
 
+mod clone;
 mod disk;
 mod encryption;
 mod inherited;
+mod ledger;
 mod losses;
 mod permissions;
+mod set_aside;
 mod side_file;
 #[cfg(test)]
 mod tests;
 
 pub use self::encryption::{KEY_RING, allows_encryption, damaged_engines};
+pub use clone::{CopiedDir, Owner, check_clone};
 pub use disk::SharedDisk;
+pub use ledger::FoundLedger;
+pub(crate) use ledger::save_ledger;
 pub use permissions::{create_private_dir, make_private};
+pub use set_aside::{SetAside, list_set_aside, set_aside};
 pub use side_file::SideFile;
 
 use crate::error::StartError;
@@ -49,6 +60,15 @@ use storage::{EngineError, RealDisk, Store};
 
 /// Name of the identity file.
 const IDENTITY: &str = "identity.json";
+/// Name of the file that is locked while a process uses the directory.
+const LOCK: &str = "LOCK";
+/// Name of the ledger.
+const LEDGER: &str = "lineage.json";
+/// Name of the marker that the cluster has every write of this directory.
+const OUTDATED_MARK: &str = "outdated";
+/// Beginning of the names of folders with data that was set aside, and the name of one that is being filled.
+const SET_ASIDE: &str = "set-aside-";
+const SET_ASIDE_UNFINISHED: &str = "set-aside.new";
 /// Name of the map with which the node joined.
 const JOINED: &str = "joined.json";
 /// Name of the list of nodes.
@@ -89,7 +109,7 @@ pub enum Decision {
 /// The initial state of a joining node; the default for an initial member.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Joined {
-    /// The version of the cluster map at that time.
+    /// The directory's `joined`: the version of the cluster map at that time, or more.
     pub version: u64,
     /// That map, with this node in it. Older releases do not send it.
     pub map: Option<ClusterMap>,
@@ -118,6 +138,9 @@ struct Identity {
     /// The number of incarnations that have taken part in the cluster with this directory.
     #[serde(rename = "lives", default)]
     incarnations: u64,
+    /// Whether the directory has had a ledger, so that a missing one was lost.
+    #[serde(rename = "lineage", default)]
+    has_ledger: bool,
     /// The ID of the key ring, if the directory is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key_ring: Option<String>,
@@ -163,6 +186,9 @@ impl DataDir {
                 _ => StartError::Directory { path: path.clone(), error },
             })?;
         permissions::tighten(&path, is_own_entry);
+        if path.join(SET_ASIDE_UNFINISHED).exists() {
+            return Err(StartError::SetAsideUnfinished(path));
+        }
         let file = path.join(IDENTITY);
         let identity = match std::fs::read(&file) {
             Ok(bytes) => check(&path, &file, &bytes, config)?,
@@ -184,6 +210,7 @@ impl DataDir {
                     initial_members: Directories::new(),
                     joined: 0,
                     incarnations: 0,
+                    has_ledger: false,
                     key_ring: None,
                 };
                 write(&path, &identity).map_err(|error| StartError::Directory { path: path.clone(), error })?;
@@ -284,6 +311,7 @@ impl DataDir {
             let written = write_atomically(&self.path.join(JOINED), &map.to_json());
             written.map_err(|error| StartError::Directory { path: self.path.clone(), error })?;
         }
+        self.create_ledger(joined.version).map_err(|error| StartError::Directory { path: self.path.clone(), error })?;
         (self.identity.joined, self.identity.format) = (joined.version, version.0.into());
         (self.identity.stage, self.identity.initial_members) = match decision {
             Decision::Bootstrap(initial_members) => (Stage::Bootstrapping, initial_members),
@@ -422,7 +450,9 @@ fn is_own_entry(name: &str) -> bool {
     let named = |own: &str| name == own || Path::new(own).with_extension(UNFINISHED) == Path::new(name);
     numbered(LOG)
         || numbered(ENGINE_DAMAGED)
-        || ["LOCK", IDENTITY, JOINED, NODES, MAP, KEY_RING, ENGINE, ENGINE_MARK].into_iter().any(named)
+        || numbered(SET_ASIDE)
+        || [LEDGER, OUTDATED_MARK, SET_ASIDE_UNFINISHED].into_iter().any(named)
+        || [LOCK, IDENTITY, JOINED, NODES, MAP, KEY_RING, ENGINE, ENGINE_MARK].into_iter().any(named)
         || storage::MIGRATION_EXTENSIONS.iter().any(|extension| name == format!("{ENGINE}.{extension}"))
         || SideFile::ALL.iter().any(|file| named(file.name))
         || named(config::INHERITED_FILE)

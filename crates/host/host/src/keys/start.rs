@@ -31,7 +31,7 @@ impl Unlocked {
                 let (path, name) = (config.data_dir.display(), escape(&stored.master_key));
                 return Err(refusal(
                     format!("{path} is encrypted under the master key {name}, and encryption.key is not set"),
-                    "set encryption.key to that key; to run without encryption, replace the node with an empty one",
+                    "set encryption.key to that key; to run without encryption, replace the node with a new one",
                 ));
             }
             (None, Some(current)) => {
@@ -75,7 +75,7 @@ fn read_ring(config: &Config, data: &DataDir) -> Result<Option<StoredRing>, Star
     let path = config.data_dir.join(KEY_RING);
     let lost = |what: &str| {
         let remedy =
-            "put the file back; or empty the data directory, and the node is rebuilt from its peers if it has any";
+            "put the file back; or run `polder data set-aside`, and the node is rebuilt from its peers if it has any";
         refusal(format!("the key ring {} {what}, and the data cannot be decrypted without it", path.display()), remedy)
     };
     let stored = match std::fs::read(&path) {

@@ -45,6 +45,20 @@ pub enum LinkError {
     /// One end rejects the other's identity, or does not admit it.
     #[error("refused: {0}")]
     Refused(String),
+    /// The other end runs from an outdated data directory.
+    #[error(
+        "its data_dir is an old copy, or was replaced: this node has seen later votes of it. Its log has the remedy"
+    )]
+    PeerOutdated,
+    /// This node does.
+    #[error("it has seen votes of this node that this data_dir lacks")]
+    OutdatedDirectory,
+    /// The two ends belong to histories that have forked.
+    #[error(
+        "the cluster's history has forked, and the two nodes are on different sides: each has votes that the other lacks. \
+         See `Forked history` on the manual's page on recovery"
+    )]
+    Forked,
     /// No `Hello` arrived in time.
     #[error(
         "connected, but the handshake timed out: the other end is paused or overloaded, or is not a Polder peer port"
@@ -114,7 +128,7 @@ pub async fn handshake(
     ours.encode_into(&mut out)?;
     stream.write_all(&out).await?;
     stream.flush().await?;
-    let theirs = read_hello(stream, buffer).await?;
+    let theirs = read_with(stream, buffer, |buffer| ours.decode_answer(buffer)).await?;
     let version = ours.agree(&theirs)?;
     if ours.directory_status.is_foreign_to(&theirs.directory_status) {
         return Err(LinkError::OtherCluster);
@@ -127,12 +141,20 @@ pub async fn handshake(
 
 /// Reads the other end's `Hello`. Any bytes after it stay in `buffer`.
 pub async fn read_hello(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut) -> Result<Hello, LinkError> {
+    read_with(stream, buffer, Hello::decode).await
+}
+
+async fn read_with(
+    stream: &mut (impl AsyncRead + Unpin),
+    buffer: &mut BytesMut,
+    decode: impl Fn(&mut BytesMut) -> Result<Option<Hello>, FrameError>,
+) -> Result<Hello, LinkError> {
     let read = async {
         loop {
             if is_tls_alert(buffer) {
                 return Err(LinkError::NeedsTls);
             }
-            match Hello::decode(buffer) {
+            match decode(buffer) {
                 Ok(Some(hello)) => return Ok(hello),
                 Ok(None) => {}
                 Err(FrameError::Garbage) => return Err(LinkError::NotPolder),

@@ -68,6 +68,7 @@ impl Lane {
             | PeerMessage::MapDeltaWanted { .. }
             | PeerMessage::MapDelta { .. }
             | PeerMessage::ScriptRunning { .. }
+            | PeerMessage::Directory { .. }
             | PeerMessage::UsersWanted
             | PeerMessage::Users { .. } => Lane::Control,
             // Appends keep their order. Other Raft messages may overtake them.

@@ -91,7 +91,8 @@ async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<No
     let ignores_own_clock = record.role == Role::Gateway && map.cluster_version.allows(Feature::Resilience);
     let (directory, token) = (theirs.directory_status.directory, theirs.token.clone());
     let applicant = Applicant { node: theirs.node.0, record, directory, token };
-    let command = match applicant.order(known.as_ref(), node.alive(theirs.node)) {
+    let runs = node.alive(theirs.node);
+    let command = match applicant.without_needless_token(&map, runs, clock::wall()).order(known.as_ref(), runs) {
         Ok(Some(command)) => command,
         Ok(None) => return Verdict::MEMBER,
         Err(error) => return Verdict::retryable(false, error),

@@ -1,11 +1,12 @@
 //! The outbound connection to a peer: keeps it open, and writes the peer's outbox to it.
 
+use super::Witness;
 use crate::bootstrap::identity_grace;
 use crate::link::{HELLO_TIMEOUT, LinkError, Outbox, RetryLog, WRITE_TIMEOUT, Wire, handshake};
 use crate::net::{ConnectError, SharedStream, Stream, connect};
 use crate::{End, Node, clock};
 use bytes::BytesMut;
-use cluster::{ClusterVersion, Feature, NodeRecord};
+use cluster::{ClusterVersion, Feature, NodeRecord, PeerMessage};
 use protocol::peer::{FrameError, Hello, Link};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,14 +21,15 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 
 /// Keeps a link to every other node of the cluster, as they come and go.
-pub async fn keep_links(node: Arc<Node>, hello: Hello, mut rng: Rng) {
+pub async fn keep_links(node: Arc<Node>, hello: Hello, witness: Option<Arc<Witness>>, mut rng: Rng) {
     let mut dialled: BTreeMap<NodeId, Arc<Outbox>> = BTreeMap::new();
     loop {
         let outboxes = node.peers.outboxes();
         for (peer, outbox) in &outboxes {
             if !dialled.get(peer).is_some_and(|known| Arc::ptr_eq(known, outbox)) {
                 let rng = Rng::new(rng.next_u64());
-                node.spawn_essential("peer-dialer", dial(node.clone(), *peer, outbox.clone(), hello.clone(), rng));
+                let dial = dial(node.clone(), *peer, outbox.clone(), hello.clone(), witness.clone(), rng);
+                node.spawn_essential("peer-dialer", dial);
             }
         }
         dialled = outboxes;
@@ -36,7 +38,15 @@ pub async fn keep_links(node: Arc<Node>, hello: Hello, mut rng: Rng) {
 }
 
 /// Keeps a link to `peer` as long as it is one.
-async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, mut rng: Rng) {
+async fn dial(
+    node: Arc<Node>,
+    peer: NodeId,
+    outbox: Arc<Outbox>,
+    hello: Hello,
+    witness: Option<Arc<Witness>>,
+    mut rng: Rng,
+) {
+    let witness = witness.as_deref();
     let mut log = RetryLog::default();
     let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
     let mut refused_since = None;
@@ -48,7 +58,7 @@ async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, 
         let Some(address) = address(&node, peer, attempt) else { return };
         // Earlier events concern earlier links.
         let mut events = outbox.health.events();
-        match open(&node, peer, &address, &hello).await {
+        match open(&node, peer, &address, &hello, witness).await {
             Ok((stream, theirs, version)) => {
                 (log, refused_since) = (RetryLog::default(), None);
                 backoff.reset();
@@ -56,10 +66,12 @@ async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, 
                 outbox.set_up(true);
                 tracing::info!(%peer, %address, "link up");
                 node.link_up(peer);
+                let first = witness.map(Witness::announcement);
                 let end = tokio::select! {
                     biased;
+                    () = outdated(witness) => LinkError::OutdatedDirectory,
                     end = events.stale(theirs.boot) => end,
-                    end = carry(stream, version, theirs.cluster_version_max, &mut link, &outbox) => end,
+                    end = carry(stream, version, theirs.cluster_version_max, first, &mut link, &outbox) => end,
                 };
                 outbox.set_up(false);
                 tracing::info!(%peer, why = %end, "link down");
@@ -92,6 +104,14 @@ async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, 
     }
 }
 
+/// Completes once this node's directory is known to be outdated: it must send no further vote.
+async fn outdated(witness: Option<&Witness>) {
+    match witness {
+        Some(witness) => witness.outdated().await,
+        None => std::future::pending().await,
+    }
+}
+
 /// The address for an attempt. It alternates between the cluster map's and the configured one, which is all that a
 /// cluster has after all its nodes were moved. A configured address that the map gives to another node is skipped: that
 /// node would take the connection for a new link, and close the existing one.
@@ -115,7 +135,14 @@ enum DialError {
 }
 
 /// Returns a connection that the peer has accepted as this node's link, the peer's `Hello`, and the agreed protocol version.
-async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result<(Stream, Hello, u8), DialError> {
+async fn open(
+    node: &Node,
+    peer: NodeId,
+    address: &str,
+    hello: &Hello,
+    witness: Option<&Witness>,
+) -> Result<(Stream, Hello, u8), DialError> {
+    let before = witness.map(|witness| (witness, witness.ledger()));
     let greet = |socket: TcpStream| async move {
         platform::set_tcp_user_timeout(&socket, WRITE_TIMEOUT)?;
         let mut stream = node.transport.dial(socket, address, HELLO_TIMEOUT).await?;
@@ -125,11 +152,14 @@ async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result
     };
     let (stream, theirs, version) = connect(address, CONNECT_LIMIT, greet).await.map_err(DialError::Unreachable)?;
     node.check_peer_version(&theirs)?;
-    if theirs.asks_only {
-        return Err(LinkError::NotReady.into());
-    }
     if let Some(refused) = theirs.refused {
         return Err(LinkError::Refused(refused.why).into());
+    }
+    if let Some(((witness, before), answer)) = before.zip(theirs.testimony.as_deref()) {
+        witness.meet(node, before, answer)?;
+    }
+    if theirs.asks_only {
+        return Err(LinkError::NotReady.into());
     }
     if !theirs.member && theirs.map_version > 0 {
         node.not_a_member(theirs.map_version);
@@ -138,12 +168,13 @@ async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result
     Ok((stream, theirs, version))
 }
 
-/// Writes batches until the connection breaks. The peer sends nothing after its handshake, so reading only detects the
+/// Writes `first`, and then batches until the connection breaks. The peer sends nothing after its handshake, so reading only detects the
 /// end. The link's measured speed stays in `link`, for the next connection.
 async fn carry(
     stream: Stream,
     version: u8,
     cluster_version_max: ClusterVersion,
+    first: Option<PeerMessage>,
     link: &mut Link,
     outbox: &Outbox,
 ) -> LinkError {
@@ -152,6 +183,10 @@ async fn carry(
     wire.takes_large_frames = cluster_version_max.allows(Feature::LargeValues);
     wire.takes_fragments = cluster_version_max.allows(Feature::Fragments);
     wire.sent_bytes = outbox.sent_bytes.clone();
+    wire.write(first.into_iter());
+    if let Err(error) = wire.flush().await {
+        return error;
+    }
     let mut messages = Vec::new();
     let mut ignored = [0; 64];
     loop {

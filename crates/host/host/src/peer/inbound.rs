@@ -2,12 +2,14 @@
 
 use super::admit::{Verdict, judge};
 use super::route::Router;
+use super::witness::{Observer, Witness};
 use crate::bootstrap::{answer_request, cluster_offer, may_request};
 use crate::link::health::{PeerEvent, dead_host_timeout, detect_dead_host, is_dead_host};
 use crate::link::{LinkError, read_hello, warn_on_clock_skew};
 use crate::net::{Listener, Stream};
 use crate::{Node, clock};
 use bytes::BytesMut;
+use cluster::directories::Testimony;
 use cluster::{Incarnation, PeerMessage};
 use parking_lot::Mutex;
 use protocol::peer::{FrameError, Hello, bytes_wanted, decode, decode_fragment, encode_into, starts_with_fragment};
@@ -51,14 +53,15 @@ impl Latest {
 }
 
 /// Accepts peers until the task is dropped.
-pub async fn listen(node: Arc<Node>, listener: Listener, hello: Hello) {
+pub async fn listen(node: Arc<Node>, listener: Listener, hello: Hello, witness: Option<Arc<Witness>>) {
     let refusals = Arc::new(Refusals::default());
     let latest = Arc::new(Latest::default());
     let connection = |stream: Stream| {
         let (node, hello, refusals, latest) = (node.clone(), hello.clone(), refusals.clone(), latest.clone());
+        let witness = witness.clone();
         async move {
             let from = stream.remote_addr();
-            if let Err(error) = serve(&node, stream, &hello, &latest).await
+            if let Err(error) = serve(&node, stream, &hello, &latest, witness).await
                 && refusals.may_log()
             {
                 tracing::warn!(%from, %error, "a connection to the peer port was closed");
@@ -69,7 +72,13 @@ pub async fn listen(node: Arc<Node>, listener: Listener, hello: Hello) {
 }
 
 /// Serves one connection. `Ok` if it ended normally.
-async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Latest) -> Result<(), LinkError> {
+async fn serve(
+    node: &Arc<Node>,
+    mut stream: Stream,
+    hello: &Hello,
+    latest: &Latest,
+    witness: Option<Arc<Witness>>,
+) -> Result<(), LinkError> {
     detect_dead_host(stream.socket(), dead_host_timeout(node.config.raft.election_timeout))?;
     let mut buffer = BytesMut::new();
     let theirs = match read_hello(&mut stream, &mut buffer).await {
@@ -92,7 +101,10 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
     // Read after the map, so that the reported cluster version is at least the map's.
     let directory_status = node.directory_status();
     let (wall, why) = (clock::wall(), refused.as_ref().map(|refused| refused.why.clone()));
-    Hello { directory_status, member, map_version, wall, refused, ..hello.clone() }.encode_into(&mut out)?;
+    let joined = map.nodes.get(&theirs.node.0).map_or(0, |record| record.joined);
+    let testifies = witness.as_ref().filter(|_| theirs.keeps_ledger && is_compatible && !is_foreign);
+    let testimony = testifies.map(|witness| Box::new(Testimony { ledger: witness.ledger(), joined }));
+    Hello { directory_status, member, map_version, wall, refused, testimony, ..hello.clone() }.encode_into(&mut out)?;
     if member && why.is_none() && theirs.applies.is_some() {
         encode_into(&mut out, &PeerMessage::Map { json: map.to_json() })?;
     }
@@ -119,8 +131,9 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
     // Invalidations were lost while there was no connection.
     node.invalidate_client_caches();
     let source = stream.remote_addr();
+    let observer = witness.map(|witness| Observer::new(witness, theirs.node));
     let end = tokio::select! {
-        end = receive(node, stream, theirs.node, buffer) => end,
+        end = receive(node, stream, theirs.node, buffer, observer) => end,
         _ = is_replaced => return Ok(()),
     };
     node.return_path_down(theirs.node, Some(source));
@@ -148,7 +161,13 @@ fn register(node: &Arc<Node>, latest: &Latest, theirs: &Hello) -> oneshot::Recei
     is_replaced
 }
 
-async fn receive(node: &Arc<Node>, mut stream: Stream, from: NodeId, mut buffer: BytesMut) -> LinkError {
+async fn receive(
+    node: &Arc<Node>,
+    mut stream: Stream,
+    from: NodeId,
+    mut buffer: BytesMut,
+    mut observer: Option<Observer>,
+) -> LinkError {
     let mut router = Router::new(node.clone(), from);
     let (mut scratch, mut fragments) = (vec![0; READ_BYTES], BytesMut::new());
     let mut source = Some(stream.remote_addr());
@@ -158,6 +177,9 @@ async fn receive(node: &Arc<Node>, mut stream: Stream, from: NodeId, mut buffer:
             match next_complete_message(&mut buffer, &mut fragments) {
                 Ok(Some(message)) => {
                     source.take().into_iter().for_each(|source| node.return_path_up(from, source));
+                    if let Some(observer) = &mut observer {
+                        observer.observe(node, &message);
+                    }
                     router.take(message);
                 }
                 Ok(None) => break,

@@ -7,7 +7,9 @@ mod admit;
 mod dial;
 mod inbound;
 mod route;
+mod witness;
 
 pub use dial::keep_links;
 pub use inbound::listen;
 pub use route::loop_back;
+pub use witness::Witness;

@@ -58,6 +58,8 @@ impl Router {
                 batch.raft += 1;
                 batch.consensus.push(ConsensusInput::Raft(shard, message));
             }
+            // `Observer` has taken it.
+            PeerMessage::Directory { .. } => {}
             PeerMessage::Hibernate { shards } => self.hibernate(shards),
             PeerMessage::Forward { id, request } => self.forward(id, request),
             PeerMessage::UnknownRequest { id } => self.reply(id, ForwardedReply::Done(Reply::error(UNSUPPORTED), 0)),

@@ -37,7 +37,7 @@ impl Node {
             let (theirs, ours) = (map.founded().count(), table.map.founded().count());
             self.fail(format!(
                 "the cluster was bootstrapped with {theirs} shards and this node with {ours}: give all nodes the \
-                 same namespaces.cluster.shards, and this one an empty data_dir"
+                 same namespaces.cluster.shards, and run `polder data set-aside` for this one"
             ));
             return;
         }
@@ -68,7 +68,8 @@ impl Node {
             return;
         }
         if map.nodes.get(&self.id.0).is_some_and(|record| record.joined > self.config.advertise.joined) {
-            self.end(End::Refused(IdentityError::Replaced(self.id.0).to_string()));
+            let replaced = IdentityError::Replaced(self.id.0).to_string();
+            self.end(if self.config.is_gateway() { End::Refused(replaced) } else { End::Outdated });
             return;
         }
         if !self.config.is_gateway()

@@ -26,6 +26,8 @@ pub enum End {
     Failed(String),
     /// The engine is damaged. The node restarts with an empty one.
     EngineDamaged,
+    /// The data directory may be outdated. The node restarts, and judges it by all its peers' ledgers.
+    Outdated,
     /// The node was removed from the cluster.
     Removed,
     /// Peers reject this process's identity, for this reason.

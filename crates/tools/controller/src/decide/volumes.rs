@@ -25,7 +25,8 @@ fn of_pod(desired: &Desired, observed: &Observed, ordinal: u32, pod: &Pod, claim
         // Somebody may have restored this volume on purpose, so it is not deleted.
         Some(Fault::Refused(why)) if !claim.is_leaving => {
             let message = format!(
-                "The cluster refuses {}. If its volume is an old one, `kubectl delete pvc {}` replaces it",
+                "The cluster refuses {}. If its volume is an old one, set it aside: give the PersistentVolume the reclaim policy \
+                 Retain, and `kubectl delete pvc {}` then gets the node a new one",
                 pod.name, claim.name
             );
             return Some(Decision::blocked("NodeRefused", message).because(why));

@@ -1,7 +1,7 @@
 //! This node's part in the purge of an erasure: `node::purge` over the real threads and files.
 
 use erasure::{PurgeReport, PurgeRequest};
-use host::datadir::damaged_engines;
+use host::datadir::{damaged_engines, list_set_aside};
 use host::{Json, Node, tasks};
 use node::purge::{Purger, Shell};
 use node::{ConsensusInput, StateInput};
@@ -72,6 +72,14 @@ impl Shell for NodeShell<'_> {
             std::fs::remove_dir_all(&path).map_err(failed)?;
             std::fs::File::open(&node.config.data_dir).and_then(|directory| directory.sync_all()).map_err(failed)?;
             tracing::warn!(path = %path.display(), "deleted an engine that was set aside, for an erasure");
+        }
+        let failed = |error| format!("delete data that was set aside: {error}");
+        for folder in list_set_aside(&node.config.data_dir).map_err(failed)? {
+            if !node.directory_status().intact {
+                return Err("rebuild its replicas, so that the data that was set aside can be deleted".to_owned());
+            }
+            folder.remove().map_err(failed)?;
+            tracing::warn!(path = %folder.path.display(), "deleted data that was set aside, for an erasure");
         }
         Ok(())
     }

@@ -1,0 +1,211 @@
+//! Stories of directories. The simulator's layer `directories` runs the same rules under Raft.
+
+use super::*;
+use crate::map::{NodeRecord, bootstrap};
+use std::collections::BTreeSet;
+
+const NOW: WallMs = WallMs(1_700_000_000_000);
+
+/// Three nodes with replicas of the shards 0, 1 and 2.
+fn map() -> ClusterMap {
+    bootstrap((1..=3).map(|id| (id, NodeRecord::at(&format!("n{id}"), [1, 2, 3, 4, 5]))).collect(), 1)
+}
+
+fn start(ledger: &mut Ledger, epoch: u64) {
+    let next = ledger.begun(epoch);
+    ledger.confirm(&next);
+}
+
+fn link(a: &mut Ledger, b: &mut Ledger) {
+    a.witness(NodeId(b.node), b.own.clone());
+    b.witness(NodeId(a.node), a.own.clone());
+}
+
+/// Two nodes commit an entry of a shard, and stop before they save or announce that.
+fn vote(a: &mut Ledger, b: &mut Ledger, shard: u32) {
+    link(a, b);
+    a.note_vote(Some(NodeId(b.node)), ShardId(shard), &map());
+    b.note_vote(Some(NodeId(a.node)), ShardId(shard), &map());
+}
+
+/// Two nodes commit an entry, and run on for a while.
+fn commit(a: &mut Ledger, b: &mut Ledger) {
+    vote(a, b, 1);
+    for ledger in [&mut *a, &mut *b] {
+        let next = ledger.advanced(NOW).unwrap();
+        ledger.confirm(&next);
+    }
+    link(a, b);
+}
+
+fn cluster() -> [Ledger; 3] {
+    let [mut n1, mut n2, mut n3] = [1, 2, 3].map(|id| Ledger::new(NodeId(id), 10 * id, 0, Shards::All));
+    [&mut n1, &mut n2, &mut n3].into_iter().for_each(|ledger| start(ledger, ledger.node));
+    commit(&mut n1, &mut n2);
+    commit(&mut n1, &mut n3);
+    commit(&mut n2, &mut n3);
+    [n1, n2, n3]
+}
+
+fn answers(peers: &[&Ledger]) -> Vec<Testimony> {
+    peers.iter().map(|ledger| Testimony { ledger: (*ledger).clone(), joined: 0 }).collect()
+}
+
+fn meet(ledger: &Ledger, peer: &Ledger) -> Meeting {
+    ledger.meet(&answers(&[peer])[0])
+}
+
+fn judge(ledger: &Ledger, peers: &[&Ledger]) -> Verdict {
+    ledger.judge(&answers(peers), Some(&map()), false)
+}
+
+fn replacement(node: u64, directory: u64, peer: &Ledger) -> Ledger {
+    let joined = Testimony::next_joined(&answers(&[peer]), NodeId(node), 0);
+    let mut ledger = Ledger::new(NodeId(node), directory, joined, Shards::NONE);
+    start(&mut ledger, directory);
+    ledger
+}
+
+#[track_caller]
+fn take_over(ledger: &mut Ledger, verdict: Verdict) -> Shards {
+    let Verdict::Return(decided) = verdict else { panic!("{verdict:?}") };
+    let kept = decided.kept.clone();
+    ledger.take_over(decided);
+    start(ledger, 99);
+    kept
+}
+
+#[test]
+fn a_directory_that_never_voted_replaces_nothing() {
+    let [mut n1, _, mut n3] = cluster();
+    let mut empty = replacement(3, 31, &n1);
+    link(&mut n1, &mut empty);
+    assert_eq!(meet(&n3, &n1), Meeting::Agreed);
+    let verdict = judge(&n3, &[&n1]);
+    assert_eq!(take_over(&mut n3, verdict), Shards::All);
+    assert!(n3.own.joined > empty.own.joined);
+    assert_eq!(judge(&n3, &[&n1]), Verdict::Start);
+    // The empty one has nothing to lose, so it may come back too.
+    link(&mut n1, &mut n3);
+    let verdict = judge(&empty, &[&n1]);
+    assert_eq!(take_over(&mut empty, verdict), Shards::NONE);
+}
+
+#[test]
+fn a_replacement_outdates_only_the_replicas_that_it_was_rebuilt_for() {
+    let [mut n1, n2, mut n3] = cluster();
+    let mut empty = replacement(3, 31, &n1);
+    vote(&mut n1, &mut empty, 0);
+    assert_eq!((meet(&n3, &n1), meet(&n1, &n3)), (Meeting::Outdated, Meeting::PeerOutdated));
+    let (mut returned, verdict) = (n3.clone(), judge(&n3, &[&n1, &n2]));
+    assert_eq!(take_over(&mut returned, verdict), Shards::Only(BTreeSet::from([1, 2])));
+    assert_eq!(meet(&returned, &n1), Meeting::Agreed);
+
+    empty.review(&map(), |_| true);
+    link(&mut n1, &mut empty);
+    start(&mut n3, 7);
+    let Verdict::Refuse(refusal @ Outdated::Replaced { witness: 1, .. }) = judge(&n3, &[&n1, &n2]) else { panic!() };
+    assert!(refusal.is_redundant());
+}
+
+#[test]
+fn a_replacement_that_only_the_map_knows_outdates_everything() {
+    let [n1, _, n3] = cluster();
+    let verdict = n3.judge(&[Testimony { ledger: n1, joined: 4 }], Some(&map()), false);
+    assert!(matches!(verdict, Verdict::Refuse(Outdated::Replaced { witness: 1, .. })), "{verdict:?}");
+}
+
+#[test]
+fn a_return_that_missed_a_witness_is_noticed() {
+    let [mut n1, mut n2, mut n3] = cluster();
+    let mut empty = replacement(3, 31, &n1);
+    link(&mut n2, &mut empty);
+    commit(&mut n1, &mut empty);
+    let verdict = judge(&n3, &[&n2]);
+    assert_eq!(take_over(&mut n3, verdict), Shards::All);
+    assert_eq!((meet(&n3, &n1), meet(&n2, &n1)), (Meeting::Outdated, Meeting::Agreed));
+    commit(&mut n2, &mut n3);
+    assert_eq!(meet(&n2, &n1), Meeting::Forked);
+}
+
+#[test]
+fn a_copy_is_refused_once_the_original_has_voted() {
+    let [mut n1, n2, mut n3] = cluster();
+    let mut copy = n3.clone();
+    start(&mut n3, 7);
+    link(&mut n1, &mut n3);
+    assert_eq!(judge(&copy, &[&n1, &n2]), Verdict::Start, "the original has only started");
+    vote(&mut n1, &mut n3, 1);
+    // Starting more often than the original makes no copy newer.
+    for epoch in 100..200 {
+        let verdict = judge(&copy, &[&n1, &n2]);
+        assert!(matches!(verdict, Verdict::Refuse(Outdated::Copy { witness: 1, .. })), "{epoch}: {verdict:?}");
+        start(&mut copy, epoch);
+    }
+}
+
+#[test]
+fn a_copy_of_a_running_node_is_refused() {
+    let [mut n1, _, mut n3] = cluster();
+    let copy = n3.clone();
+    commit(&mut n1, &mut n3);
+    assert!(matches!(judge(&copy, &[&n1]), Verdict::Refuse(Outdated::Copy { .. })));
+    assert_eq!(judge(&n3, &[&n1]), Verdict::Start);
+}
+
+#[test]
+fn a_witness_that_was_away_for_long_accepts_the_original() {
+    let [n1, mut n2, mut n3] = cluster();
+    for epoch in 100..300 {
+        start(&mut n3, epoch);
+        commit(&mut n2, &mut n3);
+    }
+    assert_eq!((judge(&n3, &[&n1]), meet(&n1, &n2)), (Verdict::Start, Meeting::Agreed));
+}
+
+#[test]
+fn histories_that_have_both_voted_never_link_and_name_each_other() {
+    let [mut n1, mut n2, mut n3] = cluster();
+    let mut copy = n2.clone();
+    commit(&mut n2, &mut n3);
+    start(&mut copy, 7);
+    commit(&mut n1, &mut copy);
+    assert_eq!(
+        [meet(&n1, &n3), meet(&n3, &n1), meet(&copy, &n3)],
+        [Meeting::Forked, Meeting::Forked, Meeting::Outdated]
+    );
+    assert_eq!(judge(&n3, &[&n1, &copy]), Verdict::Start, "its own directory is current");
+    for (ledger, other) in [(&n2, 1), (&copy, 3)] {
+        let Verdict::Refuse(refusal) = judge(ledger, &[&n1, &n3]) else { panic!() };
+        assert!(matches!(&refusal, Outdated::Fork { others, .. } if *others == BTreeSet::from([other])), "{refusal}");
+        assert!(!refusal.is_redundant());
+    }
+}
+
+#[test]
+fn the_only_replica_of_a_shard_is_rolled_back_only_with_consent() {
+    let [mut n1, mut n2, mut n3] = cluster();
+    let (mut map, mut copy) = (map(), n3.clone());
+    map.shards.get_mut(&1).unwrap().replicas = vec![3];
+    commit(&mut n1, &mut n3);
+    let verdict = copy.judge(&answers(&[&n1, &n2]), Some(&map), false);
+    let Verdict::Refuse(refusal) = verdict else { panic!("{verdict:?}") };
+    assert!(!refusal.is_redundant() && refusal.to_string().contains("its shards of default"), "{refusal}");
+    let mut shared = map.clone();
+    shared.shards.get_mut(&1).unwrap().replicas = vec![2, 3];
+    assert_eq!(copy.judge(&answers(&[&n1]), Some(&shared), true), Verdict::Wait(BTreeSet::from([2])));
+    let verdict = copy.judge(&answers(&[&n1, &n2]), Some(&map), true);
+    assert_eq!(take_over(&mut copy, verdict), Shards::Only(BTreeSet::from([1])));
+    assert_eq!(meet(&copy, &n1), Meeting::Agreed);
+    commit(&mut n2, &mut copy);
+    assert_eq!((meet(&n1, &n2), meet(&n3, &n2)), (Meeting::Agreed, Meeting::Outdated));
+}
+
+#[test]
+fn the_stored_form_is_stable() {
+    let mut ledger = Ledger::new(NodeId(1), 10, 2, Shards::Only(BTreeSet::from([5])));
+    start(&mut ledger, 7);
+    let json = r#"{"node":1,"own":{"directory":10,"joined":2,"base":2,"lineage":{"ended":[],"head":{"epoch":7,"position":1}},"voted":0,"voted_strong":0,"used_ms":0,"replicas":{"only":[5]},"displaced":[]},"seen":{}}"#;
+    assert_eq!(String::from_utf8(ledger.to_json()).unwrap(), json);
+    assert_eq!(Ledger::from_json(json.as_bytes()), Ok(ledger));
+}

@@ -1,0 +1,218 @@
+"""Nodes that start from empty, old and replaced data directories. The operator follows each message, and no write is lost."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+
+import pytest
+
+from .harness import proc
+from .harness.nodes import Nodes
+from .harness.resp import Connection, ask
+from .harness.restores import succeeds
+
+REFUSED = 6
+SETTINGS = {"namespaces.cluster.shards": 1}
+
+
+@pytest.fixture
+def system():
+    with Nodes(dict(SETTINGS)).start() as started:
+        yield started
+
+
+def shelve(system, index, name):
+    """Takes a stopped node's directory away, as a failed mount does."""
+    return system.data_of(index).rename(system.folder(index) / name)
+
+
+def mount(system, index, directory):
+    if system.data_of(index).exists():
+        shutil.rmtree(system.data_of(index))
+    directory.rename(system.data_of(index))
+
+
+def snapshots(system, *indices):
+    """Copies the directories of running nodes, at one instant."""
+    for index in indices:
+        system.processes[index].send_signal(signal.SIGSTOP)
+    for index in indices:
+        os.waitid(os.P_PID, system.processes[index].pid, os.WSTOPPED)
+    copies = [shutil.copytree(system.data_of(index), system.folder(index) / "snapshot") for index in indices]
+    for index in indices:
+        system.processes[index].send_signal(signal.SIGCONT)
+    return copies
+
+
+def ledger(directory):
+    return json.loads((directory / "lineage.json").read_text())
+
+
+def wait_seen_past(system, witness, index, copy):
+    """Writes until a witness has saved a vote of a node that a copy lacks."""
+    position = ledger(copy)["own"]["lineage"]["head"]["position"] + 1
+
+    def has_seen():
+        ask(system.nodes[witness].redis, "INCR", "traffic")
+        return ledger(system.data_of(witness))["seen"][str(index + 1)][-1]["voted_strong"] > position
+
+    proc.wait_for("a later vote", has_seen)
+
+
+def ended(system, index, mark):
+    assert system.processes.pop(index).wait(60) == REFUSED
+    return system.log(index)[mark:]
+
+
+def refusal(system, index):
+    mark = system.mark(index)
+    system.start_node(index)
+    return ended(system, index, mark)
+
+
+def set_aside(system, index):
+    command = [*system.command, "data", "set-aside", "--config", str(system.folder(index) / "polder.toml")]
+    subprocess.run(command, check=True, capture_output=True)
+    return system.data_of(index) / "set-aside-1"
+
+
+def start(system, *indices):
+    for index in indices:
+        system.start_node(index)
+
+
+def wait_serves(system, index):
+    def serves():
+        status = system.status(index)
+        return system.ready(index) and status and all(shard["leader"] for shard in status["shards"])
+
+    proc.wait_for(f"node {index + 1} to serve", serves)
+
+
+def test_directories_that_never_voted_replace_nothing(system):
+    system.stop_node(0)
+    wait_serves(system, 1)
+    ask(system.nodes[1].redis, "SET", "v", "acknowledged")
+    system.stop()
+    volumes = {index: shelve(system, index, "volume") for index in (1, 2)}
+    start(system, 0, 1, 2)
+
+    def has_seen_both():
+        return all(len(ledger(system.data_of(0))["seen"][node]) == 2 for node in ("2", "3"))
+
+    proc.wait_for("node 1 to see the empty directories", has_seen_both)
+    for index in volumes:
+        system.stop_node(index)
+    for index, volume in volumes.items():
+        mount(system, index, volume)
+        system.start_node(index)
+    system.wait_ready()
+    assert ask(system.nodes[0].redis, "GET", "v") == b"acknowledged"
+
+
+def test_a_node_can_refuse_an_empty_directory(system):
+    system.stop_node(2)
+    volume = shelve(system, 2, "volume")
+    system.settings["join.rebuild"] = "false"
+    assert "mount its volume" in refusal(system, 2)
+    mount(system, 2, volume)
+    system.start_node(2)
+    system.wait_ready()
+
+
+def test_a_snapshot_is_refused_after_all_nodes_have_restarted_and_is_kept_until_the_cluster_is_whole(system):
+    (copy,) = snapshots(system, 2)
+    wait_seen_past(system, 0, 2, copy)
+    ask(system.nodes[0].redis, "SET", "v", "acknowledged")
+    system.kill_everything()
+    mount(system, 2, copy)
+    system.start_node(0)
+    proc.wait_for("node 1 to listen", lambda: system.status(0))
+    said = refusal(system, 2)
+    assert "the original is newer: n1 saw it vote until" in said and "polder data set-aside" in said
+    kept = set_aside(system, 2)
+    system.start_node(2)
+    proc.wait_for("node 3 to listen", lambda: system.status(2))
+    assert (kept / "identity.json").exists()
+    system.start_node(1)
+    system.wait_ready()
+    proc.wait_for("the outdated copy to be removed", lambda: not kept.exists())
+    assert ask(system.nodes[2].redis, "GET", "v") == b"acknowledged"
+
+
+def place_alone(system):
+    """Creates a namespace with one replica and one key. Returns the index of its node, and that of another."""
+    succeeds(system.nodes[0], "namespace", "create", "lone", "--layout", "single", "--replicas", 1)
+    succeeds(system.nodes[0], "cluster", "pause")
+    (shard,) = system.shards("lone")
+    (holder,) = shard["replicas"]
+    lone(system, 0, "SET", "v", "first")
+    return holder - 1, holder % 3
+
+
+def lone(system, index, *words):
+    with Connection(system.nodes[index].redis) as connection:
+        connection.call("AUTH", "lone/default", "any")
+        return connection.call(*words)
+
+
+def test_a_replaced_directory_returns_with_the_replicas_that_only_it_has(system):
+    index, other = place_alone(system)
+    system.stop_node(index)
+    volume = shelve(system, index, "volume")
+    system.start_node(index)
+
+    def is_rebuilt():
+        return 1 in ledger(system.data_of(other))["seen"][str(index + 1)][-1]["replicas"].get("only", [])
+
+    proc.wait_for(
+        "the empty directory to be seen", lambda: len(ledger(system.data_of(other))["seen"][str(index + 1)]) == 2
+    )
+    proc.wait_for("the empty directory to be rebuilt", is_rebuilt)
+    ask(system.nodes[other].redis, "SET", "v", "later")
+    system.stop_node(index)
+    mount(system, index, volume)
+    system.start_node(index)
+    system.wait_ready()
+    assert (lone(system, other, "GET", "v"), ask(system.nodes[index].redis, "GET", "v")) == (b"first", b"later")
+
+
+def test_the_only_replica_goes_back_to_a_snapshot_only_on_request(system):
+    index, other = place_alone(system)
+    (copy,) = snapshots(system, index)
+    lone(system, other, "SET", "v", "second")
+    wait_seen_past(system, other, index, copy)
+    system.kill_node(index)
+    mount(system, index, copy)
+    said = refusal(system, index)
+    assert "its shards of lone" in said and "join.accept_rollback=true" in said
+    system.settings["join.accept_rollback"] = "true"
+    system.start_node(index)
+    system.wait_ready()
+    assert lone(system, other, "GET", "v") == b"first"
+
+
+def test_old_copies_that_formed_a_majority_stop_when_the_current_node_arrives(system):
+    copies = dict(enumerate(snapshots(system, 0, 1)))
+    for index, copy in copies.items():
+        wait_seen_past(system, 2, index, copy)
+    ask(system.nodes[2].redis, "SET", "v", "acknowledged")
+    system.stop()
+    volumes = {index: shelve(system, index, "volume") for index in copies}
+    for index, copy in copies.items():
+        mount(system, index, copy)
+    start(system, 0, 1)
+    wait_serves(system, 0)
+    ask(system.nodes[0].redis, "SET", "v", "forked")
+    marks = {index: system.mark(index) for index in copies}
+    system.start_node(2)
+    for index, mark in marks.items():
+        said = ended(system, index, mark)
+        assert "history has forked" in said and "to keep this side: stop n3" in said
+    for index, volume in volumes.items():
+        mount(system, index, volume)
+        system.start_node(index)
+    system.wait_ready()
+    assert ask(system.nodes[0].redis, "GET", "v") == b"acknowledged"
