@@ -230,6 +230,7 @@ impl SimNode {
             | PeerMessage::TrackingOff
             | PeerMessage::Changed(_)
             | PeerMessage::Pause(_)
+            | PeerMessage::Directory { .. }
             | PeerMessage::Clients(_)
             | PeerMessage::UnknownRequest { .. } => {}
             PeerMessage::SnapshotOffer { shard, .. }

@@ -8,6 +8,7 @@ use super::{Disks, NodeEffect, SimNode};
 use crate::invariants::{Recoveries, Recovery, Seen};
 use crate::plan::Shape;
 use crate::upkeep::GATEWAY;
+use cluster::directories::Shards;
 use cluster::placement::Rules;
 use cluster::{ClusterMap, ClusterVersion, Eligibility, NodeRecord, PeerMessage, Role};
 use gateway::{Gateway, ProcessInfo, Settings};
@@ -91,6 +92,21 @@ impl Start {
         now: Mono,
         rng: &mut Rng,
     ) -> Result<Start, String> {
+        Start::run_keeping(id, shape, disks, (origin, &Shards::All), now, rng)
+    }
+
+    /// The same for a directory that returns, and rebuilds all its replicas but those of `kept`.
+    ///
+    /// # Errors
+    /// The disks' error message.
+    pub fn run_keeping(
+        id: NodeId,
+        shape: &Shape,
+        disks: &mut Disks,
+        (origin, kept): (Origin, &Shards),
+        now: Mono,
+        rng: &mut Rng,
+    ) -> Result<Start, String> {
         let mut logs = Vec::new();
         let mut recovered: Vec<(LogReader<_>, Recovered)> = Vec::new();
         for (worker, disk) in disks.logs.iter().enumerate() {
@@ -121,8 +137,9 @@ impl Start {
         };
         // Shards per worker. Any shard may get a replica here.
         let shards = map.shards.len().div_ceil(disks.logs.len().max(1)) as u64;
-        let Boot { table, workers: boots, rebuilt } =
-            boot((id, engine), map, &store, &recovered, origin, now).map_err(|e| e.to_string())?;
+        let mut booted = boot((id, engine), map, &store, &recovered, origin, now).map_err(|e| e.to_string())?;
+        booted.discard(|shard| !kept.contains(shard.0));
+        let Boot { table, workers: boots, rebuilt } = booted;
         let shared = Arc::new(Shared::new(id, table));
         let mut report = Recoveries::default();
         let mut workers = Vec::new();
@@ -266,6 +283,7 @@ fn consensus_config(id: NodeId, shape: &Shape, shards: u64) -> ConsensusConfig {
         raft: consensus::Config {
             max_message_bytes: shape.append_bytes,
             shortens_lease: shape.shortens_lease,
+            lease_reads: shape.lease_reads,
             ..consensus::Config::new(id)
         },
         hibernate_after: HIBERNATE_AFTER,
