@@ -129,6 +129,16 @@ impl History {
         Ok(())
     }
 
+    /// A page tells a site that may have missed tombstones which writes are collected. The oracle learns of their removal only
+    /// from a source without deletions left to sweep, so the source sweeps first.
+    pub(super) fn settle_for(&mut self, source: SiteId, asker: SiteId) -> Checked {
+        let is_current = self.members.contains(&asker) && self.is_witness(asker);
+        if self.mix.rolls_back && !is_current && !self.shard(source).disk.model.is_settled {
+            self.finish_sweep(source)?;
+        }
+        Ok(())
+    }
+
     /// The writes of a key that a site knows to be removed, among those whose tombstones it may have missed.
     pub(super) fn old_removals(&self, id: SiteId, key: Key) -> usize {
         let oracle = &self.sites[&id].shard.model.oracle;

@@ -113,6 +113,7 @@ impl History {
 
     /// A source answers a pull with up to `window` pages.
     pub(super) fn answer(&mut self, id: SiteId, mut pull: Pull, window: usize) -> Checked<Vec<Parcel>> {
+        self.settle_for(id, pull.site)?;
         let (mut parcels, was_rolled_back) = (Vec::new(), self.sites[&id].was_rolled_back);
         while parcels.len() < window && parcels.last().is_none_or(|last: &Parcel| last.page.report.is_none()) {
             let (cells_max, shard) = (self.draw_size(), self.shard(id));
