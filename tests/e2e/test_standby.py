@@ -175,6 +175,8 @@ def test_a_drill_fails_on_a_backup_that_differs_or_is_damaged(source, tmp_path):
     source.start()
     connect(source.nodes[0]).set("key", "other")
     drill = ("backup", "drill", "--from", tmp_path / "second")
+    assert "history first" in refusal(source, *drill)
+    drill += ("--history", "first")
     code, report = polder(source.nodes[0], *drill)
     assert (code, report["namespaces"]["default"]["wrong"]) == (FAILED, 1)
 

@@ -114,7 +114,8 @@ def test_a_standby_outlasts_an_outage_a_rollback_a_new_timeline_and_a_lost_log(s
     client.set("in", "the lost log")
     archived(source)
     for data in folder.glob("job-*/data/*/*"):
-        data.unlink()
+        # A merge may be renaming or removing it.
+        data.unlink(missing_ok=True)
     with Follower(standby, "--from", folder) as follower:
         follower.catch_up()
         assert follower.reloads() >= 1

@@ -135,12 +135,7 @@ pub enum Error {
 /// See [`Error`].
 pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &Control) -> Result<Report, Error> {
     control.set_phase("Reading the catalog");
-    let sources: Vec<String> = options.namespaces.iter().map(|selection| selection.source.clone()).collect();
-    let Choice { note, .. } = choose_history(archive, client, options)?;
-    let plan = archive.plan_each(options.at, &sources).map_err(|error| match (error, &note) {
-        (backup::Error::NotRestorable(why), Some(note)) => backup::Error::NotRestorable(format!("{why}; {note}")),
-        (error, _) => error,
-    })?;
+    let (plan, Choice { note, .. }) = plan_restore(archive, client, options)?;
     control.set_plan(plan.time, plan.total_bytes());
     let erasures = SourceErasures::open(archive, &plan, options)?;
     let selections = request::selections(&plan, options)?;
@@ -202,6 +197,17 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
 /// Confines the archive to one history.
 fn choose_history(archive: &Archive, client: &dyn Target, options: &Options) -> Result<Choice, Error> {
     archive.choose(options.history, || Ok(client.map()?.backups))
+}
+
+/// Plans within the chosen history. If that lacks what is asked for, the error names the others.
+fn plan_restore(archive: &Archive, client: &dyn Target, options: &Options) -> Result<(Plan, Choice), Error> {
+    let choice = choose_history(archive, client, options)?;
+    let sources: Vec<String> = options.namespaces.iter().map(|selection| selection.source.clone()).collect();
+    let plan = archive.plan_each(options.at, &sources).map_err(|error| match (error, &choice.note) {
+        (backup::Error::NotRestorable(why), Some(note)) => backup::Error::NotRestorable(format!("{why}; {note}")),
+        (error, _) => error,
+    })?;
+    Ok((plan, choice))
 }
 
 /// Reads only the system shard, for its users.

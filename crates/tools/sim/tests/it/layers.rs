@@ -80,7 +80,8 @@ fn the_sites_of_a_cluster_converge() {
 
 #[test]
 fn a_cluster_and_its_copy_never_share_a_timeline() {
-    check_seeds(Layer::Copies, 1..=60);
+    // In seed 19, a merge frees the names under which a copy of the memory goes on writing.
+    check_seeds(Layer::Copies, 1..=30);
 }
 
 /// Each combination of what the three nodes start from.

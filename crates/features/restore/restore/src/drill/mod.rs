@@ -50,9 +50,7 @@ pub fn drill(
 ) -> Result<DrillReport, Error> {
     let began = Instant::now();
     control.set_phase("Reading the catalog");
-    let sources: Vec<String> = options.namespaces.iter().map(|selection| selection.source.clone()).collect();
-    let choice = crate::choose_history(archive, client, options)?;
-    let plan = archive.plan_each(None, &sources)?;
+    let (plan, choice) = crate::plan_restore(archive, client, options)?;
     control.set_plan(plan.time, plan.total_bytes());
     let erasures = SourceErasures::open(archive, &plan, options)?;
     let mut selections = request::selections(&plan, options)?;
