@@ -175,6 +175,11 @@ declare namespace Api {
     from_ms: number;
     until_ms: number;
   }
+  interface BackupFork {
+    destination: string | null;
+    found_ms: number;
+    history: string;
+  }
   interface BackupGrace {
     expires_before_ms: number;
     until_ms: number;
@@ -186,6 +191,7 @@ declare namespace Api {
     encrypted: boolean;
     gap: string | null;
     grace: BackupGrace | null;
+    history: string | null;
     id: number;
     interval_ms: number | null;
     namespaces: string[];
@@ -204,6 +210,7 @@ declare namespace Api {
     subject_keys: string | null;
   }
   interface BackupList {
+    forks?: BackupFork[];
     jobs: BackupJob[];
     paused?: PausedBackups | null;
   }
