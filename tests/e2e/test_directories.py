@@ -216,3 +216,21 @@ def test_old_copies_that_formed_a_majority_stop_when_the_current_node_arrives(sy
         system.start_node(index)
     system.wait_ready()
     assert ask(system.nodes[0].redis, "GET", "v") == b"acknowledged"
+
+
+def test_the_advice_after_a_recovery_restores_only_the_emptied_namespace(system):
+    index, other = place_alone(system)
+    system.stop_node(index)
+    set_aside(system, index)
+    system.start_node(index)
+    proc.wait_for(
+        "the plan to name the volume", lambda: "mount the missing volume" in system.admin(other, "cluster", "plan")[1]
+    )
+
+    def is_only_loss():
+        said = system.admin(other, "cluster", "plan")[1]
+        return "is being repaired" not in said and "has no leader" not in said
+
+    proc.wait_for("the other replicas to be rebuilt", is_only_loss)
+    code, said = system.admin(other, "cluster", "recover", "--accept-data-loss")
+    assert (code, said.count("backup restore"), "restore --namespace lone --replace" in said) == (0, 1, True), said

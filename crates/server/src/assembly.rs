@@ -363,7 +363,7 @@ fn gateway(config: &Config, users: Users, directory_status: &DirectoryStatus) ->
     Gateway::new(config.node, process, settings, users, clock::now(), request_ms, leader_wait_ms)
 }
 
-fn secret() -> io::Result<u64> {
+pub(super) fn secret() -> io::Result<u64> {
     host::keys::random().map(u64::from_le_bytes)
 }
 

@@ -7,6 +7,7 @@
 //! Invariants: the data of the directories changes only in `run`, and only that of the first. From its first write to its last, no
 //! node starts there, and it can be repeated.
 
+use crate::assembly::secret;
 use crate::engine::open_store;
 use access::Users;
 use cluster::cloning::{self, ClonePlan};
@@ -14,6 +15,7 @@ use cluster::{ClusterMap, NodeRecord, Refusal};
 use config::Config;
 use host::datadir::{CopiedDir, Owner, SharedDisk, Stage, load_users, stored_engine_number};
 use host::error::StartError;
+use host::keys::Unlocked;
 use node::offline::{LoggedReplica, restart_alone};
 use node::worker_of;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +49,9 @@ struct Source {
 
 impl Source {
     fn open(path: &Path, config: &Config) -> Result<Source, CloneError> {
-        let dir = CopiedDir::open(path, owner_of_copy(path)?, config)?;
+        let dir = CopiedDir::open(path, owner_of_copy(path)?, config, |config, data| {
+            Ok(Unlocked::open(config, data)?.activate(data)?)
+        })?;
         if dir.data.stage() != Stage::Member || dir.data.marked_engine().is_some() {
             let why = "has no usable data: its node had not joined yet, or was to be rebuilt\n    copy another node";
             return Err(CloneError::Unsuitable(format!("{} {why}", path.display())));
@@ -157,7 +161,7 @@ impl PlannedClone {
     pub fn run(mut self, files: &[(&str, String)]) -> Result<(), StartError> {
         let users: Vec<_> = self.sources.iter().map(|source| load_users(&source.store)).collect::<Result<_, _>>()?;
         let users = users.into_iter().flatten().max_by_key(Users::version);
-        self.sources[0].dir.begin(&self.cluster)?;
+        self.sources[0].dir.begin(&self.cluster, secret()? >> 1 | 1, secret()?)?;
         for (shard, at) in &self.chosen {
             let replica = self.sources[*at].replica(ShardId(*shard));
             let damaged = || StartError::Failed(format!("the replica of shard {shard} has turned out to be damaged"));

@@ -16,6 +16,10 @@ use stdx::NodeId;
 /// How often a node with data that was set aside checks whether the cluster is whole.
 const SET_ASIDE_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Why an empty directory is refused, if the node is set to.
+const NO_REBUILD: &str = "its data_dir is empty, and join.rebuild is false\n    mount its volume; or, if the node or its \
+                          disk is new, start it once with `--set join.rebuild=true`";
+
 /// The data-directory status that this node reports to its peers.
 pub(super) fn directory_status(data: &DataDir) -> DirectoryStatus {
     let bootstrapped = data.stage() != Stage::Empty;
@@ -31,6 +35,9 @@ pub(super) fn begin(
     unlocked: &mut Unlocked,
     entrance: &Entrance<'_>,
 ) -> Result<Ledger, StartError> {
+    if !config.rebuilds {
+        return Err(StartError::Refused(NO_REBUILD.to_owned()));
+    }
     let (directory, reason) = (data.directory(), WaitReason::default());
     let inherited =
         entrance.wait(&reason, inherit(config, directory, &entrance.peer, &reason, feature_backup::check_access))??;

@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn a_clone_keeps_what_stays_within_it() {
         let dir = tempfile::tempdir().unwrap();
-        let inherited = "databases = \"4\"\nalerts.slack.url_file = \"/nowhere/url\"\n";
+        let inherited = "databases = \"32\"\nalerts.slack.url_file = \"/nowhere/url\"\n";
         std::fs::write(dir.path().join(INHERITED_FILE), inherited).unwrap();
         let original = "cluster = \"prod\"\ndata_dir = \"$CONFIG_DIR\"\nlimits.max_clients = 77\n\
                         alerts.webhook.url = \"http://127.0.0.1:1\"\n[peers.1]\nhost = \"db1\"\n";
@@ -143,7 +143,7 @@ mod tests {
         settings.files().iter().for_each(|(name, text)| std::fs::write(dir.path().join(name), text).unwrap());
         let after = crate::load(&Sources { file: Some(dir.path().join(CLONE_FILE)), ..Sources::default() }).unwrap();
         for config in [before, after] {
-            assert_eq!((config.cluster.as_str(), config.databases, config.limits.max_clients), ("staging", 4, 77));
+            assert_eq!((config.cluster.as_str(), config.databases, config.limits.max_clients), ("staging", 32, 77));
             assert_eq!((config.alerts.receivers.len(), config.advertise.peer.as_str()), (0, "127.0.0.1:8379"));
         }
     }

@@ -124,7 +124,7 @@ pub struct Config {
     pub join: Join,
     /// Whether it inherits the shared settings when it joins.
     pub inherits: bool,
-    /// Whether a member with an empty data directory is rebuilt, rather than refused.
+    /// Whether the node may start on an empty data directory.
     pub rebuilds: bool,
     /// Whether an old copy of a data directory keeps the shards that no other node can rebuild.
     pub accepts_rollback: bool,

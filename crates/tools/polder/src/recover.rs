@@ -64,11 +64,25 @@ pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output,
     elect_sources(client, &map, &recovery)?;
     admin::submit(client, &command)?;
     if lost.is_empty() {
-        return Ok(output(
-            "Done. Run `polder backup restore --replace --at TIME`, with a time before this recovery.\n",
-        ));
+        return Ok(output(&format!("Done.\n{}", restore_advice(&map, &recovery))));
     }
     Ok(output("Done. Add nodes now: `polder cluster plan` says what is missing.\n"))
+}
+
+/// A command for each namespace that has lost its data. A site that has others to copy from needs none.
+fn restore_advice(map: &ClusterMap, recovery: &Recovery) -> String {
+    let emptied: BTreeSet<_> =
+        recovery.emptied.iter().filter_map(|shard| Some(map.shards.get(shard)?.namespace)).collect();
+    let has_source = |id| map.sites(id).is_some_and(|sites| sites.serving().any(|(site, _)| !emptied.contains(&site)));
+    let lost = emptied.iter().filter(|id| !has_source(**id)).filter_map(|id| map.namespaces.get(&map.parent_of(*id)));
+    let names: BTreeSet<&str> = lost.map(|namespace| namespace.name.as_str()).collect();
+    let advice = |name: &&str| {
+        let name = stdx::escape(name);
+        format!(
+            "Run `polder backup restore --namespace {name} --replace --at TIME`, with a time before this recovery.\n"
+        )
+    };
+    names.iter().map(advice).collect()
 }
 
 /// The survivors' newest map, and their logs. Every survivor must answer, and none may get heartbeats from a node named as lost.

@@ -141,8 +141,10 @@ impl DirectoryRecord {
     /// Whether the lineage of `other` leads to this one.
     fn includes(&self, other: &DirectoryRecord) -> bool {
         match self.lineage.compare(&other.lineage) {
-            // The witness was away for more starts than a lineage keeps.
-            Relation::Unknown => self.lineage.is_truncated() && self.position() > other.position(),
+            // The witness was away for more starts than a lineage keeps. Starts alone make no copy newer.
+            Relation::Unknown => {
+                self.lineage.is_truncated() && self.position() > other.position() && self.voted >= other.voted
+            }
             relation => relation.is_included(),
         }
     }

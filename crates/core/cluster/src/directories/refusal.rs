@@ -20,6 +20,15 @@ pub enum Outdated {
         /// The namespaces with shards that no up-to-date node has.
         only_here: Vec<String>,
     },
+    /// An earlier copy of it was accepted as a rollback, and has gone on.
+    RolledBack {
+        /// Its node.
+        node: u64,
+        /// The peer that has seen that copy.
+        witness: u64,
+        /// The namespaces with shards that no up-to-date node has.
+        only_here: Vec<String>,
+    },
     /// Another directory was rebuilt in its place.
     Replaced {
         /// Its node.
@@ -51,7 +60,7 @@ impl Outdated {
         match self {
             Outdated::Copy { only_here, .. } => only_here.is_empty(),
             Outdated::Replaced { .. } => true,
-            Outdated::Fork { .. } => false,
+            Outdated::RolledBack { .. } | Outdated::Fork { .. } => false,
         }
     }
 }
@@ -61,6 +70,10 @@ const SET_ASIDE: &str = "run `polder data set-aside` and start it again: it is r
 
 fn time(at: WallMs) -> String {
     if at.0 == 0 { "an unknown time".to_owned() } else { show_time(at) }
+}
+
+fn listed(names: &[String]) -> String {
+    names.iter().map(|name| escape(name).to_string()).collect::<Vec<_>>().join(", ")
 }
 
 impl fmt::Display for Outdated {
@@ -80,13 +93,21 @@ impl fmt::Display for Outdated {
                 if only_here.is_empty() {
                     return write!(f, "{SET_ASIDE}");
                 }
-                let names = only_here.iter().map(|name| escape(name).to_string()).collect::<Vec<_>>().join(", ");
+                let names = listed(only_here);
                 write!(
                     f,
                     "start it once with `--set join.accept_rollback=true`. No up-to-date node has its shards of {names}: they \
                      go back to this copy, and their later writes are lost"
                 )
             }
+            Outdated::RolledBack { node, witness, only_here } => write!(
+                f,
+                "node {node} was rolled back to an earlier copy of this data_dir, as n{witness} has seen\n    \
+                 neither is newer: each may have writes to {} that the other lacks\n    \
+                 start the node with that copy; or start this one once with `--set join.accept_rollback=true`, and the \
+                 copy's writes are lost instead",
+                listed(only_here)
+            ),
             Outdated::Replaced { node, witness, ours, theirs } => {
                 let (ours, theirs) = (time(*ours), time(*theirs));
                 writeln!(f, "node {node} has since run with another data_dir, which was rebuilt from its peers")?;
@@ -116,7 +137,15 @@ impl fmt::Display for Outdated {
                     f,
                     "    to keep this side: stop {others}, and give each its data_dir of this side, or run `polder data set-aside` there"
                 )?;
-                write!(f, "    to keep the side of {others}: do the same for this node, and for the others of its side")
+                writeln!(
+                    f,
+                    "    to keep the side of {others}: do the same for this node, and for the others of its side"
+                )?;
+                write!(
+                    f,
+                    "    first read `Forked history` in the manual if a node has the only replica of a shard, or the side that \
+                     you keep has no majority"
+                )
             }
         }
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 const NOW: WallMs = WallMs(1_700_000_000_000);
 
-/// Three nodes with replicas of the shards 0, 1 and 2.
+/// Three nodes with replicas of the shards 0 to 3.
 fn map() -> ClusterMap {
     bootstrap((1..=3).map(|id| (id, NodeRecord::at(&format!("n{id}"), [1, 2, 3, 4, 5]))).collect(), 1)
 }
@@ -98,7 +98,7 @@ fn a_replacement_outdates_only_the_replicas_that_it_was_rebuilt_for() {
     vote(&mut n1, &mut empty, 0);
     assert_eq!((meet(&n3, &n1), meet(&n1, &n3)), (Meeting::Outdated, Meeting::PeerOutdated));
     let (mut returned, verdict) = (n3.clone(), judge(&n3, &[&n1, &n2]));
-    assert_eq!(take_over(&mut returned, verdict), Shards::Only(BTreeSet::from([1, 2])));
+    assert_eq!(take_over(&mut returned, verdict), Shards::Only(BTreeSet::from([1, 2, 3])));
     assert_eq!(meet(&returned, &n1), Meeting::Agreed);
 
     empty.review(&map(), |_| true);
@@ -199,6 +199,23 @@ fn the_only_replica_of_a_shard_is_rolled_back_only_with_consent() {
     assert_eq!(meet(&copy, &n1), Meeting::Agreed);
     commit(&mut n2, &mut copy);
     assert_eq!((meet(&n1, &n2), meet(&n3, &n2)), (Meeting::Agreed, Meeting::Outdated));
+}
+
+#[test]
+fn a_node_changes_sides_with_the_shards_that_only_it_has() {
+    let [mut n1, n2, n3] = cluster();
+    let (mut map, mut copies, mut original) = (map(), [n2.clone(), n3], n2);
+    map.shards.get_mut(&2).unwrap().replicas = vec![1];
+    commit(&mut n1, &mut original);
+    let [n2, n3] = &mut copies;
+    start(n2, 7);
+    start(n3, 8);
+    commit(n2, n3);
+    assert_eq!(n1.judge(&answers(&[n2, n3]), Some(&map), false), Verdict::Start);
+    assert_eq!(n1.judge(&answers(&[n2]), Some(&map), true), Verdict::Start, "n2 alone rebuilds nothing");
+    let verdict = n1.judge(&answers(&[n2, n3]), Some(&map), true);
+    assert_eq!(take_over(&mut n1, verdict), Shards::Only(BTreeSet::from([2])));
+    assert_eq!([meet(&n1, n2), meet(n2, &n1), meet(n3, &n1)], [const { Meeting::Agreed }; 3]);
 }
 
 #[test]

@@ -49,6 +49,8 @@ pub struct Return {
     pub is_rollback: bool,
     joined: u64,
     displaced: Vec<Displaced>,
+    /// Whether it leaves its side of a fork, and with it what it has seen of its peers.
+    changes_sides: bool,
 }
 
 /// What a running node concludes about a link.
@@ -99,6 +101,9 @@ impl Ledger {
 
     /// Makes this directory the node's current one again.
     pub fn take_over(&mut self, decided: Return) {
+        if decided.changes_sides {
+            self.seen.clear();
+        }
         let own = &mut self.own;
         (own.joined, own.replicas) = (decided.joined, decided.kept);
         if decided.is_rollback {
@@ -154,12 +159,17 @@ impl Case<'_> {
         if unseen.is_some() {
             outdated = Shards::All;
         }
-        if original.is_none() && replacements.is_empty() && in_map.is_none() {
-            return Verdict::Start;
-        }
         let fork = self.fork();
         let is_kept = |shard: &u32| own.replicas.contains(*shard) && !outdated.contains(*shard);
         let current: BTreeSet<u32> = self.hosted.iter().copied().filter(is_kept).collect();
+        if let Some(decided) =
+            fork.as_ref().filter(|_| self.accepts_rollback).and_then(|fork| self.change_sides(&current, fork))
+        {
+            return Verdict::Return(decided);
+        }
+        if original.is_none() && replacements.is_empty() && in_map.is_none() {
+            return Verdict::Start;
+        }
         let (node, ours) = (self.ledger.node, WallMs(own.used_ms));
         let has_voted = replacements.iter().filter(|(_, seen)| !seen.replicas.is_empty());
         let latest = has_voted.max_by_key(|(_, seen)| seen.joined).map(|(witness, seen)| (*witness, seen.used_ms));
@@ -168,6 +178,9 @@ impl Case<'_> {
         if let Some((witness, seen)) = original {
             let copy = |only_here: Vec<String>| {
                 let replaced = replaced.clone().filter(|_| only_here.is_empty());
+                if own.is_overtaken_by(seen) && !only_here.is_empty() {
+                    return Outdated::RolledBack { node, witness, only_here };
+                }
                 replaced.unwrap_or(Outdated::Copy { node, witness, ours, theirs: WallMs(seen.used_ms), only_here })
             };
             return self.old_copy(&current, fork, copy);
@@ -212,15 +225,35 @@ impl Case<'_> {
                 is_stuck |= others().count() - outdated < majority.min(others().count());
             }
         }
-        let needs_consent = fork.is_some() || !strong.is_empty();
-        let has_reason = may_keep_site || (self.accepts_rollback && !kept.is_empty());
-        if !has_reason || is_stuck || (needs_consent && !self.accepts_rollback) {
+        let has_reason = may_keep_site || (self.accepts_rollback && !(kept.is_empty() && awaited.is_empty()));
+        if !has_reason || is_stuck || fork.is_some() || !(strong.is_empty() || self.accepts_rollback) {
             return refuse(strong.into_iter().map(str::to_owned).collect());
         }
         if awaited.is_empty() { self.returns(Shards::Only(kept), true) } else { Verdict::Wait(awaited) }
     }
 
+    /// Joins the other side of a fork with the replicas of the shards that it has no part in, if there are any, and if it can rebuild
+    /// the rest.
+    fn change_sides(&self, current: &BTreeSet<u32>, fork: &Outdated) -> Option<Return> {
+        let (Outdated::Fork { others, .. }, Some(map)) = (fork, self.map) else { return None };
+        let mut kept = BTreeSet::new();
+        for (shard, record) in self.ledger.hosted(map) {
+            let peers = || record.replicas.iter().filter(|node| **node != self.ledger.node);
+            let theirs = peers().filter(|node| others.contains(node)).count();
+            if theirs == 0 && current.contains(&shard) && peers().all(|node| self.answer_of(*node).is_some()) {
+                kept.insert(shard);
+            } else if theirs < (record.replicas.len() / 2 + 1).min(peers().count()) {
+                return None;
+            }
+        }
+        (!kept.is_empty()).then(|| Return { changes_sides: true, ..self.return_with(Shards::Only(kept), true) })
+    }
+
     fn returns(&self, kept: Shards, is_rollback: bool) -> Verdict {
+        Verdict::Return(self.return_with(kept, is_rollback))
+    }
+
+    fn return_with(&self, kept: Shards, is_rollback: bool) -> Return {
         let own = &self.ledger.own;
         let mut displaced: Vec<Displaced> = Vec::new();
         for (_, seen) in self.sightings().filter(|(_, seen)| own.is_replaced_by(seen)) {
@@ -233,7 +266,7 @@ impl Case<'_> {
             }
         }
         let joined = Testimony::next_joined(self.answers, NodeId(self.ledger.node), own.joined.saturating_add(1));
-        Verdict::Return(Return { kept, is_rollback, joined, displaced })
+        Return { kept, is_rollback, joined, displaced, changes_sides: false }
     }
 
     /// The refusal as a fork, if some peers have followed another history.

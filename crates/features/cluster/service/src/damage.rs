@@ -78,7 +78,10 @@ fn assess(map: &ClusterMap, shard: u32, reports: &BTreeMap<NodeId, Report>) -> O
     } else if is_repairing {
         ("is being repaired", "wait")
     } else if has_intact && 2 * (&with(|report| &report.voteless) & &damaged).len() >= members.len() {
-        ("has lost its majority", "stop these nodes, and run `polder cluster recover` with their IDs")
+        (
+            "has lost its majority",
+            "if they started without their volumes, mount those; else stop these nodes, and run `polder cluster recover` with their IDs",
+        )
     } else if has_intact {
         (
             "has no leader",
@@ -86,13 +89,21 @@ fn assess(map: &ClusterMap, shard: u32, reports: &BTreeMap<NodeId, Report>) -> O
         )
     } else if shard == ShardId::SYSTEM.0 {
         ("has no intact replica", "put the damaged files back, or run `polder backup restore` into a new cluster")
+    } else if incomplete == members && map.site(record.namespace).is_some() {
+        (
+            "has no intact replica",
+            "mount the missing volume or put the damaged files back; or run `polder cluster recover`, and a new site copies from the others",
+        )
     } else if incomplete == members {
         (
             "has no intact replica",
-            "put the damaged files back, or empty it with `polder cluster recover` and run `polder backup restore --replace --at TIME`, with a time before the recovery",
+            "mount the missing volume or put the damaged files back; or empty it with `polder cluster recover` and run `polder backup restore --namespace NAME --replace --at TIME`, with a time before the recovery",
         )
     } else {
-        ("has no intact replica", "put the damaged files back, or run `polder backup restore --replace`")
+        (
+            "has no intact replica",
+            "put the damaged files back, or run `polder backup restore --namespace NAME --replace`",
+        )
     };
     let namespace = &map.namespaces.get(&record.namespace)?.name;
     let nodes = Vec::from_iter(damaged.iter().map(NodeId::to_string)).join(" ");

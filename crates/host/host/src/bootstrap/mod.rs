@@ -64,9 +64,6 @@ const NO_MEMBER: &str = "no member of the cluster that this node is to join has 
 /// Why an empty directory waits although its peers answer.
 const TWO_CLUSTERS: &str = "the peers belong to different clusters of the same name: correct the addresses, or give each \
                             node its own data_dir";
-/// Why a member with an empty directory is refused, if it is not to be rebuilt.
-const NO_REBUILD: &str = "it is a member, but its data_dir is empty, and join.rebuild is false\n    mount its volume; or, \
-                          if the disk is new, start it once with `--set join.rebuild=true`";
 
 /// Peers may briefly reject a restarted node, until they notice that its previous process has died. After this many
 /// election timeouts the rejection is final.
@@ -168,9 +165,6 @@ async fn empty_directory_round(
         let level = cluster_version(config.cluster_version_max, &responses.hellos)?;
         let (decision, joined) = match evaluate(config.node.0, config.peers.keys(), directory, &responses.statuses()) {
             Verdict::Decided(Decision::Join(initial_members)) => match responses.admission(config, &initial_members) {
-                Ok(joined) if !config.rebuilds && had_replicas(config.node, &joined) => {
-                    return Err(StartError::Refused(NO_REBUILD.to_owned()));
-                }
                 Ok(joined) => {
                     let version = Testimony::next_joined(&responses.testimonies(), config.node, joined.version);
                     (Decision::Join(initial_members), Joined { version, ..joined })
@@ -195,11 +189,6 @@ async fn empty_directory_round(
         };
         return Ok(ControlFlow::Break((decision, joined, level)));
     }
-}
-
-/// Whether a joining node is a member that lost its data. Only members join without a map.
-fn had_replicas(node: NodeId, joined: &Joined) -> bool {
-    joined.map.as_ref().is_none_or(|map| map.shards.values().any(|shard| shard.replicas.contains(&node.0)))
 }
 
 fn waiting_for(missing: &[u64]) -> String {

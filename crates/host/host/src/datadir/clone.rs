@@ -11,7 +11,6 @@ use super::{
 };
 use super::{save_map, save_map_copy, write_atomically};
 use crate::error::StartError;
-use crate::keys::{Unlocked, random};
 use cluster::ClusterMap;
 use config::{CLONE_FILE, Config};
 use encryption::Keys;
@@ -141,17 +140,22 @@ pub struct CopiedDir {
 }
 
 impl CopiedDir {
-    /// Opens the directory of `owner` with the master keys and limits of `config`.
+    /// Opens the directory of `owner` with the limits of `config`. `unlock` gets its data keys.
     ///
     /// # Errors
     /// It is in use, or cannot be read or decrypted.
-    pub fn open(path: &Path, owner: Owner, config: &Config) -> Result<CopiedDir, StartError> {
+    pub fn open(
+        path: &Path,
+        owner: Owner,
+        config: &Config,
+        unlock: impl FnOnce(&Config, &mut DataDir) -> Result<Arc<dyn Keys>, StartError>,
+    ) -> Result<CopiedDir, StartError> {
         let (cluster, node) = (owner.cluster.clone(), NodeId(owner.node));
         let mut config = Config { data_dir: path.to_owned(), cluster, node, ..config.clone() };
         let mut data = DataDir::open(&config, 0, 0)?;
         // Encryption is turned on by the clone's first start, not by a preview.
         config.encryption.key = config.encryption.key.filter(|_| data.key_ring().is_some());
-        let keys = Unlocked::open(&config, &data)?.activate(&mut data)?;
+        let keys = unlock(&config, &mut data)?;
         let progress = owner.cloning.clone().unwrap_or_else(|| Progress {
             initial_members: data.initial_members().clone(),
             logs: (0..data.workers).map(|worker| data.log_identity(worker)).collect(),
@@ -195,12 +199,11 @@ impl CopiedDir {
         store.get_local(MAP_RECORD)?.map(|json| ClusterMap::from_json(&json).map_err(EngineError::Damaged)).transpose()
     }
 
-    /// Gives the directory a new identity, as the only initial member of `cluster`.
+    /// Gives the directory a new identity, as the only initial member of `cluster`, with a random ID and secret.
     ///
     /// # Errors
     /// Of the file system.
-    pub fn begin(&mut self, cluster: &str) -> Result<(), StartError> {
-        let (directory, secret) = (u64::from_le_bytes(random()?) >> 1 | 1, u64::from_le_bytes(random()?));
+    pub fn begin(&mut self, cluster: &str, directory: u64, secret: u64) -> Result<(), StartError> {
         let own = [
             ("cluster", json!(cluster)),
             ("cloned_from", json!(self.owner.original())),

@@ -39,7 +39,7 @@ pub enum LinkError {
     OtherNode(stdx::NodeId),
     /// The other end belongs to another cluster that has the same name.
     #[error(
-        "the other end belongs to another cluster of the same name: correct the addresses, or give one of the two clusters a name of its own"
+        "the other end belongs to another cluster of the same name: mount the volumes of nodes that started without them, correct the addresses, or give one of the two clusters a name of its own"
     )]
     OtherCluster,
     /// One end rejects the other's identity, or does not admit it.

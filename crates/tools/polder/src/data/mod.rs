@@ -49,7 +49,7 @@ fn set_aside(args: &DirectoryArgs) -> Result<Output, Failure> {
     let text = match &moved_to {
         Some(to) => {
             format!(
-                "The data is in {}.\nThe node is rebuilt from its peers at its next start; without peers, it starts empty.\n",
+                "The data is in {}.\nThe node is rebuilt from its peers at its next start; without peers, it starts empty.\nA shard whose only replica it had stays unavailable until the data is moved back.\n",
                 to.display()
             )
         }

@@ -57,14 +57,14 @@ pub fn check_own_restores(twin: &Twin) -> Checked {
     let archive = twin.archive();
     archive.choose(None, || Ok(twin.map.backups.clone())).map_err(failed)?;
     for timeline in archive.chosen_timelines().map_err(failed)? {
-        let Some((_, until)) = timeline.map_err(failed)?.summary.window() else { continue };
-        let plan = archive.plan(Some(WallMs(until)), &[]).map_err(failed)?;
-        match states_of(&archive, &plan, &[twin]) {
+        let timeline = timeline.map_err(failed)?;
+        let Some((_, until)) = timeline.summary.window() else { continue };
+        match archive.plan(Some(WallMs(until)), &[]).and_then(|plan| states_of(&archive, &plan, &[twin])) {
             Ok(states) if states != [true] => {
-                return Err(format!("a restore takes the other's data from {}", plan.timeline.name));
+                return Err(format!("a restore takes the other's data from {}", timeline.name));
             }
-            // Retention may have removed inherited objects before the fork was found.
-            Err(error) if plan.timeline.history() == archive.chosen() => return Err(failed(error)),
+            // Retention may have removed inherited rounds and objects before the fork was found.
+            Err(error) if timeline.history() == archive.chosen() => return Err(failed(error)),
             _ => {}
         }
     }

@@ -240,9 +240,11 @@ impl World {
         let kept = archive
             .choose(None, || Ok::<_, backup::Error>(original.map.backups.clone()))
             .and_then(|_| archive.newest_schedule());
-        let (from, until) = kept.map_err(|error| error.to_string())?.summary.window().unwrap_or_default();
+        let (from, _) = kept.map_err(|error| error.to_string())?.summary.window().unwrap_or_default();
         self.count(Case::RetentionResumes, archive.chosen() == HistoryId::FIRST);
-        if until - from < cluster::QUIET_MS / 2 {
+        // A fork holds everything since before it. Retention's own clock may have missed the leap, so the window can still span that.
+        let dismissed_ms = original.map.backups.histories.others.values().filter_map(|other| other.dismissed_ms).max();
+        if dismissed_ms.is_some_and(|dismissed_ms| from > dismissed_ms) {
             Ok(())
         } else {
             Err("retention does not resume after a fork".to_owned())

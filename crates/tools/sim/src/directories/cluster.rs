@@ -10,7 +10,7 @@ use crate::run::{Failure, Outcome};
 use crate::world::Note;
 use bytes::Bytes;
 use cluster::directories::{Meeting, Outdated, Return, Shards, Verdict, is_vote};
-use cluster::{CLUSTER_NAMESPACE, ClusterMap, PeerMessage, bootstrap};
+use cluster::{AdminCommand, ClusterMap, PeerMessage, bootstrap};
 use command::Reply;
 use gateway::Port;
 use node::Origin;
@@ -30,8 +30,10 @@ const SAVE_TICKS: u64 = 20;
 const WRITE_TICKS: u64 = 8;
 /// A process answers handshakes for so long before it asks, so nodes that start together see each other.
 const ASK_AFTER: Duration = Duration::from_millis(100);
-/// The limit for the final reads.
-const READ_MAX: Duration = Duration::from_secs(20);
+/// The one shard of the sharded namespace.
+const SHARDED: u32 = 2;
+/// The limit for a move, and for the final reads.
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 pub struct Cluster {
     shape: Shape,
@@ -55,8 +57,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Stopped machines with empty directories. `sole` is to have the only replica of the sharded namespace.
-    pub fn new(sole: Option<NodeId>, mut rng: Rng, cases: Cases) -> Cluster {
+    /// Stopped machines with empty directories.
+    pub fn new(mut rng: Rng, cases: Cases) -> Cluster {
         let drawn = Plan::draw_in_memory(rng.next_u64()).shape;
         let shape = Shape {
             nodes: 3,
@@ -68,12 +70,7 @@ impl Cluster {
             proxies: true,
             ..drawn
         };
-        let mut map = bootstrap(records(shape.nodes, shape.zones), shape.shards);
-        if let (Some(sole), Some(namespace)) = (sole, map.namespaces.get_mut(&CLUSTER_NAMESPACE)) {
-            namespace.replication_factor = 1;
-            let shards = map.shards.values_mut().filter(|shard| shard.namespace == CLUSTER_NAMESPACE);
-            shards.for_each(|shard| shard.replicas = vec![sole.0]);
-        }
+        let map = bootstrap(records(shape.nodes, shape.zones), shape.shards);
         let machine = |id| {
             let volume = Volume::empty(rng.next_u64(), shape.workers);
             (id, Machine { id, volume, state: State::Stopped, rebuilt: BTreeSet::new() })
@@ -159,6 +156,29 @@ impl Cluster {
         self.run_for(time)
     }
 
+    /// Leaves one node with the only replica of the sharded namespace.
+    pub fn confine(&mut self, sole: NodeId) -> Checked {
+        let end = self.now + WAIT_MAX;
+        while let Some(map) =
+            self.machines[&sole].process().filter(|_| self.now < end).map(|p| p.node.table().map.clone())
+        {
+            let (record, replicas) = (&map.shards[&SHARDED], vec![sole.0]);
+            if record.replicas == replicas && !record.moving {
+                return Ok(());
+            }
+            let place = (record.replicas != replicas).then_some(AdminCommand::Place {
+                shard: SHARDED,
+                replicas,
+                epoch: record.epoch,
+            });
+            for command in [AdminCommand::Pause].into_iter().chain(place) {
+                self.with(sole, |node, now, _, out| node.suggest(&command, now, out))?;
+            }
+            self.run_for(Duration::from_secs(1))?;
+        }
+        Err(Failure::NotLive(format!("the sharded namespace does not move to {sole}")))
+    }
+
     pub fn run_for(&mut self, time: Duration) -> Checked {
         (0..time.as_millis() / TICK.as_millis()).try_for_each(|_| self.tick())
     }
@@ -229,8 +249,7 @@ impl Cluster {
                 Ok(())
             };
         };
-        // No replica moves in these histories, so the first map places them as the last one does.
-        match ledger.judge(&testimonies(&answers), Some(&first_map), false) {
+        match ledger.judge(&testimonies(&answers), self.volume(id).map.as_deref(), false) {
             Verdict::Start => self.boot(id, Origin::Existing, None),
             Verdict::Return(decided) => {
                 self.hit(if decided.kept == Shards::All { Case::WholeReturn } else { Case::PartialReturn });
@@ -246,7 +265,7 @@ impl Cluster {
         let machine = &self.machines[&id];
         let was_replaced = machine.rebuilt.iter().any(|directory| *directory != machine.volume.status.directory);
         self.hit(match outdated {
-            Outdated::Copy { .. } => Case::CopyRefused,
+            Outdated::Copy { .. } | Outdated::RolledBack { .. } => Case::CopyRefused,
             Outdated::Fork { .. } => Case::ForkRefused,
             Outdated::Replaced { .. } if was_replaced => Case::ReplacedRefused,
             Outdated::Replaced { .. } => {
@@ -320,6 +339,7 @@ impl Cluster {
         let wall = self.clock().wall(self.now);
         let Machine { state: State::Running(process), volume, .. } = self.machine(id) else { return };
         let table = process.node.table();
+        volume.map = Some(table.map.clone());
         process.ledger.review(&table.map, |shard| table.has_intact_replica(shard));
         let Some(next) = process.ledger.advanced(wall) else { return };
         process.ledger.confirm(&next);
@@ -405,7 +425,7 @@ impl Cluster {
 
     /// Reads these keys, and returns those that do not exist.
     pub fn missing(&mut self, keys: &BTreeSet<String>) -> Result<Vec<String>, Failure> {
-        let end = self.now + READ_MAX;
+        let end = self.now + WAIT_MAX;
         while self.now < end {
             let unread: Vec<String> = keys.iter().filter(|key| !self.exists.contains_key(*key)).cloned().collect();
             if unread.is_empty() {

@@ -88,7 +88,7 @@ impl History {
         let sole = NODES.into_iter().find(is_replaced).or(maybe(&mut rng, 6));
         let lagging = maybe(&mut rng, 2).filter(|node| Some(*node) != sole);
         let cases = Cases::from_iter(Case::VARIANTS.iter().map(|case| (case.into(), 0)));
-        let cluster = Cluster::new(sole, rng.fork(), cases);
+        let cluster = Cluster::new(rng.fork(), cases);
         let mounts = NODES.map(|node| (node, mount(node))).into();
         History { rng, mounts, lagging, sole, cluster, shelf: BTreeMap::new(), required: BTreeSet::new() }
     }
@@ -104,6 +104,7 @@ impl History {
 
     fn run_and_copy(&mut self) -> Result<BTreeMap<NodeId, Volume>, Failure> {
         self.cluster.bring_up(WHILE)?;
+        self.sole.into_iter().try_for_each(|sole| self.cluster.confine(sole))?;
         let earlier = self.lagging.map(|node| (node, self.cluster.volume(node).copy()));
         if let Some(node) = self.lagging {
             self.cluster.run_for(WHILE)?;
@@ -122,7 +123,7 @@ impl History {
     }
 
     fn start_from_mounts(&mut self, mut copies: BTreeMap<NodeId, Volume>) -> Checked {
-        let mut foreign = Cluster::new(None, self.rng.fork(), Cases::new());
+        let mut foreign = Cluster::new(self.rng.fork(), Cases::new());
         if self.mounts.values().any(|mount| *mount == Mount::OtherCluster) {
             // It is ahead of this one in every count.
             foreign.bring_up(5 * WHILE)?;

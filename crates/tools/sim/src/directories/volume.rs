@@ -2,10 +2,12 @@
 
 use crate::engine::EngineDisk;
 use crate::node::Disks;
+use cluster::ClusterMap;
 use cluster::directories::Ledger;
 use protocol::peer::DirectoryStatus;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use stdx::NodeId;
 use storage::{Change, Disk as _, Engine as _, MemEngine, Purpose};
 
@@ -25,12 +27,14 @@ pub struct Volume {
     pub status: DirectoryStatus,
     /// Its node and its saved ledger; `None` while it is empty.
     pub saved: Option<(NodeId, Ledger)>,
+    /// The copy of its last cluster map.
+    pub map: Option<Arc<ClusterMap>>,
 }
 
 impl Volume {
     pub fn empty(directory: u64, workers: usize) -> Volume {
         let status = DirectoryStatus { directory, ..DirectoryStatus::default() };
-        Volume { disks: Disks::new(workers, None), status, saved: None }
+        Volume { disks: Disks::new(workers, None), status, saved: None, map: None }
     }
 
     /// A snapshot. Between two steps of the cluster, everything is synced.
@@ -43,7 +47,7 @@ impl Volume {
         let mut changes = pairs.iter().map(|(key, value)| Change::put(key, value));
         engine.ingest(Purpose::State, &mut changes).expect("a new engine has no fault");
         (disks.engine, disks.identity) = (EngineDisk::Memory(engine), self.disks.identity.clone());
-        Volume { disks, status: self.status.clone(), saved: self.saved.clone() }
+        Volume { disks, status: self.status.clone(), saved: self.saved.clone(), map: self.map.clone() }
     }
 
     /// The keys of the writes that its logs or its engine have.
