@@ -139,7 +139,12 @@ fn a_copy_is_refused_once_the_original_has_voted() {
     // Starting more often than the original makes no copy newer.
     for epoch in 100..200 {
         let verdict = judge(&copy, &[&n1, &n2]);
-        assert!(matches!(verdict, Verdict::Refuse(Outdated::Copy { witness: 1, .. })), "{epoch}: {verdict:?}");
+        // Once it has dropped the last shared epoch, nothing shows that its own votes came before the copy was made.
+        match verdict {
+            Verdict::Refuse(Outdated::Copy { witness: 1, .. }) => assert!(epoch <= 164),
+            Verdict::Refuse(Outdated::Fork { .. }) => assert!(epoch > 164),
+            other => panic!("{epoch}: {other:?}"),
+        }
         start(&mut copy, epoch);
     }
 }

@@ -48,8 +48,8 @@ fn revocations_outlive_a_rollback() {
 
 #[test]
 fn transactions_across_shards_are_strictly_serializable() {
-    // In the last one, a restore replaces a grown namespace.
-    check_seeds(Layer::Transactions, SEEDS.chain([20]));
+    // In seed 19, a restore replaces a grown namespace.
+    check_seeds(Layer::Transactions, SEEDS.chain([19, 20]));
 }
 
 #[test]
