@@ -191,6 +191,12 @@ pub(super) fn joins_between(ctx: &Ctx<'_>, after: u64, last: u64, slots: Slots) 
     Ok(joins)
 }
 
+/// A write's identity in a cell of this slot, once the known joins are applied.
+pub(super) fn joined_dot(ctx: &Ctx<'_>, dot: Dot, slot: u16) -> Outcome<Dot> {
+    let join = joins_of(ctx, dot.site, dot.branch)?.into_iter().find(|join| join.slots.contains(slot));
+    Ok(Dot { branch: join.map_or(dot.branch, |join| join.into), ..dot })
+}
+
 /// Applies the known joins to a cell of this slot.
 pub(super) fn apply_joins(ctx: &Ctx<'_>, cell: &mut Cell, slot: u16) -> Outcome<()> {
     let mut tentative =
