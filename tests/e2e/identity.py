@@ -10,7 +10,7 @@ import threading
 import time
 from functools import partial
 
-from .harness import proc
+from .harness import encrypted, proc
 from .harness.cluster import ADMIN_SECONDS
 from .harness.logins import outcome
 from .harness.nodes import Nodes
@@ -306,7 +306,7 @@ def secrets(report, system, token):
     text = repr(shown)
     report.check("MONITOR, SLOWLOG and ACL LOG have the logins", text.count("(redacted)") >= 5, text[:300])
     report.equal("no output has a secret", [secret for secret in ("marker", token[-64:]) if secret in text], [])
-    stored = b"".join(path.read_bytes() for path in system.data_of(0).rglob("*") if path.is_file())
+    stored = b"".join(encrypted.contents(system.data_of(0)).values())
     needles = [b"$argon2id$", b"marker", token[-64:].encode(), hashlib.sha256(PASSWORD.encode()).hexdigest().encode()]
     report.equal(
         "the disk has slow hashes and no secret", [needle in stored for needle in needles], [True, False, False, False]

@@ -8,10 +8,9 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 from .admin_api import call, polder
-from .harness import audit_log, proc
+from .harness import audit_log, encrypted, proc
 from .harness.nodes import Nodes
 from .harness.report import Report, main
 from .harness.secure import SecureNodes
@@ -306,8 +305,8 @@ def secrecy(report: Report, system: Nodes, nodes: list[Sessions]) -> None:
     said = b"".join(system.get(index, path)[1] for index in range(3) for path in paths)
     said += "".join(system.log(index) for index in range(3)).encode()
     report.equal("no data in logs, metrics or diagnostics", MARKER.encode() in said, False)
-    files = [path for index in range(3) for path in Path(system.data_of(index)).rglob("*") if path.is_file()]
-    contents = said + b"".join(path.read_bytes().rstrip(b"\0") for path in files)
+    files = (data for index in range(3) for data in encrypted.contents(system.data_of(index)).values())
+    contents = said + b"".join(data.rstrip(b"\0") for data in files)
     report.check("the files have an id's hash", hashlib.sha256(raw(last)).digest() in contents)
     sample = Sessions.issued[::20] + [last]
     leaked = [i for i in sample if raw(i)[-32:] in contents]
