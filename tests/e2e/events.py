@@ -24,7 +24,7 @@ def fields(system, index, kind, node=None):
 
 
 def documented(report):
-    folders = ("host/host", "ports/*", "features/*/service", "server")
+    folders = ("host", "ports/*", "features/*/service", "server")
     source = "".join(path.read_text() for folder in folders for path in ROOT.glob(f"crates/{folder}/src/**/*.rs"))
     logged = set(re.findall(r'\bevent = "([a-z-]+)",\s', source)) - {"name"}
     listed = set(re.findall(r"`([a-z-]+)`", (ROOT / "docs/operate/troubleshooting.md").read_text()))

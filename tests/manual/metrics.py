@@ -65,7 +65,7 @@ def reference(section: str) -> str:
 
 @cache
 def _registered() -> list[Metric]:
-    folders = ("host/host", "ports/*", "features/*/service")
+    folders = ("host", "ports/*", "features/*/service")
     sources = (read(path) for folder in folders for path in ROOT.glob(f"crates/{folder}/src/**/*.rs"))
     return sorted({metric for source in sources if "metrics" in source for metric in parse(source)})
 

@@ -116,7 +116,7 @@ BLOCKS = [
     Block(DOCS / "reference/cli.md", "commands", lambda source: cli.reference(source.binary)),
     Block(DOCS / "reference/redis-commands.md", "commands", _redis_commands),
     Block(DOCS / "reference/http-api.md", "operations", _operations),
-    Block(ROOT / "crates/features/console/console/api.d.ts", "types", _api_types, comment="// {}"),
+    Block(ROOT / "crates/features/console/web/api.d.ts", "types", _api_types, comment="// {}"),
     Block(DOCS / "reference/alerts.md", "rules", _built_in_alerts),
     Block(DOCS / "reference/alerts.md", "prometheus", _prometheus_alerts),
     *(Block(DOCS / "reference/metrics.md", section, _metrics(section)) for section in metrics.SECTIONS),

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 const EDGES: &[(&str, &[&str])] = &[
     ("stdx", &[]),
     ("platform", &[]),
-    ("console", &[]),
+    ("web-console", &[]),
     ("etcd", &[]),
     // What etcd keeps in a file, and the messages in which it does.
     ("bolt", &["etcd"]),
@@ -32,6 +32,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("alerts", &["stdx"]),
     // Its ledger lies beside the audit log, whose key signs its certificates.
     ("erasure", &["audit", "privacy", "stdx"]),
+    ("erasure-job", &["cluster", "erasure", "privacy"]),
     // Layers are clients of a coordination namespace.
     ("layer", &["command", "etcd", "stdx"]),
     ("registry", &["etcd", "layer", "stdx"]),
@@ -53,8 +54,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "audit",
             "erasure",
             "privacy",
-            "sessions",
-            "backup",
+            "layer",
             "cluster",
             "consensus",
             "state",
@@ -103,15 +103,15 @@ const EDGES: &[(&str, &[&str])] = &[
     ("feature-data", &["host", "port-etcd", "port-redis"]),
     ("feature-discovery", &["dns", "host", "registry"]),
     ("feature-observe", &["host"]),
-    ("feature-privacy", &["erasure", "feature-backup", "host", "privacy", "sessions"]),
-    ("feature-restore", &["backup", "erasure", "feature-privacy", "host", "privacy", "restore"]),
+    ("feature-privacy", &["erasure", "erasure-job", "feature-backup", "host", "privacy", "sessions"]),
+    ("feature-restore", &["backup", "erasure", "erasure-job", "feature-privacy", "host", "privacy", "restore"]),
     ("feature-security", &["host"]),
     ("feature-sessions", &["host", "sessions"]),
     ("feature-tenants", &["feature-observe", "host", "metering"]),
     (
         "server",
         &[
-            "console",
+            "web-console",
             "feature-alerts",
             "feature-audit",
             "feature-backup",
@@ -141,6 +141,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "audit",
             "crdt",
             "erasure",
+            "erasure-job",
             "privacy",
             "backup",
             "encryption",
@@ -268,7 +269,7 @@ const OWNERS: &[(&str, &[&str], &str)] = &[
     ("k8s-openapi", &["controller"], "it comes with kube"),
     ("mlua", &["script"], "scripts are run in one place, behind one sandbox"),
     ("hickory-proto", &["dns", "polder-fuzz"], "DNS messages are read and written in one place"),
-    ("axum", &[SHELL, "console"], "HTTP belongs to the shell"),
+    ("axum", &[SHELL, "web-console"], "HTTP belongs to the shell"),
     ("tonic", &[SHELL], "gRPC belongs to the shell; its messages are crate etcd's"),
     ("rand", &["polder"], "randomness is an input: stdx::Rng; the binary only enables its features"),
 ];

@@ -6,7 +6,7 @@ use crate::shell::{Outcome, cargo, command, execute, execute_quoting};
 use std::process::Command;
 
 const PRETTIER: &str =
-    "--print-width 120 --log-level warn crates/features/console/console/assets tests/console/eslint.config.js";
+    "--print-width 120 --log-level warn crates/features/console/web/assets tests/console/eslint.config.js";
 
 /// Rust files are formatted.
 pub fn format() -> Outcome {
@@ -63,7 +63,7 @@ pub fn console_types() -> Outcome {
 
 /// ESLint has no finding in it.
 pub fn console_lints() -> Outcome {
-    run_web_tool("eslint", "--config tests/console/eslint.config.js crates/features/console/console/assets")
+    run_web_tool("eslint", "--config tests/console/eslint.config.js crates/features/console/web/assets")
 }
 
 /// The console's files are formatted.

@@ -10,7 +10,7 @@ type Imports = BTreeMap<String, BTreeSet<String>>;
 
 /// Reads every source file of `host`.
 pub fn check() -> Outcome {
-    let folder = root().join("crates/host/host/src");
+    let folder = root().join("crates/host/src");
     let mut imports = Imports::new();
     for file in rust_files(&folder)? {
         let text = fs::read_to_string(&file).map_err(|e| format!("{}: {e}", file.display()))?;

@@ -23,15 +23,16 @@ const CORE: &[&str] = &[
     "core/script",
     "core/state",
     "core/storage",
-    "features/alerts/alerts",
-    "features/audit/audit",
-    "features/backup/backup",
+    "features/alerts/logic",
+    "core/audit",
+    "features/backup/logic",
     "features/backup/shredding",
     "features/discovery/registry",
-    "features/privacy/erasure",
-    "features/privacy/privacy",
+    "core/erasure",
+    "core/privacy",
+    "features/privacy/job",
     "features/security/oidc",
-    "features/sessions/sessions",
+    "features/sessions/logic",
     "features/tenants/metering",
     "features/tenants/tenancy",
     "gateway",
@@ -84,8 +85,8 @@ const UNSUPERVISED: &[(&str, &str)] = &[
 const NODE: &[&str] = &["crates/host", "crates/ports", "crates/features", "crates/server"];
 /// Files there that may start a task or a thread by themselves.
 const SUPERVISORS: &[(&str, &str)] = &[
-    ("crates/host/host/src/tasks.rs", "the supervisor"),
-    ("crates/features/restore/restore", "a client of the admin API, with threads of its own"),
+    ("crates/host/src/tasks.rs", "the supervisor"),
+    ("crates/features/restore/logic", "a client of the admin API, with threads of its own"),
 ];
 
 /// Reads every source file of the core and of the node.

@@ -7,7 +7,7 @@ use super::connection::ConnectionState;
 use cluster::{Request, Slot, Work, slot_of};
 use command::{Command, Group, SLOT_COUNT};
 use node::{RouteTable, ShardHandle};
-use state::transaction::is_confined;
+use state::cross_shard::is_confined;
 use std::sync::Arc;
 
 /// The slot of a command's first key or of its cursor, or else slot 0.

@@ -484,7 +484,7 @@ fn start_tasks(
     node.spawn_essential("clock", keep_time(node.clone()));
     tasks::spawn_job("redundancy", node, redundancy::log_warnings);
 
-    port_http::start(node, routes, console::mount, listeners.http);
+    port_http::start(node, routes, web_console::mount, listeners.http);
     for (listener, port) in [(listeners.redis, Port::Plain), (listeners.redis_cluster, Port::Cluster)] {
         let listen = port_redis::listen(node.clone(), exports.clone(), listener, port);
         node.spawn_essential("redis-port", until(drain.clone(), listen));

@@ -68,7 +68,7 @@ impl<'a> Entrance<'a> {
     pub fn wait<T>(&self, reason: &WaitReason, work: impl Future<Output = T>) -> Result<T, StartError> {
         self.runtime.block_on(async {
             let (guard, http) = (self.guard.clone(), self.http.clone());
-            let serve = port_http::serve_waiting(reason.clone(), guard, self.auth_required, console::mount, http);
+            let serve = port_http::serve_waiting(reason.clone(), guard, self.auth_required, web_console::mount, http);
             let serving = tasks::spawn("admin-port", serve).owned();
             let done = self.signals.unless_stopped(work).await.ok_or(StartError::Stopped);
             serving.stop().await;

@@ -15,6 +15,7 @@ mod error;
 pub mod idempotency;
 mod keyspace;
 mod permissions;
+pub mod session_keys;
 mod txn;
 
 pub use command::Coordinate;

@@ -4,12 +4,12 @@ use crate::boot::worker_of;
 use crate::routes::RouteTable;
 use crate::worker::entry::Payload;
 use crate::worker::log_view::entry_from_log;
-use backup::{Lack, Position, Scanned, Sealer, Source};
 use consensus::EntryKind;
 use state::records::Kind;
 use std::ops::{ControlFlow, RangeInclusive};
 use stdx::ShardId;
 use storage::log::{LogError, LogReader};
+use storage::source::{Lack, Position, Scanned, Sealer, Source};
 use storage::{Batch, Disk, Op, Replica, ReplicaSnapshot, View};
 
 /// The kinds of records that backups leave out, in order. None means anything in another cluster.

@@ -4,7 +4,6 @@
 //! node that restarts just begins again.
 
 use cluster::ClusterMap;
-use erasure::job::Topology;
 use erasure::{Pass, PurgeReport, PurgeRequest, Stage, Step, ledger};
 use state::records::Kind;
 use std::ops::ControlFlow;
@@ -134,20 +133,6 @@ fn failed(error: &EngineError) -> String {
     match error {
         EngineError::Full(_) => "find disk space for rewriting its tables".to_owned(),
         _ => format!("rewrite its tables: {error}"),
-    }
-}
-
-/// The parts of a cluster map that the job needs.
-#[must_use]
-pub fn topology(map: &ClusterMap) -> Topology {
-    let mut restored = map.shards.iter().filter(|(_, shard)| shard.restore.is_some() || shard.restored_index > 0);
-    Topology {
-        version: map.version,
-        shards: map.shards.keys().copied().collect(),
-        nodes: map.stateful_nodes().collect(),
-        last_restored: restored.next_back().map(|(id, _)| *id),
-        is_restoring: !map.restores.is_empty(),
-        is_reshaping: map.shards.values().any(|shard| shard.forming.is_some() || shard.merging.is_some()),
     }
 }
 

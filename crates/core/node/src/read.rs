@@ -16,7 +16,7 @@ use crate::shared::{Local, ShardHandle};
 use bytes::Bytes;
 use cluster::{Freshness, Layout, NamespaceId, Request, Work};
 use command::{Coordinate, Fault, Reply, Scope, SlotRange};
-use state::transaction::is_confined;
+use state::cross_shard::is_confined;
 use state::{Directory, Env};
 use std::cell::Cell;
 use std::fmt;

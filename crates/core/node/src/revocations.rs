@@ -13,6 +13,7 @@
 use bytes::Bytes;
 use cluster::{RestoreMessage, RestoreStep};
 use command::Reply;
+use layer::session_keys;
 use state::coordination::value_of;
 use state::records::auth::AUTH_KEY;
 use state::records::coordination::{Current, HEAD_KEY, Head, attached_key, current_key, former_key, user_key};
@@ -75,7 +76,7 @@ pub(crate) struct Credentials {
 impl Credentials {
     /// The page of a shard that has nothing. The first cursor is empty.
     fn none(cursor: Bytes) -> Credentials {
-        let start = current_key(sessions::RECORD_PREFIX.as_bytes());
+        let start = current_key(session_keys::RECORD.as_bytes());
         let end = Bytes::copy_from_slice(&successor(&start));
         let (start, end) =
             if cursor < end { (start, end) } else { (Bytes::from_static(&AUTH_KEY), Bytes::from_static(&AUTH_END)) };
@@ -176,7 +177,9 @@ fn scan(view: &dyn View, range: &Range<Bytes>) -> Result<(Records, Bytes), Engin
 }
 
 fn id_digest(view: &dyn View, record: &[u8]) -> Result<Bytes, EngineError> {
-    Ok(value_of(view, user_key(record))?.and_then(|value| sessions::id_digest_of_record(&value)).unwrap_or_default())
+    Ok(value_of(view, user_key(record))?
+        .and_then(|value| session_keys::id_digest_of_record(&value))
+        .unwrap_or_default())
 }
 
 /// Changes of records that keep the quota's count of bytes right.
@@ -205,7 +208,7 @@ impl Edit<'_> {
 
     /// The sweeper removes the session's index entry.
     fn delete_session(&mut self, record: &[u8]) -> Result<(), EngineError> {
-        for key in sessions::keys_of_session(user_key(record)).iter().flatten().map(String::as_bytes) {
+        for key in session_keys::keys_of_session(user_key(record)).iter().flatten().map(String::as_bytes) {
             let Some(value) = self.view.get(&current_key(key))? else { continue };
             let (Current::Inline(stored) | Current::Outside(stored, _)) = Current::decode(&value)?;
             self.set(current_key(key), None)?;

@@ -1,6 +1,7 @@
 //! A command's evaluation context: key lookup, record decoding, and the bookkeeping that every change of a key entails
 //! (counts, expiry index, subject index, retention, garbage, watches), so that no command can omit it.
 
+use crate::cross_shard::{self, Speculation};
 use crate::directory::Directory;
 use crate::env::{Env, Layout};
 use crate::eviction::{self, Accesses};
@@ -11,7 +12,6 @@ use crate::scripting::{Deadline, Scripts};
 use crate::sites::Journal;
 use crate::split;
 use crate::subjects::retention;
-use crate::transaction::{self, Speculation};
 use crate::txn::Txn;
 use crate::wait::Wait;
 use bytes::Bytes;
@@ -210,7 +210,7 @@ impl Ctx<'_> {
     /// Locates a key of any database.
     pub(crate) fn name_in(&mut self, db: u16, user: &[u8]) -> Outcome<Name> {
         let name = Name::new(db, self.keyspace(db)?, user);
-        transaction::check_key(self, &name)?;
+        cross_shard::check_key(self, &name)?;
         Ok(name)
     }
 

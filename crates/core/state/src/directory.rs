@@ -1,11 +1,11 @@
 //! An in-memory copy of the database-to-keyspace mapping and the shard's slots, which saves every read a second lookup.
 
 use crate::conversion;
+use crate::cross_shard::PreparedLocks;
 use crate::eviction::Accesses;
 use crate::records::{FIRST_FLUSH_KEYSPACE, Kind, directory_key, directory_range};
 use crate::restore::Progress;
 use crate::split;
-use crate::transaction::PreparedLocks;
 use bytes::Bytes;
 use command::{Command, SlotRange};
 use std::ops::ControlFlow;

@@ -5,7 +5,7 @@ use crate::directory::DATABASES_MAX;
 use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter};
 use crate::reply::{BAD_DB, Outcome, Stop, fail, fail_with};
 use crate::{
-    bits, geo, hashes, hyperloglog, keys, lists, scripting, sets, streams, strings, transaction, users, zsets,
+    bits, cross_shard, geo, hashes, hyperloglog, keys, lists, scripting, sets, streams, strings, users, zsets,
 };
 use command::{COMMAND_COUNT, Command, Reply, SHORT_NAME_BYTES, specs};
 use std::sync::LazyLock;
@@ -88,7 +88,7 @@ pub(crate) fn run(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         Some(row) => {
             ctx.touches = !row.quiet;
             if ctx.env.is_partial() || ctx.speculation.is_some() {
-                transaction::run_command(ctx, row, cmd)
+                cross_shard::run_command(ctx, row, cmd)
             } else if row.writes && ctx.journal.is_recording() {
                 crate::sites::run_command(ctx, row, cmd)
             } else {

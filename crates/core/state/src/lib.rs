@@ -21,6 +21,7 @@
 
 pub mod conversion;
 pub mod coordination;
+pub mod cross_shard;
 pub mod export;
 pub mod merge;
 pub mod rdb;
@@ -29,7 +30,6 @@ pub mod restore;
 pub mod sites;
 pub mod split;
 pub mod subjects;
-pub mod transaction;
 
 mod awaited;
 mod directory;

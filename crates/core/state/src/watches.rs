@@ -3,7 +3,7 @@
 //! Invariants: `keys` and `sessions` hold the same `total` watches; `total` ≤ `SHARD_LIMIT`; one session has at most
 //! `SESSION_LIMIT` watches.
 
-use crate::transaction::Key;
+use crate::cross_shard::Key;
 use bytes::Bytes;
 use command::SessionId;
 use std::collections::{BTreeMap, BTreeSet};

@@ -17,6 +17,7 @@ pub mod log;
 mod lookups;
 mod memdisk;
 mod replica;
+pub mod source;
 mod view;
 mod waiting;
 

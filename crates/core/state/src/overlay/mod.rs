@@ -11,11 +11,11 @@ mod effects;
 mod savepoint;
 
 use crate::coordination::Leases;
+use crate::cross_shard::Locks;
 use crate::directory::Keyspaces;
 use crate::eviction::{Accesses, Budget};
 use crate::notifications::NotifyFlags;
 use crate::scripting::ScriptIndex;
-use crate::transaction::Locks;
 use crate::zsets::Outlines;
 use bytes::Bytes;
 use effects::{Effect, Effects, KEPT};

@@ -55,7 +55,7 @@ pub enum Kind {
     Privacy = 0x0d,
     /// Assigns the name of a key to a data subject. It sorts before the key, so a split copies it first.
     Tag = 0x0e,
-    /// A prepare or commit record of a transaction across shards; see `crate::transaction`.
+    /// A prepare or commit record of a transaction across shards; see `crate::cross_shard`.
     Transaction = 0x0f,
     /// A user key: its type, its expiry, and its value or where the value is.
     Meta = 0x10,

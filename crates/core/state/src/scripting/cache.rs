@@ -3,10 +3,10 @@
 //! The cache is bounded, and evicts the oldest scripts. Those that only `EVAL` brought go first, so that a client that generates
 //! scripts cannot evict loaded ones. They keep a reserved share, so that loaded ones cannot crowd them out either.
 
+use crate::cross_shard;
 use crate::ctx::Ctx;
 use crate::records;
 use crate::reply::{Outcome, Stop};
-use crate::transaction;
 use bytes::Bytes;
 use script::Sha;
 use std::collections::BTreeMap;
@@ -94,7 +94,7 @@ fn decode(value: &Bytes) -> Outcome<(Origin, u64, Bytes)> {
 pub(super) fn find(ctx: &Ctx<'_>, sha: Sha) -> Outcome<Option<Bytes>> {
     match ctx.get(&records::script_key(sha.0))? {
         Some(value) => decode(&value).map(|(_, _, body)| Some(body)),
-        None => Ok(transaction::script_not_found(ctx).map(|()| None)?),
+        None => Ok(cross_shard::script_not_found(ctx).map(|()| None)?),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The host of a script: runs its commands in the transaction of the calling command.
 
 use super::server::Served;
+use crate::cross_shard;
 use crate::ctx::{Ctx, EFFECTS_LIMIT_BYTES};
 use crate::dispatch;
 use crate::eviction::OUT_OF_MEMORY;
@@ -8,7 +9,6 @@ use crate::notifications::{Notice, Origin};
 use crate::parse::is;
 use crate::reply::{Outcome, Stop};
 use crate::stats::{DataStats, ExpiryCount};
-use crate::transaction;
 use access::User;
 use command::{Args, Command, Flag, Reply, Slot, introspect, named, slot_of};
 use script::{Halt, Host};
@@ -190,7 +190,7 @@ fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
 /// The size of the shard's data, with the script's own writes.
 fn data_stats(ctx: &mut Ctx<'_>, counts_keys: bool) -> Outcome<DataStats> {
     if counts_keys {
-        transaction::require_all_shards(ctx)?;
+        cross_shard::require_all_shards(ctx)?;
     }
     let (mut expiring, held, now_ms) = (ExpiryCount::default(), ctx.held()?, ctx.env.now_ms);
     while counts_keys && expiring.entries() < EXPIRY_ENTRIES_MAX && !expiring.step(&*ctx.txn()?, held, now_ms)? {}

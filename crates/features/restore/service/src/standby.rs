@@ -3,8 +3,8 @@
 
 use cluster::{AdminCommand, CheckpointStep, ClusterMap, Control, RestoreChange, RestoreStep, StandbyChange};
 use command::Reply;
-use erasure::job::Cluster;
 use erasure::{Pass, PurgeReport, PurgeRequest, Stage, Step};
+use erasure_job::Cluster;
 use feature_privacy::{LiveCluster, job_shard};
 use host::layers::Layers;
 use host::{Node, clock, tasks};

@@ -292,7 +292,7 @@ impl Cluster {
         NODES.into_iter().try_for_each(|peer| self.dial(id, peer).and_then(|()| self.dial(peer, id)))
     }
 
-    /// Opens a missing link, as crates/host/host/src/peer/dial.rs does.
+    /// Opens a missing link, as crates/host/src/peer/dial.rs does.
     fn dial(&mut self, id: NodeId, peer: NodeId) -> Checked {
         let Some(process) = self.machines[&id].process().filter(|process| !process.links.contains(&peer)) else {
             return Ok(());
@@ -334,7 +334,7 @@ impl Cluster {
         }
     }
 
-    /// As crates/host/host/src/peer/witness.rs does.
+    /// As crates/host/src/peer/witness.rs does.
     fn save_ledger(&mut self, id: NodeId) {
         let wall = self.clock().wall(self.now);
         let Machine { state: State::Running(process), volume, .. } = self.machine(id) else { return };

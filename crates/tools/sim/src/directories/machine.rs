@@ -1,4 +1,4 @@
-//! A machine, and the checks of its start, as crates/server/src/directory.rs and crates/host/host/src/bootstrap make them.
+//! A machine, and the checks of its start, as crates/server/src/directory.rs and crates/host/src/bootstrap make them.
 
 use super::volume::Volume;
 use crate::node::{Identity, SimNode, Start};

@@ -10,8 +10,8 @@ use super::{Effect, Executor, Host, Phase, Scenario};
 use bytes::Bytes;
 use cluster::{AdminCommand, Control, ErasureMessage, PrivacyChange};
 use command::Reply;
-use erasure::job::{Cluster, Leaders, Topology, Worker};
 use erasure::{Command, Coverage, Erasure, Message, PurgeReport, PurgeRequest, Stage, Step, Subject};
+use erasure_job::{Cluster, Leaders, Topology, Worker};
 use layer::{Consistency, Span, Transport, Txn};
 use privacy::Action;
 use std::cell::RefCell;
@@ -102,7 +102,7 @@ impl ErasureScenario {
         let Some(target) = process.target_with_rule().await else { return };
         let tagged = format!("tagged-{subject}");
         let tag = Action::Tag(0, tagged.as_bytes().into());
-        if erasure::shards::ask(process, &target, &name(subject), tag).await.is_err() {
+        if erasure_job::shards::ask(process, &target, &name(subject), tag).await.is_err() {
             return;
         }
         // A key is written twice, so it has history. The reads put the values into stored replies.
@@ -207,7 +207,7 @@ impl Leaders for Process {
 
 impl Cluster for Process {
     fn topology(&self) -> Topology {
-        node::purge::topology(&self.0.surroundings().table.map)
+        erasure_job::topology(&self.0.surroundings().table.map)
     }
 
     fn is_reachable(&self, node: u64) -> bool {

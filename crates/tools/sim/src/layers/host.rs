@@ -1,4 +1,4 @@
-//! What a layer's tasks see of the process that runs them: a [`Transport`], as crates/host/host/src/layers.rs provides it.
+//! What a layer's tasks see of the process that runs them: a [`Transport`], as crates/host/src/layers.rs provides it.
 
 use super::executor::{lock, until};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! The audit log on a simulated node, as crates/host/host/src/process/audit.rs writes it.
+//! The audit log on a simulated node, as crates/host/src/process/audit.rs writes it.
 
 use super::{NodeEffect, SimNode, Waiter};
 use audit::log::{self, Store, Visitor};

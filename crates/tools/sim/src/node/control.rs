@@ -1,4 +1,4 @@
-//! The node's own requests to the leaders of shards, as crates/host/host/src/process/hosting.rs sends them.
+//! The node's own requests to the leaders of shards, as crates/host/src/process/hosting.rs sends them.
 
 use super::{NodeEffect, SimNode, Waiter};
 use cluster::{AdminCommand, Control, PeerMessage, Work};

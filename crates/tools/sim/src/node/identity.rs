@@ -1,4 +1,4 @@
-//! The identity in a node's data directory, as in crates/host/host/src/datadir.
+//! The identity in a node's data directory, as in crates/host/src/datadir.
 
 use cluster::{ClusterMap, ClusterVersion};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! One simulated process: the server's state machines, joined by queues that the simulator steps at random times. It
-//! carries out their outputs as crate `host` does (crates/host/host/src/process, peer/route.rs, worker/).
+//! carries out their outputs as crate `host` does (crates/host/src/process, peer/route.rs, worker/).
 
 mod audit;
 mod backups;

@@ -201,7 +201,7 @@ impl Start {
     }
 }
 
-/// The number of an engine, as crates/host/host/src/datadir has it.
+/// The number of an engine, as crates/host/src/datadir has it.
 fn engine_number(store: &Store, rng: &mut Rng) -> Result<u64, EngineError> {
     if let Some(number) = store.get_local(ENGINE_RECORD)?.and_then(|bytes| bytes.as_ref().try_into().ok()) {
         return Ok(u64::from_be_bytes(number));
@@ -212,7 +212,7 @@ fn engine_number(store: &Store, rng: &mut Rng) -> Result<u64, EngineError> {
 }
 
 impl SimNode {
-    /// Adopts a newer cluster map, as crates/host/host/src/process/hosting.rs does.
+    /// Adopts a newer cluster map, as crates/host/src/process/hosting.rs does.
     pub(super) fn adopt(&mut self, map: &Arc<ClusterMap>, now: Mono, out: &mut Vec<NodeEffect>) {
         let before = self.table().map.clone();
         // A map that cannot be stored will be received again.

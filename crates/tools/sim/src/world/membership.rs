@@ -1,5 +1,5 @@
 //! Cluster membership: a node's first cluster map, its peers, and its removal. The exchanges of the server's handshakes
-//! (crates/host/host/src/bootstrap, peer/admit.rs, process/version.rs) take no time here.
+//! (crates/host/src/bootstrap, peer/admit.rs, process/version.rs) take no time here.
 
 use super::{Event, World, reshape};
 use crate::fault::Kind;

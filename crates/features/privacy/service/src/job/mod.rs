@@ -8,8 +8,8 @@ pub use purging::Purging;
 use bytes::Bytes;
 use cluster::{ClusterMap, Control, ErasureMessage, Feature};
 use command::Reply;
-use erasure::job::{Cluster, Leaders, Topology, Worker};
 use erasure::{Coverage, Erasure, PurgeReport, PurgeRequest, Stage, Subject};
+use erasure_job::{Cluster, Leaders, Topology, Worker};
 use feature_backup::shred_subjects;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
@@ -88,7 +88,7 @@ impl Leaders for LiveCluster {
 
 impl Cluster for LiveCluster {
     fn topology(&self) -> Topology {
-        node::purge::topology(&self.0.shared.table().map)
+        erasure_job::topology(&self.0.shared.table().map)
     }
 
     fn is_reachable(&self, node: u64) -> bool {

@@ -5,7 +5,7 @@
 use super::{ask_shard, audit_start, check_scopes, current_map, erasures, policy, targets_in};
 use api::{AddPrivacyRule, EraseSubjects, Error, Reach, ReachEntry, ReachSample, SetRetention};
 use cluster::{AdminCommand, ClusterMap, PrivacyChange, Refusal};
-use erasure::{coverage, shards};
+use erasure_job::{coverage, shards};
 use futures_util::future::try_join_all;
 use host::Node;
 use host::admin::{Scope, listed};

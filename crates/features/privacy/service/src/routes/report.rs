@@ -4,7 +4,7 @@ use super::{current_map, erasures, policy};
 use crate::job::Shards;
 use api::{BackupPrivacy, Error, NamespacePrivacy, PrivacyReport};
 use cluster::{ClusterMap, NamespaceId};
-use erasure::{coverage, shards};
+use erasure_job::{coverage, shards};
 use futures_util::future::join_all;
 use host::Node;
 use host::admin::{Scope, audience};

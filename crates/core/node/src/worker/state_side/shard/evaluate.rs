@@ -10,7 +10,7 @@ use crate::space::Claim;
 use crate::worker::state_side::context::Context;
 use cluster::{Control, Freshness, Layout, Principal, RestoreStep, Work};
 use command::{Fault, Reply};
-use state::transaction::names_undeclared_keys;
+use state::cross_shard::names_undeclared_keys;
 use state::{Env, Evaluated, LeaderContext, ProposalBuilder, Transaction, WatchOutcome, evaluate_read};
 use stdx::{Rng, WallMs};
 use storage::{EngineError, View, counting_waits, without_waiting};

@@ -4,6 +4,7 @@ use super::Shard;
 use crate::space::Claim;
 use cluster::Layout;
 use command::SessionId;
+use layer::session_keys;
 use state::subjects::{Published, SessionKeys};
 use state::{Env, Evaluated, Merged};
 use stdx::Rng;
@@ -39,8 +40,8 @@ impl<R: Clone> Shard<R> {
         rng: &mut Rng,
     ) -> Result<Evaluated, EngineError> {
         self.build(rng, |builder, on| {
-            let salt = state::coordination::value_of(&Merged::new(on.base, on.overlay), sessions::SALT_KEY.as_bytes())?;
-            let prefixes = salt.map(|salt| sessions::prefixes_of_user(&salt, &request.subject));
+            let salt = state::coordination::value_of(&Merged::new(on.base, on.overlay), session_keys::SALT.as_bytes())?;
+            let prefixes = salt.map(|salt| session_keys::prefixes_of_user(&salt, &request.subject));
             let sessions = prefixes.map(|[records, data]| SessionKeys { records, data });
             builder.on_behalf_of(SessionId::default());
             builder.serve_subject(on, env, request, sessions.as_ref())

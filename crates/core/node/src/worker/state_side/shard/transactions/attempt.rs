@@ -8,7 +8,7 @@ use super::RESEND;
 use super::message::{Body, Granted, Lock, Message, Watch, Watcher};
 use crate::memory::Reservation;
 use command::{SessionId, SlotRange};
-use state::transaction::{Fetched, Finished, Key, LockSet, Needs, TransactionId};
+use state::cross_shard::{Fetched, Finished, Key, LockSet, Needs, TransactionId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

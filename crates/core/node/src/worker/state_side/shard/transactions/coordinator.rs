@@ -15,7 +15,7 @@ use crate::space::Claim;
 use crate::worker::state_side::context::Context;
 use cluster::Work;
 use command::{Fault, Reply, SessionId};
-use state::transaction::{
+use state::cross_shard::{
     Call, Finished, Key, LockSet, Needs, Run, TRANSACTION_BYTES_MAX, TransactionId, spans_namespace,
 };
 use state::{Env, Evaluated, LeaderContext, TooManyWatched};

@@ -14,7 +14,7 @@ use cluster::{ClusterMap, Work};
 use command::{Reply, SessionId, slot_of};
 use prost::Message as _;
 use state::Evaluated;
-use state::transaction::{Finished, Key, LockSet, TRANSACTION_BYTES_MAX, TransactionId};
+use state::cross_shard::{Finished, Key, LockSet, TRANSACTION_BYTES_MAX, TransactionId};
 use std::collections::BTreeSet;
 use stdx::{Mono, ShardId};
 

@@ -5,7 +5,7 @@ use super::message::{Body, Lock, Message};
 use crate::worker::state_side::context::Context;
 use bytes::Bytes;
 use command::SessionId;
-use state::transaction::{LockSet, TransactionId};
+use state::cross_shard::{LockSet, TransactionId};
 use std::time::Duration;
 use stdx::Mono;
 use storage::EngineError;

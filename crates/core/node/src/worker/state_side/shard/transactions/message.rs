@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use command::{SessionId, SlotRange};
-use state::transaction::{Key, Needs, Records, TransactionId};
+use state::cross_shard::{Key, Needs, Records, TransactionId};
 use stdx::NodeId;
 
 /// One round's messages from one shard to another.

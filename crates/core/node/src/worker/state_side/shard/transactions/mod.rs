@@ -42,7 +42,7 @@ use message::{Body, Envelope, Message, Watcher};
 use participant::Participant;
 use prost::Message as _;
 use sessions::Sessions;
-use state::transaction::{Locks, OpenTransactions, TransactionId};
+use state::cross_shard::{Locks, OpenTransactions, TransactionId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

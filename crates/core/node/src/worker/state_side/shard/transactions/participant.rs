@@ -9,7 +9,7 @@ use super::lock_queue::Owner;
 use super::message::{Body, Granted, Lock, Message, Prepare, Watch};
 use crate::worker::state_side::context::Context;
 use command::SessionId;
-use state::transaction::{LockSet, Locks, TransactionId};
+use state::cross_shard::{LockSet, Locks, TransactionId};
 use state::{Env, WatchOutcome};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use crate::io::{StateOutput, Task};
 use crate::worker::state_side::context::Context;
 use cluster::{Control, Request, Work};
 use command::{Fault, SessionId, SlotRange};
-use state::transaction::{Key, LockSet, Needs, TransactionId, is_confined, names_undeclared_keys};
+use state::cross_shard::{Key, LockSet, Needs, TransactionId, is_confined, names_undeclared_keys};
 use std::collections::{BTreeMap, VecDeque};
 use stdx::Mono;
 use storage::EngineError;

@@ -11,7 +11,7 @@ use super::super::Shard;
 use super::message::{Body, Message};
 use crate::io::Task;
 use bytes::Bytes;
-use state::transaction::{Key, TransactionId};
+use state::cross_shard::{Key, TransactionId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::{Mono, ShardId};

@@ -1,11 +1,16 @@
-//! The job that the system shard's leader runs. Each open stage has a [`Worker`] of its own, so a purge that waits for a node holds
+//! The erasure job, which the system shard's leader runs. Each open stage has a [`Worker`] of its own, so a purge that waits for a node holds
 //! up no deletion. A worker keeps nothing that its successor needs, and may be dropped at any point.
+//!
+//! Invariant: no clock, randomness or I/O. The job is `async` over a [`Cluster`], so the simulator runs the same code as the server.
 
-use crate::{
-    Command, Coverage, Erasure, Message, Pass, PurgeReport, PurgeRequest, Queued, Settling, Stage, Step, Subject,
-    coverage, shards,
-};
+pub mod coverage;
+pub mod shards;
+
 use bytes::Bytes;
+use cluster::ClusterMap;
+use erasure::{
+    Command, Coverage, Erasure, Message, Pass, PurgeReport, PurgeRequest, Queued, Settling, Stage, Step, Subject,
+};
 use privacy::{Action, Binary, Target};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +39,20 @@ pub struct Topology {
     pub is_restoring: bool,
     /// Whether a shard is being created, split or merged.
     pub is_reshaping: bool,
+}
+
+/// The parts of a cluster map that the job needs.
+#[must_use]
+pub fn topology(map: &ClusterMap) -> Topology {
+    let mut restored = map.shards.iter().filter(|(_, shard)| shard.restore.is_some() || shard.restored_index > 0);
+    Topology {
+        version: map.version,
+        shards: map.shards.keys().copied().collect(),
+        nodes: map.stateful_nodes().collect(),
+        last_restored: restored.next_back().map(|(id, _)| *id),
+        is_restoring: !map.restores.is_empty(),
+        is_reshaping: map.shards.values().any(|shard| shard.forming.is_some() || shard.merging.is_some()),
+    }
 }
 
 /// The way to the shards' leaders.

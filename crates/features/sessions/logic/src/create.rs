@@ -1,10 +1,10 @@
 //! Adding a session to a user's sessions, within a cap.
 
-use crate::id::UserTag;
 use crate::record::{DATA_BYTES_MAX, LABEL_BYTES_MAX, Record, Stored, check_size, check_timeout, check_user};
 use crate::store::ATTEMPTS_MAX;
 use crate::{Access, Authorizer, Error, Handle, Scope, Session, SessionId, Sessions, keys};
 use bytes::Bytes;
+use layer::session_keys::UserTag;
 use layer::{Consistency, Span, Txn};
 use prost::Message as _;
 use std::time::Duration;

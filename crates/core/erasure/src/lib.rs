@@ -1,4 +1,4 @@
-//! Erasing data subjects: the durable record of each erasure, the job that carries it out, and its certificate.
+//! Erasing data subjects: the durable record of each erasure, its messages and its certificate.
 //!
 //! ```text
 //!   request ─▶ Deleting ─────────▶ Shredding ───────────────▶ Purging ──────────────────────▶ Certified
@@ -9,19 +9,16 @@
 //! ```
 //!
 //! Invariants:
-//! - No clock, randomness or I/O. The job is `async` over a [`job::Cluster`], so the simulator runs the same code as the server.
+//! - No clock, randomness or I/O.
 //! - Every step can be repeated, and the [`ledger`] accepts its result only in the stage that it belongs to.
 //! - A subject's name is stored only before the purge, which therefore removes it too.
 //!
-//! Not here: which keys belong to a subject (`privacy`), sealing backups (`backup`), and a node's part in a purge (`node::purge`).
+//! Not here: the job that drives an erasure (`erasure-job`), which keys belong to a subject (`privacy`), sealing backups (`backup`), and a node's part in a purge (`node::purge`).
 
 mod certificate;
-pub mod coverage;
-pub mod job;
 pub mod ledger;
 mod message;
 mod record;
-pub mod shards;
 
 pub use certificate::{Certificate, Statement, VerifyError};
 pub use message::{

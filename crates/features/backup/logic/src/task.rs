@@ -10,6 +10,7 @@ use bytes::Bytes;
 use cluster::{Histories, HistoryId, Marked};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+pub use storage::source::Lack;
 
 /// A message between the agents of two nodes. It may be lost or repeated.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -159,17 +160,6 @@ pub enum Done {
     },
     Proved(Findings),
     Finished,
-}
-
-/// Why a replica cannot give what it was asked for.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Lack {
-    /// It is missing, or has not come so far.
-    Behind,
-    /// Its log no longer has the entries.
-    Gone,
-    /// It cannot be read, for this reason.
-    Unreadable(String),
 }
 
 /// Why a task failed.

@@ -1,8 +1,8 @@
 //! Revocation. Its deletions have no condition, so concurrent touches, updates and rotations cannot make it fail.
 
-use crate::id::UserTag;
 use crate::record::{Stored, check_user};
 use crate::{Access, Authorizer, Error, Handle, Scope, SessionId, Sessions, keys};
+use layer::session_keys::UserTag;
 use layer::{Consistency, Txn};
 
 impl Sessions {

@@ -1,7 +1,7 @@
 //! Carries an action about a subject to all shards that may hold its data.
 
-use crate::Message;
-use crate::job::Leaders;
+use crate::Leaders;
+use erasure::Message;
 use futures_util::future::join_all;
 use privacy::{Action, Answer, Binary, Request, Target};
 use std::collections::BTreeMap;

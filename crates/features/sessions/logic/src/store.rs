@@ -1,10 +1,10 @@
 //! The store, and the operations on one existing session: read, touch, update and rotate.
 
 use crate::flights::Flights;
-use crate::id::UserTag;
 use crate::record::{DATA_BYTES_MAX, Stored, check_size};
 use crate::{Access, Authorizer, Error, Handle, Issued, Scope, Session, SessionId, keys};
 use bytes::Bytes;
+use layer::session_keys::UserTag;
 use layer::{Consistency, Keyspace, Span, Txn};
 use prost::Message as _;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! What the deletion of a subject's keys covers, rule by rule. Previews and certificates use the same sentences.
 
-use crate::{Coverage, Subject};
+use erasure::{Coverage, Subject};
 use privacy::{Pattern, Target, bare};
 
 /// Rules that a certificate names in each of its two lists. It counts the others.

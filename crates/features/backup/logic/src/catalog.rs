@@ -7,21 +7,13 @@ use cluster::{HistoryId, NamespaceId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::lineage::Point;
+pub use storage::source::Position;
 
 /// Every shard is empty at this index.
 pub const EMPTY_INDEX: u64 = 1;
 
 /// A longer span without a restore point is a gap.
 pub const GAP_MS: u64 = 15_000;
-
-/// An entry of a shard's log.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Position {
-    /// Its index.
-    pub index: u64,
-    /// Its term, or 0 for the start of a log.
-    pub term: u64,
-}
 
 /// A data object.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
