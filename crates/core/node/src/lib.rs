@@ -13,7 +13,7 @@
 //! Invariants: no clock, no I/O, no threads; each state machine takes its inputs and the time, and returns effects. A reply is sent only
 //! when the entries that it depends on are committed and applied here.
 //!
-//! Not here: sockets, files, threads (`server`), the wire format (`protocol`).
+//! Not here: sockets, files, threads (`host`), the wire format (`protocol`).
 
 mod backlog;
 mod backup_source;
@@ -32,6 +32,7 @@ pub mod offline;
 mod prefetch;
 pub mod purge;
 mod read;
+mod replica;
 mod requested_check;
 pub mod revocations;
 mod routes;
@@ -59,6 +60,7 @@ pub use memory::{LARGE_BYTES, MemoryBudget, Reservation, WRITE_COPIES};
 pub use milestone::{Milestone, Stamper};
 pub use prefetch::{prefetch_keys, prefetch_tasks};
 pub use read::{Read, SnapshotRead, read};
+pub use replica::WaitReason;
 pub use requested_check::{CheckResult, RequestedCheck};
 pub use routes::{RouteTable, Shared};
 pub use shared::{Local, ShardHandle};

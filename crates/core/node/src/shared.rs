@@ -3,6 +3,7 @@
 use crate::backlog::Streams;
 use crate::extent::Extent;
 use crate::known_long::KnownLong;
+use crate::replica::WaitReason;
 use crate::requested_check::RequestedCheck;
 use crate::safe_time::SafeTime;
 use crate::script_delay::ANNOUNCEMENT_LIFETIME;
@@ -55,6 +56,7 @@ pub struct ShardHandle {
     pub time: ShardTime,
     /// The latest requested consistency check that the local replica has seen.
     pub requested_check: Mutex<Option<RequestedCheck>>,
+    wait_reason: Mutex<Option<WaitReason>>,
     applied: AtomicU64,
     committed: AtomicU64,
     log_end: Mutex<LogEnd>,
@@ -157,6 +159,7 @@ impl ShardHandle {
             leader_history: Arc::default(),
             requested_check: Mutex::default(),
             time: ShardTime::default(),
+            wait_reason: Mutex::default(),
             applied: AtomicU64::new(0),
             committed: AtomicU64::new(0),
             log_end: Mutex::default(),
@@ -241,6 +244,21 @@ impl ShardHandle {
     /// The latest cluster map that has the shard.
     pub(crate) fn map(&self) -> Option<Arc<ClusterMap>> {
         self.map.lock().clone()
+    }
+
+    /// Whether the shard's namespace is changing its number of shards.
+    pub(crate) fn is_resizing(&self) -> bool {
+        self.map().is_some_and(|map| map.namespaces.get(&self.namespace).is_some_and(|n| n.resize.is_some()))
+    }
+
+    /// Why tasks waited in the local replica's queue at its last tick, if any did.
+    #[must_use]
+    pub fn wait_reason(&self) -> Option<WaitReason> {
+        *self.wait_reason.lock()
+    }
+
+    pub(crate) fn set_wait_reason(&self, reason: Option<WaitReason>) {
+        *self.wait_reason.lock() = reason;
     }
 
     /// Records that a peer has this version of the cluster map, which is newer than this node's.

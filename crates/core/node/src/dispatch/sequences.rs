@@ -1,5 +1,5 @@
 //! The sender's half of exactly-once forwarding: it numbers requests, and acknowledges the numbers that it will not send again. The other
-//! half is `worker::state_side::stored_replies`.
+//! half is `replica::proposer::stored_replies`.
 //!
 //! Invariant: acknowledged ≤ every open number < next.
 

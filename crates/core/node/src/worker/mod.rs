@@ -6,10 +6,10 @@ pub(crate) mod entry;
 pub(crate) mod log_view;
 mod state_side;
 
+pub(crate) use crate::replica::is_repairable;
+pub use crate::replica::{CheckConfig, Execution, Fetch, Fetched, SplitConfig};
 pub use consensus_side::discard_log_records;
 pub use consensus_side::{ConsensusConfig, ConsensusSide, FollowerLag, Placement, ReplicaBoot};
-pub(crate) use state_side::is_repairable;
 pub use state_side::{
-    CheckConfig, Copied, CopyTask, Execution, Fetch, Fetched, Offload, OffloadReason, Returned, SWEEP_INTERVAL,
-    SplitConfig, StateConfig, StateSide, TransferConfig,
+    Copied, CopyTask, Offload, OffloadReason, Returned, SWEEP_INTERVAL, StateConfig, StateSide, TransferConfig,
 };

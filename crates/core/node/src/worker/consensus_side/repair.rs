@@ -1,4 +1,4 @@
-//! Replicas whose applied state is repaired while they keep their log and their vote. See `state_side::shard::repair`.
+//! Replicas whose applied state is repaired while they keep their log and their vote. See `replica::repair`.
 
 use super::messages::fills_tables;
 use super::{ConsensusSide, Slot};

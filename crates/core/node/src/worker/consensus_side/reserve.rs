@@ -1,5 +1,5 @@
 //! Admits proposals by free disk space. The first proposal that does not fit makes its shard's state side ration
-//! requests (`state_side::shard::rationing`), and its later proposals may use the reserve.
+//! requests (`Conditions::required_claim` in `replica`), and its later proposals may use the reserve.
 
 use super::ConsensusSide;
 use crate::io::{ConsensusOutput, StateEvent};

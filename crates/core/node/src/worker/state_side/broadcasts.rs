@@ -1,10 +1,9 @@
 //! The inputs that go to every shard of a worker, and a shard's work at a tick.
 
-use super::context::Context;
 use super::offload::Broadcast;
-use super::shard::Shard;
 use super::{StateSide, fence};
 use crate::io::StateOutput;
+use crate::replica::{ReplicaMachine, Round, Step};
 use cluster::Layout;
 use stdx::{Mono, WallMs};
 
@@ -26,72 +25,50 @@ impl<R: Clone> StateSide<R> {
 
     pub(super) fn deliver(
         &mut self,
-        shard: &mut Shard<R>,
+        shard: &mut ReplicaMachine<R>,
         broadcast: Broadcast,
         now: Mono,
         wall: WallMs,
         out: &mut Vec<StateOutput<R>>,
     ) {
-        match broadcast {
+        let round = &mut Round { now, wall, rng: &mut self.rng, out };
+        let step = match broadcast {
             Broadcast::Tick => self.tick_shard(shard, now, wall, out),
-            Broadcast::SessionClosed(session) => shard.session_closed(session),
-            Broadcast::PeerLost(node) => shard.peer_lost(node, out),
-            Broadcast::Drain => {
-                if let Err(error) = shard.drain(out) {
-                    self.failed |= fence(shard, &error, now, out);
-                }
-            }
+            Broadcast::SessionClosed(session) => return shard.session_closed(session),
+            Broadcast::PeerLost(node) => return shard.peer_lost(node, round),
+            Broadcast::Drain => shard.drain(round),
+        };
+        if let Err(error) = step {
+            self.touched.insert(shard.handle().id);
+            self.failed |= fence(shard, &error, &mut Round { now, wall, rng: &mut self.rng, out });
         }
     }
 
-    fn tick_shard(&mut self, shard: &mut Shard<R>, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
-        let id = shard.handle.id;
-        if shard.is_settling() {
+    fn tick_shard(
+        &mut self,
+        shard: &mut ReplicaMachine<R>,
+        now: Mono,
+        wall: WallMs,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Step {
+        let (id, round) = (shard.handle().id, &mut Round { now, wall, rng: &mut self.rng, out });
+        if shard.expire(round) {
             self.touched.insert(id);
         }
-        shard.expire(now, out);
         if self.transfers.is_installing(id) {
-            return;
+            return Ok(());
         }
-        if shard.handle.time.tick(now, shard.applied.stamp_ms) || shard.wants_rewind(now, wall) {
+        if shard.tick(round)? {
             self.touched.insert(id);
         }
-        shard.notice_damage(now, out);
-        let ended = shard.end_due_tails(now, out);
-        match ended.and_then(|()| shard.end_due_waits(&mut Context { now, wall, rng: &mut self.rng, out })) {
-            Ok(false) => {}
-            Ok(true) => drop(self.touched.insert(id)),
-            Err(error) => self.failed |= fence(shard, &error, now, out),
+        if self.draining || !shard.begin_sweep(self.config.sweep_interval, round) {
+            return Ok(());
         }
-        if shard.wake_due(wall) || shard.is_settling() || shard.has_slot_work(now) || shard.leads_site() {
-            self.touched.insert(id);
-        }
-        if shard.tick_transactions(&mut Context { now, wall, rng: &mut self.rng, out }) {
-            self.touched.insert(id);
-        }
-        shard.report_formed(now, out);
-        match shard.expire_replies(now, &mut self.rng) {
-            Ok(is_due) => self.touched.extend(is_due.then_some(id)),
-            Err(error) => self.failed |= fence(shard, &error, now, out),
-        }
-
-        if !shard.leads() || self.draining || now < shard.sweep_at || !shard.may_sweep(wall) {
-            return;
-        }
-        shard.sweep_at = now + self.config.sweep_interval;
         self.touched.insert(id);
-        let cx = &mut Context { now, wall, rng: &mut self.rng, out };
-        let swept = if shard.handle.layout == Layout::System {
-            let led = shard.polling(|shard| self.system.lead(shard, &mut self.presence, cx));
-            led.map(|has_more| shard.sweep_at = if has_more { now } else { shard.sweep_at })
-        } else if shard.defers_background() {
-            shard.deferred.sweep = true;
-            Ok(())
+        if shard.handle().layout == Layout::System {
+            shard.lead_system(round, |proposer, cx| self.system.lead(proposer, &mut self.presence, cx))
         } else {
-            shard.noting_waits(now, |shard| shard.polling(|shard| shard.sweep_data(cx)))
-        };
-        if let Err(error) = swept {
-            self.failed |= fence(shard, &error, now, out);
+            shard.sweep(round)
         }
     }
 }

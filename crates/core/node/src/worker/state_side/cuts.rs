@@ -1,14 +1,14 @@
 //! A leader's part in a backup's cut: between the mark and the release, the shard applies nothing, and so acknowledges nothing.
 //!
-//! Its events wait in order, as if this thread were slow. Requests are still evaluated and proposed, and reads are served.
+//! The shard's events wait in order, as if this thread were slow. Requests are still evaluated and proposed, and reads are served.
 //!
 //! A shard is marked only while it has no prepare record. All shards are held at one instant, so no cut divides a transaction.
 //!
 //! Invariant: a held shard has a mark, whose expiry ends the hold.
 
-use super::context::Context;
 use super::{StateSide, fence};
 use crate::io::{StateEvent, StateInput, StateOutput, Task};
+use crate::replica::Round;
 use cluster::CutStep;
 use command::Fault;
 use std::collections::BTreeMap;
@@ -86,17 +86,15 @@ impl<R: Clone> StateSide<R> {
             CutStep::Release { cut, index } => {
                 // A repeated mark may have begun a second hold, at a later index.
                 let mark = self.holds.get_mut(&id).and_then(|hold| hold.marks.remove(&cut));
-                if let Some(((term, _), _)) = mark.filter(|((_, marked), _)| *marked == index) {
-                    shard.note_held(cut, term);
-                }
-                shard.end_quiet();
+                shard.release_cut(cut, mark.and_then(|((term, marked), _)| (marked == index).then_some(term)));
                 self.end_hold(id, now, wall, out);
             }
         }
         let Some(shard) = self.shards.get_mut(&id) else { return out.push(StateOutput::Bounce(task, None)) };
         self.touched.insert(id);
-        if let Err(error) = shard.task(task, &mut Context { now, wall, rng: &mut self.rng, out }) {
-            self.failed |= fence(shard, &error, now, out);
+        let round = &mut Round { now, wall, rng: &mut self.rng, out };
+        if let Err(error) = shard.task(task, round) {
+            self.failed |= fence(shard, &error, round);
         }
     }
 

@@ -3,81 +3,79 @@
 use super::snapshots::snapshot_for;
 use super::{StateSide, fence};
 use crate::io::{ConsensusInput, StateEvent, StateOutput};
+use crate::replica::{Round, final_invalidation};
 use cluster::Layout;
-use stdx::{Mono, ShardId};
+use stdx::{Mono, ShardId, WallMs};
 
 impl<R: Clone> StateSide<R> {
-    pub(super) fn event(&mut self, event: StateEvent, now: Mono, out: &mut Vec<StateOutput<R>>) {
+    pub(super) fn event(&mut self, event: StateEvent, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
         let id = event.shard();
         if self.transfers.is_installing(id) {
             return self.held.entry(id).or_default().push(event);
         }
         if let StateEvent::Released(_) = event {
-            return self.release(id, now, out);
+            return self.release(id, now, wall, out);
         }
         let Some(shard) = self.shards.get_mut(&id) else { return };
         self.touched.insert(id);
         // Report progress even if the event leaves the state unchanged, as for entries that a snapshot already covers.
-        shard.reported = None;
-        let mut step = Ok(());
+        shard.repeat_progress();
+        let (mut step, round) = (Ok(()), &mut Round { now, wall, rng: &mut self.rng, out });
         match event {
-            StateEvent::Role { role, term, leader, .. } => shard.role(role, term, leader, now),
-            StateEvent::Proposed { sequence, count, term, index, .. } => {
-                shard.pending.placed(sequence, count, term, index)
+            StateEvent::Role { role, term, leader, .. } => shard.role(role, term, leader, round),
+            StateEvent::Proposed { sequence, count, term, index, .. } => shard.placed(sequence, count, term, index),
+            StateEvent::Refused { sequence, fault, .. } => shard.refused(sequence, &fault, round),
+            StateEvent::Committed(..) if shard.state().is_quarantined => {}
+            StateEvent::Committed(_, entries) if shard.handle().layout == Layout::System => {
+                step =
+                    shard.commit(&entries, round).and_then(|()| self.system.observe(&shard.state().store, round.out));
             }
-            StateEvent::Refused { sequence, fault, .. } => shard.refused(sequence, &fault, now, out),
-            StateEvent::Committed(..) if shard.quarantined => {}
-            StateEvent::Committed(_, entries) if shard.handle.layout == Layout::System => {
-                step = shard.commit(&entries, out).and_then(|()| self.system.observe(shard, out));
-            }
-            StateEvent::Committed(_, entries) => step = shard.commit_or_defer(entries, now, out),
+            StateEvent::Committed(_, entries) => step = shard.commit_or_defer(entries, round),
             StateEvent::Replayed(_, index, entries) => {
-                step = shard.replay(index, entries, out);
-                if shard.handle.layout == Layout::System && !shard.quarantined && step.is_ok() {
-                    step = self.system.observe(shard, out);
+                step = shard.replay(index, &entries, round);
+                if shard.handle().layout == Layout::System && !shard.state().is_quarantined && step.is_ok() {
+                    step = self.system.observe(&shard.state().store, round.out);
                 }
             }
-            StateEvent::Rationed(_, least) => shard.ration(least),
-            StateEvent::BarrierPassed { token, .. } => shard.barrier_passed(token, out),
-            StateEvent::BarrierFailed { token, .. } => shard.barrier_failed(token, out),
+            StateEvent::Rationed(_, least) => shard.require_claim(least),
+            StateEvent::BarrierPassed { token, .. } => shard.barrier_ended(token, true, round),
+            StateEvent::BarrierFailed { token, .. } => shard.barrier_ended(token, false, round),
             StateEvent::SnapshotWanted(_, to) => {
-                let taken = snapshot_for(shard, to, &mut self.transfers, now);
+                let taken = snapshot_for(shard.state(), to, &mut self.transfers, now);
                 let meta = taken.clone().unwrap_or_default();
-                out.push(StateOutput::Consensus(ConsensusInput::SnapshotTaken { shard: id, to, meta }));
+                round.out.push(StateOutput::Consensus(ConsensusInput::SnapshotTaken { shard: id, to, meta }));
                 step = taken.map(drop);
             }
             StateEvent::RepairWanted(_, offer) => {
-                step = snapshot_for(shard, offer.to, &mut self.transfers, now).map(drop);
-                self.transfers.announce(id, offer, now, out);
+                step = snapshot_for(shard.state(), offer.to, &mut self.transfers, now).map(drop);
+                self.transfers.announce(id, offer, now, round.out);
             }
-            StateEvent::SnapshotAnnounced(_, message) => self.transfers.announce(id, message, now, out),
-            StateEvent::Damaged(..) if shard.quarantined && !shard.trusts_log => {}
+            StateEvent::SnapshotAnnounced(_, message) => self.transfers.announce(id, message, now, round.out),
+            StateEvent::Damaged(..) if shard.state().is_quarantined && !shard.state().trusts_log => {}
             StateEvent::Damaged(_, why) => {
                 self.transfers.cancel(id);
-                shard.stop_serving(now, out);
-                shard.trusts_log = false;
-                out.push(StateOutput::Quarantined(id, why));
+                shard.log_damaged(why, round);
             }
-            StateEvent::SnapshotAccepted(_, meta) => shard.accepted(meta.index, out),
+            StateEvent::SnapshotAccepted(_, meta) => shard.accepted(meta.index, round.out),
             StateEvent::MembershipChanged(_, index, membership) => shard.membership(index, membership.encode()),
             StateEvent::Released(_) => {}
         }
         if let Err(error) = step {
-            self.failed |= fence(shard, &error, now, out);
+            self.failed |= fence(shard, &error, round);
         }
-        if !shard.deferred.entries.is_empty() {
+        if shard.has_deferred_entries() {
             self.offload(id, now, out);
         }
     }
 
     /// Removes a shard's replica.
-    fn release(&mut self, id: ShardId, now: Mono, out: &mut Vec<StateOutput<R>>) {
+    fn release(&mut self, id: ShardId, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
         self.transfers.cancel(id);
         if let Some(mut shard) = self.shards.remove(&id) {
-            shard.end(now, out);
+            shard.end(&mut Round { now, wall, rng: &mut self.rng, out });
             out.push(StateOutput::Released(id));
             // After `Released`, which ends reads from this replica.
-            out.extend(shard.final_invalidation().map(StateOutput::Changed));
+            out.extend(final_invalidation(shard.handle()).map(StateOutput::Changed));
         }
     }
 }

@@ -2,41 +2,33 @@
 //!
 //! Invariants:
 //! - A shard is in `shards` or offloaded, never both.
-//! - Each shard, with its queues and pending proposals, keeps the invariants of its own module.
+//! - Each replica keeps the invariants of `crate::replica`.
 
 mod broadcasts;
-mod context;
 mod cuts;
 mod events;
-mod fetch;
 mod loads;
 mod offload;
-mod pending;
 mod presence;
 mod restore_timeouts;
-mod shard;
 mod shortages;
 mod snapshots;
-mod stored_replies;
 mod system;
 mod transfer;
-mod wait_queue;
 
-pub use fetch::{Fetch, Fetched};
-pub use offload::{Execution, Offload, OffloadReason, Returned};
-pub use shard::{CheckConfig, SplitConfig, is_repairable};
+pub use offload::{Offload, OffloadReason, Returned};
 pub use transfer::{Copied, CopyTask, TransferConfig};
 
 use crate::io::{StateEvent, StateInput, StateOutput, Task};
 use crate::memory::MemoryBudget;
 use crate::milestone::Stamper;
+use crate::replica::{CheckConfig, Fetched, ReplicaMachine, Round, Route, SplitConfig, route};
 use crate::shared::ShardHandle;
 use cluster::placement::Rules;
-use cluster::{ClusterVersion, Control, Feature, Layout, NamespaceId, NodeRecord, Work};
-use context::Context;
+use cluster::{ClusterVersion, Feature, NamespaceId, NodeRecord, Work};
+use command::Reply;
 use offload::{Broadcast, Offloads};
 use presence::Presence;
-use shard::{Shard, Split};
 use state::coordination::Limits;
 use state::{Budget, ScriptLimits, ScriptServer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,7 +82,7 @@ pub const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 pub struct StateSide<R> {
     config: StateConfig,
     /// The shards that are not offloaded.
-    shards: BTreeMap<ShardId, Box<Shard<R>>>,
+    shards: BTreeMap<ShardId, Box<ReplicaMachine<R>>>,
     offloads: Offloads<R>,
     touched: BTreeSet<ShardId>,
     transfers: Transfers,
@@ -128,7 +120,7 @@ impl<R: Clone> StateSide<R> {
             node,
             shards: replicas
                 .into_iter()
-                .map(|(handle, replica)| (handle.id, new_shard(node, &config, handle, replica)))
+                .map(|(handle, replica)| (handle.id, Box::new(ReplicaMachine::new(node, handle, replica, &config))))
                 .collect(),
             config,
             offloads: Offloads::new(),
@@ -147,7 +139,7 @@ impl<R: Clone> StateSide<R> {
     /// Reports the progress of each task to its waiter.
     #[must_use]
     pub fn with_stamper(mut self, stamper: Stamper<R>) -> StateSide<R> {
-        self.shards.values_mut().for_each(|shard| shard.pending.stamper = stamper);
+        self.shards.values_mut().for_each(|shard| shard.set_stamper(stamper));
         StateSide { stamper, ..self }
     }
 
@@ -164,16 +156,16 @@ impl<R: Clone> StateSide<R> {
                     self.task(task, now, wall, out);
                 }
             }
-            StateInput::Event(event) => self.event(event, now, out),
+            StateInput::Event(event) => self.event(event, now, wall, out),
             StateInput::Tick => self.tick(now, wall, out),
             StateInput::SessionClosed(session) => self.broadcast(Broadcast::SessionClosed(session), now, wall, out),
             StateInput::Flushed => self.touched.extend(self.shards.keys()),
-            StateInput::Snapshot(from, message) => self.snapshot(from, message, now, out),
+            StateInput::Snapshot(from, message) => self.snapshot(from, message, now, wall, out),
             StateInput::Copied(copied) => self.copied(copied, now, wall, out),
             StateInput::Returned(returned) => self.returned(returned, now, wall, out),
             StateInput::Fetched(Fetched { shard: id, session }) => {
                 if let Some(shard) = self.shards.get_mut(&id) {
-                    shard.fetched(session, &mut Context { now, wall, rng: &mut self.rng, out });
+                    shard.fetched(session, &mut Round { now, wall, rng: &mut self.rng, out });
                     self.touched.insert(id);
                 }
             }
@@ -191,9 +183,9 @@ impl<R: Clone> StateSide<R> {
             StateInput::ClusterVersion(version) => self.config.cluster_version = version,
             StateInput::Host(handle) => {
                 if let Some(replica) = handle.local.as_ref().map(|local| local.replica.clone()) {
-                    let mut shard = new_shard(self.node, &self.config, handle, replica);
-                    shard.pending.stamper = self.stamper;
-                    self.shards.insert(shard.handle.id, shard);
+                    let mut shard = Box::new(ReplicaMachine::new(self.node, handle, replica, &self.config));
+                    shard.set_stamper(self.stamper);
+                    self.shards.insert(shard.handle().id, shard);
                 }
             }
             StateInput::Drain => {
@@ -210,10 +202,9 @@ impl<R: Clone> StateSide<R> {
         }
         for id in std::mem::take(&mut self.touched) {
             let Some(shard) = self.shards.get_mut(&id).filter(|_| !self.transfers.is_installing(id)) else { continue };
-            let settled = shard.settle(&mut Context { now, wall, rng: &mut self.rng, out });
-            let advance = |shard: &mut Shard<R>| shard.advance(&mut Context { now, wall, rng: &mut self.rng, out });
-            if let Err(error) = settled.and_then(|()| shard.noting_waits(now, advance)) {
-                self.failed |= fence(shard, &error, now, out);
+            let round = &mut Round { now, wall, rng: &mut self.rng, out };
+            if let Err(error) = shard.advance(round) {
+                self.failed |= fence(shard, &error, round);
                 continue;
             }
             if let Some(progress) = shard.progress() {
@@ -258,72 +249,63 @@ impl<R: Clone> StateSide<R> {
         if self.transfers.is_installing(id) {
             return shard.wait(task, out);
         }
-        if let Work::Control(Control::Cut(step)) = task.request.work {
-            return self.cut_step(step, task, now, wall, out);
-        }
-        if shard.handle.layout == Layout::System
-            && shard.leads()
-            && let Some(reply) = self.system.handle_control(&task.request.work, &mut self.presence, now)
-        {
-            out.push(StateOutput::Reply(task.to, Ok(reply)));
-            return;
-        }
-        if shard.handle.layout == Layout::System && self.system.is_early(&task.request.work) {
-            return out.push(StateOutput::Bounce(task, None));
+        if let Work::Control(control) = &task.request.work {
+            match route(control, shard.handle().layout) {
+                Route::Cut(step) => return self.cut_step(step, task, now, wall, out),
+                Route::Planner(report) if shard.leads() => {
+                    if let Some(reply) = self.system.report(report, &mut self.presence, now) {
+                        return out.push(StateOutput::Reply(task.to, Ok(reply)));
+                    }
+                }
+                // A new cluster has not stored its first map yet.
+                Route::Admin(_) if !self.system.has_map() => return out.push(StateOutput::Bounce(task, None)),
+                Route::Admin(command) if shard.leads() && self.system.collects(command) => {
+                    return out.push(StateOutput::Reply(task.to, Ok(Reply::OK)));
+                }
+                _ => {}
+            }
         }
         self.touched.insert(id);
-        if let Err(error) = shard.task(task, &mut Context { now, wall, rng: &mut self.rng, out }) {
-            self.failed |= fence(shard, &error, now, out);
+        let round = &mut Round { now, wall, rng: &mut self.rng, out };
+        if let Err(error) = shard.task(task, round) {
+            self.failed |= fence(shard, &error, round);
         }
     }
 
     /// Advances consistency checks: one step of one shard per tick, to leave the worker time for requests.
     fn check(&mut self, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
         let config = self.config.check;
-        let mut is_busy = false;
+        let (mut is_busy, round) = (false, &mut Round { now, wall, rng: &mut self.rng, out });
         for shard in self.shards.values_mut() {
-            match shard.noting_waits(now, |shard| shard.step_checksum(&config, !is_busy, now, out)) {
+            match shard.step_checksum(&config, !is_busy, round) {
                 Ok(has_more) => is_busy |= has_more,
-                Err(error) => self.failed |= fence(shard, &error, now, out),
+                Err(error) => self.failed |= fence(shard, &error, round),
             }
-            self.touched.extend(shard.deferred.checksum.map(|_| shard.handle.id));
+            self.touched.extend(shard.has_deferred_checksum().then(|| shard.handle().id));
         }
         if is_busy || self.draining || now < self.span_at || !self.config.cluster_version.allows(Feature::Comparing) {
             return;
         }
-        if self
-            .shards
-            .values_mut()
-            .any(|shard| shard.begin_span(&config, &mut Context { now, wall, rng: &mut self.rng, out }))
-        {
+        if self.shards.values_mut().any(|shard| shard.begin_span(&config, round)) {
             self.span_at = now + config.timeout / SPANS_PER_TIMEOUT;
         }
     }
-}
-
-fn new_shard<R: Clone>(
-    node: NodeId,
-    config: &StateConfig,
-    handle: Arc<ShardHandle>,
-    replica: Arc<Replica>,
-) -> Box<Shard<R>> {
-    let budget = config.budgets.get(&handle.namespace).cloned();
-    let split = Split::new(config.split, config.placement, handle.held());
-    Box::new(Shard::new(node, handle, replica, config, budget, split))
 }
 
 /// Takes a failed replica out of service and bounces its waiting tasks. Only damaged data starts a repair or rebuild.
 /// Any other error, such as the limit of open files, may be transient and may hit all nodes at once: if each discarded
 /// its data, the shard would be lost. So the process ends, and the next one continues from the disk. Returns whether
 /// the process must end.
-fn fence<R: Clone>(shard: &mut Shard<R>, error: &EngineError, now: Mono, out: &mut Vec<StateOutput<R>>) -> bool {
+fn fence<R: Clone>(shard: &mut ReplicaMachine<R>, error: &EngineError, round: &mut Round<'_, R>) -> bool {
     assert_ne!(*error, EngineError::Miss, "a miss is fetched, and never fails a replica");
-    let id = shard.handle.id;
+    let id = shard.handle().id;
     if !matches!(error, EngineError::Damaged(_)) {
-        shard.stop_serving(now, out);
-        out.push(StateOutput::Failed(format!("the replica of {id} cannot go on, and nothing of it is lost: {error}")));
+        shard.stop_serving(round);
+        round
+            .out
+            .push(StateOutput::Failed(format!("the replica of {id} cannot go on, and nothing of it is lost: {error}")));
         return true;
     }
-    shard.quarantine(error.to_string(), now, out);
+    shard.quarantine(error.to_string(), round);
     false
 }

@@ -1,5 +1,5 @@
 //! Offloads a shard to another thread for work that may take long. A script that loops, or a transaction that counts a
-//! million keys, delays only its own shard. The same goes for work that waits for the disk (`shard::misses`).
+//! million keys, delays only its own shard. The same goes for work that waits for the disk (`replica::misses`).
 //!
 //! ```text
 //!   state side ──── Offload ────▶ another thread: evaluates the shard's queue for one time slice
@@ -11,9 +11,9 @@
 //! - To a shard, an offload is one long step: it gets the same inputs in the same order as on a busy state side.
 //! - At most `WAITING_MAX` tasks are queued for an offloaded shard.
 
-use super::shard::{Shard, Step, WAITING_MAX};
 use super::{StateSide, fence};
 use crate::io::{StateInput, StateOutput, Task};
+use crate::replica::{Execution, ReplicaMachine, Round, Step, WAITING_MAX};
 use crate::script_delay::LONG_SCRIPT;
 use crate::shared::ShardHandle;
 use cluster::{Layout, PeerMessage};
@@ -21,12 +21,11 @@ use command::{Fault, SessionId};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, ShardId, WallMs};
 
 /// A shard whose next task may take long. It may run at any time, on any thread.
 pub struct Offload<R> {
-    shard: Box<Shard<R>>,
+    shard: Box<ReplicaMachine<R>>,
     rng: Rng,
 }
 
@@ -43,29 +42,18 @@ pub enum OffloadReason {
 
 /// The shard of an `Offload`, with its results.
 pub struct Returned<R> {
-    pub(super) shard: Box<Shard<R>>,
+    pub(super) shard: Box<ReplicaMachine<R>>,
     pub(super) out: Vec<StateOutput<R>>,
     pub(super) step: Step,
     /// The long tasks that were evaluated.
     pub executions: Vec<Execution>,
 }
 
-/// The time that one request has occupied a thread.
-#[derive(Clone, Copy, Debug)]
-pub struct Execution {
-    /// The connection that sent it.
-    pub session: SessionId,
-    /// Whether it ran a script.
-    pub is_script: bool,
-    /// The time.
-    pub time: Duration,
-}
-
 impl<R: Clone> Offload<R> {
     /// Why the shard is offloaded.
     #[must_use]
     pub fn reason(&self) -> OffloadReason {
-        match self.shard.handle.layout {
+        match self.shard.handle().layout {
             _ if !self.shard.has_long_task() => OffloadReason::Disk,
             Layout::Colocated | Layout::Sharded => OffloadReason::Scripts,
             Layout::Coordination | Layout::System => OffloadReason::Walks,
@@ -75,7 +63,7 @@ impl<R: Clone> Offload<R> {
     /// The shard that is offloaded.
     #[must_use]
     pub fn shard(&self) -> ShardId {
-        self.shard.handle.id
+        self.shard.handle().id
     }
 
     /// Runs one time slice, which a single task may exceed without bound. `clock` is read before each task.
@@ -98,10 +86,10 @@ impl<R: Clone> StateSide<R> {
     /// Takes back an offloaded shard, and replays the inputs that were queued for it.
     pub(super) fn returned(&mut self, returned: Returned<R>, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
         let Returned { mut shard, out: outputs, step, .. } = returned;
-        let id = shard.handle.id;
+        let id = shard.handle().id;
         out.extend(outputs);
         if let Err(error) = step {
-            self.failed |= fence(&mut shard, &error, now, out);
+            self.failed |= fence(&mut shard, &error, &mut Round { now, wall, rng: &mut self.rng, out });
         }
         let earlier = self.shards.insert(id, shard);
         assert!(earlier.is_none(), "no shard takes the place of an offloaded one");
@@ -170,9 +158,9 @@ impl<R: Clone> Offloads<R> {
         Offloads(BTreeMap::new())
     }
 
-    pub(super) fn begin(&mut self, shard: Box<Shard<R>>, rng: Rng, now: Mono) -> Offload<R> {
+    pub(super) fn begin(&mut self, shard: Box<ReplicaMachine<R>>, rng: Rng, now: Mono) -> Offload<R> {
         let offload = Offload { shard, rng };
-        let (handle, unanswered) = (&offload.shard.handle, offload.shard.unanswered());
+        let (handle, unanswered) = (offload.shard.handle(), offload.shard.unanswered());
         let announcement = (offload.reason() == OffloadReason::Scripts).then(|| (handle.clone(), now + LONG_SCRIPT));
         let offloaded = Offloaded { unanswered, inputs: Vec::new(), tasks: 0, missed_tick: false, announcement };
         let earlier = self.0.insert(handle.id, offloaded);
@@ -286,12 +274,12 @@ impl<R: Clone> Offloads<R> {
 
 impl<R> fmt::Debug for Offload<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Loan({})", self.shard.handle.id)
+        write!(f, "Offload({})", self.shard.handle().id)
     }
 }
 
 impl<R> fmt::Debug for Returned<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Returned({}, {:?})", self.shard.handle.id, self.step)
+        write!(f, "Returned({}, {:?})", self.shard.handle().id, self.step)
     }
 }

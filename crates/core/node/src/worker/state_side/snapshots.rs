@@ -1,16 +1,23 @@
 //! Connects snapshot transfers (`transfer`) to the shards that send and install them.
 
-use super::shard::Shard;
 use super::transfer::{Copied, Transfers};
 use super::{StateSide, fence};
 use crate::io::{StateInput, StateOutput};
+use crate::replica::{AppliedState, Round};
 use cluster::PeerMessage;
 use consensus::{MessageKind, SnapshotMeta};
 use stdx::{Mono, NodeId, ShardId, WallMs};
 use storage::{Applied, EngineError};
 
 impl<R: Clone> StateSide<R> {
-    pub(super) fn snapshot(&mut self, from: NodeId, message: PeerMessage, now: Mono, out: &mut Vec<StateOutput<R>>) {
+    pub(super) fn snapshot(
+        &mut self,
+        from: NodeId,
+        message: PeerMessage,
+        now: Mono,
+        wall: WallMs,
+        out: &mut Vec<StateOutput<R>>,
+    ) {
         let id = match &message {
             PeerMessage::SnapshotOffer { shard, .. }
             | PeerMessage::SnapshotFetch { shard, .. }
@@ -22,8 +29,8 @@ impl<R: Clone> StateSide<R> {
             _ => return debug_assert!(false, "only snapshot messages come through this door"),
         };
         let Some(shard) = self.shards.get_mut(&id) else { return };
-        if let Err(error) = transfer_step(&mut self.transfers, shard, from, message, now, out) {
-            self.transfer_failed(id, &error, now, out);
+        if let Err(error) = transfer_step(&mut self.transfers, shard.state(), from, message, now, out) {
+            self.transfer_failed(id, &error, now, wall, out);
         }
     }
 
@@ -32,14 +39,15 @@ impl<R: Clone> StateSide<R> {
         let id = copied.shard();
         let was_installing = self.transfers.is_installing(id);
         let Some(shard) = self.shards.get_mut(&id) else { return };
-        match self.transfers.copied(copied, shard.position(), now, out) {
+        match self.transfers.copied(copied, shard.state().position(), now, out) {
             Ok(true) => {
-                if let Err(error) = shard.installed(out) {
-                    self.failed |= fence(shard, &error, now, out);
+                let round = &mut Round { now, wall, rng: &mut self.rng, out };
+                if let Err(error) = shard.installed(round) {
+                    self.failed |= fence(shard, &error, round);
                 }
             }
             Ok(false) => {}
-            Err(error) => self.transfer_failed(id, &error, now, out),
+            Err(error) => self.transfer_failed(id, &error, now, wall, out),
         }
         if self.transfers.is_installing(id) {
             return;
@@ -54,13 +62,20 @@ impl<R: Clone> StateSide<R> {
         }
     }
 
-    fn transfer_failed(&mut self, id: ShardId, error: &EngineError, now: Mono, out: &mut Vec<StateOutput<R>>) {
+    fn transfer_failed(
+        &mut self,
+        id: ShardId,
+        error: &EngineError,
+        now: Mono,
+        wall: WallMs,
+        out: &mut Vec<StateOutput<R>>,
+    ) {
         let Some(shard) = self.shards.get_mut(&id) else { return };
         // After a full disk or an I/O error, the leader offers a snapshot again.
         match error {
-            EngineError::Full(why) => shard.snapshot_lacks_space(why, out),
+            EngineError::Full(why) => shard.state().snapshot_lacks_space(why, out),
             EngineError::Io(_) => {}
-            _ => self.failed |= fence(shard, error, now, out),
+            _ => self.failed |= fence(shard, error, &mut Round { now, wall, rng: &mut self.rng, out }),
         }
     }
 }
@@ -68,7 +83,7 @@ impl<R: Clone> StateSide<R> {
 /// Takes a transfer one step further.
 fn transfer_step<R: Clone>(
     transfers: &mut Transfers,
-    shard: &Shard<R>,
+    state: &AppliedState,
     from: NodeId,
     message: PeerMessage,
     now: Mono,
@@ -76,7 +91,7 @@ fn transfer_step<R: Clone>(
 ) -> Result<(), EngineError> {
     match message {
         PeerMessage::SnapshotOffer { shard: at, id, meta, message, .. }
-            if message.kind == MessageKind::Repair && (!shard.awaits_repair() || meta.index <= shard.position()) =>
+            if message.kind == MessageKind::Repair && (!state.awaits_repair() || meta.index <= state.position()) =>
         {
             let declined = PeerMessage::SnapshotDone { shard: at, id, node: message.to, installed: false };
             out.push(StateOutput::Send(from, declined));
@@ -84,15 +99,15 @@ fn transfer_step<R: Clone>(
         PeerMessage::SnapshotOffer { id, meta, stamp_ms, message, .. } => {
             let membership = meta.membership.encode();
             let applied = Applied { index: meta.index, term: meta.term, stamp_ms, membership };
-            if let Some(local) = &shard.handle.local {
-                transfers.offered(from, id, applied, message, local, shard.position(), now, out)?;
+            if let Some(local) = &state.handle.local {
+                transfers.offered(from, id, applied, message, local, state.position(), now, out)?;
             }
         }
         PeerMessage::SnapshotFetch { shard, id, after, max_bytes } => {
             transfers.fetch(from, shard, id, after, max_bytes, now, out);
         }
         PeerMessage::SnapshotData { shard: at, id, after, chunk } => {
-            transfers.received(from, at, id, after.as_ref(), chunk, shard.position(), now, out);
+            transfers.received(from, at, id, after.as_ref(), chunk, state.position(), now, out);
         }
         _ => {}
     }
@@ -100,17 +115,17 @@ fn transfer_step<R: Clone>(
 }
 
 /// Keeps a snapshot for a peer to fetch, unless this replica is quarantined.
-pub(super) fn snapshot_for<R: Clone>(
-    shard: &mut Shard<R>,
+pub(super) fn snapshot_for(
+    state: &AppliedState,
     to: NodeId,
     transfers: &mut Transfers,
     now: Mono,
 ) -> Result<Option<SnapshotMeta>, EngineError> {
-    if shard.quarantined {
+    if state.is_quarantined {
         return Ok(None);
     }
-    let id = shard.handle.id;
-    let snapshot = shard.replica.snapshot()?;
+    let id = state.handle.id;
+    let snapshot = state.store.snapshot()?;
     let applied = snapshot.applied().clone();
     let meta = consensus::Membership::decode(applied.membership.clone())
         .map(|membership| SnapshotMeta { index: applied.index, term: applied.term, membership })

@@ -1,18 +1,15 @@
 //! The system shard's records of the cluster: changed by its leader, read by every replica as they are applied.
 
 use super::StateConfig;
-use super::context::Context;
 use super::loads::Loads;
 use super::presence::Presence;
 use super::restore_timeouts::RestoreTimeouts;
-use super::shard::Shard;
 use super::shortages::Shortages;
 use crate::io::StateOutput;
+use crate::replica::{Context, Report, SystemProposer};
 use access::Users;
 use cluster::placement::{ClusterView, Rules, Step, plan};
-use cluster::{
-    AdminCommand, ClusterMap, ClusterVersion, Control, Feature, NodeRecord, RestoreStep, Work, bootstrap, carry_out_all,
-};
+use cluster::{AdminCommand, ClusterMap, ClusterVersion, Feature, NodeRecord, bootstrap, carry_out_all};
 use command::Reply;
 use state::coordination::Document;
 use state::records::coordination::Head;
@@ -20,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId};
-use storage::EngineError;
+use storage::{EngineError, Replica};
 
 /// How often the leader plans placement. It also plans when the map has changed, because a finished move allows the
 /// next.
@@ -88,18 +85,18 @@ impl SystemShard {
     ///
     /// # Errors
     /// When a record cannot be read.
-    pub fn observe<R: Clone>(&mut self, shard: &Shard<R>, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
+    pub fn observe<R>(&mut self, store: &Replica, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
         // Entries of the audit log create no revision. Plain records, before the keyspace is opened, do not either.
-        let revision = state::coordination::revision(&shard.replica.read())?;
+        let revision = state::coordination::revision(&store.read())?;
         if std::mem::replace(&mut self.revision, revision) == revision && revision > Head::default().revision {
             return Ok(());
         }
-        self.observe_users(shard, out)?;
-        self.observe_map(shard, out)
+        self.observe_users(store, out)?;
+        self.observe_map(store, out)
     }
 
-    fn observe_users<R: Clone>(&mut self, shard: &Shard<R>, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
-        let Some(encoded) = Document::Users.read(&shard.replica.read())? else { return Ok(()) };
+    fn observe_users<R>(&mut self, store: &Replica, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
+        let Some(encoded) = Document::Users.read(&store.read())? else { return Ok(()) };
         // A record that does not decode was written by a later release, so the known users stay in force.
         let Ok(version) = Users::peek_version(&encoded) else { return Ok(()) };
         if version > self.users_version {
@@ -109,8 +106,8 @@ impl SystemShard {
         Ok(())
     }
 
-    fn observe_map<R: Clone>(&mut self, shard: &Shard<R>, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
-        let Some(json) = Document::Map.read(&shard.replica.read())? else { return Ok(()) };
+    fn observe_map<R>(&mut self, store: &Replica, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
+        let Some(json) = Document::Map.read(&store.read())? else { return Ok(()) };
         // As above. It must not count as damage: all replicas hold the same record, and would discard their data together.
         let Ok(map) = ClusterMap::from_json(&json) else { return Ok(()) };
         if self.known.as_ref().is_none_or(|k| k.version < map.version) {
@@ -121,39 +118,30 @@ impl SystemShard {
         Ok(())
     }
 
-    /// Answers the control messages that the leader handles without its log.
-    pub fn handle_control(&mut self, work: &Work, presence: &mut Presence, now: Mono) -> Option<Reply> {
-        match work {
-            Work::Control(Control::Load(shard, load)) => {
-                self.loads.report(*shard, *load, now);
-                Some(Reply::OK)
-            }
-            Work::Control(Control::NoSpace(shard, node)) => {
-                self.shortages.report(*shard, *node, now);
-                Some(Reply::OK)
-            }
-            Work::Control(Control::Admin(command)) => {
-                let AdminCommand::Formed { shard } = &**command else { return None };
-                self.known.as_ref()?.shards.get(shard).filter(|record| record.created)?;
-                self.formed.insert(*shard);
-                Some(Reply::OK)
-            }
-            Work::Control(Control::Restore(message)) => {
-                let RestoreStep::Renew(restore) = message.step else { return None };
-                self.restores.renew(restore);
-                Some(Reply::OK)
-            }
-            Work::Control(Control::ClusterView) => {
+    /// Answers a message that the leader handles without its log. Only a view needs a map.
+    pub fn report(&mut self, report: Report, presence: &mut Presence, now: Mono) -> Option<Reply> {
+        match report {
+            Report::Load(shard, load) => self.loads.report(shard, load, now),
+            Report::NoSpace(shard, node) => self.shortages.report(shard, node, now),
+            Report::RenewRestore(restore) => self.restores.renew(restore),
+            Report::ClusterView => {
                 let map = self.known.clone()?;
-                serde_json::to_vec(&self.view(&map, presence, now)).ok().map(|json| Reply::Bulk(json.into()))
+                return serde_json::to_vec(&self.view(&map, presence, now)).ok().map(|json| Reply::Bulk(json.into()));
             }
-            _ => None,
         }
+        Some(Reply::OK)
     }
 
-    /// Whether the work is an admin command that has to wait, because a new cluster has not stored its first map yet.
-    pub fn is_early(&self, work: &Work) -> bool {
-        self.known.is_none() && matches!(work, Work::Control(Control::Admin(_)))
+    /// Whether the command reports a new, empty shard as formed, and is kept for the next tick.
+    pub fn collects(&mut self, command: &AdminCommand) -> bool {
+        let AdminCommand::Formed { shard } = command else { return false };
+        let is_new = self.known.as_ref().and_then(|known| known.shards.get(shard)).is_some_and(|record| record.created);
+        self.formed.extend(is_new.then_some(*shard));
+        is_new
+    }
+
+    pub fn has_map(&self) -> bool {
+        self.known.is_some()
     }
 
     fn view(&mut self, map: &ClusterMap, presence: &mut Presence, now: Mono) -> ClusterView {
@@ -179,53 +167,52 @@ impl SystemShard {
     /// As `observe`.
     pub fn lead<R: Clone>(
         &mut self,
-        shard: &mut Shard<R>,
+        proposer: &mut SystemProposer<'_, R>,
         presence: &mut Presence,
         cx: &mut Context<'_, R>,
     ) -> Result<bool, EngineError> {
-        self.place(shard, presence, cx)?;
+        self.place(proposer, presence, cx)?;
         if !self.known.as_ref().is_some_and(|known| known.cluster_version.allows(Feature::SystemKeyspace)) {
             return Ok(false);
         }
-        shard.open_system_keyspace(cx.wall, cx.rng)?;
+        proposer.open_keyspace(cx)?;
         if let Some(restore) = self.known.as_ref().and_then(|known| self.restores.step(known, cx.now)) {
-            shard.abort_restore(restore, cx.wall, cx.rng)?;
+            proposer.abort_restore(restore, cx)?;
         }
         let more = match self.known.as_ref().filter(|known| known.cluster_version.allows(Feature::Audit)) {
-            Some(known) => shard.trim_audit_log(&known.audit, cx.wall, cx.rng)?,
+            Some(known) => proposer.trim_audit_log(&known.audit, cx)?,
             None => false,
         };
-        Ok(shard.tend(cx)? || more)
+        Ok(proposer.expire_leases(cx)? || more)
     }
 
     /// Writes the initial map, and the placement of replicas.
     fn place<R: Clone>(
         &mut self,
-        shard: &mut Shard<R>,
+        proposer: &mut SystemProposer<'_, R>,
         presence: &mut Presence,
         cx: &mut Context<'_, R>,
     ) -> Result<(), EngineError> {
         // A pending change of the map may change the plan. Audit batches do not, and under load some are always pending.
         let is_audited =
             self.known.as_ref().is_some_and(|known| known.audit.enabled) && self.revision > Head::default().revision;
-        if !shard.pending.is_empty() && (!is_audited || shard.has_pending_revision()?) {
+        if proposer.has_proposals() && (!is_audited || proposer.has_pending_revision(cx)?) {
             return Ok(());
         }
         if self.known.is_none() {
-            self.observe_map(shard, cx.out)?;
+            self.observe_map(&cx.state.store, cx.out)?;
         }
         let Some(known) = self.known.clone() else {
             let mut first = bootstrap(self.nodes.clone(), self.shards);
             first.cluster_version = self.cluster_version;
-            return shard.amend_map(cx.wall, cx.rng, |stored| Ok(stored.is_none().then(|| first.to_json())));
+            return proposer.amend_map(cx, |stored| Ok(stored.is_none().then(|| first.to_json())));
         };
         let is_forming = |shard: &u32| known.shards.get(shard).is_some_and(|record| record.forming.is_some());
         let formed = std::mem::take(&mut self.formed).into_iter().filter(is_forming);
         let commands: Vec<_> = formed.map(|shard| AdminCommand::Formed { shard }).collect();
         if !commands.is_empty() {
-            let in_force = shard.handle.map();
-            return shard
-                .amend_map(cx.wall, cx.rng, |stored| carry_out_all(stored, in_force.as_deref(), &commands, cx.wall));
+            let (in_force, wall) = (cx.handle().map(), cx.wall);
+            return proposer.amend_map(cx, |stored| carry_out_all(stored, in_force.as_deref(), &commands, wall));
         }
         if known.version == self.planned && cx.now.since(self.planned_at) < PLAN_INTERVAL {
             return Ok(());
@@ -239,11 +226,11 @@ impl SystemShard {
         cx.out.push(StateOutput::MapChanged(known.clone()));
         let view = self.view(&known, presence, cx.now);
         let anew = if steady >= self.bootstrap_timeout { bootstrap_again(&known) } else { Vec::new() };
-        let in_force = shard.handle.map();
+        let (in_force, wall) = (cx.handle().map(), cx.wall);
         for step in plan(&known, &view, &self.rules).into_iter().chain(anew) {
             let mut changes = false;
-            shard.amend_map(cx.wall, cx.rng, |stored| {
-                let after = step.carry_out(stored, in_force.as_deref(), cx.wall);
+            proposer.amend_map(cx, |stored| {
+                let after = step.carry_out(stored, in_force.as_deref(), wall);
                 changes = matches!(after, Ok(Some(_)));
                 after
             })?;
@@ -295,8 +282,7 @@ mod tests {
             restores: RestoreTimeouts::default(),
         };
         let measured = [216, 220, 225].map(|at| {
-            let answer =
-                system.handle_control(&Work::Control(Control::ClusterView), &mut Presence::default(), second(at));
+            let answer = system.report(Report::ClusterView, &mut Presence::default(), second(at));
             let Some(Reply::Bulk(json)) = answer else { panic!("{answer:?}") };
             serde_json::from_slice::<ClusterView>(&json).unwrap().measured
         });

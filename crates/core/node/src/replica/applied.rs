@@ -1,0 +1,176 @@
+//! A replica's applied state: what its machines may read.
+//!
+//! Invariants:
+//! - The handle publishes `applied.index` and `is_quarantined`.
+//! - A replica that `is_rebuilt`, or does not trust its log, is quarantined.
+
+use super::Step;
+use crate::shared::ShardHandle;
+use crate::worker::entry::{Payload, Stamp};
+use bytes::Bytes;
+use command::SlotRange;
+use consensus::{Entry, EntryKind};
+use state::Env;
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use stdx::{NodeId, WallMs};
+use storage::{Applied, Batch, EngineError, Op, Replica, View};
+
+pub struct AppliedState {
+    pub node: NodeId,
+    pub handle: Arc<ShardHandle>,
+    pub store: Arc<Replica>,
+    pub applied: Applied,
+    /// The slots that the records name; `None` if the cluster map's apply.
+    pub slots: Option<SlotRange>,
+    /// `slots` has changed since the replica last settled.
+    pub(super) has_changed_slots: bool,
+    pub is_quarantined: bool,
+    /// A snapshot was installed since the replica was quarantined.
+    pub(super) is_rebuilt: bool,
+    /// False while the replica is rebuilt without its log.
+    pub trusts_log: bool,
+    /// Memberships that are not applied yet, each with the index from which it is in force.
+    memberships: VecDeque<(u64, Bytes)>,
+    /// The setting `databases`.
+    databases: u16,
+}
+
+/// Entries that were just applied.
+#[derive(Default)]
+pub(super) struct AppliedEntries {
+    pub batches: Vec<Batch>,
+    /// The index and term of each entry, and its payload without the batch.
+    pub entries: Vec<(u64, u64, Option<Payload>)>,
+}
+
+impl AppliedState {
+    pub fn new(node: NodeId, handle: Arc<ShardHandle>, store: Arc<Replica>, databases: u16) -> AppliedState {
+        let (applied, is_quarantined) = (store.applied(), handle.is_quarantined());
+        handle.set_applied(applied.index);
+        AppliedState {
+            node,
+            applied,
+            slots: handle.held(),
+            has_changed_slots: false,
+            is_quarantined,
+            is_rebuilt: false,
+            trusts_log: !is_quarantined || store.is_quarantined(),
+            memberships: VecDeque::new(),
+            databases,
+            handle,
+            store,
+        }
+    }
+
+    pub fn env(&self, db: u16, resp: u8, wall: WallMs) -> Env {
+        let env = self.handle.env_at(db, resp, self.time_ms(wall), self.applied.stamp_ms);
+        if env.extended_formats { Env { databases: self.databases, ..env } } else { env }
+    }
+
+    pub fn time_ms(&self, wall: WallMs) -> u64 {
+        let time_ms = self.handle.time.advance_ms(wall, self.applied.stamp_ms);
+        assert!(time_ms >= self.applied.stamp_ms, "a shard's time is never behind its log");
+        time_ms
+    }
+
+    /// Reads the records. An offloaded replica holds no lock meanwhile, because a flush would wait for it, and readers for the flush.
+    pub fn read<T>(&self, is_offloaded: bool, read: impl FnOnce(&dyn View) -> T) -> T {
+        if is_offloaded { read(&self.store.long_read_view()) } else { read(&self.store.read()) }
+    }
+
+    /// Whether the shard has handed over all its slots. Its records must not change any more.
+    pub fn is_retired(&self) -> bool {
+        self.slots == Some(SlotRange::NONE)
+    }
+
+    /// A membership in force from `index` on, to be stored with the state there.
+    pub(super) fn add_membership(&mut self, index: u64, encoded: Bytes) {
+        self.memberships.push_back((index, encoded));
+    }
+
+    /// Applies the entries that are not applied yet. After a miss nothing has changed.
+    pub(super) fn apply(&mut self, entries: &[Entry], may_wait: bool) -> Result<AppliedEntries, EngineError> {
+        let mut batches = Vec::with_capacity(entries.len());
+        let mut done = Vec::with_capacity(entries.len());
+        let mut applied = self.applied.clone();
+        // Drop the memberships that a snapshot has superseded with its own.
+        while self.memberships.front().is_some_and(|(at, _)| *at <= applied.index) {
+            self.memberships.pop_front();
+        }
+        for entry in entries {
+            // A snapshot may have brought the replica past entries that the log delivers later.
+            if entry.index <= applied.index {
+                continue;
+            }
+            assert_eq!(
+                entry.index,
+                applied.index + 1,
+                "entries are applied one after another, none twice and none left out"
+            );
+            (applied.index, applied.term) = (entry.index, entry.term);
+            let mut payload = None;
+            if entry.kind == EntryKind::Normal && !entry.data.is_empty() {
+                let mut p = Payload::decode(entry.data.clone())
+                    .map_err(|e| self.diverged(format!("entry {}: {e}", entry.index)))?;
+                applied.stamp_ms = applied.stamp_ms.max(p.stamp.ms());
+                if let Stamp::Rewind(time) = p.stamp {
+                    // Readers of the earlier state still go by its stamp.
+                    self.handle.time.reset();
+                    applied.stamp_ms = time.0;
+                }
+                batches.push(std::mem::take(&mut p.batch));
+                payload = Some(p);
+            }
+            done.push((entry.index, entry.term, payload));
+        }
+        if done.is_empty() {
+            return Ok(AppliedEntries::default());
+        }
+        let memberships = self.memberships.iter().take_while(|(at, _)| *at <= applied.index).count();
+        if let Some((_, encoded)) = self.memberships.range(..memberships).next_back() {
+            applied.membership = encoded.clone();
+        }
+        if may_wait {
+            self.read_deleted_ranges(&batches)?;
+        }
+        match &self.handle.local {
+            Some(local) => {
+                let observe = || batches.iter().for_each(|b| local.directory.observe(b));
+                self.store.apply_with(&batches, applied.clone(), observe)?;
+                local.streams.note(&batches);
+            }
+            None => self.store.apply(&batches, applied.clone())?,
+        }
+        self.memberships.drain(..memberships);
+        self.advance_to(applied);
+        Ok(AppliedEntries { batches, entries: done })
+    }
+
+    /// Brings the keys of range deletions into memory, because applying reads them under the store's lock.
+    fn read_deleted_ranges(&self, batches: &[Batch]) -> Step {
+        batches.iter().flat_map(|batch| &batch.ops).try_for_each(|op| match op {
+            Op::DeleteRange(start, end) => {
+                self.store.long_read_view().scan(start, end, &mut |_, _| ControlFlow::Continue(()))
+            }
+            Op::Put(..) | Op::Delete(_) => Ok(()),
+        })
+    }
+
+    /// The store has reached `applied`.
+    pub(super) fn advance_to(&mut self, applied: Applied) {
+        self.applied = applied;
+        self.handle.set_applied(self.applied.index);
+        let slots = self.handle.held();
+        self.has_changed_slots |= std::mem::replace(&mut self.slots, slots) != slots;
+    }
+
+    pub(super) fn check_invariants(&self) {
+        let id = self.handle.id;
+        assert_eq!(self.handle.applied(), self.applied.index, "{id}: the handle publishes the applied index");
+        assert_eq!(self.handle.is_quarantined(), self.is_quarantined, "{id}: the handle publishes the quarantine");
+        assert!(self.is_quarantined || !self.is_rebuilt, "{id}: only a quarantined replica is being rebuilt");
+        assert!(self.is_quarantined || self.trusts_log, "{id}: a replica that distrusts its log serves nothing");
+    }
+}

@@ -1,0 +1,98 @@
+//! Evaluates blocked commands again when their keys are touched.
+
+use super::Leader;
+use crate::replica::{Context, Step};
+use bytes::Bytes;
+use command::slot_of;
+use state::cross_shard::Key;
+use state::records::Type;
+use storage::EngineError;
+
+impl<R: Clone> Leader<R> {
+    /// Evaluates the blocked commands of touched keys again, until no touched key is left.
+    pub(super) fn serve_blocked(&mut self, cx: &mut Context<'_, R>) -> Step {
+        while let Some((db, key)) = self.transactions.subscriptions().next_to_serve(&mut self.proposer.blocked.awaited)
+        {
+            if cx.handle().slots().contains(slot_of(&key)) {
+                self.serve_own_key(db, &key, cx)?;
+                continue;
+            }
+            let mut after = 0;
+            while let Some(ticket) = self.proposer.blocked.next_of_any_type(db, &key, after) {
+                after = ticket;
+                self.reevaluate(ticket, cx)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn serve_own_key(&mut self, db: u16, key: &Bytes, cx: &mut Context<'_, R>) -> Step {
+        let mut after = 0;
+        loop {
+            let env = cx.state.env(db, 2, cx.wall);
+            let found = self.proposer.build(cx, |builder, on| builder.kind_of(on, env, key));
+            self.proposer.drop_empty_entry();
+            let found = found?;
+            let next = self.proposer.blocked.next(db, key, after, found);
+            if self.transactions.is_active()
+                && self.transactions.wake_subscribers(
+                    &Key::new(db, key),
+                    found.is_some(),
+                    next,
+                    &mut self.proposer,
+                    cx.now,
+                )
+            {
+                return Ok(());
+            }
+            let Some(ticket) = next else { return Ok(()) };
+            after = ticket;
+            // A stream may have nothing for this reader, whose turn would only delay the others.
+            if self.reevaluate(ticket, cx)? && found.is_some_and(|kind| kind != Type::Stream) {
+                self.transactions.subscriptions().begin_turn(Key::new(db, key), cx.now);
+            }
+        }
+    }
+
+    /// Returns whether the command has begun a transaction.
+    fn reevaluate(&mut self, ticket: u64, cx: &mut Context<'_, R>) -> Result<bool, EngineError> {
+        let Some(waiting) = self.proposer.blocked.lift(ticket) else { return Ok(false) };
+        if let Some(how) = waiting.task.ended() {
+            cx.reply(self.proposer.blocked.leave(ticket, waiting), how.answer());
+            return Ok(false);
+        }
+        if self.proposer.is_fenced(&waiting.task) {
+            cx.bounce(self.proposer.blocked.leave(ticket, waiting));
+            return Ok(false);
+        }
+        let touched = self.proposer.blocked.awaited.touched();
+        let evaluated = self.run(&waiting.task, cx.env_of(&waiting.task), cx);
+        let proposer = &mut self.proposer;
+        let evaluated = match evaluated {
+            Ok(Some(evaluated)) => evaluated,
+            Ok(None) => {
+                proposer.blocked.awaited.clear_touched(touched);
+                let mut task = proposer.blocked.leave(ticket, waiting);
+                task.renew(cx.now);
+                self.transactions.begin(task, Some(ticket), proposer, cx);
+                return Ok(true);
+            }
+            Err(error) => {
+                proposer.blocked.put_back(ticket, waiting, None);
+                return Err(error);
+            }
+        };
+        if let Some(wait) = &evaluated.wait {
+            // The attempt may have recorded itself in the key. That must wake no other wait, or two would wake each other for ever.
+            proposer.blocked.awaited.clear_touched(touched);
+            proposer.drop_empty_entry();
+            proposer.blocked.put_back(ticket, waiting, wait.due_ms);
+            return Ok(false);
+        }
+        let mut task = proposer.blocked.leave(ticket, waiting);
+        task.renew(cx.now);
+        proposer.answer(ticket, task, evaluated, cx);
+        proposer.seal_if_large(cx);
+        Ok(false)
+    }
+}

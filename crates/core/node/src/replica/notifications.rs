@@ -1,0 +1,67 @@
+//! The notifications of an applied entry: pub/sub messages, and invalidations of client-side cache entries.
+
+use super::Context;
+use crate::io::StateOutput;
+use crate::shared::ShardHandle;
+use cluster::{Changes, Layout, Publication};
+use state::{ChangedKeys, Notice, Origin, ProposalBuilder};
+
+/// The notifications to send when a proposal is applied. Changed keys are recorded only while client tracking is on.
+#[derive(Debug, Default)]
+pub struct Notifications {
+    pub notices: Vec<Notice>,
+    pub changed: ChangedKeys,
+}
+
+impl Notifications {
+    /// No message and no invalidation.
+    pub fn none() -> Notifications {
+        Notifications { notices: Vec::new(), changed: Some(Vec::new()) }
+    }
+
+    /// Takes the notifications of the entry under construction.
+    pub fn of(builder: &mut ProposalBuilder) -> Notifications {
+        Notifications { notices: builder.take_notices(), changed: builder.take_changes() }
+    }
+}
+
+/// The builder of the next entry.
+pub(super) fn begin(handle: &ShardHandle, sequence: u64) -> ProposalBuilder {
+    let builder = ProposalBuilder::new(sequence);
+    if handle.is_tracked() { builder.noting_changes() } else { builder }
+}
+
+/// Publishes the messages of an applied entry, and returns its invalidations. A term's first entry invalidates all keys: the
+/// proposals of earlier leaders are applied by then, and their invalidations may never have been sent.
+pub(super) fn announce<R>(
+    notifications: Option<Notifications>,
+    begins_term: bool,
+    cx: &mut Context<'_, R>,
+) -> Option<Changes> {
+    let (Notifications { notices, changed }, handle) = (notifications.unwrap_or_else(Notifications::none), cx.handle());
+    // Before the replies: once a writer has its reply, the messages are on their way to subscribers.
+    cx.out.extend(notices.into_iter().map(|notice| publication(handle, notice)));
+    let keys = changed.filter(|_| !begins_term);
+    let has_changes = keys.as_ref().is_none_or(|keys| !keys.is_empty());
+    if has_changes { changes(handle, keys) } else { None }
+}
+
+/// Invalidates all keys when a replica is removed, because it reports no later change.
+pub fn final_invalidation(handle: &ShardHandle) -> Option<Changes> {
+    changes(handle, None)
+}
+
+fn changes(handle: &ShardHandle, keys: ChangedKeys) -> Option<Changes> {
+    handle.is_tracked().then_some(Changes { namespace: handle.namespace, keys })
+}
+
+/// Redis Cluster clients subscribe to keyspace events on every master, and to a shard channel on its slot's leader,
+/// so only this node publishes those.
+fn publication<R>(handle: &ShardHandle, Notice { channel, payload, origin }: Notice) -> StateOutput<R> {
+    let sharded = origin == Origin::ShardPublish;
+    let publication = Publication { namespace: handle.namespace, sharded, channel, payload };
+    match handle.layout {
+        Layout::Sharded if origin != Origin::Publish => StateOutput::PublishHere(publication),
+        _ => StateOutput::Publish(publication),
+    }
+}

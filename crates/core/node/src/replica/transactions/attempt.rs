@@ -1,0 +1,247 @@
+//! The locks of one attempt, which asks all shards at once. If it must wait at one, it gives up those with higher slots until then.
+//!
+//! Invariants:
+//! - `fetched` has the records of exactly the parts with a grant.
+//! - While it waits at `gate`, it asks no other shard.
+
+use super::RESEND;
+use super::message::{Body, Granted, Lock, Message, Watch, Watcher};
+use crate::memory::Reservation;
+use command::{SessionId, SlotRange};
+use state::cross_shard::{Fetched, Finished, Key, LockSet, Needs, TransactionId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::{Mono, ShardId};
+
+/// Messages to send.
+pub(super) type Sends = Vec<(ShardId, Message)>;
+/// A namespace's shards.
+pub(super) type Shards = Arc<[(ShardId, SlotRange)]>;
+
+/// Repeats are at most this far apart.
+const RESEND_MAX: Duration = Duration::from_millis(1_600);
+
+/// What an attempt is to do.
+pub(super) struct Batch {
+    /// The sessions, each with the number of its requests that take part.
+    pub members: Vec<(SessionId, usize)>,
+    /// The keys that are known to be needed.
+    pub needs: Needs,
+    /// What all its `Lock` messages have in common. `watch` and `awaited` have the keys of all shards.
+    pub template: Lock,
+    pub is_long: bool,
+    pub seed: u64,
+    /// Halfway to the first deadline of its requests.
+    pub halftime: Mono,
+}
+
+/// One shard's part in an attempt.
+pub(super) struct Part {
+    pub shard: ShardId,
+    pub slots: SlotRange,
+    round: u32,
+    /// The message that it has not answered yet.
+    pub unanswered: Option<Message>,
+    /// Without its records.
+    pub grant: Option<Granted>,
+}
+
+/// The state of an attempt that has run, and collects votes.
+pub(super) struct Vote {
+    pub finished: Finished,
+    pub is_logged: bool,
+    /// Awaited keys that have changed meanwhile.
+    pub woken: Vec<Key>,
+}
+
+pub(super) struct Attempt {
+    pub id: TransactionId,
+    pub batch: Batch,
+    /// The locks of `batch.needs`.
+    pub locks: LockSet,
+    shards: Shards,
+    /// By first slot.
+    pub parts: BTreeMap<u16, Part>,
+    gate: Option<u16>,
+    rounds: u32,
+    pub fetched: Fetched,
+    pub memory: Reservation,
+    /// The same in consecutive runs, because a script may derive keys from it.
+    time_ms: Option<u64>,
+    pub vote: Option<Vote>,
+    /// When it last asked for something, and how long it waits before it asks again.
+    pub asked_at: Mono,
+    resend_after: Duration,
+}
+
+impl Attempt {
+    pub fn begin(
+        id: TransactionId,
+        mut batch: Batch,
+        shards: Shards,
+        memory: Reservation,
+        now: Mono,
+    ) -> (Attempt, Sends) {
+        let declared = std::mem::take(&mut batch.needs);
+        let (locks, parts, fetched) = Default::default();
+        let mut attempt = Attempt {
+            id,
+            batch,
+            locks,
+            shards,
+            parts,
+            gate: None,
+            rounds: 0,
+            fetched,
+            memory,
+            time_ms: None,
+            vote: None,
+            asked_at: now,
+            resend_after: RESEND,
+        };
+        let sends = attempt.ask(&declared, now);
+        (attempt, sends)
+    }
+
+    /// Asks for `more`, and for the known keys of the shards without a grant.
+    pub fn ask(&mut self, more: &Needs, now: Mono) -> Sends {
+        self.batch.needs.keep_locks(more);
+        self.locks.extend(&more.locks(self.batch.template.is_exclusive));
+        self.asked_at = now;
+        let shards = self.shards.clone();
+        shards.iter().filter_map(|(shard, slots)| self.ask_shard(*shard, *slots, more)).collect()
+    }
+
+    fn ask_shard(&mut self, shard: ShardId, slots: SlotRange, more: &Needs) -> Option<(ShardId, Message)> {
+        let (part, is_own) = (self.parts.get(&slots.start), shard == self.id.coordinator());
+        if part.is_some_and(|part| part.unanswered.is_some()) || self.gate.is_some_and(|gate| gate != slots.start) {
+            return None;
+        }
+        let (extends, mut needs) = (part.and_then(|part| Some(part.grant.as_ref()?.grant)), more.within(slots));
+        if extends.is_none() {
+            needs.keep_locks(&self.batch.needs);
+            needs = needs.within(slots);
+        }
+        if needs.is_empty() && (extends.is_some() || !(is_own || self.gate.is_some())) {
+            return None;
+        }
+        needs.has_values = self.batch.needs.has_values;
+        self.rounds += 1;
+        let message = Message::of_round(self.id, self.rounds, Body::Lock(self.lock_for(slots, is_own, extends, needs)));
+        let part =
+            self.parts.entry(slots.start).or_insert(Part { shard, slots, round: 0, unanswered: None, grant: None });
+        (part.round, part.unanswered) = (self.rounds, Some(message.clone()));
+        Some((shard, message))
+    }
+
+    fn lock_for(&self, slots: SlotRange, is_own: bool, extends: Option<u64>, needs: Needs) -> Lock {
+        let (template, is_first) = (&self.batch.template, extends.is_none());
+        let here = |keys: &[Key]| Vec::from_iter(keys.iter().filter(|key| key.is_in(slots)).cloned());
+        let watch = template.watch.as_ref().filter(|_| is_first).map(|watch| {
+            let (session, _) = self.batch.members[0];
+            let watcher = if is_own { Watcher { node: session.node.0, client: session.client } } else { watch.watcher };
+            Watch { watcher, keys: here(&watch.keys), is_check: watch.is_check }
+        });
+        Lock {
+            needs,
+            extends,
+            first_slot: slots.start.into(),
+            last_slot: slots.end.into(),
+            follows_proposals: template.follows_proposals && is_own && is_first,
+            watch: watch.filter(|watch| is_own || !watch.keys.is_empty()),
+            awaited: if is_first && !is_own { here(&template.awaited) } else { Vec::new() },
+            ..*template
+        }
+    }
+
+    /// The first slot of the part that waits for the answer to this round.
+    pub fn awaiting(&self, shard: ShardId, round: u32) -> Option<u16> {
+        let part =
+            self.part_of(shard).filter(|part| part.round == round && part.unanswered.is_some() && self.vote.is_none());
+        part.map(|part| part.slots.start)
+    }
+
+    pub fn part_of(&self, shard: ShardId) -> Option<&Part> {
+        self.parts.values().find(|part| part.shard == shard)
+    }
+
+    pub fn granted(&mut self, at: u16, mut granted: Granted, now: Mono) -> Sends {
+        let part = self.parts.get_mut(&at).expect("it awaits this answer");
+        self.fetched.add(part.slots, std::mem::take(&mut granted.records));
+        granted.is_unapplied |= part.grant.as_ref().is_some_and(|earlier| earlier.is_unapplied);
+        (part.grant, part.unanswered) = (Some(granted), None);
+        if self.gate.take_if(|gate| *gate == at).is_some() { self.ask(&Needs::default(), now) } else { Sends::new() }
+    }
+
+    /// Waits at one shard, and gives up the parts with higher slots.
+    pub fn queued(&mut self, at: u16) -> Sends {
+        self.gate = Some(at);
+        self.give_up(|other| other > at)
+    }
+
+    /// Asks anew for all its keys at a shard that has dropped them.
+    pub fn lost(&mut self, at: u16, now: Mono) -> Sends {
+        self.gate = Some(at);
+        [self.give_up(|other| other >= at), self.ask(&Needs::default(), now)].concat()
+    }
+
+    fn give_up(&mut self, is_given_up: impl Fn(u16) -> bool) -> Sends {
+        let mut sends = Sends::new();
+        self.time_ms = None;
+        self.parts.retain(|at, part| {
+            if is_given_up(*at) {
+                self.fetched.forget(part.slots);
+                sends.push((part.shard, Message::of_round(self.id, part.round, Body::Release(()))));
+            }
+            !is_given_up(*at)
+        });
+        sends
+    }
+
+    /// Repeats the unanswered messages. From the second time on, it frees its other keys while it waits for a shard's locks.
+    pub fn tick(&mut self, now: Mono) -> Sends {
+        let unanswered = self.parts.values().find(|part| part.unanswered.is_some()).map(|part| part.slots.start);
+        let Some(unanswered) = unanswered.filter(|_| now.since(self.asked_at) >= self.resend_after) else {
+            return Sends::new();
+        };
+        let mut sends = Sends::new();
+        if self.vote.is_none() && self.resend_after > RESEND {
+            self.gate = Some(unanswered);
+            sends = self.give_up(|other| other != unanswered);
+        }
+        (self.asked_at, self.resend_after) = (now, RESEND_MAX.min(self.resend_after * 2));
+        sends.extend(self.parts.values().filter_map(|part| Some((part.shard, part.unanswered.clone()?))));
+        sends
+    }
+
+    /// Whether it has waited so long that other requests should not wait for it.
+    pub fn is_stalled(&self) -> bool {
+        self.gate.is_some() && self.resend_after > RESEND * 2
+    }
+
+    pub fn has_all_answers(&self) -> bool {
+        self.parts.values().all(|part| part.unanswered.is_none())
+    }
+
+    pub fn grants(&self) -> impl Iterator<Item = &Granted> {
+        self.parts.values().filter_map(|part| part.grant.as_ref())
+    }
+
+    /// The transaction's time: the latest of its first grants.
+    pub fn time_ms(&mut self) -> u64 {
+        let latest = self.grants().map(|grant| grant.time_ms).max().unwrap_or(0);
+        *self.time_ms.get_or_insert(latest)
+    }
+
+    pub fn check_invariants(&self) {
+        assert!(
+            self.parts.values().all(|part| part.grant.is_some() || part.unanswered.is_some()),
+            "a part is granted or asked"
+        );
+        if let Some(gate) = self.gate {
+            assert!(self.parts[&gate].unanswered.is_some(), "an attempt waits only for an answer");
+            assert!(self.parts.keys().all(|at| *at <= gate), "a waiting attempt holds nothing at higher slots");
+        }
+    }
+}

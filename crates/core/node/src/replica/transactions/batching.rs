@@ -1,0 +1,141 @@
+//! Forms the batches of requests that share an attempt.
+//!
+//! Requests that want the same keys wait for the running attempt, and then run as one: group commit for hot keys. So do the
+//! pipelined requests of a session.
+
+use super::attempt::{Batch, Shards};
+use super::coordinator::Coordinator;
+use super::held::{HeldSessions, declare, may_write};
+use super::message::{Lock, Watch, Watcher};
+use crate::replica::{AppliedState, Context, Proposer};
+use cluster::{Request, Work};
+use command::SessionId;
+use state::Watches;
+use state::cross_shard::{Key, LockSet, Needs, spans_namespace};
+
+/// The attempts that one shard coordinates at a time.
+const ATTEMPTS_MAX: usize = 64;
+/// A batch takes no further request at this count or size.
+const BATCH_REQUESTS: usize = 256;
+pub(super) const BATCH_BYTES: usize = 1 << 20;
+/// The ready sessions that are considered at a time.
+const LOOK_AHEAD: usize = 1_024;
+
+/// A batch that may still take requests.
+pub(super) struct Forming {
+    pub members: Vec<(SessionId, usize)>,
+    locks: LockSet,
+    requests: usize,
+    bytes: usize,
+}
+
+impl Forming {
+    fn has_room(&self) -> bool {
+        self.requests < BATCH_REQUESTS && self.bytes < BATCH_BYTES
+    }
+}
+
+/// Whether a request can share an attempt. Settings take no effect within a run, and one shard serves a cursor better.
+fn can_batch(work: &Work) -> bool {
+    match work {
+        Work::Single(command) | Work::Blocking { command, .. } => {
+            command.spec.has_keys() || (spans_namespace(command) && !matches!(command.spec.name, "scan" | "config|set"))
+        }
+        work => matches!(work, Work::Transaction { watched: false, .. }),
+    }
+}
+
+/// Takes the ready sessions that conflict with no running attempt or unannounced commit, nor with a session that stays.
+pub(super) fn form<R>(Coordinator { sessions, attempts, commits, .. }: &mut Coordinator<R>) -> Vec<Forming> {
+    let (mut batches, mut staying) = (Vec::<Forming>::new(), Vec::<(SessionId, LockSet)>::new());
+    let running = || attempts.values().filter(|attempt| !attempt.is_stalled());
+    let room = ATTEMPTS_MAX.saturating_sub(running().count());
+    for (id, mut locks) in sessions.ready.drain(..sessions.ready.len().min(LOOK_AHEAD)) {
+        let session = sessions.held.get_mut(&id).expect("a ready session is held");
+        session.declare_pipeline(&mut locks, BATCH_REQUESTS);
+        let is_alone = session.runs_alone || !can_batch(&session.tasks[0].request.work);
+        let held = running().map(|attempt| &attempt.locks).chain(commits.values().flat_map(|commit| &commit.locks));
+        let mut ahead = held.chain(staying.iter().map(|(_, locks)| locks));
+        let at = match batches.iter().position(|batch| batch.locks.conflicts_with(&locks)) {
+            _ if ahead.any(|ahead| ahead.conflicts_with(&locks)) => None,
+            Some(at) => Some(at).filter(|at| !is_alone && batches[*at].has_room()),
+            None if batches.len() < room => {
+                batches.push(Forming { members: Vec::new(), locks: LockSet::default(), requests: 0, bytes: 0 });
+                Some(batches.len() - 1)
+            }
+            None => batches.iter().position(|batch| !is_alone && batch.has_room()),
+        };
+        let Some(batch) = at.map(|at| &mut batches[at]) else {
+            staying.push((id, locks));
+            continue;
+        };
+        batch.locks.extend(&locks);
+        let mut count = 0;
+        while let Some(task) =
+            session.tasks.get(count).filter(|task| count == 0 || (batch.has_room() && can_batch(&task.request.work)))
+        {
+            batch.requests += if is_alone { BATCH_REQUESTS } else { 1 };
+            batch.bytes += task.request.work.size_bytes();
+            count += 1;
+        }
+        batch.members.push((id, count));
+    }
+    staying.into_iter().rev().for_each(|stays| sessions.ready.push_front(stays));
+    batches
+}
+
+/// Works out what a batch needs to lock and watch.
+pub(super) fn plan<R: Clone>(
+    members: Vec<(SessionId, usize)>,
+    sessions: &HeldSessions<R>,
+    shards: &Shards,
+    proposer: &mut Proposer<R>,
+    cx: &mut Context<'_, R>,
+) -> Batch {
+    let watch = plan_watch(&sessions.held[&members[0].0].tasks[0].request, shards, &mut proposer.watches, cx.state);
+    let mut template = Lock { node: cx.state.node.0, watch, ..Lock::default() };
+    let (mut needs, mut is_long) = (Needs::default(), false);
+    for task in sessions.of_batch(&members) {
+        let declared = needs.keys.len();
+        declare(&task.request, &proposer.watches, &mut needs);
+        if task.blocking.is_some() {
+            template.awaited.extend_from_slice(&needs.keys[declared..]);
+        }
+        template.is_exclusive |= may_write(&task.request.work);
+        // A script may use up its time limit in one run, and then needs its votes.
+        template.hold_ms = template.hold_ms.max(task.request.timeout_ms.saturating_mul(2));
+        is_long |= task.request.work.may_take_long();
+    }
+    let mut open = proposer.waiters();
+    template.follows_proposals =
+        open.any(|open| members.iter().any(|(session, _)| *session == open.task.request.session));
+    let time = sessions.of_batch(&members).map(|task| task.deadline.since(cx.now)).min();
+    Batch {
+        members,
+        needs,
+        template,
+        is_long,
+        seed: cx.rng.next_u64(),
+        halftime: cx.now + time.unwrap_or_default() / 2,
+    }
+}
+
+fn plan_watch(request: &Request, shards: &Shards, watches: &mut Watches, state: &AppliedState) -> Option<Watch> {
+    let (session, watched) = (request.session, watches.keys_of(request.session));
+    let (keys, is_check) = match &request.work {
+        Work::Transaction { watched: true, .. } => (Vec::from_iter(watched), true),
+        // Registering a key again would hide that its first watch was lost.
+        Work::Watch { keys, .. } => {
+            (keys.iter().map(|key| Key::new(request.db, key)).filter(|key| !watched.contains(key)).collect(), false)
+        }
+        _ => return None,
+    };
+    let client = watches.foreign(session).map_or(0, |foreign| {
+        let asked = shards
+            .iter()
+            .filter(|(shard, slots)| *shard != state.handle.id && keys.iter().any(|key| key.is_in(*slots)));
+        foreign.shards.extend(asked.map(|(shard, _)| *shard));
+        foreign.watcher
+    });
+    Some(Watch { watcher: Watcher { node: state.node.0, client }, keys, is_check })
+}

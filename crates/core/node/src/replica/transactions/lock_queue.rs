@@ -1,0 +1,146 @@
+//! The requests and transactions that wait for locks of a shard. None holds a lock there, and none overtakes an earlier one that it conflicts with.
+
+use super::mail::Mail;
+use super::message::{Body, Lock, Message};
+use super::participant::Participant;
+use crate::io::Task;
+use crate::replica::{Context, Proposer, Step};
+use crate::shared::ShardHandle;
+use bytes::Bytes;
+use command::SessionId;
+use state::cross_shard::{LockSet, Locks, TransactionId};
+use std::time::Duration;
+use stdx::Mono;
+use storage::EngineError;
+
+/// How long the privacy backfill holds up later transactions before it lets them pass.
+const BACKFILL_WAIT: Duration = Duration::from_millis(200);
+/// The waiters whose keys are reported.
+const REPORTED_MAX: usize = 64;
+
+pub(super) enum Owner {
+    /// An attempt, with the round and content of its request.
+    Transaction(TransactionId, u32, Box<Lock>),
+    /// A request that needs only this shard.
+    Session(SessionId),
+    /// Such a request is back in the queue of tasks. The request keeps its turn until it is evaluated.
+    Resumed(SessionId),
+    Backfill,
+}
+
+struct Waiter {
+    wanted: LockSet,
+    owner: Owner,
+    until: Mono,
+}
+
+#[derive(Default)]
+pub(super) struct LockQueue {
+    waiters: Vec<Waiter>,
+    /// Whether a waiter may be able to go on.
+    pub is_due: bool,
+}
+
+impl LockQueue {
+    /// Whether no waiter conflicts with `wanted`.
+    pub fn admits(&self, wanted: &LockSet) -> bool {
+        self.waiters.iter().all(|waiter| !waiter.wanted.conflicts_with(wanted))
+    }
+
+    pub fn round_of(&self, id: TransactionId) -> Option<u32> {
+        self.waiters.iter().find_map(|waiter| match waiter.owner {
+            Owner::Transaction(own, round, _) if own == id => Some(round),
+            _ => None,
+        })
+    }
+
+    fn remove(&mut self, is_removed: impl Fn(&Waiter) -> bool) {
+        self.is_due |= self.waiters.extract_if(.., |waiter| is_removed(waiter)).count() > 0;
+    }
+
+    pub fn remove_transaction(&mut self, id: TransactionId, up_to_round: u32) {
+        self.remove(
+            |waiter| matches!(waiter.owner, Owner::Transaction(own, round, _) if own == id && round <= up_to_round),
+        );
+    }
+
+    pub fn remove_session(&mut self, session: SessionId) {
+        self.remove(|waiter| matches!(waiter.owner, Owner::Session(own) | Owner::Resumed(own) if own == session));
+    }
+
+    /// A coordinator repeats a request that has timed out here. A resumed request may have been refused without an evaluation.
+    pub fn tick(&mut self, now: Mono) {
+        self.remove(|waiter| now >= waiter.until || matches!(waiter.owner, Owner::Resumed(_)));
+    }
+
+    pub fn wait(&mut self, wanted: LockSet, owner: Owner, until: Mono, handle: &ShardHandle) {
+        handle.transactions.count(|counts| counts.lock_waits += 1);
+        self.waiters.push(Waiter { wanted, owner, until });
+    }
+
+    /// A locked key for each of the first transactions that wait here, and of the first `requests`.
+    pub fn contended_keys<'a, R: 'a>(
+        &'a self,
+        requests: impl Iterator<Item = &'a Task<R>>,
+        locks: &Locks,
+    ) -> Vec<&'a Bytes> {
+        let is_locked = |key: &&Bytes| locks.iter().any(|(_, held)| held.has_key(key));
+        let of_transactions = self.waiters.iter().take(REPORTED_MAX).filter_map(|waiter| match &waiter.owner {
+            Owner::Transaction(_, _, lock) => lock.needs.keys.iter().map(|key| &key.name).find(is_locked),
+            _ => None,
+        });
+        let of_requests = requests
+            .take(REPORTED_MAX)
+            .filter_map(|task| task.request.work.commands().iter().flat_map(|command| command.keys()).find(is_locked));
+        of_transactions.chain(of_requests).collect()
+    }
+}
+
+impl Participant {
+    /// Lets the waiters go on whose locks are free. Returns the sessions to resume, or `None` if nothing has changed.
+    pub fn serve_lock_queue<R: Clone>(
+        &mut self,
+        mut sweep: impl FnMut(&mut Proposer<R>, &mut Context<'_, R>) -> Step,
+        mail: &mut Mail,
+        proposer: &mut Proposer<R>,
+        cx: &mut Context<'_, R>,
+    ) -> Result<Option<Vec<SessionId>>, EngineError> {
+        let queue = &mut self.queue;
+        if std::mem::take(&mut proposer.overlay.locks.has_stopped_backfill)
+            && queue.waiters.iter().all(|waiter| !matches!(waiter.owner, Owner::Backfill))
+        {
+            queue.waiters.push(Waiter {
+                wanted: LockSet::whole(true),
+                owner: Owner::Backfill,
+                until: cx.now + BACKFILL_WAIT,
+            });
+            queue.is_due = true;
+        }
+        if !std::mem::take(&mut queue.is_due) {
+            return Ok(None);
+        }
+        let mut resumed = Vec::new();
+        for mut waiter in std::mem::take(&mut queue.waiters) {
+            let is_free = proposer.overlay.locks.admits(&waiter.wanted, None);
+            match waiter.owner {
+                // A session takes no lock, so it delays no earlier waiter.
+                Owner::Session(session) if is_free => {
+                    waiter.owner = Owner::Resumed(session);
+                    resumed.push(session);
+                }
+                Owner::Backfill if is_free => {
+                    sweep(proposer, cx)?;
+                    continue;
+                }
+                Owner::Transaction(id, round, lock) if is_free && self.queue.admits(&waiter.wanted) => {
+                    self.acquire(id, round, &lock, &waiter.wanted, &mut proposer.overlay.locks, cx);
+                    mail.send(mail.shard, Message::of_round(id, round, Body::Lock(*lock)));
+                    continue;
+                }
+                _ => {}
+            }
+            self.queue.waiters.push(waiter);
+        }
+        Ok(Some(resumed))
+    }
+}

@@ -1,0 +1,316 @@
+//! A participant grants locks, votes, and resolves what it has prepared.
+//!
+//! Invariant: each holder in the lock table has either a grant or a prepare record. A grant may be dropped at any time. A prepared
+//! transaction ends only by its coordinator's word, or with the coordinator's shard.
+
+use super::RESEND;
+use super::lock_queue::{LockQueue, Owner};
+use super::mail::Mail;
+use super::message::{Body, Granted, Lock, Message, Prepare, Watch};
+use super::subscriptions::Subscriptions;
+use crate::replica::{Context, Proposer, Step};
+use command::SessionId;
+use state::cross_shard::{LockSet, Locks, TransactionId};
+use state::{Env, WatchOutcome};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use stdx::{Mono, NodeId};
+use storage::EngineError;
+
+/// A participant keeps its lease for this long after a vote, so that the next vote needs no log entry.
+const AWAKE: Duration = Duration::from_secs(3);
+/// A transaction that has been prepared for this long is not about to end.
+const STUCK: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Participant {
+    grants: BTreeMap<TransactionId, Grant>,
+    /// Since when each transaction is known to be prepared.
+    prepared: BTreeMap<TransactionId, Mono>,
+    inquire_at: Mono,
+    /// Until then nothing is prepared or decided here.
+    quiet_until: Mono,
+    pub queue: LockQueue,
+    pub subscriptions: Subscriptions,
+}
+
+/// Locks in memory.
+struct Grant {
+    number: u64,
+    /// The latest round that asked for them.
+    round: u32,
+    /// When the first of the granted keys or fields expires.
+    due_ms: Option<u64>,
+    node: NodeId,
+    asked_at: Mono,
+    hold: Duration,
+}
+
+impl Participant {
+    pub fn inherit(&mut self, id: TransactionId, now: Mono) {
+        self.prepared.insert(id, now);
+    }
+
+    pub fn oldest_prepared(&self) -> Option<(Mono, TransactionId)> {
+        self.prepared.iter().map(|(id, since)| (*since, *id)).min()
+    }
+
+    pub fn check_invariants(&self, locks: &Locks) {
+        for (id, _) in locks.iter() {
+            assert_ne!(self.grants.contains_key(id), self.prepared.contains_key(id), "a lock is granted or prepared");
+        }
+        assert_eq!(
+            locks.iter().count(),
+            self.grants.len() + self.prepared.len(),
+            "every grant and record has its locks"
+        );
+    }
+
+    /// Votes against all changes for some time, unless a prepared transaction is stuck. Returns whether none is prepared.
+    pub fn quiesce(&mut self, time: Duration, now: Mono) -> bool {
+        let oldest = self.oldest_prepared();
+        if oldest.is_none_or(|(since, _)| now.since(since) < STUCK) {
+            self.quiet_until = (now + time).max(self.quiet_until);
+        }
+        oldest.is_none()
+    }
+
+    pub fn is_quiet(&self, now: Mono) -> bool {
+        now < self.quiet_until
+    }
+
+    pub fn end_quiet(&mut self) {
+        self.quiet_until = Mono(0);
+    }
+
+    pub fn lock<R: Clone>(
+        &mut self,
+        id: TransactionId,
+        round: u32,
+        lock: Lock,
+        is_sealed: bool,
+        mail: &mut Mail,
+        proposer: &mut Proposer<R>,
+        cx: &mut Context<'_, R>,
+    ) -> Step {
+        let Participant { grants, prepared, .. } = &*self;
+        let (held, queued) = (grants.get(&id), self.queue.round_of(id));
+        if prepared.contains_key(&id) || held.map(|grant| grant.round).or(queued) > Some(round) {
+            return Ok(());
+        }
+        let continues = held.is_some_and(|grant| grant.round == round || lock.extends == Some(grant.number));
+        let wanted = lock.needs.locks(lock.is_exclusive);
+        let answer = if lock.slots() != cx.handle().slots()
+            || cx.handle().awaits_slots()
+            || cx.handle().is_restoring()
+            || is_sealed
+        {
+            Body::Refused(())
+        } else if queued == Some(round) {
+            Body::Queued(())
+        } else if continues && proposer.overlay.locks.admits(&wanted, Some(id)) {
+            return self.grant(id, round, &lock, &wanted, mail, proposer, cx);
+        } else {
+            self.release_grant(id, round, &mut proposer.overlay.locks);
+            if lock.extends.is_some() {
+                Body::Lost(())
+            } else if proposer.overlay.locks.admits(&wanted, None) && self.queue.admits(&wanted) {
+                return self.grant(id, round, &lock, &wanted, mail, proposer, cx);
+            } else {
+                let until = cx.now + Duration::from_millis(lock.hold_ms.into());
+                self.queue.wait(wanted, Owner::Transaction(id, round, Box::new(lock)), until, cx.handle());
+                Body::Queued(())
+            }
+        };
+        mail.send(id.coordinator(), Message::of_round(id, round, answer));
+        Ok(())
+    }
+
+    /// Takes locks that are free.
+    pub fn acquire<R>(
+        &mut self,
+        id: TransactionId,
+        round: u32,
+        lock: &Lock,
+        wanted: &LockSet,
+        locks: &mut Locks,
+        cx: &mut Context<'_, R>,
+    ) {
+        locks.acquire(id, wanted);
+        let (node, hold) = (NodeId(lock.node), Duration::from_millis(lock.hold_ms.into()));
+        let new = || Grant { number: cx.rng.next_u64(), round, due_ms: None, node, asked_at: cx.now, hold };
+        let grant = self.grants.entry(id).or_insert_with(new);
+        (grant.round, grant.asked_at) = (round, cx.now);
+    }
+
+    fn grant<R: Clone>(
+        &mut self,
+        id: TransactionId,
+        round: u32,
+        lock: &Lock,
+        wanted: &LockSet,
+        mail: &mut Mail,
+        proposer: &mut Proposer<R>,
+        cx: &mut Context<'_, R>,
+    ) -> Step {
+        self.acquire(id, round, lock, wanted, &mut proposer.overlay.locks, cx);
+        let env = cx.env();
+        let (records, mut observed) = proposer.build(cx, |builder, on| {
+            builder.on_behalf_of(SessionId::default());
+            builder.fetch(on, env, &lock.needs, lock.is_exclusive)
+        })?;
+        let has_failed_watch =
+            lock.watch.as_ref().map(|watch| apply_watch(watch, env, proposer, cx)).transpose()? == Some(false);
+        proposer.drop_empty_entry();
+        // A later read must not see an older state than a watch starts from.
+        if lock.follows_proposals || lock.watch.as_ref().is_some_and(|watch| !watch.is_check) {
+            observed = proposer.newest_proposal();
+        }
+        for key in &lock.awaited {
+            let ticket = proposer.next_order();
+            self.subscriptions.subscribe(key, id.coordinator(), ticket, &mut proposer.blocked.awaited, cx.now);
+        }
+        let grant = self.grants.get_mut(&id).expect("it was just acquired");
+        grant.due_ms = grant.due_ms.into_iter().chain(records.due_ms).min();
+        // A writer is likely to log its votes anyway, so it need not wait.
+        let is_unapplied = observed.is_some() && lock.is_exclusive;
+        let is_disk_full = cx.conditions.is_disk_full();
+        let granted =
+            Granted { grant: grant.number, records, time_ms: env.now_ms, is_unapplied, is_disk_full, has_failed_watch };
+        let message = Message::of_round(id, round, Body::Granted(granted));
+        match observed.filter(|_| !lock.is_exclusive) {
+            Some(sequence) => mail.send_when_applied(sequence, id.coordinator(), message),
+            None => mail.send(id.coordinator(), message),
+        }
+        Ok(())
+    }
+
+    /// Drops a transaction's locks in memory and its place in the queue, unless a later round has asked for them.
+    pub fn release_grant(&mut self, id: TransactionId, round: u32, locks: &mut Locks) {
+        self.queue.remove_transaction(id, round);
+        let grants = &mut self.grants;
+        if grants.get(&id).is_some_and(|grant| grant.round <= round) {
+            grants.remove(&id);
+            self.unlock(id, locks);
+        }
+    }
+
+    fn unlock(&mut self, id: TransactionId, locks: &mut Locks) {
+        let released = locks.release(id);
+        self.subscriptions.end_turns(|key, _| released.has_key(&key.name));
+        self.queue.is_due = true;
+    }
+
+    fn drop_grants_if(&mut self, locks: &mut Locks, is_dropped: impl Fn(&Grant) -> bool) {
+        let dropped = self.grants.iter().filter(|(_, grant)| is_dropped(grant));
+        Vec::from_iter(dropped.map(|(id, _)| *id)).into_iter().for_each(|id| self.release_grant(id, u32::MAX, locks));
+    }
+
+    /// Drops the locks in memory of the coordinators on one node, or on all.
+    pub fn drop_grants(&mut self, of: Option<NodeId>, locks: &mut Locks) {
+        self.drop_grants_if(locks, |grant| of.is_none_or(|node| grant.node == node));
+    }
+
+    /// Raises the shard's time to the transaction's. Returns whether all that was granted still holds.
+    pub fn confirms<R>(&self, id: TransactionId, prepare: &Prepare, is_sealed: bool, cx: &Context<'_, R>) -> bool {
+        let Some(grant) = self.grants.get(&id).filter(|grant| grant.number == prepare.grant) else {
+            return false;
+        };
+        cx.handle().time.advance_ms(cx.wall, prepare.time_ms);
+        let has_come_due = grant.due_ms.is_some_and(|due_ms| cx.time_ms() > due_ms);
+        let is_held_back = prepare.changes.is_some() && self.is_quiet(cx.now);
+        !has_come_due && !is_held_back && !is_sealed
+    }
+
+    pub fn vote<R: Clone>(
+        &mut self,
+        id: TransactionId,
+        prepare: Prepare,
+        is_sealed: bool,
+        mail: &mut Mail,
+        proposer: &mut Proposer<R>,
+        cx: &mut Context<'_, R>,
+    ) {
+        let (to, yes) = (id.coordinator(), Message::new(id, Body::Vote(true)));
+        if self.prepared.contains_key(&id) {
+            mail.send_when_logged(to, yes, proposer, cx);
+        } else if !self.confirms(id, &prepare, is_sealed, cx) {
+            self.release_grant(id, u32::MAX, &mut proposer.overlay.locks);
+            mail.send(to, Message::new(id, Body::Vote(false)));
+        } else if let Some(changes) = prepare.changes {
+            self.grants.remove(&id);
+            self.prepared.insert(id, cx.now);
+            proposer.build(cx, |builder, on| builder.prepare(on, id, changes));
+            mail.send_when_logged(to, yes, proposer, cx);
+        } else {
+            self.release_grant(id, u32::MAX, &mut proposer.overlay.locks);
+            cx.handle().keep_awake(cx.now + AWAKE);
+            if cx.handle().lease_valid(cx.now) {
+                mail.send(to, yes)
+            } else {
+                mail.send_when_logged(to, yes, proposer, cx)
+            }
+        }
+    }
+
+    /// The locks end at once: later requests see the changes in the overlay, and share the outcome of their entry.
+    pub fn resolve<R: Clone>(
+        &mut self,
+        id: TransactionId,
+        has_committed: bool,
+        mail: &mut Mail,
+        proposer: &mut Proposer<R>,
+        cx: &mut Context<'_, R>,
+    ) -> Step {
+        self.release_grant(id, u32::MAX, &mut proposer.overlay.locks);
+        if self.prepared.remove(&id).is_some() {
+            self.unlock(id, &mut proposer.overlay.locks);
+            let env = cx.env();
+            proposer.build(cx, |builder, on| builder.resolve(on, env, id, has_committed))?;
+        }
+        if has_committed {
+            // Also without a record, which a deposed leader may never have seen.
+            mail.send_when_logged(id.coordinator(), Message::new(id, Body::Installed(())), proposer, cx);
+        }
+        Ok(())
+    }
+
+    /// Asks the coordinators about locks that are held for long.
+    pub fn tick<R>(&mut self, mail: &mut Mail, locks: &mut Locks, cx: &Context<'_, R>) {
+        let now = cx.now;
+        self.drop_grants_if(locks, |grant| now.since(grant.asked_at) >= grant.hold);
+        let Participant { grants, prepared, inquire_at, .. } = self;
+        if now < *inquire_at {
+            return;
+        }
+        *inquire_at = now + RESEND;
+        let granted = grants.iter().map(|(id, grant)| (*id, grant.round, grant.asked_at, false));
+        let held = granted.chain(prepared.iter().map(|(id, since)| (*id, 0, *since, true)));
+        for (id, round, _, is_prepared) in Vec::from_iter(held.filter(|(_, _, since, _)| now.since(*since) >= RESEND)) {
+            // A shard is merged away only without commit records.
+            if cx.handle().map().is_some_and(|map| map.is_gone(id.coordinator())) {
+                mail.send(mail.shard, Message::new(id, Body::Abort(())));
+            } else {
+                mail.send(id.coordinator(), Message::of_round(id, round, Body::Inquire(is_prepared)));
+            }
+        }
+    }
+}
+
+/// Returns whether the watches are registered, or intact.
+fn apply_watch<R: Clone>(
+    watch: &Watch,
+    env: Env,
+    proposer: &mut Proposer<R>,
+    cx: &mut Context<'_, R>,
+) -> Result<bool, EngineError> {
+    let watcher = watch.watcher.into();
+    if watch.is_check {
+        let known = proposer.watches.keys_of(watcher);
+        return Ok(proposer.watches.outcome(watcher, env.now_ms) == WatchOutcome::Clean
+            && watch.keys.iter().all(|key| known.contains(key)));
+    }
+    let (db, keys) =
+        (watch.keys.first().map_or(0, |key| key.db()), Vec::from_iter(watch.keys.iter().map(|key| key.name.clone())));
+    Ok(!proposer.build(cx, |builder, on| builder.watch(on, Env { db, ..env }, watcher, &keys))?.reply.is_error())
+}
