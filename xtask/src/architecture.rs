@@ -295,6 +295,11 @@ pub fn check() -> Outcome {
             if is_ours && !is_allowed && !in_tests {
                 wrong.push(format!("{name} depends on {on}; allowed are: {}", allowed.join(", ")));
             }
+            if let (Some(manifest), Some(folder)) = (package["manifest_path"].as_str(), dependency["path"].as_str())
+                && is_core_on_feature(manifest, folder)
+            {
+                wrong.push(format!("{name} depends on the feature {on}; what the core runs belongs in crates/core"));
+            }
             if let Some((_, owners, why)) = OWNERS.iter().find(|(outside, ..)| *outside == on)
                 && !is_ours
                 && !in_tests
@@ -309,6 +314,11 @@ pub fn check() -> Outcome {
         wrong.push("cargo metadata names no package".to_owned());
     }
     if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n       ")) }
+}
+
+/// Whether a manifest lies in the core, and its dependency's folder among the features. No table allows that, even for tests.
+fn is_core_on_feature(manifest: &str, dependency: &str) -> bool {
+    manifest.contains("/crates/core/") && dependency.contains("/crates/features/")
 }
 
 /// The rules that the table itself must keep: no port reaches another, however indirectly, and the host names no port or feature.
@@ -361,6 +371,13 @@ mod tests {
             "{faults:?}"
         );
         assert_eq!(faults.len(), 2);
+    }
+
+    #[test]
+    fn only_an_edge_from_the_core_to_a_feature_is_refused_by_folder() {
+        let (core, feature) = ("/w/crates/core/node/", "/w/crates/features/backup/logic/");
+        let edges = [(core, feature), (feature, core), (core, core)];
+        assert_eq!(edges.map(|(from, to)| is_core_on_feature(from, to)), [true, false, false]);
     }
 
     #[test]

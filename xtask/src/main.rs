@@ -30,6 +30,7 @@ mod setup;
 mod shell;
 mod sources;
 mod test;
+mod type_sizes;
 mod workflows;
 
 use clap::{Parser, Subcommand};

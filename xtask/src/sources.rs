@@ -136,7 +136,7 @@ fn findings(text: &str, forbidden: &[(&str, &str)]) -> Vec<(usize, String)> {
     found
 }
 
-fn is_test_file(file: &Path) -> bool {
+pub fn is_test_file(file: &Path) -> bool {
     let is_test = |part: &std::ffi::OsStr| part == "tests.rs" || part == "tests" || part == "testing.rs";
     file.components().any(|part| is_test(part.as_os_str()))
 }

@@ -3,7 +3,7 @@
 use super::runners;
 use crate::setup::Need::{self, *};
 use crate::shell::Outcome;
-use crate::{architecture, lints, modules, mutants, pgo, portability, sources, workflows};
+use crate::{architecture, lints, modules, mutants, pgo, portability, sources, type_sizes, workflows};
 use Body::{Cases, Check, Nemesis as Faults, Python as Py};
 
 /// When a part runs without being named.
@@ -96,8 +96,8 @@ pub const ALIASES: &[(&str, &str)] = &[
 #[rustfmt::skip]
 pub const PARTS: &[Part] = &[
     gate("format", Check(&[lints::format]), &[], "rustfmt"),
-    gate("architecture", Check(&[architecture::check, architecture::check_features, modules::check, sources::check, mutants::check]), &[],
-        "edges between crates and modules, no I/O in the core, mutants still apply"),
+    gate("architecture", Check(&[architecture::check, architecture::check_features, modules::check, sources::check, type_sizes::check, mutants::check]), &[],
+        "edges between crates and modules, no I/O in the core, sizes of types, mutants still apply"),
     gate("ruff", Check(&[lints::ruff, lints::ruff_format]), &[Ruff], "lints and format of Python files"),
     gate("mypy", Check(&[lints::python_types]), &[Ruff], "types of the Python example and of the manual's tools"),
     gate("console-lint", Check(&[lints::console_types, lints::console_lints, lints::console_format]), &[WebTools],

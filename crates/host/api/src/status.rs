@@ -154,6 +154,9 @@ pub struct ShardStatus {
     /// The name of its site, in an available namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
+    /// What requests wait for at the answering node's replica, if any wait.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<String>,
 }
 
 impl ShardStatus {

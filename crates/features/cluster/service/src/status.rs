@@ -44,6 +44,7 @@ pub fn status(node: &Node) -> Status {
             commit: s.committed(),
             hosted: Some(s.local.is_some()),
             site: map.site(s.namespace).map(|site| site.name.clone()),
+            waits_for: s.wait_reason().map(|reason| reason.to_string()),
         })
     });
     let (unready, port_errors) = (unready_reasons(node), node.meters.port_errors.lock().clone());
