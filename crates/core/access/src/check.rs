@@ -3,7 +3,7 @@
 use crate::selector::{Selector, Use};
 use crate::user::User;
 use bytes::Bytes;
-use command::{Flag, Group, InvalidKeys, KeyFlag, KeyUse, Spec};
+use command::{ChannelKind, Channels, Flag, Group, InvalidKeys, KeyFlag, KeyUse, Spec, Trait};
 use smallvec::SmallVec;
 use stdx::escape;
 
@@ -89,7 +89,7 @@ impl Selector {
         if !spec.flags.has(Flag::NoAuth) && !self.commands.allow(spec, words) {
             return Err(Denied::Command);
         }
-        if !self.keys.is_all() && spec.name == "sync" && !self.reads_all_keys() {
+        if !self.keys.is_all() && spec.has(Trait::ExportsAllKeys) && !self.reads_all_keys() {
             return Err(Denied::AllKeys);
         }
         if !self.keys.is_all() && spec.has_keys() {
@@ -99,7 +99,7 @@ impl Selector {
                 Err(InvalidKeys) if spec.group == Group::Scripting => {}
                 Err(InvalidKeys) => return Err(Denied::Key(1.min(words.len() - 1))),
             }
-            if matches!(spec.name, "sort" | "sort_ro") && !self.reads_all_keys() {
+            if spec.has(Trait::KeysByPattern) && !self.reads_all_keys() {
                 other_keys_of_sort(words).map_or(Ok(()), |option| Err(Denied::Sort(option)))?;
             }
         }
@@ -125,11 +125,10 @@ fn wanted(flags: &[KeyFlag]) -> Use {
 
 /// The words that are channels, and whether they are patterns of them. To unsubscribe is always allowed.
 fn channels(spec: &Spec, words: &[Bytes]) -> (std::ops::Range<usize>, bool) {
-    match spec.name {
-        "publish" | "spublish" => (1..words.len().min(2), false),
-        "subscribe" | "ssubscribe" => (1..words.len(), false),
-        "psubscribe" => (1..words.len(), true),
-        _ => (0..0, false),
+    match spec.channels {
+        Channels::Publish(_) => (1..words.len().min(2), false),
+        Channels::Subscribe(kind) => (1..words.len(), kind == ChannelKind::Pattern),
+        Channels::Unsubscribe(_) | Channels::None => (0..0, false),
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::control::Control;
 use access::User;
 use bytes::Bytes;
-use command::{Command, Coordinate, Flag, Forwarding, Group, Scope, SessionId, SlotRange, slot_of};
+use command::{Command, Coordinate, Flag, Forwarding, Group, Scope, SessionId, SlotRange, Trait, slot_of};
 use std::sync::Arc;
 use stdx::ShardId;
 
@@ -105,20 +105,6 @@ pub enum Freshness {
     Any,
 }
 
-/// Writes that read whole collections, whatever their size.
-const BULK_WRITES: [&str; 10] = [
-    "bitop",
-    "copy",
-    "sdiffstore",
-    "sinterstore",
-    "sort",
-    "sunionstore",
-    "zdiffstore",
-    "zinterstore",
-    "zrangestore",
-    "zunionstore",
-];
-
 /// One atomic step on one shard.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Work {
@@ -201,7 +187,7 @@ impl Work {
     pub fn may_take_long(&self) -> bool {
         let is_long = |command: &Command| {
             let spec = command.spec;
-            spec.group == Group::Scripting || (spec.group != Group::String && BULK_WRITES.contains(&spec.name))
+            spec.group == Group::Scripting || spec.has(Trait::BulkWrite)
         };
         let is_slow_read = |command: &Command| command.spec.is_readonly() && !command.spec.flags.has(Flag::Fast);
         match self {

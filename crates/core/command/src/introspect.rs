@@ -24,7 +24,7 @@ pub fn reply(command: &Command) -> Option<Reply> {
         "command|list" => command_list(&args[2..]),
         "command|getkeys" => command_get_keys(&args[2..], false),
         "command|getkeysandflags" => command_get_keys(&args[2..], true),
-        name if name.ends_with("|help") => help(command.spec),
+        _ if command.spec.has(crate::Trait::Help) => help(command.spec),
         _ => return None,
     })
 }

@@ -4,7 +4,7 @@
 //! ```text
 //! words ─ Command::parse ─▶ Command { spec, args } ─▶ … ─▶ Reply
 //!               │
-//!         table: a row (`Spec`) for every command: arity, flags, keys, words about it
+//!         table: a row (`Spec`) for every command: arity, flags, keys, traits, where it runs, words about it
 //!               └─ introspect: COMMAND, COMMAND INFO / DOCS / GETKEYS / LIST, HELP
 //! ```
 //!
@@ -54,6 +54,7 @@ pub use table::{
     Arity, Begin, COMMAND_COUNT, Categories, Category, CommandId, Find, Flag, Flags, Group, KeyFlag, KeyRange, KeySpec,
     Spec, lookup, specs,
 };
+pub use table::{Asks, ChannelKind, Channels, Combine, ServedBy, Trait};
 
 use bytes::Bytes;
 

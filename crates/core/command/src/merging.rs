@@ -1,6 +1,6 @@
 //! Which commands an available namespace serves. Its sites write concurrently, so every write needs a rule for merging.
 
-use crate::{Command, Flag, Group, Reply, Spec};
+use crate::{Command, Group, Reply};
 
 /// Limit on a value, field or member in an available namespace, in bytes. One message holds the concurrent values of all sites.
 pub const MERGED_VALUE_BYTES_MAX: usize = 8 << 20;
@@ -18,32 +18,23 @@ pub enum Merging {
     Refused(&'static str),
 }
 
-const QUEUES: &str = "lists and streams cannot merge, since two sites would hand out one element";
-const EDITS: &str = "concurrent edits inside a string cannot merge";
-const FIELD_TTLS: &str = "the TTLs of fields cannot merge";
 const CONDITIONS: &str =
     "a condition or pop, such as NX, would have a winner in each site; `--conditions site` allows that";
 
 const CONDITION_WORDS: [&str; 9] = ["nx", "xx", "gt", "lt", "get", "ifeq", "ifne", "ifdeq", "ifdne"];
 
-impl Spec {
-    /// How the command behaves in an available namespace.
-    #[must_use]
-    pub fn merging(&self) -> Merging {
-        match (self.group, self.name) {
-            (Group::Transactions, "watch") => Merging::Conditional,
-            _ if !self.flags.has(Flag::Write) => Merging::Merges,
-            (Group::List | Group::Stream, _) => Merging::Refused(QUEUES),
-            (Group::Bitmap | Group::HyperLogLog, _) | (_, "append" | "setrange") => Merging::Refused(EDITS),
-            (_, "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" | "hpersist" | "hgetex" | "hsetex") => {
-                Merging::Refused(FIELD_TTLS)
-            }
-            (_, "move" | "swapdb") => Merging::Refused("moves between databases cannot merge"),
-            (_, "setnx" | "msetnx" | "hsetnx" | "renamenx" | "getset" | "getdel" | "hgetdel" | "delifeq")
-            | (_, "spop" | "smove" | "zpopmin" | "zpopmax" | "zmpop") => Merging::Conditional,
-            (_, "set" | "expire" | "pexpire" | "expireat" | "pexpireat") => Merging::ConditionalFrom(3),
-            (_, "delex" | "zadd" | "zincrby" | "geoadd" | "msetex") => Merging::ConditionalFrom(2),
-            _ => Merging::Merges,
+impl Merging {
+    pub(crate) const QUEUES: Merging = Merging::Refused("lists and streams cannot merge, since two sites would hand out one element");
+    pub(crate) const EDITS: Merging = Merging::Refused("concurrent edits inside a string cannot merge");
+    pub(crate) const FIELD_TTLS: Merging = Merging::Refused("the TTLs of fields cannot merge");
+    pub(crate) const MOVES: Merging = Merging::Refused("moves between databases cannot merge");
+
+    /// The rule of a write whose row names this one. Some groups have no write that merges.
+    pub(crate) const fn of_write_in(self, group: Group) -> Merging {
+        match group {
+            Group::List | Group::Stream => Merging::QUEUES,
+            Group::Bitmap | Group::HyperLogLog => Merging::EDITS,
+            _ => self,
         }
     }
 }
@@ -54,7 +45,7 @@ impl Command {
     /// # Errors
     /// The reply to send instead.
     pub fn check_merges(&self, allows_conditions: bool) -> Result<(), Reply> {
-        let why = match self.spec.merging() {
+        let why = match self.spec.merging {
             Merging::Refused(why) => why,
             _ if self.may_wait() => "blocking commands would serve one element in each site",
             Merging::Conditional if !allows_conditions => CONDITIONS,

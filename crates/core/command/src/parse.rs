@@ -72,11 +72,9 @@ impl Command {
 
     /// The words among which its patterns and channels are. Cursors, counts and types are no longer than those.
     fn patterns(&self) -> &[Bytes] {
-        match self.spec.name {
-            "publish" | "spublish" => &self.args[1..2],
-            "hscan" | "sscan" | "zscan" => &self.args[2..],
-            "scan" | "keys" => &self.args[1..],
-            "config|get" | "command|list" | "function|list" => &self.args[2..],
+        match self.spec.patterns_from {
+            Some(first) => &self.args[first.into()..],
+            _ if self.spec.channels.publishes() => &self.args[1..2],
             _ if self.spec.group == Group::PubSub => &self.args[1..],
             _ => &[],
         }

@@ -1,6 +1,6 @@
 //! Who a request is from, and which slots it is about.
 
-use crate::{Command, Slot, SlotRange, slot_of};
+use crate::{Command, Slot, SlotRange, Trait, slot_of};
 use stdx::NodeId;
 
 /// Who asks: the node that holds the connection, and the connection's number there. The watches that a shard's leader
@@ -34,16 +34,10 @@ impl Command {
             return Scope::Slot(slot_of(key));
         }
         let number = |at: usize| std::str::from_utf8(self.args.get(at)?).ok()?.parse().ok();
-        match self.spec.name {
-            "cluster|countkeysinslot" | "cluster|getkeysinslot" => {
-                number(2).map_or(Scope::Nothing, |n| Scope::Slot(Slot(n)))
-            }
-            "dbsize" | "flushall" | "flushdb" | "keys" | "randomkey" | "scan" => Scope::Everything,
-            // What every shard is to know.
-            "config|set" | "script|load" | "script|exists" | "script|flush" => Scope::Everything,
-            name if name.starts_with("function|") => Scope::Everything,
-            // Among them scripts that were given no keys: they may use none.
-            _ => Scope::Nothing,
+        if self.spec.has(Trait::SlotArgument) {
+            return number(2).map_or(Scope::Nothing, |n| Scope::Slot(Slot(n)));
         }
+        // A script that was given no keys may use none.
+        if self.spec.has(Trait::EveryShard) { Scope::Everything } else { Scope::Nothing }
     }
 }

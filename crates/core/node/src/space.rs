@@ -3,7 +3,7 @@
 //! Each kind of request stops at its own watermark, so nothing that can grow takes the space that removals need.
 
 use cluster::{AdminCommand, Control, Handoff, RestoreStep, Work};
-use command::{Command, Coordinate, Flag};
+use command::{Command, Coordinate, Flag, Trait};
 
 /// An entry is on the disk twice for a while: in the log and in a table.
 const COPIES: u64 = 2;
@@ -66,18 +66,6 @@ impl Space {
     }
 }
 
-/// The Redis commands that only remove. `ACL SETUSER` carries all revocations.
-#[rustfmt::skip]
-const REMOVALS: &[&str] = &[
-    "del", "delex", "delifeq", "unlink", "getdel", "flushall", "flushdb",
-    "hdel", "hgetdel", "spop", "srem",
-    "lpop", "rpop", "lmpop", "blpop", "brpop", "blmpop", "lrem", "ltrim",
-    "zpopmin", "zpopmax", "zmpop", "bzpopmin", "bzpopmax", "bzmpop",
-    "zrem", "zremrangebylex", "zremrangebyrank", "zremrangebyscore",
-    "xack", "xackdel", "xdel", "xdelex", "xtrim", "xgroup|delconsumer", "xgroup|destroy",
-    "function|delete", "function|flush", "script|flush", "acl|deluser", "acl|setuser",
-];
-
 impl Claim {
     /// The next stronger claim.
     pub(crate) fn stronger(self) -> Option<Claim> {
@@ -107,7 +95,7 @@ impl Claim {
         let spec = command.spec;
         if spec.flags.has(Flag::DenyOom) {
             if command.is_read_form() { Claim::Removal } else { Claim::Growth }
-        } else if spec.is_readonly() || REMOVALS.contains(&spec.name) || state::serves(command) != Some(true) {
+        } else if spec.is_readonly() || spec.has(Trait::OnlyRemoves) || state::serves(command) != Some(true) {
             Claim::Removal
         } else {
             Claim::Upkeep
@@ -187,9 +175,8 @@ mod tests {
 
     #[test]
     fn every_removal_is_a_command_that_needs_no_space() {
-        for name in REMOVALS {
-            let spec = command::specs().iter().find(|spec| spec.name == *name);
-            assert!(spec.is_some_and(|spec| !spec.flags.has(Flag::DenyOom)), "{name}");
+        for spec in command::specs().iter().filter(|spec| spec.has(Trait::OnlyRemoves)) {
+            assert!(!spec.flags.has(Flag::DenyOom), "{spec:?}");
         }
     }
 }

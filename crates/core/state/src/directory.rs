@@ -7,7 +7,7 @@ use crate::records::{FIRST_FLUSH_KEYSPACE, Kind, directory_key, directory_range}
 use crate::restore::Progress;
 use crate::split;
 use bytes::Bytes;
-use command::{Command, SlotRange};
+use command::{Command, SlotRange, Trait};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
@@ -188,12 +188,7 @@ impl Directory {
     /// The seed of a read. Each read with a random reply gets its own, even if a whole pipeline shares `seed`.
     #[must_use]
     pub fn seed_for(&self, read: &Command, seed: u64) -> u64 {
-        match read.spec.name {
-            "srandmember" | "hrandfield" | "zrandmember" | "randomkey" => {
-                seed ^ self.draws.fetch_add(1, Ordering::Relaxed).reverse_bits()
-            }
-            _ => seed,
-        }
+        if read.spec.has(Trait::RandomReply) { seed ^ self.draws.fetch_add(1, Ordering::Relaxed).reverse_bits() } else { seed }
     }
 
     /// See `Keyspaces::databases`.

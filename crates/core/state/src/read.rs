@@ -7,7 +7,7 @@ use crate::env::{Env, Layout};
 use crate::records::{Name, Type, meta_position};
 use crate::reply::Stop;
 use crate::scripting;
-use command::{Command, Reply};
+use command::{Command, Reply, Trait};
 use stdx::Rng;
 use storage::{EngineError, Miss, ReadGuard, View};
 
@@ -53,7 +53,7 @@ pub fn possible_misses<'a>(
 ) -> impl Iterator<Item = Miss> + use<'a> {
     let keyspace = directory.keyspace(db);
     // Overwriting a string does not read it.
-    let tag = matches!(cmd.spec.name, "set" | "setex" | "psetex" | "mset").then_some(Type::String as u8);
+    let tag = cmd.spec.has(Trait::OverwritesString).then_some(Type::String as u8);
     cmd.keys().filter_map(move |key| view.possible_miss(Name::new(db, keyspace, key).record(), tag))
 }
 

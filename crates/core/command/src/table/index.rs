@@ -125,6 +125,7 @@ const fn join() -> [Spec; COMMAND_COUNT] {
             all[at] = GROUPS[group][row].finish(at as u16);
             if is_subcommand(all[at].name) {
                 all[at].container = Some(CommandId(container as u16));
+                all[at].traits = all[at].traits.union(all[container].traits);
                 all[container].children += 1;
             } else {
                 container = at;

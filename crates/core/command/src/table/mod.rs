@@ -1,9 +1,12 @@
-//! The command table: one row per command, the only place that knows its arity, flags and keys.
+//! The command table: one row per command, the only place that knows its arity, flags and keys, where it runs
+//! (`columns`), and how the rest of Polder must treat it (`traits`). Other code uses a name only to find the handler, or to
+//! read the arguments of that one command.
 //!
 //! The rows are constants, a file for each group; they are joined, numbered and indexed while compiling, so the table
 //! costs nothing at start and a lookup neither allocates nor locks.
 
 mod acl;
+mod columns;
 mod flag;
 mod group;
 mod index;
@@ -11,15 +14,20 @@ mod keyspec;
 mod rows;
 #[cfg(test)]
 mod tests;
+mod traits;
 
 pub use acl::{Categories, Category};
+pub use columns::{Asks, ChannelKind, Channels, Combine, ServedBy};
 pub use flag::{Flag, Flags};
 pub use group::Group;
 pub(crate) use index::find_command;
 pub use index::{COMMAND_COUNT, lookup, specs};
 pub use keyspec::{Begin, Find, KeyFlag, KeyRange, KeySpec};
+pub use traits::Trait;
 
+use crate::Merging;
 use std::fmt;
+use traits::Traits;
 
 /// A command's number: dense from 0 to [`COMMAND_COUNT`], so that a dispatcher can be an array. It is stable only within
 /// one build and is never written down.
@@ -78,6 +86,20 @@ pub struct Spec {
     pub arity: Arity,
     /// What it does and where it may run.
     pub flags: Flags,
+    /// See [`Spec::has`].
+    traits: Traits,
+    /// The component that runs it.
+    pub served_by: ServedBy,
+    /// How the replies of several shards become one.
+    pub combine: Combine,
+    /// What the gateway asks of the other nodes for it.
+    pub asks: Asks,
+    /// What it does with channels.
+    pub channels: Channels,
+    /// How it behaves in an available namespace.
+    pub merging: Merging,
+    /// The first word that may be a glob pattern. Rows of the group `PubSub` need none.
+    pub(crate) patterns_from: Option<u8>,
     /// Whether Polder serves it; parsing any other gives an error.
     pub served: bool,
     /// Where its keys are.
@@ -118,6 +140,13 @@ impl Spec {
             name,
             arity: Arity::of(arity),
             flags: Flags::of(&[]),
+            traits: Traits::of(&[]),
+            served_by: ServedBy::of_group(group),
+            combine: Combine::Succeeded,
+            asks: Asks::Nothing,
+            channels: Channels::None,
+            merging: Merging::Merges,
+            patterns_from: None,
             served: true,
             keys: &[],
             key_range: KeyRange { first: 0, last: 0, step: 0 },
@@ -156,6 +185,42 @@ impl Spec {
 
     const fn flags(mut self, flags: &[Flag]) -> Spec {
         self.flags = Flags::of(flags);
+        self
+    }
+
+    const fn traits(mut self, traits: &[Trait]) -> Spec {
+        self.traits = Traits::of(traits);
+        self
+    }
+
+    /// A component other than the group's own.
+    const fn served_by(mut self, served_by: ServedBy) -> Spec {
+        self.served_by = served_by;
+        self
+    }
+
+    const fn combine(mut self, combine: Combine) -> Spec {
+        self.combine = combine;
+        self
+    }
+
+    const fn asks(mut self, asks: Asks) -> Spec {
+        self.asks = asks;
+        self
+    }
+
+    const fn channels(mut self, channels: Channels) -> Spec {
+        self.channels = channels;
+        self
+    }
+
+    const fn merging(mut self, merging: Merging) -> Spec {
+        self.merging = merging;
+        self
+    }
+
+    const fn patterns_from(mut self, word: u8) -> Spec {
+        self.patterns_from = Some(word);
         self
     }
 
@@ -199,7 +264,21 @@ impl Spec {
             self.flags = self.flags.with(Flag::MovableKeys);
         }
         self.categories = self.categories.implied_by(self.flags);
+        if self.is_write() {
+            self.merging = self.merging.of_write_in(self.group);
+        }
+        if matches!(self.name.as_bytes(), [.., b'|', b'h', b'e', b'l', b'p']) {
+            self.traits = self.traits.union(Traits::of(&[Trait::Help]));
+            self.served_by = ServedBy::Gateway;
+        }
         self
+    }
+
+    /// Whether the row or its container has a trait.
+    #[inline]
+    #[must_use]
+    pub const fn has(&self, wanted: Trait) -> bool {
+        self.traits.has(wanted)
     }
 
     /// Whether it may change data.

@@ -1,3 +1,5 @@
+mod columns;
+
 use super::{Arity, Category, Flag, Group, KeyRange, lookup, specs};
 
 #[test]

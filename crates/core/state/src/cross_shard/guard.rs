@@ -6,18 +6,13 @@ use crate::dispatch::{self, Row};
 use crate::proposal::{Evaluated, LeaderContext, ProposalBuilder};
 use crate::records::Name;
 use crate::reply::Outcome;
-use command::{Command, Group, Slot, SlotRange, slot_of};
+use command::{Command, Group, Slot, SlotRange, Trait, slot_of};
 use storage::EngineError;
 
 /// Whether a command reads or changes all shards of its namespace. So does `SCAN` in a script or in `MULTI`.
 #[must_use]
 pub fn spans_namespace(command: &Command) -> bool {
-    #[rustfmt::skip]
-    const NAMES: [&str; 13] = [
-        "dbsize", "keys", "randomkey", "scan", "flushall", "flushdb", "swapdb", "config|set", "script|flush",
-        "function|delete", "function|flush", "function|load", "function|restore",
-    ];
-    !command.spec.has_keys() && NAMES.contains(&command.spec.name)
+    command.spec.has(Trait::SpansNamespace)
 }
 
 /// Whether a command may use keys that are not among its arguments: scripts, patterns of `SORT`, and dead-letter streams.
@@ -25,9 +20,8 @@ pub fn spans_namespace(command: &Command) -> bool {
 pub fn names_undeclared_keys(command: &Command) -> bool {
     match command.spec.group {
         Group::Scripting => true,
-        Group::Stream => !command.spec.is_readonly() && command.spec.name != "xadd",
-        Group::Generic => matches!(command.spec.name, "sort" | "sort_ro"),
-        _ => false,
+        Group::Stream => !command.spec.is_readonly() && !command.spec.has(Trait::NoDeadLetters),
+        _ => command.spec.has(Trait::KeysByPattern),
     }
 }
 
@@ -35,7 +29,7 @@ pub fn names_undeclared_keys(command: &Command) -> bool {
 #[must_use]
 pub fn is_confined(command: &Command, slots: SlotRange) -> bool {
     !names_undeclared_keys(command)
-        && (!spans_namespace(command) || command.spec.name == "scan")
+        && (!spans_namespace(command) || command.spec.has(Trait::SlotCursor))
         && command.keys().all(|key| slots.contains(slot_of(key)))
 }
 

@@ -3,7 +3,7 @@
 use super::{LockSet, spans_namespace};
 use crate::records::slot_of_record;
 use bytes::Bytes;
-use command::{Command, SlotRange, slot_of};
+use command::{Command, SlotRange, Trait, slot_of};
 use prost::Message;
 
 /// A key in a database.
@@ -84,7 +84,7 @@ impl Needs {
     pub fn declare(&mut self, db: u16, command: &Command) {
         self.keys.extend(command.keys().map(|key| Key { db: db.into(), name: key.clone() }));
         self.is_whole |= spans_namespace(command);
-        self.has_values |= !matches!(command.spec.name, "del" | "unlink" | "exists" | "mset" | "msetnx");
+        self.has_values |= !command.spec.has(Trait::IgnoresValues);
     }
 
     /// Whether nothing is needed.

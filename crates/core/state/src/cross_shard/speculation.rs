@@ -10,7 +10,7 @@ use crate::dispatch::{self, Row};
 use crate::parse::is;
 use crate::reply::{Outcome, Stop};
 use bytes::Bytes;
-use command::{Command, Reply};
+use command::{Command, Reply, Trait};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::EngineError;
@@ -144,7 +144,7 @@ pub(super) fn run_command(speculation: &Speculation, ctx: &mut Ctx<'_>, row: &Ro
     {
         return Err(missed().into());
     }
-    let is_by_digest = matches!(row.name, "evalsha" | "evalsha_ro" | "script|exists");
+    let is_by_digest = command.spec.has(Trait::ScriptByDigest);
     speculation.searches_scripts.set(is_by_digest && !speculation.has_flushed_scripts.get());
     let misses = speculation.missed.borrow().len();
     let reply = run_or_undo(speculation, ctx, row, command)?;
@@ -175,13 +175,13 @@ fn run_on_namespace(speculation: &Speculation, ctx: &mut Ctx<'_>, row: &Row, com
     speculation.require_whole()?;
     let writes_before = ctx.txn()?.draft.writes;
     // Settings have no effect within a run, and the gateway has validated them.
-    let reply = if row.name == "config|set" { Reply::OK } else { dispatch::run_row(ctx, row, command)? };
-    if row.name == "script|flush" {
+    let reply = if command.spec.has(Trait::Configures) { Reply::OK } else { dispatch::run_row(ctx, row, command)? };
+    if command.spec.has(Trait::FlushesScripts) {
         speculation.has_flushed_scripts.set(true);
     }
-    let is_empty_flush = row.name.starts_with("flush") && ctx.txn()?.draft.writes == writes_before;
+    let is_empty_flush = command.spec.has(Trait::FlushesKeys) && ctx.txn()?.draft.writes == writes_before;
     // Libraries are sent as records, because compiling them again could fail.
-    if row.writes && !is_empty_flush && !row.name.starts_with("function|") {
+    if row.writes && !is_empty_flush && !command.spec.has(Trait::Libraries) {
         Operation::record(ctx, command)?;
     }
     Ok(reply)

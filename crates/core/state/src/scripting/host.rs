@@ -10,7 +10,7 @@ use crate::parse::is;
 use crate::reply::{Outcome, Stop};
 use crate::stats::{DataStats, ExpiryCount};
 use access::User;
-use command::{Args, Command, Flag, Reply, Slot, introspect, named, slot_of};
+use command::{Args, ChannelKind, Channels, Command, Flag, Reply, Slot, Trait, introspect, named, slot_of};
 use script::{Halt, Host};
 use std::sync::Arc;
 use storage::EngineError;
@@ -116,7 +116,7 @@ impl Caller<'_, '_> {
                 "ERR a script in a sharded namespace sees only one shard; send commands on all keys directly, or use a pattern with the hash tag of the script's keys",
             ));
         }
-        let channel = (command.name() == "spublish").then(|| &command.args[1]);
+        let channel = (command.spec.channels == Channels::Publish(ChannelKind::Shard)).then(|| &command.args[1]);
         for key in command.keys().chain(channel) {
             match self.slot {
                 Some(slot) if slot == slot_of(key) => {}
@@ -134,12 +134,12 @@ impl Caller<'_, '_> {
     /// Whether a command without keys concerns nothing outside the script's slot.
     fn sees_all_keys_of(&self, command: &Command) -> bool {
         let pattern = match command.name() {
-            "flushall" | "flushdb" | "dbsize" => None,
+            _ if !command.spec.has(Trait::CoversAllKeys) => return true,
             "keys" => command.args.get(1),
             "scan" => {
                 command.args[2..].chunks_exact(2).rfind(|option| is(&option[0], "match")).map(|option| &option[1])
             }
-            _ => return true,
+            _ => None,
         };
         pattern.and_then(|pattern| slot_of_pattern(pattern)).is_some_and(|slot| Some(slot) == self.slot)
     }

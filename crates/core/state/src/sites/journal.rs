@@ -11,7 +11,7 @@ use crate::records::{Name, Record, Type};
 use crate::reply::{Outcome, Stop, fail};
 use crate::strings::Value;
 use bytes::Bytes;
-use command::{Command, Group, MERGED_VALUE_BYTES_MAX, slot_of};
+use command::{Command, Group, MERGED_VALUE_BYTES_MAX, Trait, slot_of};
 use crdt::{Amount, Dot};
 
 const TOO_LARGE: &str = "NOMERGE an available namespace holds values, fields and members of at most 8 MiB";
@@ -126,7 +126,7 @@ impl Journal {
 
 /// Evaluates a command that may write.
 pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcome {
-    let (progress, setting) = (&ctx.txn()?.site().progress, settings::changed_by(row.name));
+    let (progress, setting) = (&ctx.txn()?.site().progress, settings::changed_by(cmd.spec));
     // A script's commands come here one by one.
     if row.led && setting.is_none() {
         return dispatch::run_row(ctx, row, cmd);
@@ -136,7 +136,7 @@ pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcom
     }
     cmd.check_merges(progress.membership.allows_conditions).map_err(Stop::Reply)?;
     let names_its_cells = matches!(cmd.spec.group, Group::String | Group::Hash)
-        || matches!(row.name, "del" | "unlink" | "expire" | "pexpire" | "sadd" | "srem" | "zadd" | "zincrby" | "zrem");
+        || cmd.spec.has(Trait::NamesItsCells);
     let is_guarded = !names_its_cells || cmd.size_bytes() > SMALL_COMMAND_BYTES;
     if is_guarded {
         ctx.txn()?.save();

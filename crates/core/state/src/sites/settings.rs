@@ -10,7 +10,7 @@ use crate::records::{Kind, System, system_key};
 use crate::reply::Outcome;
 use crate::txn::decode_number;
 use bytes::Bytes;
-use command::SlotRange;
+use command::{SlotRange, Spec, Trait};
 use crdt::SiteId;
 use prost::Message;
 
@@ -40,8 +40,8 @@ pub(super) struct Setting {
 }
 
 /// The setting that a command changes.
-pub(super) fn changed_by(command: &str) -> Option<u8> {
-    command.starts_with("function|").then_some(FUNCTIONS).or((command == "config|set").then_some(CONFIG))
+pub(super) fn changed_by(spec: &Spec) -> Option<u8> {
+    spec.has(Trait::Libraries).then_some(FUNCTIONS).or(spec.has(Trait::Configures).then_some(CONFIG))
 }
 
 fn stamp(ctx: &Ctx<'_>, which: u8) -> Outcome<Stamp> {

@@ -3,34 +3,13 @@
 use super::{decode, invalid};
 use api::{Argument, COMMANDS_MAX, Error};
 use bytes::Bytes;
-use command::{Args, Command, Fault, Group, Reply, Retry};
+use command::{Args, Command, Fault, Group, Reply, Retry, Trait};
 use std::time::Duration;
 
 /// The longest that the commands of one request may block together. It leaves time within the limit of a batch.
 const BLOCKING_MAX: Duration = Duration::from_secs(20);
 /// A fraction with more significant digits may not survive its way through binary floating point.
 const FRACTION_DIGITS_MAX: usize = f64::DIGITS as usize;
-
-/// Commands that change nothing, although they lack the flag `readonly`. Some of their replies must not be stored.
-const UNFLAGGED_READS: &[&str] = &[
-    "acl|cat",
-    "acl|genpass",
-    "acl|getuser",
-    "acl|list",
-    "acl|users",
-    "acl|whoami",
-    "client|id",
-    "client|info",
-    "client|list",
-    "config|get",
-    "echo",
-    "info",
-    "lastsave",
-    "ping",
-    "polder|site",
-    "script|exists",
-    "time",
-];
 
 /// Commands that may be sent over HTTP.
 pub struct Commands {
@@ -127,30 +106,23 @@ fn is_unwritten(line: &str) -> bool {
 }
 
 fn may_have_effect(command: &Command) -> bool {
-    let name = command.spec.name;
-    !(command.spec.is_readonly()
-        || UNFLAGGED_READS.contains(&name)
-        || name.starts_with("command")
-        || name.ends_with("|help"))
+    let spec = command.spec;
+    !(spec.is_readonly() || spec.has(Trait::ChangesNothing) || spec.has(Trait::Help))
 }
 
 fn needs_connection(command: &Command) -> bool {
     let spec = command.spec;
-    match spec.name {
-        name if name.ends_with("|help") => false,
-        "ping" | "echo" | "client|list" | "client|info" | "client|id" | "client|kill" | "client|unblock" => false,
-        "client|pause" | "client|unpause" | "polder|site" => false,
-        "monitor" | "sync" | "psync" | "replconf" | "wait" | "waitaof" | "asking" | "readonly" | "readwrite" => true,
-        name => name.ends_with("subscribe") || matches!(spec.group, Group::Connection | Group::Transactions),
-    }
+    let is_about_connection = matches!(spec.group, Group::Connection | Group::Transactions);
+    !(spec.has(Trait::Help) || spec.has(Trait::NeedsNoConnection))
+        && (is_about_connection || spec.has(Trait::NeedsConnection) || spec.channels.changes_subscriptions())
 }
 
 /// How long a blocking command may wait; `None` if for ever, or if its timeout is invalid.
 fn timeout(command: &Command) -> Option<Duration> {
     let number = |word: &[u8]| str::from_utf8(word).ok()?.parse::<f64>().ok();
-    let seconds = match command.spec.name {
-        "xread" | "xreadgroup" => number(block_option(&command.args)?)? / 1000.0,
-        "blmpop" | "bzmpop" => number(command.args.get(1)?)?,
+    let seconds = match command.spec.group {
+        Group::Stream => number(block_option(&command.args)?)? / 1000.0,
+        _ if command.spec.has(Trait::TimeoutFirst) => number(command.args.get(1)?)?,
         _ => number(command.args.last()?)?,
     };
     Duration::try_from_secs_f64(seconds).ok().filter(|timeout| *timeout >= Duration::from_millis(1))

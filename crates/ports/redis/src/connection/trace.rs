@@ -62,7 +62,7 @@ impl Connection {
         let outcome = self.state.command(args, Context { gateway: &self.node.gateway, table: &self.table, now, wall });
 
         let is_resubmitted = outcome.action.is_postponed();
-        let sets_context = spec.is_some_and(|spec| spec.name == "polder|trace");
+        let sets_context = spec.is_some_and(|spec| spec.has(command::Trait::SetsTraceContext));
         // The context of a transaction is kept for its `EXEC`.
         if is_resubmitted || sets_context || self.state.is_in_transaction() {
             return self.carry_out(outcome, None, now, wall);

@@ -1,6 +1,7 @@
 //! Commands of the Redis Cluster protocol.
 
 use crate::table::Spec;
+use crate::table::traits::Trait::{NeedsConnection, SlotArgument};
 use crate::table::acl::Category;
 use crate::table::flag::Flag::{Admin, Fast, Loading, NoAsyncLoading, NoScript, Stale};
 use crate::table::group::Group::Cluster;
@@ -9,7 +10,8 @@ use crate::table::group::Group::Cluster;
 pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("asking", Cluster, 1, "3.0.0")
         .doc("O(1)", "Lets the next command pass to a slot that is being imported; accepted, and never needed here.")
-        .flags(&[Fast]).acl(&[Category::Connection]),
+        .flags(&[Fast]).acl(&[Category::Connection])
+        .traits(&[NeedsConnection]),
     Spec::new("cluster", Cluster, -2, "3.0.0")
         .doc("Depends on the subcommand.", "Commands about the cluster as its clients see it."),
     Spec::planned("cluster|addslots", Cluster, -3, "3.0.0").flags(&[Admin, Stale, NoAsyncLoading]),
@@ -19,14 +21,16 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::planned("cluster|count-failure-reports", Cluster, 3, "3.0.0").flags(&[Admin, Stale])
         .tips(&["nondeterministic_output"]),
     Spec::new("cluster|countkeysinslot", Cluster, 3, "3.0.0").doc("O(1)", "How many keys a slot holds.")
-        .syntax("slot").flags(&[Stale]),
+        .syntax("slot").flags(&[Stale])
+        .traits(&[SlotArgument]),
     Spec::planned("cluster|delslots", Cluster, -3, "3.0.0").flags(&[Admin, Stale, NoAsyncLoading]),
     Spec::planned("cluster|delslotsrange", Cluster, -4, "7.0.0").flags(&[Admin, Stale, NoAsyncLoading]),
     Spec::planned("cluster|failover", Cluster, -2, "3.0.0").flags(&[Admin, Stale, NoAsyncLoading]),
     Spec::planned("cluster|flushslots", Cluster, 2, "3.0.0").flags(&[Admin, Stale, NoAsyncLoading]),
     Spec::planned("cluster|forget", Cluster, 3, "3.0.0").flags(&[Admin, Stale, NoAsyncLoading]),
     Spec::new("cluster|getkeysinslot", Cluster, 4, "3.0.0").doc("O(N), N keys asked for.", "Keys of a slot.")
-        .syntax("slot count").flags(&[Stale]).tips(&["nondeterministic_output"]),
+        .syntax("slot count").flags(&[Stale]).tips(&["nondeterministic_output"])
+        .traits(&[SlotArgument]),
     Spec::new("cluster|help", Cluster, 2, "5.0.0").doc("O(1)", "Lists the subcommands.")
         .flags(&[Loading, Stale]),
     Spec::new("cluster|info", Cluster, 2, "3.0.0").doc("O(1)", "The health and size of the cluster.")
@@ -56,7 +60,9 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("cluster|slots", Cluster, 2, "3.0.0").doc("O(N), N slot ranges.", "Which nodes serve which slot ranges.")
         .flags(&[Loading, Stale]).tips(&["nondeterministic_output"]).deprecated("7.0.0", "CLUSTER SHARDS"),
     Spec::new("readonly", Cluster, 1, "3.0.0").doc("O(1)", "Allows this connection to read from replicas.")
-        .flags(&[Loading, Stale, Fast]).acl(&[Category::Connection]),
+        .flags(&[Loading, Stale, Fast]).acl(&[Category::Connection])
+        .traits(&[NeedsConnection]),
     Spec::new("readwrite", Cluster, 1, "3.0.0").doc("O(1)", "Turns READONLY off.")
-        .flags(&[Loading, Stale, Fast]).acl(&[Category::Connection]),
+        .flags(&[Loading, Stale, Fast]).acl(&[Category::Connection])
+        .traits(&[NeedsConnection]),
 ];

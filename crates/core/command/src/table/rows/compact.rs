@@ -1,6 +1,8 @@
 //! Bitmaps, HyperLogLog and positions on earth: types kept inside strings and sorted sets.
 
 use crate::table::Spec;
+use crate::merging::Merging;
+use crate::table::traits::Trait::{BulkWrite};
 use crate::table::flag::Flag::{Admin, DenyOom, Fast, MayReplicate, Readonly, Write};
 use crate::table::group::Group::{Bitmap, Geo, HyperLogLog};
 use crate::table::keyspec::KeyFlag::{Access, Insert, Ow, Ro, Rw, Update, VariableFlags};
@@ -18,7 +20,8 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("key [GET type offset [GET type offset ...]]").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro, Access])]),
     Spec::new("bitop", Bitmap, -4, "2.6.0").doc("O(N), N bytes of all strings.", "Combines the bits of strings and stores the result.")
         .syntax("<AND | OR | XOR | NOT> destkey key [key ...]").flags(&[Write, DenyOom])
-        .keys(&[at(2, &[Ow, Update]), span(3, -1, 1, &[Ro, Access])]),
+        .keys(&[at(2, &[Ow, Update]), span(3, -1, 1, &[Ro, Access])])
+        .traits(&[BulkWrite]),
     Spec::new("bitpos", Bitmap, -3, "2.8.7").doc("O(N), N bytes of the range.", "The first bit of a string that is set, or that is clear.")
         .syntax("key bit [start [end [BYTE | BIT]]]").flags(&[Readonly]).keys(&[at(1, &[Ro, Access])]),
     Spec::new("getbit", Bitmap, 3, "2.2.0").doc("O(1)", "A bit of a string.")
@@ -36,7 +39,8 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .keys(&[at(1, &[Rw, Access, Insert]), span(2, -1, 1, &[Ro, Access])]),
     Spec::planned("pfselftest", HyperLogLog, 1, "2.8.9").flags(&[Admin]),
     Spec::new("geoadd", Geo, -5, "3.2.0").doc("O(N*log(M)), N members, M members of the set.", "Adds members with their positions on earth.")
-        .syntax("key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]").flags(&[Write, DenyOom]).keys(&[at(1, &[Rw, Update])]),
+        .syntax("key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]").flags(&[Write, DenyOom]).keys(&[at(1, &[Rw, Update])])
+        .merging(Merging::ConditionalFrom(2)),
     Spec::new("geodist", Geo, -4, "3.2.0").doc("O(1)", "The distance between two members.")
         .syntax("key member1 member2 [M | KM | FT | MI]").flags(&[Readonly]).keys(&[at(1, &[Ro, Access])]),
     Spec::new("geohash", Geo, -2, "3.2.0").doc("O(N), N members.", "The positions of members as geohashes.")
