@@ -1,14 +1,15 @@
 //! The state that all connections of a node share, and the context of one command.
 
-use super::clients::Clients;
-use super::namespaces::Namespaces;
-use super::observe::{HotSpots, LatencyEvents, Monitors, RequestMetrics, Stats};
-use super::settings::Settings;
 use crate::audit::{AuditSettings, Auditor};
-use crate::info::ExpiryCounts;
-use crate::peers::PeerLinks;
-use crate::pubsub::Hub;
-use crate::tracking::{PushContext, Tracker};
+use crate::metrics::{HotSpots, RequestMetrics};
+use crate::redis::clients::Clients;
+use crate::redis::info::ExpiryCounts;
+use crate::redis::namespaces::Namespaces;
+use crate::redis::observe::{LatencyEvents, Monitors, Stats};
+use crate::redis::peers::PeerLinks;
+use crate::redis::pubsub::Hub;
+use crate::redis::settings::Settings;
+use crate::redis::tracking::{PushContext, Tracker};
 use access::Users;
 use cluster::{Layout, NamespaceId, Publication, slot_of};
 use node::{KnownUsers, MemoryBudget, RouteTable};

@@ -9,7 +9,7 @@ pub use grants::{INTERNAL_NAMESPACES, grants, may_use};
 
 use crate::consistency::{BadToken, FutureToken, LastRead, Position, Ticket};
 use crate::context::Context;
-use crate::pipeline::RequestPath;
+use crate::routing::RequestPath;
 use cluster::{Consistency, Freshness, NamespaceId, Principal, Request, Work};
 use command::{Coordinate, Fault, Reply, SessionId};
 use node::{Read, RouteTable, SnapshotRead};
@@ -57,9 +57,9 @@ pub fn route(shard: ShardId, work: Coordinate, freshness: Freshness, cx: Context
     })
 }
 
-/// The session of one connection to the etcd port: its position in each etcd namespace that it has used.
+/// The consistency positions of one connection to the etcd port: its position in each etcd namespace that it has used.
 #[derive(Debug, Default)]
-pub struct Session(BTreeMap<ShardId, Position>);
+pub struct Positions(BTreeMap<ShardId, Position>);
 
 fn namespace(table: &RouteTable, shard: ShardId) -> NamespaceId {
     table.map.namespace_of(shard).unwrap_or_default()
@@ -71,7 +71,7 @@ pub fn default_level(table: &RouteTable, shard: ShardId) -> Consistency {
     table.map.namespaces.get(&namespace(table, shard)).and_then(|record| record.consistency).unwrap_or_default()
 }
 
-impl Session {
+impl Positions {
     fn position(&mut self, table: &RouteTable, shard: ShardId) -> &mut Position {
         let position = self.0.entry(shard).or_default();
         position.follow(table.map.namespaces.get(&namespace(table, shard)).map_or(0, |record| record.generation));

@@ -1,67 +1,36 @@
-//! The gateway: every request of every port passes here before it is read locally or sent to a shard.
+//! The gateway: turns a client's request into a local read or a request to a shard.
 //!
 //! ```text
-//!   Redis command ─▶ ConnectionState::command ─┐ authenticate, choose    ┌─ answered here
-//!   etcd request ──▶ etcd::route ──────────────┼─ the namespace and the ─┼─ node::read, from the local replica
-//!   admin command ─▶ Gateway::control ─────────┘ level, authorise        └─ a Request for a worker or the dispatcher
+//!   Redis command ─▶ redis::ConnectionState::command ─┐   ┌─ answered here (Redis only)
+//!   etcd request ──▶ etcd::route ─────────────────────┼───┼─ node::read, from the local replica
+//!   admin command ─▶ Gateway::control ────────────────┘   └─ a Request for a worker or the dispatcher
 //! ```
 //!
-//! [`Pipeline`] keeps a Redis connection's replies in the order of its commands. A read is served locally only while
-//! the connection has no request in flight to its shard, so that it sees the connection's pipelined writes.
+//! Most of the crate is [`redis`], because a Redis connection has state, and commands that need no shard. [`etcd`] only
+//! routes. The other modules serve all ports: [`consistency`] levels and tokens, the queue of [`audit`] events, and request
+//! metrics. [`Gateway`] holds what a node's connections share, the Redis registries among it.
 //!
-//! Invariants: no clock, thread or I/O. A connection sees nothing of another namespace. A connection to a namespace of
-//! one shard is never redirected.
+//! Invariant: no clock, thread or I/O.
 //!
-//! Not here: sockets and codecs (`port-*`, `protocol`), evaluating commands (`state`), replication (`node`).
+//! Not here: sockets and codecs (`port-*`, `protocol`), admitting the requests of other ports than Redis (`host`),
+//! evaluating commands (`state`), replication (`node`).
 
-mod action;
 mod admin;
 pub mod audit;
-mod auth;
-mod clients;
-mod cluster_view;
-mod commands;
-mod connection;
 pub mod consistency;
 mod context;
-mod deferred;
 pub mod etcd;
-mod gather;
-mod grown;
-mod info;
-mod namespaces;
-mod observe;
-mod pause;
-mod peers;
-mod pipeline;
-mod prefetch;
-pub mod pubsub;
-mod route;
-mod scripts;
-mod sentinel;
-mod settings;
-mod sites;
-mod tenant;
-#[cfg(test)]
-mod tests;
-pub mod tracking;
-mod transaction;
-mod versions;
+mod metrics;
+pub mod redis;
+mod routing;
 
-pub use action::{Action, DeferredCommand, Finish, Outcome};
-pub use auth::{LoginAttempt, Review, Verdict};
-pub use clients::{Client, ClientKind, Clients, ConnectionHandle, Filter, Profile};
-pub use commands::ExportRequest;
 pub use context::{Context, Gateway, ProcessInfo, Usage};
-pub use gather::Gather;
-pub use observe::{Call, LatencyEvents, LocalStats, Monitors, Stats};
-pub use observe::{ErrorKind, Protocol, RequestCounts, RequestLabels, RequestMetrics, RequestScope, UNKNOWN_COMMAND};
-pub use observe::{HotRates, HotSpots, SampledKey};
-pub use pause::PausedCommand;
-pub use peers::{PeerLinks, PeerSender};
-pub use pipeline::{Answer, Blocked, Delivered, Pipeline, RequestPath};
-
-pub use connection::{ConnectionState, Port};
-pub use deferred::DeferredEffects;
-pub use settings::{Changed, Settings};
-pub use tenant::{crosses_zones, zone_crossings};
+pub use metrics::{ErrorKind, Protocol, RequestCounts, RequestLabels, RequestMetrics, RequestScope, UNKNOWN_COMMAND};
+pub use metrics::{HotRates, HotSpots, SampledKey};
+pub use redis::{
+    Action, Blocked, Call, Changed, Client, ClientKind, Clients, ConnectionHandle, ConnectionState, DeferredCommand,
+    DeferredEffects, Delivered, ExportRequest, Filter, Finish, Gather, LatencyEvents, LocalStats, LoginAttempt,
+    Monitors, Outcome, PausedCommand, PeerLinks, PeerSender, Pipeline, Port, Profile, Review, Settings, Stats, Verdict,
+    pubsub, tracking,
+};
+pub use routing::{Answer, RequestPath, crosses_zones, zone_crossings};

@@ -24,7 +24,8 @@ const CONDITIONS: &str =
 const CONDITION_WORDS: [&str; 9] = ["nx", "xx", "gt", "lt", "get", "ifeq", "ifne", "ifdeq", "ifdne"];
 
 impl Merging {
-    pub(crate) const QUEUES: Merging = Merging::Refused("lists and streams cannot merge, since two sites would hand out one element");
+    pub(crate) const QUEUES: Merging =
+        Merging::Refused("lists and streams cannot merge, since two sites would hand out one element");
     pub(crate) const EDITS: Merging = Merging::Refused("concurrent edits inside a string cannot merge");
     pub(crate) const FIELD_TTLS: Merging = Merging::Refused("the TTLs of fields cannot merge");
     pub(crate) const MOVES: Merging = Merging::Refused("moves between databases cannot merge");

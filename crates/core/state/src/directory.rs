@@ -188,7 +188,11 @@ impl Directory {
     /// The seed of a read. Each read with a random reply gets its own, even if a whole pipeline shares `seed`.
     #[must_use]
     pub fn seed_for(&self, read: &Command, seed: u64) -> u64 {
-        if read.spec.has(Trait::RandomReply) { seed ^ self.draws.fetch_add(1, Ordering::Relaxed).reverse_bits() } else { seed }
+        if read.spec.has(Trait::RandomReply) {
+            seed ^ self.draws.fetch_add(1, Ordering::Relaxed).reverse_bits()
+        } else {
+            seed
+        }
     }
 
     /// See `Keyspaces::databases`.

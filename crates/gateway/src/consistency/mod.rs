@@ -10,11 +10,9 @@
 //! Invariant: a read may be served at a stronger level than it asked for, and never at a weaker one.
 
 mod position;
-mod redis;
 mod token;
 
 pub use position::{FutureToken, LastRead, Position, Ticket};
-pub(crate) use redis::Reads;
 pub use token::BadToken;
 
 use cluster::{ClusterMap, Consistency, Feature, Freshness};

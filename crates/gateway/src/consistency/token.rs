@@ -52,7 +52,7 @@ impl Position {
     /// Reads a token. Blanks and quotes around it are ignored.
     ///
     /// # Errors
-    /// It is not a token of this cluster and namespace.
+    /// The text is not a token of this cluster and namespace.
     pub fn from_token(token: &[u8], namespace: NamespaceId, key: &[u8]) -> Result<Position, BadToken> {
         let text = std::str::from_utf8(token).map_err(|_| BadToken::Invalid)?.trim().trim_matches(['"', '\'']);
         let bytes =

@@ -12,7 +12,7 @@ use axum::http::{Extensions, HeaderMap, HeaderValue};
 use cluster::Consistency;
 use futures_util::future::BoxFuture;
 use gateway::consistency::{LastRead, check_level};
-use gateway::etcd::Session;
+use gateway::etcd::Positions;
 use host::admission;
 use host::backlog::Backlog;
 use host::net::Stream;
@@ -41,7 +41,7 @@ pub struct Client {
     /// Its unread output, if it has a connection to an etcd port.
     pub backlog: Option<Arc<Backlog>>,
     /// Its consistency session.
-    pub session: Mutex<Session>,
+    pub session: Mutex<Positions>,
     /// What serves the connection after HTTP, once it has become a WebSocket.
     pub upgraded: Mutex<Option<BoxFuture<'static, ()>>>,
 }

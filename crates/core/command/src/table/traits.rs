@@ -6,7 +6,7 @@ use strum::VariantArray;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, VariantArray)]
 #[repr(u8)]
 pub enum Trait {
-    /// Lists the subcommands of its container. Set for each subcommand named `help`.
+    /// Lists the subcommands of the container. Set for each subcommand named `help`.
     Help,
 
     // The connection
@@ -32,6 +32,12 @@ pub enum Trait {
     IgnoresReplyMode,
     /// Not delayed by `CLIENT PAUSE ALL`, so that a client can end the pause.
     IgnoresPause,
+    /// Begins or ends a pause, which the other nodes must learn of.
+    ChangesPause,
+    /// Ends the connection's subscriptions, tracking and monitoring.
+    EndsPushes,
+    /// Selects the database of later commands.
+    SelectsDatabase,
 
     // HTTP
     /// Not served over HTTP, like the groups `Connection` and `Transactions` and subscriptions.

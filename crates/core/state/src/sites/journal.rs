@@ -135,8 +135,7 @@ pub(crate) fn run_command(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcom
         return fail(READ_ONLY);
     }
     cmd.check_merges(progress.membership.allows_conditions).map_err(Stop::Reply)?;
-    let names_its_cells = matches!(cmd.spec.group, Group::String | Group::Hash)
-        || cmd.spec.has(Trait::NamesItsCells);
+    let names_its_cells = matches!(cmd.spec.group, Group::String | Group::Hash) || cmd.spec.has(Trait::NamesItsCells);
     let is_guarded = !names_its_cells || cmd.size_bytes() > SMALL_COMMAND_BYTES;
     if is_guarded {
         ctx.txn()?.save();

@@ -14,7 +14,7 @@ pub const TOKEN_KEY: &[u8] = b"sim";
 /// A session and its calls in flight.
 #[derive(Default)]
 pub struct EtcdSession {
-    session: etcd::Session,
+    session: etcd::Positions,
     /// The tickets of the calls in flight, by their slots in the pipeline.
     pub pending: BTreeMap<u64, Ticket>,
 }

@@ -1,10 +1,10 @@
 //! Commands of the Redis Cluster protocol.
 
 use crate::table::Spec;
-use crate::table::traits::Trait::{NeedsConnection, SlotArgument};
 use crate::table::acl::Category;
 use crate::table::flag::Flag::{Admin, Fast, Loading, NoAsyncLoading, NoScript, Stale};
 use crate::table::group::Group::Cluster;
+use crate::table::traits::Trait::{NeedsConnection, SlotArgument};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[

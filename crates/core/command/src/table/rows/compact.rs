@@ -1,12 +1,12 @@
 //! Bitmaps, HyperLogLog and positions on earth: types kept inside strings and sorted sets.
 
-use crate::table::Spec;
 use crate::merging::Merging;
-use crate::table::traits::Trait::{BulkWrite};
+use crate::table::Spec;
 use crate::table::flag::Flag::{Admin, DenyOom, Fast, MayReplicate, Readonly, Write};
 use crate::table::group::Group::{Bitmap, Geo, HyperLogLog};
 use crate::table::keyspec::KeyFlag::{Access, Insert, Ow, Ro, Rw, Update, VariableFlags};
 use crate::table::keyspec::{after, at, span};
+use crate::table::traits::Trait::BulkWrite;
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[

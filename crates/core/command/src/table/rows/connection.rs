@@ -2,9 +2,13 @@
 
 use crate::table::Spec;
 use crate::table::columns::{Asks, ServedBy};
-use crate::table::traits::Trait::{AllowedWhileSubscribed, AnsweredEarly, AwaitsInFlight, ChangesNothing, IgnoresPause, NeedsNoConnection, NeverQueued, RunsInsideMulti, SetsCaching, SetsTraceContext, Unaudited, UsesWatches};
 use crate::table::flag::Flag::{Admin, AllowBusy, Fast, Loading, NoAuth, NoMulti, NoScript, Stale};
 use crate::table::group::Group::Connection;
+use crate::table::traits::Trait::{
+    AllowedWhileSubscribed, AnsweredEarly, AwaitsInFlight, ChangesNothing, ChangesPause, EndsPushes, IgnoresPause,
+    NeedsNoConnection, NeverQueued, RunsInsideMulti, SelectsDatabase, SetsCaching, SetsTraceContext, Unaudited,
+    UsesWatches,
+};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[
@@ -50,7 +54,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("<ON | OFF>").flags(&[NoScript, Loading, Stale]),
     Spec::new("client|pause", Connection, -3, "3.0.0")
         .doc("O(1)", "Pauses client commands on all nodes.").syntax("timeout [WRITE | ALL]").flags(&[Admin, NoScript, Loading, Stale])
-        .served_by(ServedBy::Deferred).traits(&[NeedsNoConnection]),
+        .served_by(ServedBy::Deferred).traits(&[NeedsNoConnection, ChangesPause]),
     Spec::new("client|reply", Connection, 3, "3.2.0").doc("O(1)", "Turns replies on, off, or off for the next command.")
         .syntax("<ON | OFF | SKIP>").flags(&[NoScript, Loading, Stale])
         .traits(&[NeverQueued]),
@@ -72,7 +76,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .asks(Asks::Clients).traits(&[NeedsNoConnection]),
     Spec::new("client|unpause", Connection, 2, "6.2.0").doc("O(N), N waiting connections.", "Ends a pause on all nodes.")
         .flags(&[Admin, NoScript, Loading, Stale])
-        .served_by(ServedBy::Deferred).traits(&[NeedsNoConnection]),
+        .served_by(ServedBy::Deferred).traits(&[NeedsNoConnection, ChangesPause]),
     Spec::new("echo", Connection, 2, "1.0.0").doc("O(1)", "Sends the message back.")
         .syntax("message").flags(&[Loading, Stale, Fast])
         .traits(&[AnsweredEarly, NeedsNoConnection, ChangesNothing]),
@@ -111,7 +115,8 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .traits(&[RunsInsideMulti, AllowedWhileSubscribed]),
     Spec::new("reset", Connection, 1, "6.2.0").doc("O(1)", "Returns the connection to the state in which it was opened.")
         .flags(&[NoScript, Loading, Stale, Fast, NoAuth, AllowBusy])
-        .traits(&[RunsInsideMulti, UsesWatches, AllowedWhileSubscribed]),
+        .traits(&[RunsInsideMulti, UsesWatches, AllowedWhileSubscribed, EndsPushes]),
     Spec::new("select", Connection, 2, "1.0.0").doc("O(1)", "Chooses the database of this connection.")
-        .syntax("index").flags(&[Loading, Stale, Fast]),
+        .syntax("index").flags(&[Loading, Stale, Fast])
+        .traits(&[SelectsDatabase]),
 ];

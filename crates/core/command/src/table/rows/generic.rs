@@ -1,14 +1,17 @@
 //! Commands on keys of any type, and expiry.
 
-use crate::table::Spec;
 use crate::merging::Merging;
-use crate::table::columns::{Asks, Combine, ServedBy};
-use crate::table::traits::Trait::{AnsweredEarly, BulkWrite, CoversAllKeys, EveryShard, IgnoresValues, KeysByPattern, ListsKeys, NamesItsCells, NeedsConnection, NeedsOwner, OnlyRemoves, RandomReply, SlotCursor, SpansNamespace, UnboundedScan};
+use crate::table::Spec;
 use crate::table::acl::Category;
+use crate::table::columns::{Asks, Combine, ServedBy};
 use crate::table::flag::Flag::{DenyOom, Fast, Loading, Readonly, Stale, TouchesArbitraryKeys, Write};
 use crate::table::group::Group::Generic;
 use crate::table::keyspec::KeyFlag::{Access, Delete, Incomplete, Insert, Ow, Rm, Ro, Rw, Update};
 use crate::table::keyspec::{after, at, span};
+use crate::table::traits::Trait::{
+    AnsweredEarly, BulkWrite, CoversAllKeys, EveryShard, IgnoresValues, KeysByPattern, ListsKeys, NamesItsCells,
+    NeedsConnection, NeedsOwner, OnlyRemoves, RandomReply, SlotCursor, SpansNamespace, UnboundedScan,
+};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[

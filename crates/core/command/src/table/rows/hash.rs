@@ -1,12 +1,12 @@
 //! Commands on hashes.
 
-use crate::table::Spec;
 use crate::merging::Merging;
-use crate::table::traits::Trait::{OnlyRemoves, RandomReply};
+use crate::table::Spec;
 use crate::table::flag::Flag::{DenyOom, Fast, Readonly, Write};
 use crate::table::group::Group::Hash;
 use crate::table::keyspec::KeyFlag::{Access, Delete, Insert, Ro, Rw, Update};
 use crate::table::keyspec::at;
+use crate::table::traits::Trait::{OnlyRemoves, RandomReply};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[

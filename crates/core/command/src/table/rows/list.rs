@@ -1,11 +1,11 @@
 //! Commands on lists.
 
 use crate::table::Spec;
-use crate::table::traits::Trait::{OnlyRemoves, TimeoutFirst};
 use crate::table::flag::Flag::{Blocking, DenyOom, Fast, Readonly, Write};
 use crate::table::group::Group::List;
 use crate::table::keyspec::KeyFlag::{Access, Delete, Insert, Ro, Rw, Update};
 use crate::table::keyspec::{at, counted, span};
+use crate::table::traits::Trait::{OnlyRemoves, TimeoutFirst};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[

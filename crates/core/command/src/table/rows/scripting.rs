@@ -2,13 +2,16 @@
 
 use crate::table::Spec;
 use crate::table::columns::{Combine, ServedBy};
-use crate::table::traits::Trait::{AuditedAsAdmin, ChangesNothing, EveryShard, FlushesScripts, Libraries, NeedsOwner, OnlyRemoves, ScriptByDigest, SpansNamespace};
 use crate::table::flag::Flag::{
     AllowBusy, DenyOom, Loading, MayReplicate, NoMandatoryKeys, NoScript, Readonly, SkipMonitor, Stale, Write,
 };
 use crate::table::group::Group::Scripting;
 use crate::table::keyspec::KeyFlag::{Access, Ro, Rw, Update};
 use crate::table::keyspec::counted;
+use crate::table::traits::Trait::{
+    AuditedAsAdmin, ChangesNothing, EveryShard, FlushesScripts, Libraries, NeedsOwner, OnlyRemoves, ScriptByDigest,
+    SpansNamespace,
+};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[

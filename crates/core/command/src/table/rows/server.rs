@@ -1,10 +1,9 @@
 //! Commands about the server: settings, facts, the table itself.
 
-use crate::table::Spec;
 use crate::merging::Merging;
-use crate::table::columns::{Asks, Combine, ServedBy};
-use crate::table::traits::Trait::{AnsweredEarly, AuditedAsAdmin, ChangesNothing, Configures, CoversAllKeys, EveryShard, ExportsAllKeys, FlushesKeys, IgnoresReplyMode, ManagesUsers, NeedsConnection, NodeWide, OnlyRemoves, SpansNamespace, Unaudited};
+use crate::table::Spec;
 use crate::table::acl::Category;
+use crate::table::columns::{Asks, Combine, ServedBy};
 use crate::table::flag::Flag::{
     Admin, AllowBusy, Asking, DenyOom, Fast, Loading, MayReplicate, NoAsyncLoading, NoMulti, NoScript, Protected,
     Readonly, Stale, Write,
@@ -12,6 +11,10 @@ use crate::table::flag::Flag::{
 use crate::table::group::Group::Server;
 use crate::table::keyspec::KeyFlag::{Ow, Ro, Update};
 use crate::table::keyspec::at;
+use crate::table::traits::Trait::{
+    AnsweredEarly, AuditedAsAdmin, ChangesNothing, Configures, CoversAllKeys, EveryShard, ExportsAllKeys, FlushesKeys,
+    IgnoresReplyMode, ManagesUsers, NeedsConnection, NodeWide, OnlyRemoves, SpansNamespace, Unaudited,
+};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[

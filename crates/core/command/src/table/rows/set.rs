@@ -1,12 +1,12 @@
 //! Commands on sets.
 
-use crate::table::Spec;
 use crate::merging::Merging;
-use crate::table::traits::Trait::{BulkWrite, NamesItsCells, OnlyRemoves, RandomReply};
+use crate::table::Spec;
 use crate::table::flag::Flag::{DenyOom, Fast, Readonly, Write};
 use crate::table::group::Group::Set;
 use crate::table::keyspec::KeyFlag::{Access, Delete, Insert, Ow, Ro, Rw, Update};
 use crate::table::keyspec::{at, counted, span};
+use crate::table::traits::Trait::{BulkWrite, NamesItsCells, OnlyRemoves, RandomReply};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[

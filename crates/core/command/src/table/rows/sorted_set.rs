@@ -1,12 +1,12 @@
 //! Commands on sorted sets.
 
-use crate::table::Spec;
 use crate::merging::Merging;
-use crate::table::traits::Trait::{BulkWrite, NamesItsCells, OnlyRemoves, RandomReply, TimeoutFirst};
+use crate::table::Spec;
 use crate::table::flag::Flag::{Blocking, DenyOom, Fast, Readonly, Write};
 use crate::table::group::Group::SortedSet;
 use crate::table::keyspec::KeyFlag::{Access, Delete, Ow, Ro, Rw, Update};
 use crate::table::keyspec::{at, counted, span};
+use crate::table::traits::Trait::{BulkWrite, NamesItsCells, OnlyRemoves, RandomReply, TimeoutFirst};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[

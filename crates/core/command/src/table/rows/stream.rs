@@ -1,11 +1,11 @@
 //! Commands on streams.
 
 use crate::table::Spec;
-use crate::table::traits::Trait::{NoDeadLetters, OnlyRemoves};
 use crate::table::flag::Flag::{Blocking, DenyOom, Fast, Loading, Readonly, Stale, Write};
 use crate::table::group::Group::Stream;
 use crate::table::keyspec::KeyFlag::{Access, Delete, Insert, Ro, Rw, Update};
 use crate::table::keyspec::{after, at};
+use crate::table::traits::Trait::{NoDeadLetters, OnlyRemoves};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[

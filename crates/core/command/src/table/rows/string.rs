@@ -1,12 +1,12 @@
 //! Commands on strings.
 
-use crate::table::Spec;
 use crate::merging::Merging;
-use crate::table::traits::Trait::{IgnoresValues, OnlyRemoves, OverwritesString};
+use crate::table::Spec;
 use crate::table::flag::Flag::{DenyOom, Fast, Readonly, Write};
 use crate::table::group::Group::String;
 use crate::table::keyspec::KeyFlag::{Access, Delete, Insert, Ow, Rm, Ro, Rw, Update, VariableFlags};
 use crate::table::keyspec::{at, counted_pairs, span};
+use crate::table::traits::Trait::{IgnoresValues, OnlyRemoves, OverwritesString};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[

@@ -1,12 +1,12 @@
 //! MULTI and what belongs to it.
 
-use crate::table::Spec;
 use crate::merging::Merging;
-use crate::table::traits::Trait::{RunsInsideMulti, RunsQueue, UsesWatches};
+use crate::table::Spec;
 use crate::table::flag::Flag::{AllowBusy, Fast, Loading, NoScript, SkipSlowlog, Stale};
 use crate::table::group::Group::Transactions;
 use crate::table::keyspec::KeyFlag::Ro;
 use crate::table::keyspec::span;
+use crate::table::traits::Trait::{RunsInsideMulti, RunsQueue, UsesWatches};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[

@@ -1,7 +1,7 @@
 //! Each column lists its commands here, so that a change of a row is a decision.
 
-use crate::table::{Asks, ChannelKind, Channels, Combine, ServedBy, Spec, Trait, specs};
 use crate::Merging;
+use crate::table::{Asks, ChannelKind, Channels, Combine, ServedBy, Spec, Trait, specs};
 use strum::VariantArray;
 
 /// The names of the selected rows, in alphabetical order.
@@ -39,6 +39,9 @@ const TRAITS: &[(Trait, &str)] = &[
     (Trait::IgnoresPause, "client client|caching client|getname client|getredir client|help client|id client|info \
         client|kill client|list client|no-evict client|no-touch client|pause client|reply client|setinfo \
         client|setname client|tracking client|trackinginfo client|unblock client|unpause"),
+    (Trait::ChangesPause, "client|pause client|unpause"),
+    (Trait::EndsPushes, "reset"),
+    (Trait::SelectsDatabase, "select"),
     (Trait::NeedsConnection, "asking monitor psync readonly readwrite replconf sync wait waitaof"),
     (Trait::NeedsNoConnection, "client|id client|info client|kill client|list client|pause client|unblock client|unpause echo \
         ping polder|site"),
