@@ -15,7 +15,7 @@ use stdx::{Mono, ShardId, WallMs};
 use tokio::sync::Mutex;
 
 /// The cluster version from which every node understands the layers' requests and audit records.
-const REQUIRED: Feature = Feature::Observability;
+const REQUIRED: Feature = Feature::Layers;
 
 /// Runs requests in one etcd keyspace. The etcd port implements it, so that a layer shares that port's limits and metrics.
 pub trait Executor: Send + Sync {
@@ -180,7 +180,7 @@ impl Transport for LayerNamespace {
         let freshness = if consistency == Consistency::Eventual { Freshness::Any } else { Freshness::Latest };
         let work = match work {
             Coordinate::As { caller: Caller::OverQuota { .. }, work }
-                if self.node.shared.table().map.cluster_version.allows(Feature::Resilience) =>
+                if self.node.shared.table().map.cluster_version.allows(Feature::OverQuotaCallers) =>
             {
                 Coordinate::As { caller: Caller::OverQuota { is_root: self.caller.is_some() }, work }
             }

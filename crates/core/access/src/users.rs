@@ -11,7 +11,7 @@
 //!
 //! Format 1 has only users. Format 2 is written only while something needs it: an entry `role NAME`, an entry
 //! `revoked SERIAL`, the entry `token key`, or a user with roles, API tokens or an Argon2id hash. No user's name contains a space.
-//! The entry `hold keys` also needs `Feature::Resilience`.
+//! The entry `hold keys` also needs `Feature::HoldKeys`.
 
 use crate::api_token::ApiToken;
 use crate::password::Digest;

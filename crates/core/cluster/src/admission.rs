@@ -143,7 +143,7 @@ pub struct Invitation {
     /// The pin of the CAs when it was created. It gets no certificate from others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
-    /// Whether it was created for a member, to replace that node or its disk. Needs `Feature::Lineage`.
+    /// Whether it was created for a member, to replace that node or its disk. Needs `Feature::ReplacementTokens`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaces: bool,
 }
@@ -316,7 +316,7 @@ impl ClusterMap {
         if replaces && (!renew || self.is_gateway(node)) {
             return Err(Refusal::NumberTaken(node));
         }
-        if replaces && !self.cluster_version.allows(Feature::Lineage) {
+        if replaces && !self.cluster_version.allows(Feature::ReplacementTokens) {
             return Err(Refusal::NoReplacementYet(node));
         }
         if Digest::parse(invitation.digest.as_bytes()).is_none() {
@@ -468,7 +468,7 @@ mod tests {
     #[test]
     fn a_token_for_a_member_admits_its_replacement_once() {
         let (map, token) = (map(&["", "", ""]), token(3, 1));
-        let early = ClusterMap { cluster_version: ClusterVersion(Feature::Lineage as u32 - 1), ..map.clone() };
+        let early = ClusterMap { cluster_version: ClusterVersion(Feature::ReplacementTokens as u32 - 1), ..map.clone() };
         assert_eq!(invite(&early, &token, true), Err(Refusal::NoReplacementYet(3)));
         let invited = invite(&map, &token, true).unwrap();
         let apply = |map: &ClusterMap, host, directory, runs| {

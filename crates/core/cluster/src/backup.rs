@@ -40,7 +40,7 @@ pub struct Backups {
     /// The destinations of the most recently evicted jobs, oldest first. Erasures report on these too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub former_destinations: Vec<String>,
-    /// By job, the grace period after its retention was shortened. Needs `Feature::Resilience`.
+    /// By job, the grace period after its retention was shortened. Needs `Feature::RetentionGrace`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub grace: BTreeMap<u32, RetentionGrace>,
     /// What tells this cluster's backups from those of its copies.
@@ -110,7 +110,7 @@ pub struct BackupSchedule {
     pub full_every_ms: u64,
     /// Every time within this span stays restorable.
     pub keep_ms: u64,
-    /// Anything but the default needs `Feature::Resilience`.
+    /// Anything but the default needs `Feature::ArchiveSettings`.
     #[serde(default, skip_serializing_if = "ArchiveSettings::is_default")]
     pub archive: ArchiveSettings,
 }
@@ -171,7 +171,7 @@ pub enum BackupChange {
     Start(BackupSpec),
     /// Ends a job, unless it has ended.
     End(u32, BackupEnd),
-    /// Ends the grace period of the running schedule. Needs `Feature::Resilience`.
+    /// Ends the grace period of the running schedule. Needs `Feature::RetentionGrace`.
     EndGrace,
     /// Needs `Feature::Lineage`.
     History(HistoryChange),
@@ -365,7 +365,7 @@ impl ClusterMap {
                 spec.check(self)?;
                 let grace = self.backups.grace_for(spec, now);
                 self.backups.start(spec, now)?;
-                if spec.schedule.is_some() && self.cluster_version.allows(Feature::Resilience) {
+                if spec.schedule.is_some() && self.cluster_version.allows(Feature::RetentionGrace) {
                     self.backups.set_grace(grace);
                 }
             }

@@ -29,7 +29,7 @@ pub enum Control {
     Handoff(Handoff),
     /// To the system shard: a leader has measured the load of its shard.
     Load(ShardId, Load),
-    /// To the system shard: a node lacks the disk space for a new replica of this shard. Needs `Feature::Resilience`.
+    /// To the system shard: a node lacks the disk space for a new replica of this shard. Needs `Feature::NoSpaceReports`.
     NoSpace(ShardId, NodeId),
     /// To the system shard: asks for the view that placement plans by, a `placement::ClusterView` in JSON.
     ClusterView,
@@ -37,9 +37,9 @@ pub enum Control {
     Audit(AuditMessage),
     /// A step of erasing data subjects.
     Erasure(ErasureMessage),
-    /// From another shard of a `single` namespace. Needs `Feature::Resilience`.
+    /// From another shard of a `single` namespace. Needs `Feature::Transactions`.
     Transactions(TransactionMessages),
-    /// From another site of an available namespace. Needs `Feature::Resilience`.
+    /// From another site of an available namespace. Needs `Feature::Sites`.
     Site(SiteMessage),
 }
 
@@ -122,7 +122,7 @@ pub enum Handoff {
     },
     /// Acknowledges a part. Part 0 means that an earlier copy is still being deleted, and asks for the first part again.
     Ack(Mark),
-    /// From the neighbour in a merge: the copy with this part must start again. Needs `Feature::Resilience`.
+    /// From the neighbour in a merge: the copy with this part must start again. Needs `Feature::MergeRestarts`.
     Restart(Mark),
     /// To the new shard of a split: it owns these slots from here on.
     Open {

@@ -8,7 +8,7 @@ use crate::{BackupChange, BackupEnd, BackupJob, BackupSpec};
 use serde::{Deserialize, Serialize};
 use stdx::WallMs;
 
-/// The options of a paused schedule. Needs `Feature::Resilience`.
+/// The options of a paused schedule. Needs `Feature::PausedSchedules`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PausedSchedule {
     /// What it ran with.

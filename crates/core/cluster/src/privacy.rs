@@ -102,7 +102,7 @@ pub enum PrivacyChange {
 }
 
 impl PrivacyChange {
-    /// Whether it needs `Feature::Resilience`.
+    /// Whether it needs `Feature::ExtendedPrivacyRules`.
     pub(crate) fn is_extended(&self) -> bool {
         match self {
             PrivacyChange::AddRule { pattern, .. }

@@ -186,7 +186,7 @@ impl ClusterMap {
     /// A change of a storage quota drops the namespace's keyspace limit, which would otherwise cap it.
     pub(crate) fn replace_keyspace_limit(&mut self, change: &QuotaChange) {
         if let QuotaChange::Set { holder: QuotaHolder::Namespace(name), limits } = change
-            && self.cluster_version.allows(crate::Feature::Resilience)
+            && self.cluster_version.allows(crate::Feature::SingleStorageQuota)
             && limits.iter().any(|(resource, _)| *resource == Resource::Storage)
             && let Some(id) = self.namespace(name).map(|(id, _)| id)
         {

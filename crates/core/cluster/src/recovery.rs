@@ -119,7 +119,7 @@ impl ClusterMap {
         // A recovery source may have missed a split or a merge, unless shards never changed. Backups must learn that logs were
         // rewritten.
         let is_noted = self.next_shard > 0 || self.backups.running().next().is_some();
-        let recovered = (is_noted && self.cluster_version.allows(Feature::Merges)).then(|| self.next_number());
+        let recovered = (is_noted && self.cluster_version.allows(Feature::RecoveryNumbers)).then(|| self.next_number());
         for shard in inherited {
             self.shards.entry(*shard).and_modify(|record| record.recovered = recovered);
         }

@@ -9,6 +9,8 @@
 //! A release does not start on a data directory that records a cluster version above its own, and a version is used only once all
 //! directories record it. So no release meets data that it cannot read, even after a downgrade.
 
+mod gates;
+
 use crate::admin_command::{AdminCommand, Refusal};
 use crate::map::ClusterMap;
 use serde::{Deserialize, Serialize};
@@ -20,8 +22,8 @@ use std::fmt;
 #[serde(transparent)]
 pub struct ClusterVersion(pub u32);
 
-/// A format or message that earlier releases do not know. Its number is the first cluster version that allows it, and is never
-/// reused.
+/// A format or message that earlier releases do not know. Its number is the first cluster version that allows it, and never
+/// changes. Where one version allows several unrelated things, each has a constant of its own, which equals the version's variant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u32)]
 pub enum Feature {
@@ -73,11 +75,10 @@ pub enum Feature {
     Tenants = 23,
     /// Privacy rules, erasures and sealed backups. An earlier release could not decode their messages, or keep their index.
     Privacy = 24,
-    /// Every format and message that release 0.2 adds: transactions across shards, sites, tenants' admins, merged archives, and
-    /// recovery from wrong clocks, full disks and damaged tables. An earlier release could not decode them.
-    Resilience = 25,
-    /// Every format and message that release 0.3 adds, such as the lineage of archives and sites. An earlier release could not decode them.
-    Lineage = 26,
+    /// Everything that release 0.2 adds. Code checks the gate that it needs, such as [`Feature::Transactions`] or [`Feature::Sites`].
+    Version25 = 25,
+    /// Everything that release 0.3 adds. Code checks the gate that it needs, such as [`Feature::Lineage`].
+    Version26 = 26,
 }
 
 impl Feature {
@@ -114,10 +115,10 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Tenants, "namespaces and users can have quotas, share the cluster fairly, and be metered"),
     (Feature::Privacy, "the data of a person can be exported and erased, also from backups"),
     (
-        Feature::Resilience,
+        Feature::Version25,
         "transactions can span shards, namespaces can have sites, and the cluster recovers from wrong clocks and failing disks",
     ),
-    (Feature::Lineage, "archives and sites tell copies and snapshots from the original"),
+    (Feature::Version26, "archives and sites tell copies and snapshots from the original"),
 ];
 
 impl ClusterVersion {
@@ -184,27 +185,27 @@ impl ClusterMap {
             AdminCommand::Invite { .. } | AdminCommand::Join { .. } | AdminCommand::Admission { by_token: true } => {
                 Feature::Tokens
             }
-            AdminCommand::ClaimMove { .. }
-            | AdminCommand::Resize { .. }
-            | AdminCommand::Sites { .. }
-            | AdminCommand::CreateNamespace { layout: crate::Layout::Colocated, shards: Some(2..), .. } => {
-                Feature::Resilience
+            AdminCommand::ClaimMove { .. } => Feature::MoveClaims,
+            AdminCommand::Resize { .. } => Feature::Resizes,
+            AdminCommand::Sites { .. } => Feature::Sites,
+            AdminCommand::CreateNamespace { layout: crate::Layout::Colocated, shards: Some(2..), .. } => {
+                Feature::Transactions
             }
             AdminCommand::CreateNamespace { settings, .. } | AdminCommand::SetNamespace { settings, .. }
                 if settings.sites.is_some() || settings.allows_conditions.is_some() =>
             {
-                Feature::Resilience
+                Feature::Sites
             }
-            AdminCommand::Privacy { change } if change.is_extended() => Feature::Resilience,
+            AdminCommand::Privacy { change } if change.is_extended() => Feature::ExtendedPrivacyRules,
             AdminCommand::Split { .. } => Feature::Splits,
             AdminCommand::CreateKeyspace { .. } | AdminCommand::LimitKeyspace { .. } => Feature::Keyspaces,
-            AdminCommand::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,
+            AdminCommand::Lose { emptied, .. } if !emptied.is_empty() => Feature::EmptyShards,
             AdminCommand::Backup { change: crate::BackupChange::History(_) } => Feature::Lineage,
-            AdminCommand::Backup { change: crate::BackupChange::EndGrace } => Feature::Resilience,
+            AdminCommand::Backup { change: crate::BackupChange::EndGrace } => Feature::RetentionGrace,
             AdminCommand::Backup { change: crate::BackupChange::Start(spec) }
                 if !spec.archive_settings().is_default() =>
             {
-                Feature::Resilience
+                Feature::ArchiveSettings
             }
             AdminCommand::Backup { change: crate::BackupChange::Start(spec) }
                 if spec.subject_keys.is_some() || spec.region.is_some() =>
@@ -213,13 +214,12 @@ impl ClusterMap {
             }
             AdminCommand::Backup { .. } => Feature::Backups,
             AdminCommand::Merge { .. } => Feature::Merges,
-            AdminCommand::PauseBackups => Feature::Resilience,
+            AdminCommand::PauseBackups => Feature::PausedSchedules,
             AdminCommand::Audit { .. } => Feature::Audit,
             AdminCommand::Alerts { .. } => Feature::Observability,
             AdminCommand::Quotas { .. } => Feature::Tenants,
-            AdminCommand::Restore { change: crate::RestoreChange::Drill(_) | crate::RestoreChange::Standby(_) } => {
-                Feature::Resilience
-            }
+            AdminCommand::Restore { change: crate::RestoreChange::Drill(_) } => Feature::Drills,
+            AdminCommand::Restore { change: crate::RestoreChange::Standby(_) } => Feature::Standbys,
             AdminCommand::Restore { .. } => Feature::Backups,
             AdminCommand::Privacy { .. } => Feature::Privacy,
             AdminCommand::ConstrainRegions { .. } => Feature::Residency,
@@ -292,6 +292,13 @@ mod tests {
             assert_eq!(below.gains(level).collect::<Vec<_>>(), [*what]);
         }
         assert_eq!(ClusterVersion::LATEST.gains(ClusterVersion(u32::MAX)).count(), 0);
+    }
+
+    #[test]
+    fn a_gate_has_the_number_and_description_of_its_version() {
+        let gates = [Feature::TableFiles, Feature::Transactions, Feature::Sites, Feature::ReplacementTokens];
+        assert_eq!(gates.map(|gate| gate as u32), [20, 25, 25, 26]);
+        assert!(Feature::Sites.enables().starts_with("transactions can span shards, namespaces can have sites"));
     }
 
     /// A cluster that predates cluster versions.

@@ -241,7 +241,7 @@ impl Liveness {
                 }
                 let table = self.shared.table();
                 // With claims, a leader finds out by itself whether its map is new enough.
-                if *map_version > table.map.version && !table.map.cluster_version.allows(Feature::Resilience) {
+                if *map_version > table.map.version && !table.map.cluster_version.allows(Feature::MoveClaims) {
                     table.shards.values().for_each(|shard| shard.note_newer_map(*map_version, now));
                 }
                 // Without a link the request would be dropped, and no other peer asked until it times out.

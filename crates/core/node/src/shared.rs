@@ -72,7 +72,7 @@ pub struct ShardHandle {
     inherits: AtomicBool,
     /// The cluster version allows `Feature::LargeValues`.
     large_values: AtomicBool,
-    /// The cluster version allows `Feature::Resilience`.
+    /// The cluster version allows `Feature::ExtendedFormats`.
     extended_formats: AtomicBool,
     /// See `ShardRecord::restored_index`; the largest number while the shard is hidden.
     restored_index: AtomicU64,
@@ -194,7 +194,7 @@ impl ShardHandle {
         self.inherits.store(inherits, Release);
         self.mapped_slots.store(u32::from(extent.slots.start) << 16 | u32::from(extent.slots.end), Release);
         self.large_values.store(map.cluster_version.allows(Feature::LargeValues), Release);
-        self.extended_formats.store(map.cluster_version.allows(Feature::Resilience), Release);
+        self.extended_formats.store(map.cluster_version.allows(Feature::ExtendedFormats), Release);
         self.storage_quota.set(map.namespace_limit(self.namespace, Resource::Storage));
         *self.extent.lock() = extent;
         *self.map.lock() = Some(map.clone());

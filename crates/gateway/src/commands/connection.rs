@@ -73,7 +73,7 @@ impl ConnectionState {
             db if !(0..i64::from(cx.gateway.settings.databases())).contains(&db) => {
                 Err(Reply::error("ERR DB index is out of range"))
             }
-            db if db >= i64::from(state::DATABASES) && !cx.table.map.cluster_version.allows(Feature::Resilience) => {
+            db if db >= i64::from(state::DATABASES) && !cx.table.map.cluster_version.allows(Feature::ManyDatabases) => {
                 Err(Reply::error("ERR DB index is out of range: databases above 15 need a finalized upgrade"))
             }
             db => Ok(db as u16),

@@ -71,7 +71,7 @@ pub fn is_served(node: &Node, caller: &Caller, head: &Request<()>, layout: Layou
 /// How many databases a namespace with this layout has.
 pub fn databases(node: &Node, map: &ClusterMap, layout: Layout) -> u16 {
     match layout {
-        Layout::Colocated if map.cluster_version.allows(Feature::Resilience) => node.config.databases,
+        Layout::Colocated if map.cluster_version.allows(Feature::ManyDatabases) => node.config.databases,
         Layout::Colocated => state::DATABASES,
         Layout::Sharded | Layout::Coordination | Layout::System => 1,
     }

@@ -62,7 +62,7 @@ async fn find_offer(config: &Config, transport: &Transport, status: &DirectorySt
     }
     let offers = |theirs: &&Hello| {
         theirs.directory_status.bootstrapped
-            && theirs.directory_status.cluster_version.min(theirs.cluster_version_max).allows(Feature::Resilience)
+            && theirs.directory_status.cluster_version.min(theirs.cluster_version_max).allows(Feature::SharedSettings)
     };
     let listed = |theirs: &Hello| config.peers.get(&theirs.node.0).filter(|_| theirs.node != config.node);
     let address = |theirs: &Hello| listed(theirs).map(|record| &record.peer).or(config.join.address.as_ref());

@@ -36,7 +36,7 @@ impl DataDir {
     /// The format that the engine should have. It is fjall's as long as an earlier release may come back.
     #[must_use]
     pub fn preferred_engine_format(&self) -> EngineFormat {
-        if self.cluster_version().allows(Feature::Encryption) { EngineFormat::Tables } else { EngineFormat::Fjall }
+        if self.cluster_version().allows(Feature::TableFiles) { EngineFormat::Tables } else { EngineFormat::Fjall }
     }
 
     /// The format that the engine has, or gets if there is none.

@@ -88,7 +88,7 @@ async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<No
         node.with_wakes(|wakes| node.send_admin_command(&AdminCommand::RemoveNode { node: dead }, wakes));
     }
     // A gateway joins anew at every start, and its clock has no part in the cluster time.
-    let ignores_own_clock = record.role == Role::Gateway && map.cluster_version.allows(Feature::Resilience);
+    let ignores_own_clock = record.role == Role::Gateway && map.cluster_version.allows(Feature::ClusterTime);
     let (directory, token) = (theirs.directory_status.directory, theirs.token.clone());
     let applicant = Applicant { node: theirs.node.0, record, directory, token };
     let runs = node.alive(theirs.node);

@@ -180,7 +180,7 @@ async fn carry(
 ) -> LinkError {
     let reader = SharedStream::new(stream);
     let mut wire = Wire::new(reader.clone(), version, *link);
-    wire.takes_large_frames = cluster_version_max.allows(Feature::LargeValues);
+    wire.takes_large_frames = cluster_version_max.allows(Feature::LargeFrames);
     wire.takes_fragments = cluster_version_max.allows(Feature::Fragments);
     wire.sent_bytes = outbox.sent_bytes.clone();
     wire.write(first.into_iter());

@@ -150,7 +150,7 @@ impl Node {
     /// Calls this node and all reachable others. It waits at most two election timeouts for the others.
     pub async fn gather<C: Call>(self: &Arc<Self>, call: &C, request: &C::Request) -> Gathered<C::Answer> {
         let (query, asks_peers) =
-            (call.encode(request), self.shared.table().map.cluster_version.allows(Feature::Observability));
+            (call.encode(request), self.shared.table().map.cluster_version.allows(Feature::NodeCalls));
         let own = self.handle(self.id, &query);
         let own = async { Some((self.id, own?.await)) };
         let (own, others) = join(

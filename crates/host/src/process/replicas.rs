@@ -89,7 +89,7 @@ impl Node {
         if self.engine_damage().is_some() {
             return;
         }
-        let may_confine = self.shared.table().map.cluster_version.allows(Feature::Resilience);
+        let may_confine = self.shared.table().map.cluster_version.allows(Feature::DamageRepair);
         if let Some(Ok(found)) = may_confine.then(|| self.store.confine_damage()) {
             found.into_iter().for_each(|finding| self.report_finding(finding));
         } else if let Some(why) = self.store.engine().damage() {

@@ -75,7 +75,7 @@ pub struct List {
 
 /// Whether every node understands outlines and pages.
 pub fn is_enabled(api: &Api) -> bool {
-    api.node.shared.table().map.cluster_version.allows(Feature::LargeValues)
+    api.node.shared.table().map.cluster_version.allows(Feature::LargeResponses)
 }
 
 /// The size up to which a response is built in memory.

@@ -12,7 +12,7 @@ const STREAM: u64 = 0x7570_6b65_6570;
 /// One seed in so many has operators.
 const ONE_IN: u64 = 3;
 /// An upgrade begins below this cluster version. Another bound would change the plans of recorded seeds.
-const UPGRADES_BELOW: u64 = cluster::Feature::Resilience as u64;
+const UPGRADES_BELOW: u64 = cluster::Feature::Version25 as u64;
 /// Nodes that join, and nodes that leave, at most.
 const NODES_MAX: u64 = 2;
 /// The replication factor, if there are that many initial members.

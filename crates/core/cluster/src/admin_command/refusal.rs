@@ -177,7 +177,7 @@ pub enum Refusal {
     #[error(
         "node {0} exists, and a token replaces a node only from cluster version {version}: finish the upgrade, or add a \
          new node and remove this one",
-        version = Feature::Lineage as u32
+        version = Feature::ReplacementTokens as u32
     )]
     NoReplacementYet(u64),
     /// The digest is malformed.

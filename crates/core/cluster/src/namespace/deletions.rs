@@ -71,7 +71,7 @@ impl ClusterMap {
 
     /// Records the namespaces that a change of the map `before` has deleted.
     pub(crate) fn settle_deletions(&mut self, before: &ClusterMap, now: WallMs) {
-        if !self.cluster_version.allows(Feature::Resilience) {
+        if !self.cluster_version.allows(Feature::DeletionRecords) {
             return;
         }
         let deletion = Deletion { time_ms: now.0 };
@@ -112,7 +112,7 @@ impl ClusterMap {
 
     /// Earlier cluster versions record no deletions. A cluster that never added a shard has had none.
     fn has_unrecorded_deletions(&self) -> bool {
-        !self.cluster_version.allows(Feature::Resilience) && self.next_shard != 0
+        !self.cluster_version.allows(Feature::DeletionRecords) && self.next_shard != 0
     }
 
     fn namespace_names(&self) -> BTreeSet<String> {
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_restore_brings_the_deletions_of_its_backup() {
-        let earlier = ClusterVersion(Feature::Resilience as u32 - 1);
+        let earlier = ClusterVersion(Feature::DeletionRecords as u32 - 1);
         for (cluster_version, expected) in [(ClusterVersion::LATEST, [0, 5, 7]), (earlier, [0, 9, 9])] {
             let (mut backup, mut before) = (ClusterMap { cluster_version, ..map(&[""]) }, map(&[""]));
             create(&mut backup, "kept");
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn an_upgrade_stands_for_the_deletions_before_it() {
-        let mut old = ClusterMap { cluster_version: ClusterVersion(Feature::Resilience as u32 - 1), ..map(&[""]) };
+        let mut old = ClusterMap { cluster_version: ClusterVersion(Feature::DeletionRecords as u32 - 1), ..map(&[""]) };
         create(&mut old, "kept");
         create_and_delete(&mut old, "reused", 5);
         assert!(old.deletions.is_default());

@@ -101,10 +101,10 @@ pub struct NamespaceRecord {
     /// A restore is creating it. Until that is published, it cannot be found by name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hidden: bool,
-    /// The number of its shards is changing. Needs `Feature::Resilience`.
+    /// The number of its shards is changing. Needs `Feature::Resizes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resize: Option<Resize>,
-    /// Its sites, if it is an available namespace. Needs `Feature::Resilience`.
+    /// Its sites, if it is an available namespace. Needs `Feature::Sites`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sites: Option<Sites>,
     /// Set if it is only a further site of that namespace. It cannot be found by name.

@@ -13,7 +13,7 @@ use stdx::WallMs;
 /// Entries of [`ClusterMap::restored_from`]. The oldest go first.
 const SOURCES_MAX: usize = 16;
 
-/// The settings of a whole cluster. Needs `Feature::Resilience`.
+/// The settings of a whole cluster. Needs `Feature::RestoredSettings`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Inheritance {
@@ -58,7 +58,7 @@ impl Inheritance {
         self.restored_from.clone_from(&backup.restored_from);
         self.restored_from.insert(backup.backups.source, time.0);
         // The users hold the key of the holds' pseudonyms only from this version on.
-        if backup.cluster_version.allows(crate::Feature::Resilience) {
+        if backup.cluster_version.allows(crate::Feature::HoldKeys) {
             self.holds = backup.privacy.holds.values().cloned().collect();
         }
         self

@@ -16,7 +16,7 @@ pub struct RestoreMessage {
     pub payload: Bytes,
 }
 
-/// What a [`RestoreMessage`] asks for. The steps that only standbys and drills take need `Feature::Resilience`.
+/// What a [`RestoreMessage`] asks for. The steps that only standbys and drills take need `Feature::Standbys`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum RestoreStep {
@@ -73,7 +73,7 @@ pub enum RestoreStep {
         replace: bool,
     },
     /// To a sealed etcd shard: asks for a page of its sessions, users and roles. The payload is a cursor, at first empty.
-    /// Needs `Feature::Resilience`, as does the next.
+    /// Needs `Feature::KeptRevocations`, as does the next.
     ReadCredentials,
     /// To a hidden etcd shard that has all its parts: revokes what the page in the payload lacks. The reply is the next cursor, or nil
     /// after the last page.

@@ -46,9 +46,9 @@ pub enum RestoreChange {
     Publish(Publication),
     /// Deletes the hidden shards. It does nothing if the restore has ended.
     Abort(u32),
-    /// As `Begin`, for a drill. Needs `Feature::Resilience`.
+    /// As `Begin`, for a drill. Needs `Feature::Drills`.
     Drill(Box<RestorePlan>),
-    /// Begins or changes the standby. Needs `Feature::Resilience`.
+    /// Begins or changes the standby. Needs `Feature::Standbys`.
     Standby(StandbyChange),
 }
 
@@ -254,8 +254,8 @@ impl ClusterMap {
         notes: &mut Vec<String>,
     ) -> Result<(NamespaceId, NamespaceSettings), Refusal> {
         let ranges = wanted.slot_ranges()?;
-        if wanted.layout == Layout::Colocated && ranges.len() > 1 && !self.cluster_version.allows(Feature::Resilience) {
-            return Err(Refusal::NotYet(Feature::Resilience));
+        if wanted.layout == Layout::Colocated && ranges.len() > 1 && !self.cluster_version.allows(Feature::Transactions) {
+            return Err(Refusal::NotYet(Feature::Transactions));
         }
         if self.shards.len() + ranges.len() > CLUSTER_SHARDS_MAX {
             return Err(Refusal::TooManyNamespaces);

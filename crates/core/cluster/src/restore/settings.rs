@@ -58,7 +58,7 @@ impl ClusterMap {
         settings: &mut NamespaceSettings,
         notes: &mut Vec<String>,
     ) -> Result<(), Refusal> {
-        let is_new = self.namespaces[&id].hidden && self.cluster_version.allows(Feature::Resilience);
+        let is_new = self.namespaces[&id].hidden && self.cluster_version.allows(Feature::Sites);
         let (mut names, allows_conditions) = match (self.sites(id), &wanted.settings.sites) {
             (Some(own), _) => (own.names(), Some(own.allows_conditions)),
             (None, Some(names)) if is_new => (names.clone(), wanted.settings.allows_conditions),

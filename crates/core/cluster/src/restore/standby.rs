@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use stdx::WallMs;
 
-/// Why a restore runs. All but the first need `Feature::Resilience`.
+/// Why a restore runs. A drill needs `Feature::Drills`, and a standby `Feature::Standbys`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RestorePurpose {

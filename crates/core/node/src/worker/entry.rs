@@ -16,7 +16,7 @@ use storage::Batch;
 
 /// The version of an ordinary entry.
 const VERSION: u8 = 1;
-/// The version of a rewind entry, from `Feature::Resilience` on.
+/// The version of a rewind entry, from `Feature::ClockRewinds` on.
 const VERSION_REWIND: u8 = 2;
 /// Bytes before the batch.
 const HEADER_BYTES: usize = 25;

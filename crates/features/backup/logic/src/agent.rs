@@ -39,7 +39,7 @@ impl Surroundings<'_> {
 
     /// A node's region. While some nodes may be unable to run a barrier, all count as one region.
     pub(crate) fn region(&self, node: NodeId) -> &str {
-        let record = self.map.nodes.get(&node.0).filter(|_| self.map.cluster_version.allows(Feature::Resilience));
+        let record = self.map.nodes.get(&node.0).filter(|_| self.map.cluster_version.allows(Feature::RegionalCuts));
         record.map_or("", |record| &record.region)
     }
 }

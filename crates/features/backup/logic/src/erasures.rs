@@ -24,7 +24,7 @@ impl Summary {
         if self.subject_keys.is_none() {
             return;
         }
-        if map.cluster_version.allows(Feature::Resilience) {
+        if map.cluster_version.allows(Feature::NamespaceSeals) {
             self.sealed_by_namespace.get_or_insert(open_round + 1);
         }
         let last_rule = self.newest_rule(map);

@@ -37,7 +37,7 @@ pub enum Content {
     Done(u64, Result<Outcome, Failure>),
     /// The job's progress, and by shard the entry up to which the store has the log.
     Report(Progress, BTreeMap<u32, u64>),
-    /// Asks for one region's part of a cut. This and the next two leave a node only from `Feature::Resilience` on.
+    /// Asks for one region's part of a cut. This and the next two leave a node only from `Feature::RegionalCuts` on.
     Hold(Hold),
     /// Where a shard's leader stands.
     Marked(u32, Marked),

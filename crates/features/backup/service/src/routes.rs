@@ -57,7 +57,7 @@ fn describe(backups: &Backups, id: u32, job: &cluster::BackupJob) -> BackupJob {
     let is_stale = report.as_ref().is_some_and(|(_, age)| *age > REPORT_AGE_MAX);
     let progress = report.map(|(progress, _)| progress).unwrap_or_default();
     let map = node.shared.table().map.clone();
-    let schedule = spec.schedule.filter(|_| job.end.is_none() && map.cluster_version.allows(Feature::Resilience));
+    let schedule = spec.schedule.filter(|_| job.end.is_none() && map.cluster_version.allows(Feature::ProofsAndMergedArchives));
     let grace = map.backups.grace.get(&id).map(|grace| grace.until_ms).filter(|until| host::clock::wall().0 < *until);
     let mut described = BackupJob {
         id,
@@ -132,10 +132,10 @@ pub async fn start(backups: &Arc<Backups>, request: StartBackup) -> Result<Backu
         return Err(Error::new(ErrorCode::Conflict, why));
     }
     let skips_grace =
-        request.schedule.is_some_and(|s| s.skip_grace) && before.cluster_version.allows(Feature::Resilience);
+        request.schedule.is_some_and(|s| s.skip_grace) && before.cluster_version.allows(Feature::RetentionGrace);
     let spec = spec_of(node, request).map_err(invalid)?;
     let mut places = spec.subject_keys.iter().chain([&spec.destination]).flat_map(|url| Destination::parse(url));
-    if !before.cluster_version.allows(Feature::Resilience) && places.any(|place| place.is_extended()) {
+    if !before.cluster_version.allows(Feature::ExtendedDestinations) && places.any(|place| place.is_extended()) {
         let why = "nodes of the previous release cannot use this URL; upgrade all nodes and finalize the upgrade first";
         return Err(Error::new(ErrorCode::Conflict, why));
     }

@@ -44,7 +44,7 @@ impl<'a> SubjectSealer<'a> {
 
     fn seal_with(&self, namespace: NamespaceId, view: &dyn View, batches: &mut [Batch]) -> Result<(), EngineError> {
         let record =
-            self.map.namespaces.get(&namespace).filter(|_| self.map.cluster_version.allows(Feature::Resilience));
+            self.map.namespaces.get(&namespace).filter(|_| self.map.cluster_version.allows(Feature::NamespaceSeals));
         let seals = Seals { store: self.store, namespace: record.map(|record| record.name.as_str()) };
         let patterns = patterns(self.map, namespace);
         let mut owners = Owners::new(seals, &patterns, view, batches)?;

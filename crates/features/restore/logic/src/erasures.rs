@@ -104,7 +104,7 @@ impl SourceErasures {
             if latest_ms < Some(plan.time.0) {
                 return Ok(BTreeSet::new());
             }
-            let has_scopes = target.cluster_version.allows(Feature::Resilience);
+            let has_scopes = target.cluster_version.allows(Feature::PrivacyScopes);
             let selected = selections.iter().filter(|selection| has_scopes && selection.source == source);
             let namespaces = Vec::from_iter(selected.flat_map(|it| [it.source.clone(), it.target.clone()]));
             erased_since(connection, subjects, &namespaces, plan.time)

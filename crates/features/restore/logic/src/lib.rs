@@ -141,8 +141,8 @@ pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &
     let selections = request::selections(&plan, options)?;
     let target = client.map()?;
     // A node of an earlier release could not read its lists, hashes and databases.
-    if plan.map.cluster_version.allows(cluster::Feature::Resilience)
-        && !target.cluster_version.allows(cluster::Feature::Resilience)
+    if plan.map.cluster_version.allows(cluster::Feature::ExtendedFormats)
+        && !target.cluster_version.allows(cluster::Feature::ExtendedFormats)
     {
         let (needed, found) = (plan.map.cluster_version, target.cluster_version);
         let why =

@@ -99,7 +99,7 @@ fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> Restore
     let shards: Vec<_> = shards.collect();
     let first = shards.first().and_then(|shard| plan.map.shards.get(&shard.id.0));
     let retention = first.map(|shard| shard.retention).unwrap_or_default();
-    let sites = record.sites.as_ref().filter(|_| target.cluster_version.allows(Feature::Resilience));
+    let sites = record.sites.as_ref().filter(|_| target.cluster_version.allows(Feature::Sites));
     // A factor that only reflects the size of the source gives way to the target's default.
     let system = plan.map.namespace("system").map(|(_, system)| system.replication_factor.min(USUAL_REPLICAS));
     let settings = UpdateNamespace {

@@ -66,7 +66,7 @@ impl Scope {
             |name: &str| backup.namespace(name).is_some_and(|(_, found)| found.layout == Layout::Coordination);
         let in_place = selections.iter().filter(|one| one.source == one.target && is_etcd(&one.source));
         for Selection { target: name, .. } in in_place {
-            if !target.cluster_version.allows(Feature::Resilience) {
+            if !target.cluster_version.allows(Feature::KeptRevocations) {
                 return self.note("revoked sessions and etcd users come back, because the cluster version is too low");
             }
             if target.namespace(name).is_none() {
@@ -78,7 +78,7 @@ impl Scope {
 
     fn take_over(&mut self, plan: &Plan, selections: &[Selection], target: &ClusterMap, options: &Options) {
         let (is_whole, has_users) = (options.namespaces.is_empty(), options.users != UserMode::Skip);
-        if is_whole && target.cluster_version.allows(Feature::Resilience) {
+        if is_whole && target.cluster_version.allows(Feature::RestoredSettings) {
             let names: Vec<&str> = selections.iter().map(|selection| selection.source.as_str()).collect();
             let settings = Inheritance::of(&plan.map, &names);
             let inheritance = if has_users { settings.with_users(&plan.map, plan.time) } else { settings };
@@ -88,7 +88,7 @@ impl Scope {
             self.note("quotas, alert rules, join admission and the schedule need a higher cluster version");
         }
         let has_usage = selections.iter().any(|selection| selection.target == metering::NAMESPACE);
-        if (is_whole || has_usage) && target.cluster_version.allows(Feature::Resilience) {
+        if (is_whole || has_usage) && target.cluster_version.allows(Feature::DeletionRecords) {
             self.inheritance = Some(self.inheritance.take().unwrap_or_default().with_deletions(&plan.map, plan.time));
         }
         let holds = plan.map.privacy.holds.len();

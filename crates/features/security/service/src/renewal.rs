@@ -75,7 +75,7 @@ async fn renew(node: &Arc<Node>, path: &Path, credentials: &Credentials) -> Resu
 /// Asks this node, and then one other after the other, so that only one certificate is issued.
 async fn request_renewal(node: &Arc<Node>, certificate: Vec<u8>) -> Result<String, Failure> {
     let mut signed = node.call_node(node.id, &RENEWAL, &certificate, SIGNING_TIMEOUT).await.flatten();
-    let asks_peers = node.shared.table().map.cluster_version.allows(Feature::Resilience);
+    let asks_peers = node.shared.table().map.cluster_version.allows(Feature::RenewalByPeers);
     for peer in node.others() {
         if asks_peers && !matches!(signed, Some(Ok(_))) && node.alive(peer) {
             signed = node.call_node(peer, &RENEWAL, &certificate, SIGNING_TIMEOUT).await.flatten().or(signed);

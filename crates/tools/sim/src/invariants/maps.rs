@@ -26,7 +26,7 @@ impl Maps {
 }
 
 fn check_deletions(before: &ClusterMap, after: &ClusterMap) -> Result<(), Broken> {
-    if !before.cluster_version.allows(Feature::Resilience) {
+    if !before.cluster_version.allows(Feature::DeletionRecords) {
         return Ok(());
     }
     let mut names = before.namespaces.values().filter(|record| !record.hidden).map(|record| &record.name);

@@ -49,7 +49,7 @@ impl Members {
         }
         self.cluster = (map.version, map.nodes.keys().filter(|id| !is_gateway(id)).map(|id| NodeId(*id)).collect());
         self.gone = (0..map.next_shard).map(ShardId).filter(|shard| map.is_gone(*shard)).collect();
-        let are_moves_final = map.cluster_version.allows(Feature::Resilience) || self.has_reliable_heartbeats;
+        let are_moves_final = map.cluster_version.allows(Feature::MoveClaims) || self.has_reliable_heartbeats;
         let placed = map.shards.iter().filter(|(_, record)| are_moves_final && !record.moving);
         self.placed = placed.map(|(shard, record)| (ShardId(*shard), record.replicas.clone())).collect();
         self.shards.keys().try_for_each(|shard| self.check_voters_are_members(*shard))

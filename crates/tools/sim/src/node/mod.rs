@@ -371,7 +371,7 @@ impl SimNode {
                 self.tell_state(|| StateInput::Flushed, out);
             }
         }
-        if !self.has_tables || self.table().map.cluster_version.allows(Feature::Resilience) {
+        if !self.has_tables || self.table().map.cluster_version.allows(Feature::DamageRepair) {
             out.extend(self.store.confine_damage().err().map(|error| NodeEffect::Broken(error.to_string())));
         }
         if round.is_multiple_of(GARBAGE_TICKS) {

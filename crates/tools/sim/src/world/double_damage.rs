@@ -22,7 +22,7 @@ impl World {
             }
         }
         let Some((shard, victims)) = choices.get(rng.below(choices.len().max(1) as u64) as usize) else { return false };
-        if !victims.iter().all(|(node, _)| self.allows(*node, Feature::Resilience) && self.may_destroy(*node, false)) {
+        if !victims.iter().all(|(node, _)| self.allows(*node, Feature::DamageRepair) && self.may_destroy(*node, false)) {
             return false;
         }
         for (node, key) in victims {

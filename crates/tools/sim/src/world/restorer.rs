@@ -163,7 +163,7 @@ impl Round {
             && let Some((shard, _)) = map.restore_shards(id).find(|(_, shard)| shard.forming.is_none())
         {
             (self.stage, self.hidden) = (Stage::Load, Some((id, shard)));
-            self.claims = self.number % 2 == 1 && map.cluster_version.allows(Feature::Resilience);
+            self.claims = self.number % 2 == 1 && map.cluster_version.allows(Feature::Standbys);
         }
         if self.vanishes_in == Some(self.stage) {
             self.stage = Stage::Abandon;

@@ -130,7 +130,7 @@ impl<D: Disk + Clone> Slot<D> {
     /// Returns whether the placement here is at least as new as this leader's election. Until then, it asks the system
     /// shard to record its term, which it recognises in the map that comes back.
     fn claim_move(&self, now: Mono, out: &mut Vec<ConsensusOutput>) -> bool {
-        if !self.handle.map().is_some_and(|map| map.cluster_version.allows(Feature::Resilience)) {
+        if !self.handle.map().is_some_and(|map| map.cluster_version.allows(Feature::MoveClaims)) {
             return self.seems_current(now);
         }
         let (shard, term) = (self.handle.id.0, self.group.term());

@@ -111,7 +111,7 @@ impl Alerts {
             quotas: self.fullest_quotas(),
             sites: self.site_lags(),
             // Earlier releases cannot read a ledger that has the alerts on these.
-            ..if table.map.cluster_version.allows(Feature::Resilience) {
+            ..if table.map.cluster_version.allows(Feature::AccidentAlerts) {
                 self.accident_facts()
             } else {
                 Facts::default()

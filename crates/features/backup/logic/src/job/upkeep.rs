@@ -76,7 +76,7 @@ impl Upkeep {
                 released: rivals.released(cx),
             });
         }
-        if !cx.map.cluster_version.allows(Feature::Resilience) {
+        if !cx.map.cluster_version.allows(Feature::ProofsAndMergedArchives) {
             return None;
         }
         let known = &ledger.summary;
@@ -196,7 +196,7 @@ impl Upkeep {
     pub fn status(&self, cx: &Surroundings<'_>, settings: ArchiveSettings, summary: &Summary) -> ProofStatus {
         let is_kept = |round: u64| summary.fulls.iter().any(|full| full.first_round == round);
         let is_older = |round: u64| is_kept(round) && Some(round) != newest_full(summary);
-        let is_proving = summary.scheduled && cx.map.cluster_version.allows(Feature::Resilience);
+        let is_proving = summary.scheduled && cx.map.cluster_version.allows(Feature::ProofsAndMergedArchives);
         let first_due_ms = summary.window().map(|(from, _)| from).filter(|_| is_proving);
         ProofStatus {
             latest: summary.proof,

@@ -36,7 +36,7 @@ pub async fn store_key(node: &Node) -> Option<()> {
 pub async fn store_key_after_upgrade(node: &Node) {
     loop {
         let map = node.shared.table().map.clone();
-        let is_due = map.cluster_version.allows(Feature::Resilience) && !map.privacy.holds.is_empty();
+        let is_due = map.cluster_version.allows(Feature::HoldKeys) && !map.privacy.holds.is_empty();
         if is_due && (node.gateway.users.get().hold_keys().next().is_some() || store_key(node).await.is_some()) {
             return;
         }

@@ -38,9 +38,9 @@ pub(super) async fn publish(
     let parts: BTreeMap<u32, u64> = request.shards.iter().map(|shard| (shard.id, shard.parts)).collect();
     let map = catch_up(node).await;
     if (request.inheritance.is_some() || !request.rolled_back.is_empty())
-        && !map.cluster_version.allows(Feature::Resilience)
+        && !map.cluster_version.allows(Feature::RestoredSettings)
     {
-        return Err((&Refusal::NotYet(Feature::Resilience)).into());
+        return Err((&Refusal::NotYet(Feature::RestoredSettings)).into());
     }
     let namespaces = names_of(&map, parts.keys().copied().map(ShardId));
     node.describe_change(|event| event.with_detail(json!({ "namespaces": namespaces, "access": access }).to_string()));

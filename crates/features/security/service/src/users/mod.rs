@@ -178,8 +178,8 @@ impl<'a> Editor<'a> {
     async fn commit(&self, change: Change, subject: &str, mut rules: Vec<String>) -> Result<Views<'a>, Error> {
         let needs_upgrade =
             |rule: &String| rule == "resethome" || (rule.starts_with("rights=") && rule.contains("manage"));
-        if rules.iter().any(needs_upgrade) && !self.views.map.cluster_version.allows(Feature::Resilience) {
-            return Err((&Refusal::NotYet(Feature::Resilience)).into());
+        if rules.iter().any(needs_upgrade) && !self.views.map.cluster_version.allows(Feature::TenantAdmins) {
+            return Err((&Refusal::NotYet(Feature::TenantAdmins)).into());
         }
         rules.extend(self.views.tenant.map(Tenant::confining_rule));
         let users = commit(self.node, change, Bytes::copy_from_slice(subject.as_bytes()), rules).await?;

@@ -20,7 +20,7 @@ use storage::{Applied, EngineError};
 /// Whether a replica has peers, and they understand a request for a repair.
 pub fn is_repairable(node: NodeId, map: &ClusterMap, applied: &Applied) -> bool {
     let has_peers = |members: Membership| members.voters != [node] || members.is_joint();
-    map.cluster_version.allows(Feature::Resilience)
+    map.cluster_version.allows(Feature::DamageRepair)
         && Membership::decode(applied.membership.clone()).is_ok_and(has_peers)
 }
 
@@ -56,7 +56,7 @@ impl<R: Clone> Shard<R> {
     /// A replica that a move adds tells placement instead.
     pub fn snapshot_lacks_space(&self, why: &str, out: &mut Vec<StateOutput<R>>) {
         let (id, map) =
-            (self.handle.id, self.handle.map().filter(|map| map.cluster_version.allows(Feature::Resilience)));
+            (self.handle.id, self.handle.map().filter(|map| map.cluster_version.allows(Feature::NoSpaceReports)));
         if map.is_some_and(|map| map.shards.get(&id.0).is_some_and(|s| s.newcomers().any(|n| n == self.node.0))) {
             out.push(StateOutput::SendControl(ShardId::SYSTEM, Control::NoSpace(id, self.node)));
         }

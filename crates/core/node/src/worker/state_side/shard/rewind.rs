@@ -55,7 +55,7 @@ impl<R: Clone> Shard<R> {
         self.leads()
             && self.handle.time.needs_rewind(wall, self.applied.stamp_ms)
             && now >= self.rewind.not_before
-            && self.handle.map().is_none_or(|map| map.cluster_version.allows(Feature::Resilience))
+            && self.handle.map().is_none_or(|map| map.cluster_version.allows(Feature::ClockRewinds))
             // Slots that arrive bring the time of their former shard.
             && !(self.handle.awaits_slots() || self.handle.extent().absorbs.is_some())
             && !(self.handle.is_restoring() || self.split.is_retired())

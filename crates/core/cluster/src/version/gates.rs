@@ -1,0 +1,109 @@
+//! The gates of cluster versions that allow several unrelated things. Each gate is named for what it allows, and equals the variant of
+//! [`Feature`] that has its number.
+
+use super::Feature;
+
+#[allow(non_upper_case_globals, reason = "a gate is used exactly like a variant")]
+impl Feature {
+    // Gates that share a version with another feature.
+
+    /// A recovery replaces a shard that has no replica left with an empty one.
+    pub const EmptyShards: Feature = Feature::Keyspaces;
+    /// The map numbers each recovery of a shard from a single survivor.
+    pub const RecoveryNumbers: Feature = Feature::Merges;
+    /// Large frames between nodes.
+    pub const LargeFrames: Feature = Feature::LargeValues;
+    /// The outlines and pages of large etcd responses.
+    pub const LargeResponses: Feature = Feature::LargeValues;
+    /// Polder's own table files.
+    pub const TableFiles: Feature = Feature::Encryption;
+    /// Typed calls between nodes.
+    pub const NodeCalls: Feature = Feature::Observability;
+    /// The requests and audit records of features that keep their state in a coordination namespace.
+    pub const Layers: Feature = Feature::Observability;
+
+    // Version 25: data.
+
+    /// Transactions across shards, and so `single` namespaces of several shards.
+    pub const Transactions: Feature = Feature::Version25;
+    /// Changing the number of a namespace's shards.
+    pub const Resizes: Feature = Feature::Version25;
+    /// Available namespaces and their sites.
+    pub const Sites: Feature = Feature::Version25;
+    /// The records of `state::Env::extended_formats`, such as lists with gaps and ordered large hashes.
+    pub const ExtendedFormats: Feature = Feature::Version25;
+    /// More than 16 databases.
+    pub const ManyDatabases: Feature = Feature::Version25;
+
+    // Version 25: placement and recovery.
+
+    /// A leader records its term in the map before it changes a shard's members.
+    pub const MoveClaims: Feature = Feature::Version25;
+    /// The neighbour in a merge asks for the copy to start again.
+    pub const MergeRestarts: Feature = Feature::Version25;
+    /// A node tells placement that it lacks the disk space for a new replica.
+    pub const NoSpaceReports: Feature = Feature::Version25;
+    /// Damage to a table is confined to its replicas, which ask their peers for a repair.
+    pub const DamageRepair: Feature = Feature::Version25;
+    /// Nodes agree on a cluster time, so a gateway's own clock does not matter.
+    pub const ClusterTime: Feature = Feature::Version25;
+    /// Log entries that set a shard's time back.
+    pub const ClockRewinds: Feature = Feature::Version25;
+    /// A joining node inherits the cluster's shared settings.
+    pub const SharedSettings: Feature = Feature::Version25;
+    /// A node asks its peers to renew its certificate.
+    pub const RenewalByPeers: Feature = Feature::Version25;
+    /// The alerts on credentials.
+    pub const CredentialAlerts: Feature = Feature::Version25;
+    /// The alerts on a failing master key, slow clients, the connection limit and failed tasks.
+    pub const AccidentAlerts: Feature = Feature::Version25;
+
+    // Version 25: tenants and privacy.
+
+    /// Users who manage a namespace.
+    pub const TenantAdmins: Feature = Feature::Version25;
+    /// The map records when each namespace name was last deleted.
+    pub const DeletionRecords: Feature = Feature::Version25;
+    /// A namespace's storage quota replaces its keyspace limit.
+    pub const SingleStorageQuota: Feature = Feature::Version25;
+    /// Requests of layers for a namespace that is over its quota.
+    pub const OverQuotaCallers: Feature = Feature::Version25;
+    /// Extended key patterns, and legal holds in one namespace.
+    pub const ExtendedPrivacyRules: Feature = Feature::Version25;
+    /// Exports and erasures in one namespace.
+    pub const PrivacyScopes: Feature = Feature::Version25;
+    /// The users' records hold the key of the legal holds' pseudonyms.
+    pub const HoldKeys: Feature = Feature::Version25;
+
+    // Version 25: backups and restores.
+
+    /// Other intervals of uploads and proofs than the defaults.
+    pub const ArchiveSettings: Feature = Feature::Version25;
+    /// A schedule proves that its archive is restorable, and merges old rounds.
+    pub const ProofsAndMergedArchives: Feature = Feature::Version25;
+    /// The grace period after a retention was shortened.
+    pub const RetentionGrace: Feature = Feature::Version25;
+    /// Pausing the backup schedule.
+    pub const PausedSchedules: Feature = Feature::Version25;
+    /// Each region takes its own part of a cut.
+    pub const RegionalCuts: Feature = Feature::Version25;
+    /// A subject has a backup key for each namespace.
+    pub const NamespaceSeals: Feature = Feature::Version25;
+    /// Options of destination URLs that release 0.1 does not know.
+    pub const ExtendedDestinations: Feature = Feature::Version25;
+    /// A restore brings the settings of the backup's cluster, and names the namespaces that it rolls back.
+    pub const RestoredSettings: Feature = Feature::Version25;
+    /// A rollback keeps sessions and etcd users revoked.
+    pub const KeptRevocations: Feature = Feature::Version25;
+    /// Restores that are never published.
+    pub const Drills: Feature = Feature::Version25;
+    /// Restores that follow an archive.
+    pub const Standbys: Feature = Feature::Version25;
+
+    // Version 26.
+
+    /// Archives and sites record the lineage of their writer, which tells a copy or a snapshot from the original.
+    pub const Lineage: Feature = Feature::Version26;
+    /// Join tokens that replace a member.
+    pub const ReplacementTokens: Feature = Feature::Version26;
+}
